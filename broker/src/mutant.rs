@@ -23,4 +23,6 @@ model::mutants! {
     KeepsRequestMemory,
     /// Leave a connection on the list when it has ended.
     KeepsConnection,
+    /// Have what follows from heartbeats wait until the logs of earlier changes are created.
+    FailsOverBehindQueue,
 }

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use model::NodeId;
 use net::{FrameDecoder, FrameError};
 use replication::link::{Identity, LinkError, Purpose, is_hello};
@@ -165,18 +165,34 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
     ///
     /// # Errors
     /// The connection is gone, or the other side takes nothing.
+    pub async fn send(&self, parts: Vec<Bytes>) -> io::Result<()> {
+        self.send_all([parts]).await
+    }
+
+    /// Send frames together.
+    ///
+    /// # Errors
+    /// As [`PeerConnection::send`].
     ///
     /// # Panics
-    /// If the frame has 2 GiB.
-    pub async fn send(&self, parts: Vec<Bytes>) -> io::Result<()> {
-        let length: usize = parts.iter().map(Bytes::len).sum();
-        let mut size = BytesMut::with_capacity(4);
-        size.put_i32(i32::try_from(length).expect("frames are shorter"));
-        let parts: Vec<Bytes> = std::iter::once(size.freeze()).chain(parts).collect();
+    /// If one has 2 GiB.
+    pub async fn send_all(&self, frames: impl IntoIterator<Item = Vec<Bytes>>) -> io::Result<()> {
+        let (mut parts, mut length) = (Vec::new(), 0);
+        for frame in frames {
+            let size: usize = frame.iter().map(Bytes::len).sum();
+            parts.push(Bytes::copy_from_slice(
+                &i32::try_from(size).expect("frames are shorter").to_be_bytes(),
+            ));
+            parts.extend(frame);
+            length += size_of::<i32>() + size;
+        }
+        if parts.is_empty() {
+            return Ok(());
+        }
         let clock = self.effects.clock();
         let patience = || clock.sleep(SEND_PATIENCE);
         let sent = self.transport.send_while(parts, patience).await?;
-        if sent == length + 4 { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
+        if sent == length { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
     }
 
     /// End both directions.

@@ -22,18 +22,22 @@ impl PartitionReplica {
         if let Some(to) = self.cutting {
             return Err(ReplicationError::BeingCut { to });
         }
+        let at = if planted(Mutant::CutsToHighWatermark) { AttachAt::End(self.high_watermark) } else { at };
         match at {
             AttachAt::End(end) if end >= self.log_end => self.role = Role::Follower { leader },
             AttachAt::End(end) => {
                 let high_watermark = self.high_watermark;
-                if end < high_watermark && !planted(Mutant::CutsAcknowledged) {
+                if end < high_watermark && !self.may_lose_acknowledged() && !planted(Mutant::CutsAcknowledged)
+                {
                     return Err(ReplicationError::TruncatesAcknowledged { log_end: end, high_watermark });
                 }
                 self.cut_to(end, self.durable_end.min(end), leader);
                 actions.push(Action::Truncate(end));
             }
             AttachAt::LogStart(start) => {
-                self.check_rises("log end", self.log_end, start)?;
+                if !self.may_lose_acknowledged() {
+                    self.check_rises("log end", self.log_end, start)?;
+                }
                 self.cut_to(start, start, leader);
                 // Only what was acknowledged is ever deleted.
                 self.high_watermark = start;
@@ -42,6 +46,12 @@ impl PartitionReplica {
         }
         self.epoch_start = Some(epoch_start);
         Ok(())
+    }
+
+    /// Whether there was an unclean election since this log last agreed with a leader's: then it may be cut below its high watermark.
+    #[must_use]
+    pub fn may_lose_acknowledged(&self) -> bool {
+        self.record.unclean_epoch > self.view.max(LeaderEpoch(0))
     }
 
     pub(crate) fn truncated(&mut self, log_end: Offset) -> Result<(), ReplicationError> {
@@ -66,10 +76,10 @@ impl PartitionReplica {
         self.want_epoch(epoch)?;
         match self.role {
             // The log may still hold what the leader does not have: its end would be taken for acknowledged.
-            Role::Reconciling { .. } => {
+            Role::Reconciling { .. } if !planted(Mutant::BelievesUnreconciled) => {
                 Err(ReplicationError::NotReconciled { node: self.node, epoch: self.epoch() })
             }
-            Role::Follower { .. } => {
+            Role::Reconciling { .. } | Role::Follower { .. } => {
                 self.high_watermark = self.high_watermark.max(high_watermark.min(self.log_end));
                 Ok(())
             }

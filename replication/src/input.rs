@@ -108,6 +108,8 @@ pub enum Input {
     ReviewIsr {
         /// Who lags too much.
         limits: LagLimits,
+        /// Whom the controller would not let in: whoever is asked for is waited for.
+        fenced: BTreeSet<NodeId>,
     },
 }
 

@@ -12,6 +12,8 @@ pub struct JoinRequest {
     pub host: String,
     /// The port there.
     pub port: u16,
+    /// What its clock says, in milliseconds since 1970.
+    pub unix_ms: i64,
 }
 
 /// What it is told.

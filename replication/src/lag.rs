@@ -17,9 +17,11 @@ pub struct LagLimits {
     pub joins_after_ms: u64,
 }
 
-impl Default for LagLimits {
-    fn default() -> Self {
-        Self { behind_ms_max: 2_000, stalled_ms_max: 500, joins_after_ms: 1_000 }
+impl LagLimits {
+    /// Those that go with this `replica.lag.time.max.ms`.
+    #[must_use]
+    pub const fn of(behind_ms_max: u64) -> Self {
+        Self { behind_ms_max, stalled_ms_max: behind_ms_max / 4, joins_after_ms: 1_000 }
     }
 }
 
@@ -95,11 +97,14 @@ impl PartitionReplica {
     pub(crate) fn review_isr(
         &mut self,
         limits: LagLimits,
+        fenced: &BTreeSet<NodeId>,
         now: Millis,
         actions: &mut Vec<Action>,
     ) -> Result<(), ReplicationError> {
         self.want_leader()?;
-        let replicas = self.record.replicas.keys().copied();
+        self.note_caught_up(now);
+        let replicas =
+            self.record.replicas.keys().copied().filter(|node| *node == self.node || !fenced.contains(node));
         let mut wanted: BTreeSet<NodeId> =
             replicas.filter(|node| !self.record.has_left(*node, self.config)).collect();
         wanted.retain(|node| *node == self.node || self.belongs(*node, limits, now));
@@ -110,14 +115,37 @@ impl PartitionReplica {
         self.propose_isr(wanted, actions)
     }
 
+    /// Whether time alone changes nothing for this replica, as long as the same brokers are `fenced`: it needs no
+    /// [`crate::Input::ReviewIsr`] before some other input.
+    #[must_use]
+    pub fn is_at_rest(&self, fenced: &BTreeSet<NodeId>) -> bool {
+        let is_in_place = |node: &NodeId| {
+            let has_all = self.progress(*node).is_some_and(|progress| progress.log_end >= self.log_end);
+            self.record.isr.contains(node) == (has_all && !fenced.contains(node))
+        };
+        match self.role {
+            Role::Leader => {
+                self.proposal.is_none()
+                    && self.settled.is_none()
+                    && self.record.replicas.keys().all(is_in_place)
+            }
+            Role::Reconciling { leader } => leader.is_some(),
+            Role::Follower { .. } => true,
+        }
+    }
+
+    /// Note who has all at this moment: they say nothing more.
+    pub(crate) fn note_caught_up(&mut self, now: Millis) {
+        for (node, lag) in &mut self.lags {
+            if self.progress.get(node).is_some_and(|progress| progress.log_end >= self.log_end) {
+                lag.heard(self.log_end, false, self.log_end, now);
+            }
+        }
+    }
+
     /// Whether a follower should be in the ISR.
     fn belongs(&mut self, node: NodeId, limits: LagLimits, now: Millis) -> bool {
-        let (leader_end, log_end) = (self.log_end, self.progress(node).map(|progress| progress.log_end));
-        let lag = self.lags.entry(node).or_insert(Lag::new(leader_end, now));
-        if let Some(log_end) = log_end.filter(|log_end| *log_end >= leader_end) {
-            // Who has all says nothing more.
-            lag.heard(log_end, false, leader_end, now);
-        }
+        let lag = self.lags.entry(node).or_insert(Lag::new(self.log_end, now));
         let has_kept_up = lag.review(limits, now);
         if self.record.isr.contains(&node) {
             !lag.is_too_long(limits, now)
@@ -156,8 +184,12 @@ mod tests {
         }
 
         fn append(&mut self) {
+            self.append_at(0);
+        }
+
+        fn append_at(&mut self, now: u64) {
             self.log_end += 1;
-            self.replica.step(Input::Appended { log_end: Offset(self.log_end) }, Millis(0)).unwrap();
+            self.replica.step(Input::Appended { log_end: Offset(self.log_end) }, Millis(now)).unwrap();
         }
 
         /// A follower lacks so many records.
@@ -170,7 +202,10 @@ mod tests {
 
         /// The ISR that it asks for.
         fn review(&mut self, now: u64) -> Option<Vec<i32>> {
-            let actions = self.replica.step(Input::ReviewIsr { limits: LIMITS }, Millis(now)).unwrap();
+            let actions = self
+                .replica
+                .step(Input::ReviewIsr { limits: LIMITS, fenced: BTreeSet::new() }, Millis(now))
+                .unwrap();
             actions.into_iter().find_map(|action| match action {
                 Action::AlterIsr(proposal) => Some(proposal.isr.keys().map(|node| node.0).collect()),
                 _ => None,
@@ -191,8 +226,10 @@ mod tests {
         let mut leader = Leader::new(&[0, 1, 2]);
         leader.hear(1, 0, 0);
         leader.hear(2, 0, 0);
-        assert!((0..100).all(|half| leader.review(half * 500).is_none()));
-        leader.append();
+        assert!((0..50).all(|half| leader.review(half * 500).is_none()));
+        assert!(leader.replica.is_at_rest(&BTreeSet::new()), "and needs no more reviews");
+        leader.append_at(49_500);
+        assert!(!leader.replica.is_at_rest(&BTreeSet::new()));
         assert_eq!(leader.review(49_900), None, "behind for 400 ms at most");
     }
 
@@ -234,7 +271,7 @@ mod tests {
         let mut leader = Leader::new(&[0, 1, 2]);
         (0..3).for_each(|_| leader.append());
         leader.hear(2, 0, 100);
-        leader.append();
+        leader.append_at(100);
         assert_eq!(leader.review(100), None);
         leader.hear(2, 1, 900);
         let lags = leader.replica.follower_lags(Millis(1_100)).map(|(node, lag)| (node.0, lag));
@@ -269,5 +306,42 @@ mod tests {
         leader.append();
         leader.hear(2, 0, 3_600);
         assert_eq!(leader.review(6_000), Some(vec![0, 2]));
+    }
+
+    /// Who is asked for is waited for, although the controller refuses it.
+    #[test]
+    fn who_is_fenced_is_not_asked_for_although_it_has_all() {
+        let (mut leader, fenced) = (Leader::new(&[0, 1]), BTreeSet::from([NodeId(2)]));
+        leader.hear(1, 0, 0);
+        leader.hear(2, 0, 0);
+        for now in [0, 2_000] {
+            let review = Input::ReviewIsr { limits: LIMITS, fenced: fenced.clone() };
+            let actions = leader.replica.step(review, Millis(now)).unwrap();
+            assert!(!actions.iter().any(|action| matches!(action, Action::AlterIsr(_))));
+        }
+        assert_eq!([3_000, 4_000].map(|now| leader.review(now).is_some()), [false, true]);
+    }
+
+    #[test]
+    fn what_a_former_incarnation_had_lets_nobody_join() {
+        let joins = || {
+            let mut leader = Leader::new(&[0, 1]);
+            leader.append();
+            leader.hear(2, 1, 0);
+            let (node, broker_epoch, epoch) = (NodeId(2), BrokerEpoch(4), LeaderEpoch(0));
+            let late = Input::FollowerProgress {
+                node,
+                broker_epoch,
+                epoch,
+                log_end: Offset(1),
+                durable_end: Some(Offset(1)),
+            };
+            let _refused = leader.replica.step(late, Millis(0));
+            leader.hear(1, 0, 0);
+            [1_000, 2_000].into_iter().any(|now| leader.review(now).is_some())
+        };
+        assert!(!joins());
+        crate::plant(Some(crate::Mutant::CountsOldIncarnation));
+        assert!(joins(), "the planted bug shows");
     }
 }

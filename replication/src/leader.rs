@@ -14,7 +14,7 @@ impl PartitionReplica {
         &mut self,
         node: NodeId,
         epoch: LeaderEpoch,
-        to: Progress,
+        mut to: Progress,
         now: Millis,
     ) -> Result<(), ReplicationError> {
         self.want_leader()?;
@@ -35,6 +35,9 @@ impl PartitionReplica {
         }
         let from = self.progress(node);
         if let Some(from) = from {
+            if planted(Mutant::CountsOldIncarnation) {
+                to.broker_epoch = to.broker_epoch.max(from.broker_epoch);
+            }
             check_follows(node, from, to)?;
         }
         let has_grown = from.is_none_or(|from| to.log_end > from.log_end);

@@ -35,8 +35,9 @@ pub use crate::joining::{JoinReply, JoinRequest};
 pub use crate::requests::{Alteration, LeaderReply, LeaderRequest, Registration};
 
 const MAGIC: &[u8; 4] = b"MRL1";
-const VERSION_MIN: u16 = 1;
-const VERSION_MAX: u16 = 1;
+/// The versions of frames that this broker speaks; docs/CLUSTER.md says when they rise.
+pub(crate) const VERSION_MIN: u16 = 2;
+pub(crate) const VERSION_MAX: u16 = 2;
 /// What a hello has between the magic and the cluster's id.
 const FIXED_BYTES: usize = 25;
 /// The checksum and the length.

@@ -5,7 +5,7 @@ use model::{NodeId, Uuid};
 use proptest::prelude::*;
 
 use crate::MalformedFrame;
-use crate::link::{Identity, LinkError, Purpose, is_hello, open, seal};
+use crate::link::{Identity, LinkError, Purpose, VERSION_MAX, VERSION_MIN, is_hello, open, seal};
 
 fn identity(node: u8) -> Identity {
     Identity { cluster_id: "c".to_owned(), node_id: NodeId(node.into()), directory: Uuid([node; 16]) }
@@ -49,8 +49,8 @@ fn who_should_not_be_there_is_refused() {
     ] {
         assert_eq!(greeted_by(&double), LinkError::SameNode(double.node_id));
     }
-    let newer = identity(2).hello_in(Purpose::Lane, (2, 3));
-    let (node_id, theirs, ours) = (NodeId(2), (2, 3), (1, 1));
+    let newer = identity(2).hello_in(Purpose::Lane, (VERSION_MAX + 1, VERSION_MAX + 2));
+    let (node_id, theirs, ours) = (NodeId(2), (VERSION_MAX + 1, VERSION_MAX + 2), (VERSION_MIN, VERSION_MAX));
     assert_eq!(identity(1).greeted(None, newer), Err(LinkError::Versions { node_id, theirs, ours }));
 }
 
@@ -79,4 +79,11 @@ proptest! {
             let _ = open(bytes);
         }
     }
+}
+
+#[test]
+fn the_next_version_is_understood_and_one_before_the_oldest_is_not() {
+    let greeted = |versions| identity(1).greeted(None, identity(2).hello_in(Purpose::Lane, versions));
+    assert!(greeted((VERSION_MAX, VERSION_MAX + 1)).is_ok());
+    assert!(matches!(greeted((0, VERSION_MIN - 1)), Err(LinkError::Versions { .. })));
 }

@@ -24,6 +24,22 @@ model::mutants! {
     ReportsBeforeView,
     /// Have the view written while a cut is not durable yet.
     ViewBeforeCut,
+    /// Have the view written before what the epoch starts with is durable.
+    ViewBeforeData,
+    /// Take a leader's word that an ISR is settled, whichever record it has meant.
+    SettlesAnyRecord,
+    /// Keep a replica that lost its memory in the ELR.
+    KeepsUncleanElr,
+    /// Follow on without a comparison if the next epoch has the same leader.
+    TrustsSameLeader,
+    /// Cut a follower's log to its own high watermark.
+    CutsToHighWatermark,
+    /// Believe a high watermark before the logs are compared.
+    BelievesUnreconciled,
+    /// Count what a former incarnation of a follower says.
+    CountsOldIncarnation,
+    /// Put more copies on record as soon as the settings ask for them.
+    RaisesCopiesAtOnce,
     /// Let a replica join that has all below the high watermark but not all that the leader started with.
     JoinsAtHighWatermark,
     /// Call an ISR settled when fewer members have made durable what the leader started with.
@@ -44,6 +60,8 @@ model::mutants! {
     IgnoresDirectory,
     /// Elect behind a blackout with one report less than it takes.
     RecoversTooEarly,
+    /// Elect by what a replica said in an earlier epoch, when it had not promised to obey no older leader.
+    ReportsWithoutPromise,
     /// Part with a replica while something acknowledged may be on its disk alone.
     DeletesUnsettled,
     /// Believe what a replica said before its log was deleted when it comes again.
@@ -54,6 +72,10 @@ model::mutants! {
     ReportsUncompared,
     /// Keep the room of records that came too late for their attachment.
     KeepsRoom,
+    /// Give back the room of records before they are in their log.
+    GivesRoomEarly,
+    /// Decide before all that earlier leaders have committed is applied.
+    LeadsBeforeOwnTerm,
     /// Let peers of the quorum have promises that are not durable yet.
     SendsBeforeDurable,
     /// Let a sole voter's entries out before its ballot is durable.
@@ -64,6 +86,8 @@ model::mutants! {
     CommitsByCount,
     /// Apply entries of the quorum because they are durable here.
     AppliesUncommitted,
+    /// Pass entries on to observers that are not committed.
+    RelaysUncommitted,
     /// Ask the voters of the last checkpoint after a restart, whatever the log says.
     ForgetsMembers,
 }

@@ -88,6 +88,8 @@ pub struct PartitionRecord {
     pub durable: DurableSet,
     /// Which of the replicas come or go.
     pub moves: Moves,
+    /// The last epoch that an unclean election began: what was acknowledged before it may be gone. 0 if there was none.
+    pub unclean_epoch: LeaderEpoch,
 }
 
 impl PartitionRecord {
@@ -104,6 +106,7 @@ impl PartitionRecord {
             partition_epoch: PartitionEpoch(0),
             durable,
             moves: Moves::default(),
+            unclean_epoch: LeaderEpoch(0),
             replicas,
         }
     }
@@ -119,6 +122,7 @@ impl PartitionRecord {
             partition_epoch: PartitionEpoch(-1),
             durable: DurableSet { among: BTreeSet::new(), copies: 1 },
             moves: Moves::default(),
+            unclean_epoch: LeaderEpoch(0),
         }
     }
 
@@ -170,7 +174,9 @@ impl PartitionRecord {
     /// # Errors
     /// [`RecordError`] if the leader or its knowledge is outdated.
     pub fn settle(&mut self, from: NodeId, settle: Settle) -> Result<(), RecordError> {
-        self.check_leader(from, settle.leader_epoch, settle.partition_epoch)?;
+        if !planted(Mutant::SettlesAnyRecord) {
+            self.check_leader(from, settle.leader_epoch, settle.partition_epoch)?;
+        }
         self.durable = DurableSet { among: self.directories(&self.isr), copies: settle.copies };
         self.changed();
         Ok(())
@@ -180,6 +186,9 @@ impl PartitionRecord {
     /// seen to them.
     pub fn configure(&mut self, config: ReplicaConfig) {
         self.record_isr(&self.isr.clone(), config);
+        if planted(Mutant::RaisesCopiesAtOnce) {
+            self.durable.copies = config.copies(self.isr.len());
+        }
         if self.isr.len() >= config.min_insync_replicas() {
             // From here on the ISR acknowledges without them.
             self.elr.clear();
@@ -214,7 +223,7 @@ impl PartitionRecord {
             || (planted(Mutant::NoBump) && was_leader);
         if !keeps_memory {
             self.remove_from_isr(node, config);
-            if self.elr.remove(&node) {
+            if !planted(Mutant::KeepsUncleanElr) && self.elr.remove(&node) {
                 self.changed();
             }
         }
@@ -228,6 +237,18 @@ impl PartitionRecord {
         self.remove_from_isr(node, config);
         if self.leader == Some(node) {
             self.elect(brokers, config);
+        }
+    }
+
+    /// Do without a replica whose log cannot be used, while its broker runs on. It is not eligible either: nobody knows what it
+    /// still has. The epoch rises, so that nothing counts any more that it has told its leader.
+    pub fn withdraw(&mut self, node: NodeId, brokers: &Brokers, config: ReplicaConfig) {
+        self.remove_from_isr(node, config);
+        self.elr.remove(&node);
+        if self.leader.is_none_or(|leader| leader == node) {
+            self.elect(brokers, config);
+        } else {
+            self.set_leader(self.leader);
         }
     }
 
@@ -259,19 +280,38 @@ impl PartitionRecord {
         if self.leader.is_some() {
             return false;
         }
-        let valid: BTreeMap<DirectoryId, &RecoveryReport> = reports
-            .iter()
-            .filter(|report| {
-                report.epoch == self.leader_epoch
-                    && self.durable.among.contains(&report.directory)
-                    && self.replicas.get(&report.node) == Some(&report.directory)
-            })
-            .map(|report| (report.directory, report))
-            .collect();
-        if valid.len() < self.durable.reports_needed() {
+        let mut valid = self.current(reports);
+        valid.retain(|directory, _| self.durable.among.contains(directory));
+        valid.len() >= self.durable.reports_needed() && self.elect_best(&valid, config)
+    }
+
+    /// Elect the best of those that report, however few they are: what only the others have is lost, also if it was acknowledged
+    /// (`unclean.leader.election.enable`). Kafka takes the first replica that is alive.
+    ///
+    /// Returns whether there is a leader now.
+    pub fn elect_unclean(&mut self, reports: &[RecoveryReport], config: ReplicaConfig) -> bool {
+        if self.leader.is_some() || !self.elect_best(&self.current(reports), config) {
             return false;
         }
-        let Some(best) = valid.values().max_by_key(|report| (report.view, report.log_end)) else {
+        self.durable = DurableSet { among: self.directories(&self.isr), copies: 1 };
+        self.unclean_epoch = self.leader_epoch;
+        true
+    }
+
+    /// Whether a report is of a replica as it is on record, and of this epoch.
+    #[must_use]
+    pub fn is_current(&self, report: &RecoveryReport) -> bool {
+        (report.epoch == self.leader_epoch || planted(Mutant::ReportsWithoutPromise))
+            && self.replicas.get(&report.node) == Some(&report.directory)
+    }
+
+    fn current(&self, reports: &[RecoveryReport]) -> BTreeMap<DirectoryId, RecoveryReport> {
+        let current = reports.iter().filter(|report| self.is_current(report));
+        current.map(|report| (report.directory, *report)).collect()
+    }
+
+    fn elect_best(&mut self, reports: &BTreeMap<DirectoryId, RecoveryReport>, config: ReplicaConfig) -> bool {
+        let Some(best) = reports.values().max_by_key(|report| (report.view, report.log_end)) else {
             return false;
         };
         self.set_isr(BTreeSet::from([best.node]), config);

@@ -269,7 +269,7 @@ impl PartitionReplica {
     /// What this replica says when no member of ISR and ELR is left; `None` while it has a leader.
     #[must_use]
     pub fn recovery_report(&self) -> Option<RecoveryReport> {
-        if self.role != (Role::Reconciling { leader: None }) {
+        if self.role != (Role::Reconciling { leader: None }) && !planted(Mutant::ReportsWithoutPromise) {
             return None;
         }
         let directory = *self.record.replicas.get(&self.node)?;
@@ -316,7 +316,7 @@ impl PartitionReplica {
         actions: &mut Vec<Action>,
     ) -> Result<(), ReplicationError> {
         match input {
-            Input::Appended { log_end } => self.appended(log_end),
+            Input::Appended { log_end } => self.appended(log_end, now),
             Input::Durable { durable_end } => self.durable(durable_end),
             Input::ViewWritten { view } => {
                 self.view = self.view.max(view);
@@ -332,15 +332,16 @@ impl PartitionReplica {
                 self.follower_progress(node, epoch, Progress { broker_epoch, log_end, durable_end }, now)
             }
             Input::ProposeIsr { isr } => self.propose_isr(isr, actions),
-            Input::ReviewIsr { limits } => self.review_isr(limits, now, actions),
+            Input::ReviewIsr { limits, fenced } => self.review_isr(limits, &fenced, now, actions),
         }
     }
 
-    fn appended(&mut self, log_end: Offset) -> Result<(), ReplicationError> {
+    fn appended(&mut self, log_end: Offset, now: Millis) -> Result<(), ReplicationError> {
         if let Role::Reconciling { .. } = self.role {
             return Err(ReplicationError::NotReconciled { node: self.node, epoch: self.epoch() });
         }
         self.check_rises("log end", self.log_end, log_end)?;
+        self.note_caught_up(now);
         self.log_end = log_end;
         Ok(())
     }
@@ -370,8 +371,8 @@ impl PartitionReplica {
     fn image(&mut self, record: PartitionRecord, config: ReplicaConfig) -> Result<(), ReplicationError> {
         let (given, current) = (record.partition_epoch, self.record.partition_epoch);
         let is_same = given == current && record == self.record;
-        // With other replicas about, what an acknowledgement promises changes together with the record of it.
-        let is_recorded = self.config.copies(record.isr.len()) == config.copies(record.isr.len());
+        // With other replicas about, an acknowledgement promises less only together with the record of it.
+        let is_recorded = self.config.copies(record.isr.len()) <= config.copies(record.isr.len());
         let follows = given > current || (is_same && (is_recorded || self.is_sole_replica()));
         let is_new_epoch = record.leader_epoch > self.record.leader_epoch;
         let same_leader =
@@ -391,7 +392,9 @@ impl PartitionReplica {
             self.proposal = None;
             self.settled = None;
         }
-        if is_new_epoch {
+        let trusts = planted(Mutant::TrustsSameLeader)
+            && leader.is_some_and(|leader| self.role == Role::Follower { leader });
+        if is_new_epoch && !trusts {
             // What the others had under another leader says nothing about what they have now.
             self.progress.clear();
             self.lags.clear();
@@ -404,7 +407,9 @@ impl PartitionReplica {
     /// The view to write next: once the stable log has everything that the epoch starts with.
     fn due_view(&self) -> Option<LeaderEpoch> {
         let epoch = self.epoch();
-        let is_durable = self.epoch_start.is_some_and(|start| self.durable_end >= start);
+        let is_durable = self
+            .epoch_start
+            .is_some_and(|start| self.durable_end >= start || planted(Mutant::ViewBeforeData));
         let is_cut = self.cutting.is_none() || planted(Mutant::ViewBeforeCut);
         let is_due = is_durable && is_cut && self.view_asked < epoch && !self.is_sole_replica();
         is_due.then_some(epoch)

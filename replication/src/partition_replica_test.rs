@@ -452,9 +452,10 @@ fn what_cannot_be_true_is_refused() {
 }
 
 #[test]
-fn settings_that_change_the_copies_come_with_a_newer_record() {
+fn settings_that_ask_for_fewer_copies_come_with_a_newer_record() {
     let mut replica = leader(0, &[0, 1, 2], 1, Durability::QuorumFsync);
-    let config = ReplicaConfig::new(3, Durability::QuorumFsync);
+    let (config, more) = (replica.config(), ReplicaConfig::new(3, Durability::QuorumFsync));
+    replica.step(Input::Image { record: replica.record().clone(), config: more }, Millis(0)).unwrap();
     let refused = replica.step(Input::Image { record: replica.record().clone(), config }, Millis(0));
     assert!(matches!(refused, Err(ReplicationError::StaleRecord { .. })));
 }

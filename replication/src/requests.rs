@@ -1,7 +1,7 @@
 //! What brokers ask the active controller: what their clients want of it (KIP-590), and what they have to say of themselves and of the
 //! partitions that they lead. Frames of a [`crate::link`]; their header is a number, by which the answer is known, and one of these.
 
-use model::{BrokerEpoch, DirectoryId, NodeId, Offset, Uuid};
+use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, Uuid};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::lane::PartitionKey;
@@ -35,6 +35,8 @@ pub enum LeaderRequest {
     },
     /// A member of the quorum is reached somewhere else than it was (UpdateRaftVoter).
     Readdress {
+        /// Its id.
+        node: NodeId,
         /// The directory with its log.
         directory: DirectoryId,
         /// A name or an address.
@@ -56,6 +58,13 @@ pub enum LeaderRequest {
         /// What is to change, each partition once.
         alterations: Vec<(PartitionKey, Alteration)>,
     },
+    /// An observer wants what is committed of the metadata. Any broker answers this, as soon as it has something, or after a while.
+    Observe {
+        /// The directory with its log.
+        directory: DirectoryId,
+        /// The last entry that it knows to be committed.
+        index: u64,
+    },
 }
 
 /// What a broker says of itself when it has started.
@@ -71,6 +80,8 @@ pub struct Registration {
     pub endpoints: Vec<(String, String, u16)>,
     /// `broker.rack`.
     pub rack: Option<String>,
+    /// What it understands: the name of a feature, its lowest and its highest level.
+    pub features: Vec<(String, i16, i16)>,
     /// The registration of its last life, if that has stopped with everything on stable storage.
     pub clean_stop: Option<BrokerEpoch>,
 }
@@ -87,6 +98,11 @@ pub enum Alteration {
     Settle {
         /// How often.
         settle: Settle,
+    },
+    /// This broker cannot use its replica, whether it leads or not.
+    Withdraw {
+        /// The newest epoch that it knows.
+        leader_epoch: LeaderEpoch,
     },
 }
 
@@ -110,6 +126,8 @@ pub enum LeaderReply {
     },
     /// It was decided on; the metadata tells what has changed.
     Decided,
+    /// Behind this is a message of the quorum, for an observer.
+    Relayed,
     /// This broker is not the active controller. Nothing has happened.
     NotController,
     /// It cannot be done.

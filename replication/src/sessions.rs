@@ -127,6 +127,12 @@ impl Sessions {
         self.sessions.get(&node).is_some_and(|session| !is_over(session))
     }
 
+    /// For how many milliseconds a broker has not been heard, and the last metadata offset that it had applied then.
+    #[must_use]
+    pub fn last_heard(&self, node: NodeId, now: Millis) -> Option<(u64, Offset)> {
+        self.sessions.get(&node).map(|session| (now.since(session.heard_at), session.applied))
+    }
+
     /// Decide what a broker that was just heard may do from now on. `is_leader` says whether it leads any partition, `committed`
     /// how far the metadata goes, and `brokers` who has which role.
     pub fn next_role(

@@ -386,7 +386,7 @@ impl World {
 
     fn begin_read(&mut self, at: (i32, i32)) -> bool {
         let lane = self.lanes.get_mut(&at).unwrap();
-        let Some(read) = lane.sender.next_read() else { return false };
+        let Some(read) = lane.sender.next_reads(1).pop() else { return false };
         assert_eq!(lane.read.replace(read), None, "one at a time");
         true
     }
@@ -426,6 +426,7 @@ impl World {
         let lane = self.lanes.get_mut(&at).unwrap();
         let Some(frame) = lane.up.pop_front() else { return false };
         match decode::<FollowerFrame>(frame).unwrap().0 {
+            FollowerFrame::Deleted { .. } => unreachable!("brokers say that, not their receivers"),
             FollowerFrame::Attach { handle, key, epoch, log } => {
                 let led = self.replicas[&(at.1, key)].led();
                 let answer = lane.sender.attach(handle, key, epoch, &log, led.as_ref()).unwrap();

@@ -11,6 +11,8 @@ model::mutants! {
     KeepsRecoveryPoint,
     /// Leave epochs in their file that began behind a cut.
     KeepsEpochs,
+    /// Note nothing of producers in what a follower appends.
+    FollowsWithoutProducers,
     /// Cut a segment before those behind it are gone.
     CutsFileFirst,
     /// Let the journal have what it has of segments that are rewritten.

@@ -4,17 +4,22 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use net::protocol::ErrorCode;
-use net::protocol::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use net::protocol::api_versions::{
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use runtime::Effects;
 
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
+use crate::metadata::FEATURES;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=5;
 
 /// From this version on the client says what it runs (KIP-511).
 const VERSION_SOFTWARE: i16 = 3;
+/// Before this version clients fail on a feature whose lowest level is 0 (KAFKA-17011).
+const VERSION_LEVEL_ZERO: i16 = 4;
 
 /// From this version on the client may say which cluster and node it means to talk to (KIP-1242).
 const VERSION_IDENTITY: i16 = 5;
@@ -48,7 +53,33 @@ pub async fn handle<E: Effects>(
             max_version: *versions.end(),
         })
         .collect();
-    ApiVersionsResponse { api_keys, finalized_features_epoch: 0, ..Default::default() }
+    let mut response = ApiVersionsResponse { api_keys, ..Default::default() };
+    if context.api_version >= VERSION_SOFTWARE {
+        let known = shard.call_controller(|_, controller| async move {
+            (controller.image(), controller.committed_offset())
+        });
+        let (image, end) = known.await;
+        response.finalized_features_epoch = end.0;
+        for feature in &FEATURES {
+            let (name, level) = (feature.name.to_owned(), image.level_of(feature));
+            let (min_version, max_version) = feature.supported.clone().into_inner();
+            if min_version > 0 || context.api_version >= VERSION_LEVEL_ZERO {
+                response.supported_features.push(SupportedFeatureKey {
+                    name: name.clone(),
+                    min_version,
+                    max_version,
+                });
+            }
+            if level > 0 {
+                response.finalized_features.push(FinalizedFeatureKey {
+                    name,
+                    max_version_level: level,
+                    min_version_level: level,
+                });
+            }
+        }
+    }
+    response
 }
 
 /// Kafka's pattern for names and versions of client software: `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.

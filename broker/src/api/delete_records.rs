@@ -3,14 +3,16 @@
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{LeaderEpoch, Offset, TopicId};
 use net::protocol::ErrorCode;
 use net::protocol::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use runtime::Effects;
+use runtime::{Clock, Effects, Monotonic};
 
+use super::errors::partition_error_code;
 use super::named_topic::{named_partition, named_topic};
 use super::named_twice::Repeated;
 use super::owners::{PartitionQuestion, ask_owners};
@@ -25,6 +27,8 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=2;
 
 /// Up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;
+/// How often the followers are looked at until they have deleted, too.
+const LOOK: Duration = Duration::from_millis(5);
 
 /// Answer one request.
 pub async fn handle<E: Effects>(
@@ -49,7 +53,10 @@ pub async fn handle<E: Effects>(
     });
     let questions = questions.enumerate().filter(|(place, _)| !repeated.is_superseded(*place));
     let questions = questions.map(|(_, question)| question);
-    let delete = async |partition: Rc<Partition<E>>, offset| delete(&partition, offset).await;
+    let deadline =
+        shard.effects.clock().now() + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let delete =
+        move |partition: Rc<Partition<E>>, offset| async move { delete(&partition, offset, deadline).await };
     let mut answers = ask_owners(shard, questions, delete).await.into_iter();
     let mut places = 0..;
     let topics = request.topics.iter().map(|asked| {
@@ -77,7 +84,11 @@ fn refused<E: Effects>(shard: &ShardServices<E>, topic: &Arc<TopicImage>) -> Opt
     (config.cleanup_compact && !config.cleanup_delete).then_some(ErrorCode::PolicyViolation)
 }
 
-async fn delete<E: Effects>(partition: &Partition<E>, offset: i64) -> Result<Offset, ErrorCode> {
+async fn delete<E: Effects>(
+    partition: &Partition<E>,
+    offset: i64,
+    deadline: Monotonic,
+) -> Result<Offset, ErrorCode> {
     let to = match offset {
         HIGH_WATERMARK => partition.high_watermark(),
         offset if offset < 0 || Offset(offset) > partition.high_watermark() => {
@@ -85,5 +96,15 @@ async fn delete<E: Effects>(partition: &Partition<E>, offset: i64) -> Result<Off
         }
         offset => Offset(offset),
     };
-    partition.log.advance_log_start(to).await.map_err(|error| read_error_code(&error))
+    partition.log.advance_log_start(to).await.map_err(|error| read_error_code(&error))?;
+    // Any of them may lead next.
+    let clock = partition.effects.clock();
+    loop {
+        partition.check_leads(LeaderEpoch::NONE).map_err(|error| partition_error_code(&error))?;
+        match partition.low_watermark() {
+            low if low >= to => return Ok(low),
+            _ if clock.now() >= deadline => return Err(ErrorCode::RequestTimedOut),
+            _ => clock.sleep(LOOK).await,
+        }
+    }
 }

@@ -46,6 +46,7 @@ pub(crate) const fn partition_error_code(error: &PartitionError) -> ErrorCode {
         PartitionError::FencedEpoch(_) => ErrorCode::FencedLeaderEpoch,
         PartitionError::UnknownEpoch(_) => ErrorCode::UnknownLeaderEpoch,
         PartitionError::Storage(_) | PartitionError::Contradiction(_) => ErrorCode::KafkaStorageError,
+        PartitionError::NotEnoughReplicas => ErrorCode::NotEnoughReplicasAfterAppend,
         PartitionError::TimedOut => ErrorCode::RequestTimedOut,
     }
 }

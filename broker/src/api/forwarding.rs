@@ -105,7 +105,8 @@ pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool 
         | ApiKey::InitProducerId
         | ApiKey::ListPartitionReassignments
         | ApiKey::RemoveRaftVoter
-        | ApiKey::UnregisterBroker => true,
+        | ApiKey::UnregisterBroker
+        | ApiKey::UpdateFeatures => true,
         ApiKey::AlterConfigs => decode_message::<AlterConfigsRequest<'_>>(version, body)
             .is_ok_and(|request| request.resources.iter().all(|it| is_shared(it.resource_type))),
         ApiKey::IncrementalAlterConfigs => {
@@ -133,6 +134,16 @@ pub(crate) async fn answer<E: Effects>(
                 }
                 Err(_) => (malformed(), None),
             }
+        }
+        LeaderRequest::Observe { directory, index } => {
+            let relayed = shard
+                .call_controller(move |_, controller| async move { controller.relay(directory, index).await })
+                .await;
+            let reply = if relayed.is_some() { LeaderReply::Relayed } else { LeaderReply::NotController };
+            return (
+                std::iter::once(encode(&(id, reply))).chain(relayed.into_iter().flatten()).collect(),
+                Vec::new(),
+            );
         }
         request => {
             let answered = shard

@@ -14,7 +14,8 @@ use crate::api::services::ShardServices;
 use crate::coordination::directory::GROUP_TOPIC;
 use crate::coordination::groups::{GroupError, Request, Response, partition_for_group};
 use crate::mesh::fan_out::ByShard;
-use crate::metadata::{ControllerError, MetadataImage, NewTopic, TopicAssignment};
+use crate::metadata::decide::internal_replicas;
+use crate::metadata::{ControllerError, NewTopic, TopicAssignment};
 
 /// Ask the coordinator of a group.
 pub(super) async fn ask<E: Effects>(
@@ -118,7 +119,7 @@ pub(super) async fn ensure_group_topic<E: Effects>(
         name: GROUP_TOPIC.to_owned(),
         assignment: TopicAssignment::Count {
             partitions: config.offsets_topic_partitions(),
-            replication_factor: replicas_of_internal(&shard.image()),
+            replication_factor: internal_replicas(GROUP_TOPIC, &shard.image(), &config),
         },
         configs: vec![
             setting("cleanup.policy", "compact".to_owned()),
@@ -131,12 +132,6 @@ pub(super) async fn ensure_group_topic<E: Effects>(
         Some(Err(error)) if error.code != ErrorCode::TopicAlreadyExists => Err(error),
         _ => Ok(()),
     }
-}
-
-/// Replicas of a topic that the cluster cannot do without: three, as soon as there are so many brokers.
-fn replicas_of_internal(image: &MetadataImage) -> i16 {
-    let active = image.brokers().filter(|broker| broker.is_active()).count();
-    i16::try_from(active.clamp(1, 3)).unwrap_or(1)
 }
 
 /// The code for an optional error.

@@ -168,4 +168,5 @@ handlers! {
     offset_for_leader_epoch: OffsetForLeaderEpochRequest,
     remove_raft_voter: RemoveRaftVoterRequest,
     unregister_broker: UnregisterBrokerRequest,
+    update_features: UpdateFeaturesRequest,
 }

@@ -413,7 +413,7 @@ fn append_to_log<E: Effects>(
         Ok(partition) => partition,
         Err(error) => return not_led(&error),
     };
-    if !shard.takes_appends() {
+    if !shard.takes_appends() || shard.replicas.may_be_deposed(&partition) {
         return Outcome::failed(ErrorCode::NotLeaderOrFollower);
     }
     if acks == Some(Acks::All) && partition.is_under_min_isr() {
@@ -437,6 +437,9 @@ fn append_to_log<E: Effects>(
         }
         Err(error) => {
             tracing::debug!(partition = %partition.name, %error, "append refused");
+            if let AppendError::DiskFull { .. } = error {
+                partition.step_down();
+            }
             if let AppendError::RecordsRefused(rules) = error {
                 return Outcome::RecordsRefused(Box::new((item.batch.clone(), rules)));
             }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use futures_util::lock::Mutex;
 use net::protocol::ErrorCode;
 use replication::link::{JoinReply, JoinRequest, LinkError, Purpose, decode, encode};
-use runtime::Effects;
 use runtime::sync::Semaphore;
+use runtime::{Clock, Effects};
 
 use crate::api::cluster::reached_at;
 use crate::api::forwarding::answer;
@@ -35,7 +35,14 @@ pub(super) async fn serve<E: Effects, T: Transport<E>>(
                 .await?;
         },
         Purpose::Join => let_in(shard, session, &connection).await,
-        Purpose::Requests => answer_requests(shard, session, Rc::new(connection)).await,
+        Purpose::Requests => {
+            let (node, ended) =
+                (connection.peer().node_id, answer_requests(shard, session, Rc::new(connection)).await);
+            shard
+                .call_controller(move |shard, controller| async move { controller.probe(&shard, node).await })
+                .await;
+            ended
+        }
         Purpose::Lane => {
             let (follower, ended) = (connection.peer().node_id, lead(shard, &connection).await);
             tracing::info!(%follower, reason = %ended, "the lane to a follower has ended");
@@ -46,6 +53,8 @@ pub(super) async fn serve<E: Effects, T: Transport<E>>(
 
 /// Requests of one broker that are being answered; more wait in the socket.
 const REQUESTS_MAX: usize = 64;
+/// By how many seconds the clock of a new broker may differ: less than a wrong time zone makes.
+const CLOCKS_APART_S_MAX: u64 = 25 * 60;
 
 async fn answer_requests<E: Effects, T: Transport<E>>(
     shard: &Rc<ShardServices<E>>,
@@ -75,7 +84,14 @@ async fn let_in<E: Effects, T: Transport<E>>(
     connection: &PeerConnection<E, T>,
 ) -> Result<(), PeerError> {
     let (request, _): (JoinRequest, _) = decode(connection.recv().await?).map_err(LinkError::from)?;
-    let JoinRequest { node_id, host, port } = request;
+    let JoinRequest { node_id, host, port, unix_ms } = request;
+    let apart_s = unix_ms.abs_diff(shard.effects.clock().unix_ms()) / 1_000;
+    if apart_s > CLOCKS_APART_S_MAX {
+        let reason = format!(
+            "Their clocks are {apart_s} s apart, and retention and timestamps go by them: set both right (NTP), and start it again."
+        );
+        return Ok(connection.send(vec![encode(&JoinReply::Refused { reason })]).await?);
+    }
     let admission = Admission { node_id, directory: connection.peer().directory, endpoint: (host, port) };
     let here = reached_at(shard, session);
     let admitted = shard.call_controller(move |shard, controller| async move {

@@ -46,6 +46,7 @@ macro_rules! typed_settings {
 
 typed_settings! {
     auto_create_topics: bool = "auto.create.topics.enable" by boolean;
+    broker_session: Duration = "broker.session.timeout.ms" by milliseconds;
     cleaner_backoff: Duration = "log.cleaner.backoff.ms" by milliseconds;
     cleaner_bytes_per_s: u64 = "log.cleaner.io.max.bytes.per.second" by whole;
     cleaner_enable: bool = "log.cleaner.enable" by boolean;
@@ -58,11 +59,14 @@ typed_settings! {
     disk_reserve_bytes: u64 = "millrace.disk.reserve.bytes" by u64;
     fetch_bytes_max: usize = "fetch.max.bytes" by usize;
     fetch_sessions_max: usize = "max.incremental.fetch.session.cache.slots" by usize;
+    follower_bytes_per_s: u64 = "follower.replication.throttled.rate" by u64;
     group_initial_rebalance_delay: Duration = "group.initial.rebalance.delay.ms" by milliseconds;
     group_session_timeout_max: Duration = "group.max.session.timeout.ms" by milliseconds;
     group_session_timeout_min: Duration = "group.min.session.timeout.ms" by milliseconds;
     group_size_max: usize = "group.max.size" by usize;
+    join_patience: Duration = "initial.broker.registration.timeout.ms" by milliseconds;
     journal_bytes_per_shard: u64 = "millrace.journal.bytes.per.shard" by u64;
+    leader_bytes_per_s: u64 = "leader.replication.throttled.rate" by u64;
     max_connections: usize = "max.connections" by usize;
     memory_per_shard_bytes: usize = "millrace.memory.per.shard.bytes" by usize;
     metadata_retention: Option<Duration> = "metadata.max.retention.ms" by optional_milliseconds;
@@ -78,13 +82,17 @@ typed_settings! {
     offsets_retention: Duration = "offsets.retention.minutes" by minutes;
     offsets_retention_check_interval: Duration = "offsets.retention.check.interval.ms" by milliseconds;
     offsets_topic_partitions: i32 = "offsets.topic.num.partitions" by i32;
+    offsets_topic_replicas: usize = "offsets.topic.replication.factor" by usize;
     offsets_topic_segment_bytes: u64 = "offsets.topic.segment.bytes" by u64;
     producer_expiry_check_interval: Duration = "producer.id.expiration.check.interval.ms" by milliseconds;
     producer_id_expiration: Duration = "producer.id.expiration.ms" by milliseconds;
+    quorum_voters: usize = "millrace.quorum.voters" by usize;
     quota_window_num: u32 = "quota.window.num" by u32;
     quota_window_size: Duration = "quota.window.size.seconds" by seconds;
     read_cache_bytes_per_shard: Option<u64> = "millrace.read.cache.bytes.per.shard" by optional_u64;
     reads_from_racks: bool = "replica.selector.class" by rack_aware;
+    rebalances_leaders: bool = "auto.leader.rebalance.enable" by boolean;
+    replica_lag_max: Duration = "replica.lag.time.max.ms" by milliseconds;
     request_partitions_max: usize = "max.request.partition.size.limit" by usize;
     retention_check_interval: Duration = "log.retention.check.interval.ms" by milliseconds;
     sealed_read: SealedRead = "millrace.fetch.sealed" by sealed_read;

@@ -1,6 +1,6 @@
 //! The settings of a broker that Millrace acts on.
 
-use super::definition::Reason::{NoTransactions, OneNode};
+use super::definition::Reason::NoTransactions;
 use super::definition::Rule::{
     AtLeast, Between, Cores, EachOf, Fraction, HostPortOrEmpty, Listeners, OneOf, PartitionShards,
 };
@@ -20,8 +20,10 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("advertised.listeners", List, "", "The addresses that clients are told to connect to: those of the listener of this name get this one. Without one, a client is told the address that it connected to.")
         .null().rule(Listeners).high(),
     Definition::broker("auto.create.topics.enable", Boolean, "true", "Whether a topic is created when a client asks for the metadata of one that does not exist.").high(),
+    Definition::broker("auto.leader.rebalance.enable", Boolean, "true", "Whether a broker that has been back for ten seconds leads again what it is the first replica of.").high(),
     Definition::broker("broker.id", Int, "-1", "The old name of node.id.").high(),
     Definition::broker("broker.rack", String, "", "The rack or zone of this broker, told to clients.").null(),
+    Definition::broker("broker.session.timeout.ms", Int, "2000", "After how long without a heartbeat others lead in a broker's place, and it takes no more records for partitions that they have, too. The same on all brokers.").rule(AtLeast(1000)),
     Definition::broker("connections.max.idle.ms", Long, "600000", "A connection without traffic for this long is closed; negative is never."),
     Definition::broker("controller.listener.names", List, "", "Listeners of these names in listeners are left out: there is no separate controller.").high(),
     Definition::broker("default.replication.factor", Int, "1", "The replicas of topics created without a number, also of those that are created because a client names them.").rule(AtLeast(1)),
@@ -30,12 +32,15 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(OneOf(DURABILITIES)).cluster_wide().high(),
     Definition::broker("fetch.max.bytes", Int, "57671680", "The largest fetch response; a client's smaller limit wins.")
         .rule(AtLeast(1024)),
+    Definition::broker("follower.replication.throttled.rate", Long, "9223372036854775807", "Bytes per second that this broker receives for all follower.replication.throttled.replicas together.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("group.initial.rebalance.delay.ms", Int, "3000", "How long a new consumer group waits for more members before its first assignment.")
         .rule(AtLeast(0)),
     Definition::broker("group.max.session.timeout.ms", Int, "1800000", "The longest session timeout a group member may ask for.").rule(AtLeast(0)),
     Definition::broker("group.max.size", Int, "2147483647", "The most members of one consumer group.").rule(AtLeast(1)),
     Definition::broker("group.min.session.timeout.ms", Int, "6000", "The shortest session timeout a group member may ask for.").rule(AtLeast(0)),
-    Definition::broker("inter.broker.listener.name", String, "", "The listener that brokers use among themselves.").null().stored(OneNode),
+    Definition::broker("initial.broker.registration.timeout.ms", Int, "300000", "How long a new broker asks those of --join to let it in before it gives up.").rule(AtLeast(1)),
+    Definition::broker("inter.broker.listener.name", String, "", "The listener that brokers use among themselves; without a name, the first one.").null(),
+    Definition::broker("leader.replication.throttled.rate", Long, "9223372036854775807", "Bytes per second that this broker sends for all leader.replication.throttled.replicas together.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("listener.security.protocol.map", String, "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL", "The protocol of each listener name, such as INTERNAL:PLAINTEXT. Only PLAINTEXT listeners can be opened yet.").low(),
     Definition::broker("listeners", List, "PLAINTEXT://127.0.0.1:9092", "The addresses to listen on, each with a name and a port of its own; an empty host is all interfaces.")
         .rule(Listeners).high(),
@@ -106,6 +111,8 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(PartitionShards),
     Definition::broker("millrace.produce.validation", String, "records", "What is looked at before a producer's batch is appended: every record in it, compressed or not, as Kafka does; or only the checksum and the header, which is then believed. Wrong batches break consumers, look-ups by time and retention: choose header only where all producers are known to be right.")
         .rule(OneOf(&["records", "header"])),
+    Definition::broker("millrace.quorum.voters", Int, "3", "How many brokers come to vote on the metadata by themselves, when there are so many: 1, 3 or 5. None ceases to vote for it; kafka-metadata-quorum's remove-controller does that.").rule(Between(1, 5)).cluster_wide(),
+    Definition::broker("millrace.quorum.votes", Boolean, "true", "Whether this broker may vote on the metadata. It counts only as a dynamic setting, which remove-controller and add-controller of kafka-metadata-quorum change.").per_broker().low(),
     Definition::broker("millrace.read.cache.bytes.per.shard", Long, "-1", "Memory of one shard that keeps what fetches read from disk for the next reader, beside millrace.memory.per.shard.bytes; what is not read again for a minute is given back. -1 is an eighth of what the machine has or the control group allows, for all shards together; 0 keeps nothing.").rule(AtLeast(-1)),
     Definition::broker("millrace.spin.us", Int, "5", "How long a shard looks for work after the last before it sleeps; 0 is not at all.").rule(Between(0, 10_000)),
     Definition::broker("millrace.stall.us", Int, "1000", "A task that holds its shard for longer than this is counted as a stall.").rule(AtLeast(1)).low(),
@@ -117,12 +124,13 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("offsets.retention.check.interval.ms", Long, "600000", "How often committed offsets are checked for expiry.").rule(AtLeast(1)).high(),
     Definition::broker("offsets.retention.minutes", Int, "10080", "How long committed offsets are kept after their group has become empty.").rule(AtLeast(1)).high(),
     Definition::broker("offsets.topic.num.partitions", Int, "50", "The partitions of __consumer_offsets, fixed when it is created.").rule(AtLeast(1)).high(),
-    Definition::broker("offsets.topic.replication.factor", Short, "1", "The replication factor of __consumer_offsets. It is created with three replicas, or with one on each broker where there are fewer.").rule(AtLeast(1)).stored(OneNode).high(),
+    Definition::broker("offsets.topic.replication.factor", Short, "3", "The replicas of __consumer_offsets. While there are fewer brokers it has fewer, and gets the others when they come.").rule(AtLeast(1)).high(),
     Definition::broker("offsets.topic.segment.bytes", Int, "104857600", "The segment.bytes of __consumer_offsets.").rule(AtLeast(1)).high(),
     Definition::broker("producer.id.expiration.check.interval.ms", Int, "600000", "How often producers that have not written for so long are looked for.").rule(AtLeast(1)).low(),
     Definition::broker("producer.id.expiration.ms", Int, "86400000", "How long a producer's sequence numbers are remembered after its last write to a partition.").rule(AtLeast(1)).cluster_wide().low(),
     Definition::broker("quota.window.num", Int, "11", "A client that has used nothing of a quota for so many times quota.window.size.seconds may use at once what the quota gives for that time.").rule(AtLeast(1)).low(),
     Definition::broker("quota.window.size.seconds", Int, "1", "See quota.window.num. Also the longest time that a client is throttled for request_percentage, or a refused connection held for connection_creation_rate.").rule(AtLeast(1)).low(),
+    Definition::broker("replica.lag.time.max.ms", Long, "2000", "A follower leaves the ISR that has not had all of its leader's records for so long, or has taken none of them for a quarter of it.").rule(AtLeast(100)).high(),
     Definition::broker("replica.selector.class", String, "", "Which replica consumers are sent to. RackAwareReplicaSelector sends those that name their client.rack to a broker whose broker.rack is the same, if it has everything; else all read from leaders.")
         .null().rule(OneOf(&[RACK_AWARE_SELECTOR, "org.apache.kafka.common.replica.LeaderSelector"])),
     Definition::broker("security.inter.broker.protocol", String, "PLAINTEXT", "Only PLAINTEXT is there yet.").rule(OneOf(&["PLAINTEXT"])),
@@ -130,4 +138,5 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("socket.request.max.bytes", Int, "104857600", "The largest request; a connection that announces a larger one is closed. The default is a quarter of millrace.memory.per.shard.bytes where that had to be lowered.").rule(AtLeast(1)).high(),
     Definition::broker("transaction.max.timeout.ms", Int, "900000", "The longest transaction timeout a producer may ask for.").rule(AtLeast(1)).stored(NoTransactions).high(),
     Definition::broker("transactional.id.expiration.ms", Int, "604800000", "How long an unused transactional id is remembered.").rule(AtLeast(1)).stored(NoTransactions).high(),
+    Definition::broker("unclean.leader.election.enable", Boolean, "false", "unclean.leader.election.enable of topics that do not set their own.").cluster_wide().high(),
 ];

@@ -85,8 +85,10 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
         let expected = match row.name {
             // Kafka opens and closes listeners while it runs; here that takes a restart.
             "listeners" | "listener.security.protocol.map" => UpdateMode::ReadOnly,
-            "cordoned.log.dirs" => UpdateMode::PerBroker,
-            "durability" | "millrace.disk.reserve.bytes" => UpdateMode::ClusterWide,
+            "cordoned.log.dirs" | "millrace.quorum.votes" => UpdateMode::PerBroker,
+            "durability" | "millrace.quorum.voters" | "millrace.disk.reserve.bytes" => {
+                UpdateMode::ClusterWide
+            }
             name if CHANGED_WHILE_RUNNING.contains(&name) => UpdateMode::ClusterWide,
             _ => UpdateMode::ReadOnly,
         };
@@ -317,6 +319,9 @@ fn every_typed_topic_value_follows_its_key() {
         ("segment.ms", "11"),
     ]);
     let expected = TopicConfig {
+        elects_unclean: false,
+        throttled_leaders: Default::default(),
+        throttled_followers: Default::default(),
         cleanup_delete: false,
         cleanup_compact: true,
         compaction: storage::CompactionConfig {

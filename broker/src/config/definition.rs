@@ -196,8 +196,8 @@ pub enum Reason {
     ThreadPerCore,
     /// Memory is bounded by one budget per shard.
     MemoryBudget,
-    /// No replicas on one node.
-    OneNode,
+    /// Followers do not fetch.
+    Lanes,
     /// No separate controller.
     NoController,
     /// No JVM to load classes.
@@ -231,7 +231,7 @@ impl Reason {
                 "there are no thread pools to size: one thread per core does all the work"
             }
             Reason::MemoryBudget => "memory is bounded by millrace.memory.per.shard.bytes",
-            Reason::OneNode => "replication between brokers does not go by it yet",
+            Reason::Lanes => "replication works otherwise here: leaders send, with room that followers offer",
             Reason::NoController => "there is no separate controller",
             Reason::NoJvm => "there is no JVM that could load a class",
             Reason::NoTieredStorage => "tiered storage is not there yet",

@@ -6,6 +6,7 @@ use super::error::{ConfigError, ConfigErrorKind};
 use super::listener::{self, Listener};
 use super::read::Reader;
 
+const INTER_BROKER: &str = "inter.broker.listener.name";
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 
@@ -14,11 +15,20 @@ pub(super) fn open(reader: &Reader<'_>) -> Result<Vec<Listener>, ConfigError> {
     let all = parse(reader, LISTENERS)?;
     distinct_names(&all, LISTENERS)?;
     distinct_ports(&all)?;
-    let listeners = for_clients(reader, LISTENERS, all)?;
+    let mut listeners = for_clients(reader, LISTENERS, all)?;
     if listeners.is_empty() {
         let text = reader.list(LISTENERS).join(",");
         let problem = "At least one listener for clients is needed";
         return Err(ConfigError::invalid_value(LISTENERS, &text, problem));
+    }
+    // Brokers reach each other at the first one.
+    if let Some(name) = reader.optional_text(INTER_BROKER).filter(|name| !name.is_empty()) {
+        let place = listeners.iter().position(|listener| listener.name.eq_ignore_ascii_case(&name));
+        let unknown = || {
+            refused(format!("{INTER_BROKER} is {name}, which is none of {LISTENERS}: {}", names(&listeners)))
+        };
+        let place = place.ok_or_else(unknown)?;
+        listeners[..=place].rotate_right(1);
     }
     Ok(listeners)
 }

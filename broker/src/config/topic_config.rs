@@ -1,8 +1,8 @@
 //! The settings of one topic as typed values: its own ones over what it inherits from the broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::TimestampType;
+use model::{NodeId, PartitionId, TimestampType};
 use replication::{Durability, ReplicaConfig};
 use storage::CompactionConfig;
 
@@ -24,6 +24,12 @@ pub struct TopicConfig {
     pub compaction: CompactionConfig,
     /// `durability`.
     pub durability: Durability,
+    /// `unclean.leader.election.enable`.
+    pub elects_unclean: bool,
+    /// `leader.replication.throttled.replicas`.
+    pub throttled_leaders: ThrottledReplicas,
+    /// `follower.replication.throttled.replicas`.
+    pub throttled_followers: ThrottledReplicas,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: u64,
     /// `index.interval.bytes`.
@@ -75,6 +81,13 @@ impl TopicConfig {
                 "kafka" => Durability::Kafka,
                 _ => Durability::QuorumFsync,
             },
+            elects_unclean: reader.boolean("unclean.leader.election.enable"),
+            throttled_leaders: ThrottledReplicas(
+                reader.list("leader.replication.throttled.replicas").into_iter().collect(),
+            ),
+            throttled_followers: ThrottledReplicas(
+                reader.list("follower.replication.throttled.replicas").into_iter().collect(),
+            ),
             file_delete_delay_ms: reader.unsigned("file.delete.delay.ms"),
             index_interval_bytes: reader.unsigned("index.interval.bytes"),
             max_message_bytes: reader.integer("max.message.bytes").try_into().expect("INT of at least 0"),
@@ -113,6 +126,18 @@ impl TopicConfig {
     #[must_use]
     pub fn durability(&self) -> Durability {
         self.durability
+    }
+}
+
+/// Replicas whose copying is throttled while they are out of sync: `PARTITION:BROKER` each, or `*` (KIP-73).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ThrottledReplicas(BTreeSet<String>);
+
+impl ThrottledReplicas {
+    /// Whether this replica is among them.
+    #[must_use]
+    pub fn contains(&self, partition: PartitionId, node: NodeId) -> bool {
+        self.0.contains("*") || self.0.contains(&format!("{partition}:{node}"))
     }
 }
 
@@ -174,6 +199,17 @@ impl Reader<'_> {
                 read::integer(&found.expect("a test shows that every inherited number has a default"))
             }
         }
+    }
+
+    fn boolean(&self, key: &str) -> bool {
+        let definition = Reader::definition(key);
+        let inherited = || {
+            self.broker
+                .layers
+                .effective(definition)
+                .and_then(|found| value::parse(definition, found.text).ok())
+        };
+        self.own(definition).or_else(inherited) == Some(Value::Boolean(true))
     }
 
     fn unsigned(&self, key: &str) -> u64 {

@@ -1,7 +1,7 @@
 //! The settings of a topic: every one that Kafka 4.4 has, and Millrace's own.
 
 use super::definition::Reason::{
-    AlwaysSynced, ClassicGroupsOnly, KafkaInternal, NoTieredStorage, OneNode, PassThrough,
+    AlwaysSynced, ClassicGroupsOnly, KafkaInternal, NoTieredStorage, PassThrough,
 };
 use super::definition::Rule::{
     AtLeast, Between, BetweenOr, EachOf, False, Fraction, OneOf, ThrottledReplicas,
@@ -36,12 +36,12 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(1)).from(&[same("log.flush.interval.messages")]).stored(AlwaysSynced),
     Definition::topic("flush.ms", Long, NEVER, "")
         .rule(AtLeast(0)).from(&[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")]).stored(AlwaysSynced),
-    Definition::topic("follower.replication.throttled.replicas", List, "", "")
-        .rule(ThrottledReplicas).stored(OneNode),
+    Definition::topic("follower.replication.throttled.replicas", List, "", "Replicas, as PARTITION:BROKER or *, that receive no faster than follower.replication.throttled.rate while they are out of sync.")
+        .rule(ThrottledReplicas),
     Definition::topic("index.interval.bytes", Int, "4096", "An entry is added to the offset and time indexes after this many bytes of log.")
         .rule(AtLeast(0)).from(&[same("log.index.interval.bytes")]),
-    Definition::topic("leader.replication.throttled.replicas", List, "", "")
-        .rule(ThrottledReplicas).stored(OneNode),
+    Definition::topic("leader.replication.throttled.replicas", List, "", "Replicas, as PARTITION:BROKER or *, that as leaders send no faster than leader.replication.throttled.rate to those out of sync.")
+        .rule(ThrottledReplicas),
     Definition::topic("local.retention.bytes", Long, "-2", "")
         .rule(AtLeast(-2)).from(&[same("log.local.retention.bytes")]).stored(NoTieredStorage),
     Definition::topic("local.retention.ms", Long, "-2", "")
@@ -86,8 +86,8 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(0)).from(&[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")]),
     Definition::topic("segment.ms", Long, "604800000", "A segment is closed at this age even when it is not full, so that retention can remove it.")
         .rule(AtLeast(1)).from(&[same("log.roll.ms"), hours("log.roll.hours")]),
-    Definition::topic("unclean.leader.election.enable", Boolean, "false", "")
-        .from(&[same("unclean.leader.election.enable")]).stored(OneNode),
+    Definition::topic("unclean.leader.election.enable", Boolean, "false", "Whether a replica that may lack acknowledged records leads when no other is left: the one that has most of those that are there.")
+        .from(&[same("unclean.leader.election.enable")]),
 ];
 
 pub(super) const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];

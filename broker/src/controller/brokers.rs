@@ -2,30 +2,35 @@
 //! heard any more.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use model::{BrokerEpoch, DirectoryId, NodeId};
 use net::protocol::ErrorCode;
 use replication::lane::PartitionKey;
-use replication::link::{Alteration, Registration};
+use replication::link::{Alteration, Purpose, Registration};
 use replication::{BrokerRole, Heartbeat, Millis, RecoveryReport, SessionError, Sessions};
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, Monotonic};
 
 use super::{Controller, ControllerHost};
+use crate::config::millis;
 use crate::metadata::decide::{
-    AlterPartitions, ChangeRoles, FollowSettings, LeadPreferred, RecoverPartitions, RegisterBroker,
-    RoleChange, is_to_be_replaced,
+    AlterPartitions, CHANGED_AT_ONCE, ChangeRoles, ElectLeaders, Election, FollowSettings, LeadPreferred,
+    RaiseInternalReplicas, RecoverPartitions, RegisterBroker, RoleChange, is_to_be_replaced,
 };
-use crate::metadata::{BrokerImage, ControllerError, Endpoint, MetadataImage, PartitionImage};
+use crate::metadata::{
+    BrokerImage, ControllerError, Endpoint, MetadataImage, PartitionImage, SupportedFeature,
+};
+use crate::peers::{PeerError, dial};
 
-/// A broker that has not been heard of for so long is fenced.
-const SESSION_MS: u64 = 2_000;
+/// The pauses before a broker is dialled whose connection has ended: the kernel closes its listeners a little later.
+const PROBE_PAUSES: [Duration; 3] =
+    [Duration::from_millis(10), Duration::from_millis(40), Duration::from_millis(150)];
 
 /// How long a broker has to be there before it leads again what it is the first replica of, and how often that is looked at then.
 const PREFERRED_AFTER: Duration = Duration::from_secs(10);
-const PREFERRED_PERIOD: Duration = Duration::from_secs(60);
 
 /// How often the sessions are looked at.
 const LOOK: Duration = Duration::from_millis(100);
@@ -49,56 +54,108 @@ impl<E: Effects> Controller<E> {
         host: &H,
         registration: Registration,
     ) -> Result<BrokerEpoch, ControllerError> {
-        let Registration { node, incarnation, directories, endpoints, rack, clean_stop } = registration;
+        let Registration { node, incarnation, directories, endpoints, rack, features, clean_stop } =
+            registration;
         let endpoint = |(listener, host, port)| Endpoint { listener, host, port, security_protocol: 0 };
         let broker = BrokerImage {
             id: node,
             incarnation,
             directories,
             endpoints: endpoints.into_iter().map(endpoint).collect(),
+            features: features
+                .into_iter()
+                .map(|(name, min, max)| SupportedFeature { name, min, max })
+                .collect(),
             rack,
             ..BrokerImage::default()
         };
         // A directory is locked by the process that uses it: who has the same ones is the successor.
         let image = self.image();
         let is_successor = image.broker(node).is_none_or(|before| before.directories == broker.directories);
-        let is_heard = !is_successor && self.with_sessions(|sessions, now| sessions.is_heard(node, now));
+        let is_heard =
+            !is_successor && self.with_sessions(host, |sessions, now| sessions.is_heard(node, now));
         let command = RegisterBroker { broker, clean_stop, is_heard };
         loop {
             if let Some(epoch) = self.change(host, command.clone(), false, None).await? {
-                self.with_sessions(|sessions, now| sessions.register(node, epoch, now));
+                self.with_sessions(host, |sessions, now| sessions.register(node, epoch, now));
                 return Ok(epoch);
             }
         }
     }
 
-    /// Take in a heartbeat; yield what the broker may do from now on.
+    /// Take in a heartbeat, without waiting for anything; yield the broker's role. If another one is due, a later one tells that.
     ///
     /// # Errors
-    /// [`ControllerError`]: it has to register, or this node does not lead.
-    pub(super) async fn hear<H: ControllerHost<E>>(
-        self: &Rc<Self>,
+    /// [`ControllerError`]: it has to register.
+    pub(super) fn hear<H: ControllerHost<E>>(
+        &self,
         host: &H,
         heartbeat: Heartbeat,
     ) -> Result<BrokerRole, ControllerError> {
-        if !self.leads() {
-            return Err(self.log.not_controller());
-        }
-        let image = self.image();
-        let committed = self.committed_offset();
-        let next = self.with_sessions(|sessions, now| {
+        let (image, committed) = (self.image(), self.committed_offset());
+        let Heartbeat { node: id, epoch, wants_shutdown, .. } = heartbeat;
+        let role =
+            image.broker(id).map(|broker| broker.role()).ok_or(SessionError::NotRegistered { node: id });
+        let role = role.map_err(|error| refusal(&error))?;
+        let next = self.with_sessions(host, |sessions, now| {
             sessions.hear(&heartbeat, now)?;
-            let roles = roles_in(&image);
-            let role = roles.get(&heartbeat.node).copied().unwrap_or(BrokerRole::Fenced);
-            let leads = is_to_be_replaced(&image, heartbeat.node);
-            Ok((role, sessions.next_role(&heartbeat, role, leads, committed, &roles)))
+            // Both cost more the larger the cluster is, and count only for who leaves.
+            let others = image.brokers().take_while(|_| wants_shutdown);
+            let roles = others.map(|broker| (broker.id, broker.role())).collect();
+            let leads = wants_shutdown && is_to_be_replaced(&image, id);
+            Ok(sessions.next_role(&heartbeat, role, leads, committed, &roles))
         });
-        let (role, next) = next.map_err(|error: SessionError| refusal(&error))?;
-        if role != next {
-            let change = RoleChange { id: heartbeat.node, epoch: heartbeat.epoch, role: next };
-            while !self.change(host, ChangeRoles(vec![change]), false, None).await? {}
+        let next = next.map_err(|error| refusal(&error))?;
+        if role == next || (role, next) == (BrokerRole::Fenced, BrokerRole::Gone) {
+            return Ok(next);
         }
-        Ok(next)
+        self.due_roles.borrow_mut().insert(id, RoleChange { id, epoch, role: next });
+        self.has_due_roles.notify_one();
+        Ok(role)
+    }
+
+    /// Find out whether a broker has died whose connection has ended: its machine refuses another one.
+    pub async fn probe<H: ControllerHost<E>>(&self, host: &H, node: NodeId) {
+        let Some(epoch) = self.image().broker(node).filter(|it| !it.is_fenced).map(|it| it.epoch) else {
+            return;
+        };
+        for pause in PROBE_PAUSES {
+            self.effects.clock().sleep(pause).await;
+            let Some((name, port)) = self.endpoint_of(node).filter(|_| self.leads()) else { return };
+            let dialled = pin!(dial(&self.effects, &self.me, Purpose::Quorum, (&name, port), Some(node)));
+            match self.effects.clock().finish_by(self.effects.clock().now() + LOOK, dialled).await {
+                Some(Ok(connection)) => return connection.end(),
+                Some(Err(PeerError::Io(error))) if error.kind() == ErrorKind::ConnectionRefused => {
+                    self.with_sessions(host, |sessions, _| sessions.note_death(node, epoch));
+                    return self.has_due_roles.notify_one();
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Elect leaders as an operator asks; yield Kafka's code for each partition. Begin until `deadline` or never.
+    ///
+    /// # Errors
+    /// This node does not lead.
+    pub async fn elect<H: ControllerHost<E>>(
+        self: &Rc<Self>,
+        host: &H,
+        election: Election,
+        keys: BTreeSet<PartitionKey>,
+        deadline: Monotonic,
+    ) -> Result<BTreeMap<PartitionKey, ErrorCode>, ControllerError> {
+        let mut codes = BTreeMap::new();
+        for keys in Vec::from_iter(keys).chunks(CHANGED_AT_ONCE) {
+            let reported = |key| {
+                self.reports.borrow().get(key).into_iter().flat_map(BTreeMap::values).copied().collect()
+            };
+            let partitions = keys.iter().map(|key| (*key, reported(key))).collect();
+            let elected =
+                self.change(host, ElectLeaders { election, partitions }, false, Some(deadline)).await?;
+            codes.extend(keys.iter().copied().zip(elected));
+        }
+        Ok(codes)
     }
 
     /// Put on record what a leader wants of its partitions, each on its own merits.
@@ -136,8 +193,7 @@ impl<E: Effects> Controller<E> {
     ) -> Result<(), ControllerError> {
         let image = self.image();
         let is_unled = |key: &PartitionKey| {
-            let partition = image.topic_by_id(key.topic).and_then(|topic| topic.partition(key.partition));
-            partition.is_some_and(|partition| partition.leader == PartitionImage::NO_LEADER)
+            image.partition(*key).is_some_and(|partition| partition.leader == PartitionImage::NO_LEADER)
         };
         let unled: Vec<_> = {
             let mut known = self.reports.borrow_mut();
@@ -155,37 +211,50 @@ impl<E: Effects> Controller<E> {
     /// Have others lead where a broker is not heard any more, as long as this node leads.
     pub async fn tend_brokers<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
         let clock = host.effects().clock();
-        let mut configured_in = None;
-        while !self.log.has_failed() {
-            if !self.leads() || self.log.is_alone() {
-                self.applied.notified().await;
-                continue;
-            }
-            let image = self.image();
-            let dead = self.log.take_dead();
-            let silent = self.with_sessions(|sessions, now| {
+        while self.leading_others().await {
+            let (image, dead) = (self.image(), self.log.take_dead());
+            let silent = self.with_sessions(&host, |sessions, now| {
                 for broker in dead.iter().filter_map(|node| image.broker(*node)) {
                     sessions.note_death(broker.id, broker.epoch);
                 }
                 sessions.expired(now)
             });
-            let silent = silent.into_iter().filter_map(|node| image.broker(node).filter(|it| !it.is_fenced));
-            let fenced: Vec<RoleChange> = silent
-                .map(|it| RoleChange { id: it.id, epoch: it.epoch, role: BrokerRole::Fenced })
-                .collect();
-            if !fenced.is_empty() {
-                for change in &fenced {
-                    tracing::warn!(node = %change.id, "a broker is not heard any more: others lead its partitions");
+            let mut due = self.due_roles.take();
+            for broker in silent.into_iter().filter_map(|node| image.broker(node)) {
+                let (id, epoch) = (broker.id, broker.epoch);
+                due.remove(&id);
+                if !broker.is_fenced {
+                    tracing::warn!(node = %id, "a broker is not heard any more: others lead its partitions");
+                    due.insert(id, RoleChange { id, epoch, role: BrokerRole::Fenced });
                 }
-                while let Ok(false) = self.change(&host, ChangeRoles(fenced.clone()), false, None).await {}
             }
+            let due = ChangeRoles(due.into_values().collect());
+            while !due.0.is_empty() && self.change(&host, due.clone(), false, None).await == Ok(false) {}
+            clock.finish_by(clock.now() + LOOK, pin!(self.has_due_roles.notified())).await;
+        }
+    }
+
+    /// See to what is not urgent about partitions, as long as this node leads: they follow the settings, are led by their first replicas, and
+    /// those of internal topics have all their replicas.
+    pub async fn tend_partitions<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
+        let mut configured_in = None;
+        while self.leading_others().await {
             let term = self.leads_in.get();
             if configured_in != term && self.change(&host, FollowSettings, false, None).await == Ok(true) {
                 configured_in = term;
             }
-            self.prefer_first(&host, &image).await;
-            clock.sleep(LOOK).await;
+            self.prefer_first(&host, &self.image()).await;
+            host.effects().clock().sleep(LOOK * 5).await;
         }
+    }
+
+    /// Complete when this node leads, and there are others; with `false` if it never will.
+    pub(super) async fn leading_others(&self) -> bool {
+        while !self.log.has_failed() && (!self.leads() || self.log.is_alone()) {
+            self.due_roles.take();
+            self.applied.notified().await;
+        }
+        !self.log.has_failed()
     }
 
     /// Have brokers that have been back for a while lead again what they are the first replicas of.
@@ -198,24 +267,32 @@ impl<E: Effects> Controller<E> {
         }
         let due: Vec<NodeId> =
             settled.iter().filter(|(_, due)| **due <= now).map(|(node, _)| *node).collect();
+        if !due.is_empty() {
+            let _tried_again = self.change(host, RaiseInternalReplicas, false, None).await;
+        }
         for node in due {
-            let is_all = self.change(host, LeadPreferred(node), false, None).await.unwrap_or(false);
+            let is_all = !host.config().rebalances_leaders()
+                || self.change(host, LeadPreferred(node), false, None).await.unwrap_or(false);
             if is_all {
-                settled.insert(node, now + PREFERRED_PERIOD);
+                settled.insert(node, now + PREFERRED_AFTER);
             }
         }
         self.settled.replace(settled);
     }
 
     /// Work on the sessions of the present term; a new one begins with a whole session for everybody but the former controller.
-    pub(super) fn with_sessions<T>(&self, work: impl FnOnce(&mut Sessions, Millis) -> T) -> T {
+    pub(super) fn with_sessions<T>(
+        &self,
+        host: &impl ControllerHost<E>,
+        work: impl FnOnce(&mut Sessions, Millis) -> T,
+    ) -> T {
         let now = Millis(self.effects.clock().now().as_millis());
         let term = self.leads_in.get().unwrap_or(0);
         let mut heard = self.heard.borrow_mut();
         if heard.as_ref().is_none_or(|heard| heard.term != term) {
             let image = self.image();
             let brokers = image.brokers().map(|broker| (broker.id, broker.epoch));
-            let mut sessions = Sessions::new(SESSION_MS, brokers, now);
+            let mut sessions = Sessions::new(millis(host.config().broker_session()), brokers, now);
             if let Some((former, heard_at)) = self.log.take_former_leader() {
                 sessions.note_former(former, Millis(heard_at.as_millis()), now);
             }
@@ -223,15 +300,6 @@ impl<E: Effects> Controller<E> {
         }
         work(&mut heard.as_mut().expect("it is there").sessions, now)
     }
-}
-
-fn roles_in(image: &MetadataImage) -> BTreeMap<NodeId, BrokerRole> {
-    let role = |broker: &Arc<BrokerImage>| match (broker.is_fenced, broker.is_leaving) {
-        (true, _) => BrokerRole::Fenced,
-        (false, true) => BrokerRole::Leaving,
-        (false, false) => BrokerRole::Active,
-    };
-    image.brokers().map(|broker| (broker.id, role(broker))).collect()
 }
 
 fn refusal(error: &SessionError) -> ControllerError {

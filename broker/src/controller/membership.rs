@@ -1,16 +1,19 @@
-//! Who takes part in the quorum: brokers that join, and how many of them vote.
+//! Who takes part in the quorum: brokers that join. The first [`MEMBERS_MAX`] are members, the others observers.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use net::protocol::ErrorCode;
-use replication::quorum::{MemberChange, VoterId};
+use replication::quorum::{MEMBERS_MAX, MemberChange, VoterId};
 use runtime::{Clock, Effects};
 
 use super::in_flight::Place;
+use super::observers::as_observer;
 use super::{Controller, ControllerHost, metadata_log};
-use crate::metadata::{ControllerError, QuorumMember, VoterRecords};
+use crate::metadata::decide::RegisterBroker;
+use crate::metadata::{BrokerImage, ControllerError, Endpoint, QuorumMember, VoterRecords};
 
 /// A broker that wants to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,17 +37,11 @@ pub struct Admitted {
     pub snapshot: Vec<u8>,
 }
 
-/// From so many members on there are as many voters; until then there is one, since two are stopped by the loss of either.
-const VOTERS: usize = 3;
-
 /// How long a broker that stops waits until another one leads the quorum.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
 /// How long one of them has for it.
 const HAND_OVER_ATTEMPT: Duration = Duration::from_millis(700);
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(20);
-
-/// How often a learner that was behind is looked at again.
-const PROMOTION_PAUSE: Duration = Duration::from_millis(200);
 
 impl<E: Effects> Controller<E> {
     /// Let a broker take part in the quorum, at first without a vote. One that asks again is told the same. `endpoint` is where it has
@@ -60,29 +57,42 @@ impl<E: Effects> Controller<E> {
     ) -> Result<Admitted, ControllerError> {
         let _admitting = self.admitting.lock().await;
         self.leading().await?;
-        let [mut voters, mut learners] = self.members()?;
-        let members = || voters.iter().chain(&learners);
-        let known = members().find(|member| member.directory == admission.directory);
-        let node_id = match known {
-            Some(known) => known.node_id,
-            None => {
-                // One that has left the quorum may still have replicas.
-                let registered = self.image().brokers().map(|broker| broker.id).max();
-                free_id(members(), registered, admission.node_id)?
-            }
-        };
+        let (mut members, image) = (self.members()?, self.image());
+        let all: Vec<_> = members.iter().flatten().cloned().chain(self.observers()).collect();
+        let is_registered = |broker: &&Arc<BrokerImage>| broker.directories.contains(&admission.directory);
+        let known =
+            all.iter().find(|known| known.directory == admission.directory).map(|known| known.node_id);
+        let known = known.or_else(|| image.brokers().find(is_registered).map(|broker| broker.id));
+        let node_id = known.map_or_else(|| id_for(&admission, &all), Ok)?;
         if known.is_none() {
-            self.log.keep_entries();
-            let directory = admission.directory;
-            let id = VoterId::of(directory).ok_or_else(|| invalid("its directory.id is reserved"))?;
-            learners.push(QuorumMember { node_id, directory, endpoint: Some(admission.endpoint) });
-            // While it was alone nobody had to find it.
-            let own = voters.iter_mut().find(|voter| voter.node_id == host.node_id());
-            if let Some(own) = own.filter(|own| own.endpoint.is_none()) {
-                own.endpoint = Some(endpoint);
+            if self.is_heard(host, node_id) {
+                // Its last life, with the disk that is gone: it asks again.
+                return Err(ControllerError::timed_out());
             }
-            let place = self.change_members(host, MemberChange::AddLearner(id), &voters, &learners)?;
-            self.committed(place).await?;
+            self.log.keep_entries();
+            // While it was alone nobody had to find it.
+            if let Some(own) =
+                members[0].iter_mut().find(|it| it.node_id == host.node_id() && it.endpoint.is_none())
+            {
+                own.endpoint = Some(endpoint);
+                self.committed(self.change_members(host, MemberChange::Keep, &members[0], &members[1])?)
+                    .await?;
+            }
+            let Admission { directory, endpoint, .. } = admission;
+            if members.iter().flatten().filter(|member| member.node_id != node_id).count() < MEMBERS_MAX {
+                self.seat(host, QuorumMember { node_id, directory, endpoint: Some(endpoint) }).await?;
+            } else if image.broker(node_id).is_none() {
+                // That keeps its id for it.
+                let endpoints = vec![Endpoint { host: endpoint.0, port: endpoint.1, ..Endpoint::default() }];
+                let broker = BrokerImage {
+                    id: node_id,
+                    directories: vec![directory],
+                    endpoints,
+                    ..BrokerImage::default()
+                };
+                self.change(host, RegisterBroker { broker, clean_stop: None, is_heard: false }, false, None)
+                    .await?;
+            }
             tracing::info!(node = %node_id, "a broker has joined the cluster");
         }
         let taken = self.log.snapshot_for_joining(self.taken(), &host.config()).await;
@@ -130,11 +140,12 @@ impl<E: Effects> Controller<E> {
         self.is_leaving.get()
     }
 
-    /// Where other brokers reach a member.
+    /// Where other brokers reach one.
     #[must_use]
     pub fn endpoint_of(&self, node: NodeId) -> Option<(String, u16)> {
-        let members = self.members().unwrap_or_default();
-        members.into_iter().flatten().find(|member| member.node_id == node)?.endpoint
+        let member =
+            self.members().unwrap_or_default().into_iter().flatten().find(|member| member.node_id == node);
+        member.or_else(|| self.image().broker(node).map(|broker| as_observer(broker)))?.endpoint
     }
 
     /// Where the members are that other brokers run.
@@ -144,35 +155,46 @@ impl<E: Effects> Controller<E> {
         members.filter(|member| member.node_id != node).filter_map(|member| member.endpoint).collect()
     }
 
-    /// Have as many voters as there should be, while this node leads.
-    pub async fn tend_quorum<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
-        let clock = host.effects().clock();
-        while !self.log.has_failed() {
-            let [voters, learners] = self.members().unwrap_or_default();
-            if !self.leads() || voters.len() >= VOTERS || voters.len() + learners.len() < VOTERS {
-                self.applied.notified().await;
-                continue;
-            }
-            // Not two voters for ever, beside a learner that has died.
-            let ready = learners.iter().filter(|learner| self.log.has_all(learner)).count();
-            if voters.len() + ready < VOTERS {
-                clock.sleep(PROMOTION_PAUSE).await;
-                continue;
-            }
-            for (at, learner) in learners.iter().enumerate() {
-                let Some(id) = VoterId::of(learner.directory) else { continue };
-                let (mut voters, mut learners) = (voters.clone(), learners.clone());
-                voters.push(learners.remove(at));
-                // One that lacks too much is refused.
-                if let Ok(place) = self.change_members(&host, MemberChange::Promote(id), &voters, &learners) {
-                    if self.committed(place).await.is_ok() {
-                        tracing::info!(node = %learner.node_id, voters = voters.len(), "a broker votes in the quorum from now on");
-                    }
-                    break;
-                }
-            }
-            clock.sleep(PROMOTION_PAUSE).await;
+    /// Make a learner of a broker, in the place of whatever other directory it has had.
+    pub(super) async fn seat<H: ControllerHost<E>>(
+        &self,
+        host: &H,
+        member: QuorumMember,
+    ) -> Result<(), ControllerError> {
+        if let Some(former) = self.members()?.iter().flatten().find(|former| former.node_id == member.node_id)
+        {
+            tracing::warn!(node = %member.node_id, "a broker is back with another disk: it copies anew what others have, too");
+            self.change_member(host, MemberChange::Remove, former).await?;
         }
+        self.change_member(host, MemberChange::AddLearner, &member).await
+    }
+
+    /// Change what one broker is in the quorum; complete when that is applied.
+    pub(super) async fn change_member<H: ControllerHost<E>>(
+        &self,
+        host: &H,
+        change: fn(VoterId) -> MemberChange,
+        member: &QuorumMember,
+    ) -> Result<(), ControllerError> {
+        let change =
+            change(VoterId::of(member.directory).ok_or_else(|| invalid("its directory.id is reserved"))?);
+        let [mut voters, mut learners] = self.members()?;
+        voters.retain(|voter| voter.directory != member.directory);
+        learners.retain(|learner| learner.directory != member.directory);
+        let role = match change {
+            MemberChange::Promote(_) => {
+                voters.push(member.clone());
+                "voter"
+            }
+            MemberChange::AddLearner(_) | MemberChange::Demote(_) => {
+                learners.push(member.clone());
+                "learner"
+            }
+            MemberChange::Remove(_) | MemberChange::Keep => "none",
+        };
+        self.committed(self.change_members(host, change, &voters, &learners)?).await?;
+        tracing::info!(node = %member.node_id, role, voters = voters.len(), "a broker has another role in the quorum");
+        Ok(())
     }
 
     pub(super) fn change_members<H: ControllerHost<E>>(
@@ -203,19 +225,16 @@ impl<E: Effects> Controller<E> {
     }
 }
 
-/// The id that a new broker gets: behind all others, of which one may be `registered` without being a member.
-fn free_id<'a>(
-    mut members: impl Iterator<Item = &'a QuorumMember> + Clone,
-    registered: Option<NodeId>,
-    wanted: Option<NodeId>,
-) -> Result<NodeId, ControllerError> {
-    let Some(wanted) = wanted else {
-        let largest = members.map(|member| member.node_id).chain(registered).max();
-        return Ok(NodeId(largest.map_or(0, |largest| largest.0) + 1));
+/// The id of a broker with a new directory. Who is where a known one was is that one, with another disk.
+fn id_for(admission: &Admission, known: &[QuorumMember]) -> Result<NodeId, ControllerError> {
+    let is_there = |known: &QuorumMember| known.endpoint.as_ref() == Some(&admission.endpoint);
+    let Some(wanted) = admission.node_id else {
+        let next = NodeId(known.iter().map(|known| known.node_id.0).max().unwrap_or(0) + 1);
+        return Ok(known.iter().find(|known| is_there(known)).map_or(next, |former| former.node_id));
     };
-    if members.any(|member| member.node_id == wanted) {
+    if known.iter().any(|known| known.node_id == wanted && !is_there(known)) {
         let message = format!(
-            "Node {wanted} is in the cluster already, with another directory: give this one a node.id of its own, or none."
+            "Node {wanted} is in the cluster already, with another directory and at another address: give this one a node.id of its own, or none. To replace that one's disk, start it at that one's address."
         );
         return Err(ControllerError::new(ErrorCode::DuplicateBrokerRegistration, message));
     }
@@ -234,13 +253,22 @@ mod tests {
 
     #[test]
     fn ids_are_given_once() {
-        let member =
-            |node: i32| QuorumMember { node_id: NodeId(node), directory: Uuid([1; 16]), endpoint: None };
-        let members = [member(1), member(7)];
-        assert_eq!(free_id(members.iter(), None, None), Ok(NodeId(8)));
-        assert_eq!(free_id(members.iter(), Some(NodeId(9)), None), Ok(NodeId(10)));
-        assert_eq!(free_id(members.iter(), None, Some(NodeId(3))), Ok(NodeId(3)));
-        let refused = free_id(members.iter(), None, Some(NodeId(7))).unwrap_err();
+        let at = |port| ("host".to_owned(), port);
+        let known = [1, 7].map(|node: u16| QuorumMember {
+            node_id: NodeId(node.into()),
+            directory: Uuid([1; 16]),
+            endpoint: Some(at(node)),
+        });
+        let id = |wanted: Option<i32>, port| {
+            id_for(
+                &Admission { node_id: wanted.map(NodeId), directory: Uuid([2; 16]), endpoint: at(port) },
+                &known,
+            )
+        };
+        assert_eq!(id(None, 9), Ok(NodeId(8)));
+        assert_eq!(id(Some(3), 9), Ok(NodeId(3)));
+        assert_eq!([id(None, 7), id(Some(7), 7)], [Ok(NodeId(7)), Ok(NodeId(7))], "with another disk");
+        let refused = id(Some(7), 9).unwrap_err();
         assert_eq!(refused.code, ErrorCode::DuplicateBrokerRegistration);
     }
 }

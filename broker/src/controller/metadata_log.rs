@@ -37,7 +37,6 @@ use crate::metadata::{
     ControllerError, ImageBuilder, MetadataImage, MetadataRecord, QuorumMember, Snapshot, SnapshotId,
     VoterRecords, abort_transaction, encode_batch, is_term_start,
 };
-use crate::peers::PeerError;
 
 /// How far the metadata log is, and who has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -314,12 +313,9 @@ impl<E: Effects> MetadataLog<E> {
         self.quorum.leader()
     }
 
-    /// Take in what another member sends.
-    ///
-    /// # Errors
-    /// What no member sends.
-    pub(super) async fn receive(&self, from: &Identity, frame: Bytes) -> Result<(), PeerError> {
-        self.quorum.receive(from, frame).await
+    /// This node's part in the quorum.
+    pub(super) fn quorum(&self) -> &QuorumRunner<E> {
+        &self.quorum
     }
 
     /// Whether it is time for another snapshot: then the caller takes it.

@@ -13,6 +13,7 @@ mod in_flight;
 mod leader_line;
 mod membership;
 mod metadata_log;
+mod observers;
 mod outboxes;
 pub mod producer_ids;
 mod quorum_runner;
@@ -21,6 +22,7 @@ mod report;
 mod requests;
 mod reused_names;
 mod snapshots;
+mod voters;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +52,7 @@ use crate::config::BrokerConfig;
 use crate::config::memory_plan::BESIDE_SHARE;
 use crate::logging::LineLimit;
 use crate::metadata::decide::{
-    Command, CreatedTopic, Decision, Facts, NewTopic, OwnDirectories, TopicCreation, check_total,
+    Command, CreatedTopic, Decision, Facts, NewTopic, OwnDirectories, RoleChange, TopicCreation, check_total,
 };
 use crate::metadata::{
     ControllerError, ImageBuilder, MetadataDelta, MetadataImage, MetadataRecord, QuorumMember, is_internal,
@@ -88,6 +90,7 @@ pub trait ControllerHost<E: Effects>: Clone + 'static {
 pub struct Controller<E: Effects> {
     effects: E,
     log: MetadataLog<E>,
+    me: Arc<Identity>,
     in_flight: RefCell<InFlight<Waiting>>,
     /// Whoever has it decides next.
     deciding: Mutex<()>,
@@ -102,7 +105,13 @@ pub struct Controller<E: Effects> {
     applied: Notify,
     /// One broker is let in at a time.
     admitting: Mutex<()>,
+    /// For what clients and partitions want, and for heartbeats, which must not wait behind that.
     leader_line: LeaderLine<E>,
+    heartbeat_line: LeaderLine<E>,
+    /// Roles that brokers are to get, by what was heard of them.
+    due_roles: RefCell<BTreeMap<NodeId, RoleChange>>,
+    /// There are some, or a broker has died.
+    has_due_roles: Notify,
     heard: RefCell<Option<Heard>>,
     reports: RefCell<Reports>,
     /// When it is time to look whether a broker should lead again.
@@ -132,7 +141,8 @@ struct Turn<'a> {
     /// With all changes before this one.
     image: Arc<MetadataImage>,
     deciding: MutexGuard<'a, ()>,
-    change: Permit,
+    /// None for what is [`Command::IS_URGENT`].
+    change: Option<Permit>,
 }
 
 /// What is committed and not published yet.
@@ -150,7 +160,8 @@ struct Waiting {
     answer: oneshot::Sender<Result<(), ControllerError>>,
     /// Names that are free when all shards have followed.
     removed: Vec<Arc<str>>,
-    _change: Permit,
+    /// Who has one waits until all shards have followed.
+    change: Option<Permit>,
 }
 
 impl<E: Effects> Controller<E> {
@@ -165,8 +176,9 @@ impl<E: Effects> Controller<E> {
         log: Rc<Log<E>>,
         admitted: Option<Admitted>,
     ) -> anyhow::Result<Rc<Self>> {
-        let leader_line = LeaderLine::new(effects.clone(), Arc::clone(&me));
-        let (log, image, end) = MetadataLog::load(effects.clone(), me, log, admitted).await?;
+        let [leader_line, heartbeat_line] =
+            [(); 2].map(|()| LeaderLine::new(effects.clone(), Arc::clone(&me)));
+        let (log, image, end) = MetadataLog::load(effects.clone(), Arc::clone(&me), log, admitted).await?;
         Ok(Rc::new(Self {
             effects,
             log,
@@ -178,7 +190,11 @@ impl<E: Effects> Controller<E> {
             leads_in: Cell::new(None),
             applied: Notify::new(),
             admitting: Mutex::new(()),
+            me,
             leader_line,
+            heartbeat_line,
+            due_roles: RefCell::default(),
+            has_due_roles: Notify::new(),
             heard: RefCell::default(),
             reports: RefCell::default(),
             settled: RefCell::default(),
@@ -263,7 +279,7 @@ impl<E: Effects> Controller<E> {
     /// # Errors
     /// What no member sends.
     pub async fn receive(&self, from: &Identity, frame: Bytes) -> Result<(), PeerError> {
-        self.log.receive(from, frame).await
+        self.log.quorum().receive(Some(from), frame).await
     }
 
     /// The active controller, as far as is known.
@@ -275,7 +291,9 @@ impl<E: Effects> Controller<E> {
     /// How far the metadata log is.
     #[must_use]
     pub fn log_progress(&self) -> LogProgress {
-        self.log.progress()
+        let mut progress = self.log.progress();
+        progress.learners.extend(self.observers().into_iter().map(|observer| (observer, None)));
+        progress
     }
 
     /// Create topics, each on its own merits; yield what became of them in their order. With `validate_only` nothing is
@@ -290,7 +308,7 @@ impl<E: Effects> Controller<E> {
         let count = topics.len();
         let refused = |error: ControllerError| vec![Err(error); count];
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let turn = match self.turn(host, deadline, &names).await {
+        let turn = match self.turn(host, deadline, &names, false).await {
             Ok(turn) => turn,
             Err(error) => return refused(error),
         };
@@ -325,7 +343,8 @@ impl<E: Effects> Controller<E> {
         validate_only: bool,
         deadline: Option<Monotonic>,
     ) -> Result<C::Outcome, ControllerError> {
-        let turn = self.turn(host, deadline, &[]).await?;
+        let turn =
+            self.turn(host, deadline, &[], C::IS_URGENT && !planted(Mutant::FailsOverBehindQueue)).await?;
         let (outcome, records) = match command.decide(&turn.image, &self.facts(host, &turn.image)) {
             Ok(decision) if validate_only => (Ok(decision.outcome), Vec::new()),
             Ok(decision) => (Ok(decision.outcome), decision.records),
@@ -342,11 +361,12 @@ impl<E: Effects> Controller<E> {
         host: &H,
         deadline: Option<Monotonic>,
         names: &[&str],
+        is_urgent: bool,
     ) -> Result<Turn<'_>, ControllerError> {
         let turn = async {
             self.leading().await?;
             loop {
-                let change = self.changes.acquire(1).await;
+                let change = if is_urgent { None } else { Some(self.changes.acquire(1).await) };
                 let deciding = self.deciding.lock().await;
                 if !names.iter().any(|name| self.going.borrow().contains(*name)) {
                     let image = Arc::clone(self.in_flight.borrow().newest());
@@ -430,7 +450,7 @@ impl<E: Effects> Controller<E> {
             let removed = removed_names(&turn.image, &records);
             self.going.borrow_mut().extend(removed.iter().cloned());
             let (sender, answer) = oneshot::channel();
-            let waiting = Waiting { answer: sender, removed, _change: turn.change };
+            let waiting = Waiting { answer: sender, removed, change: turn.change };
             in_flight.push(Proposed { end, image, records, waiting });
             answer
         };
@@ -472,6 +492,7 @@ impl<E: Effects> Controller<E> {
             self.note_published();
             self.take_snapshot_if_due(&host);
             match waiting {
+                Some(waiting) if waiting.change.is_none() => self.answer(waiting, Ok(())),
                 Some(waiting) => {
                     let controller = Rc::clone(&self);
                     host.effects().spawn(async move {
@@ -507,6 +528,7 @@ impl<E: Effects> Controller<E> {
             Decided::Standing(Standing { role, term }) => {
                 // Whoever waits for a former leader's answer asks the next one.
                 self.leader_line.end();
+                self.heartbeat_line.end();
                 let leads_in = (role == Role::Leader).then_some(term);
                 if let Some(former) =
                     self.leads_in.replace(leads_in).filter(|former| Some(*former) != leads_in)

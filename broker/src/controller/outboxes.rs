@@ -22,7 +22,7 @@ use crate::peers::{PeerError, dial};
 const WAITING_MAX: usize = 256;
 
 /// The pause after a member could not be reached; it doubles up to the second one.
-const REDIAL_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
+const REDIAL_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
 
 /// One for each member that has an endpoint. Lives on shard 0.
 pub(super) struct Outboxes<E: Effects> {

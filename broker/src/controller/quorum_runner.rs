@@ -11,12 +11,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use model::{LeaderEpoch, NodeId, Offset, RecordBatch};
 use replication::MalformedFrame;
 use replication::link::{self, Identity, LinkError};
@@ -88,6 +89,10 @@ pub(super) struct QuorumRunner<E: Effects> {
     decided: RefCell<VecDeque<Decided>>,
     /// Another node that leads or has led, and when it was last heard.
     leader_heard: Cell<Option<(NodeId, Monotonic)>>,
+    /// When the leader's word last came, from itself or passed on.
+    led_at: Cell<Monotonic>,
+    /// It was passed on: the leader does not know of this node, and is told nothing.
+    is_relayed: Cell<bool>,
     has_failed: Cell<bool>,
     /// The role, `decided` or `has_failed` may have changed.
     progress: Notify,
@@ -177,6 +182,8 @@ impl<E: Effects> QuorumRunner<E> {
             has_with_snapshot: Notify::new(),
             decided: RefCell::default(),
             leader_heard: Cell::default(),
+            led_at: Cell::new(Monotonic(0)),
+            is_relayed: Cell::new(false),
             has_failed: Cell::new(false),
             progress: Notify::new(),
         });
@@ -229,14 +236,14 @@ impl<E: Effects> QuorumRunner<E> {
             && VoterId::of(self.me.directory) == members.voters.first().copied()
     }
 
-    /// Take in what another member sends.
+    /// Take in what another member sends; without one, what a relay passes on.
     ///
     /// # Errors
     /// [`PeerError`]: what no member sends, or a part of a snapshot.
-    pub(super) async fn receive(&self, from: &Identity, frame: Bytes) -> Result<(), PeerError> {
+    pub(super) async fn receive(&self, from: Option<&Identity>, frame: Bytes) -> Result<(), PeerError> {
         let (header, body) = link::open(frame).map_err(LinkError::from)?;
         let message = Message::decode(header).map_err(LinkError::from)?;
-        if Some(message.from()) != VoterId::of(from.directory) {
+        if from.is_some_and(|from| Some(message.from()) != VoterId::of(from.directory)) {
             return Err(LinkError::Malformed(MalformedFrame("a message of another member")).into());
         }
         if let Some(checkpoint) = message.checkpoint() {
@@ -246,13 +253,15 @@ impl<E: Effects> QuorumRunner<E> {
         let sender = message.from();
         let stepped = self.quorum.borrow_mut().step(message);
         if self.quorum.borrow().leader() == Some(sender) {
-            self.leader_heard.set(Some((from.node_id, self.effects.clock().now())));
+            self.led_at.set(self.effects.clock().now());
+            self.leader_heard.set(from.map(|from| (from.node_id, self.led_at.get())));
         }
+        self.is_relayed.set(from.is_none());
         match stepped {
             Ok(()) => {}
             Err(error @ QuorumError::LostLog { .. }) => self.fail(&error),
             Err(error) => {
-                tracing::debug!(node = %from.node_id, %error, "a message of the quorum was refused")
+                tracing::debug!(%sender, %error, "a message of the quorum was refused")
             }
         }
         self.act();
@@ -458,6 +467,9 @@ impl<E: Effects> QuorumRunner<E> {
     }
 
     fn send(&self, message: Message) {
+        if self.is_relayed.get() && !self.quorum.borrow().members().voters.contains(&message.from()) {
+            return;
+        }
         if message.checkpoint().is_none() {
             self.outboxes.send(message.to(), link::seal(&message.encode()));
         } else {
@@ -485,12 +497,37 @@ impl<E: Effects> QuorumRunner<E> {
     }
 
     async fn send_snapshot(&self, message: &Message) -> anyhow::Result<()> {
-        let index = message.checkpoint().map_or(0, |checkpoint| checkpoint.index);
-        let (id, file) = self.snapshots.read(index).await?;
-        let mut end = BytesMut::with_capacity(size_of::<i64>());
-        end.put_i64(id.end.0);
-        let parts = vec![link::seal(&message.encode()), end.freeze(), file.into()];
-        Ok(self.outboxes.send_apart(message.to(), parts).await?)
+        Ok(self.outboxes.send_apart(message.to(), self.frame_of(message).await?).await?)
+    }
+
+    /// A message as it is sent, with its snapshot if it has one.
+    async fn frame_of(&self, message: &Message) -> anyhow::Result<Vec<Bytes>> {
+        let mut parts = vec![link::seal(&message.encode())];
+        if let Some(checkpoint) = message.checkpoint() {
+            let (id, file) = self.snapshots.read(checkpoint.index).await?;
+            parts.extend([Bytes::copy_from_slice(&id.end.0.to_be_bytes()), file.into()]);
+        }
+        Ok(parts)
+    }
+
+    /// The frame for an observer that has everything up to `index`, when there is more or a quarter of its `patience` is over. `None` if
+    /// this node has not heard of a leader for all of it.
+    pub(super) async fn relay(&self, to: VoterId, index: u64, patience: Duration) -> Option<Vec<Bytes>> {
+        let clock = self.effects.clock();
+        let more = pin!(async {
+            while self.committed.get().index <= index {
+                self.progress.notified().await;
+            }
+        });
+        clock.finish_by(clock.now() + patience / 4, more).await;
+        let is_led = self.standing().role == Role::Leader || clock.now() < self.led_at.get() + patience;
+        let message = self.quorum.borrow().relay(to, index).filter(|_| is_led && !self.has_failed())?;
+        self.frame_of(&message).await.ok()
+    }
+
+    /// The last entry that is known to be committed.
+    pub(super) fn commit_index(&self) -> u64 {
+        self.quorum.borrow().commit_index()
     }
 
     /// Give the entries of a write their places in the log.

@@ -9,6 +9,18 @@ pub(super) fn report(before: &MetadataImage, record: &MetadataRecord) {
         MetadataRecord::Partition { topic_id, partition, image } => match before.topic_by_id(*topic_id) {
             Some(topic) if topic.has_partition(*partition) => {
                 let (leader, epoch) = (image.leader.0, image.leader_epoch.0);
+                if topic
+                    .partition(*partition)
+                    .is_some_and(|before| before.unclean_epoch != image.unclean_epoch)
+                {
+                    tracing::warn!(
+                        topic = &*topic.name,
+                        partition = partition.0,
+                        leader,
+                        epoch,
+                        "unclean election: acknowledged records may be lost"
+                    );
+                }
                 tracing::debug!(topic = &*topic.name, partition = partition.0, leader, epoch, isr = ?image.isr, "partition changed");
             }
             Some(topic) => tracing::info!(topic = &*topic.name, partition = partition.0, "partition added"),
@@ -38,6 +50,7 @@ pub(super) fn report(before: &MetadataImage, record: &MetadataRecord) {
             );
         }
         MetadataRecord::RemoveBroker { id, .. } => tracing::info!(broker = id.0, "broker removed"),
+        MetadataRecord::Feature { name, level } => tracing::info!(feature = name, level, "feature updated"),
         MetadataRecord::ProducerIds { .. } => {}
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
+use super::leader_line::LeaderLine;
 use super::{Controller, ControllerHost};
 use crate::metadata::ControllerError;
 
@@ -25,14 +26,32 @@ pub enum Asked {
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// The pause after an active controller did not answer, or was none any more.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(50);
+/// How long a heartbeat waits.
+const HEARTBEAT_PATIENCE: Duration = Duration::from_secs(2);
 
 impl<E: Effects> Controller<E> {
     /// Ask the active controller, whoever that is; again if it is lost in the midst of that, as Kafka does.
     pub async fn ask(&self, request: LeaderRequest, body: Bytes) -> Asked {
         let clock = self.effects.clock();
-        let asked = clock.finish_by(clock.now() + PATIENCE, pin!(self.ask_leader(request, body))).await;
+        let (line, is_heartbeat) =
+            (self.line_for(&request), matches!(request, LeaderRequest::Heartbeat { .. }));
+        let patience = if is_heartbeat { HEARTBEAT_PATIENCE } else { PATIENCE };
+        let asked = clock.finish_by(clock.now() + patience, pin!(self.ask_leader(request, body))).await;
+        if asked.is_none() && is_heartbeat {
+            // Behind a link that was cut a new connection is there long before an old one tries again.
+            line.end();
+            self.leader_line.end();
+        }
         asked.unwrap_or(Asked::Nowhere)
+    }
+
+    const fn line_for(&self, request: &LeaderRequest) -> &LeaderLine<E> {
+        if matches!(request, LeaderRequest::Heartbeat { .. }) {
+            &self.heartbeat_line
+        } else {
+            &self.leader_line
+        }
     }
 
     async fn ask_leader(&self, request: LeaderRequest, body: Bytes) -> Asked {
@@ -42,7 +61,7 @@ impl<E: Effects> Controller<E> {
                 return Asked::Here;
             }
             if let Some(leader) = self.leader() {
-                match self.leader_line.ask(leader, request.clone(), body.clone()).await {
+                match self.line_for(&request).ask(leader, request.clone(), body.clone()).await {
                     Ok((LeaderReply::NotController, _)) => {}
                     Ok((reply, response)) => {
                         if let LeaderReply::Response { metadata_end } = reply {
@@ -73,7 +92,7 @@ impl<E: Effects> Controller<E> {
                 self.register(host, registration).await.map(|epoch| LeaderReply::Registered { epoch })
             }
             LeaderRequest::Heartbeat { heartbeat } => {
-                self.hear(host, heartbeat).await.map(|role| LeaderReply::Heard { role })
+                self.hear(host, heartbeat).map(|role| LeaderReply::Heard { role })
             }
             LeaderRequest::Alter { leader, epoch, alterations } => {
                 self.alter(host, leader, epoch, alterations).await.map(|()| LeaderReply::Decided)
@@ -81,10 +100,10 @@ impl<E: Effects> Controller<E> {
             LeaderRequest::Report { reports } => {
                 self.recover(host, reports).await.map(|()| LeaderReply::Decided)
             }
-            LeaderRequest::Readdress { directory, host: name, port } => {
-                self.readdress(host, directory, (name, port)).await.map(|()| LeaderReply::Decided)
+            LeaderRequest::Readdress { node, directory, host: name, port } => {
+                self.readdress(host, node, directory, (name, port)).await.map(|()| LeaderReply::Decided)
             }
-            LeaderRequest::Client { .. } => Ok(LeaderReply::NotController),
+            LeaderRequest::Client { .. } | LeaderRequest::Observe { .. } => Ok(LeaderReply::NotController),
         };
         answered.unwrap_or_else(|ControllerError { code, message: reason }| match code {
             net::protocol::ErrorCode::NotController => LeaderReply::NotController,

@@ -1,7 +1,8 @@
-//! The follower's end of lanes: one to each broker that leads partitions of this shard, for as long as it does.
+//! The follower's end of lanes: one to each broker that leads partitions of this shard, for as long as it does. Replicas that are not in sync have
+//! another one, so that no acknowledgement waits behind what they lack; and those that are throttled a third.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -21,12 +22,14 @@ use storage::AppendError;
 use super::connection::{PING_INTERVAL, receive};
 use super::{Dial, LaneEnd};
 use crate::peers::PeerConnection;
-use crate::replicas::{Changes, Partition, ReplicaManager};
+use crate::replicas::{Changes, Partition, ReplicaManager, Throttle};
 
 /// Bytes of record batches that may be on their way to a shard over one lane, or wait there to be appended: this part of the shard's
 /// memory, within these bounds.
 const ROOM_SHARE: usize = 64;
 const ROOM_BYTES: RangeInclusive<u32> = 256 << 10..=4 << 20;
+/// The same for replicas that are not in sync.
+const CATCH_UP_ROOM_BYTES: u32 = 512 << 10;
 
 /// The pause before a leader is dialled again; each is twice the one before, until a lane has held for longer than the longest.
 const REDIAL_PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -38,47 +41,79 @@ const ATTACH_PAUSE: Duration = Duration::from_millis(20);
 /// The same for one whose log takes nothing: its disk may be full.
 const APPEND_PAUSE: Duration = Duration::from_secs(1);
 
+/// Which lane a partition is copied on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    leader: NodeId,
+    is_in_sync: bool,
+    is_throttled_there: bool,
+    is_throttled_here: bool,
+}
+
+/// One stay of a partition on a lane, in one epoch. What was sent for another does not go on where its log ends.
+type Stay = (u64, LeaderEpoch);
+
 /// Have the partitions of a shard follow their leaders until the broker stops.
 pub async fn follow<E: Effects, D: Dial<E>>(replicas: Rc<ReplicaManager<E>>, dial: Rc<D>) {
-    let mut lanes: BTreeMap<NodeId, Rc<Lane<E, D>>> = BTreeMap::new();
-    let mut leaders: BTreeMap<PartitionKey, NodeId> = BTreeMap::new();
+    let mut lanes: BTreeMap<Route, Rc<Lane<E, D>>> = BTreeMap::new();
+    let mut routes: BTreeMap<PartitionKey, Route> = BTreeMap::new();
+    let mut turn = 0;
     while !replicas.is_stopping() {
+        turn += 1;
         for key in replicas.roles.next().await {
-            let partition = replicas.hosted(key.topic, key.partition);
-            let leader = partition.and_then(|partition| partition.followed()).map(|(leader, _)| leader);
-            let former = match leader {
-                Some(leader) => leaders.insert(key, leader),
-                None => leaders.remove(&key),
+            let route = route_of(&replicas, key);
+            let former = match route {
+                Some(route) => routes.insert(key, route),
+                None => routes.remove(&key),
             };
-            if let Some(former) = former.filter(|former| Some(*former) != leader) {
+            if let Some(former) = former.filter(|former| Some(*former) != route) {
                 lanes[&former].drop_partition(key);
             }
-            if let Some(leader) = leader {
-                let begin = || Lane::begin(&replicas, &dial, leader);
-                lanes.entry(leader).or_insert_with(begin).add_partition(key);
+            if let Some(route) = route {
+                lanes
+                    .entry(route)
+                    .or_insert_with(|| Lane::begin(&replicas, &dial, route))
+                    .add_partition(key, turn);
             }
         }
     }
     lanes.values().for_each(|lane| lane.changes.close());
 }
 
+fn route_of<E: Effects>(replicas: &ReplicaManager<E>, key: PartitionKey) -> Option<Route> {
+    let partition = replicas.hosted(key.topic, key.partition)?;
+    let ((leader, _), is_in_sync) = (partition.followed()?, partition.is_in_sync());
+    let image = replicas.image();
+    let config =
+        image.topic_by_id(key.topic).filter(|_| !is_in_sync).map(|topic| replicas.topic_config(topic));
+    Some(Route {
+        leader,
+        is_in_sync,
+        is_throttled_there: config
+            .as_ref()
+            .is_some_and(|it| it.throttled_leaders.contains(key.partition, leader)),
+        is_throttled_here: config
+            .is_some_and(|it| it.throttled_followers.contains(key.partition, replicas.node)),
+    })
+}
+
 /// A lane to one leader, connected or not.
 struct Lane<E: Effects, D> {
     replicas: Rc<ReplicaManager<E>>,
     dial: Rc<D>,
-    leader: NodeId,
-    /// What follows that leader.
-    partitions: RefCell<BTreeSet<PartitionKey>>,
+    route: Route,
+    /// What is copied on it, and since which turn of [`follow`].
+    partitions: RefCell<BTreeMap<PartitionKey, u64>>,
     /// What there is something new of.
     changes: Rc<Changes>,
 }
 
 impl<E: Effects, D: Dial<E>> Lane<E, D> {
-    fn begin(replicas: &Rc<ReplicaManager<E>>, dial: &Rc<D>, leader: NodeId) -> Rc<Self> {
+    fn begin(replicas: &Rc<ReplicaManager<E>>, dial: &Rc<D>, route: Route) -> Rc<Self> {
         let lane = Rc::new(Self {
             replicas: Rc::clone(replicas),
             dial: Rc::clone(dial),
-            leader,
+            route,
             partitions: RefCell::default(),
             changes: Rc::default(),
         });
@@ -86,8 +121,8 @@ impl<E: Effects, D: Dial<E>> Lane<E, D> {
         lane
     }
 
-    fn add_partition(&self, key: PartitionKey) {
-        self.partitions.borrow_mut().insert(key);
+    fn add_partition(&self, key: PartitionKey, turn: u64) {
+        self.partitions.borrow_mut().entry(key).or_insert(turn);
         self.changes.note(key);
     }
 
@@ -100,31 +135,34 @@ impl<E: Effects, D: Dial<E>> Lane<E, D> {
     async fn run(self: Rc<Self>) {
         let clock = self.replicas.effects().clock().clone();
         let mut pause = REDIAL_PAUSE_MIN;
+        let mut state = None;
+        let mut note = |is_connected| {
+            self.replicas.stats.note_lane(mem::replace(&mut state, is_connected), is_connected)
+        };
         while !self.changes.is_closed() {
-            let stats = &self.replicas.stats;
             if self.partitions.borrow().is_empty() {
-                stats.note_lane(self.leader, None);
+                note(None);
                 pause = REDIAL_PAUSE_MIN;
                 self.changes.next().await;
                 continue;
             }
-            stats.note_lane(self.leader, Some(false));
+            note(Some(false));
             let began = clock.now();
-            let ended = match self.dial.dial(self.leader).await {
+            let ended = match self.dial.dial(self.route.leader).await {
                 Ok(connection) => {
-                    stats.note_lane(self.leader, Some(true));
+                    note(Some(true));
                     Follower::run(&self, connection).await
                 }
                 Err(error) => error.into(),
             };
-            stats.note_lane(self.leader, Some(false));
+            note(Some(false));
             if self.changes.is_closed() || self.partitions.borrow().is_empty() {
                 continue;
             }
             if pause == REDIAL_PAUSE_MIN {
-                tracing::info!(leader = %self.leader, reason = %ended, "the lane from a leader has ended, which is dialled again");
+                tracing::info!(leader = %self.route.leader, reason = %ended, "the lane from a leader has ended, which is dialled again");
             } else {
-                tracing::debug!(leader = %self.leader, reason = %ended, "the leader cannot be followed yet");
+                tracing::debug!(leader = %self.route.leader, reason = %ended, "the leader cannot be followed yet");
             }
             if clock.now() >= began + REDIAL_PAUSE_MAX {
                 pause = REDIAL_PAUSE_MIN;
@@ -134,11 +172,16 @@ impl<E: Effects, D: Dial<E>> Lane<E, D> {
         }
     }
 
-    /// A partition that follows this leader, and in which epoch.
-    fn followed(&self, key: PartitionKey) -> Option<(Rc<Partition<E>>, LeaderEpoch)> {
+    /// A partition that is copied on this lane.
+    fn followed(&self, key: PartitionKey) -> Option<(Rc<Partition<E>>, Stay)> {
         let partition = self.replicas.hosted(key.topic, key.partition)?;
-        let (leader, epoch) = partition.followed()?;
-        (leader == self.leader).then_some((partition, epoch))
+        let ((leader, epoch), turn) = (partition.followed()?, *self.partitions.borrow().get(&key)?);
+        (leader == self.route.leader).then_some((partition, (turn, epoch)))
+    }
+
+    /// The same, if that stay goes on.
+    fn staying(&self, key: PartitionKey, stay: Option<Stay>) -> Option<Rc<Partition<E>>> {
+        self.followed(key).filter(|(_, current)| Some(*current) == stay).map(|(partition, _)| partition)
     }
 }
 
@@ -147,12 +190,12 @@ struct Follower<'a, E: Effects, D: Dial<E>> {
     lane: &'a Lane<E, D>,
     connection: PeerConnection<E, D::Transport>,
     receiver: RefCell<Receiver>,
-    /// In which epoch each partition was attached.
-    attached: RefCell<BTreeMap<PartitionKey, LeaderEpoch>>,
+    /// For which stay each partition was attached, and where its leader knows its log to start.
+    attached: RefCell<BTreeMap<PartitionKey, (Stay, Offset)>>,
     /// Frames that wait to be sent.
     answers: RefCell<Vec<FollowerFrame>>,
     /// What the leader does not lead yet, or what could not take its records: in which epoch, and when to begin anew.
-    refused: RefCell<BTreeMap<PartitionKey, (LeaderEpoch, Monotonic)>>,
+    refused: RefCell<BTreeMap<PartitionKey, (Stay, Monotonic)>>,
     /// Logs of which the leader has deleted the beginning.
     deleted: RefCell<BTreeMap<PartitionKey, Offset>>,
     /// There is something in one of these two.
@@ -164,6 +207,8 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
     async fn run(lane: &'a Lane<E, D>, connection: PeerConnection<E, D::Transport>) -> LaneEnd {
         let share = lane.replicas.config().memory_per_shard_bytes() / ROOM_SHARE;
         let room = u32::try_from(share).unwrap_or(u32::MAX).clamp(*ROOM_BYTES.start(), *ROOM_BYTES.end());
+        // What is written at once holds up the writes of others.
+        let room = if lane.route.is_in_sync { room } else { room.min(CATCH_UP_ROOM_BYTES) };
         let follower = Self {
             lane,
             connection,
@@ -174,9 +219,13 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             deleted: RefCell::default(),
             upkeep: Notify::new(),
         };
-        let greeting = Greeting { broker_epoch: lane.dial.broker_epoch(), room };
+        let greeting = Greeting {
+            broker_epoch: lane.dial.broker_epoch(),
+            room,
+            is_throttled: lane.route.is_throttled_there,
+        };
         let all = lane.partitions.borrow().clone();
-        all.into_iter().for_each(|key| lane.changes.note(key));
+        all.into_keys().for_each(|key| lane.changes.note(key));
         let talk = select(Box::pin(follower.hear()), Box::pin(follower.speak(greeting)));
         let upkeep = join3(follower.attach_again(), follower.delete(), follower.ping());
         let ended = select(talk, Box::pin(upkeep)).await;
@@ -198,9 +247,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             let mut frames = mem::take(&mut *self.answers.borrow_mut());
             frames.extend(changed.into_iter().filter_map(|key| self.look_at(key)));
             frames.extend(self.receiver.borrow_mut().take_progress());
-            for frame in frames {
-                self.connection.send(vec![encode(&frame)]).await?;
-            }
+            self.connection.send_all(frames.iter().map(|frame| vec![encode(frame)])).await?;
         }
         Ok(())
     }
@@ -208,44 +255,53 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
     /// Attach or detach a partition if that is due; else note how far it is.
     fn look_at(&self, key: PartitionKey) -> Option<FollowerFrame> {
         let (mut receiver, mut attached) = (self.receiver.borrow_mut(), self.attached.borrow_mut());
-        let Some((partition, epoch)) = self.lane.followed(key) else {
+        let Some((partition, stay)) = self.lane.followed(key) else {
             attached.remove(&key)?;
             return receiver.detach(key);
         };
-        if attached.get(&key) == Some(&epoch) {
-            if let Some((log_end, durable_end)) = partition.follower_progress() {
-                receiver.moved(key, log_end, durable_end);
-            }
-            return None;
+        let log_start = partition.log.log_start_offset();
+        if let Some((_, told)) = attached.get_mut(&key).filter(|(attached, _)| *attached == stay) {
+            let (log_end, durable_end) = partition.follower_progress()?;
+            receiver.moved(key, log_end, durable_end);
+            return (mem::replace(told, log_start) != log_start)
+                .then_some(FollowerFrame::Deleted { key, log_start });
         }
         if partition.is_being_cut() {
             // For a former leader. The end of the cut is another change.
             attached.remove(&key)?;
             return receiver.detach(key);
         }
-        if self.refused.borrow().get(&key).is_some_and(|(refused, _)| *refused == epoch) {
+        if self.refused.borrow().get(&key).is_some_and(|(refused, _)| *refused == stay) {
             return None;
         }
         partition.watch(&self.lane.changes);
-        attached.insert(key, epoch);
-        Some(receiver.attach(key, epoch, partition.extent()))
+        attached.insert(key, (stay, log_start));
+        Some(receiver.attach(key, stay.1, partition.extent()))
     }
 
     /// Take in what the leader says.
     async fn hear(&self) -> Result<(), LaneEnd> {
         loop {
             let (frame, batches) = decode(receive(self.lane.replicas.effects(), &self.connection).await?)?;
+            if self.lane.route.is_throttled_here && !batches.is_empty() {
+                let replicas = &self.lane.replicas;
+                replicas.effects().clock().sleep(replicas.charge(Throttle::Follower, batches.len())).await;
+            }
             let received = self.receiver.borrow_mut().receive(frame, batches)?;
-            for (key, received) in received {
-                self.take(key, received).await?;
+            let stays: Vec<_> = received
+                .iter()
+                .map(|(key, _)| self.attached.borrow().get(key).map(|(stay, _)| *stay))
+                .collect();
+            for ((key, received), stay) in received.into_iter().zip(stays) {
+                self.take(key, stay, received).await?;
             }
         }
     }
 
-    async fn take(&self, key: PartitionKey, received: Received) -> Result<(), LaneEnd> {
+    async fn take(&self, key: PartitionKey, stay: Option<Stay>, received: Received) -> Result<(), LaneEnd> {
         match received {
             Received::Attached(input, watermarks) => {
-                let Some((partition, _)) = self.lane.followed(key) else { return Ok(()) };
+                let Some(partition) = self.lane.staying(key, stay) else { return Ok(()) };
                 match partition.hear(input) {
                     Ok(()) => self.take_watermarks(&partition, watermarks),
                     Err(error) => {
@@ -256,7 +312,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             }
             Received::Records(batches, watermarks) => {
                 let bytes = u32::try_from(batches.len()).unwrap_or(u32::MAX);
-                let appended = self.append(key, batches).await;
+                let appended = self.append(key, stay, batches).await;
                 self.receiver.borrow_mut().stored(bytes);
                 // Has the leader hear of the room.
                 self.lane.changes.note(key);
@@ -265,7 +321,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 }
             }
             Received::Watermarks(watermarks) => {
-                if let Some((partition, _)) = self.lane.followed(key) {
+                if let Some(partition) = self.lane.staying(key, stay) {
                     self.take_watermarks(&partition, watermarks);
                 }
             }
@@ -278,7 +334,12 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
     }
 
     /// Append whole batches as there is memory for them, unless the partition follows another leader by now.
-    async fn append(&self, key: PartitionKey, batches: Bytes) -> Result<Option<Rc<Partition<E>>>, LaneEnd> {
+    async fn append(
+        &self,
+        key: PartitionKey,
+        stay: Option<Stay>,
+        batches: Bytes,
+    ) -> Result<Option<Rc<Partition<E>>>, LaneEnd> {
         let replicas = &self.lane.replicas;
         let sizes: Vec<usize> =
             model::batches(&batches).map_while(Result::ok).map(|batch| batch.size()).collect();
@@ -294,7 +355,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let (mut sizes, mut rest) = (&sizes[..], batches);
         loop {
             let count = turn.admitted(sizes.iter().copied()).await;
-            let Some((partition, epoch)) = self.lane.followed(key) else { return Ok(None) };
+            let Some(partition) = self.lane.staying(key, stay) else { return Ok(None) };
             if partition.follower_progress().is_none() {
                 return Ok(None);
             }
@@ -302,7 +363,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             sizes = &sizes[count..];
             let wanted = model::batches(&some).map_while(Result::ok).last().map(|last| last.next_offset());
             let now_ms = replicas.effects().clock().unix_ms();
-            match partition.log.append_as_follower(&some, epoch, now_ms) {
+            match partition.log.append_as_follower(&some, partition.leader_epoch(), now_ms) {
                 Ok(end) => {
                     partition.appended();
                     if Some(end) != wanted {
@@ -341,10 +402,10 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
 
     /// Begin anew with a partition, after a pause.
     fn attach_later(&self, key: PartitionKey, pause: Duration) {
-        let Some(epoch) = self.attached.borrow_mut().remove(&key) else { return };
+        let Some((stay, _)) = self.attached.borrow_mut().remove(&key) else { return };
         self.answers.borrow_mut().extend(self.receiver.borrow_mut().detach(key));
         let now = self.lane.replicas.effects().clock().now();
-        self.refused.borrow_mut().insert(key, (epoch, now + pause));
+        self.refused.borrow_mut().insert(key, (stay, now + pause));
         self.upkeep.notify_all();
         self.lane.changes.note(key);
     }
@@ -355,7 +416,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         loop {
             clock.sleep(PING_INTERVAL).await;
             self.answers.borrow_mut().push(FollowerFrame::Progress { room: 0, acked: Vec::new() });
-            let any = self.lane.partitions.borrow().first().copied();
+            let any = self.lane.partitions.borrow().keys().next().copied();
             any.into_iter().for_each(|key| self.lane.changes.note(key));
         }
     }

@@ -3,22 +3,24 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::mem;
+use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::{Either, FutureExt, join_all, select};
-use replication::lane::{FollowerFrame, Greeting, LeaderFrame, PartitionKey, Piece, Sender, decode, encode};
+use replication::lane::{
+    FollowerFrame, Greeting, LeaderFrame, PartitionKey, Piece, Read, Sender, decode, encode,
+};
 use replication::{Input, MalformedFrame};
-use runtime::Effects;
 use runtime::sync::Notify;
+use runtime::{Clock, Effects};
 
 use super::LaneEnd;
 use super::connection::receive;
 use crate::mesh::calls::{Callee, Calls};
 use crate::mesh::placement::Placement;
 use crate::peers::PeerConnection;
-use crate::replicas::{Attach, Batches, LaneId, News, ReplicaManager};
+use crate::replicas::{Attach, Batches, LaneId, News, ReplicaManager, Throttle};
 use crate::transport::Transport;
 
 /// Room that a follower may offer: records that are on their way are kept in memory here.
@@ -26,6 +28,8 @@ const ROOM_BYTES_MAX: u32 = 64 << 20;
 
 /// Bytes of records in one frame; one batch more where the last is larger.
 const FRAME_BYTES: usize = 1 << 20;
+/// Logs that are read for one frame.
+const READS_MAX: usize = 256;
 
 /// A shard whose partitions are copied to other brokers.
 pub trait Replicates: Callee {
@@ -45,7 +49,7 @@ pub async fn lead<T: Replicates, C: Transport<T::Effects>>(
     connection: &PeerConnection<T::Effects, C>,
 ) -> LaneEnd {
     match greeted(shard.replicas().effects(), connection).await {
-        Ok(sender) => lead_greeted(shard, connection, sender).await,
+        Ok(greeting) => lead_greeted(shard, connection, greeting).await,
         Err(ended) => ended,
     }
 }
@@ -53,25 +57,26 @@ pub async fn lead<T: Replicates, C: Transport<T::Effects>>(
 async fn greeted<E: Effects, C: Transport<E>>(
     effects: &E,
     connection: &PeerConnection<E, C>,
-) -> Result<Sender, LaneEnd> {
-    let Greeting { broker_epoch, room } = decode(receive(effects, connection).await?)?.0;
-    if room > ROOM_BYTES_MAX {
+) -> Result<Greeting, LaneEnd> {
+    let greeting: Greeting = decode(receive(effects, connection).await?)?.0;
+    if greeting.room > ROOM_BYTES_MAX {
         return Err(MalformedFrame("more room than a follower has").into());
     }
-    Ok(Sender::new(connection.peer().node_id, broker_epoch, room))
+    Ok(greeting)
 }
 
 async fn lead_greeted<T: Replicates, C: Transport<T::Effects>>(
     shard: &Rc<T>,
     connection: &PeerConnection<T::Effects, C>,
-    sender: Sender,
+    Greeting { broker_epoch, room, is_throttled }: Greeting,
 ) -> LaneEnd {
     let lane = (shard.calls().index(), shard.replicas().next_lane());
     let lead = Lead {
         shard: Rc::clone(shard),
         connection,
         lane,
-        sender: RefCell::new(sender),
+        sender: RefCell::new(Sender::new(connection.peer().node_id, broker_epoch, room)),
+        is_throttled,
         answers: RefCell::default(),
         wake: Notify::new(),
         is_woken: Cell::new(false),
@@ -100,6 +105,7 @@ struct Lead<'a, T: Replicates, C> {
     connection: &'a PeerConnection<T::Effects, C>,
     lane: LaneId,
     sender: RefCell<Sender>,
+    is_throttled: bool,
     /// Frames that wait to be sent.
     answers: RefCell<Vec<LeaderFrame>>,
     wake: Notify,
@@ -127,6 +133,15 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                     let inputs = self.sender.borrow_mut().progress(room, &acked)?;
                     self.hand_out(inputs).await;
                     self.wake();
+                }
+                FollowerFrame::Deleted { key, log_start } => {
+                    let follower = self.connection.peer().node_id;
+                    self.tell(key, move |replicas, _| {
+                        replicas
+                            .hosted(key.topic, key.partition)
+                            .inspect(|it| it.note_follower_start(follower, log_start));
+                    })
+                    .await;
                 }
                 FollowerFrame::Detach { handle } => {
                     let detached = self.sender.borrow_mut().detach(handle);
@@ -198,51 +213,66 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
 
     /// Send what there is to send, for as long as there is something.
     async fn speak(&self) -> Result<Infallible, LaneEnd> {
+        let replicas = self.shard.replicas();
+        let (clock, mut throttled_until) = (replicas.effects().clock(), None);
         loop {
             self.is_woken.set(false);
-            let (pieces, batches) = self.gather().await;
+            throttled_until = throttled_until.filter(|until| clock.now() < *until);
+            let (pieces, batches) =
+                if throttled_until.is_none() { self.gather().await } else { Default::default() };
+            let mut frames = Vec::new();
             if !pieces.is_empty() {
-                let header = encode(&LeaderFrame::Records(pieces));
-                self.connection.send([vec![header], batches].concat()).await?;
+                let bytes = batches.iter().map(Bytes::len).sum();
+                throttled_until =
+                    self.is_throttled.then(|| clock.now() + replicas.charge(Throttle::Leader, bytes));
+                frames.push([vec![encode(&LeaderFrame::Records(pieces))], batches].concat());
             }
             // Behind the records: a follower believes no high watermark beyond the end of its log.
-            let mut frames = mem::take(&mut *self.answers.borrow_mut());
-            frames.extend(self.sender.borrow_mut().take_watermarks());
-            for frame in frames {
-                self.connection.send(vec![encode(&frame)]).await?;
-            }
-            while !self.is_woken.get() {
-                self.wake.notified().await;
+            let words = self.answers.take().into_iter().chain(self.sender.borrow_mut().take_watermarks());
+            frames.extend(words.map(|frame| vec![encode(&frame)]));
+            self.connection.send_all(frames).await?;
+            let woken = pin!(async {
+                while !self.is_woken.get() {
+                    self.wake.notified().await;
+                }
+            });
+            match throttled_until {
+                Some(until) => drop(clock.finish_by(until, woken).await),
+                None => woken.await,
             }
         }
     }
 
-    /// Read, log by log, what fits into a frame.
+    /// Read what fits into a frame, with one call to each shard that has something.
     async fn gather(&self) -> (Vec<Piece>, Vec<Bytes>) {
-        let (mut pieces, mut batches, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while bytes < FRAME_BYTES {
-            let Some(read) = self.sender.borrow_mut().next_read() else { return (pieces, batches) };
-            let room = usize::try_from(read.bytes_max).unwrap_or(usize::MAX).min(FRAME_BYTES - bytes);
-            let found = Calls::call(&self.shard, self.owner(read.key), move |shard: Rc<T>| {
-                Rc::clone(shard.replicas()).read_for_follower(read, room)
+        let (mut pieces, mut batches, mut postponed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut reads = self.sender.borrow_mut().next_reads(READS_MAX);
+        let mut room = reads.first().map_or(0, |read| FRAME_BYTES.min(read.bytes_max as usize));
+        while let Some(owner) = reads.first().filter(|_| room > 0).map(|read| self.owner(read.key)) {
+            // There may be more.
+            self.is_woken.set(true);
+            let there: Vec<Read> = reads.extract_if(.., |read| self.owner(read.key) == owner).collect();
+            let found = Calls::call(&self.shard, owner, move |shard: Rc<T>| {
+                Rc::clone(shard.replicas()).read_for_follower(there, room)
             });
-            match found.await {
-                Batches::Found(parts, end) => {
-                    let length: usize = parts.iter().map(Bytes::len).sum();
-                    if let Some(piece) = self.sender.borrow_mut().read(read, length, end) {
-                        pieces.push(piece);
-                        batches.extend(parts);
-                        bytes += length;
+            for (read, found) in found.await {
+                let mut sender = self.sender.borrow_mut();
+                match found {
+                    Batches::Found(parts, end) => {
+                        let length: usize = parts.iter().map(Bytes::len).sum();
+                        room = room.saturating_sub(length);
+                        if let Some(piece) = sender.read(read, length, end) {
+                            pieces.push(piece);
+                            batches.extend(parts);
+                        }
                     }
-                }
-                Batches::Refused(epoch) => {
-                    let mut sender = self.sender.borrow_mut();
-                    self.answers.borrow_mut().extend(sender.refuse(read, epoch));
+                    Batches::Refused(epoch) => self.answers.borrow_mut().extend(sender.refuse(read, epoch)),
+                    Batches::Postponed => postponed.push(read),
                 }
             }
         }
-        // There may be more.
-        self.is_woken.set(true);
+        // Shards that were not asked come first next time.
+        reads.into_iter().chain(postponed).rev().for_each(|read| self.sender.borrow_mut().postpone(read));
         (pieces, batches)
     }
 

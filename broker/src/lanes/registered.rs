@@ -17,18 +17,13 @@ use crate::transport::Plain;
 pub struct Registered<E: Effects> {
     replicas: Rc<ReplicaManager<E>>,
     identity: Arc<Identity>,
-    listener: Option<String>,
 }
 
 impl<E: Effects> Registered<E> {
-    /// For a shard of the broker `identity`, over the listener of that name (`inter.broker.listener.name`), or the first one.
+    /// For a shard of the broker `identity`.
     #[must_use]
-    pub const fn new(
-        replicas: Rc<ReplicaManager<E>>,
-        identity: Arc<Identity>,
-        listener: Option<String>,
-    ) -> Self {
-        Self { replicas, identity, listener }
+    pub const fn new(replicas: Rc<ReplicaManager<E>>, identity: Arc<Identity>) -> Self {
+        Self { replicas, identity }
     }
 }
 
@@ -37,10 +32,7 @@ impl<E: Effects> Dial<E> for Registered<E> {
 
     async fn dial(&self, leader: NodeId) -> Result<PeerConnection<E, Plain<E>>, PeerError> {
         let image = self.replicas.image();
-        let endpoint = image.broker(leader).and_then(|broker| match &self.listener {
-            Some(listener) => broker.endpoint(listener),
-            None => broker.endpoints.first(),
-        });
+        let endpoint = image.broker(leader).and_then(|broker| broker.endpoints.first());
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("node {leader} is not registered"));
         let endpoint = endpoint.ok_or_else(unknown)?;
         let address = (&*endpoint.host, endpoint.port);

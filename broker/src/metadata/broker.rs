@@ -5,6 +5,7 @@ use net::protocol::records::broker_registration_change_record::BrokerRegistratio
 use net::protocol::records::fence_broker_record::FenceBrokerRecord;
 use net::protocol::records::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
 use net::protocol::records::unfence_broker_record::UnfenceBrokerRecord;
+use replication::BrokerRole;
 
 /// One registered broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,6 +67,16 @@ impl BrokerImage {
     #[must_use]
     pub const fn is_active(&self) -> bool {
         !self.is_fenced && !self.is_leaving
+    }
+
+    /// What it may do.
+    #[must_use]
+    pub const fn role(&self) -> BrokerRole {
+        match (self.is_fenced, self.is_leaving) {
+            (true, _) => BrokerRole::Fenced,
+            (false, true) => BrokerRole::Leaving,
+            (false, false) => BrokerRole::Active,
+        }
     }
 
     /// Whether a log directory works, as far as the broker has said.

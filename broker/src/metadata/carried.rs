@@ -1,4 +1,4 @@
-//! What Apache Kafka's controller has recorded and this version has no use for: controllers, features, rights.
+//! What Apache Kafka's controller has recorded and this version has no use for: controllers, rights.
 //!
 //! Nobody here looks at it, but a snapshot stands in place of the log, and Kafka wants all of it back when it opens the
 //! directory again.
@@ -11,11 +11,9 @@ use rpds::RedBlackTreeMapSync;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CarriedRecords(RedBlackTreeMapSync<Subject, Bytes>);
 
-/// What a record is about. In the order in which Kafka wants to read them: by its features it knows how to read on.
+/// What a record is about. In the order in which Kafka wants to read them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
-    MetadataVersion,
-    Feature(String),
     Controller(i32),
     Config(i8, String, String),
     Right([u8; 16]),
@@ -71,13 +69,6 @@ fn change_of(record: Wire) -> Option<Change> {
     use Change::{Remove, Set};
     let end_if = |ends: bool, subject| if ends { Remove(subject) } else { Set(subject) };
     Some(match record {
-        Wire::FeatureLevel(record) => {
-            let subject = match record.name.as_str() {
-                "metadata.version" => Subject::MetadataVersion,
-                _ => Subject::Feature(record.name),
-            };
-            end_if(record.feature_level == 0, subject)
-        }
         Wire::RegisterController(record) => Set(Subject::Controller(record.controller_id)),
         Wire::UnregisterController(record) => Remove(Subject::Controller(record.controller_id)),
         Wire::Config(record) => {
@@ -101,6 +92,7 @@ fn change_of(record: Wire) -> Option<Change> {
         | Wire::UnfenceBroker(_)
         | Wire::UnregisterBroker(_)
         | Wire::ClientQuota(_)
+        | Wire::FeatureLevel(_)
         | Wire::ProducerIds(_)
         | Wire::ClearElr(_)
         | Wire::NoOp(_)
@@ -113,15 +105,11 @@ fn change_of(record: Wire) -> Option<Change> {
 #[cfg(test)]
 mod tests {
     use net::protocol::records::config_record::ConfigRecord;
-    use net::protocol::records::feature_level_record::FeatureLevelRecord;
+
     use net::protocol::records::no_op_record::NoOpRecord;
     use net::protocol::records::register_controller_record::RegisterControllerRecord;
 
     use super::*;
-
-    fn feature(name: &str, feature_level: i16) -> Wire {
-        Wire::FeatureLevel(FeatureLevelRecord { name: name.to_owned(), feature_level })
-    }
 
     fn registered(controller_id: i32) -> Wire {
         Wire::RegisterController(RegisterControllerRecord { controller_id, ..Default::default() })
@@ -134,18 +122,8 @@ mod tests {
 
     #[test]
     fn what_still_counts_stays_in_an_order_that_kafka_can_read() {
-        let log = [
-            registered(1),
-            feature("a", 1),
-            registered(1),
-            config(Some("1")),
-            Wire::NoOp(NoOpRecord {}),
-            feature("metadata.version", 3),
-            feature("a", 2),
-            feature("b", 1),
-            feature("b", 0),
-            config(Some("2")),
-        ];
+        let log =
+            [registered(1), registered(1), config(Some("1")), Wire::NoOp(NoOpRecord {}), config(Some("2"))];
         let mut carried = CarriedRecords::default();
         let mut bytes = 0;
         let mut apply = |carried: &mut CarriedRecords, record: &Wire| {
@@ -157,7 +135,7 @@ mod tests {
         let read = |carried: &CarriedRecords| -> Vec<Wire> {
             carried.values().map(|value| Wire::decode(value).expect("decodes")).collect()
         };
-        let expected = [feature("metadata.version", 3), feature("a", 2), registered(1), config(Some("2"))];
+        let expected = [registered(1), config(Some("2"))];
         assert_eq!(read(&carried), expected);
         let mut again = CarriedRecords::default();
         for record in read(&carried) {
@@ -165,6 +143,6 @@ mod tests {
         }
         assert_eq!(again, carried);
         apply(&mut carried, &config(None));
-        assert_eq!(read(&carried).len(), 3);
+        assert_eq!(read(&carried).len(), 1);
     }
 }

@@ -47,7 +47,9 @@ impl MetadataDelta {
                 MetadataRecord::Broker(broker) => drop(delta.brokers.insert(broker.id)),
                 MetadataRecord::RemoveBroker { id, .. } => drop(delta.brokers.insert(*id)),
                 // Who needs them looks at the image.
-                MetadataRecord::ClientQuota { .. } | MetadataRecord::ProducerIds { .. } => {}
+                MetadataRecord::ClientQuota { .. }
+                | MetadataRecord::ProducerIds { .. }
+                | MetadataRecord::Feature { .. } => {}
             }
         }
         delta

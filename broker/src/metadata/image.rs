@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::{DirectoryId, NodeId, PartitionId, RecordBatch, TopicId};
 use net::protocol::records::MetadataRecord as Wire;
+use replication::lane::PartitionKey;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, VectorSync};
 use runtime::hash::MapSeed;
 
@@ -14,6 +15,7 @@ use super::alike_names::AlikeNames;
 use super::broker::BrokerImage;
 use super::carried::CarriedRecords;
 use super::client_quotas::ClientQuotas;
+use super::features::Feature;
 use super::partition::PartitionImage;
 use super::records::{self, LogRecord, MetadataRecord};
 use super::removed_topics::RemovedTopics;
@@ -74,6 +76,7 @@ pub struct MetadataImage {
     brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerImage>>,
     broker_configs: BTreeMap<Option<NodeId>, Arc<BTreeMap<String, String>>>,
     client_quotas: Arc<ClientQuotas>,
+    features: Arc<BTreeMap<String, i16>>,
     next_producer_id: i64,
     carried: CarriedRecords,
     bytes: usize,
@@ -86,9 +89,31 @@ const TOPIC_BYTES: usize = 600;
 const CONFIG_BYTES: usize = 100;
 
 impl MetadataImage {
+    /// The level of a feature that the cluster goes by.
+    #[must_use]
+    pub fn level_of(&self, feature: &Feature) -> i16 {
+        self.features.get(feature.name).copied().unwrap_or(feature.default)
+    }
+
+    /// The levels that are on record, that of the metadata first: by it Apache Kafka knows how to read on.
+    pub(super) fn feature_records(&self) -> Vec<MetadataRecord> {
+        let mut levels: Vec<_> = self.features.iter().collect();
+        levels.sort_by_key(|(name, _)| *name != "metadata.version");
+        levels
+            .into_iter()
+            .map(|(name, level)| MetadataRecord::Feature { name: name.clone(), level: *level })
+            .collect()
+    }
+
     /// All topics, in order of name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.topics.values()
+    }
+
+    /// The partition of that topic id and index.
+    #[must_use]
+    pub fn partition(&self, key: PartitionKey) -> Option<&PartitionImage> {
+        self.topic_by_id(key.topic)?.partition(key.partition)
     }
 
     /// How many topics there are.
@@ -139,7 +164,7 @@ impl MetadataImage {
     /// Whether Apache Kafka has written to the log.
     #[must_use]
     pub fn is_of_kafka(&self) -> bool {
-        self.carried.values().next().is_some()
+        self.features.contains_key("metadata.version") || self.carried_records().next().is_some()
     }
 
     /// Dynamic configs of a broker, or of all brokers (`None`).
@@ -381,6 +406,9 @@ impl ImageBuilder {
                 let before = quotas.bytes_of(entity);
                 quotas.set(entity, key, *value);
                 self.image.bytes = self.image.bytes - before + quotas.bytes_of(entity);
+            }
+            MetadataRecord::Feature { name, level } => {
+                Arc::make_mut(&mut self.image.features).insert(name.clone(), *level);
             }
             MetadataRecord::ProducerIds { next } => {
                 self.image.next_producer_id = self.image.next_producer_id.max(*next);

@@ -11,6 +11,7 @@ mod control;
 pub mod decide;
 mod delta;
 mod error;
+mod features;
 mod image;
 mod partition;
 mod records;
@@ -25,9 +26,12 @@ pub(crate) use control::{is_term_start, leader_change};
 pub use decide::{CreatedTopic, NewTopic, TopicAssignment};
 pub use delta::MetadataDelta;
 pub use error::ControllerError;
+pub use features::{FEATURES, Feature};
 pub use image::{ImageBuilder, MetadataImage, TopicImage};
 pub use partition::PartitionImage;
 pub use records::MetadataRecord;
 pub(crate) use records::{abort_transaction, encode_batch};
 pub use snapshot::{Snapshot, SnapshotId};
-pub use topic_name::{CLUSTER_METADATA, INTERNAL_TOPICS, is_internal, is_reserved, validate_topic_name};
+pub use topic_name::{
+    CLUSTER_METADATA, GROUP_TOPIC, INTERNAL_TOPICS, is_internal, is_reserved, validate_topic_name,
+};

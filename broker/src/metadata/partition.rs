@@ -29,6 +29,8 @@ pub struct PartitionImage {
     pub durable: Option<Arc<DurableSet>>,
     /// Which of the replicas come or go, if any do.
     pub moves: Option<Arc<Moves>>,
+    /// The last epoch that an unclean election began; 0 if there was none.
+    pub unclean_epoch: LeaderEpoch,
 }
 
 /// A partition without the lists of its replicas' ids.
@@ -51,6 +53,7 @@ impl PartitionImage {
             partition_epoch: 4,
             durable: None,
             moves: None,
+            unclean_epoch: LeaderEpoch(0),
         }
     }
 
@@ -64,8 +67,18 @@ impl PartitionImage {
         let leader = isr.first().copied().unwrap_or(Self::NO_LEADER);
         let (leader_epoch, partition_epoch, elr) = (LeaderEpoch(0), 0, Vec::new());
         let (durable, moves) = (None, None);
-        let mut image =
-            Self { replicas, directories, isr, elr, leader, leader_epoch, partition_epoch, durable, moves };
+        let mut image = Self {
+            replicas,
+            directories,
+            isr,
+            elr,
+            leader,
+            leader_epoch,
+            partition_epoch,
+            durable,
+            moves,
+            unclean_epoch: leader_epoch,
+        };
         image.durable = image.unusual(DurableSet { copies, ..image.usual_durable(&image.isr) });
         image
     }
@@ -112,6 +125,7 @@ impl PartitionImage {
             partition_epoch: PartitionEpoch(self.partition_epoch),
             durable,
             moves: self.moves.as_deref().cloned().unwrap_or_default(),
+            unclean_epoch: self.unclean_epoch,
         }
     }
 
@@ -160,6 +174,7 @@ impl PartitionImage {
             partition_epoch: record.partition_epoch.0,
             durable: None,
             moves: moves(&record.moves.adding, &record.moves.removing),
+            unclean_epoch: record.unclean_epoch,
             replicas,
         };
         image.durable = image.unusual(record.durable.clone());
@@ -189,6 +204,7 @@ impl PartitionImage {
             partition_epoch: record.partition_epoch,
             durable: None,
             moves: moves(&nodes(record.adding_replicas), &nodes(record.removing_replicas)),
+            unclean_epoch: LeaderEpoch(record.unclean_epoch),
             replicas,
         };
         if !record.durable_directories.is_empty() || record.durable_copies > 0 {
@@ -224,6 +240,7 @@ impl PartitionImage {
             leader_epoch: self.leader_epoch.0,
             partition_epoch: self.partition_epoch,
             directories: self.directories.clone(),
+            unclean_epoch: self.unclean_epoch.0,
             eligible_leader_replicas: (!self.elr.is_empty()).then(|| ids(&self.elr)),
             durable_directories: match durable.among == usual.among {
                 true => Vec::new(),
@@ -262,6 +279,7 @@ impl PartitionImage {
             // Kafka does not know of it.
             durable: None,
             moves: moves(&adding, &removing),
+            unclean_epoch: self.unclean_epoch,
         }
     }
 

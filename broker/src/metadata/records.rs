@@ -8,6 +8,7 @@ use model::{BrokerEpoch, NodeId, Offset, PartitionId, RecordBatch, RecordBatchBu
 use net::protocol::records::abort_transaction_record::AbortTransactionRecord;
 use net::protocol::records::client_quota_record::{ClientQuotaRecord, EntityData};
 use net::protocol::records::config_record::ConfigRecord;
+use net::protocol::records::feature_level_record::FeatureLevelRecord;
 use net::protocol::records::partition_change_record::PartitionChangeRecord;
 use net::protocol::records::partition_record::PartitionRecord;
 use net::protocol::records::producer_ids_record::ProducerIdsRecord;
@@ -80,6 +81,13 @@ pub enum MetadataRecord {
         /// The registration that ends.
         epoch: BrokerEpoch,
     },
+    /// A feature has another level.
+    Feature {
+        /// The feature.
+        name: String,
+        /// Its level; 0 is off.
+        level: i16,
+    },
     /// Producer ids below `next` are taken.
     ProducerIds {
         /// The first free id.
@@ -141,6 +149,9 @@ impl MetadataRecord {
                 };
                 encode_metadata(&record, 0)
             }
+            Self::Feature { name, level } => {
+                encode_metadata(&FeatureLevelRecord { name: name.clone(), feature_level: *level }, 0)
+            }
             Self::ProducerIds { next } => {
                 let record = ProducerIdsRecord { next_producer_id: *next, ..ProducerIdsRecord::default() };
                 encode_metadata(&record, 0)
@@ -189,6 +200,9 @@ impl LogRecord {
                 key: record.key,
                 value: (!record.remove).then_some(QuotaValue(record.value)),
             },
+            Wire::FeatureLevel(record) => {
+                MetadataRecord::Feature { name: record.name, level: record.feature_level }
+            }
             Wire::ProducerIds(record) => MetadataRecord::ProducerIds { next: record.next_producer_id },
             Wire::PartitionChange(record) => return Ok(Self::PartitionChange(record)),
             other => return Ok(Self::Other(other)),

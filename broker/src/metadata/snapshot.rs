@@ -77,7 +77,8 @@ impl Snapshot {
         let mut out = Batches::default();
         out.push(&self.voters.add_to(first)?.build());
         let mut batch = out.next_batch(epoch);
-        let carried = self.image.carried_records().cloned().map(Ok);
+        let features = self.image.feature_records().into_iter().map(|record| record.encode());
+        let carried = features.chain(self.image.carried_records().cloned().map(Ok));
         for record in carried.chain(records_of(&self.image).map(|record| record.encode())) {
             batch = batch.record(now_ms, None, Some(&record?));
             if batch.size() >= BATCH_BYTES {

@@ -122,7 +122,9 @@ fn a_snapshot_of_kafkas_is_understood_and_given_back() {
     assert_eq!((orders.partitions.len(), orders.configs["retention.ms"].as_str()), (3, "123456789"));
     assert_eq!(read.image.broker_configs(None)["min.insync.replicas"], "1");
     // Six features, a controller.
-    assert_eq!(read.image.carried_records().count(), 7);
+    let features = read.image.feature_records();
+    assert_eq!((features.len(), read.image.carried_records().count()), (6, 1));
+    assert!(matches!(&features[0], MetadataRecord::Feature { name, .. } if name == "metadata.version"));
     let broker = read.image.broker(NodeId(1)).expect("it has registered");
     assert_eq!((broker.endpoints.len(), broker.directories.len()), (1, 1), "{broker:?}");
     assert!(!read.voters.is_empty());

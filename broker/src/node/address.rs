@@ -1,7 +1,6 @@
 //! Where this broker is, for the others of the quorum. They send to the address that is on record: one that comes back with another hears
 //! nothing until it has told them.
 
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,36 +20,49 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How long one of them has to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Have the others know where this broker is: its first listener is at `port`. Complete when that is on record, and known here.
+/// Have the others know where this broker is: its first listener is at `port`. Yield its host when that is on record, and known here.
 pub(super) async fn make_known<E: Effects>(
     services: &Rc<ShardServices<E>>,
     controller: &Rc<Controller<E>>,
     port: u16,
-) {
+) -> Option<String> {
     let (clock, node) = (services.effects.clock(), services.identity.node_id);
     let mut is_refused = false;
     while !services.stopping() && !controller.leads() {
         let others = controller.endpoints_beside(node);
-        let Some(known) = controller.endpoint_of(node).filter(|_| !others.is_empty()) else { return };
+        if others.is_empty() {
+            break;
+        }
         let reached = select_ok(others.iter().map(|other| Box::pin(connect(services, other)))).await;
         if let Ok((connection, _)) = reached {
             let address = own_address(services, &connection, port);
             connection.end();
-            if address == known {
-                return;
+            // An observer tells it with its registration. A member that hears no leader may have been replaced.
+            let is_known =
+                controller.endpoint_of(node).as_ref() == Some(&address) && controller.leader().is_some();
+            if is_known || controller.is_observer() {
+                return Some(address.0);
             }
-            for other in &others {
-                let told = pin!(tell(services, other, address.clone()));
-                let reply = clock.finish_by(clock.now() + PATIENCE, told).await;
-                if let Some(Ok(LeaderReply::Refused { reason, .. })) = reply
-                    && !std::mem::replace(&mut is_refused, true)
-                {
-                    tracing::error!(reason, "the others do not take this broker back");
-                }
+            let tell = |other| {
+                let address = address.clone();
+                Box::pin(async move {
+                    tell(services, other, address)
+                        .await
+                        .ok()
+                        .filter(|reply| *reply != LeaderReply::NotController)
+                        .ok_or(())
+                })
+            };
+            let reply = clock.finish_by(clock.now() + PATIENCE, select_ok(others.iter().map(tell))).await;
+            if let Some(Ok((LeaderReply::Refused { reason, .. }, _))) = reply
+                && !std::mem::replace(&mut is_refused, true)
+            {
+                tracing::error!(reason, "the others do not take this broker back");
             }
         }
         clock.sleep(PAUSE).await;
     }
+    controller.endpoint_of(node).map(|(host, _)| host)
 }
 
 async fn connect<E: Effects>(
@@ -81,7 +93,12 @@ async fn tell<E: Effects>(
     (host, port): (String, u16),
 ) -> Result<LeaderReply, PeerError> {
     let connection = connect(services, other).await?;
-    let request = LeaderRequest::Readdress { directory: services.identity.directory, host, port };
+    let request = LeaderRequest::Readdress {
+        node: services.identity.node_id,
+        directory: services.identity.directory,
+        host,
+        port,
+    };
     connection.send(vec![encode(&(0_u64, request)), Bytes::new()]).await?;
     let ((_, reply), _): ((u64, LeaderReply), _) =
         decode(connection.recv().await?).map_err(LinkError::from)?;

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::{Either, select};
+use futures_util::stream::FuturesUnordered;
 use model::{NodeId, Uuid};
 use replication::link::{Identity, JoinReply, JoinRequest, LinkError, Purpose, decode, encode};
 use runtime::{Clock, Disk, Effects};
@@ -37,6 +39,10 @@ const JOINING_BYTES_MAX: u64 = 100;
 
 /// Follow so many hints in one round.
 const HINTS_MAX: usize = 3;
+/// How long a broker that is in a cluster waits to hear whether `--join` names another.
+const CHECK_PATIENCE: Duration = Duration::from_millis(500);
+/// How long one that is not waits for an answer, with its snapshot.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
 
 /// What this node is, as far as is known before its directories are opened.
 pub(super) struct Origin {
@@ -55,6 +61,9 @@ pub(super) async fn find_origin<E: Effects>(effects: &E, options: &StartOptions)
     let known = DirIdentity::read(effects, dir).await;
     let fixed = config.is_set("node.id").then_some(NodeId(config.node_id()));
     if options.join.is_empty() || has_metadata(effects, dir).await {
+        if let Some(known) = &known {
+            check_cluster(effects, options, known).await?;
+        }
         let node_id = fixed.or(known.map(|known| known.node_id)).unwrap_or(NodeId(config.node_id()));
         return Ok(Origin { node_id, admitted: None });
     }
@@ -74,6 +83,36 @@ pub(super) async fn find_origin<E: Effects>(effects: &E, options: &StartOptions)
         forget_joining(effects, dir).await;
     }
     Ok(Origin { node_id, admitted: Some(admitted) })
+}
+
+/// Check that `--join` names the cluster that the directories are of, as far as anybody answers at once.
+async fn check_cluster<E: Effects>(
+    effects: &E,
+    options: &StartOptions,
+    known: &DirIdentity,
+) -> anyhow::Result<()> {
+    let (clock, me) = (effects.clock(), &Identity::new_in(known.directory));
+    let others = options.join.iter().filter(|address| !is_here(options, address));
+    let mut answers: FuturesUnordered<_> = others
+        .map(|(host, port)| async move {
+            let connection = dial(effects, me, Purpose::Join, (host, *port), None).await.ok()?;
+            connection.end();
+            Some((connection.peer().cluster_id.clone(), host, port))
+        })
+        .collect();
+    let (deadline, mut other) = (clock.now() + CHECK_PATIENCE, None);
+    while let Some(Some(answer)) = clock.finish_by(deadline, answers.next()).await {
+        match answer {
+            Some((cluster, ..)) if cluster == known.cluster_id => return Ok(()),
+            answer => other = other.or(answer.filter(|(cluster, ..)| !cluster.is_empty())),
+        }
+    }
+    let Some((cluster, host, port)) = other else { return Ok(()) };
+    bail!(
+        "{} is of cluster {}, and {host}:{port} of cluster {cluster}: name brokers of its own cluster in --join, or join that one with an empty directory",
+        options.config.metadata_log_dir().display(),
+        known.cluster_id
+    )
 }
 
 /// Whether there is a metadata log with a snapshot: then this node is in a cluster.
@@ -149,6 +188,7 @@ async fn ask_all<E: Effects>(
     node_id: Option<NodeId>,
 ) -> anyhow::Result<Option<(String, Admitted)>> {
     let mut told = None;
+    let deadline = effects.clock().now() + options.config.join_patience();
     loop {
         let mut seen = Vec::with_capacity(options.join.len());
         for member in &options.join {
@@ -164,6 +204,9 @@ async fn ask_all<E: Effects>(
         let next = decide(&options.join, &seen);
         match &next {
             Next::Begin => return Ok(None),
+            Next::Wait { reason, brokers } if effects.clock().now() >= deadline => bail!(
+                "nobody has let this broker join within initial.broker.registration.timeout.ms: {reason} ({brokers}). See that the brokers of --join run and can be reached from here, and start it again"
+            ),
             Next::Wait { reason, brokers } if told.as_ref() != Some(&next) => {
                 tracing::info!(brokers, "this broker is in no cluster yet, and asks on: {reason}");
             }
@@ -219,8 +262,13 @@ async fn ask<E: Effects>(
         Some(advertised) => (advertised.host.clone(), advertised.port),
         None => (connection.local_addr().ip().to_canonical().to_string(), options.listen[0].port()),
     };
-    connection.send(vec![encode(&JoinRequest { node_id, host, port })]).await?;
-    let (reply, snapshot) = decode(connection.recv().await?).map_err(LinkError::from)?;
+    connection
+        .send(vec![encode(&JoinRequest { node_id, host, port, unix_ms: effects.clock().unix_ms() })])
+        .await?;
+    let answer =
+        effects.clock().finish_by(effects.clock().now() + ANSWER_PATIENCE, pin!(connection.recv())).await;
+    let answer = answer.ok_or_else(|| std::io::Error::from(std::io::ErrorKind::TimedOut))?;
+    let (reply, snapshot) = decode(answer?).map_err(LinkError::from)?;
     let cluster_id = connection.peer().cluster_id.clone();
     connection.end();
     Ok((reply, cluster_id, snapshot))

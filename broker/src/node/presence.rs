@@ -2,6 +2,7 @@
 //! alone there is nothing of that.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::mem;
 use std::pin::pin;
 use std::rc::Rc;
@@ -13,12 +14,15 @@ use model::{BrokerEpoch, Uuid};
 use net::protocol::ErrorCode;
 use replication::lane::PartitionKey;
 use replication::link::{Alteration, LeaderReply, LeaderRequest, Registration};
-use replication::{BrokerRole, Heartbeat, IsrProposal, LagLimits, Settle};
+use replication::{BrokerRole, Heartbeat, LagLimits};
 use runtime::{Clock, Effects};
 
 use crate::api::services::ShardServices;
+use crate::config::millis;
 use crate::controller::{Asked, Controller};
 use crate::lanes::{Registered, follow};
+use crate::metadata::FEATURES;
+use crate::metadata::decide::CHANGED_AT_ONCE;
 use crate::node::address::make_known;
 use crate::node::shard::Shard;
 use crate::replicas::ControllerRequests;
@@ -30,8 +34,8 @@ const HEARTBEAT: Duration = Duration::from_millis(250);
 const LEAVE_PATIENCE: Duration = Duration::from_secs(10);
 const LEAVE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Partitions without a leader that one request tells of; the others come when these are led.
-const REPORTS_MAX: usize = 10_000;
+/// Partitions without a leader that one request tells of.
+const REPORTS_MAX: usize = 2_000;
 
 /// The pause before a broker that was refused registers again.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -44,13 +48,15 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
     if controller.others().await.is_err() {
         return;
     }
-    make_known(services, &controller, ports[0]).await;
+    let Some(host) = make_known(services, &controller, ports[0]).await else { return };
+    services.effects.spawn(report_unled(Rc::clone(services), Rc::clone(&controller)));
     let own = services.image().broker(services.identity.node_id).map(|broker| broker.incarnation);
     let incarnation = own.filter(|_| is_registered).unwrap_or_else(|| random_id(&services.effects));
     let mut clean_stop = services.logs.dirs().clean_stop();
     let mut copies = false;
     while !services.stopping() && !controller.is_leaving() {
-        let Some(epoch) = register(services, &controller, &ports, incarnation, clean_stop).await else {
+        let Some(epoch) = register(services, &controller, (&host, &ports), incarnation, clean_stop).await
+        else {
             pause(services, PAUSE).await;
             continue;
         };
@@ -61,15 +67,15 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
             let copy = move |shard: Rc<Shard<E>>| async move {
                 let replicas = &shard.services.replicas;
                 replicas.await_registration(epoch);
-                replicas.ask(Rc::new(ToController::new(&shard.services, epoch)), LagLimits::default());
-                let dial = Registered::new(Rc::clone(replicas), Arc::clone(&shard.services.identity), None);
+                let limits = LagLimits::of(millis(replicas.config().replica_lag_max()));
+                replicas.ask(Rc::new(ToController::new(&shard.services, epoch)), limits);
+                let dial = Registered::new(Rc::clone(replicas), Arc::clone(&shard.services.identity));
                 shard.services.effects.spawn(follow(Rc::clone(replicas), Rc::new(dial)));
             };
             shard.call_all(copy).await;
         }
-        while !services.stopping() && !controller.is_leaving() && is_heard(services, &controller, epoch).await
+        while !services.stopping() && !is_unknown(send_heartbeat(services, &controller, epoch).await.as_ref())
         {
-            report_unled(services, &controller).await;
             pause(services, HEARTBEAT).await;
         }
     }
@@ -86,9 +92,7 @@ pub(super) async fn leave<E: Effects>(services: &Rc<ShardServices<E>>) {
     let node = services.identity.node_id;
     let Some(epoch) = services.image().broker(node).map(|broker| broker.epoch) else { return };
     while clock.now() < deadline {
-        let applied = controller.committed_offset();
-        let heartbeat = Heartbeat { node, epoch, applied, wants_fence: false, wants_shutdown: true };
-        let asked = ask(services, &controller, LeaderRequest::Heartbeat { heartbeat });
+        let asked = send_heartbeat(services, &controller, epoch);
         match clock.finish_by(deadline, pin!(asked)).await {
             Some(Some(LeaderReply::Heard { role: BrokerRole::Gone })) => return,
             Some(_) => pause(services, LEAVE_PAUSE).await,
@@ -124,15 +128,15 @@ async fn ask<E: Effects>(
 async fn register<E: Effects>(
     services: &Rc<ShardServices<E>>,
     controller: &Rc<Controller<E>>,
-    ports: &[u16],
+    (host, ports): (&str, &[u16]),
     incarnation: Uuid,
     clean_stop: Option<BrokerEpoch>,
 ) -> Option<BrokerEpoch> {
     let (config, node) = (services.config(), services.identity.node_id);
-    let host = controller.endpoint_of(node).map(|(host, _)| host)?;
+
     let endpoints = config.listeners().iter().zip(ports).map(|(listener, port)| {
         let told = config.advertised_for(&listener.name).map(|told| (told.host.clone(), told.port));
-        let (host, port) = told.unwrap_or_else(|| (host.clone(), *port));
+        let (host, port) = told.unwrap_or_else(|| (host.to_owned(), *port));
         (listener.name.clone(), host, port)
     });
     let registration = Registration {
@@ -141,6 +145,10 @@ async fn register<E: Effects>(
         directories: services.logs.dirs().working().map(|dir| dir.directory_id()).collect(),
         endpoints: endpoints.collect(),
         rack: config.rack().map(str::to_owned),
+        features: FEATURES
+            .iter()
+            .map(|it| (it.name.to_owned(), *it.supported.start(), *it.supported.end()))
+            .collect(),
         clean_stop,
     };
     match ask(services, controller, LeaderRequest::Register { registration }).await? {
@@ -153,32 +161,43 @@ async fn register<E: Effects>(
     }
 }
 
-/// Say that this broker is there; yield whether its registration still counts.
-async fn is_heard<E: Effects>(
+/// Say that this broker is there. If it is heard, nobody leads in its place for a session from now on without its wish.
+async fn send_heartbeat<E: Effects>(
     services: &Rc<ShardServices<E>>,
     controller: &Rc<Controller<E>>,
     epoch: BrokerEpoch,
-) -> bool {
+) -> Option<LeaderReply> {
     let heartbeat = Heartbeat {
         node: services.identity.node_id,
         epoch,
         applied: controller.committed_offset(),
         wants_fence: false,
-        wants_shutdown: false,
+        wants_shutdown: controller.is_leaving(),
     };
     let reply = ask(services, controller, LeaderRequest::Heartbeat { heartbeat }).await;
-    let is_unknown = |code| {
-        [ErrorCode::BrokerIdNotRegistered, ErrorCode::StaleBrokerEpoch].iter().any(|it| it.code() == code)
-    };
-    !matches!(reply, Some(LeaderReply::Refused { code, .. }) if is_unknown(code))
+    if let Some(LeaderReply::Heard { .. }) = reply {
+        let until = services.effects.clock().now() + services.config().broker_session();
+        for target in 0..services.placement.shards() {
+            services.tell(target, move |shard| shard.replicas.lead_until(until)).await;
+        }
+    }
+    reply
+}
+
+/// Whether the answer to a heartbeat says that the registration counts no more.
+fn is_unknown(reply: Option<&LeaderReply>) -> bool {
+    let codes = [ErrorCode::BrokerIdNotRegistered, ErrorCode::StaleBrokerEpoch].map(ErrorCode::code);
+    matches!(reply, Some(LeaderReply::Refused { code, .. }) if codes.contains(code))
 }
 
 /// Tell the controller what this broker has of partitions that nobody leads.
-async fn report_unled<E: Effects>(services: &Rc<ShardServices<E>>, controller: &Rc<Controller<E>>) {
-    let reports = services.call_all(|shard| async move { shard.replicas.recovery_reports() }).await;
-    let reports: Vec<_> = reports.into_iter().flatten().take(REPORTS_MAX).collect();
-    if !reports.is_empty() {
-        let _asked_again = ask(services, controller, LeaderRequest::Report { reports }).await;
+async fn report_unled<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc<Controller<E>>) {
+    while !services.stopping() {
+        let reports = services.call_all(|shard| async move { shard.replicas.recovery_reports() }).await;
+        for reports in reports.concat().chunks(REPORTS_MAX).map(<[_]>::to_vec) {
+            let _asked_again = ask(&services, &controller, LeaderRequest::Report { reports }).await;
+        }
+        pause(&services, HEARTBEAT).await;
     }
 }
 
@@ -188,7 +207,7 @@ struct ToController<E: Effects> {
     /// The registration of this life.
     epoch: BrokerEpoch,
     /// What is to be on record, and is not on its way yet.
-    alterations: Rc<RefCell<Vec<(PartitionKey, Alteration)>>>,
+    alterations: Rc<RefCell<BTreeMap<PartitionKey, Alteration>>>,
     is_sending: Rc<Cell<bool>>,
 }
 
@@ -196,10 +215,12 @@ impl<E: Effects> ToController<E> {
     fn new(services: &Rc<ShardServices<E>>, epoch: BrokerEpoch) -> Self {
         Self { services: Rc::clone(services), epoch, alterations: Rc::default(), is_sending: Rc::default() }
     }
+}
 
+impl<E: Effects> ControllerRequests for ToController<E> {
     /// Send what has come together, one request at a time. What is refused the leaders ask for again.
     fn alter(&self, partition: PartitionKey, alteration: Alteration) {
-        self.alterations.borrow_mut().push((partition, alteration));
+        self.alterations.borrow_mut().insert(partition, alteration);
         if self.is_sending.replace(true) {
             return;
         }
@@ -207,28 +228,20 @@ impl<E: Effects> ToController<E> {
         let (is_sending, epoch) = (Rc::clone(&self.is_sending), self.epoch);
         self.services.effects.spawn(async move {
             loop {
-                let alterations = alterations.take();
-                if alterations.is_empty() {
+                let all = Vec::from_iter(alterations.take());
+                if all.is_empty() {
                     break;
                 }
-                let leader = services.identity.node_id;
-                let request = LeaderRequest::Alter { leader, epoch, alterations };
-                let asked = services.call_controller(|services, controller| async move {
-                    let _asked_again = ask(&services, &controller, request).await;
-                });
-                asked.await;
+                for alterations in all.chunks(CHANGED_AT_ONCE).map(<[_]>::to_vec) {
+                    let request =
+                        LeaderRequest::Alter { leader: services.identity.node_id, epoch, alterations };
+                    let asked = services.call_controller(|services, controller| async move {
+                        let _asked_again = ask(&services, &controller, request).await;
+                    });
+                    asked.await;
+                }
             }
             is_sending.set(false);
         });
-    }
-}
-
-impl<E: Effects> ControllerRequests for ToController<E> {
-    fn alter_isr(&self, partition: PartitionKey, proposal: &IsrProposal) {
-        self.alter(partition, Alteration::Isr { proposal: proposal.clone() });
-    }
-
-    fn settle(&self, partition: PartitionKey, settle: Settle) {
-        self.alter(partition, Alteration::Settle { settle });
     }
 }

@@ -28,7 +28,7 @@ use crate::mesh::placement::Placement;
 use crate::node::start::StartOptions;
 use crate::quotas::QuotaUsage;
 use crate::replicas::offline_partitions::OfflinePartitions;
-use crate::replicas::{LeadershipSubscriber, Partition, ReplicaManager};
+use crate::replicas::{LeadershipSubscriber, Partition, ReplicaManager, Throttles};
 use crate::stats::Stats;
 
 /// What shard 0 has found when it starts, and all shards share.
@@ -44,6 +44,8 @@ pub struct Shared {
     pub offline: Arc<OfflinePartitions>,
     /// What clients have used of their quotas.
     pub quota_usage: Arc<QuotaUsage>,
+    /// What replicas that catch up have used of theirs.
+    pub throttles: Arc<Throttles>,
 }
 
 /// One shard's end of the meshes that are used after the start.
@@ -81,7 +83,7 @@ impl<E: Effects> Shard<E> {
         ports: CallPorts<E>,
         controller: Option<Rc<Controller<E>>>,
     ) -> Rc<Self> {
-        let Shared { identity, placement, offline, quota_usage, .. } = shared;
+        let Shared { identity, placement, offline, quota_usage, throttles, .. } = shared;
         let config = &options.config;
         let shards = placement.shards();
         let owners = placement.clone();
@@ -90,6 +92,7 @@ impl<E: Effects> Shard<E> {
             identity.node_id,
             Rc::clone(&logs),
             offline,
+            throttles,
             Arc::clone(config),
             Box::new(move |topic_id, partition| owners.owner(topic_id, partition) == index),
         );

@@ -123,6 +123,7 @@ async fn open_first<E: Effects>(
         placement: Placement::new(shards),
         offline: Arc::default(),
         quota_usage: Arc::default(),
+        throttles: Arc::default(),
     };
     let logs = open_logs(effects, &shared, options).await?;
     let log_config = LogConfig {
@@ -308,6 +309,8 @@ pub async fn bring_up<E: Effects>(
     services.effects.spawn(Rc::clone(controller).run(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).tend_quorum(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).tend_brokers(Rc::clone(services)));
+    services.effects.spawn(Rc::clone(controller).tend_partitions(Rc::clone(services)));
+    services.effects.spawn(Rc::clone(controller).observe());
     let ports = bound.iter().map(SocketAddr::port).collect();
     services.effects.spawn(be_present(Rc::clone(shard), ports, controller.is_alone()));
     let close_idle = |shard: Rc<Shard<E>>| async move {

@@ -95,19 +95,17 @@ impl AckWaiters {
         }
     }
 
-    /// Answer those whose time is up.
-    pub(super) fn expire(&self, now: Monotonic) {
-        for line in [&self.leader, &self.all] {
-            if line.borrow().is_empty() {
-                continue;
-            }
+    /// Answer with `error` those that wait for `acks` until `now` at most.
+    pub(super) fn expire(&self, acks: Acks, now: Monotonic, error: &PartitionError) {
+        let line = self.line(acks);
+        if !line.borrow().is_empty() {
             let (expired, kept) = line
                 .take()
                 .into_iter()
                 .partition::<VecDeque<_>, _>(|waiter| waiter.wait.deadline.get() <= now);
             *line.borrow_mut() = kept;
             for waiter in expired {
-                waiter.wait.answer(waiter.slot, Err(PartitionError::TimedOut));
+                waiter.wait.answer(waiter.slot, Err(error.clone()));
             }
         }
     }

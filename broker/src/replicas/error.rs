@@ -37,6 +37,9 @@ pub enum PartitionError {
     /// The wait has taken longer than the client allowed.
     #[error("the acknowledgement took too long")]
     TimedOut,
+    /// The ISR has fallen below `min.insync.replicas` behind the append.
+    #[error("too few replicas are in sync")]
+    NotEnoughReplicas,
 }
 
 impl PartitionError {
@@ -45,7 +48,11 @@ impl PartitionError {
     pub const fn current_leader(&self) -> Option<CurrentLeader> {
         match self {
             Self::NotLeader(leader) | Self::FencedEpoch(leader) | Self::UnknownEpoch(leader) => Some(*leader),
-            Self::Unknown | Self::Storage(_) | Self::Contradiction(_) | Self::TimedOut => None,
+            Self::Unknown
+            | Self::Storage(_)
+            | Self::Contradiction(_)
+            | Self::TimedOut
+            | Self::NotEnoughReplicas => None,
         }
     }
 }

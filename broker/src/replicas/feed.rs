@@ -53,6 +53,8 @@ pub enum Batches {
     Found(Vec<Bytes>, Offset),
     /// None: the follower has to begin anew, in the epoch that this broker knows.
     Refused(LeaderEpoch),
+    /// None: others have taken the room.
+    Postponed,
 }
 
 /// The partitions that one lane copies from one shard.
@@ -105,8 +107,25 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
-    /// Read what a follower is to be sent next.
-    pub async fn read_for_follower(self: Rc<Self>, read: Read, bytes_max: usize) -> Batches {
+    /// Read what a follower is to be sent next, log by log, until there are `bytes_max`.
+    pub async fn read_for_follower(
+        self: Rc<Self>,
+        reads: Vec<Read>,
+        mut bytes_max: usize,
+    ) -> Vec<(Read, Batches)> {
+        let mut found = Vec::with_capacity(reads.len());
+        for read in reads {
+            let batches =
+                if bytes_max == 0 { Batches::Postponed } else { self.read_one(read, bytes_max).await };
+            if let Batches::Found(parts, _) = &batches {
+                bytes_max = bytes_max.saturating_sub(parts.iter().map(Bytes::len).sum());
+            }
+            found.push((read, batches));
+        }
+        found
+    }
+
+    async fn read_one(&self, read: Read, bytes_max: usize) -> Batches {
         let Some(partition) = self.hosted(read.key.topic, read.key.partition) else {
             return Batches::Refused(LeaderEpoch::NONE);
         };
@@ -125,7 +144,8 @@ impl<E: Effects> ReplicaManager<E> {
                 Vec::new()
             }
         };
-        match ends_of(&found) {
+        // A log that is not led in that epoch any more may have other records there.
+        match ends_of(&found).filter(|_| partition.check_leads(read.epoch).is_ok()) {
             Some((first, end)) if from == read.from || first == read.from => Batches::Found(found, end),
             _ => Batches::Refused(partition.leader_epoch()),
         }
@@ -140,6 +160,7 @@ impl<E: Effects> ReplicaManager<E> {
         let partition = self.hosted(attach.key.topic, attach.key.partition);
         let partition = partition.filter(|partition| partition.has_replica_on(attach.follower))?;
         partition.watch(&feed.changes);
+        partition.note_follower_start(attach.follower, attach.log.start);
         let starts_over = |led: &Led| {
             matches!(led.log.attach_at(&attach.log), AttachAt::LogStart(_)) && led.log.start < led.log.end
         };

@@ -1,12 +1,13 @@
 //! Partitions whose logs have yet to follow the metadata: one image after the other, in order, behind the image itself.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
 use model::{PartitionId, TopicId};
+use replication::lane::PartitionKey;
 use runtime::Effects;
 use runtime::sync::oneshot;
 use storage::StorageError;
@@ -25,6 +26,8 @@ const FORGOTTEN_AT_ONCE: usize = 10_000;
 pub(super) struct LogChanges {
     waiting: RefCell<VecDeque<Waiting>>,
     running: Cell<bool>,
+    /// Damaged logs that other replicas can do without.
+    replaced: RefCell<BTreeSet<(TopicId, PartitionId)>>,
 }
 
 /// Partitions, and who hears when their logs are in line.
@@ -43,6 +46,11 @@ enum LogChange {
     },
     Delete {
         topic_id: TopicId,
+        partition: PartitionId,
+    },
+    /// An empty one takes its place.
+    Replace {
+        topic: Arc<TopicImage>,
         partition: PartitionId,
     },
     /// It could not be opened, and is not to be any more.
@@ -66,6 +74,13 @@ impl<E: Effects> ReplicaManager<E> {
             self.effects.spawn(Rc::clone(self).change_logs());
         }
         receiver
+    }
+
+    /// Have an empty log take the place of a damaged one, of which nothing acknowledged depends.
+    pub(super) fn replace_log(self: &Rc<Self>, key: PartitionKey) {
+        if self.log_changes.replaced.borrow_mut().insert((key.topic, key.partition)) {
+            drop(self.add_log_changes(vec![(key.topic, key.partition)]));
+        }
     }
 
     async fn change_logs(self: Rc<Self>) {
@@ -95,7 +110,7 @@ impl<E: Effects> ReplicaManager<E> {
     async fn forget_deleted(&self, work: &[LogChange]) {
         let deleted = work.iter().filter_map(|change| match change {
             LogChange::Delete { topic_id, partition } => self.hosted(*topic_id, *partition),
-            LogChange::Open { .. } | LogChange::Forget { .. } => None,
+            LogChange::Open { .. } | LogChange::Replace { .. } | LogChange::Forget { .. } => None,
         });
         let names: Vec<_> = deleted.map(|partition| partition.name.clone()).collect();
         for some in names.chunks(FORGOTTEN_AT_ONCE) {
@@ -114,12 +129,24 @@ impl<E: Effects> ReplicaManager<E> {
             Some(Hosted::Offline(..)) if !is_wanted => {
                 Some(LogChange::Forget { topic_id: topic.id, partition: id })
             }
+            Some(_) if is_wanted && self.log_changes.replaced.borrow().contains(&(topic.id, id)) => {
+                Some(LogChange::Replace { topic: Arc::clone(topic), partition: id })
+            }
+            // Another directory has taken the place of its own.
+            Some(Hosted::Offline(_, StorageError::NoDirectory { .. })) if self.has_directory(topic, id) => {
+                Some(open)
+            }
             // One that was only found on disk has not been tried yet.
             Some(Hosted::Offline(_, StorageError::Closed)) => Some(open),
             Some(Hosted::Offline(..)) => self.reopening.waits(topic.id, id).then_some(open),
             // Its role has changed already. The log stays until nothing acknowledged depends on it.
             Some(Hosted::Online(_)) => None,
         }
+    }
+
+    fn has_directory(&self, topic: &TopicImage, id: PartitionId) -> bool {
+        let directory = topic.partition(id).map(|partition| partition.directory(self.node));
+        self.logs.dirs().working().any(|dir| Some(dir.directory_id()) == directory)
     }
 
     async fn change_log(self: &Rc<Self>, change: LogChange) {
@@ -129,12 +156,18 @@ impl<E: Effects> ReplicaManager<E> {
         match change {
             LogChange::Open { topic, partition } => self.open_partition(&topic, partition).await,
             LogChange::Delete { topic_id, partition } => self.delete_log(topic_id, partition).await,
+            LogChange::Replace { topic, partition } => {
+                tracing::warn!(topic = &*topic.name, %partition, "a damaged replica is deleted, and copied anew from its leader");
+                self.delete_log(topic.id, partition).await;
+                self.open_partition(&topic, partition).await;
+            }
             LogChange::Forget { topic_id, partition } => drop(self.forget(topic_id, partition)),
         }
     }
 
     fn forget(&self, topic_id: TopicId, partition: PartitionId) -> Option<Hosted<E>> {
         self.reopening.forget(topic_id, partition);
+        self.log_changes.replaced.borrow_mut().remove(&(topic_id, partition));
         self.offline.forget(topic_id, partition);
         self.set_hosted(topic_id, partition, None)
     }

@@ -17,7 +17,9 @@ mod replica_state;
 mod replica_state_test;
 mod replica_stats;
 mod replica_tasks;
+mod review;
 mod strays;
+mod throttles;
 
 pub use acks::AckWait;
 pub use changes::Changes;
@@ -29,3 +31,4 @@ pub use producer_starts::{ProducerStarts, SentBatch};
 pub use replica_manager::{LeadershipSubscriber, Owns, ReplicaManager};
 pub use replica_stats::ReplicaStats;
 pub use replica_tasks::ControllerRequests;
+pub use throttles::{Throttle, Throttles};

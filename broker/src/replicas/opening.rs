@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use model::{DirectoryId, PartitionId, TopicId, TopicPartition};
+use replication::lane::PartitionKey;
 use runtime::Effects;
 use storage::{Log, StorageError};
 
@@ -27,6 +28,7 @@ impl<E: Effects> ReplicaManager<E> {
             Ok(log) => self.host(topic, id, log),
             Err(error) => {
                 self.note_unopened(&name, topic.id, &error);
+                self.tasks.restless.borrow_mut().insert(PartitionKey { topic: topic.id, partition: id });
                 self.set_hosted(topic.id, id, Some(Hosted::Offline(name, error)));
             }
         }

@@ -1,13 +1,16 @@
 //! A partition that this shard hosts: its log, its replica and everybody who waits for either.
 
 use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition};
 use replication::lane::{Led, LogExtent, PartitionKey, Watermarks};
+use replication::link::Alteration;
 use replication::{
-    Acks, Action, Input, Millis, PartitionRecord, PartitionReplica, RecoveryReport, ReplicaConfig,
+    Acks, Action, Input, LagLimits, Millis, PartitionRecord, PartitionReplica, RecoveryReport, ReplicaConfig,
     ReplicationError, Role,
 };
 use runtime::{Clock, Effects, Monotonic};
@@ -31,7 +34,8 @@ pub struct Partition<E: Effects> {
     /// Bytes that clients have produced since they were last taken. Who publishes them keeps the totals, which so outlive a log
     /// that is opened again.
     pub produced_bytes: Cell<u64>,
-    effects: E,
+    /// Those of its shard.
+    pub effects: E,
     state: RefCell<ReplicaState>,
     acks: AckWaiters,
     fetches: FetchWaiters,
@@ -44,7 +48,16 @@ pub struct Partition<E: Effects> {
     tasks: Rc<ReplicaTasks<E>>,
     /// Who copies records from or to other brokers, and is told of whatever changes; nobody where there is no other replica.
     watchers: RefCell<Vec<Weak<Changes>>>,
+    /// It is among those that are reviewed.
+    is_restless: Cell<bool>,
+    /// Where the logs of followers begin, as they have said.
+    follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
+    /// It does not step down again before this.
+    stays_until: Cell<Monotonic>,
 }
+
+/// How long a leader stays that has stepped down for a full disk before: those of the others may be full, too.
+const STEP_DOWN_PAUSE: Duration = Duration::from_secs(5);
 
 impl<E: Effects> Partition<E> {
     /// Host a replica with what is in `log`, as the controller's record has it, and listen to the log from now on.
@@ -79,6 +92,9 @@ impl<E: Effects> Partition<E> {
             this: Weak::clone(this),
             tasks,
             watchers: RefCell::default(),
+            is_restless: Cell::new(false),
+            follower_starts: RefCell::default(),
+            stays_until: Cell::new(Monotonic(0)),
         });
         log.subscribe(&partition);
         partition
@@ -171,6 +187,64 @@ impl<E: Effects> Partition<E> {
             }
         }
         self.tell_watchers();
+        if !self.is_restless.get() && self.has_other_replicas() {
+            self.is_restless.set(true);
+            self.tasks.restless.borrow_mut().insert(self.key());
+        }
+    }
+
+    /// Ask for the ISR that followers deserve, if this node leads; say whether time alone will not change that.
+    pub(super) fn review(&self, limits: LagLimits, fenced: &BTreeSet<NodeId>) -> bool {
+        if self.leads() {
+            let fenced = self.look_at_replica(|it| {
+                it.record().replicas.keys().copied().filter(|node| fenced.contains(node)).collect()
+            });
+            let _nobody_may_join = self.hear(Input::ReviewIsr { limits, fenced });
+        }
+        let is_at_rest = self.look_at_replica(|replica| replica.is_at_rest(fenced));
+        self.is_restless.set(!is_at_rest);
+        is_at_rest
+    }
+
+    /// Whether the log is all that it was, and takes more. Else no other replica may go by it.
+    #[must_use]
+    pub fn is_usable(&self) -> bool {
+        self.state.borrow().can_follow()
+            && matches!(self.log.offline(), None | Some(StorageError::Truncating))
+    }
+
+    /// Have another replica lead, if the others are enough: this one's disk is full.
+    pub fn step_down(&self) {
+        let now = self.effects.clock().now();
+        if now >= self.stays_until.get()
+            && self.look_at_replica(|it| it.isr().len() > it.config().min_insync_replicas())
+        {
+            self.stays_until.set(now + STEP_DOWN_PAUSE);
+            self.tasks.alter(self.key(), Alteration::Withdraw { leader_epoch: self.leader_epoch() });
+        }
+    }
+
+    /// Note where the log of a follower begins.
+    pub fn note_follower_start(&self, node: NodeId, log_start: Offset) {
+        self.follower_starts.borrow_mut().insert(node, log_start);
+    }
+
+    /// The lowest offset that a replica in sync still has (KIP-107).
+    #[must_use]
+    pub fn low_watermark(&self) -> Offset {
+        let starts = self.follower_starts.borrow();
+        self.look_at_replica(|replica| {
+            let followers = replica.isr().iter().filter(|node| **node != replica.node());
+            followers
+                .map(|node| starts.get(node).copied().unwrap_or(Offset::ZERO))
+                .fold(self.log.log_start_offset(), Offset::min)
+        })
+    }
+
+    /// Whether this replica is in the ISR.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.look_at_replica(|replica| replica.record().isr.contains(&replica.node()))
     }
 
     /// Hand on what takes time. Only partitions with other replicas want it.
@@ -180,14 +254,9 @@ impl<E: Effects> Partition<E> {
             Action::WriteView(view) => self.tasks.write_view(this, view),
             Action::Truncate(end) => self.tasks.cut(this, Cut::To(end)),
             Action::Reset(start) => self.tasks.cut(this, Cut::Reset(start)),
-            action => {
-                let Some(controller) = self.tasks.controller() else { return };
-                match action {
-                    Action::AlterIsr(proposal) => controller.alter_isr(self.key(), &proposal),
-                    Action::Settle(settle) => controller.settle(self.key(), settle),
-                    _ => {}
-                }
-            }
+            Action::AlterIsr(proposal) => self.tasks.alter(self.key(), Alteration::Isr { proposal }),
+            Action::Settle(settle) => self.tasks.alter(self.key(), Alteration::Settle { settle }),
+            Action::HighWatermarkAdvanced(_) | Action::LeaderAckAdvanced(_) => {}
         }
     }
 
@@ -245,7 +314,7 @@ impl<E: Effects> Partition<E> {
     }
 
     /// Look at what the durability rule has of it.
-    pub(super) fn look_at_replica<T>(&self, look: impl FnOnce(&PartitionReplica) -> T) -> T {
+    pub fn look_at_replica<T>(&self, look: impl FnOnce(&PartitionReplica) -> T) -> T {
         look(self.state.borrow().replica())
     }
 
@@ -276,7 +345,7 @@ impl<E: Effects> Partition<E> {
         let state = self.state.borrow();
         match state.replica().role() {
             Role::Follower { leader } | Role::Reconciling { leader: Some(leader) }
-                if state.can_follow() && state.replica().is_replica() =>
+                if self.is_usable() && state.replica().is_replica() =>
             {
                 Some((leader, state.epoch()))
             }
@@ -304,7 +373,7 @@ impl<E: Effects> Partition<E> {
     #[must_use]
     pub fn recovery_report(&self) -> Option<RecoveryReport> {
         let state = self.state.borrow();
-        state.replica().recovery_report().filter(|_| state.can_follow())
+        state.replica().recovery_report().filter(|_| self.is_usable())
     }
 
     /// What the log has, for a comparison with another.
@@ -325,7 +394,7 @@ impl<E: Effects> Partition<E> {
     pub fn led(&self) -> Option<Led> {
         let (epoch, epoch_start) = {
             let state = self.state.borrow();
-            let leads = state.leads() && state.replica().cutting().is_none();
+            let leads = state.leads() && self.is_usable() && state.replica().cutting().is_none();
             (state.epoch(), state.replica().epoch_start().filter(|_| leads)?)
         };
         Some(Led { epoch, epoch_start, log: self.extent(), watermarks: self.watermarks() })
@@ -464,9 +533,19 @@ impl<E: Effects> Partition<E> {
         !self.acks.is_empty()
     }
 
-    /// Answer the requests whose time is up.
-    pub(super) fn expire(&self, now: Monotonic) {
-        self.acks.expire(now);
+    /// Answer the requests whose time is up, and producers that wait in vain.
+    pub(super) fn expire(&self, now: Monotonic, may_be_deposed: bool) {
+        // Coordinators wait for ever.
+        let any_time = Monotonic(u64::MAX - 1);
+        if self.is_under_min_isr() {
+            self.acks.expire(Acks::All, any_time, &PartitionError::NotEnoughReplicas);
+        }
+        let (until, error) = if may_be_deposed {
+            (any_time, PartitionError::NotLeader(self.current_leader()))
+        } else {
+            (now, PartitionError::TimedOut)
+        };
+        [Acks::Leader, Acks::All].into_iter().for_each(|acks| self.acks.expire(acks, until, &error));
     }
 
     /// Wake `wait` when there may be more to read. It is forgotten when dropped.

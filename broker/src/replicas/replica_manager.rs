@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, TopicId, TopicPartition};
+use replication::Acks;
 use replication::lane::PartitionKey;
-use replication::{Acks, Input, LagLimits, RecoveryReport};
 use runtime::hash::HashMap;
 use runtime::sync::Notify;
 use runtime::{Clock, Effects, Monotonic, yield_now};
@@ -30,7 +30,8 @@ use super::producer_starts::ProducerStarts;
 use super::reopening::Reopening;
 use super::replica_state::{Transition, has_replica};
 use super::replica_stats::ReplicaStats;
-use super::replica_tasks::{ControllerRequests, ReplicaTasks};
+use super::replica_tasks::ReplicaTasks;
+use super::throttles::Throttles;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
 
@@ -65,7 +66,8 @@ pub struct ReplicaManager<E: Effects> {
     /// What happened here, counted.
     pub stats: ReplicaStats,
     pub(super) effects: E,
-    pub(super) node: NodeId,
+    /// This broker.
+    pub node: NodeId,
     pub(super) logs: Rc<LogManagers<E>>,
     /// What is wrong with partitions of this broker, for everyone who tells of it.
     pub(super) offline: Arc<OfflinePartitions>,
@@ -78,7 +80,10 @@ pub struct ReplicaManager<E: Effects> {
     pub(super) reopening: Reopening,
     pub(super) tasks: Rc<ReplicaTasks<E>>,
     /// Partitions with replicas on other brokers.
-    replicated: RefCell<BTreeSet<PartitionKey>>,
+    pub(super) replicated: RefCell<BTreeSet<PartitionKey>>,
+    pub(super) throttles: Arc<Throttles>,
+    /// Until when this broker is sure that no other leads in its place.
+    leads_until: Cell<Monotonic>,
     /// What lanes to followers have to know of this shard.
     pub(super) feeds: RefCell<BTreeMap<LaneId, Rc<Feed>>>,
     /// Lanes that have begun on this shard.
@@ -106,11 +111,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long clients of a broker that has started wait until it knows what has been decided meanwhile.
 const NEWS_PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often leaders look at how their followers keep up.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
-
 /// Partitions that are looked at between two yields.
-const VISITED_AT_ONCE: usize = 256;
+pub(super) const VISITED_AT_ONCE: usize = 256;
 
 impl<E: Effects> ReplicaManager<E> {
     /// No replicas yet. `owns` says which partitions belong to this shard.
@@ -120,6 +122,7 @@ impl<E: Effects> ReplicaManager<E> {
         node: NodeId,
         logs: Rc<LogManagers<E>>,
         offline: Arc<OfflinePartitions>,
+        throttles: Arc<Throttles>,
         config: Arc<BrokerConfig>,
         owns: Owns,
     ) -> Rc<Self> {
@@ -130,6 +133,8 @@ impl<E: Effects> ReplicaManager<E> {
             stats: ReplicaStats::default(),
             tasks: ReplicaTasks::new(effects.clone(), Rc::clone(&logs)),
             replicated: RefCell::default(),
+            throttles,
+            leads_until: Cell::new(Monotonic(u64::MAX)),
             feeds: RefCell::default(),
             lanes: Cell::new(0),
             effects,
@@ -218,13 +223,15 @@ impl<E: Effects> ReplicaManager<E> {
         image.replicas.len() == 1 || !self.may_lag()
     }
 
-    /// What this shard has of partitions that nobody leads, for the controller to choose a leader by.
+    /// Note that the controller has heard this broker.
+    pub fn lead_until(&self, until: Monotonic) {
+        self.leads_until.set(until);
+    }
+
+    /// Whether another broker may lead a partition by now, without this one having heard of it: then it acknowledges nothing.
     #[must_use]
-    pub fn recovery_reports(&self) -> Vec<(PartitionKey, RecoveryReport)> {
-        let replicated = self.replicated.borrow();
-        let report =
-            |key: &PartitionKey| Some((*key, self.hosted(key.topic, key.partition)?.recovery_report()?));
-        replicated.iter().filter_map(report).collect()
+    pub fn may_be_deposed(&self, partition: &Partition<E>) -> bool {
+        partition.has_other_replicas() && self.effects.clock().recently() >= self.leads_until.get()
     }
 
     /// Take over a new image, of which `delta` says what is new, and the broker's settings that belong to it: the partitions
@@ -272,11 +279,18 @@ impl<E: Effects> ReplicaManager<E> {
             return;
         };
         partition.log.set_config(self.topic_config(topic).to_log_config());
+        // It may be throttled now, or no more.
+        self.note_role(&partition);
         self.apply_role(image, topic_id, id);
     }
 
     fn apply_role(&self, image: &MetadataImage, topic_id: TopicId, id: PartitionId) {
-        let Some(partition) = self.hosted(topic_id, id) else { return };
+        let Some(partition) = self.hosted(topic_id, id) else {
+            if self.hosted.borrow().contains_key(&(topic_id, id)) {
+                self.tasks.restless.borrow_mut().insert(PartitionKey { topic: topic_id, partition: id });
+            }
+            return;
+        };
         let Some(topic) = image.topic_by_id(topic_id) else { return };
         if let Some(record) = topic.partition(id) {
             self.apply_partition(&partition, record, &self.topic_config(topic));
@@ -311,6 +325,7 @@ impl<E: Effects> ReplicaManager<E> {
         let was_replicated = if is_replicated { !replicated.insert(key) } else { replicated.remove(&key) };
         if is_replicated || was_replicated {
             self.roles.note(key);
+            self.tasks.restless.borrow_mut().insert(key);
         }
     }
 
@@ -523,27 +538,6 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
-    /// Have leaders of this shard ask `controller` for the ISR that they want, and tell it what it may forget, from now on.
-    pub fn ask(self: &Rc<Self>, controller: Rc<dyn ControllerRequests>, limits: LagLimits) {
-        self.tasks.set_controller(controller);
-        self.effects.spawn(Rc::clone(self).review_isrs(limits));
-    }
-
-    /// Look, now and then, at how followers keep up.
-    async fn review_isrs(self: Rc<Self>, limits: LagLimits) {
-        while !self.is_stopping() {
-            let replicated: Vec<_> = self.replicated.borrow().iter().copied().collect();
-            for some in replicated.chunks(VISITED_AT_ONCE) {
-                for partition in some.iter().filter_map(|key| self.hosted(key.topic, key.partition)) {
-                    // Refused where another node leads.
-                    let _follows = partition.hear(Input::ReviewIsr { limits });
-                }
-                yield_now().await;
-            }
-            self.effects.clock().sleep(REVIEW_INTERVAL).await;
-        }
-    }
-
     /// Answers, now and then, the requests whose time is up.
     async fn expire_acks(self: Rc<Self>) {
         while !self.is_stopping() {
@@ -551,7 +545,7 @@ impl<E: Effects> ReplicaManager<E> {
             let now = self.effects.clock().now();
             let mut awaited = self.awaited.take();
             awaited.retain(|partition| {
-                partition.expire(now);
+                partition.expire(now, self.may_be_deposed(partition));
                 let is_awaited = partition.has_waiting_producers();
                 partition.is_awaited.set(is_awaited);
                 is_awaited

@@ -24,6 +24,7 @@ fn image(leader: NodeId, leader_epoch: i32, partition_epoch: i32) -> PartitionIm
         partition_epoch,
         durable: None,
         moves: None,
+        unclean_epoch: LeaderEpoch(0),
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a shard counts of replication, and how its partitions stand.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{NodeId, Offset};
@@ -18,18 +18,15 @@ pub struct ReplicaStats {
     isr_shrinks: Cell<u64>,
     isr_expands: Cell<u64>,
     elections: Cell<u64>,
-    /// Whether the lane from each leader is there that partitions of this shard follow.
-    lanes: RefCell<BTreeMap<NodeId, bool>>,
+    /// Lanes on which partitions of this shard follow: those that are down, and those that are up.
+    lanes: [Cell<u64>; 2],
 }
 
 impl ReplicaStats {
-    /// Note whether the lane from a leader is there; `None` if nothing follows it any more.
-    pub fn note_lane(&self, leader: NodeId, is_up: Option<bool>) {
-        let mut lanes = self.lanes.borrow_mut();
-        match is_up {
-            Some(is_up) => drop(lanes.insert(leader, is_up)),
-            None => drop(lanes.remove(&leader)),
-        }
+    /// Note whether a lane was there and is; `None` while nothing follows on it.
+    pub fn note_lane(&self, was_up: Option<bool>, is_up: Option<bool>) {
+        was_up.inspect(|state| self.lanes[usize::from(*state)].update(|count| count - 1));
+        is_up.inspect(|state| self.lanes[usize::from(*state)].update(|count| count + 1));
     }
 
     /// Count what an image has changed of a partition that had these replicas in sync.
@@ -53,8 +50,7 @@ impl ReplicaStats {
     /// What was counted so far. How the partitions stand is still to be added, see [`Partition::add_standing`].
     #[must_use]
     pub fn counted(&self) -> ReplicationStats {
-        let lanes =
-            |state: bool| self.lanes.borrow().values().filter(|is_up| **is_up == state).count() as u64;
+        let lanes = |state: bool| self.lanes[usize::from(state)].get();
         ReplicationStats {
             isr_shrinks: self.isr_shrinks.get(),
             isr_expands: self.isr_expands.get(),

@@ -2,12 +2,14 @@
 //! with replicas on other brokers want any of it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use model::{LeaderEpoch, Offset};
+use replication::PartitionReplica;
 use replication::lane::PartitionKey;
-use replication::{IsrProposal, Settle};
+use replication::link::Alteration;
 use runtime::sync::Semaphore;
 use runtime::{Clock, Effects};
 use storage::{CutCommitted, LogManagers, TruncateError};
@@ -23,11 +25,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How the leaders of a shard reach the controller. Nobody waits for an answer: what has come of it stands in an image, and what
 /// has not is asked again.
 pub trait ControllerRequests {
-    /// Ask for another ISR (AlterPartition).
-    fn alter_isr(&self, partition: PartitionKey, proposal: &IsrProposal);
-
-    /// Tell that former in-sync replicas may be forgotten.
-    fn settle(&self, partition: PartitionKey, settle: Settle);
+    /// Ask for a change of what is on record (AlterPartition).
+    fn alter(&self, partition: PartitionKey, alteration: Alteration);
 }
 
 /// Where a log is to end.
@@ -46,6 +45,8 @@ pub(super) struct ReplicaTasks<E: Effects> {
     /// One for each log directory.
     views: Vec<Views<E>>,
     cuts: Semaphore,
+    /// Partitions that may want something of the controller as time passes.
+    pub(super) restless: RefCell<BTreeSet<PartitionKey>>,
     controller: RefCell<Option<Rc<dyn ControllerRequests>>>,
 }
 
@@ -59,7 +60,14 @@ impl<E: Effects> ReplicaTasks<E> {
     pub(super) fn new(effects: E, logs: Rc<LogManagers<E>>) -> Rc<Self> {
         let views = || Views { waiting: RefCell::default(), is_writing: Cell::new(false) };
         let views = logs.all().iter().map(|_| views()).collect();
-        Rc::new(Self { effects, logs, views, cuts: Semaphore::new(CUTS_MAX), controller: RefCell::default() })
+        Rc::new(Self {
+            effects,
+            logs,
+            views,
+            cuts: Semaphore::new(CUTS_MAX),
+            restless: RefCell::default(),
+            controller: RefCell::default(),
+        })
     }
 
     /// Name who takes requests to the controller; without one there are none.
@@ -67,8 +75,11 @@ impl<E: Effects> ReplicaTasks<E> {
         self.controller.replace(Some(controller));
     }
 
-    pub(super) fn controller(&self) -> Option<Rc<dyn ControllerRequests>> {
-        self.controller.borrow().clone()
+    /// Ask the controller, if there is one.
+    pub(super) fn alter(&self, partition: PartitionKey, alteration: Alteration) {
+        if let Some(controller) = &*self.controller.borrow() {
+            controller.alter(partition, alteration);
+        }
     }
 
     /// Put a view on disk, with all others that are wanted meanwhile: behind the loss of a broker there are thousands.
@@ -127,8 +138,10 @@ impl<E: Effects> ReplicaTasks<E> {
 }
 
 async fn cut_log<E: Effects>(partition: &Partition<E>, cut: Cut) -> Result<Offset, TruncateError> {
+    let may_lose = partition.look_at_replica(PartitionReplica::may_lose_acknowledged);
+    let committed = if may_lose { CutCommitted::Allow } else { CutCommitted::Refuse };
     match cut {
-        Cut::To(end) => partition.log.truncate_to(end, CutCommitted::Refuse).await,
-        Cut::Reset(start) => partition.log.reset_to(start, CutCommitted::Refuse).await.map(|()| start),
+        Cut::To(end) => partition.log.truncate_to(end, committed).await,
+        Cut::Reset(start) => partition.log.reset_to(start, committed).await.map(|()| start),
     }
 }

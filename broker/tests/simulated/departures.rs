@@ -6,16 +6,18 @@ use std::collections::BTreeSet;
 use model::{NodeId, Uuid};
 use net::protocol::ErrorCode;
 use net::protocol::add_raft_voter::AddRaftVoterRequest;
+use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::remove_raft_voter::RemoveRaftVoterRequest;
 use net::protocol::unregister_broker::UnregisterBrokerRequest;
 
+use crate::elections::{client_of, set, write};
 use crate::harness::{Broker, Client, in_world};
 use crate::quorum::{NAMES, cluster, pause};
 use crate::reassignment::{create_on, reassign, until_moved};
 use crate::records::{create_topic, produce};
 
 /// Who votes, as a broker knows.
-fn voters(broker: &Broker) -> BTreeSet<i32> {
+pub(crate) fn voters(broker: &Broker) -> BTreeSet<i32> {
     let controller = broker.shard.controller.as_ref().unwrap();
     controller.log_progress().voters.iter().map(|(member, _)| member.node_id.0).collect()
 }
@@ -76,7 +78,6 @@ fn a_voter_that_is_gone_can_be_taken_out_and_a_learner_votes() {
             voter_directory_id,
         };
         for (request, code) in [
-            (remove(3, directory), ErrorCode::InvalidRequest),
             (remove(3, Uuid([9; 16])), ErrorCode::VoterNotFound),
             (
                 RemoveRaftVoterRequest { cluster_id: Some("other"), ..remove(3, directory) },
@@ -130,5 +131,84 @@ fn a_broker_comes_back_at_another_address() {
         assert_eq!(produce(&mut leader, "t", &[0], -1, "x").await, Some(vec![(0, 0)]));
         let partition = image.topic("t").unwrap().partitions.get(0).unwrap().clone();
         assert_eq!(partition.isr.len(), 2, "{partition:?}");
+    });
+}
+
+#[test]
+fn the_quorum_grows_to_five_and_shrinks_to_one_while_all_run() {
+    in_world(953, async |world| {
+        let mut brokers = cluster(&world).await;
+        for name in ["four", "five"] {
+            brokers.push(Broker::join(world.node(name), 1, brokers[0].address).await);
+        }
+        let mut client = client_of(&world, &brokers[4]).await;
+        set(&mut client, None, "millrace.quorum.voters", "5").await;
+        pause(&world, 3_000).await;
+        assert_eq!(voters(&brokers[4]).len(), 5);
+        // The first one leads.
+        for (broker, code) in brokers.iter().zip([0, 0, 0, 0, ErrorCode::InvalidRequest.code()]) {
+            let (voter_id, voter_directory_id) =
+                (broker.shard.identity.node_id.0, broker.shard.identity.directory);
+            let response = client
+                .call(0, &RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id })
+                .await
+                .unwrap();
+            assert_eq!(response.error_code, code, "{voter_id}: {response:?}");
+        }
+        pause(&world, 5_000).await;
+        assert_eq!(voters(&brokers[0]), BTreeSet::from([5]), "nobody comes to vote again");
+        create_on(&mut client, "t", &[1, 2]).await;
+        pause(&world, 500).await;
+        assert_eq!(write(&world, &brokers[0], -1).await, (0, 0));
+    });
+}
+
+#[test]
+fn the_topic_of_the_groups_gets_three_replicas_when_the_cluster_grows() {
+    in_world(954, async |world| {
+        let first = Broker::start(world.node(NAMES[0]), 1, &[("offsets.topic.num.partitions", "4")]).await;
+        let request = FindCoordinatorRequest { key: "g", ..Default::default() };
+        client_of(&world, &first).await.call(3, &request).await.unwrap();
+        let in_sync = || {
+            first
+                .shard
+                .image()
+                .topic("__consumer_offsets")
+                .unwrap()
+                .partitions
+                .iter()
+                .map(|it| it.isr.len())
+                .collect::<Vec<_>>()
+        };
+        for (name, replicas) in [(NAMES[1], 1), (NAMES[2], 3)] {
+            Broker::join(world.node(name), 1, first.address).await;
+            pause(&world, 20_000).await;
+            assert_eq!(in_sync(), [replicas; 4]);
+        }
+    });
+}
+
+#[test]
+fn who_cannot_join_is_told_what_to_do() {
+    in_world(955, async |world| {
+        let brokers = cluster(&world).await;
+        Broker::start(world.node("stranger"), 1, &[]).await.stop().await;
+        world.kill("stranger");
+        drop(world.node("late"));
+        world.jump_wall_clock("late", -3_600_000);
+        for (name, port, setting, told) in [
+            ("stranger", 9092, None, "name brokers of its own cluster"),
+            ("twin", 9092, Some(("node.id", "2")), "a node.id of its own"),
+            ("late", 9092, None, "set both right"),
+            ("lost", 9, Some(("initial.broker.registration.timeout.ms", "2000")), "can be reached from here"),
+        ] {
+            let join = vec![(brokers[0].address.ip().to_string(), port)];
+            let refused = Broker::start_with(world.node(name), 1, setting.as_slice(), usize::MAX, join)
+                .await
+                .err()
+                .unwrap();
+            assert!(format!("{refused:#}").contains(told), "{name}: {refused:#}");
+        }
+        assert_eq!(brokers[0].shard.image().brokers().count(), 3);
     });
 }

@@ -59,6 +59,7 @@ fn batch(record: &Bytes) -> Bytes {
 /// As [`record`], of a partition that this broker alone has.
 fn record_of(topic_id: Uuid, partition: i32, leader_epoch: i32) -> MetadataRecord {
     let image = PartitionImage {
+        unclean_epoch: LeaderEpoch(0),
         replicas: vec![NodeId(ME)],
         directories: Vec::new(),
         isr: vec![NodeId(ME)],

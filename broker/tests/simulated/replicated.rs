@@ -14,6 +14,7 @@ use broker::node::shard::Shard;
 use broker::replicas::ControllerRequests;
 use model::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use replication::lane::PartitionKey;
+use replication::link::Alteration;
 use replication::{
     BrokerState, Brokers, Durability, IsrProposal, LagLimits, PartitionRecord, RecoveryReport, ReplicaConfig,
     Settle,
@@ -42,12 +43,13 @@ type Requests = Arc<Mutex<VecDeque<(NodeId, Request)>>>;
 struct ToController(NodeId, Requests);
 
 impl ControllerRequests for ToController {
-    fn alter_isr(&self, _: PartitionKey, proposal: &IsrProposal) {
-        self.1.lock().unwrap().push_back((self.0, Request::Isr(proposal.clone())));
-    }
-
-    fn settle(&self, _: PartitionKey, settle: Settle) {
-        self.1.lock().unwrap().push_back((self.0, Request::Settle(settle)));
+    fn alter(&self, _: PartitionKey, alteration: Alteration) {
+        let request = match alteration {
+            Alteration::Isr { proposal } => Request::Isr(proposal),
+            Alteration::Settle { settle } => Request::Settle(settle),
+            Alteration::Withdraw { .. } => panic!("no disk fails here"),
+        };
+        self.1.lock().unwrap().push_back((self.0, request));
     }
 }
 
@@ -128,9 +130,9 @@ impl Cluster {
             .node
             .call_all(move |shard| async move {
                 let (replicas, identity) = (&shard.services.replicas, Arc::clone(&shard.services.identity));
-                let dial = Registered::new(Rc::clone(replicas), identity, None);
+                let dial = Registered::new(Rc::clone(replicas), identity);
                 shard.services.effects.spawn(follow(Rc::clone(replicas), Rc::new(dial)));
-                replicas.ask(Rc::new(ToController(NodeId(node), requests)), LagLimits::default());
+                replicas.ask(Rc::new(ToController(NodeId(node), requests)), LagLimits::of(2_000));
             })
             .await;
         if !self.record.replicas.is_empty() {
@@ -176,6 +178,7 @@ impl Cluster {
 
     pub(crate) async fn publish_to(&self, node: i32) {
         let image = PartitionImage {
+            unclean_epoch: self.record.unclean_epoch,
             replicas: Vec::new(),
             directories: Vec::new(),
             isr: Vec::new(),

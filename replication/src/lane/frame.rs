@@ -50,6 +50,8 @@ pub struct Greeting {
     pub broker_epoch: BrokerEpoch,
     /// Bytes of record batches for which it has room at a time.
     pub room: u32,
+    /// What is sent counts for `leader.replication.throttled.rate`.
+    pub is_throttled: bool,
 }
 
 /// What a follower's end says from then on.
@@ -73,6 +75,13 @@ pub enum FollowerFrame {
         room: u32,
         /// The replicas that have moved.
         acked: Vec<Acked>,
+    },
+    /// Its log begins later, on stable storage.
+    Deleted {
+        /// Which one.
+        key: PartitionKey,
+        /// Its first offset.
+        log_start: Offset,
     },
     /// It follows no longer.
     Detach {

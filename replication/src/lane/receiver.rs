@@ -112,6 +112,9 @@ impl Receiver {
                         }
                         Some(attachment) => {
                             received.push((attachment.key, Received::Records(records, piece.watermarks)));
+                            if planted(Mutant::GivesRoomEarly) {
+                                self.stored(piece.bytes);
+                            }
                         }
                         None if planted(Mutant::KeepsRoom) => {}
                         None => self.stored(piece.bytes),

@@ -28,6 +28,8 @@ pub struct Read {
     pub handle: Handle,
     /// From which log.
     pub key: PartitionKey,
+    /// In which epoch it has to be led.
+    pub epoch: LeaderEpoch,
     /// From which offset on.
     pub from: Offset,
     /// How many bytes; one batch more where the first is larger.
@@ -58,7 +60,7 @@ pub enum LaneError {
 ///
 /// Invariants:
 /// - nothing is sent to a follower before it has cut its log to where the logs agree, and then each batch once, in order;
-/// - batches under way take at most the room that the follower has offered, and one batch more; so one log is read at a time;
+/// - batches under way take at most the room that the follower has offered, and one batch more; so reads that are under way share the room;
 /// - a partition that has something to send, and is not being read, waits in `due` exactly once.
 #[derive(Debug)]
 pub struct Sender {
@@ -71,7 +73,8 @@ pub struct Sender {
     handles: BTreeMap<PartitionKey, Handle>,
     /// What was detached stays in it until its turn: thousands may be at once.
     due: VecDeque<Handle>,
-    is_reading: bool,
+    /// Reads that are under way.
+    reading: usize,
     /// Whose watermarks have moved since they were last told.
     untold: BTreeSet<Handle>,
 }
@@ -112,7 +115,7 @@ impl Sender {
             followed: BTreeMap::new(),
             handles: BTreeMap::new(),
             due: VecDeque::new(),
-            is_reading: false,
+            reading: 0,
             untold: BTreeSet::new(),
         }
     }
@@ -215,17 +218,38 @@ impl Sender {
         }
     }
 
-    /// Choose whose records to read next, if there is room for any. Each read ends with [`Sender::read`] or [`Sender::refuse`];
-    /// there is no other before that.
-    pub fn next_read(&mut self) -> Option<Read> {
-        let bytes_max = u32::try_from(self.room).ok().filter(|room| *room > 0 && !self.is_reading)?;
-        while let Some(handle) = self.due.pop_front() {
+    /// Choose whose records to read next, `count_max` at most, if there is room for any. [`Read::bytes_max`] is for all of them together.
+    /// Each ends with [`Sender::read`], [`Sender::postpone`] or [`Sender::refuse`]; there are no others before that.
+    pub fn next_reads(&mut self, count_max: usize) -> Vec<Read> {
+        let mut reads = Vec::new();
+        let Some(bytes_max) = u32::try_from(self.room).ok().filter(|room| *room > 0 && self.reading == 0)
+        else {
+            return reads;
+        };
+        while reads.len() < count_max
+            && let Some(handle) = self.due.pop_front()
+        {
             let Some(followed) = self.followed.get_mut(&handle) else { continue };
             followed.state = State::Reading;
-            self.is_reading = true;
-            return Some(Read { handle, key: followed.key, from: followed.sent, bytes_max });
+            reads.push(Read {
+                handle,
+                key: followed.key,
+                epoch: followed.epoch,
+                from: followed.sent,
+                bytes_max,
+            });
         }
-        None
+        self.reading = reads.len();
+        reads
+    }
+
+    /// Give back a read for which no room was left: it is the first next time.
+    pub fn postpone(&mut self, read: Read) {
+        self.reading -= 1;
+        if let Some(followed) = self.followed.get_mut(&read.handle) {
+            followed.state = State::Due;
+            self.due.push_front(read.handle);
+        }
     }
 
     /// Take note of whole batches that were read, so many bytes up to `end`; yield how to send them unless nobody wants them any
@@ -234,7 +258,7 @@ impl Sender {
     /// # Panics
     /// If there are 4 GiB.
     pub fn read(&mut self, read: Read, bytes: usize, end: Offset) -> Option<Piece> {
-        self.is_reading = false;
+        self.reading -= 1;
         let followed = self.followed.get_mut(&read.handle)?;
         followed.state = State::Idle;
         let bytes = u32::try_from(bytes).expect("no more than was asked for, or one batch");
@@ -248,7 +272,7 @@ impl Sender {
 
     /// Give up a read that finds nothing: its follower has to attach anew, unless it has done so. This broker knows of `epoch`.
     pub fn refuse(&mut self, read: Read, epoch: LeaderEpoch) -> Option<LeaderFrame> {
-        self.is_reading = false;
+        self.reading -= 1;
         self.detach(read.handle)?;
         Some(LeaderFrame::Refused { handle: read.handle, epoch })
     }
@@ -325,7 +349,7 @@ mod tests {
     fn a_follower_that_cuts_its_log_is_told_afterwards_what_is_committed() {
         let mut sender = attached();
         sender.committed(KEY, watermarks(5));
-        assert_eq!((sender.next_read(), sender.take_watermarks()), (None, None));
+        assert_eq!((sender.next_reads(1).pop(), sender.take_watermarks()), (None, None));
         sender.progress(0, &[acked(4)]).unwrap();
         let told = LeaderFrame::Watermarks(vec![(Handle(0), watermarks(5))]);
         assert_eq!(sender.take_watermarks(), Some(told));
@@ -335,13 +359,13 @@ mod tests {
     fn a_batch_larger_than_the_room_goes_alone() {
         let mut sender = attached();
         sender.progress(0, &[acked(4)]).unwrap();
-        let read = sender.next_read().unwrap();
+        let read = sender.next_reads(1).pop().unwrap();
         assert_eq!((read.from, read.bytes_max), (Offset(4), 10));
         let piece = sender.read(read, 25, Offset(5)).unwrap();
         sender.appended(KEY, Offset(6));
-        assert_eq!(sender.next_read(), None, "25 bytes are under way");
+        assert_eq!(sender.next_reads(1).pop(), None, "25 bytes are under way");
         sender.progress(piece.bytes, &[acked(5)]).unwrap();
-        assert_eq!(sender.next_read().unwrap().from, Offset(5));
+        assert_eq!(sender.next_reads(1).pop().unwrap().from, Offset(5));
     }
 
     #[test]
@@ -351,11 +375,11 @@ mod tests {
         let led = Led { epoch: EPOCH, epoch_start: Offset::ZERO, log: log(5), watermarks: watermarks(4) };
         sender.attach(Handle(1), other, EPOCH, &log(4), Some(&led)).unwrap();
         sender.progress(0, &[acked(4), Acked { handle: Handle(1), ..acked(4) }]).unwrap();
-        let read = sender.next_read().unwrap();
-        assert_eq!(sender.next_read(), None, "the first may take all of it");
+        let read = sender.next_reads(1).pop().unwrap();
+        assert_eq!(sender.next_reads(1).pop(), None, "the first may take all of it");
         sender.detach(read.handle);
         assert_eq!(sender.read(read, 10, Offset(5)), None);
-        assert_eq!(sender.next_read().unwrap().key, other);
+        assert_eq!(sender.next_reads(1).pop().unwrap().key, other);
     }
 
     #[test]

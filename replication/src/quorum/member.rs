@@ -57,6 +57,8 @@ pub enum MemberChange {
     AddLearner(VoterId),
     /// Let a learner vote.
     Promote(VoterId),
+    /// Have a voter only copy the log. A leader hands over first.
+    Demote(VoterId),
     /// Part with a member. A leader hands over first.
     Remove(VoterId),
     /// Change nobody, only what else is on record about them.
@@ -89,15 +91,16 @@ impl Membership {
             MemberChange::AddLearner(id) => !next.voters.contains(&id) && next.learners.insert(id),
             MemberChange::Promote(id) => next.learners.remove(&id) && next.voters.insert(id),
             MemberChange::Remove(id) => next.voters.remove(&id) || next.learners.remove(&id),
+            MemberChange::Demote(id) => next.voters.remove(&id) && next.learners.insert(id),
             MemberChange::Keep => true,
         };
-        (fits && next.is_valid()).then_some(next)
+        (fits && next.is_valid(MEMBERS_MAX)).then_some(next)
     }
 
-    fn is_valid(&self) -> bool {
+    fn is_valid(&self, members_max: usize) -> bool {
         !self.voters.is_empty()
             && self.voters.is_disjoint(&self.learners)
-            && self.voters.len() + self.learners.len() <= MEMBERS_MAX
+            && self.voters.len() + self.learners.len() <= members_max
     }
 
     /// The steps from here to `next`, of one member each. New voters are first, so that there is always one.
@@ -132,7 +135,8 @@ impl Membership {
     pub(super) fn decode(input: &mut Bytes) -> Result<Self, MalformedFrame> {
         let voters = decode_ids(input)?;
         let members = Self { voters, learners: decode_ids(input)? };
-        members.is_valid().then_some(members).ok_or(MalformedFrame("impossible members"))
+        // Who is sent a checkpoint stands among its learners, also an observer.
+        members.is_valid(MEMBERS_MAX + 1).then_some(members).ok_or(MalformedFrame("impossible members"))
     }
 }
 

@@ -11,6 +11,7 @@ mod error;
 mod log;
 mod member;
 mod message;
+mod relays;
 mod voter;
 
 #[cfg(test)]
@@ -22,6 +23,7 @@ pub use entry::{Checkpoint, Entry, Payload};
 pub use error::QuorumError;
 pub use member::{MemberChange, Membership, VoterId};
 pub use message::{FRAME_BYTES_MAX, Message};
+pub use relays::{RELAY_FAN_OUT, relay_of};
 pub use voter::{Ballot, Effects, Quorum, Recovered, Role, Standing, Write};
 
 /// The largest payload of an entry.

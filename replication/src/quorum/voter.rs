@@ -5,7 +5,7 @@ use std::mem;
 
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
-use raft::{RawNode, SnapshotStatus, StateRole};
+use raft::{GetEntriesContext, RawNode, SnapshotStatus, StateRole, Storage};
 
 use super::log::Log;
 use super::{
@@ -251,7 +251,9 @@ impl Quorum {
         }
         let members = self.members().changed(change).ok_or(QuorumError::Unfit(change))?;
         match change {
-            MemberChange::Remove(id) if id == self.me => return Err(QuorumError::Unfit(change)),
+            MemberChange::Remove(id) | MemberChange::Demote(id) if id == self.me => {
+                return Err(QuorumError::Unfit(change));
+            }
             MemberChange::Promote(learner) => {
                 let matched = raft.prs().get(learner.raw()).map_or(0, |progress| progress.matched);
                 let entries = raft.raft_log.last_index().saturating_sub(matched);
@@ -259,7 +261,10 @@ impl Quorum {
                     return Err(QuorumError::NotCaughtUp { learner, entries });
                 }
             }
-            MemberChange::Remove(_) | MemberChange::AddLearner(_) | MemberChange::Keep => {}
+            MemberChange::Remove(_)
+            | MemberChange::Demote(_)
+            | MemberChange::AddLearner(_)
+            | MemberChange::Keep => {}
         }
         self.append(Payload::Members { members, record })
     }
@@ -326,12 +331,43 @@ impl Quorum {
         self.node.report_snapshot(to.raw(), status);
     }
 
+    /// Say to an observer, which is no member, what the leader would say to a learner that has everything up to `index`, as far as that is
+    /// applied here. Its answers are for nobody. `None` if no leader is known, or the observer has more.
+    #[must_use]
+    pub fn relay(&self, to: VoterId, index: u64) -> Option<Message> {
+        let (raft, log) = (&self.node.raft, self.node.store());
+        let commit =
+            if planted(Mutant::RelaysUncommitted) { log.last_index().ok()? } else { raft.raft_log.applied };
+        let from = self.leader().filter(|_| index <= commit)?.raw();
+        let mut message =
+            eraftpb::Message { from, to: to.raw(), term: raft.term, ..eraftpb::Message::default() };
+        if index < log.checkpoint.index {
+            message.msg_type = MessageType::MsgSnapshot;
+            message.set_snapshot(log.snapshot(0, to.raw()).ok()?);
+        } else {
+            let entries =
+                log.entries(index + 1, commit + 1, APPEND_BYTES_MAX, GetEntriesContext::empty(false));
+            message.msg_type = MessageType::MsgAppend;
+            (message.index, message.log_term, message.commit) = (index, log.term(index).ok()?, commit);
+            message.set_entries(entries.ok()?.into());
+        }
+        Message::of_raft(message)
+    }
+
+    /// The last entry that is known to be committed, whether it is durable here or not.
+    #[must_use]
+    pub fn commit_index(&self) -> u64 {
+        self.node.raft.raft_log.committed
+    }
+
     /// The present role and term.
     #[must_use]
     pub fn standing(&self) -> Standing {
         let raft = &self.node.raft;
         let role = match (raft.state, VoterId::from_raw(raft.leader_id)) {
-            (StateRole::Leader, _) if raft.apply_to_current_term() => Role::Leader,
+            (StateRole::Leader, _) if raft.apply_to_current_term() || planted(Mutant::LeadsBeforeOwnTerm) => {
+                Role::Leader
+            }
             (StateRole::Leader, _) => Role::Elected,
             (_, Some(leader)) => Role::Follower { leader },
             (_, None) => Role::Unled,

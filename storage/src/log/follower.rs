@@ -11,6 +11,7 @@ use crate::compaction::filter::rest_of_gap;
 use crate::log::leader_epoch_cache::LeaderEpochCache;
 use crate::log::origin::AppendOrigin;
 use crate::log::{Log, LogState};
+use crate::mutant::{Mutant, planted};
 use crate::producer::budget::ChargedProducers;
 use crate::records::invalid;
 use crate::{AppendError, LogConfig};
@@ -68,7 +69,8 @@ impl<E: Effects> Log<E> {
         segment.append(batch, header, base, times, interval);
         state.log_end = segment.next_offset;
         let LogState { producers, epochs, .. } = state;
-        state.epochs_dirty |= note_stored(batch, Some(producers), epochs, now_ms);
+        let producers = Some(producers).filter(|_| !planted(Mutant::FollowsWithoutProducers));
+        state.epochs_dirty |= note_stored(batch, producers, epochs, now_ms);
         Ok(())
     }
 }

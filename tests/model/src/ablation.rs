@@ -11,10 +11,18 @@ pub enum Ablation {
     LastRecordsEpoch,
     /// A broker acts on images that are older than its registration.
     ActsBeforeRegistration,
+    /// The view on disk falls to the epoch of the last record that a cut leaves.
+    ViewFallsWithCut,
+    /// A leader names the incarnations that the metadata has, not those that followers have told it.
+    BrokerEpochFromImage,
+    /// A broker says that it has stopped cleanly before everything is durable.
+    MarksCleanEarly,
+    /// A cut counts as done while the disk still has the old end.
+    CutNotDurable,
 }
 
 /// All that the model has to notice.
-pub const ABLATIONS: [Ablation; 23] = [
+pub const ABLATIONS: [Ablation; 35] = [
     Ablation::Planted(Mutant::AckBeforeDurable),
     Ablation::Planted(Mutant::AckBeforeReplicated),
     Ablation::Planted(Mutant::CountsOneTooFew),
@@ -36,6 +44,18 @@ pub const ABLATIONS: [Ablation; 23] = [
     Ablation::Planted(Mutant::RecoversTooEarly),
     Ablation::Planted(Mutant::DeletesUnsettled),
     Ablation::Planted(Mutant::KeepsEpochOfRemoved),
+    Ablation::Planted(Mutant::ViewBeforeData),
+    Ablation::Planted(Mutant::SettlesAnyRecord),
+    Ablation::Planted(Mutant::KeepsUncleanElr),
+    Ablation::Planted(Mutant::TrustsSameLeader),
+    Ablation::Planted(Mutant::CutsToHighWatermark),
+    Ablation::Planted(Mutant::BelievesUnreconciled),
+    Ablation::Planted(Mutant::RaisesCopiesAtOnce),
+    Ablation::Planted(Mutant::ReportsWithoutPromise),
+    Ablation::ViewFallsWithCut,
+    Ablation::BrokerEpochFromImage,
+    Ablation::MarksCleanEarly,
+    Ablation::CutNotDurable,
     Ablation::LastRecordsEpoch,
     Ablation::ActsBeforeRegistration,
 ];

@@ -37,6 +37,8 @@ pub enum Step {
     Lose(usize),
     /// The controller takes a broker for dead.
     Fence(usize),
+    /// The controller does without a replica, at its wish.
+    Withdraw(usize),
     /// The controller hears of a broker again.
     Unfence(usize),
     /// The leadership moves.
@@ -92,6 +94,10 @@ impl World {
             Step::Deliver(which, again) => self.deliver(which, again),
             Step::Lose(which) => Ok(self.lose(which)),
             Step::Fence(node) => Ok(self.fence(node)),
+            Step::Withdraw(node) => {
+                self.record.withdraw(self.brokers[node].node, &self.registered, self.config);
+                Ok(true)
+            }
             Step::Unfence(node) => Ok(self.unfence(node)),
             Step::Move(node) => {
                 let to = self.brokers[node].node;
@@ -149,7 +155,17 @@ impl World {
         let Some(log_end) = broker.memory.as_mut().and_then(|memory| memory.cut.take()) else {
             return Ok(false);
         };
-        broker.disk.log.truncate(index(log_end));
+        if self.ablation != Some(Ablation::CutNotDurable) {
+            broker.disk.log.truncate(index(log_end));
+        }
+        if self.ablation == Some(Ablation::ViewFallsWithCut) {
+            broker.disk.view = broker
+                .disk
+                .log
+                .last()
+                .map_or(model::LeaderEpoch::NONE, |record| record.epoch)
+                .min(broker.disk.view);
+        }
         self.tell(node, Input::Truncated { log_end })
     }
 
@@ -184,11 +200,9 @@ impl World {
         let Some(leader) = self.leader_of(node) else { return Ok(false) };
         let Some(theirs) = self.brokers[leader].memory.clone() else { return Ok(false) };
         let Some(memory) = self.brokers[node].memory.as_mut() else { return Ok(false) };
-        if !matches!(memory.replica.role(), Role::Follower { .. }) {
-            return Ok(false);
-        }
+        let follows = matches!(memory.replica.role(), Role::Follower { .. });
         let mut is_done = false;
-        if let Some(record) = theirs.log.get(memory.log.len()) {
+        if let Some(record) = theirs.log.get(memory.log.len()).filter(|_| follows) {
             memory.log.push(*record);
             let log_end = offset(memory.log.len());
             is_done = self.tell(node, Input::Appended { log_end })?;
@@ -252,7 +266,13 @@ impl World {
                 let leader = self.brokers.iter().position(|broker| broker.node == to).unwrap_or(0);
                 self.tell(leader, input)
             }
-            Message::AlterIsr { from, proposal } => {
+            Message::AlterIsr { from, mut proposal } => {
+                if self.ablation == Some(Ablation::BrokerEpochFromImage) {
+                    proposal
+                        .isr
+                        .iter_mut()
+                        .for_each(|(node, said)| *said = self.registered.get(node).map(|it| it.epoch));
+                }
                 Ok(self.record.alter_isr(from, &proposal, &self.registered, self.config).is_ok())
             }
             Message::Settle { from, settle } => Ok(self.record.settle(from, settle).is_ok()),
@@ -305,7 +325,8 @@ impl World {
     fn stop(&mut self, node: usize) -> bool {
         let broker = &mut self.brokers[node];
         let Some(memory) = &broker.memory else { return false };
-        if memory.replica.durable_end() != memory.replica.log_end() || memory.cut.is_some() {
+        let is_durable = memory.replica.durable_end() == memory.replica.log_end() && memory.cut.is_none();
+        if !is_durable && self.ablation != Some(Ablation::MarksCleanEarly) {
             return false;
         }
         broker.disk.high_watermark = memory.replica.high_watermark();

@@ -137,7 +137,8 @@ const PROGRESS: [(Draw, u32); 14] = [
 ];
 
 /// What disturbs it.
-const FAULTS: [(Draw, u32); 11] = [
+const FAULTS: [(Draw, u32); 12] = [
+    (|rng| Step::Withdraw(node(rng)), 1),
     (|rng| Step::Propose(node(rng), node(rng)), 8),
     (|rng| Step::Deliver(rng.usize(..8), true), 4),
     (|rng| Step::Lose(rng.usize(..8)), 2),

@@ -167,6 +167,7 @@ impl World {
     /// The leader on record has all that was acknowledged, as soon as it knows that it leads.
     pub(crate) fn check_leader(&self) -> Result<(), String> {
         self.record.check_invariants();
+        self.check_successors()?;
         let Some(leader) = self.record.leader else { return Ok(()) };
         let Some(broker) = self.brokers.iter().find(|broker| broker.node == leader) else { return Ok(()) };
         let Some(memory) = &broker.memory else { return Ok(()) };
@@ -179,6 +180,38 @@ impl World {
             ));
         }
         Ok(())
+    }
+
+    /// Whoever could be elected next has all that was acknowledged: a member of ISR or ELR, or the best of any disks that would be
+    /// enough behind a blackout at this moment. So a loss is found without the many steps that lead to its election.
+    fn check_successors(&self) -> Result<(), String> {
+        let lacks = |log: &[Rec]| !log.starts_with(&self.acknowledged);
+        let recorded =
+            || self.brokers.iter().filter(|it| self.record.durable.among.contains(&it.disk.directory));
+        let rank = |broker: &Broker| (broker.disk.view, broker.disk.log.len());
+        for (node, broker) in self.brokers.iter().enumerate() {
+            if broker.memory.as_ref().is_some_and(|it| it.replica.view() > broker.disk.view) {
+                return Err(format!("the view of broker {node} has fallen on its disk"));
+            }
+            let is_eligible =
+                self.record.isr.contains(&broker.node) || self.record.elr.contains(&broker.node);
+            if is_eligible
+                && self.is_registered(node)
+                && broker.memory.as_ref().is_some_and(|it| lacks(&it.log))
+            {
+                return Err(format!("broker {node} is eligible without {:?}", self.acknowledged));
+            }
+        }
+        let wins = |broker: &Broker| {
+            recorded().filter(|other| rank(other) <= rank(broker)).count()
+                >= self.record.durable.reports_needed()
+        };
+        match recorded().find(|broker| lacks(&broker.disk.log) && wins(broker)) {
+            Some(broker) => {
+                Err(format!("a blackout would elect {} without {:?}", broker.node, self.acknowledged))
+            }
+            None => Ok(()),
+        }
     }
 
     /// End a broker: what is in memory is gone, and messages to it are.

@@ -99,7 +99,8 @@ pub async fn handle<E: Effects>(
         min_bytes: positive(request.min_bytes).min(max_bytes),
         committed_only: request.isolation_level == READ_COMMITTED,
         // Nobody else was ever sent to a follower: they have missed who leads.
-        from_followers: !request.rack_id.is_empty(),
+        from_followers: !request.rack_id.is_empty()
+            || [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_REPLICA),
     };
     let deadline = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let fetched = if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
@@ -316,3 +317,6 @@ fn external_records<E: Effects>(
     }
     records
 }
+
+/// What tools call themselves that compare replicas.
+const DEBUGGING_REPLICA: i32 = -2;

@@ -24,6 +24,7 @@ pub struct AlterPartitions {
 
 impl Command for AlterPartitions {
     type Outcome = Vec<Result<PartitionImage, ErrorCode>>;
+    const IS_URGENT: bool = true;
 
     fn decide(
         self,
@@ -70,6 +71,15 @@ fn alter(
     let altered = changes.change(topic, id, before, |record, brokers, config| match alteration {
         Alteration::Isr { proposal } => record.alter_isr(leader, proposal, brokers, config),
         Alteration::Settle { settle } => record.settle(leader, *settle),
+        Alteration::Withdraw { leader_epoch } => {
+            if *leader_epoch == record.leader_epoch
+                && record.replicas.len() > 1
+                && record.replicas.contains_key(&leader)
+            {
+                record.withdraw(leader, brokers, config);
+            }
+            Ok(())
+        }
     });
     altered.map_err(|error| code_of(error, before))?;
     Ok(changes.latest(topic_id, id).unwrap_or(before).clone())

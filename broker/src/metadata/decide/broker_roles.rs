@@ -35,6 +35,7 @@ pub struct ChangeRoles(pub Vec<RoleChange>);
 
 impl Command for ChangeRoles {
     type Outcome = bool;
+    const IS_URGENT: bool = true;
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<bool>, ControllerError> {
         let changed: Vec<Arc<BrokerImage>> = self
@@ -51,7 +52,8 @@ impl Command for ChangeRoles {
         let gone: BTreeSet<NodeId> =
             changed.iter().filter(|broker| !broker.is_active()).map(|broker| broker.id).collect();
         partitions.change_all_on(changed.iter().map(|broker| broker.id), |record, brokers, config| {
-            gone.iter().for_each(|node| record.fence(*node, brokers, config));
+            let gone = brokers.keys().filter(|node| gone.contains(node));
+            gone.for_each(|node| record.fence(*node, brokers, config));
             record.unfence(brokers, config);
         });
         changed

@@ -10,6 +10,8 @@ mod configs;
 mod create_partitions;
 mod create_topics;
 mod delete_topics;
+mod elect_leaders;
+mod internal_replicas;
 mod partition_changes;
 mod placement;
 mod preferred_leaders;
@@ -21,6 +23,7 @@ mod recover_partitions;
 mod register_broker;
 #[cfg(test)]
 mod test_image;
+mod update_features;
 
 use std::sync::Arc;
 
@@ -34,12 +37,16 @@ pub use configs::{AlterBrokerConfigs, AlterTopicConfigs, ConfigChange, FollowSet
 pub use create_partitions::CreatePartitions;
 pub use create_topics::{CreatedTopic, NewTopic, TopicAssignment, TopicCreation, check_total};
 pub use delete_topics::DeleteTopics;
+pub use elect_leaders::{ElectLeaders, Election};
+pub use internal_replicas::{RaiseInternalReplicas, internal_replicas};
+pub use partition_changes::CHANGED_AT_ONCE;
 pub use placement::{DirectoryChoice, OwnDirectories};
 pub use preferred_leaders::LeadPreferred;
 pub use producer_ids::{AllocateProducerIds, PRODUCER_ID_BLOCK};
 pub use reassign_replicas::{ReassignReplicas, Reassignment};
 pub use recover_partitions::RecoverPartitions;
 pub use register_broker::{RegisterBroker, ServeAlone, UnregisterBroker};
+pub use update_features::{FeatureUpdate, UpdateFeatures};
 
 use super::error::ControllerError;
 use super::image::{MetadataImage, TopicImage};
@@ -61,6 +68,10 @@ pub struct Facts {
 pub trait Command {
     /// What the client is told when the records are committed.
     type Outcome;
+
+    /// Whether it is about who leads and follows. That counts as soon as it is published, and never waits for logs that other changes
+    /// have created or deleted.
+    const IS_URGENT: bool = false;
 
     /// Decide on the image that has all changes before this one.
     ///

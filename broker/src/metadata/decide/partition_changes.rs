@@ -13,7 +13,7 @@ use crate::config::{BrokerConfig, TopicConfig};
 
 /// Partitions that one batch changes: others go on between two. What is about a broker itself comes behind the last of its
 /// partitions, so that whoever asks again until that is there has them all.
-pub(super) const CHANGED_AT_ONCE: usize = 1_000;
+pub const CHANGED_AT_ONCE: usize = 1_000;
 
 /// The partitions that a decision changes.
 pub(super) struct PartitionChanges<'a> {
@@ -95,7 +95,7 @@ impl<'a> PartitionChanges<'a> {
                 break;
             }
         }
-        if record.leader_epoch != before.leader_epoch {
+        if record.leader_epoch != before.leader_epoch && record.leader != Some(before.leader) {
             prefer_first(&mut record, &before.replicas, &brokers);
         }
         let image = before.with_record(&record);

@@ -12,6 +12,11 @@ use super::super::partition::PartitionImage;
 use super::super::records::MetadataRecord;
 use crate::config::{BrokerConfig, TopicConfig};
 
+/// How far behind a leader its first follower is at most, in the order in which brokers take turns. So a broker shares partitions with a few
+/// dozen others, however many there are: few connections, and few sets of brokers whose loss is the loss of a partition (copysets: Cidon and
+/// others, ATC 2013).
+const DISTANCE_MAX: usize = 16;
+
 /// Chooses the brokers of new partitions.
 pub(super) struct Placer<'a> {
     image: &'a MetadataImage,
@@ -57,7 +62,10 @@ impl<'a> Placer<'a> {
     pub(super) fn place(&self, topic_id: TopicId, partition: usize, factor: usize) -> Vec<NodeId> {
         let start = topic_id.0.iter().fold(0, |sum: usize, byte| sum.wrapping_mul(31) + usize::from(*byte));
         let (turn, count) = (start % self.active.len().max(1) + partition, self.active.len().max(1));
-        let (first, distance) = (turn % count, turn / count % (count - 1).max(1));
+        let (first, distance) = (
+            turn % count,
+            (start / count % DISTANCE_MAX + turn / count) % (count - 1).clamp(1, DISTANCE_MAX),
+        );
         let Some(leader) = self.active.get(first) else { return Vec::new() };
         let behind = (0..count - 1).map(|place| (first + 1 + (distance + place) % (count - 1)) % count);
         let mut candidates: Vec<&BrokerImage> = behind.map(|place| self.active[place]).collect();

@@ -14,6 +14,7 @@ pub struct LeadPreferred(pub NodeId);
 
 impl Command for LeadPreferred {
     type Outcome = bool;
+    const IS_URGENT: bool = true;
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<bool>, ControllerError> {
         let Self(node) = self;

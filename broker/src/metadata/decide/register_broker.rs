@@ -14,6 +14,7 @@ use super::super::records::MetadataRecord;
 use super::broker_roles::{ChangeRoles, RoleChange};
 use super::partition_changes::PartitionChanges;
 use super::{Command, Decision, Facts};
+use crate::metadata::FEATURES;
 
 /// Registers a life of a broker, fenced. Yields its epoch; `None` if the partitions of its former life are too many for one batch:
 /// then it is to be asked for again.
@@ -32,6 +33,7 @@ pub struct RegisterBroker {
 
 impl Command for RegisterBroker {
     type Outcome = Option<BrokerEpoch>;
+    const IS_URGENT: bool = true;
 
     fn decide(
         self,
@@ -46,6 +48,7 @@ impl Command for RegisterBroker {
             return Err(ControllerError::new(ErrorCode::DuplicateBrokerRegistration, message));
         }
         check_directories(image, broker.id, &broker.directories)?;
+        check_features(image, &broker)?;
         if let Some(before) = before.filter(|_| is_same) {
             // It says more of itself, and goes on.
             (broker.epoch, broker.is_fenced, broker.is_leaving) =
@@ -57,31 +60,52 @@ impl Command for RegisterBroker {
         (broker.epoch, broker.is_fenced, broker.is_leaving) = (BrokerEpoch(facts.next_offset.0), true, false);
         let (id, epoch) = (broker.id, broker.epoch);
         let directories: BTreeSet<_> = broker.directories.iter().copied().collect();
+        let is_new = |directory: &&DirectoryId| before.is_some_and(|before| !before.has(**directory));
+        let mut replacements = directories.iter().filter(is_new).copied().cycle();
         let registration = vec![MetadataRecord::Broker(Arc::new(broker))];
         let after = image.with(&registration);
         let mut partitions = PartitionChanges::new(&after, facts);
         partitions.change_all_on([id], |record, brokers, config| {
-            take_back(record, id, is_clean, &directories, brokers, config);
+            take_back(record, id, is_clean, &directories, &mut replacements, brokers, config);
         });
         let (records, is_all) = partitions.into_batch(registration);
         Ok(Decision { records, outcome: is_all.then_some(epoch) })
     }
 }
 
-/// Put on record what the new life of a broker still has of a partition. Its log stays where it is on record: who replaces a
-/// directory has to say so.
+/// Put on record what the new life of a broker still has of a partition. If its directory is gone, it is copied anew to one of the
+/// `replacements`; without any it waits for that directory.
 fn take_back(
     record: &mut PartitionRecord,
     node: NodeId,
     is_clean: bool,
     directories: &BTreeSet<DirectoryId>,
+    replacements: &mut impl Iterator<Item = DirectoryId>,
     brokers: &Brokers,
     config: ReplicaConfig,
 ) {
     let Some(directory) = record.replicas.get(&node).copied() else { return };
     // What is durable there alone is durable there.
     let has_all = is_clean || record.durable.among == BTreeSet::from([directory]);
-    record.register(node, directory, has_all && directories.contains(&directory), brokers, config);
+    let is_there = directories.contains(&directory);
+    let directory = if is_there { directory } else { replacements.next().unwrap_or(directory) };
+    record.register(node, directory, has_all && is_there, brokers, config);
+}
+
+/// Check that a broker understands what the cluster uses.
+fn check_features(image: &MetadataImage, broker: &BrokerImage) -> Result<(), ControllerError> {
+    for told in &broker.features {
+        let level =
+            FEATURES.iter().find(|feature| feature.name == told.name).map(|feature| image.level_of(feature));
+        if let Some(level) = level.filter(|level| *level > told.max) {
+            let message = format!(
+                "The cluster has {} at {level}, and this broker supports {} at most: upgrade it.",
+                told.name, told.max
+            );
+            return Err(ControllerError::new(ErrorCode::UnsupportedVersion, message));
+        }
+    }
+    Ok(())
 }
 
 fn check_directories(

@@ -19,6 +19,7 @@ pub struct PartitionRecord {
     pub last_known_elr: Option<Vec<i32>>,
     pub durable_directories: Vec<Uuid>,
     pub durable_copies: i32,
+    pub unclean_epoch: i32,
 }
 
 impl Default for PartitionRecord {
@@ -39,6 +40,7 @@ impl Default for PartitionRecord {
             last_known_elr: None,
             durable_directories: Vec::new(),
             durable_copies: 0,
+            unclean_epoch: 0,
         }
     }
 }
@@ -62,6 +64,7 @@ impl<'a> Decode<'a> for PartitionRecord {
             last_known_elr: None,
             durable_directories: Vec::new(),
             durable_copies: 0,
+            unclean_epoch: 0,
         };
         r.tagged_fields(|tag, r| {
             match tag {
@@ -70,6 +73,7 @@ impl<'a> Decode<'a> for PartitionRecord {
                 2 if v >= 2 => m.last_known_elr = r.get()?,
                 10000 => m.durable_directories = r.get()?,
                 10001 => m.durable_copies = r.get()?,
+                10002 => m.unclean_epoch = r.get()?,
                 _ => return Ok(false),
             }
             Ok(true)
@@ -120,6 +124,9 @@ impl Encode for PartitionRecord {
         }
         if self.durable_copies != 0 {
             w.tag(&tags, 10001, &self.durable_copies);
+        }
+        if self.unclean_epoch != 0 {
+            w.tag(&tags, 10002, &self.unclean_epoch);
         }
     }
 }

@@ -1,0 +1,114 @@
+//! Brokers that are no members of the quorum. Each asks one that is nearer to it for what is committed
+//! ([`replication::quorum::relay_of`]), and keeps that as a learner does; so it can become one at any time.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::{DirectoryId, NodeId};
+use replication::link::{LeaderReply, LeaderRequest};
+use replication::quorum::{MEMBERS_MAX, VoterId, relay_of};
+use runtime::{Clock, Effects};
+
+use super::Controller;
+use super::leader_line::LeaderLine;
+use crate::metadata::{BrokerImage, QuorumMember};
+
+/// How long a relay may be silent; it answers four times as often. Twice as long after each failure in a row, up to the second one: a snapshot takes its time.
+const PATIENCE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
+/// The pause before another one is asked.
+const PAUSE: Duration = Duration::from_millis(50);
+/// How long an observer stays with a relay that answers before it looks for its place in the tree again.
+const STAY: Duration = Duration::from_secs(10);
+
+impl<E: Effects> Controller<E> {
+    /// Follow the metadata for as long as this broker is no member, and ask to be one when there is a place.
+    pub async fn observe(self: Rc<Self>) {
+        let clock = self.effects.clock();
+        let (line, mut attempts) = (LeaderLine::new(self.effects.clone(), Arc::clone(&self.me)), 0);
+        while self.is_observer() && !self.log.has_failed() {
+            let (members, image) = (self.members().unwrap_or_default().concat(), self.image());
+            let mut ids: Vec<NodeId> = members.iter().map(|member| member.node_id).collect();
+            ids.sort();
+            let serving = image.brokers().filter(|broker| broker.is_active() && !ids.contains(&broker.id));
+            let serving: Vec<NodeId> = serving.map(|broker| broker.id).collect();
+            let Some(node_id) = relay_of(self.me.node_id, &ids, &serving, attempts) else { return };
+            let relay =
+                QuorumMember { node_id, directory: DirectoryId::ZERO, endpoint: self.endpoint_of(node_id) };
+            if serving.iter().take(MEMBERS_MAX - ids.len()).any(|node| *node == self.me.node_id) {
+                self.effects.spawn(Rc::clone(&self).ask_for_place());
+            }
+            let until = clock.now() + STAY;
+            let patience = PATIENCE[0].saturating_mul(1 << attempts.min(8)).min(PATIENCE[1]);
+            attempts += 1;
+            while self.observe_once(&line, &relay, patience).await.is_some() {
+                if clock.now() >= until || !self.is_observer() {
+                    attempts = 0;
+                    break;
+                }
+            }
+            if attempts > 0 {
+                line.end();
+                clock.sleep(PAUSE).await;
+            }
+        }
+        line.end();
+    }
+
+    async fn observe_once(
+        &self,
+        line: &LeaderLine<E>,
+        relay: &QuorumMember,
+        patience: Duration,
+    ) -> Option<()> {
+        let (clock, quorum) = (self.effects.clock(), self.log.quorum());
+        let request = LeaderRequest::Observe { directory: self.me.directory, index: quorum.commit_index() };
+        let asked = pin!(line.ask(relay.clone(), request, Bytes::new()));
+        let (LeaderReply::Relayed, message) = clock.finish_by(clock.now() + patience, asked).await?.ok()?
+        else {
+            return None;
+        };
+        quorum.receive(None, message).await.ok()
+    }
+
+    async fn ask_for_place(self: Rc<Self>) {
+        let (node, directory) = (self.me.node_id, self.me.directory);
+        if let Some((host, port)) = self.endpoint_of(node) {
+            let _asked_again =
+                self.ask(LeaderRequest::Readdress { node, directory, host, port }, Bytes::new()).await;
+        }
+    }
+
+    /// Tell an observer what is committed behind the entry `index`, as soon as there is something; after a while that there is nothing.
+    /// `None` if it had better ask somebody else.
+    pub async fn relay(&self, directory: DirectoryId, index: u64) -> Option<Vec<Bytes>> {
+        self.log.quorum().relay(VoterId::of(directory)?, index, PATIENCE[0]).await
+    }
+
+    /// Whether this broker is no member of the quorum, as far as it knows.
+    #[must_use]
+    pub fn is_observer(&self) -> bool {
+        let members = self.members().unwrap_or_default().concat();
+        !members.is_empty() && members.iter().all(|member| member.directory != self.me.directory)
+    }
+
+    /// The registered brokers that are no members.
+    pub(super) fn observers(&self) -> Vec<QuorumMember> {
+        let (members, image) = (self.members().unwrap_or_default().concat(), self.image());
+        let others = image.brokers().filter(|broker| {
+            broker.id != self.me.node_id && members.iter().all(|member| member.node_id != broker.id)
+        });
+        others.map(|broker| as_observer(broker)).collect()
+    }
+}
+
+/// What the registration of a broker says of how to find it.
+pub(super) fn as_observer(broker: &BrokerImage) -> QuorumMember {
+    QuorumMember {
+        node_id: broker.id,
+        directory: broker.directories.first().copied().unwrap_or_default(),
+        endpoint: broker.endpoints.first().map(|endpoint| (endpoint.host.clone(), endpoint.port)),
+    }
+}

@@ -1,0 +1,48 @@
+//! Replicas of the topics that a cluster cannot do without: they are created with as many as there are brokers for, and get more when it
+//! grows.
+
+use super::placement::Placer;
+use super::{Command, Decision, Facts, ReassignReplicas, Reassignment};
+use crate::config::BrokerConfig;
+use crate::metadata::{ControllerError, GROUP_TOPIC, MetadataImage};
+
+/// The internal topics, each with the replicas that the settings ask for.
+fn wanted(config: &BrokerConfig) -> [(&'static str, usize); 1] {
+    [(GROUP_TOPIC, config.offsets_topic_replicas())]
+}
+
+/// With how many replicas an internal topic is created.
+#[must_use]
+pub fn internal_replicas(name: &str, image: &MetadataImage, config: &BrokerConfig) -> i16 {
+    let wanted = wanted(config).into_iter().find(|(topic, _)| *topic == name).map_or(1, |(_, factor)| factor);
+    i16::try_from(serving(image).clamp(1, wanted)).unwrap_or(1)
+}
+
+fn serving(image: &MetadataImage) -> usize {
+    image.brokers().filter(|broker| broker.is_active()).count()
+}
+
+/// Gives partitions of internal topics the replicas that they lack, if enough brokers serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RaiseInternalReplicas;
+
+impl Command for RaiseInternalReplicas {
+    type Outcome = ();
+
+    fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
+        let (placer, mut partitions) = (Placer::new(image), Vec::new());
+        for (name, factor) in wanted(&facts.config) {
+            let Some(topic) = image.topic(name).filter(|_| serving(image) >= factor) else { continue };
+            for (id, (index, before)) in topic.partition_ids().zip(topic.partitions.iter().enumerate()) {
+                if before.moves.is_none() && before.replicas.len() < factor {
+                    let replicas =
+                        Some(placer.place(topic.id, index, factor).iter().map(|node| node.0).collect());
+                    partitions.push(Reassignment { topic: name.to_owned(), partition: id.0, replicas });
+                }
+            }
+        }
+        let records =
+            ReassignReplicas { partitions, allows_other_factor: true }.decide(image, facts)?.records;
+        Ok(Decision { records, outcome: () })
+    }
+}

@@ -1,0 +1,71 @@
+//! Other levels of features, which all brokers have to understand (KIP-584, KIP-778).
+
+use net::protocol::ErrorCode;
+
+use super::{Command, Decision, Facts};
+use crate::metadata::{ControllerError, FEATURES, MetadataImage, MetadataRecord};
+
+/// What a client wants of one feature.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FeatureUpdate {
+    /// The feature.
+    pub name: String,
+    /// Its level from now on; 0 turns it off.
+    pub level: i16,
+    /// Whether that may be a lower one.
+    pub allows_downgrade: bool,
+}
+
+/// Changes the levels of features: all of them, or none.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UpdateFeatures(pub Vec<FeatureUpdate>);
+
+impl Command for UpdateFeatures {
+    type Outcome = ();
+
+    fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
+        let mut records = Vec::new();
+        for update in self.0 {
+            let checked = is_change(image, facts, &update);
+            let FeatureUpdate { name, level, .. } = update;
+            match checked {
+                Ok(is_change) => records.extend(is_change.then_some(MetadataRecord::Feature { name, level })),
+                Err(reason) => {
+                    let message = format!(
+                        "No feature is updated. Invalid update version {level} for feature {name}: {reason}."
+                    );
+                    return Err(ControllerError::new(ErrorCode::InvalidUpdateVersion, message));
+                }
+            }
+        }
+        Ok(Decision { records, outcome: () })
+    }
+}
+
+/// Whether an update changes anything, or why it cannot be made.
+fn is_change(image: &MetadataImage, facts: &Facts, update: &FeatureUpdate) -> Result<bool, String> {
+    let FeatureUpdate { name, level, allows_downgrade } = update;
+    let Some(feature) = FEATURES.iter().find(|feature| feature.name == name) else {
+        return if *level == 0 {
+            Ok(false)
+        } else {
+            Err("the controller does not support this feature".into())
+        };
+    };
+    let current = image.level_of(feature);
+    // One that has always been alone has not told.
+    let others = image.brokers().filter(|broker| broker.id != facts.here.node && !broker.features.is_empty());
+    let others = others.map(|broker| {
+        let told = broker.features.iter().find(|told| told.name == *name);
+        (broker.id, told.map_or(0..=0, |told| told.min..=told.max))
+    });
+    let mut all = std::iter::once((facts.here.node, feature.supported.clone())).chain(others);
+    if let Some((node, levels)) = all.find(|(_, levels)| !levels.contains(level)) {
+        return Err(format!("broker {node} only supports versions {}-{}", levels.start(), levels.end()));
+    }
+    match *level < current {
+        true if !feature.can_downgrade => Err(format!("it is at {current}, and cannot be downgraded")),
+        true if !allows_downgrade => Err(format!("it is at {current}: ask for a downgrade")),
+        _ => Ok(*level != current),
+    }
+}

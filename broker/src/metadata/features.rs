@@ -1,0 +1,26 @@
+//! What brokers of this version understand, and how much of that a cluster has agreed to use (KIP-584).
+
+use std::ops::RangeInclusive;
+
+/// Something that has levels.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Feature {
+    /// Kafka's name, where Kafka has it.
+    pub name: &'static str,
+    /// The levels that this version understands.
+    pub supported: RangeInclusive<i16>,
+    /// The level of a cluster that has none on record. It never changes: a later one has to be asked for.
+    pub default: i16,
+    /// Whether nothing is written at a level that a lower one cannot go on with.
+    pub can_downgrade: bool,
+}
+
+/// In the order of their names.
+pub static FEATURES: [Feature; 4] = [
+    Feature { name: "eligible.leader.replicas.version", supported: 1..=1, default: 1, can_downgrade: false },
+    Feature { name: "kraft.version", supported: 0..=1, default: 1, can_downgrade: false },
+    // From Kafka's 3.3-IV3 to 4.4-IV2.
+    Feature { name: "metadata.version", supported: 7..=33, default: 33, can_downgrade: false },
+    // Records and fields of our own: docs/CLUSTER.md.
+    Feature { name: "millrace.version", supported: 1..=1, default: 1, can_downgrade: false },
+];

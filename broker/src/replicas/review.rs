@@ -1,0 +1,97 @@
+//! What the replicas of a shard want of the controller as time passes: leaders another ISR, and those that cannot be used that others do
+//! without them. Only partitions to which something has happened are looked at: thousands at rest cost nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use model::{LeaderEpoch, NodeId};
+use replication::lane::PartitionKey;
+use replication::link::Alteration;
+use replication::{LagLimits, RecoveryReport};
+use runtime::{Clock, Effects, yield_now};
+use storage::StorageError;
+
+use super::replica_manager::{Hosted, VISITED_AT_ONCE};
+use super::{ControllerRequests, ReplicaManager};
+
+/// How often they are looked at.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+impl<E: Effects> ReplicaManager<E> {
+    /// Have replicas of this shard ask `controller` for what they want, from now on.
+    pub fn ask(self: &Rc<Self>, controller: Rc<dyn ControllerRequests>, limits: LagLimits) {
+        self.tasks.set_controller(controller);
+        self.effects.spawn(Rc::clone(self).review(limits));
+    }
+
+    /// What this shard has of partitions that nobody leads, for the controller to choose a leader by.
+    #[must_use]
+    pub fn recovery_reports(&self) -> Vec<(PartitionKey, RecoveryReport)> {
+        let report =
+            |key: &PartitionKey| Some((*key, self.hosted(key.topic, key.partition)?.recovery_report()?));
+        self.tasks.restless.borrow().iter().filter_map(report).collect()
+    }
+
+    async fn review(self: Rc<Self>, limits: LagLimits) {
+        // Of each replica that cannot be used, in which epoch that was found.
+        let (mut fenced, mut unusable) = (BTreeSet::new(), BTreeMap::new());
+        while !self.is_stopping() {
+            let is_fenced: BTreeSet<NodeId> =
+                self.image().brokers().filter(|it| !it.is_active()).map(|it| it.id).collect();
+            if is_fenced != fenced {
+                fenced = is_fenced;
+                self.tasks.restless.borrow_mut().extend(self.replicated.borrow().iter());
+            }
+            let restless: Vec<_> = self.tasks.restless.borrow().iter().copied().collect();
+            for some in restless.chunks(VISITED_AT_ONCE).take_while(|_| !self.may_lag()) {
+                for key in some {
+                    let is_at_rest = match self.hosted(key.topic, key.partition).filter(|it| it.is_usable()) {
+                        Some(partition) => {
+                            unusable.remove(key);
+                            partition.review(limits, &fenced)
+                        }
+                        None => self.withdraw(*key, &mut unusable),
+                    };
+                    if is_at_rest {
+                        self.tasks.restless.borrow_mut().remove(key);
+                    }
+                }
+                yield_now().await;
+            }
+            self.effects.clock().sleep(INTERVAL).await;
+        }
+    }
+
+    /// Have the others do without a replica that cannot be used; once they can, have it copied anew if it is damaged. Say whether there is
+    /// nothing to do until its record changes.
+    fn withdraw(
+        self: &Rc<Self>,
+        key: PartitionKey,
+        found_in: &mut BTreeMap<PartitionKey, LeaderEpoch>,
+    ) -> bool {
+        let image = self.image();
+        let error = self.hosted.borrow().get(&(key.topic, key.partition)).map(|hosted| match hosted {
+            Hosted::Online(partition) => partition.log.offline(),
+            Hosted::Offline(_, error) => Some(error.clone()),
+        });
+        let record =
+            image.partition(key).filter(|it| it.replicas.len() > 1 && it.replicas.contains(&self.node));
+        let (Some(error), Some(record)) = (error, record.map(|it| it.record())) else {
+            found_in.remove(&key);
+            return true;
+        };
+        let leader_epoch = record.leader_epoch;
+        let may_count = *found_in.entry(key).or_insert(leader_epoch) == leader_epoch;
+        if may_count || record.isr.contains(&self.node) || record.elr.contains(&self.node) {
+            self.tasks.alter(key, Alteration::Withdraw { leader_epoch });
+            return false;
+        }
+        let is_spare =
+            record.leader.is_some() && !record.durable.among.contains(&record.replicas[&self.node]);
+        if is_spare && matches!(error, Some(StorageError::Corrupt { .. } | StorageError::Missing { .. })) {
+            self.replace_log(key);
+        }
+        true
+    }
+}
