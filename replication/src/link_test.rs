@@ -1,11 +1,15 @@
 //! Who should not be at the other end is found out, and so is every damaged frame.
 
 use bytes::Bytes;
-use model::{NodeId, Uuid};
+use model::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use proptest::prelude::*;
 
 use crate::MalformedFrame;
-use crate::link::{Identity, LinkError, Purpose, VERSION_MAX, VERSION_MIN, is_hello, open, seal};
+use crate::lane::{Acked, FollowerFrame, Greeting, Handle, LeaderFrame, PartitionKey, Piece, Watermarks};
+use crate::link::{
+    Alteration, Identity, JoinReply, JoinRequest, LeaderReply, LeaderRequest, LinkError, Purpose,
+    VERSION_MAX, VERSION_MIN, encode, is_hello, open, seal,
+};
 
 fn identity(node: u8) -> Identity {
     Identity { cluster_id: "c".to_owned(), node_id: NodeId(node.into()), directory: Uuid([node; 16]) }
@@ -86,4 +90,32 @@ fn the_next_version_is_understood_and_one_before_the_oldest_is_not() {
     let greeted = |versions| identity(1).greeted(None, identity(2).hello_in(Purpose::Lane, versions));
     assert!(greeted((VERSION_MAX, VERSION_MAX + 1)).is_ok());
     assert!(matches!(greeted((0, VERSION_MIN - 1)), Err(LinkError::Versions { .. })));
+}
+
+/// A header is read by its form alone, so any change of that takes another version, and code for the one before.
+#[test]
+fn headers_have_the_form_of_their_version() {
+    let key = PartitionKey { topic: Uuid([7; 16]), partition: PartitionId(3) };
+    let (handle, offset) = (Handle(1), Offset(2));
+    let watermarks = Watermarks { high_watermark: offset, log_start: Offset(1) };
+    let headers = [
+        encode(&Greeting { broker_epoch: BrokerEpoch(1), room: 2, is_throttled: true }),
+        encode(&FollowerFrame::Progress {
+            room: 1,
+            acked: vec![Acked { handle, log_end: offset, durable_end: Some(offset) }],
+        }),
+        encode(&FollowerFrame::Detach { handle }),
+        encode(&LeaderFrame::Records(vec![Piece { handle, bytes: 9, watermarks }])),
+        encode(&LeaderFrame::Refused { handle, epoch: LeaderEpoch(4) }),
+        encode(&LeaderRequest::Alter {
+            leader: NodeId(1),
+            epoch: BrokerEpoch(2),
+            alterations: vec![(key, Alteration::Withdraw { leader_epoch: LeaderEpoch(4) })],
+        }),
+        encode(&LeaderRequest::Observe { directory: key.topic, index: 5 }),
+        encode(&LeaderReply::Refused { code: 1, reason: "r".into() }),
+        encode(&JoinRequest { node_id: Some(NodeId(1)), host: "h".into(), port: 2, unix_ms: 3 }),
+        encode(&JoinReply::Refused { reason: "r".into() }),
+    ];
+    assert_eq!((VERSION_MAX, crc32c::crc32c(&headers.concat())), (2, 1_133_299_172));
 }

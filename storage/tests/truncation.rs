@@ -604,3 +604,14 @@ fn without_waiting_for_the_disk_a_cut_is_as_durable() {
     });
     world.end();
 }
+
+/// A follower's deletion ends with its lane.
+#[test]
+fn a_deletion_that_is_given_up_holds_up_no_other() {
+    with_log(|_node, _broker, log| async move {
+        log.flush().await.unwrap();
+        log.update_high_watermark(Offset(30));
+        assert!(futures_util::FutureExt::now_or_never(log.advance_log_start(Offset(5))).is_none());
+        assert_eq!(log.advance_log_start(Offset(9)).await.unwrap(), Offset(9));
+    });
+}

@@ -6,9 +6,9 @@ use net::protocol::ErrorCode;
 use crate::metadata::{ControllerError, validate_topic_name};
 
 /// Kafka's `ConfigResource.Type`.
-pub(super) const TYPE_TOPIC: i8 = 2;
+pub(crate) const TYPE_TOPIC: i8 = 2;
 /// See [`TYPE_TOPIC`].
-pub(super) const TYPE_BROKER: i8 = 4;
+pub(crate) const TYPE_BROKER: i8 = 4;
 
 /// See [`TYPE_TOPIC`].
 const TYPE_BROKER_LOGGER: i8 = 8;

@@ -19,7 +19,7 @@ use crate::api::services::ShardServices;
 mod answer_room;
 pub(crate) mod cluster;
 mod config_changes;
-mod config_resources;
+pub(crate) mod config_resources;
 pub mod dispatch;
 pub(crate) mod forwarding;
 mod groups;

@@ -45,7 +45,7 @@ pub(super) async fn serve<E: Effects, T: Transport<E>>(
         }
         Purpose::Lane => {
             let (follower, ended) = (connection.peer().node_id, lead(shard, &connection).await);
-            tracing::info!(%follower, reason = %ended, "the lane to a follower has ended");
+            tracing::debug!(%follower, reason = %ended, "the lane to a follower has ended");
             Ok(())
         }
     }

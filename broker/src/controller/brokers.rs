@@ -106,7 +106,11 @@ impl<E: Effects> Controller<E> {
             Ok(sessions.next_role(&heartbeat, role, leads, committed, &roles))
         });
         let next = next.map_err(|error| refusal(&error))?;
-        if role == next || (role, next) == (BrokerRole::Fenced, BrokerRole::Gone) {
+        if (role, next) == (BrokerRole::Fenced, BrokerRole::Gone) {
+            self.with_sessions(host, |sessions, _| sessions.note_death(id, epoch));
+            return Ok(next);
+        }
+        if role == next {
             return Ok(next);
         }
         self.due_roles.borrow_mut().insert(id, RoleChange { id, epoch, role: next });
@@ -212,7 +216,7 @@ impl<E: Effects> Controller<E> {
     pub async fn tend_brokers<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
         let clock = host.effects().clock();
         while self.leading_others().await {
-            let (image, dead) = (self.image(), self.log.take_dead());
+            let (image, dead, next_look) = (self.image(), self.log.take_dead(), clock.now() + LOOK);
             let silent = self.with_sessions(&host, |sessions, now| {
                 for broker in dead.iter().filter_map(|node| image.broker(*node)) {
                     sessions.note_death(broker.id, broker.epoch);
@@ -230,7 +234,7 @@ impl<E: Effects> Controller<E> {
             }
             let due = ChangeRoles(due.into_values().collect());
             while !due.0.is_empty() && self.change(&host, due.clone(), false, None).await == Ok(false) {}
-            clock.finish_by(clock.now() + LOOK, pin!(self.has_due_roles.notified())).await;
+            clock.finish_by(next_look, pin!(self.has_due_roles.notified())).await;
         }
     }
 

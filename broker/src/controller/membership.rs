@@ -192,6 +192,7 @@ impl<E: Effects> Controller<E> {
             }
             MemberChange::Remove(_) | MemberChange::Keep => "none",
         };
+        voters.sort_by_key(|voter| voter.node_id);
         self.committed(self.change_members(host, change, &voters, &learners)?).await?;
         tracing::info!(node = %member.node_id, role, voters = voters.len(), "a broker has another role in the quorum");
         Ok(())

@@ -268,6 +268,13 @@ impl<E: Effects> Controller<E> {
         self.log.is_alone()
     }
 
+    /// Complete when the metadata log has failed, and there are other brokers: this one would tell clients for ever of what is past.
+    pub async fn left_behind(&self) {
+        while !self.log.has_failed() || self.is_alone() {
+            self.applied.notified().await;
+        }
+    }
+
     /// The newest committed image.
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {

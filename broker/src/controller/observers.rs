@@ -16,7 +16,7 @@ use super::Controller;
 use super::leader_line::LeaderLine;
 use crate::metadata::{BrokerImage, QuorumMember};
 
-/// How long a relay may be silent; it answers four times as often. Twice as long after each failure in a row, up to the second one: a snapshot takes its time.
+/// How long a relay may be silent; it answers four times as often. Twice as long when all members have failed in a row, up to the second one: a snapshot takes its time.
 const PATIENCE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
 /// The pause before another one is asked.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -41,7 +41,7 @@ impl<E: Effects> Controller<E> {
                 self.effects.spawn(Rc::clone(&self).ask_for_place());
             }
             let until = clock.now() + STAY;
-            let patience = PATIENCE[0].saturating_mul(1 << attempts.min(8)).min(PATIENCE[1]);
+            let patience = PATIENCE[0].saturating_mul(1 << (attempts / ids.len()).min(8)).min(PATIENCE[1]);
             attempts += 1;
             while self.observe_once(&line, &relay, patience).await.is_some() {
                 if clock.now() >= until || !self.is_observer() {

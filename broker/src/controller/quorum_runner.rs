@@ -39,7 +39,7 @@ use crate::peers::PeerError;
 /// How long an append waits before it looks for memory again.
 const MEMORY_PAUSE: Duration = Duration::from_millis(1);
 
-/// How long a snapshot waits before it looks for room on the disk again.
+/// How long a write waits before it looks for room on the disk again.
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
 
 /// The rhythm in which members hear of each other.
@@ -572,21 +572,23 @@ impl<E: Effects> QuorumRunner<E> {
             let Some(Write { number, install, ballot, cut, batches }) = next else { break };
             if let Some(Arrived { index, id, file, .. }) = install {
                 while let Err(error) = self.snapshots.install(id, index, file.clone()).await {
-                    if !error.downcast_ref().is_some_and(StorageError::is_disk_full) {
-                        return Err(error);
-                    }
-                    // Deletions make room, and come behind it.
-                    self.effects.clock().sleep(ROOM_PAUSE).await;
+                    self.pause_behind(error).await?;
                 }
-                self.log.reset_to(id.end, CutCommitted::Allow).await?;
+                while let Err(error) = self.log.reset_to(id.end, CutCommitted::Allow).await {
+                    self.pause_behind(error.into()).await?;
+                }
                 self.log.update_high_watermark(id.end);
                 self.forget_behind(id.end);
             }
             if let Some(ballot) = ballot {
-                self.write_ballot(ballot).await?;
+                while let Err(error) = self.write_ballot(ballot).await {
+                    self.pause_behind(error).await?;
+                }
             }
             if let Some(end) = cut {
-                self.log.truncate_to(end, CutCommitted::Refuse).await?;
+                while let Err(error) = self.log.truncate_to(end, CutCommitted::Refuse).await {
+                    self.pause_behind(error.into()).await?;
+                }
                 self.forget_behind(end);
             }
             for (epoch, batch) in batches {
@@ -595,6 +597,22 @@ impl<E: Effects> QuorumRunner<E> {
             self.unsynced.borrow_mut().push_back((number, self.log.log_end_offset()));
             self.note_durable(self.log.durable_end());
         }
+        Ok(())
+    }
+
+    /// Wait before a step is tried again that writes whole files: there may be room by then. Nothing is promised meanwhile.
+    ///
+    /// # Errors
+    /// Its error, if the log has failed, or there are no others to go on without this node.
+    async fn pause_behind(&self, error: anyhow::Error) -> anyhow::Result<()> {
+        if self.is_alone() || !matches!(self.log.offline(), None | Some(StorageError::Truncating)) {
+            return Err(error);
+        }
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "the metadata could not be written, which is tried again"
+        );
+        self.effects.clock().sleep(ROOM_PAUSE).await;
         Ok(())
     }
 

@@ -427,12 +427,17 @@ impl ImageBuilder {
         } else {
             topic.partitions.set_mut(index, image.clone())
         };
-        if let Some(before) = before {
-            self.image.bytes -= before.bytes();
-            self.image.replica_counts.remove(topic_id, &before);
+        if !is_there {
+            return;
         }
-        if is_there {
-            self.image.bytes += image.bytes();
+        self.image.bytes =
+            self.image.bytes + image.bytes() - before.as_ref().map_or(0, PartitionImage::bytes);
+        // Most changes leave the replicas where they are.
+        if before
+            .as_ref()
+            .is_none_or(|it| it.replicas != image.replicas || it.directories != image.directories)
+        {
+            before.inspect(|before| self.image.replica_counts.remove(topic_id, before));
             self.image.replica_counts.add(topic_id, image);
         }
     }

@@ -42,7 +42,7 @@ const HINTS_MAX: usize = 3;
 /// How long a broker that is in a cluster waits to hear whether `--join` names another.
 const CHECK_PATIENCE: Duration = Duration::from_millis(500);
 /// How long one that is not waits for an answer, with its snapshot.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
+const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// What this node is, as far as is known before its directories are opened.
 pub(super) struct Origin {
@@ -240,9 +240,11 @@ async fn ask_at<E: Effects>(
             }
             Ok((JoinReply::Elsewhere { host, port }, ..)) => at = (host, port),
             Ok((JoinReply::New { first }, ..)) => return Ok(Answer::Other(Seen::New { first })),
-            Err(PeerError::Link(LinkError::SameNode(_))) => return Ok(Answer::Other(Seen::Here)),
+            Err(PeerError::Link(LinkError::SameNode(_))) if hint == 0 => {
+                return Ok(Answer::Other(Seen::Here));
+            }
             Err(error) if hint == 0 => return Ok(Answer::Other(Seen::Silent(error.to_string()))),
-            // Who names others is in a cluster.
+            // Who names others is in a cluster, also if it names this one: that was its last life, with a disk that is gone.
             Ok((JoinReply::Later, ..)) | Err(_) => break,
         }
     }

@@ -95,8 +95,9 @@ pub(super) async fn leave<E: Effects>(services: &Rc<ShardServices<E>>) {
         let asked = send_heartbeat(services, &controller, epoch);
         match clock.finish_by(deadline, pin!(asked)).await {
             Some(Some(LeaderReply::Heard { role: BrokerRole::Gone })) => return,
-            Some(_) => pause(services, LEAVE_PAUSE).await,
-            None => break,
+            Some(Some(_)) => pause(services, LEAVE_PAUSE).await,
+            // Without a controller nobody will take over.
+            Some(None) | None => break,
         }
     }
     tracing::warn!("others have not taken over everything from this broker; it stops all the same");

@@ -2,11 +2,13 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use futures_util::future::{Either, select};
 use runtime::injector::{Injector, InjectorPort, injector};
 use runtime::probe::Resources;
 use runtime::signal::{Signal, Signals};
@@ -282,9 +284,16 @@ async fn run_first(
                 LogFormat::Json => banner.log(),
             }
             start.readiness.set(true);
-            let signal = stop.recv().await;
-            tracing::info!(signal = signal.map(Signal::name), "shutting down");
-            Ok(())
+            let controller = shard.services.controller.as_ref().expect("shard 0 has the controller");
+            match select(pin!(stop.recv()), pin!(controller.left_behind())).await {
+                Either::Left((signal, _)) => {
+                    tracing::info!(signal = signal.map(Signal::name), "shutting down");
+                    Ok(())
+                }
+                Either::Right(_) => Err(anyhow::anyhow!(
+                    "the metadata log has failed, so this broker cannot vote or follow its cluster: mend the disk or give it an empty one, and start it again"
+                )),
+            }
         }
         Err(error) => Err(error),
     };

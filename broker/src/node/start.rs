@@ -140,7 +140,7 @@ async fn open_first<E: Effects>(
     let opened = logs.open_log(name, METADATA_TOPIC_ID, directory, log_config).await;
     let log = opened.context("the metadata log")?;
     if let Some(error) = log.offline() {
-        return Err(error).context("the metadata log is damaged; restore the directory from a copy");
+        return Err(error).context("the metadata log is damaged, so this broker must not vote; restore the directory from a copy, or, if it is one of several, start it with an empty one");
     }
     let controller = Controller::load(effects.clone(), Arc::clone(&shared.identity), log, admitted).await?;
     if controller.is_alone() {
@@ -149,7 +149,9 @@ async fn open_first<E: Effects>(
         replica_places::settle(effects, node_id, &log_dirs, &found, &controller).await?;
     }
     let image = controller.image();
-    warn_of_unknown(found.iter().flat_map(|(_, partitions)| partitions), &image);
+    if controller.is_alone() {
+        warn_of_unknown(found.iter().flat_map(|(_, partitions)| partitions), &image);
+    }
     shared.placement = place_chosen(config.partition_shards(), &image, shards);
     Ok((shared, logs, controller))
 }

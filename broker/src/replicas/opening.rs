@@ -39,13 +39,20 @@ impl<E: Effects> ReplicaManager<E> {
         let topic = newest.as_ref().unwrap_or(opened);
         let Some(image) = topic.partition(id).or_else(|| opened.partition(id)) else { return };
         let config = self.topic_config(topic);
-        log.set_config(config.to_log_config());
+        log.set_config(self.log_config(&config));
         let config = config.of_replicas(image.factor());
         let (effects, offline, tasks) =
             (self.effects.clone(), Arc::clone(&self.offline), Rc::clone(&self.tasks));
-        let partition =
-            Partition::host(effects, self.node, log, image.replicas.len() == 1, config, offline, tasks);
-        if self.has_role(image) {
+        let partition = Partition::host(
+            effects,
+            self.node,
+            log,
+            image.replicas.len() == 1 && !self.may_lag(),
+            config,
+            offline,
+            tasks,
+        );
+        if !self.may_lag() {
             partition.begin(image.record(), config);
         }
         self.reopening.forget(topic.id, id);
@@ -72,7 +79,14 @@ impl<E: Effects> ReplicaManager<E> {
         self.offline.note(topic, offline);
         if !error.may_pass() {
             self.reopening.forget(topic, name.partition);
-            tracing::error!(partition = %name, %error, "partition is offline");
+            // With its registration a broker that has another disk gets other places for what others have, too.
+            let has_others = self
+                .image()
+                .partition(PartitionKey { topic, partition: name.partition })
+                .is_some_and(|it| it.replicas.len() > 1);
+            if !(self.may_lag() && has_others && matches!(error, StorageError::NoDirectory { .. })) {
+                tracing::error!(partition = %name, %error, "partition is offline");
+            }
         } else if self.open_again(topic, name.partition) {
             tracing::warn!(partition = %name, %error, "partition is offline, its log is tried again until it opens");
         }
@@ -122,7 +136,7 @@ impl<E: Effects> ReplicaManager<E> {
         directory: DirectoryId,
         config: &TopicConfig,
     ) -> Result<Rc<Log<E>>, StorageError> {
-        let open = || self.logs.open_log(name.clone(), topic_id, directory, config.to_log_config());
+        let open = || self.logs.open_log(name.clone(), topic_id, directory, self.log_config(config));
         match open().await {
             Err(error @ StorageError::OtherTopic { found, .. }) if self.image().was_removed(found) => {
                 tracing::warn!(partition = %name, %error, "the directory of a topic that was removed is in the way");

@@ -16,7 +16,7 @@ use replication::lane::PartitionKey;
 use runtime::hash::HashMap;
 use runtime::sync::Notify;
 use runtime::{Clock, Effects, Monotonic, yield_now};
-use storage::{LogManager, LogManagers, StorageError};
+use storage::{LogConfig, LogManager, LogManagers, StorageError};
 
 use super::acks::AckWait;
 use super::changes::Changes;
@@ -179,7 +179,7 @@ impl<E: Effects> ReplicaManager<E> {
         self.stopping.get()
     }
 
-    /// Neither lead nor follow in partitions that others have, too, until an image has the registration with this number.
+    /// Neither lead nor follow until an image has the registration with this number.
     pub fn await_registration(self: &Rc<Self>, epoch: BrokerEpoch) {
         if self.awaited_epoch.replace(Some(epoch)).is_none() {
             self.awaited_until.set(self.effects.clock().now() + NEWS_PATIENCE);
@@ -214,13 +214,18 @@ impl<E: Effects> ReplicaManager<E> {
         self.awaited_epoch.set(None);
         self.registered.notify_all();
         let hosted: BTreeSet<_> = self.hosted.borrow().keys().copied().collect();
-        hosted.into_iter().for_each(|(topic, id)| self.apply_role(image, topic, id));
+        hosted.into_iter().for_each(|(topic, id)| self.apply_settings(image, topic, id));
         self.effects.spawn(Rc::clone(self).delete_strays());
     }
 
-    /// Whether the role that an image gives this broker in a partition counts.
-    pub(super) fn has_role(&self, image: &PartitionImage) -> bool {
-        image.replicas.len() == 1 || !self.may_lag()
+    /// What a log goes by. Nothing is deleted by settings that may have been changed while this broker was away.
+    pub(super) fn log_config(&self, config: &TopicConfig) -> LogConfig {
+        let mut config = config.to_log_config();
+        if self.may_lag() {
+            (config.retention_ms, config.retention_bytes) = (None, None);
+            config.compaction.lag_min_ms = i64::MAX.cast_unsigned();
+        }
+        config
     }
 
     /// Note that the controller has heard this broker.
@@ -248,10 +253,10 @@ impl<E: Effects> ReplicaManager<E> {
             self.topic_configs.borrow_mut().clear();
         }
         *self.image.borrow_mut() = Arc::clone(&image);
-        self.note_registration(&image);
         for id in delta.topic_configs().chain(delta.removed_topics().map(|topic| topic.id)) {
             self.topic_configs.borrow_mut().remove(&id);
         }
+        self.note_registration(&image);
         let reconfigured: BTreeSet<_> = if is_reconfigured {
             // In order, unlike the map: simulations are to be the same each time.
             self.hosted.borrow().keys().copied().collect()
@@ -278,7 +283,7 @@ impl<E: Effects> ReplicaManager<E> {
         let (Some(partition), Some(topic)) = (self.hosted(topic_id, id), image.topic_by_id(topic_id)) else {
             return;
         };
-        partition.log.set_config(self.topic_config(topic).to_log_config());
+        partition.log.set_config(self.log_config(&self.topic_config(topic)));
         // It may be throttled now, or no more.
         self.note_role(&partition);
         self.apply_role(image, topic_id, id);
@@ -299,7 +304,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Give an open partition its role.
     fn apply_partition(&self, partition: &Rc<Partition<E>>, image: &PartitionImage, config: &TopicConfig) {
-        if !self.has_role(image) {
+        if self.may_lag() {
             return;
         }
         let config = config.of_replicas(image.factor());

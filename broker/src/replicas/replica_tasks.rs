@@ -140,8 +140,13 @@ impl<E: Effects> ReplicaTasks<E> {
 async fn cut_log<E: Effects>(partition: &Partition<E>, cut: Cut) -> Result<Offset, TruncateError> {
     let may_lose = partition.look_at_replica(PartitionReplica::may_lose_acknowledged);
     let committed = if may_lose { CutCommitted::Allow } else { CutCommitted::Refuse };
-    match cut {
-        Cut::To(end) => partition.log.truncate_to(end, committed).await,
-        Cut::Reset(start) => partition.log.reset_to(start, committed).await.map(|()| start),
-    }
+    let start = match cut {
+        Cut::To(end) => match partition.log.truncate_to(end, committed).await {
+            // Behind an unclean election retention may have taken more than the logs have in common.
+            Err(TruncateError::BelowLogStart { .. }) => end,
+            outcome => return outcome,
+        },
+        Cut::Reset(start) => start,
+    };
+    partition.log.reset_to(start, committed).await.map(|()| start)
 }

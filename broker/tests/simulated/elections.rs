@@ -114,7 +114,7 @@ fn a_replica_that_lacks_records_leads_only_if_somebody_asks_for_it() {
             assert_eq!(write(&world, &second, -1).await, (0, 1));
             let third = Broker::start(world.node(NAMES[2]), 1, &[]).await;
             pause(&world, 5_000).await;
-            assert_eq!((extent(&third).await, record(&third).isr.len()), ((0, 2), 2));
+            assert_eq!((extent(&third).await.1, record(&third).isr.len()), (2, 2));
         });
     }
 }

@@ -1,13 +1,16 @@
 //! Proves that others take over from a broker that runs while its disk does not do, and that what it has lost is copied anew.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-use model::NodeId;
+use model::{NodeId, Offset, RecordBatchBuilder};
 use runtime::sim::{Fault, FaultKind, OpKind};
+use runtime::{Clock, Effects};
 
 use crate::departures::voters;
-use crate::elections::{cluster_with, extent, record, write};
+use crate::elections::{client_of, cluster_with, extent, record, set, write};
 use crate::harness::{Broker, in_world};
-use crate::quorum::{NAMES, pause};
+use crate::quorum::{NAMES, cluster, pause};
+use crate::reassignment::create_on;
+use crate::records::{produced, send_produce};
 
 #[test]
 fn a_leader_whose_disk_fails_makes_way() {
@@ -69,5 +72,53 @@ fn a_voter_that_has_lost_its_disk_makes_no_majority() {
         let join = vec![(brokers[1].address.ip().to_string(), brokers[1].address.port())];
         assert!(Broker::start_with(world.node(NAMES[2]), 1, &settings, usize::MAX, join).await.is_err());
         assert_eq!(brokers[1].shard.controller.as_ref().unwrap().leader(), None);
+    });
+}
+
+/// The others still name it as their controller when it asks.
+#[test]
+fn a_controller_that_has_lost_its_disk_begins_no_second_cluster() {
+    in_world(974, async |world| {
+        let brokers = cluster_with(&world, &[3, 2, 1]).await;
+        world.crash(NAMES[0]);
+        let join = brokers.iter().map(|it| (it.address.ip().to_string(), it.address.port())).collect();
+        let back = Broker::start_with(world.node(NAMES[0]), 1, &[("log.dirs", "/other")], usize::MAX, join)
+            .await
+            .unwrap();
+        assert_eq!(back.shard.identity.cluster_id, brokers[1].shard.identity.cluster_id);
+    });
+}
+
+#[test]
+fn who_has_been_away_deletes_nothing_by_the_settings_that_it_knew() {
+    in_world(975, async |world| {
+        let mut brokers = cluster(&world).await;
+        let mut client = client_of(&world, &brokers[0]).await;
+        create_on(&mut client, "t", &[3]).await;
+        set(&mut client, Some("t"), "retention.ms", "60000").await;
+        pause(&world, 500).await;
+        let mut leader = client_of(&world, &brokers[2]).await;
+        let now_ms = brokers[2].shard.effects.clock().unix_ms();
+        send_produce(
+            &mut leader,
+            "t",
+            &[0],
+            -1,
+            &RecordBatchBuilder::new(Offset::ZERO).record(now_ms, None, Some(b"x")).build(),
+        )
+        .await;
+        assert_eq!(produced(&mut leader).await, Some(vec![(0, 0)]));
+        // Everybody takes a snapshot when another one joins.
+        Broker::join(world.node("four"), 1, brokers[0].address).await;
+        pause(&world, 500).await;
+        brokers.remove(2).stop().await;
+        world.kill(NAMES[2]);
+        set(&mut client, Some("t"), "retention.ms", "-1").await;
+        world.jump_wall_clock(NAMES[2], 120_000);
+        world.partition(NAMES[0], NAMES[2]);
+        let back =
+            Broker::start(world.node(NAMES[2]), 1, &[("log.retention.check.interval.ms", "100")]).await;
+        pause(&world, 2_000).await;
+        assert_eq!(extent(&back).await, (0, 1));
     });
 }

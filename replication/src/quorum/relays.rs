@@ -11,14 +11,10 @@ pub const RELAY_FAN_OUT: usize = 32;
 #[must_use]
 pub fn relay_of(me: NodeId, members: &[NodeId], observers: &[NodeId], attempts: usize) -> Option<NodeId> {
     let place = observers.partition_point(|observer| *observer < me);
-    let chosen = match attempts {
-        0 => (place / RELAY_FAN_OUT)
-            .checked_sub(members.len())
-            .and_then(|above| observers[..place].get(above).copied()),
-        // Who is down may be so with all its neighbours; and its observers must not all go to the same one.
-        _ => None,
-    };
-    chosen.or_else(|| Some(members[(place + attempts).checked_rem(members.len())?]))
+    // Who is down may be so with all its neighbours: those further on are asked, and not all ask the same.
+    let above = (place / RELAY_FAN_OUT).checked_sub(members.len()).filter(|_| attempts == 0);
+    let above = above.and_then(|above| observers[..place].get(above));
+    above.or_else(|| members.get((place + attempts).checked_rem(members.len())?)).copied()
 }
 
 #[cfg(test)]

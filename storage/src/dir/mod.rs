@@ -18,6 +18,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use model::{BrokerEpoch, Offset, TopicId, TopicPartition, Uuid};
+use runtime::sync::oneshot;
 use runtime::{Clock, Disk, Effects};
 
 use crate::dir::checkpoint::{
@@ -430,11 +431,18 @@ impl LogDir {
                 clock.sleep_until(clock.now() + Duration::from_millis(1)).await;
                 continue;
             };
-            let written = self.write_files(effects, changed).await;
-            let mut state = self.state();
-            state.writing = false;
-            written?;
-            state.written = upto;
+            // In a task of its own: who asks may be dropped, and everybody else would wait for its turn to end.
+            let ((sender, outcome), dir, own) = (oneshot::channel(), Arc::clone(self), effects.clone());
+            effects.spawn(async move {
+                let written = dir.write_files(&own, changed).await;
+                let mut state = dir.state();
+                state.writing = false;
+                if written.is_ok() {
+                    state.written = upto;
+                }
+                let _gone = sender.send(written);
+            });
+            outcome.await.unwrap_or(Err(StorageError::Closed))?;
         }
     }
 

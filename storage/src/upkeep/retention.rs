@@ -168,7 +168,7 @@ impl<E: Effects> Log<E> {
         let segments: Vec<Rc<LogSegment<E>>> = self.state.borrow().segments.iter().cloned().collect();
         let mut count = 0;
         for segment in segments {
-            if segment.size() == 0 || segment.next_offset() > self.high_watermark() {
+            if segment.size() == 0 || segment.next_offset() > self.high_watermark().min(self.durable_end()) {
                 break;
             }
             let Some((largest, _)) = self.largest_timestamp(&segment).await? else { break };
@@ -196,7 +196,10 @@ impl<E: Effects> Log<E> {
         let mut count = 0;
         for segment in state.segments.iter() {
             let size = segment.size();
-            if size == 0 || surplus < size || segment.next_offset() > state.high_watermark {
+            if size == 0
+                || surplus < size
+                || segment.next_offset() > state.high_watermark.min(state.durable_end)
+            {
                 break;
             }
             surplus -= size;
@@ -291,6 +294,9 @@ impl<E: Effects> Log<E> {
     /// # Errors
     /// [`ReadError::OffsetOutOfRange`] above the high watermark.
     pub async fn advance_log_start(self: &Rc<Self>, to: Offset) -> Result<Offset, ReadError> {
+        self.check_log_start(to)?;
+        // The disks of other replicas may have made it acknowledged.
+        self.durable_to(to).await.map_err(ReadError::Storage)?;
         self.check_log_start(to)?;
         if !planted(Mutant::ForgetsLogStart) {
             // On disk before anybody sees it: a power cut must not bring back what readers were told is gone.

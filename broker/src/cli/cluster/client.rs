@@ -5,7 +5,12 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use net::protocol::{Decode, Encode, Request, Response, Segment, decode_response_frame, encode_request};
+use net::protocol::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use net::protocol::{
+    Decode, Encode, ErrorCode, Request, Response, Segment, decode_response_frame, encode_request,
+};
 
 /// How long a broker may take to accept a connection.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
@@ -43,6 +48,30 @@ impl Client {
     /// The broker that is asked.
     pub(super) fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Change settings of a resource; those without a value go back to their defaults.
+    ///
+    /// # Errors
+    /// The broker refuses.
+    pub(super) fn alter_configs(
+        &mut self,
+        resource_type: i8,
+        resource_name: &str,
+        changes: &[(&str, Option<&str>)],
+    ) -> anyhow::Result<()> {
+        let configs = changes.iter().map(|&(name, value)| AlterableConfig {
+            name,
+            config_operation: value.is_none().into(),
+            value,
+        });
+        let configs: Vec<_> = configs.collect();
+        let resources = [AlterConfigsResource { resource_type, resource_name, configs: configs[..].into() }];
+        let response = self.call(
+            1,
+            &IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false },
+        )?;
+        response.responses.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
     }
 
     /// Send a request and wait for the answer.
@@ -86,6 +115,18 @@ fn connect(address: &str) -> anyhow::Result<TcpStream> {
         }
     }
     Err(last.context("the name has no address")?.into())
+}
+
+/// Kafka's name of an error.
+pub(super) fn name_of(code: i16) -> String {
+    ErrorCode::try_from(code).map_or_else(|_| code.to_string(), |code| code.name().to_owned())
+}
+
+/// Make an error of what a broker refuses, with its words if it has any.
+pub(super) fn check(code: i16, message: Option<&str>) -> anyhow::Result<()> {
+    let words = message.filter(|words| !words.is_empty()).map(|words| format!(": {words}"));
+    ensure!(code == 0, "the broker refuses with {}{}", name_of(code), words.unwrap_or_default());
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
-//! `millrace cluster`: how a running cluster is, asked of any of its brokers by Kafka's protocol.
+//! `millrace cluster`: how a running cluster is, and where its partitions are to be, asked of any of its brokers by Kafka's protocol.
 
 mod client;
+mod moves;
+mod plan;
 mod seen;
 mod table;
 
@@ -37,6 +39,12 @@ pub enum Question {
     Quorum,
     /// List partitions with their leaders and replicas
     Partitions(PartitionsArgs),
+    /// Move partitions to other brokers and wait until they are there; without options, list those on their way
+    Reassign(moves::ReassignArgs),
+    /// Move all partitions off a broker; if it is stopped, take it out of the cluster then
+    Decommission(moves::DecommissionArgs),
+    /// Have partitions led by their first replicas
+    Elect(moves::ElectArgs),
 }
 
 /// What `partitions` takes.
@@ -77,6 +85,9 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<Answer> {
     let (table, is_good) = match args.question.as_ref().unwrap_or(&Question::Status) {
         Question::Status => (seen.status(), seen.is_whole()),
         Question::Brokers => (seen.brokers(), true),
+        Question::Reassign(args) => (moves::reassign(&mut client, &seen, args)?, true),
+        Question::Decommission(args) => (moves::decommission(&mut client, &seen, args)?, true),
+        Question::Elect(args) => moves::elect(&mut client, &seen, args)?,
         Question::Quorum => (seen.quorum(), true),
         Question::Partitions(which) => (seen.partitions(which), true),
     };

@@ -1,7 +1,6 @@
 //! What a broker says of its cluster, and what follows from that.
 
-use anyhow::{Context, ensure};
-use net::protocol::ErrorCode;
+use anyhow::Context;
 use net::protocol::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use net::protocol::describe_quorum::{
     DescribeQuorumRequest, PartitionData, ReplicaState, ResponsePartitionData, TopicData,
@@ -10,7 +9,7 @@ use net::protocol::metadata::{MetadataRequest, MetadataResponsePartition, Metada
 use serde_json::{Value, json};
 
 use super::PartitionsArgs;
-use super::client::Client;
+use super::client::{Client, check};
 use super::table::Table;
 use crate::metadata::CLUSTER_METADATA;
 
@@ -22,7 +21,7 @@ const METADATA: i16 = 12;
 /// The answers.
 #[derive(Debug)]
 pub(super) struct Seen {
-    cluster: DescribeClusterResponse,
+    pub(super) cluster: DescribeClusterResponse,
     quorum: ResponsePartitionData,
     topics: Vec<MetadataResponseTopic>,
 }
@@ -35,14 +34,14 @@ impl Seen {
     pub(super) fn ask(client: &mut Client) -> anyhow::Result<Self> {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
         let cluster = client.call(DESCRIBE_CLUSTER, &request)?;
-        check(cluster.error_code)?;
+        check(cluster.error_code, None)?;
         let partitions = [PartitionData { partition_index: 0 }];
         let topics = [TopicData { topic_name: CLUSTER_METADATA, partitions: partitions[..].into() }];
         let quorum = client.call(DESCRIBE_QUORUM, &DescribeQuorumRequest { topics: topics[..].into() })?;
-        check(quorum.error_code)?;
+        check(quorum.error_code, None)?;
         let quorum = quorum.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let quorum = quorum.context("it does not tell who agrees on the metadata")?;
-        check(quorum.error_code)?;
+        check(quorum.error_code, None)?;
         let request =
             MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
         let topics = client.call(METADATA, &request)?.topics;
@@ -161,7 +160,8 @@ impl Seen {
         }
     }
 
-    fn all_partitions(&self) -> impl Iterator<Item = (&str, &MetadataResponsePartition)> {
+    /// Every partition, with the name of its topic.
+    pub(super) fn all_partitions(&self) -> impl Iterator<Item = (&str, &MetadataResponsePartition)> {
         self.topics.iter().flat_map(|topic| {
             let name = topic.name.as_deref().unwrap_or_default();
             topic.partitions.iter().map(move |partition| (name, partition))
@@ -176,12 +176,6 @@ fn is_under_replicated(partition: &MetadataResponsePartition) -> bool {
 /// A broker's id; nothing for Kafka's -1.
 fn known(id: i32) -> Value {
     if id < 0 { Value::Null } else { json!(id) }
-}
-
-fn check(code: i16) -> anyhow::Result<()> {
-    let name = ErrorCode::try_from(code).map_or_else(|_| code.to_string(), |code| code.name().to_owned());
-    ensure!(code == ErrorCode::None.code(), "it refuses: {name}");
-    Ok(())
 }
 
 #[cfg(test)]

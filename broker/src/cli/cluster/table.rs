@@ -15,6 +15,11 @@ pub(super) struct Table {
 }
 
 impl Table {
+    /// One with a line for each row.
+    pub(super) fn list(columns: &'static [&'static str], rows: impl IntoIterator<Item = Vec<Value>>) -> Self {
+        Self { columns, rows: rows.into_iter().collect(), is_single: false }
+    }
+
     /// An object for each row, or for the only one.
     pub(super) fn to_json(&self) -> Value {
         let named = |row: &Vec<Value>| {

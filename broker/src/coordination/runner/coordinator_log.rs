@@ -53,10 +53,15 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
     }
 
     async fn replay(&self, visit: impl FnMut(RecordBatch<'_>)) -> Result<(), ReadError> {
+        // What the last leader has left counts once no other can be elected without it. If this one is deposed, nobody waits for it.
+        let _deposed = Partition::committed(self, self.log.log_end_offset()).await;
         self.log.replay(self.log.log_start_offset(), visit).await
     }
 
     fn append(&self, records: &[LogRecord], epoch: LeaderEpoch, now_ms: i64) -> Result<Offset, WriteError> {
+        if self.is_under_min_isr() {
+            return Err(WriteError::Unavailable);
+        }
         let first = RecordBatchBuilder::new(self.log.log_end_offset());
         let batch = records
             .iter()

@@ -1,0 +1,121 @@
+//! Where replicas go when a broker leaves or has come: as few move as can be, and no partition is in fewer racks for it. Pure.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context;
+
+/// The replicas of partitions, by topic and index.
+pub(super) type Assignment = BTreeMap<(String, i32), Vec<i32>>;
+/// The brokers that take replicas, each with its rack.
+pub(super) type Racks = BTreeMap<i32, Option<String>>;
+
+/// Put each replica of the broker `leaving` on the one that has fewest.
+///
+/// # Errors
+/// A partition has a replica on all of them.
+pub(super) fn drain(mut all: Assignment, racks: &Racks, leaving: i32) -> anyhow::Result<Assignment> {
+    let mut loads = loads(racks, all.values().flatten());
+    for ((topic, index), replicas) in &mut all {
+        let Some(place) = replicas.iter().position(|replica| *replica == leaving) else { continue };
+        replicas[place] = successor(replicas, place, racks, &loads).with_context(|| {
+            format!("{topic}-{index} has a replica on every broker that serves: add a broker, or give it fewer replicas")
+        })?;
+        *loads.entry(replicas[place]).or_default() += 1;
+    }
+    Ok(all)
+}
+
+/// Move replicas from brokers that have more to those that have fewer, and spread who is first; topic by topic, since some are far larger
+/// than others, and then over all.
+pub(super) fn balance(mut all: Assignment, racks: &Racks) -> Assignment {
+    let mut partitions: Vec<_> = all.iter_mut().map(|((topic, _), replicas)| (topic, replicas)).collect();
+    partitions.chunk_by_mut(|a, b| a.0 == b.0).for_each(|topic| even_out(topic, racks));
+    even_out(&mut partitions, racks);
+    all
+}
+
+fn even_out(partitions: &mut [(&String, &mut Vec<i32>)], racks: &Racks) {
+    let mut held = loads(racks, partitions.iter().flat_map(|(_, replicas)| replicas.iter()));
+    for (_, replicas) in &mut *partitions {
+        let mut places: Vec<usize> = (0..replicas.len()).collect();
+        places.sort_by_key(|place| std::cmp::Reverse(held.get(&replicas[*place]).copied()));
+        for place in places {
+            let Some(to) = successor(replicas, place, racks, &held) else { continue };
+            let keeps_racks =
+                neighbours(replicas, place, racks, to) <= neighbours(replicas, place, racks, replicas[place]);
+            if keeps_racks && shift(&mut held, replicas[place], to) {
+                replicas[place] = to;
+            }
+        }
+    }
+    let mut led = loads(racks, partitions.iter().filter_map(|(_, replicas)| replicas.first()));
+    for (_, replicas) in partitions {
+        let least =
+            (0..replicas.len()).min_by_key(|place| led.get(&replicas[*place]).copied().unwrap_or(usize::MAX));
+        if let Some(place) = least.filter(|place| shift(&mut led, replicas[0], replicas[*place])) {
+            replicas.swap(0, place);
+        }
+    }
+}
+
+/// Count one over from one broker to another, if that makes them more alike.
+fn shift(loads: &mut BTreeMap<i32, usize>, from: i32, to: i32) -> bool {
+    let (Some(&more), Some(&less)) = (loads.get(&from), loads.get(&to)) else { return false };
+    if more > less + 1 {
+        loads.extend([(from, more - 1), (to, less + 1)]);
+    }
+    more > less + 1
+}
+
+fn loads<'a>(racks: &Racks, replicas: impl Iterator<Item = &'a i32>) -> BTreeMap<i32, usize> {
+    let mut loads: BTreeMap<i32, usize> = racks.keys().map(|broker| (*broker, 0)).collect();
+    for replica in replicas {
+        loads.entry(*replica).and_modify(|load| *load += 1);
+    }
+    loads
+}
+
+/// The best broker for the replica at `place`, of those that have none of the partition.
+fn successor(replicas: &[i32], place: usize, racks: &Racks, loads: &BTreeMap<i32, usize>) -> Option<i32> {
+    let others = racks.keys().copied().filter(|broker| !replicas.contains(broker));
+    others.min_by_key(|broker| (neighbours(replicas, place, racks, *broker), loads[broker]))
+}
+
+/// How many replicas but that at `place` are in a broker's rack.
+fn neighbours(replicas: &[i32], place: usize, racks: &Racks, broker: i32) -> usize {
+    let rack = |broker| racks.get(&broker)?.as_ref();
+    let others = replicas.iter().filter(|other| **other != replicas[place]);
+    others.filter(|other| rack(broker).is_some() && rack(**other) == rack(broker)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on_three() -> Assignment {
+        (0..12)
+            .map(|index| (("t".to_owned(), index), (0..3).map(|place| (index + place) % 3 + 1).collect()))
+            .collect()
+    }
+
+    fn counts(all: &Assignment, racks: &Racks) -> Vec<usize> {
+        loads(racks, all.values().flatten()).into_values().collect()
+    }
+
+    #[test]
+    fn a_new_broker_gets_its_share_as_far_as_racks_allow() {
+        let racks: Racks = (1..=4).map(|broker| (broker, None)).collect();
+        let balanced = balance(on_three(), &racks);
+        assert_eq!(counts(&balanced, &racks), [9; 4]);
+        assert_eq!(balance(balanced.clone(), &racks), balanced);
+        let racks: Racks = (1..).zip(["a", "b", "c", "a"].map(|rack| Some(rack.to_owned()))).collect();
+        assert_eq!(counts(&balance(on_three(), &racks), &racks), [6, 12, 12, 6]);
+    }
+
+    #[test]
+    fn a_broker_leaves_if_others_can_take_all() {
+        let racks = |count| (1..=count).map(|broker| (broker, None)).collect();
+        assert_eq!(counts(&drain(on_three(), &racks(5), 2).unwrap(), &racks(5)), [12, 0, 12, 6, 6]);
+        assert!(drain(on_three(), &racks(3), 2).is_err());
+    }
+}
