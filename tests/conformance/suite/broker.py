@@ -59,6 +59,7 @@ class Broker:
         self.cores = cores
         self.prefix = list(prefix)
         self.process = None
+        self.arguments = []
 
     @property
     def pid(self):
@@ -66,12 +67,21 @@ class Broker:
 
     def start(self):
         """Milliseconds from the spawn to the first Metadata reply."""
+        return self.until_answering(self.spawn())
+
+    def command(self):
         settings = [part for key, value in self.settings.items() for part in ("--set", f"{key}={value}")]
-        command = [*self.prefix, str(binary()), "serve", "--data-dir", str(self.data_dir), "--listen", self.address,
-                   "--admin-listen", self.admin_address, "--cores", self.cores, *settings]
-        started = time.monotonic()
+        return [str(binary()), "serve", "--data-dir", str(self.data_dir), "--listen", self.address,
+                "--admin-listen", self.admin_address, "--cores", self.cores, *settings, *self.arguments]
+
+    def spawn(self):
+        """Starts the process and waits for nothing; returns when that was."""
+        command, started = [*self.prefix, *self.command()], time.monotonic()
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+        return started
+
+    def until_answering(self, started):
         while True:
             try:
                 with wire.Connection(self.address, timeout_s=5) as connection:

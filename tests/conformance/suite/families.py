@@ -129,6 +129,11 @@ def java():
     return java_command("pom.xml", "Driver")
 
 
+def tool_process(main, *arguments):
+    """One of Kafka's programs in a JVM of its own."""
+    return [*tool_command()[:-1], main, *map(str, arguments)]
+
+
 def tool_command():
     return java_command("tools-pom.xml", "ToolDriver")
 

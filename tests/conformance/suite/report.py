@@ -37,6 +37,12 @@ class Report:
         print(f"ok   {name}  {time.monotonic() - started:.2f} s{'  ' + note if note else ''}", flush=True)
         return True
 
+    def skip_all(self, name, reason):
+        """Ends a run of which nothing can be done here; returns the exit status."""
+        self.skipped.append(name)
+        print(f"SKIP {name}: {reason}", flush=True)
+        return self.finish()
+
     def _failed(self, name, message):
         self.failed.append(name)
         print(f"FAIL {name}: {message}", flush=True)

@@ -157,10 +157,10 @@ class Connection:
             return name, (error, dict(reader.array(partition)))
         return dict(reader.array(topic))
 
-    def create_topic(self, topic, partitions=1, configs=None):
+    def create_topic(self, topic, partitions=1, configs=None, replicas=1):
         """The error code of CreateTopics v2."""
         settings = array([string(k) + string(v) for k, v in (configs or {}).items()])
-        one = string(topic) + struct.pack(">ih", partitions, 1) + array([]) + settings
+        one = string(topic) + struct.pack(">ih", partitions, replicas) + array([]) + settings
         reader = self.request(CREATE_TOPICS, 2, array([one]) + struct.pack(">i?", 30_000, False))
         reader.int32()
         return reader.array(lambda: (reader.string(), reader.int16(), reader.string()))[0][1]
@@ -200,10 +200,10 @@ class Connection:
         reader.int32()
         return reader.unpack("hqq")
 
-    def fetch(self, topic, partition, offset, bytes_max=8 << 20, wait_ms=100):
+    def fetch(self, topic, partition, offset, bytes_max=8 << 20, wait_ms=100, replica_id=-1):
         """(error, high watermark, raw record bytes), by Fetch v4."""
         one = string(topic) + array([struct.pack(">iqi", partition, offset, bytes_max)])
-        head = struct.pack(">iiiib", -1, wait_ms, 1, bytes_max, 0)
+        head = struct.pack(">iiiib", replica_id, wait_ms, 1, bytes_max, 0)
         reader = self.request(FETCH, 4, head + array([one]))
         reader.unpack("ii")
         reader.string()

@@ -11,7 +11,7 @@ use sim_tests::cluster::{Mutant, Outcome, Plan, keep_panics, mutants, run, shrin
 
 const USAGE: &str = "usage: scripts/sim --seed N [--world N] [--trouble MS] [--only ITEM,ITEM…]   one run, in words
        scripts/sim --seed N --mutant NAME                                    the same with a planted bug
-       scripts/sim --seeds A..B [--hours H] [--jobs N]                       many, on all cores
+       scripts/sim --seeds A..B [--hours H] [--jobs N] [--shrink RUNS]       many, on all cores
        scripts/sim --mutants A..B [--mutant NAME,NAME…] [--jobs N]           how many it takes to notice planted bugs
        each with --brokers N                                                 in clusters of so many";
 
@@ -27,6 +27,7 @@ struct Options {
     only: Option<Vec<usize>>,
     time: Option<Duration>,
     jobs: usize,
+    shrink_runs: usize,
 }
 
 fn main() -> ExitCode {
@@ -85,7 +86,7 @@ fn run_many(options: &Options) -> bool {
             batches.fetch_add(outcome.batches as u64, Ordering::Relaxed);
             if outcome.broken.is_some() {
                 failures.fetch_add(1, Ordering::Relaxed);
-                report(&plan, &outcome);
+                report(&plan, &outcome, options.shrink_runs);
             }
         }
     };
@@ -124,10 +125,10 @@ fn run_mutants(options: &Options) -> bool {
     rows.iter().all(|(seeds, ..)| *seeds < u64::MAX)
 }
 
-fn report(plan: &Plan, outcome: &Outcome) {
+fn report(plan: &Plan, outcome: &Outcome, shrink_runs: usize) {
     let Some(broken) = &outcome.broken else { return };
     println!("seed {}: {broken}", plan.seed);
-    let small = shrink(plan, outcome, SHRINK_RUNS);
+    let small = shrink(plan, outcome, shrink_runs);
     let items: Vec<String> = small.item_numbers().iter().map(ToString::to_string).collect();
     println!(
         "  smaller: scripts/sim --brokers {} --seed {} --world {} --trouble {} --only {}",
@@ -150,6 +151,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
         trouble_ms: None,
         only: None,
         time: None,
+        shrink_runs: SHRINK_RUNS,
         jobs,
     };
     let (mut plants, mut named) = (false, Vec::new());
@@ -185,6 +187,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
                 let hours: f64 = value.parse().map_err(|_| wrong())?;
                 options.time = Some(Duration::try_from_secs_f64(hours * 3_600.0).map_err(|_| wrong())?);
             }
+            "--shrink" => options.shrink_runs = value.parse().map_err(|_| wrong())?,
             "--jobs" => options.jobs = value.parse().map_err(|_| wrong())?,
             _ => return Err(format!("unknown option {flag}")),
         }

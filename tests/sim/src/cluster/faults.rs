@@ -44,6 +44,8 @@ pub(crate) enum Trouble {
     Apart { others: Vec<usize>, hears: bool, for_ms: u64 },
     /// Its connections to these others are reset.
     ResetLinks { others: Vec<usize> },
+    /// Its disk is replaced by an empty one.
+    Wipe,
     /// The process stands still.
     Stall { for_ms: u64 },
 }
@@ -97,6 +99,7 @@ impl Trouble {
             }
             Self::PowerCutAt { kind, path, nth } => disk.crash_on(path, kind, nth),
             Self::Stop => node.stop(),
+            Self::Wipe => node.wipe(),
             Self::DiskError { kind, path, skip, count } => {
                 disk.inject(Fault::new(kind, FaultKind::Eio).on(path).after(skip, count));
             }

@@ -3,7 +3,7 @@
 //! A [`Plan`] is drawn from a seed: one broker or several, clients, what an administrator does, and what goes wrong. [`run`] carries it out: for some
 //! seconds there are faults, then they are over, and everybody must come to an end; what was acknowledged must be there,
 //! and nothing may be left behind. The invariants stand in `oracle/`, one per file, and in `progress.rs`, `inside.rs` and
-//! `leftovers.rs`, and of several brokers in `replicas.rs`; what a connection promises in `clients/connection.rs`.
+//! `leftovers.rs`, and of several brokers in `rule.rs` and `replicas.rs`; what a connection promises in `clients/connection.rs`.
 //!
 //! The storage scenarios beside this module go deeper into one broker's files; this one goes through its front door.
 
@@ -20,6 +20,7 @@ mod plan;
 mod progress;
 mod replicas;
 mod rot;
+mod rule;
 mod scenes;
 mod several;
 mod shrink;
@@ -54,7 +55,7 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
     let stage = conductor::set_up(plan, tells);
     let world = stage.world.clone();
     PANIC.take();
-    STAGE.set(tells.then(|| Rc::clone(&stage)));
+    STAGE.set(Some(Rc::clone(&stage)));
     // An assertion of the broker is a finding like any other.
     let ran = catch_unwind(AssertUnwindSafe(|| world.block_on(conductor::conduct(&stage, plan))));
     let broken = match ran {
@@ -75,7 +76,7 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
 
 thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
-    /// Of the run that tells what happens.
+    /// Of this thread's run, for log lines and for what goes from shard to shard.
     static STAGE: RefCell<Option<Rc<stage::Stage>>> = const { RefCell::new(None) };
 }
 

@@ -21,36 +21,35 @@ pub fn mutants(brokers: usize) -> &'static [Mutant] {
     if brokers == 1 { &OF_ONE } else { &OF_SEVERAL }
 }
 
-const OF_SEVERAL: [Mutant; 29] = [
+const OF_SEVERAL: [Mutant; 28] = [
+    Mutant::Storage(storage::Mutant::FollowsWithoutProducers),
+    Mutant::Replication(replication::Mutant::GivesRoomEarly),
+    Mutant::Replication(replication::Mutant::LeadsBeforeOwnTerm),
+    Mutant::Replication(replication::Mutant::ViewBeforeData),
+    Mutant::Replication(replication::Mutant::SettlesAnyRecord),
+    Mutant::Replication(replication::Mutant::KeepsUncleanElr),
+    Mutant::Replication(replication::Mutant::TrustsSameLeader),
+    Mutant::Replication(replication::Mutant::CutsToHighWatermark),
+    Mutant::Replication(replication::Mutant::RaisesCopiesAtOnce),
+    Mutant::Replication(replication::Mutant::IgnoresDirectory),
+    Mutant::Replication(replication::Mutant::DeletesUnsettled),
     Mutant::Replication(replication::Mutant::AckBeforeDurable),
     Mutant::Replication(replication::Mutant::AckBeforeReplicated),
     Mutant::Replication(replication::Mutant::CountsOneTooFew),
-    Mutant::Replication(replication::Mutant::NotFrozen),
     Mutant::Replication(replication::Mutant::ForgetsProposedIsr),
     Mutant::Replication(replication::Mutant::CountsProposedDurable),
     Mutant::Replication(replication::Mutant::GoesBack),
-    Mutant::Replication(replication::Mutant::IgnoresEpoch),
     Mutant::Replication(replication::Mutant::ReportsBeforeView),
-    Mutant::Replication(replication::Mutant::ViewBeforeCut),
-    Mutant::Replication(replication::Mutant::JoinsAtHighWatermark),
     Mutant::Replication(replication::Mutant::SettlesTooEarly),
     Mutant::Replication(replication::Mutant::NoRecord),
     Mutant::Replication(replication::Mutant::NoUnion),
     Mutant::Replication(replication::Mutant::ForgetsFewerCopies),
     Mutant::Replication(replication::Mutant::NoBump),
     Mutant::Replication(replication::Mutant::KeepsUnclean),
-    Mutant::Replication(replication::Mutant::IgnoresBrokerEpoch),
     Mutant::Replication(replication::Mutant::RecoversTooEarly),
     Mutant::Replication(replication::Mutant::SendsBeforeCut),
-    Mutant::Replication(replication::Mutant::ReportsUncompared),
-    Mutant::Replication(replication::Mutant::KeepsRoom),
     Mutant::Replication(replication::Mutant::SendsBeforeDurable),
-    Mutant::Replication(replication::Mutant::SendsBeforeBallot),
-    Mutant::Replication(replication::Mutant::ForgetsVote),
-    Mutant::Replication(replication::Mutant::CommitsByCount),
     Mutant::Replication(replication::Mutant::AppliesUncommitted),
-    Mutant::Replication(replication::Mutant::ForgetsMembers),
-    Mutant::Replication(replication::Mutant::CutsAcknowledged),
 ];
 
 const OF_ONE: [Mutant; 30] = [

@@ -10,18 +10,22 @@ use broker::node::shard::Shard;
 use broker::node::simulated;
 pub(crate) use broker::node::simulated::READ_CACHE_BYTES;
 use broker::node::stop::take_down;
+use model::NodeId;
 use runtime::sim::{OpKind, SimEffects};
 use runtime::{Clock, Effects};
 use storage::LogDir;
 
-use super::progress;
 use super::rot::Rot;
 use super::stage::Stage;
+use super::{progress, rule};
 
 /// One broker over all its lives.
 pub(crate) struct Node {
     stage: Rc<Stage>,
     pub(crate) name: String,
+    id: NodeId,
+    /// Where its data is.
+    dir: Cell<&'static str>,
     settings: BTreeMap<String, String>,
     /// The brokers of its cluster, if there are others.
     join: Vec<(String, u16)>,
@@ -62,12 +66,14 @@ impl Node {
     ) -> Rc<Self> {
         let mut settings = settings.clone();
         settings.insert("node.id".into(), (number + 1).to_string());
-        settings.insert("log.dirs".into(), DATA_DIR.into());
+
         let all = stage.brokers.iter().filter(|_| stage.brokers.len() > 1);
         Rc::new(Self {
             join: all.map(|address| (address.ip().to_string(), address.port())).collect(),
             stage: Rc::clone(stage),
             name: name_of(number),
+            id: NodeId(i32::try_from(number + 1).expect("few brokers")),
+            dir: Cell::new(DATA_DIR),
             settings,
             rng: RefCell::new(fastrand::Rng::with_seed(seed)),
             life: RefCell::new(Life::Down),
@@ -150,6 +156,20 @@ impl Node {
         self.stage.unsettle();
         self.life.replace(Life::Down);
         self.stage.world.kill(&self.name);
+        self.stage.rule.borrow_mut().ended(self.id);
+    }
+
+    /// Give it an empty disk, unless something is on this one alone, or the quorum cannot do without it.
+    pub(crate) fn wipe(&self) {
+        let image = self.stage.rule.borrow().image();
+        let controller = self.running().and_then(|shard| shard.services.controller.clone());
+        if controller.is_some_and(|it| it.log_progress().voters.len() >= 3)
+            && image.partitions_on(self.id).all(|(.., it)| it.record().durable.copies > 1)
+        {
+            self.stage.oracle.tell(|| format!("{} loses its disk", self.name));
+            self.dir.set("/other");
+            self.cut_power();
+        }
     }
 
     /// Cut the power.
@@ -209,6 +229,12 @@ impl Node {
             let life = match node.open(effects, shards).await {
                 Ok(shard) => {
                     node.stage.oracle.tell(|| format!("{} is up", node.name));
+                    if node.stage.brokers.len() > 1 {
+                        shard
+                            .services
+                            .call_all(|shard| async move { shard.effects.clone().spawn(rule::watch(shard)) })
+                            .await;
+                    }
                     Life::Running(shard)
                 }
                 Err(why) => {
@@ -225,7 +251,8 @@ impl Node {
         effects: SimEffects,
         shards: usize,
     ) -> Result<Rc<Shard<SimEffects>>, String> {
-        let config = BrokerConfig::from_static(self.settings.clone()).map_err(|error| error.to_string())?;
+        let settings = self.settings.clone().into_iter().chain([("log.dirs".into(), self.dir.get().into())]);
+        let config = BrokerConfig::from_static(settings.collect()).map_err(|error| error.to_string())?;
         let ip = effects.net().ip();
         let buffers = self.memory_bytes() / 4 * 3 + READ_CACHE_BYTES;
         let shards = (0..shards).map(|_| effects.shard().with_buffers(buffers)).collect();

@@ -1,5 +1,5 @@
 //! **Invariant**: when clients are gone, every partition is led, all its replicas are in sync, and all of them have the same records, all of
-//! which are committed.
+//! which are committed, and know the same of their producers. No former replica is on record any more.
 //!
 //! Source: docs/ARCHITECTURE.md (life of a record with several replicas: a follower appends the batches as they are); KIP-966.
 
@@ -63,6 +63,9 @@ async fn compare(
     if partition.leader == PartitionImage::NO_LEADER || partition.isr.len() < partition.replicas.len() {
         return Err(format!("it is not whole: {partition:?}"));
     }
+    if partition.moves.is_some() || partition.record().durable.among.len() > partition.isr.len() {
+        return Err(format!("it is not settled: {partition:?}"));
+    }
     let mut copies: Vec<(NodeId, Copied)> = Vec::new();
     for node in &partition.replicas {
         let shard = running.get(node).ok_or_else(|| format!("{node} does not run"))?;
@@ -81,6 +84,10 @@ async fn compare(
     for (node, other) in others {
         if first.end != other.end || (!is_compacted && !first.from(start).eq(other.from(start))) {
             return Err(format!("from {start} on {leader} has {first:?}, {node} has {other:?}"));
+        }
+        // Who began behind the start knows fewer.
+        if start == 0 && !is_compacted && first.producers != other.producers {
+            return Err(format!("{leader} knows of {:?}, {node} of {:?}", first.producers, other.producers));
         }
         let (here, there) = (first.newest(), other.newest());
         if is_compacted && here != there {
@@ -102,6 +109,8 @@ struct Copied {
     start: i64,
     end: i64,
     committed: i64,
+    /// Each with its epoch and its last sequence.
+    producers: Vec<(i64, i16, i32)>,
     /// Batches by their last offsets.
     batches: BTreeMap<i64, Bytes>,
 }
@@ -142,7 +151,17 @@ impl Copied {
             found.extend(whole.map(|batch| (batch.last_offset().0, bytes.slice_ref(batch.bytes()))));
         }
         let committed = partition.high_watermark().0;
-        Some(Ok(Self { start: start.0, end: end.0, committed, batches: found }))
+        Some(Ok(Self {
+            start: start.0,
+            end: end.0,
+            committed,
+            producers: log
+                .active_producers(usize::MAX)
+                .iter()
+                .map(|it| (it.id.0, it.epoch.0, it.last_sequence.0))
+                .collect(),
+            batches: found,
+        }))
     }
 
     fn from(&self, start: i64) -> impl Iterator<Item = (&i64, &Bytes)> {
@@ -167,5 +186,5 @@ impl Copied {
 }
 
 /// How long replicas may take to agree. What they lack is copied, and they are asked into the ISR.
-const TIME_MAX: Duration = Duration::from_secs(60);
+const TIME_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);

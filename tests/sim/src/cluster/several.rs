@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::clients::AdminStep;
 use super::faults::Trouble;
-use super::plan::{Draft, TOPICS, VOLATILE};
+use super::plan::{COMPACTED, Draft, EXPIRING, LASTING, TOPICS, VOLATILE};
 
 /// Which brokers a trouble is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,11 +21,13 @@ pub(crate) enum Aim {
 pub(super) struct Several {
     rng: fastrand::Rng,
     brokers: usize,
+    /// A disk is lost: no topic but one has a single copy of anything.
+    wipes: bool,
 }
 
 impl Several {
     pub(super) fn new(seed: u64, brokers: usize) -> Self {
-        Self { rng: fastrand::Rng::with_seed(seed.rotate_left(32) ^ brokers as u64), brokers }
+        Self { rng: fastrand::Rng::with_seed(seed.rotate_left(32) ^ brokers as u64), brokers, wipes: false }
     }
 
     /// How many replicas each topic has. A single broker decides that itself.
@@ -33,6 +36,7 @@ impl Several {
             _ if self.brokers == 1 => -1,
             // What it loses with a power cut one broker loses.
             VOLATILE => 1,
+            _ if self.wipes => 3,
             _ => [3, 3, 3, 3, 3, 3, 2, 1][self.rng.usize(0..8)],
         };
         TOPICS.into_iter().map(|(topic, _)| (topic, draw(topic))).collect()
@@ -64,6 +68,28 @@ impl Several {
             let at_ms = self.rng.u64(0..draft.trouble_ms);
             let trouble = self.trouble();
             draft.troubles.push((at_ms, trouble));
+        }
+        self.wipes = self.rng.u8(0..3) == 0 && !draft.troubles.iter().any(|(_, it)| it.harms_disk());
+        if self.wipes {
+            draft.troubles.push((self.rng.u64(0..draft.trouble_ms), Trouble::Wipe));
+        }
+        for _ in 0..self.rng.usize(0..8) {
+            draft.steps.push((self.rng.u64(0..draft.trouble_ms), self.admin_step()));
+        }
+    }
+
+    fn admin_step(&mut self) -> AdminStep {
+        let rng = &mut self.rng;
+        let (topic, partition) = ([LASTING, LASTING, EXPIRING, COMPACTED][rng.usize(0..4)], rng.i32(0..2));
+        let least = 1 + usize::from(self.wipes);
+        let mut replicas: Vec<i32> = (1..).take(self.brokers).collect();
+        rng.shuffle(&mut replicas);
+        replicas.truncate(rng.usize(least..=4).min(3));
+        match rng.u8(0..8) {
+            0..4 => AdminStep::Reassign(topic, partition, Some(replicas)),
+            4 => AdminStep::Reassign(topic, partition, None),
+            5 => AdminStep::ElectPreferred,
+            _ => AdminStep::Set(topic, "min.insync.replicas", ["1", "2", "3"][rng.usize(least - 1..3)]),
         }
     }
 

@@ -1,6 +1,6 @@
 //! What everybody in a run shares: the world, the brokers' addresses, the oracle, and whether faults are over.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -13,11 +13,13 @@ use runtime::sim::{SimEffects, SimWorld};
 use super::nodes::name_of;
 use super::oracle::{Oracle, TopicsAsked};
 use super::plan::Plan;
+use super::rule::Rule;
 
 /// Shared by clients, brokers and whoever makes trouble.
 pub(crate) struct Stage {
     pub(crate) world: SimWorld,
     pub(crate) oracle: Oracle,
+    pub(crate) rule: RefCell<Rule>,
     /// Where each broker listens.
     pub(crate) brokers: Vec<SocketAddr>,
     replicas: BTreeMap<&'static str, i16>,
@@ -34,6 +36,7 @@ impl Stage {
     pub(crate) fn new(world: SimWorld, brokers: Vec<SocketAddr>, plan: &Plan, tells: bool) -> Self {
         Self {
             oracle: Oracle::new(world.clock(), tells),
+            rule: RefCell::default(),
             brokers,
             replicas: plan.replicas.clone(),
             has_good_disks: plan.has_good_disks(),

@@ -3,11 +3,15 @@
 
 use model::Uuid;
 use net::protocol::ErrorCode;
+use net::protocol::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
 use net::protocol::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
 use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use net::protocol::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use net::protocol::elect_leaders::ElectLeadersRequest;
 use net::protocol::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -28,6 +32,10 @@ pub(crate) enum AdminStep {
     Set(&'static str, &'static str, &'static str),
     /// Delete so many percent of the records of a partition.
     DeleteRecords(&'static str, i32, i64),
+    /// Move a partition to these brokers, or cancel that.
+    Reassign(&'static str, i32, Option<Vec<i32>>),
+    /// Have all partitions led by their first replicas.
+    ElectPreferred,
 }
 
 /// The administrator at work.
@@ -53,6 +61,15 @@ impl Admin {
         match step {
             AdminStep::Create(name, partitions) => self.create(name, *partitions).await,
             AdminStep::Grow(name, partitions) => self.grow(name, *partitions).await,
+            AdminStep::Reassign(name, partition, replicas) => {
+                self.reassign(name, *partition, replicas.as_deref()).await
+            }
+            AdminStep::ElectPreferred => {
+                let request =
+                    ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms: TIMEOUT_MS };
+                let broker = self.client.any_broker();
+                self.client.call(broker, 2, &request).await.map(drop)
+            }
             AdminStep::Delete(name) => self.delete(name).await,
             AdminStep::Set(name, key, value) => self.set(name, key, value).await,
             AdminStep::DeleteRecords(name, partition, percent) => {
@@ -133,6 +150,25 @@ impl Admin {
         self.learn(name).await
     }
 
+    async fn reassign(&mut self, name: &str, partition_index: i32, replicas: Option<&[i32]>) -> Option<()> {
+        let partitions = [ReassignablePartition { partition_index, replicas: replicas.map(Into::into) }];
+        let topics = [ReassignableTopic { name, partitions: partitions[..].into() }];
+        let request = AlterPartitionReassignmentsRequest {
+            timeout_ms: TIMEOUT_MS,
+            topics: topics[..].into(),
+            ..Default::default()
+        };
+        let broker = self.client.any_broker();
+        let code =
+            self.client.call(broker, 0, &request).await?.responses.first()?.partitions.first()?.error_code;
+        // It may be over, or too far to be cancelled.
+        if replicas.is_none() {
+            Some(())
+        } else {
+            self.done("AlterPartitionReassignments", code, ErrorCode::None)
+        }
+    }
+
     async fn delete(&mut self, name: &'static str) -> Option<()> {
         self.client.refresh(name).await?;
         let Some(topic) = self.client.topic(name).await else { return Some(()) };
@@ -193,8 +229,8 @@ impl Admin {
         let code = response.topics.first()?.partitions.first()?.error_code;
         // It starts behind that already.
         self.done("DeleteRecords", code, ErrorCode::OffsetOutOfRange)?;
-        // Followers hear of it behind the answer, and one of them may lead next.
-        if self.client.stage.replicas_of(name) <= 1 {
+        // A replica that was out of sync may lead next, behind a blackout.
+        if self.client.stage.brokers.len() == 1 {
             self.client.stage.oracle.deleted_records(key, offset);
         }
         Some(())

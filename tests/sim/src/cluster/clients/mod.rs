@@ -189,7 +189,8 @@ impl Client {
             return Some(());
         }
         self.stage.oracle.told_topic(&asked, name, there.then_some((told.topic_id, told.partitions.len())));
-        if there {
+        // A broker that lags may tell of one that is gone. Kafka's producers do not count anew for that, as these would.
+        if there && !(self.stage.brokers.len() > 1 && self.stage.oracle.is_deleted(told.topic_id)) {
             let (id, partitions) = (told.topic_id, told.partitions.len());
             let mut topic = Topic { id, partitions, leaders: BTreeMap::new() };
             for it in &told.partitions {

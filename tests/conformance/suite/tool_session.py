@@ -1,0 +1,110 @@
+"""What an operator does with Kafka's tools on three brokers, and what they print."""
+import json
+import re
+import time
+
+from . import families
+from .cluster import until
+from .java_tools import TOOLS
+
+CLASSES = {
+    "topics": "TopicCommand", "configs": "ConfigCommand", "console-producer": "ConsoleProducer", "console-consumer": "consumer.ConsoleConsumer",
+    "reassign-partitions": "reassign.ReassignPartitionsCommand", "leader-election": "LeaderElectionCommand", "cluster": "ClusterTool",
+    "metadata-quorum": "MetadataQuorumCommand", "features": "FeatureCommand", "log-dirs": "LogDirsCommand", "get-offsets": "GetOffsetShell",
+    "delete-records": "DeleteRecordsCommand", "consumer-groups": "consumer.group.ConsumerGroupCommand", "transactions": "TransactionsCommand",
+    "client-metrics": "ClientMetricsCommand", "groups": "GroupsCommand",
+}
+# Ids, paths, and where in Java something was thrown or logged.
+NEVER_SAME = r"(?<![\w.-])(?=\S*[a-z])(?=\S*[A-Z])[\w-]{21}[AQgw](?![\w.-])|/\S*?millrace-cluster-\w+|^\s+(at |\.\.\. ).*|^\[[^]]*\] (WARN|ERROR).*"
+# Apache Kafka answers a change before its brokers know of it.
+SETTLE_S = 1
+# Its controller makes a dynamic default of its own min.insync.replicas.
+COPIED_MIN_ISR = r"DYNAMIC_DEFAULT_BROKER_CONFIG:min.insync.replicas=2, "
+
+
+class Session:
+    def __init__(self, cluster):
+        self.cluster, self.printed = cluster, {}
+        self.driver = cluster.driver("tools", families.tool_command())
+
+    def call(self, line, text=""):
+        tool, *arguments = line.split()
+        server = ["--bootstrap-server", self.cluster.nodes[1].address]
+        arguments = [*arguments, *server] if tool == "cluster" else [*server, *arguments]
+        reply = self.driver.call("tool", **{"class": TOOLS + CLASSES[tool], "arguments": arguments, "input": text})
+        return f"{reply['output']}\nstatus {reply['status']}"
+
+    def step(self, line, without=r"\0", text=""):
+        time.sleep(SETTLE_S)
+        self.note(line, re.sub(without, "", self.call(line, text), flags=re.MULTILINE))
+
+    def note(self, line, output):
+        output = re.sub(r"(?<=Isr: )[\d,]+", lambda found: ",".join(sorted(found[0].split(","))), output)
+        lines = (" ".join(each.split()) for each in re.sub(NEVER_SAME, "", output, flags=re.MULTILINE).splitlines())
+        self.printed[f"{len(self.printed) + 1}: kafka-{re.sub(NEVER_SAME, '', line)}"] = sorted(filter(None, lines))
+
+    def file(self, **content):
+        path = self.cluster.home / "input.json"
+        path.write_text(json.dumps({"version": 1, **content}))
+        return path
+
+    def run(self):
+        for part in (self.topics, self.moves, self.quorum, self.outage):
+            part()
+        return self.printed
+
+    def topics(self):
+        self.step("topics --create --topic t --replica-assignment 1:2:3,2:3:1 --config min.insync.replicas=2")
+        self.step("topics --create --topic pair --replica-assignment 1:2 --config min.insync.replicas=1")
+        self.step("topics --create --topic many --replication-factor 4", " or some brokers .* cordoned")
+        self.step("topics --create --topic odd --replica-assignment 1:9")
+        self.step("topics --alter --topic t --partitions 3 --replica-assignment 1:2:3,2:3:1,3:1:2")
+        self.step("console-producer --topic t --sync --reader-property parse.key=true", text="".join(f"{n}\t{n}\n" for n in range(30)))
+        self.step("topics --describe --topic t")
+        self.step("get-offsets --topic t")
+        told = json.loads(re.search(r"^\{.*", self.call("log-dirs --describe --topic-list t"), re.MULTILINE)[0])
+        self.note("log-dirs --describe", "\n".join(f"{broker['broker']} {each['error']} {partition}" for broker in told["brokers"]
+                                                   for each in broker["logDirs"] for partition in each["partitions"]))
+        verifier = self.cluster.program("verifier", families.tool_process(
+            TOOLS + "ReplicaVerificationTool", "--broker-list", self.cluster.bootstrap, "--topics-include", "t", "--time", -2, "--report-interval-ms", 1_000))
+        found = until("a verification", lambda: re.search(r"(max lag is \d+) .*( among \d+ partitions)", verifier.out.read_text()))
+        verifier.close()
+        self.note("replica-verification", found[1] + found[2])
+
+    def moves(self):
+        plan = self.file(partitions=[{"topic": "pair", "partition": 0, "replicas": [3, 2]}])
+        self.step(f"reassign-partitions --execute --reassignment-json-file {plan} --throttle 1000000")
+        self.step("configs --describe --topic pair", COPIED_MIN_ISR)
+        until("the move", lambda: not self.cluster.ask("reassign"))
+        self.step(f"reassign-partitions --verify --reassignment-json-file {plan}")
+        self.step("topics --describe --topic pair")
+        self.step(f"reassign-partitions --cancel --reassignment-json-file {plan}")
+
+    def quorum(self):
+        # Who leads is chance, and Kafka's voters have a port of their own and, named in its settings, no directory.
+        self.step("metadata-quorum describe --status", r'(?<=:) +-?\d+$|:909\d|"directoryId": [^,]*, ')
+        self.step("metadata-quorum describe --replication", r"(?<=^\d)\s.*")
+        # Those that only one of them has, or can turn off.
+        self.step("features describe", r"Epoch: \d+|^Feature: (group|share|streams|millrace|eligible|kraft|transaction).*")
+        self.step("features upgrade --metadata 4.4 --dry-run")
+        self.step("features upgrade --feature nothing=1", r"(?<=to 1\.).*")
+        self.step("cluster cluster-id")
+        self.step("cluster unregister --id 9")
+
+    def outage(self):
+        self.cluster.nodes[3].stop()
+        self.step("cluster list-endpoints --include-fenced-brokers")
+        self.step("topics --describe --topic t --under-replicated-partitions")
+        self.step("topics --describe --topic t --at-min-isr-partitions")
+        self.step("leader-election --election-type preferred --topic t --partition 2")
+        self.step("topics --create --topic one --replica-assignment 1 --config min.insync.replicas=1")
+        plan = self.file(partitions=[{"topic": "one", "partition": 0, "replicas": [3]}])
+        self.step(f"reassign-partitions --execute --reassignment-json-file {plan}")
+        self.step("reassign-partitions --list")
+        self.cluster.start(self.cluster.nodes[3])
+        self.cluster.until_whole()
+        self.step("leader-election --election-type preferred --topic t --partition 2")
+        self.step("leader-election --election-type unclean --topic t --partition 2")
+        self.step("topics --describe --topic t")
+        self.step("topics --delete --topic pair")
+        self.step("topics --list --exclude-internal")

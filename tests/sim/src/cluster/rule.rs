@@ -1,0 +1,253 @@
+//! **Invariants** of the durability rule, looked at behind every step of every replica, and of the metadata, behind every image:
+//!
+//! - an epoch has one leader, in one life of its broker; a term has one active controller;
+//! - a high watermark does not fall within a life, a view not at all, and a view is of a log that is durable up to its epoch's start;
+//! - what was acknowledged is in the log of every later leader, and of whoever may be elected;
+//! - it is durable, under a view of its epoch or a later one, in as many of the directories on record as the record says; none of them is
+//!   deleted, and those of the ISR are among them;
+//! - all brokers have the same image at the same offset, and in these the registrations of a broker rise.
+//!
+//! Source: docs/DURABILITY.md.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::api::services::ShardServices;
+use broker::metadata::MetadataImage;
+use broker::replicas::{Changes, Partition};
+use futures_util::future::select;
+use model::{DirectoryId, LeaderEpoch, NodeId, Offset};
+use replication::PartitionReplica;
+use replication::lane::{LogExtent, PartitionKey};
+use runtime::sim::SimEffects;
+use runtime::{Clock, Effects};
+
+use super::STAGE;
+use super::plan::{COMPACTED, VOLATILE};
+
+/// What has been seen of all brokers.
+#[derive(Default)]
+pub(crate) struct Rule {
+    /// How often each broker has ended.
+    lives: BTreeMap<NodeId, u64>,
+    images: BTreeMap<Offset, Arc<MetadataImage>>,
+    controllers: BTreeMap<LeaderEpoch, NodeId>,
+    partitions: BTreeMap<PartitionKey, Seen>,
+}
+
+/// A broker, and how often it had ended before.
+type Life = (NodeId, u64);
+
+#[derive(Default)]
+struct Seen {
+    leaders: BTreeMap<LeaderEpoch, Life>,
+    acknowledged: Option<Acknowledged>,
+    /// As each was last seen, also if its broker is down.
+    replicas: BTreeMap<DirectoryId, Replica>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Acknowledged {
+    end: Offset,
+    /// Of the last record; not known where compaction joins batches.
+    epoch: Option<LeaderEpoch>,
+    /// In which epoch it was acknowledged, and whether there was no other replica then, and so no view.
+    by: (LeaderEpoch, bool),
+}
+
+#[derive(Debug)]
+struct Replica {
+    life: Life,
+    leads_in: Option<LeaderEpoch>,
+    log: LogExtent,
+    durable_end: Offset,
+    high_watermark: Offset,
+    view: LeaderEpoch,
+}
+
+impl Replica {
+    fn epoch_before(&self, end: Offset) -> Option<LeaderEpoch> {
+        self.log
+            .epochs
+            .iter()
+            .rfind(|(_, start)| *start < end && self.log.start < end)
+            .map(|(epoch, _)| *epoch)
+    }
+
+    fn has(&self, it: Acknowledged) -> bool {
+        self.log.end >= it.end
+            && self.epoch_before(it.end).zip(it.epoch).is_none_or(|(own, epoch)| own == epoch)
+    }
+}
+
+/// Look at the replicas of a shard whenever they change, as long as it lives.
+pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
+    let stage = STAGE.with_borrow(Clone::clone).expect("a run has one");
+    let (clock, changes) = (shard.effects.clock(), Rc::new(Changes::default()));
+    let mut known: BTreeMap<PartitionKey, (Rc<Partition<SimEffects>>, DirectoryId)> = BTreeMap::new();
+    let report =
+        |checked: Result<(), String>| checked.unwrap_or_else(|what| stage.oracle.broke("rule", what));
+    loop {
+        report(stage.rule.borrow_mut().see_metadata(&shard));
+        for (key, (_, directory)) in known.extract_if(.., |key, (it, _)| {
+            shard.replicas.hosted(key.topic, key.partition).is_none_or(|now| !Rc::ptr_eq(it, &now))
+        }) {
+            report(stage.rule.borrow_mut().see_deleted(key, directory));
+        }
+        for (topic, id, _) in
+            shard.image().partitions_on(shard.identity.node_id).filter(|(topic, ..)| &*topic.name != VOLATILE)
+        {
+            let Some(partition) =
+                shard.replicas.hosted(topic.id, id).filter(|it| !known.contains_key(&it.key()))
+            else {
+                continue;
+            };
+            partition.watch(&changes);
+            changes.note(partition.key());
+            known.insert(partition.key(), (partition, shard.identity.directory));
+        }
+        let steps = pin!(async {
+            loop {
+                for (partition, directory) in changes.next().await.iter().filter_map(|key| known.get(key)) {
+                    report(
+                        stage
+                            .rule
+                            .borrow_mut()
+                            .see(partition, *directory)
+                            .map_err(|what| format!("{}: {what}", partition.name)),
+                    );
+                }
+            }
+        });
+        clock.finish_by(clock.now() + LOOK, select(pin!(shard.current.image_changed()), steps)).await;
+    }
+}
+
+/// How often logs are looked for that have been opened.
+const LOOK: Duration = Duration::from_millis(50);
+
+impl Rule {
+    /// Note that what a broker has in memory is gone.
+    pub(crate) fn ended(&mut self, node: NodeId) {
+        *self.lives.entry(node).or_default() += 1;
+    }
+
+    /// The newest metadata that anybody has.
+    pub(crate) fn image(&self) -> Arc<MetadataImage> {
+        self.images.values().next_back().cloned().unwrap_or_default()
+    }
+
+    fn see_metadata(&mut self, shard: &ShardServices<SimEffects>) -> Result<(), String> {
+        let Some(controller) = shard.controller.as_ref().filter(|it| !it.is_alone()) else { return Ok(()) };
+        let (node, end, image) = (shard.identity.node_id, controller.committed_offset(), controller.image());
+        if let Some(term) = controller
+            .leads()
+            .then(|| controller.log_progress())
+            .filter(|it| it.leader == Some(node))
+            .map(|it| it.leader_epoch)
+            && *self.controllers.entry(term).or_insert(node) != node
+        {
+            return Err(format!("two controllers in term {term}"));
+        }
+        if let Some((_, before)) = self.images.range(..end).next_back()
+            && let Some(broker) = image.brokers().find(|it| {
+                before
+                    .broker(it.id)
+                    .is_some_and(|was| was.incarnation != it.incarnation && was.epoch >= it.epoch)
+            })
+        {
+            return Err(format!("a registration does not rise: {broker:?}"));
+        }
+        let first = self.images.entry(end).or_insert_with(|| Arc::clone(&image));
+        let is_same = first.topics().eq(image.topics()) && first.brokers().eq(image.brokers());
+        if is_same { Ok(()) } else { Err(format!("{node} has other metadata at {end}")) }
+    }
+
+    fn see_deleted(&mut self, key: PartitionKey, directory: DirectoryId) -> Result<(), String> {
+        self.partitions.entry(key).or_default().replicas.remove(&directory);
+        match self.image().partition(key).map(|it| it.record()) {
+            Some(record) if record.durable.among.contains(&directory) => {
+                Err(format!("deleted from {directory}: {record:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn see(&mut self, partition: &Partition<SimEffects>, directory: DirectoryId) -> Result<(), String> {
+        let replica = partition.look_at_replica(PartitionReplica::clone);
+        if !partition.is_usable() || !replica.is_replica() {
+            return Ok(());
+        }
+        replica.check_invariants();
+        let life = (replica.node(), *self.lives.entry(replica.node()).or_default());
+        let now = Replica {
+            life,
+            leads_in: partition.leads().then(|| replica.epoch()),
+            log: LogExtent { end: replica.log_end(), ..partition.extent() },
+            durable_end: replica.durable_end(),
+            high_watermark: replica.high_watermark(),
+            view: replica.view(),
+        };
+        let (seen, is_sole) =
+            (self.partitions.entry(partition.key()).or_default(), replica.record().replicas.len() == 1);
+        if let Some(before) = seen.replicas.get(&directory)
+            && before.life == life
+            && (now.view < before.view || now.high_watermark < before.high_watermark)
+        {
+            return Err(format!("went back from {before:?} to {now:?}"));
+        }
+        if now.view == replica.epoch() && replica.epoch_start().is_some_and(|start| now.durable_end < start) {
+            return Err(format!("a view without its records: {replica:?}"));
+        }
+        if let Some(epoch) = now.leads_in {
+            if !is_sole && *seen.leaders.entry(epoch).or_insert(life) != life {
+                return Err(format!("two leaders in epoch {epoch}"));
+            }
+            let end = now.high_watermark;
+            if end > seen.acknowledged.map_or(Offset::ZERO, |it| it.end) {
+                let is_compacted =
+                    &*partition.name.topic == COMPACTED || partition.name.topic.starts_with("__");
+                let last = now.epoch_before(end).filter(|_| !is_compacted);
+                // A new leader may have heard of it from the one before.
+                let by = if replica.epoch_start().is_some_and(|start| end > start) {
+                    (epoch, is_sole)
+                } else {
+                    (epoch, true)
+                };
+                seen.acknowledged = Some(Acknowledged { end, epoch: last, by });
+            }
+        }
+        seen.replicas.insert(directory, now);
+        self.check_acknowledged(partition.key())
+    }
+
+    fn check_acknowledged(&self, key: PartitionKey) -> Result<(), String> {
+        let seen = &self.partitions[&key];
+        let (Some(it), Some(record)) = (seen.acknowledged, self.image().partition(key).map(|it| it.record()))
+        else {
+            return Ok(());
+        };
+        let broken = |what| Err(format!("{it:?} {what}: {record:?}, {:?}", seen.replicas));
+        let (epoch, needs_no_view) = it.by;
+        for replica in seen.replicas.values().filter(|replica| self.lives[&replica.life.0] == replica.life.1)
+        {
+            let may_lead = record.isr.union(&record.elr).any(|node| *node == replica.life.0);
+            if (may_lead || replica.leads_in >= Some(epoch)) && !replica.has(it) {
+                return broken("is not with everybody who may lead");
+            }
+        }
+        if !record.isr.iter().all(|node| record.durable.among.contains(&record.replicas[node])) {
+            return broken("is in directories that are not on record");
+        }
+        let is_copy = |replica: &Replica| {
+            replica.has(it) && replica.durable_end >= it.end && (needs_no_view || replica.view >= epoch)
+        };
+        // One that was opened just now has not been looked at yet.
+        let copies =
+            record.durable.among.iter().filter(|directory| seen.replicas.get(directory).is_none_or(is_copy));
+        if copies.count() < record.durable.copies { broken("is not durable often enough") } else { Ok(()) }
+    }
+}
