@@ -25,4 +25,44 @@ model::mutants! {
     KeepsConnection,
     /// Have what follows from heartbeats wait until the logs of earlier changes are created.
     FailsOverBehindQueue,
+    /// Send `read_committed` consumers records of open transactions.
+    ReadsBeyondStable,
+    /// Tell them of no aborted transactions.
+    TellsNoAborts,
+    /// Take records of a transaction whatever its coordinator says.
+    SkipsVerification,
+    /// Take records although the marker has overtaken them.
+    AppendsBehindMarker,
+    /// Write a marker that is of an earlier transaction.
+    MarksLate,
+    /// Tell a coordinator that a marker is written before it is committed.
+    AnswersMarkerEarly,
+    /// Give up a marker that fails.
+    MarksOnce,
+    /// Leave the last partition of a transaction without its marker.
+    SkipsLastMarker,
+    /// Go on with a transaction before its record is committed.
+    DecidesEarly,
+    /// Write no markers for what a former coordinator had decided.
+    ForgetsPrepared,
+    /// Keep no record of a transaction's partitions.
+    ForgetsPartitions,
+    /// Let transactions stay open for ever.
+    NeverTimesOut,
+    /// Commit what has timed out.
+    CommitsOnTimeout,
+    /// Abort a producer's transaction and leave it its epoch.
+    AbortsWithoutFence,
+    /// Serve a producer whatever its epoch.
+    IgnoresProducerEpoch,
+    /// Give a producer's successor its epoch while a transaction is open.
+    InheritsTransaction,
+    /// Begin a transaction while the markers of the last are on their way.
+    BeginsBeforeMarkers,
+    /// Let the offsets of an aborted transaction count.
+    KeepsAbortedOffsets,
+    /// Tell who wants stable offsets those before an open transaction.
+    TellsUnstableOffsets,
+    /// Forget the offsets of transactions at a load.
+    ReplaysNoPendingOffsets,
 }

@@ -12,6 +12,7 @@ mod record;
 mod record_batch;
 mod record_batch_builder;
 mod topic_partition;
+mod transaction;
 mod uuid;
 
 pub use compression::Compression;
@@ -24,4 +25,5 @@ pub use record::{Record, RecordError, RecordHeader, RecordIter};
 pub use record_batch::{BatchError, RecordBatch, TimestampType, batches};
 pub use record_batch_builder::RecordBatchBuilder;
 pub use topic_partition::{TopicId, TopicPartition};
+pub use transaction::{EndMarker, Producer, Ticket};
 pub use uuid::{DirectoryId, Uuid};

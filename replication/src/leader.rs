@@ -159,7 +159,9 @@ impl PartitionReplica {
     /// recovery goes by its record. [`PartitionReplica::due_settle`] has it changed.
     fn copies(&self) -> usize {
         let members = self.record.isr.len();
-        self.config.copies(members).max(self.record.durable.copies.min(members))
+        // What it has asked for may be on record already.
+        let promised = self.record.durable.copies.max(self.settled.map_or(0, |settle| settle.copies));
+        self.config.copies(members).max(promised.min(members))
     }
 }
 

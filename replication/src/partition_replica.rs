@@ -372,7 +372,8 @@ impl PartitionReplica {
         let (given, current) = (record.partition_epoch, self.record.partition_epoch);
         let is_same = given == current && record == self.record;
         // With other replicas about, an acknowledgement promises less only together with the record of it.
-        let is_recorded = self.config.copies(record.isr.len()) <= config.copies(record.isr.len());
+        let copies = config.copies(record.isr.len());
+        let is_recorded = self.config.copies(record.isr.len()).min(record.durable.copies) <= copies;
         let follows = given > current || (is_same && (is_recorded || self.is_sole_replica()));
         let is_new_epoch = record.leader_epoch > self.record.leader_epoch;
         let same_leader =

@@ -456,6 +456,12 @@ fn settings_that_ask_for_fewer_copies_come_with_a_newer_record() {
     let mut replica = leader(0, &[0, 1, 2], 1, Durability::QuorumFsync);
     let (config, more) = (replica.config(), ReplicaConfig::new(3, Durability::QuorumFsync));
     replica.step(Input::Image { record: replica.record().clone(), config: more }, Millis(0)).unwrap();
+    // As long as more are not on record, no record would come.
+    replica.step(Input::Image { record: replica.record().clone(), config }, Millis(0)).unwrap();
+    let mut replica = leader(0, &[0, 1, 2], 3, Durability::QuorumFsync);
+    let mut record = replica.record().clone();
+    (record.durable.copies, record.partition_epoch.0) = (3, record.partition_epoch.0 + 1);
+    replica.step(Input::Image { record, config: more }, Millis(0)).unwrap();
     let refused = replica.step(Input::Image { record: replica.record().clone(), config }, Millis(0));
     assert!(matches!(refused, Err(ReplicationError::StaleRecord { .. })));
 }

@@ -1,13 +1,13 @@
-//! What brokers ask the active controller: what their clients want of it (KIP-590), and what they have to say of themselves and of the
+//! What brokers ask each other, mostly the active controller: what their clients want of it (KIP-590), and what they have to say of themselves and of the
 //! partitions that they lead. Frames of a [`crate::link`]; their header is a number, by which the answer is known, and one of these.
 
-use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, Uuid};
+use model::{BrokerEpoch, DirectoryId, EndMarker, LeaderEpoch, NodeId, Offset, Producer, Ticket, Uuid};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::lane::PartitionKey;
 use crate::{BrokerRole, Heartbeat, IsrProposal, RecoveryReport, Settle};
 
-/// Something that only the active controller can do.
+/// Something that only one broker can do: the active controller, unless another is named.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum LeaderRequest {
     /// A client's request. Behind this is its body.
@@ -64,6 +64,28 @@ pub enum LeaderRequest {
         directory: DirectoryId,
         /// The last entry that it knows to be committed.
         index: u64,
+    },
+    /// A broker wants a block of producer ids (AllocateProducerIds).
+    ProducerIds,
+    /// A leader asks the coordinator of a transaction whether partitions are in it (AddPartitionsToTxn, KIP-890).
+    Verify {
+        /// Whose it is.
+        transactional_id: String,
+        /// Who wants to write.
+        producer: Producer,
+        /// Where.
+        partitions: Vec<PartitionKey>,
+        /// Those that are not in it yet are to be.
+        adds: bool,
+    },
+    /// A coordinator has a leader end a transaction (WriteTxnMarkers).
+    Mark {
+        /// How.
+        marker: EndMarker,
+        /// When that was decided.
+        ticket: Ticket,
+        /// Where, each if it is led in this epoch.
+        partitions: Vec<(PartitionKey, LeaderEpoch)>,
     },
 }
 
@@ -128,6 +150,21 @@ pub enum LeaderReply {
     Decided,
     /// Behind this is a message of the quorum, for an observer.
     Relayed,
+    /// A block of producer ids is the broker's.
+    ProducerIds {
+        /// The first of them.
+        first: i64,
+    },
+    /// The coordinator has looked.
+    Verified {
+        /// When each partition was in the transaction, or Kafka's code.
+        tickets: Vec<Result<Ticket, i16>>,
+    },
+    /// The leader has written markers.
+    Marked {
+        /// Kafka's code for each partition; without an error its marker is committed.
+        codes: Vec<i16>,
+    },
     /// This broker is not the active controller. Nothing has happened.
     NotController,
     /// It cannot be done.

@@ -17,8 +17,7 @@ const FORMER_MS: u64 = 1_000;
 ///
 /// | from | when its heartbeat | to |
 /// |---|---|---|
-/// | `Fenced` | has applied its own registration, and wants to serve | `Active` |
-/// | `Active` | wants to be fenced | `Fenced` |
+/// | `Fenced` | has applied all that was committed when it was first heard as fenced | `Active` |
 /// | `Active` | wants to leave, and leads | `Leaving` |
 /// | `Leaving` | says so when it leads nothing, and every active broker has applied that | `Gone` |
 /// | `Fenced`, or `Active` without a leadership | wants to leave | `Gone` |
@@ -43,8 +42,7 @@ pub struct Heartbeat {
     pub epoch: BrokerEpoch,
     /// The last metadata offset that it has applied.
     pub applied: Offset,
-    /// It cannot serve.
-    pub wants_fence: bool,
+
     /// It is to end.
     pub wants_shutdown: bool,
 }
@@ -69,6 +67,8 @@ struct Session {
     applied: Offset,
     /// The metadata as far as it went when the broker began to leave: whoever has applied it knows the new leaders.
     left_at: Option<Offset>,
+    /// The same when it was first heard as fenced: with that it knows what it leads no more.
+    fenced_at: Option<Offset>,
 }
 
 impl Sessions {
@@ -95,13 +95,15 @@ impl Sessions {
 
     /// Begin the session of a new incarnation.
     pub fn register(&mut self, node: NodeId, epoch: BrokerEpoch, now: Millis) {
-        let session = Session { epoch, heard_at: now, is_dead: false, applied: Offset(-1), left_at: None };
+        let session = Session {
+            epoch,
+            heard_at: now,
+            is_dead: false,
+            applied: Offset(-1),
+            left_at: None,
+            fenced_at: None,
+        };
         self.sessions.insert(node, session);
-    }
-
-    /// Forget a broker that was taken out of the cluster.
-    pub fn unregister(&mut self, node: NodeId) {
-        self.sessions.remove(&node);
     }
 
     /// Note a heartbeat, before anything else that waits for the controller: a busy one must not fence those whom it keeps
@@ -144,14 +146,18 @@ impl Sessions {
         brokers: &BTreeMap<NodeId, BrokerRole>,
     ) -> BrokerRole {
         let node = heartbeat.node;
+        if let Some(session) = self.sessions.get_mut(&node).filter(|_| role != BrokerRole::Fenced) {
+            session.fenced_at = None;
+        }
         match role {
             BrokerRole::Fenced if heartbeat.wants_shutdown => BrokerRole::Gone,
             BrokerRole::Fenced => {
-                let is_caught_up = heartbeat.applied.0 >= heartbeat.epoch.0;
-                if is_caught_up && !heartbeat.wants_fence { BrokerRole::Active } else { BrokerRole::Fenced }
+                let is_caught_up = self.sessions.get_mut(&node).is_some_and(|session| {
+                    session.fenced_at.get_or_insert(committed);
+                    session.fenced_at.take_if(|at| heartbeat.applied >= *at).is_some()
+                });
+                if is_caught_up { BrokerRole::Active } else { BrokerRole::Fenced }
             }
-            BrokerRole::Active if heartbeat.wants_fence && heartbeat.wants_shutdown => BrokerRole::Gone,
-            BrokerRole::Active if heartbeat.wants_fence => BrokerRole::Fenced,
             BrokerRole::Active if !heartbeat.wants_shutdown => BrokerRole::Active,
             BrokerRole::Active | BrokerRole::Leaving if is_leader => {
                 self.note_leaving(node, None);
@@ -234,8 +240,8 @@ mod tests {
 
     fn heartbeat(node: i32, applied: i64) -> Heartbeat {
         let epoch = BrokerEpoch(i64::from(node) * 10);
-        let (wants_fence, wants_shutdown) = (false, false);
-        Heartbeat { node: NodeId(node), epoch, applied: Offset(applied), wants_fence, wants_shutdown }
+
+        Heartbeat { node: NodeId(node), epoch, applied: Offset(applied), wants_shutdown: false }
     }
 
     /// Look every 100 ms from `from` to `to`; nobody may be over before that.
@@ -292,24 +298,21 @@ mod tests {
         let (node, given, current) = (NodeId(1), BrokerEpoch(10), BrokerEpoch(60));
         let stale = SessionError::StaleBrokerEpoch { node, given, current };
         assert_eq!(sessions.hear(&heartbeat(1, 50), Millis(300)), Err(stale));
-        sessions.unregister(NodeId(1));
-        assert_eq!(sessions.hear(&heartbeat(1, 50), Millis(300)), Err(SessionError::NotRegistered { node }));
+        let node = NodeId(9);
+        assert_eq!(sessions.hear(&heartbeat(9, 50), Millis(300)), Err(SessionError::NotRegistered { node }));
     }
 
     #[test]
     fn roles_follow_heartbeats() {
         use BrokerRole::{Active, Fenced, Gone};
         let brokers = BTreeMap::from([1, 2, 3].map(|node| (NodeId(node), Active)));
-        for (role, applied, wants_fence, wants_shutdown, next) in [
-            (Fenced, 9, false, false, Fenced),
-            (Fenced, 10, false, false, Active),
-            (Fenced, 10, true, false, Fenced),
-            (Fenced, 10, false, true, Gone),
-            (Active, 10, false, false, Active),
-            (Active, 10, true, false, Fenced),
-            (Active, 10, true, true, Gone),
+        for (role, applied, wants_shutdown, next) in [
+            (Fenced, 49, false, Fenced),
+            (Fenced, 50, false, Active),
+            (Fenced, 10, true, Gone),
+            (Active, 10, false, Active),
         ] {
-            let heartbeat = Heartbeat { wants_fence, wants_shutdown, ..heartbeat(1, applied) };
+            let heartbeat = Heartbeat { wants_shutdown, ..heartbeat(1, applied) };
             let given = sessions().next_role(&heartbeat, role, true, Offset(50), &brokers);
             assert_eq!(given, next, "{role:?} with {heartbeat:?}");
         }

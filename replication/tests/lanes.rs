@@ -426,6 +426,7 @@ impl World {
         let lane = self.lanes.get_mut(&at).unwrap();
         let Some(frame) = lane.up.pop_front() else { return false };
         match decode::<FollowerFrame>(frame).unwrap().0 {
+            FollowerFrame::Ping => {}
             FollowerFrame::Deleted { .. } => unreachable!("brokers say that, not their receivers"),
             FollowerFrame::Attach { handle, key, epoch, log } => {
                 let led = self.replicas[&(at.1, key)].led();

@@ -171,6 +171,12 @@ impl StorageError {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
+    /// The batch is not of the transaction that its producer has open.
+    #[error("producer {producer_id} has a transaction open, and this batch is not of it")]
+    InTransaction {
+        /// The producer.
+        producer_id: ProducerId,
+    },
     /// The bytes are not a record batch: cut off, or the checksum is wrong (CORRUPT_MESSAGE).
     #[error("{0}")]
     Corrupt(BatchError),

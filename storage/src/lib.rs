@@ -47,3 +47,5 @@ pub use recovery::log_dirs::{DirIdentity, LogDirPlaces, LogDirs, UnopenedDir};
 pub use segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};
 pub use stats::{Histogram, LogDirStats, StorageStats};
 pub use upkeep::truncate::CutCommitted;
+
+pub use segment::txn_index::AbortedTxn;

@@ -13,6 +13,18 @@ model::mutants! {
     KeepsEpochs,
     /// Note nothing of producers in what a follower appends.
     FollowsWithoutProducers,
+    /// Keep aborted transactions in memory only.
+    WritesNoTxnIndex,
+    /// Believe what an index says of markers that a cut or a crash has taken.
+    KeepsCutAborts,
+    /// Look for aborted transactions in one segment only.
+    LooksInOneSegment,
+    /// Note no aborted transactions in what a start scans.
+    RecoversNoAborts,
+    /// Note none in what a follower appends.
+    FollowsWithoutAborts,
+    /// Forget at a start which transactions are open.
+    ForgetsOpenTransactions,
     /// Cut a segment before those behind it are gone.
     CutsFileFirst,
     /// Let the journal have what it has of segments that are rewritten.

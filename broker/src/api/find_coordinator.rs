@@ -1,4 +1,4 @@
-//! FindCoordinator: which broker coordinates a group: the one that leads the group's partition.
+//! FindCoordinator: which broker coordinates a group or a transactional id: the one that leads its partition.
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -8,22 +8,17 @@ use net::protocol::find_coordinator::{Coordinator, FindCoordinatorRequest, FindC
 use runtime::{Clock, Effects};
 
 use super::cluster::{Entrance, ReachableBroker};
-use super::groups::{ensure_group_topic, locate};
+use super::internal_topics::{ensure, locate};
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
-use crate::coordination::directory::GROUP_TOPIC;
-use crate::metadata::ControllerError;
+
+use crate::metadata::{ControllerError, GROUP_TOPIC, TRANSACTION_TOPIC};
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=6;
 
 /// From this version on a request asks for many keys.
 const VERSION_BATCH: i16 = 4;
-
-/// Up to this version requests may come from librdkafka, which asks for a coordinator again and again unless it lacks the right
-/// to one; it shows the message, too. Later versions come from Java and franz-go, which end at any code that is not retriable,
-/// and show the code only.
-const VERSION_LIBRDKAFKA: i16 = 2;
 
 /// The kinds of coordinators.
 const GROUP: i8 = 0;
@@ -35,11 +30,11 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: FindCoordinatorRequest<'_>,
 ) -> FindCoordinatorResponse {
-    let there_is_one = availability(shard, context.api_version, request.key_type).await;
+    let there_is_one = topic_of(shard, request.key_type).await;
     let is_batch = context.api_version >= VERSION_BATCH;
     let entrance = Entrance::of(shard, context);
     let find = |key: &str| {
-        let found = there_is_one.clone().and_then(|()| coordinator(shard, &entrance, request.key_type, key));
+        let found = there_is_one.clone().and_then(|topic| coordinator(shard, &entrance, topic, key));
         let (node_id, host, port, code, problem) = match found {
             Ok(broker) => (broker.id.0, broker.host, broker.port, ErrorCode::None, String::new()),
             Err(error) => (-1, String::new(), -1, error.code, error.message),
@@ -77,12 +72,12 @@ pub async fn handle<E: Effects>(
 fn coordinator<E: Effects>(
     shard: &ShardServices<E>,
     entrance: &Entrance,
-    key_type: i8,
+    topic: &str,
     key: &str,
 ) -> Result<ReachableBroker, ControllerError> {
     let (image, here) = (shard.image(), shard.identity.node_id);
     let refuse = |message| ControllerError::new(ErrorCode::CoordinatorNotAvailable, message);
-    let located = if key_type == GROUP { locate(shard, key) } else { None };
+    let located = locate(shard, topic, key);
     let mut leader = here;
     if let Some((topic_id, id)) = located {
         let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partition(id));
@@ -95,33 +90,29 @@ fn coordinator<E: Effects>(
     }
     entrance.serving(shard, &image, leader).ok_or_else(|| {
         let partition = located.map(|(_, id)| id.to_string()).unwrap_or_default();
-        refuse(format!("Partition {partition} of {GROUP_TOPIC} is led by no broker that can be reached."))
+        refuse(format!("Partition {partition} of {topic} is led by no broker that can be reached."))
     })
 }
 
-async fn availability<E: Effects>(
+/// The topic with the coordinators of a kind.
+async fn topic_of<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    version: i16,
     key_type: i8,
-) -> Result<(), ControllerError> {
-    match key_type {
-        GROUP => ensure_group_topic(shard).await.map_err(|error| {
-            if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
-                tracing::error!(%error, left_out, "__consumer_offsets could not be created");
-            }
-            ControllerError::new(ErrorCode::CoordinatorNotAvailable, error.message)
-        }),
-        TRANSACTION => {
-            let code = if version <= VERSION_LIBRDKAFKA {
-                ErrorCode::TransactionalIdAuthorizationFailed
-            } else {
-                ErrorCode::UnsupportedVersion
-            };
-            Err(ControllerError::new(code, "This version has no transactions."))
+) -> Result<&'static str, ControllerError> {
+    let topic = match key_type {
+        GROUP => GROUP_TOPIC,
+        TRANSACTION => TRANSACTION_TOPIC,
+        other => {
+            return Err(ControllerError::new(
+                ErrorCode::InvalidRequest,
+                format!("There is no coordinator of key type {other}."),
+            ));
         }
-        other => Err(ControllerError::new(
-            ErrorCode::InvalidRequest,
-            format!("There is no coordinator of key type {other}."),
-        )),
-    }
+    };
+    ensure(shard, topic).await.map(|()| topic).map_err(|error| {
+        if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
+            tracing::error!(%error, left_out, "{topic} could not be created");
+        }
+        ControllerError::new(ErrorCode::CoordinatorNotAvailable, error.message)
+    })
 }

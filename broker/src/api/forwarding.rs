@@ -102,7 +102,6 @@ pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool 
         | ApiKey::DeleteTopics
         | ApiKey::DescribeQuorum
         | ApiKey::ElectLeaders
-        | ApiKey::InitProducerId
         | ApiKey::ListPartitionReassignments
         | ApiKey::RemoveRaftVoter
         | ApiKey::UnregisterBroker
@@ -134,6 +133,9 @@ pub(crate) async fn answer<E: Effects>(
                 }
                 Err(_) => (malformed(), None),
             }
+        }
+        LeaderRequest::Verify { .. } | LeaderRequest::Mark { .. } => {
+            (super::transactions::serve(shard, request).await.unwrap_or(LeaderReply::NotController), None)
         }
         LeaderRequest::Observe { directory, index } => {
             let relayed = shard

@@ -1,4 +1,4 @@
-//! What the group APIs share: finding a group's coordinator, and the topic that it lives in.
+//! What the group APIs share: finding a group's coordinator, and its errors.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,13 +9,12 @@ use net::protocol::ErrorCode;
 use runtime::Effects;
 use runtime::hash::HashMap;
 
-use super::topic_creation;
 use crate::api::services::ShardServices;
-use crate::coordination::directory::GROUP_TOPIC;
-use crate::coordination::groups::{GroupError, Request, Response, partition_for_group};
+
+use super::internal_topics::locate;
+use crate::coordination::groups::{GroupError, Request, Response};
 use crate::mesh::fan_out::ByShard;
-use crate::metadata::decide::internal_replicas;
-use crate::metadata::{ControllerError, NewTopic, TopicAssignment};
+use crate::metadata::GROUP_TOPIC;
 
 /// Ask the coordinator of a group.
 pub(super) async fn ask<E: Effects>(
@@ -23,7 +22,7 @@ pub(super) async fn ask<E: Effects>(
     group_id: &str,
     request: Request,
 ) -> Response {
-    let Some((topic_id, partition)) = locate(shard, group_id) else {
+    let Some((topic_id, partition)) = locate(shard, GROUP_TOPIC, group_id) else {
         return request.refused(GroupError::NotCoordinator);
     };
     let target = shard.owner(topic_id, partition);
@@ -40,7 +39,7 @@ pub(super) async fn ask_about<E: Effects>(
     let mut asked = ByShard::default();
     let mut nowhere = Vec::new();
     for group_id in group_ids {
-        match locate(shard, group_id) {
+        match locate(shard, GROUP_TOPIC, group_id) {
             Some(partition) => {
                 asked.push(shard.owner(partition.0, partition.1), (partition, group_id.to_owned()));
             }
@@ -80,7 +79,7 @@ pub(super) fn fill_in<'a>(
 }
 
 /// Stands for the coordinator's answer; no code of Kafka's.
-const PENDING: i16 = i16::MIN;
+pub(super) const PENDING: i16 = i16::MIN;
 
 /// Put what [`ask_about`] found into the order in which the groups were asked for.
 pub(super) fn in_order_of<'a, T>(
@@ -93,45 +92,6 @@ pub(super) fn in_order_of<'a, T>(
     // A stable sort: the replies about a group that was named twice stay as the coordinator gave them.
     found.sort_by_key(|(place, _)| *place);
     found.into_iter().map(|(_, found)| found).collect()
-}
-
-/// The partition of `__consumer_offsets` that has a group. `None` while there is no such topic.
-pub(super) fn locate<E: Effects>(shard: &ShardServices<E>, group_id: &str) -> Option<(TopicId, PartitionId)> {
-    let image = shard.image();
-    let topic = image.topic(GROUP_TOPIC)?;
-    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    partition_for_group(group_id, count).map(|partition| (topic.id, PartitionId(partition)))
-}
-
-/// Create `__consumer_offsets` if it is not there yet.
-///
-/// # Errors
-/// The controller refused.
-pub(super) async fn ensure_group_topic<E: Effects>(
-    shard: &Rc<ShardServices<E>>,
-) -> Result<(), ControllerError> {
-    if shard.image().topic(GROUP_TOPIC).is_some() {
-        return Ok(());
-    }
-    let config = shard.config();
-    let setting = |key: &str, value: String| (key.to_owned(), Some(value));
-    let topic = NewTopic {
-        name: GROUP_TOPIC.to_owned(),
-        assignment: TopicAssignment::Count {
-            partitions: config.offsets_topic_partitions(),
-            replication_factor: internal_replicas(GROUP_TOPIC, &shard.image(), &config),
-        },
-        configs: vec![
-            setting("cleanup.policy", "compact".to_owned()),
-            setting("compression.type", "producer".to_owned()),
-            setting("segment.bytes", config.offsets_topic_segment_bytes().to_string()),
-        ],
-    };
-    let created = topic_creation::create(shard, vec![topic]).await;
-    match created.into_iter().next() {
-        Some(Err(error)) if error.code != ErrorCode::TopicAlreadyExists => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// The code for an optional error.

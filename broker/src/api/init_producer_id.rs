@@ -1,56 +1,47 @@
-//! InitProducerId: an identity for an idempotent producer.
+//! InitProducerId: an identity for an idempotent producer, or the next epoch of a transactional id.
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use model::Producer;
 use net::protocol::ErrorCode;
 use net::protocol::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use runtime::{Clock, Effects};
+use runtime::Effects;
 
-use crate::api::request::RequestContext;
-use crate::api::services::ShardServices;
-use crate::controller::Controller;
-use crate::metadata::decide::AllocateProducerIds;
+use super::request::RequestContext;
+use super::services::ShardServices;
+use super::transactions::{advance, new_producer_id, told};
+use crate::coordination::transactions::Operation;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=5;
+/// From this version on clients know PRODUCER_FENCED.
+const VERSION_FENCED: i16 = 4;
 
-/// Answer one request. Transactional producers are refused: there is no transaction coordinator yet.
+/// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: InitProducerIdRequest<'_>,
 ) -> InitProducerIdResponse {
-    let failed = |code: ErrorCode| InitProducerIdResponse {
-        error_code: code.code(),
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
-    };
-    if (request.producer_id == -1) != (request.producer_epoch == -1) {
-        return failed(ErrorCode::InvalidRequest);
-    }
-    if let Some(transactional_id) = request.transactional_id {
-        let code = if transactional_id.is_empty() {
-            ErrorCode::InvalidRequest
-        } else {
-            ErrorCode::UnsupportedVersion
-        };
-        return failed(code);
-    }
-    let next_block = async || {
-        let take = |shard: Rc<ShardServices<E>>, controller: Rc<Controller<E>>| async move {
-            controller.change(&shard, AllocateProducerIds, false, None).await
-        };
-        shard.call_controller(take).await
-    };
-    match shard.producer_ids.allocate(next_block).await {
-        Ok(id) => InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..Default::default() },
-        Err(error) => {
-            if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
-                tracing::warn!(%error, left_out, "no producer id");
-            }
-            failed(error.code)
+    let expected =
+        (request.producer_id != -1).then_some(Producer::new(request.producer_id, request.producer_epoch));
+    let timeout_ms = request.transaction_timeout_ms;
+    let outcome = match request.transactional_id {
+        _ if expected.is_some() != (request.producer_epoch != -1) => Err(ErrorCode::InvalidRequest),
+        None => new_producer_id(shard).await.map(|id| Producer::new(id.0, 0)),
+        Some(id)
+            if !id.is_empty() && !(1..=shard.config().transaction_timeout_ms_max()).contains(&timeout_ms) =>
+        {
+            Err(ErrorCode::InvalidTransactionTimeout)
         }
+        Some(id) => advance(shard, id, Operation::Init { timeout_ms, expected }).await,
+    };
+    let (producer_id, producer_epoch) = outcome.map_or((-1, -1), |it| (it.id.0, it.epoch.0));
+    InitProducerIdResponse {
+        error_code: told(outcome, context.api_version >= VERSION_FENCED),
+        producer_id,
+        producer_epoch,
+        ..Default::default()
     }
 }

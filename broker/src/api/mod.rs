@@ -23,6 +23,7 @@ pub(crate) mod config_resources;
 pub mod dispatch;
 pub(crate) mod forwarding;
 mod groups;
+mod internal_topics;
 mod loggers;
 pub mod metadata_answers;
 mod named_topic;
@@ -40,6 +41,7 @@ pub mod session;
 pub mod shard_message;
 pub mod throttle;
 mod topic_creation;
+pub(crate) mod transactions;
 
 /// Declares the handlers: for each API its module and request type.
 macro_rules! handlers {
@@ -127,6 +129,8 @@ pub mod produce;
 pub mod sync_group;
 
 handlers! {
+    add_offsets_to_txn: AddOffsetsToTxnRequest,
+    add_partitions_to_txn: AddPartitionsToTxnRequest,
     add_raft_voter: AddRaftVoterRequest,
     alter_client_quotas: AlterClientQuotasRequest,
     alter_configs: AlterConfigsRequest,
@@ -150,8 +154,10 @@ handlers! {
     describe_producers: DescribeProducersRequest,
     describe_quorum: DescribeQuorumRequest,
     describe_topic_partitions: DescribeTopicPartitionsRequest,
+    describe_transactions: DescribeTransactionsRequest,
     describe_user_scram_credentials: DescribeUserScramCredentialsRequest,
     elect_leaders: ElectLeadersRequest,
+    end_txn: EndTxnRequest,
     find_coordinator: FindCoordinatorRequest,
     heartbeat: HeartbeatRequest,
     incremental_alter_configs: IncrementalAlterConfigsRequest,
@@ -167,6 +173,8 @@ handlers! {
     offset_fetch: OffsetFetchRequest,
     offset_for_leader_epoch: OffsetForLeaderEpochRequest,
     remove_raft_voter: RemoveRaftVoterRequest,
+    txn_offset_commit: TxnOffsetCommitRequest,
     unregister_broker: UnregisterBrokerRequest,
     update_features: UpdateFeaturesRequest,
+    write_txn_markers: WriteTxnMarkersRequest,
 }

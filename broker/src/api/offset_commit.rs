@@ -63,6 +63,7 @@ pub async fn handle<E: Effects>(
             group_instance_id: request.group_instance_id.map(str::to_owned),
             retention_time_ms,
             group_not_found_known: version >= VERSION_GROUP_NOT_FOUND,
+            transaction: None,
             topics: known,
         };
         let committed = ask(shard, request.group_id, Request::Commit(commit)).await.into_commit();

@@ -115,7 +115,11 @@ async fn one_group<E: Effects>(
                 committed_offset: found.offset,
                 committed_leader_epoch: found.leader_epoch,
                 metadata: Some(found.metadata),
-                error_code: partition_error,
+                error_code: if found.is_unstable {
+                    ErrorCode::UnstableOffsetCommit.code()
+                } else {
+                    partition_error
+                },
             })
             .collect(),
     });
@@ -220,8 +224,13 @@ fn name_once(topics: &mut [FetchTopic]) {
 
 /// A topic without committed offsets.
 fn unknown_topic(topic: FetchTopic) -> FetchedTopic {
-    let nothing =
-        |partition| FetchedOffset { partition, offset: -1, leader_epoch: -1, metadata: String::new() };
+    let nothing = |partition| FetchedOffset {
+        partition,
+        offset: -1,
+        leader_epoch: -1,
+        metadata: String::new(),
+        is_unstable: false,
+    };
     FetchedTopic {
         name: topic.name,
         topic_id: topic.topic_id,
@@ -241,7 +250,11 @@ fn response_topic(topic: FetchedTopic, error_code: i16) -> OffsetFetchResponseTo
                 committed_offset: found.offset,
                 committed_leader_epoch: found.leader_epoch,
                 metadata: Some(found.metadata),
-                error_code,
+                error_code: if found.is_unstable {
+                    ErrorCode::UnstableOffsetCommit.code()
+                } else {
+                    error_code
+                },
             })
             .collect(),
     }

@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
-use model::{LeaderEpoch, Offset, PartitionId, TopicId};
+use model::{LeaderEpoch, Offset, PartitionId, Producer, TopicId};
 use net::protocol::ErrorCode;
 use net::protocol::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
 use replication::Acks;
+use replication::lane::PartitionKey;
 use runtime::sync::Permit;
 use runtime::{Clock, Effects};
 use storage::{AppendError, AppendLine, ClientBatch, LogManager, RecordRules};
@@ -25,6 +26,7 @@ use storage::{AppendError, AppendLine, ClientBatch, LogManager, RecordRules};
 use super::cluster::{ReachableBroker, reachable};
 use super::named_topic::{named_partition, named_topic};
 use super::named_twice::Repeated;
+use super::transactions::verification::{Writer, verify};
 use crate::api::dispatch::Started;
 use crate::api::errors::{append_error_code, broken_rules_code, partition_error_code};
 use crate::api::reply::Reply;
@@ -34,7 +36,7 @@ use crate::api::shard_message::ShardMessage;
 use crate::mesh::fan_out::{ByShard, FanOut, Placed};
 use crate::metadata::{TopicImage, is_internal};
 use crate::mutant::{Mutant, planted};
-use crate::replicas::{AckWait, PartitionError, SentBatch};
+use crate::replicas::{AckWait, PartitionError, SentBatch, Verified};
 
 /// Advertised from 0 on because old librdkafka drops compression otherwise (KAFKA-18659); bodies below 3 are refused.
 pub const VERSIONS: RangeInclusive<i16> = 0..=13;
@@ -47,6 +49,8 @@ const VERSION_ZSTD: i16 = 7;
 
 /// From this version on the response may say who leads now (KIP-951).
 const VERSION_HINTS: i16 = 10;
+/// From this version on clients know TRANSACTION_ABORTABLE, and from the next they add partitions to a transaction by writing to them (KIP-890).
+const VERSION_ABORTABLE: i16 = 11;
 
 /// From this version on topics are named by id.
 const VERSION_TOPIC_IDS: i16 = 13;
@@ -59,6 +63,8 @@ struct Item {
     topic_id: TopicId,
     partition: PartitionId,
     batch: ClientBatch,
+    /// If it is of a transaction: whose, and what its coordinator says.
+    transaction: Option<Box<(Producer, Result<Verified, ErrorCode>)>>,
 }
 
 /// What one shard is to append of a request, and how.
@@ -128,6 +134,10 @@ pub(super) async fn start<E: Effects>(
     };
     let (topics, batches) = sort_out(shard, context, &request, body, acks_valid).await;
     let (by_shard, mut outcomes) = batches.split();
+    let by_shard = match request.transactional_id {
+        Some(id) => Box::pin(verified(shard, id, context.api_version, by_shard)).await,
+        None => by_shard,
+    };
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let in_transit = by_shard.groups().iter().any(|(target, _)| *target != shard.index);
     let mut calls = Vec::with_capacity(by_shard.groups().len());
@@ -203,7 +213,10 @@ async fn sort_out<E: Effects>(
             match item {
                 Ok((topic_id, partition, records)) => {
                     let batch = shard.records.check(records).await;
-                    batches.ask(shard.owner(topic_id, partition), Item { topic_id, partition, batch });
+                    batches.ask(
+                        shard.owner(topic_id, partition),
+                        Item { topic_id, partition, batch, transaction: None },
+                    );
                 }
                 Err(outcome) => batches.answer(outcome),
             }
@@ -213,6 +226,42 @@ async fn sort_out<E: Effects>(
         }
     }
     (topics, batches)
+}
+
+/// Note with the batches of a transaction what its coordinator says. They have to be of one producer.
+async fn verified<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    transactional_id: &str,
+    version: i16,
+    mut items: ByShard<Placed<Item>>,
+) -> ByShard<Placed<Item>> {
+    let producer_of = |item: &Item| {
+        model::RecordBatch::parse(item.batch.bytes())
+            .ok()
+            .filter(model::RecordBatch::is_transactional)
+            .map(|it| Producer::of(&it))
+    };
+    let of_transaction: Vec<_> =
+        items.iter_mut().filter_map(|item| Some((producer_of(&item.what)?, &mut item.what))).collect();
+    let Some(&(producer, _)) = of_transaction.first() else { return items };
+    let keys: Vec<_> = of_transaction
+        .iter()
+        .map(|(_, it)| PartitionKey { topic: it.topic_id, partition: it.partition })
+        .collect();
+    let writer = Writer {
+        transactional_id,
+        producer,
+        adds: version > VERSION_ABORTABLE,
+        knows_abortable: version >= VERSION_ABORTABLE,
+    };
+    let told = match of_transaction.iter().all(|(other, _)| *other == producer) {
+        true => verify(shard, writer, &keys).await,
+        false => vec![Err(ErrorCode::InvalidProducerIdMapping); keys.len()],
+    };
+    for ((_, item), verified) in of_transaction.into_iter().zip(told) {
+        item.transaction = Some(Box::new((producer, verified)));
+    }
+    items
 }
 
 /// One batch of the request and whose it is, unless it is refused whatever the log says.
@@ -255,12 +304,8 @@ fn check_records<'a>(
         ));
     };
     let batch = model::RecordBatch::parse(records);
-    if batch.as_ref().is_ok_and(model::RecordBatch::is_transactional) {
-        if transactional_id.is_none() {
-            return Err(Outcome::failed(ErrorCode::TransactionalIdAuthorizationFailed));
-        }
-        // There is no coordinator that could ever end the transaction.
-        return Err(Outcome::refused(ErrorCode::InvalidTxnState, "transactions are not supported yet"));
+    if batch.as_ref().is_ok_and(model::RecordBatch::is_transactional) && transactional_id.is_none() {
+        return Err(Outcome::failed(ErrorCode::TransactionalIdAuthorizationFailed));
     }
     if let Ok(batch) = batch
         && batch.compression() == Some(model::Compression::Zstd)
@@ -418,6 +463,26 @@ fn append_to_log<E: Effects>(
     }
     if acks == Some(Acks::All) && partition.is_under_min_isr() {
         return Outcome::failed(ErrorCode::NotEnoughReplicas);
+    }
+    match item
+        .transaction
+        .as_deref()
+        .map(|(producer, verified)| verified.map(|it| partition.admit(*producer, it)))
+    {
+        None | Some(Ok(true)) => {}
+        // The code for which all clients send again, as in Kafka.
+        Some(Ok(false) | Err(ErrorCode::CoordinatorNotAvailable)) => {
+            return Outcome::refused(
+                ErrorCode::NotEnoughReplicas,
+                "it is not known yet whether the partition is in the transaction",
+            );
+        }
+        Some(Err(code)) => {
+            return Outcome::refused(
+                code,
+                "the partition is not in a transaction of this producer and epoch",
+            );
+        }
     }
     let log = &partition.log;
     match log.append_checked(&item.batch, partition.leader_epoch(), now) {

@@ -42,9 +42,13 @@ const fn limits(key: ApiKey) -> Limits {
         | ApiKey::AlterClientQuotas
         | ApiKey::IncrementalAlterConfigs => (30_000, 1024),
         // Each is written to the group's partition, or looked up in a group.
-        ApiKey::OffsetCommit | ApiKey::DeleteGroups | ApiKey::DescribeGroups | ApiKey::LeaveGroup => {
-            (10_000, 1024)
-        }
+        ApiKey::TxnOffsetCommit
+        | ApiKey::AddPartitionsToTxn
+        | ApiKey::DescribeTransactions
+        | ApiKey::OffsetCommit
+        | ApiKey::DeleteGroups
+        | ApiKey::DescribeGroups
+        | ApiKey::LeaveGroup => (10_000, 1024),
         ApiKey::SyncGroup => (10_000, 0),
         // Each gives all settings, of which only the first are told.
         ApiKey::DescribeConfigs => (30_000, 1024),
@@ -64,6 +68,9 @@ const fn writes(key: ApiKey) -> bool {
             | ApiKey::DeleteRecords
             | ApiKey::OffsetCommit
             | ApiKey::OffsetDelete
+            | ApiKey::TxnOffsetCommit
+            | ApiKey::AddPartitionsToTxn
+            | ApiKey::WriteTxnMarkers
             | ApiKey::DeleteGroups
             | ApiKey::CreateTopics
             | ApiKey::DeleteTopics

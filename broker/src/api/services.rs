@@ -2,11 +2,12 @@
 //! only.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{PartitionId, TopicId};
+use model::{NodeId, PartitionId, TopicId};
 use replication::link::Identity;
 use runtime::sync::{Notify, oneshot};
 use runtime::{Clock, Effects, Monotonic};
@@ -27,6 +28,7 @@ use crate::logging::{LineLimit, Loggers};
 use crate::mesh::calls::{Callee, Calls};
 use crate::mesh::placement::Placement;
 use crate::metadata::MetadataImage;
+use crate::peers::RequestLine;
 use crate::quotas::QuotaUsage;
 use crate::replicas::ReplicaManager;
 use crate::stats::Stats;
@@ -63,6 +65,8 @@ pub struct ShardServices<E: Effects> {
     pub records: RecordChecker<E>,
     /// Answers to Metadata requests for all topics.
     pub metadata_answers: MetadataAnswers,
+    /// To the brokers that this shard has had to do with for transactions.
+    pub lines: RefCell<BTreeMap<NodeId, Rc<RequestLine<E>>>>,
     /// Producer ids to give away.
     pub producer_ids: ProducerIds,
     /// Lines about requests that fail through no fault of their client, which tries again at once.

@@ -1,24 +1,20 @@
 //! What the records of internal topics mean, for `dump-log`.
 
-use net::protocol::records::{GroupRecord, MetadataRecord};
+use net::protocol::records::{GroupRecord, MetadataRecord, TransactionRecord};
 
-use crate::coordination::directory::GROUP_TOPIC;
 use crate::metadata::CLUSTER_METADATA;
+use crate::metadata::{GROUP_TOPIC, TRANSACTION_TOPIC};
 
 /// A record in words, if it is of an internal topic.
 #[must_use]
 pub fn describe(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<String> {
-    match topic {
-        GROUP_TOPIC => Some(match GroupRecord::decode(key?, value) {
-            Ok(record) => format!("{record:?}"),
-            Err(error) => format!("not understood: {error}"),
-        }),
-        CLUSTER_METADATA => Some(match MetadataRecord::decode(value?) {
-            Ok(record) => format!("{record:?}"),
-            Err(error) => format!("not understood: {error}"),
-        }),
-        _ => None,
-    }
+    let told = match topic {
+        GROUP_TOPIC => GroupRecord::decode(key?, value).map(|record| format!("{record:?}")),
+        TRANSACTION_TOPIC => TransactionRecord::decode(key?, value).map(|record| format!("{record:?}")),
+        CLUSTER_METADATA => MetadataRecord::decode(value?).map(|record| format!("{record:?}")),
+        _ => return None,
+    };
+    Some(told.unwrap_or_else(|error| format!("not understood: {error}")))
 }
 
 #[cfg(test)]

@@ -182,7 +182,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let started = self.shard.effects.clock().now();
         let (context, body) = match RequestHeader::decode(&frame) {
             Ok((header, body)) => (RequestContext::new(&self.session, &header), frame.slice_ref(body)),
-            Err(_) if is_hello(&frame) => {
+            Err(_) if is_hello(&frame) && self.is_for_brokers() => {
                 self.serve_peer(turn, frame).await;
                 return Ok(());
             }
@@ -240,6 +240,11 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         }
         self.exchange.borrow_mut().complete(turn, Vec::new());
         self.transport.abort();
+    }
+
+    /// Whether the listener is the one at which brokers reach each other. Others may face clients that are not trusted with that.
+    fn is_for_brokers(&self) -> bool {
+        self.shard.config().listeners().first().is_some_and(|first| first.name == *self.session.listener)
     }
 
     /// Answer Produce requests in order, as they are acknowledged, until none is left.

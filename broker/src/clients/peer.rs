@@ -52,7 +52,7 @@ pub(super) async fn serve<E: Effects, T: Transport<E>>(
 }
 
 /// Requests of one broker that are being answered; more wait in the socket.
-const REQUESTS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 1_024;
 /// By how many seconds the clock of a new broker may differ: less than a wrong time zone makes.
 const CLOCKS_APART_S_MAX: u64 = 25 * 60;
 

@@ -100,6 +100,12 @@ typed_settings! {
     socket_request_bytes_max: usize = "socket.request.max.bytes" by usize;
     spin: Duration = "millrace.spin.us" by microseconds;
     stall_threshold: Duration = "millrace.stall.us" by microseconds;
+    transaction_timeout_ms_max: i32 = "transaction.max.timeout.ms" by i32;
+    transaction_topic_min_isr: usize = "transaction.state.log.min.isr" by usize;
+    transaction_topic_partitions: i32 = "transaction.state.log.num.partitions" by i32;
+    transaction_topic_replicas: usize = "transaction.state.log.replication.factor" by usize;
+    transaction_topic_segment_bytes: u64 = "transaction.state.log.segment.bytes" by u64;
+    transactional_id_expiration: Duration = "transactional.id.expiration.ms" by milliseconds;
     trusts_headers: bool = "millrace.produce.validation" by header;
     unlink_pause: Duration = "millrace.unlink.pause.ms" by milliseconds;
 }

@@ -1,6 +1,5 @@
 //! The settings of a broker that Millrace acts on.
 
-use super::definition::Reason::NoTransactions;
 use super::definition::Rule::{
     AtLeast, Between, Cores, EachOf, Fraction, HostPortOrEmpty, Listeners, OneOf, PartitionShards,
 };
@@ -136,7 +135,11 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("security.inter.broker.protocol", String, "PLAINTEXT", "Only PLAINTEXT is there yet.").rule(OneOf(&["PLAINTEXT"])),
     Definition::broker("socket.listen.backlog.size", Int, "50", "Connections that may wait to be accepted, per shard.").rule(AtLeast(1)),
     Definition::broker("socket.request.max.bytes", Int, "104857600", "The largest request; a connection that announces a larger one is closed. The default is a quarter of millrace.memory.per.shard.bytes where that had to be lowered.").rule(AtLeast(1)).high(),
-    Definition::broker("transaction.max.timeout.ms", Int, "900000", "The longest transaction timeout a producer may ask for.").rule(AtLeast(1)).stored(NoTransactions).high(),
-    Definition::broker("transactional.id.expiration.ms", Int, "604800000", "How long an unused transactional id is remembered.").rule(AtLeast(1)).stored(NoTransactions).high(),
+    Definition::broker("transaction.max.timeout.ms", Int, "900000", "The longest transaction timeout a producer may ask for.").rule(AtLeast(1)).high(),
+    Definition::broker("transaction.state.log.min.isr", Int, "2", "min.insync.replicas of __transaction_state, when that is created.").rule(AtLeast(1)).high(),
+    Definition::broker("transaction.state.log.num.partitions", Int, "50", "The partitions of __transaction_state, when that is created.").rule(AtLeast(1)).high(),
+    Definition::broker("transaction.state.log.replication.factor", Short, "3", "The replicas of __transaction_state. While there are fewer brokers it has fewer, and gets the others when they come.").rule(AtLeast(1)).high(),
+    Definition::broker("transaction.state.log.segment.bytes", Int, "104857600", "segment.bytes of __transaction_state, when that is created.").rule(AtLeast(1)).high(),
+    Definition::broker("transactional.id.expiration.ms", Int, "604800000", "How long an unused transactional id is remembered.").rule(AtLeast(1)).high(),
     Definition::broker("unclean.leader.election.enable", Boolean, "false", "unclean.leader.election.enable of topics that do not set their own.").cluster_wide().high(),
 ];

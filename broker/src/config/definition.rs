@@ -205,7 +205,7 @@ pub enum Reason {
     /// Tiered storage.
     NoTieredStorage,
     /// Transactions.
-    NoTransactions,
+    Transactions,
     /// KIP-848, share and streams groups.
     ClassicGroupsOnly,
     /// Limits of connections that are not there.
@@ -235,7 +235,9 @@ impl Reason {
             Reason::NoController => "there is no separate controller",
             Reason::NoJvm => "there is no JVM that could load a class",
             Reason::NoTieredStorage => "tiered storage is not there yet",
-            Reason::NoTransactions => "transactions are not there yet",
+            Reason::Transactions => {
+                "transactions are always verified, each ends at its own time, and none has two phases"
+            }
             Reason::ClassicGroupsOnly => "only classic consumer groups are there yet",
             Reason::OtherLimits => {
                 "connections are limited by max.connections and by the client quota connection_creation_rate"

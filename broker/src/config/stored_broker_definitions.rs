@@ -4,7 +4,7 @@
 use super::definition::Definition;
 use super::definition::Reason::{
     AlwaysSynced, ClassicGroupsOnly, KafkaInternal, KernelBuffers, Lanes, MemoryBudget, NoController, NoJvm,
-    NoTieredStorage, NoTransactions, OtherLimits, OwnMetrics, PassThrough, ThreadPerCore,
+    NoTieredStorage, OtherLimits, OwnMetrics, PassThrough, ThreadPerCore, Transactions,
 };
 use super::definition::Rule::{AtLeast, Between, BetweenOr, EachOf, OneOf, OneOfIgnoringCase};
 use super::definition::ValueType::{Boolean, Class, Double, Int, List, Long, Short, String};
@@ -13,8 +13,8 @@ use super::topic_definitions::COMPRESSION_TYPES;
 /// Rows in alphabetical order; names, types, defaults and bounds are those of Kafka 4.4.
 #[rustfmt::skip]
 pub(super) static STORED_BROKER: &[Definition] = &[
-    Definition::stored_broker("add.partitions.to.txn.retry.backoff.max.ms", Int, "100", NoTransactions).rule(AtLeast(0)).high(),
-    Definition::stored_broker("add.partitions.to.txn.retry.backoff.ms", Int, "20", NoTransactions).rule(AtLeast(1)).high(),
+    Definition::stored_broker("add.partitions.to.txn.retry.backoff.max.ms", Int, "100", Transactions).rule(AtLeast(0)).high(),
+    Definition::stored_broker("add.partitions.to.txn.retry.backoff.ms", Int, "20", Transactions).rule(AtLeast(1)).high(),
     Definition::stored_broker("alter.config.policy.class.name", Class, "", NoJvm).null().low(),
     Definition::stored_broker("alter.log.dirs.replication.quota.window.num", Int, "11", Lanes).rule(AtLeast(1)).low(),
     Definition::stored_broker("alter.log.dirs.replication.quota.window.size.seconds", Int, "1", Lanes).rule(AtLeast(1)).low(),
@@ -210,15 +210,11 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("socket.receive.buffer.bytes", Int, "102400", KernelBuffers).rule(AtLeast(-1)).high(),
     Definition::stored_broker("socket.send.buffer.bytes", Int, "102400", KernelBuffers).rule(AtLeast(-1)).high(),
     Definition::stored_broker("telemetry.max.bytes", Int, "1048576", OwnMetrics).rule(AtLeast(1)).low(),
-    Definition::stored_broker("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, "10000", NoTransactions).rule(AtLeast(1)).low(),
-    Definition::stored_broker("transaction.partition.verification.enable", Boolean, "true", NoTransactions).cluster_wide().low(),
-    Definition::stored_broker("transaction.remove.expired.transaction.cleanup.interval.ms", Int, "3600000", NoTransactions).rule(AtLeast(1)).low(),
-    Definition::stored_broker("transaction.state.log.load.buffer.size", Int, "5242880", NoTransactions).rule(AtLeast(1)).high(),
-    Definition::stored_broker("transaction.state.log.min.isr", Int, "2", NoTransactions).rule(AtLeast(1)).high(),
-    Definition::stored_broker("transaction.state.log.num.partitions", Int, "50", NoTransactions).rule(AtLeast(1)).high(),
-    Definition::stored_broker("transaction.state.log.replication.factor", Short, "3", NoTransactions).rule(AtLeast(1)).high(),
-    Definition::stored_broker("transaction.state.log.segment.bytes", Int, "104857600", NoTransactions).rule(AtLeast(1)).high(),
-    Definition::stored_broker("transaction.two.phase.commit.enable", Boolean, "false", NoTransactions).low(),
+    Definition::stored_broker("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, "10000", Transactions).rule(AtLeast(1)).low(),
+    Definition::stored_broker("transaction.partition.verification.enable", Boolean, "true", Transactions).cluster_wide().low(),
+    Definition::stored_broker("transaction.remove.expired.transaction.cleanup.interval.ms", Int, "3600000", Transactions).rule(AtLeast(1)).low(),
+    Definition::stored_broker("transaction.state.log.load.buffer.size", Int, "5242880", Transactions).rule(AtLeast(1)).high(),
+    Definition::stored_broker("transaction.two.phase.commit.enable", Boolean, "false", Transactions).low(),
     Definition::stored_broker("unclean.leader.election.interval.ms", Long, "300000", Lanes).rule(AtLeast(1)),
     Definition::stored_broker("unstable.api.versions.enable", Boolean, "false", KafkaInternal).high(),
     Definition::stored_broker("unstable.feature.versions.enable", Boolean, "false", NoController).high(),

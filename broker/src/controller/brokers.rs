@@ -69,9 +69,12 @@ impl<E: Effects> Controller<E> {
             rack,
             ..BrokerImage::default()
         };
-        // A directory is locked by the process that uses it: who has the same ones is the successor.
+        // A directory is locked by the process that uses it: who has the same ones is the successor, or, somewhere else, may have a copy of them.
         let image = self.image();
-        let is_successor = image.broker(node).is_none_or(|before| before.directories == broker.directories);
+        let is_successor = image.broker(node).is_none_or(|before| {
+            before.directories == broker.directories
+                && (before.is_fenced || node == host.node_id() || before.endpoints == broker.endpoints)
+        });
         let is_heard =
             !is_successor && self.with_sessions(host, |sessions, now| sessions.is_heard(node, now));
         let command = RegisterBroker { broker, clean_stop, is_heard };
@@ -247,7 +250,7 @@ impl<E: Effects> Controller<E> {
             if configured_in != term && self.change(&host, FollowSettings, false, None).await == Ok(true) {
                 configured_in = term;
             }
-            self.prefer_first(&host, &self.image()).await;
+            self.use_settled(&host, &self.image()).await;
             host.effects().clock().sleep(LOOK * 5).await;
         }
     }
@@ -261,8 +264,8 @@ impl<E: Effects> Controller<E> {
         !self.log.has_failed()
     }
 
-    /// Have brokers that have been back for a while lead again what they are the first replicas of.
-    async fn prefer_first<H: ControllerHost<E>>(self: &Rc<Self>, host: &H, image: &MetadataImage) {
+    /// Have brokers that have been back for a while lead again what they are the first replicas of, and copy internal topics.
+    async fn use_settled<H: ControllerHost<E>>(self: &Rc<Self>, host: &H, image: &MetadataImage) {
         let now = self.effects.clock().now();
         let mut settled = self.settled.borrow().clone();
         settled.retain(|node, _| image.broker(*node).is_some_and(|broker| broker.is_active()));

@@ -21,14 +21,24 @@ impl<E: Effects> Controller<E> {
         host: &H,
         node: NodeId,
     ) -> Result<(), ControllerError> {
-        self.change(host, UnregisterBroker(node), true, None).await?;
+        let seats: Vec<_> =
+            self.members()?.into_iter().flatten().filter(|member| member.node_id == node).collect();
+        // It may have been let in, and never got any further.
+        let is_only_seated = !seats.is_empty() && self.image().broker(node).is_none();
+        let unregister = async |is_trial| {
+            if is_only_seated {
+                Ok(())
+            } else {
+                self.change(host, UnregisterBroker(node), is_trial, None).await
+            }
+        };
+        unregister(true).await?;
         self.check_gone(host, node)?;
         // Its registration goes last: who asks again behind a failure finds it.
-        let [voters, learners] = self.members()?;
-        for member in voters.into_iter().chain(learners).filter(|member| member.node_id == node) {
-            self.change_member(host, MemberChange::Remove, &member).await?;
+        for member in &seats {
+            self.change_member(host, MemberChange::Remove, member).await?;
         }
-        self.change(host, UnregisterBroker(node), false, None).await
+        unregister(false).await
     }
 
     /// Put on record that a member is reached somewhere else, or has its former disk again.
@@ -60,6 +70,12 @@ impl<E: Effects> Controller<E> {
         };
         if member.endpoint.as_ref() == Some(&endpoint) {
             return Ok(());
+        }
+        if member.endpoint.is_some() && self.is_heard(host, node) {
+            let message = format!(
+                "Broker {node} is still heard at its former address. If this one runs on a copy of its disk, start it with empty directories."
+            );
+            return Err(ControllerError::new(ErrorCode::DuplicateBrokerRegistration, message));
         }
         tracing::info!(node = %member.node_id, host = endpoint.0, port = endpoint.1, "a broker is at another address now");
         member.endpoint = Some(endpoint);

@@ -10,7 +10,6 @@
 mod brokers;
 mod departures;
 mod in_flight;
-mod leader_line;
 mod membership;
 mod metadata_log;
 mod observers;
@@ -42,8 +41,8 @@ use runtime::sync::{Notify, Permit, Semaphore, oneshot};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 use storage::Log;
 
+use crate::peers::RequestLine;
 use brokers::{Heard, Reports};
-use leader_line::LeaderLine;
 pub use membership::{Admission, Admitted};
 pub use metadata_log::LogProgress;
 use metadata_log::{MetadataLog, Taken};
@@ -106,8 +105,8 @@ pub struct Controller<E: Effects> {
     /// One broker is let in at a time.
     admitting: Mutex<()>,
     /// For what clients and partitions want, and for heartbeats, which must not wait behind that.
-    leader_line: LeaderLine<E>,
-    heartbeat_line: LeaderLine<E>,
+    leader_line: RequestLine<E>,
+    heartbeat_line: RequestLine<E>,
     /// Roles that brokers are to get, by what was heard of them.
     due_roles: RefCell<BTreeMap<NodeId, RoleChange>>,
     /// There are some, or a broker has died.
@@ -177,7 +176,7 @@ impl<E: Effects> Controller<E> {
         admitted: Option<Admitted>,
     ) -> anyhow::Result<Rc<Self>> {
         let [leader_line, heartbeat_line] =
-            [(); 2].map(|()| LeaderLine::new(effects.clone(), Arc::clone(&me)));
+            [(); 2].map(|()| RequestLine::new(effects.clone(), Arc::clone(&me)));
         let (log, image, end) = MetadataLog::load(effects.clone(), Arc::clone(&me), log, admitted).await?;
         Ok(Rc::new(Self {
             effects,

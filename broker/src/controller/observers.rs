@@ -13,8 +13,8 @@ use replication::quorum::{MEMBERS_MAX, VoterId, relay_of};
 use runtime::{Clock, Effects};
 
 use super::Controller;
-use super::leader_line::LeaderLine;
 use crate::metadata::{BrokerImage, QuorumMember};
+use crate::peers::RequestLine;
 
 /// How long a relay may be silent; it answers four times as often. Twice as long when all members have failed in a row, up to the second one: a snapshot takes its time.
 const PATIENCE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
@@ -27,7 +27,7 @@ impl<E: Effects> Controller<E> {
     /// Follow the metadata for as long as this broker is no member, and ask to be one when there is a place.
     pub async fn observe(self: Rc<Self>) {
         let clock = self.effects.clock();
-        let (line, mut attempts) = (LeaderLine::new(self.effects.clone(), Arc::clone(&self.me)), 0);
+        let (line, mut attempts) = (RequestLine::new(self.effects.clone(), Arc::clone(&self.me)), 0);
         while self.is_observer() && !self.log.has_failed() {
             let (members, image) = (self.members().unwrap_or_default().concat(), self.image());
             let mut ids: Vec<NodeId> = members.iter().map(|member| member.node_id).collect();
@@ -35,15 +35,14 @@ impl<E: Effects> Controller<E> {
             let serving = image.brokers().filter(|broker| broker.is_active() && !ids.contains(&broker.id));
             let serving: Vec<NodeId> = serving.map(|broker| broker.id).collect();
             let Some(node_id) = relay_of(self.me.node_id, &ids, &serving, attempts) else { return };
-            let relay =
-                QuorumMember { node_id, directory: DirectoryId::ZERO, endpoint: self.endpoint_of(node_id) };
+
             if serving.iter().take(MEMBERS_MAX - ids.len()).any(|node| *node == self.me.node_id) {
                 self.effects.spawn(Rc::clone(&self).ask_for_place());
             }
             let until = clock.now() + STAY;
             let patience = PATIENCE[0].saturating_mul(1 << (attempts / ids.len()).min(8)).min(PATIENCE[1]);
             attempts += 1;
-            while self.observe_once(&line, &relay, patience).await.is_some() {
+            while self.observe_once(&line, node_id, patience).await.is_some() {
                 if clock.now() >= until || !self.is_observer() {
                     attempts = 0;
                     break;
@@ -57,15 +56,10 @@ impl<E: Effects> Controller<E> {
         line.end();
     }
 
-    async fn observe_once(
-        &self,
-        line: &LeaderLine<E>,
-        relay: &QuorumMember,
-        patience: Duration,
-    ) -> Option<()> {
+    async fn observe_once(&self, line: &RequestLine<E>, relay: NodeId, patience: Duration) -> Option<()> {
         let (clock, quorum) = (self.effects.clock(), self.log.quorum());
         let request = LeaderRequest::Observe { directory: self.me.directory, index: quorum.commit_index() };
-        let asked = pin!(line.ask(relay.clone(), request, Bytes::new()));
+        let asked = pin!(line.ask((relay, self.endpoint_of(relay)), request, Bytes::new()));
         let (LeaderReply::Relayed, message) = clock.finish_by(clock.now() + patience, asked).await?.ok()?
         else {
             return None;

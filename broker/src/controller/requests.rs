@@ -8,9 +8,10 @@ use bytes::Bytes;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
-use super::leader_line::LeaderLine;
 use super::{Controller, ControllerHost};
 use crate::metadata::ControllerError;
+use crate::metadata::decide::AllocateProducerIds;
+use crate::peers::RequestLine;
 
 /// What became of a request.
 pub enum Asked {
@@ -46,11 +47,28 @@ impl<E: Effects> Controller<E> {
         asked.unwrap_or(Asked::Nowhere)
     }
 
-    const fn line_for(&self, request: &LeaderRequest) -> &LeaderLine<E> {
+    const fn line_for(&self, request: &LeaderRequest) -> &RequestLine<E> {
         if matches!(request, LeaderRequest::Heartbeat { .. }) {
             &self.heartbeat_line
         } else {
             &self.leader_line
+        }
+    }
+
+    /// The same for what a broker wants itself: it is done here if this is the one. `None` if nobody could be asked.
+    pub async fn have_done<H: ControllerHost<E>>(
+        self: &Rc<Self>,
+        host: &H,
+        request: LeaderRequest,
+    ) -> Option<LeaderReply> {
+        match self.ask(request.clone(), Bytes::new()).await {
+            Asked::Answered(reply, _) => Some(reply),
+            Asked::Here => {
+                // One that is alone leads as soon as its first write is done.
+                let _told_below = self.leading().await;
+                Some(self.serve(host, request).await)
+            }
+            Asked::Nowhere => None,
         }
     }
 
@@ -61,7 +79,11 @@ impl<E: Effects> Controller<E> {
                 return Asked::Here;
             }
             if let Some(leader) = self.leader() {
-                match self.line_for(&request).ask(leader, request.clone(), body.clone()).await {
+                match self
+                    .line_for(&request)
+                    .ask((leader.node_id, leader.endpoint), request.clone(), body.clone())
+                    .await
+                {
                     Ok((LeaderReply::NotController, _)) => {}
                     Ok((reply, response)) => {
                         if let LeaderReply::Response { metadata_end } = reply {
@@ -103,7 +125,14 @@ impl<E: Effects> Controller<E> {
             LeaderRequest::Readdress { node, directory, host: name, port } => {
                 self.readdress(host, node, directory, (name, port)).await.map(|()| LeaderReply::Decided)
             }
-            LeaderRequest::Client { .. } | LeaderRequest::Observe { .. } => Ok(LeaderReply::NotController),
+            LeaderRequest::ProducerIds => self
+                .change(host, AllocateProducerIds, false, None)
+                .await
+                .map(|first| LeaderReply::ProducerIds { first }),
+            LeaderRequest::Verify { .. }
+            | LeaderRequest::Mark { .. }
+            | LeaderRequest::Client { .. }
+            | LeaderRequest::Observe { .. } => Ok(LeaderReply::NotController),
         };
         answered.unwrap_or_else(|ControllerError { code, message: reason }| match code {
             net::protocol::ErrorCode::NotController => LeaderReply::NotController,

@@ -3,19 +3,17 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use model::Ticket;
 use runtime::Effects;
 
+use super::transactions::{TransactionConfig, TransactionCoordinator};
 use crate::config::{BrokerConfig, millis};
 use crate::coordination::elected::ElectedCoordinators;
 use crate::coordination::groups::{
     DeletedTopics, GroupConfig, GroupCoordinator, GroupMemory, GroupNotice, RemovalCheck,
 };
-use crate::coordination::runner::CoordinatorMachine;
-use crate::metadata::{MetadataImage, TopicImage};
+use crate::metadata::{GROUP_TOPIC, MetadataImage, TRANSACTION_TOPIC, TopicImage};
 use crate::replicas::{Partition, ReplicaManager};
-
-/// The topic that holds groups and their offsets.
-pub const GROUP_TOPIC: &str = GroupCoordinator::TOPIC;
 
 /// All coordinators of one shard. Lives on every shard.
 pub struct Coordinators<E: Effects> {
@@ -23,6 +21,8 @@ pub struct Coordinators<E: Effects> {
     pub group_memory: GroupMemory,
     /// Of consumer groups.
     pub groups: Rc<ElectedCoordinators<E, Rc<Partition<E>>, GroupCoordinator>>,
+    /// Of transactions.
+    pub transactions: Rc<ElectedCoordinators<E, Rc<Partition<E>>, TransactionCoordinator>>,
 }
 
 impl<E: Effects> Coordinators<E> {
@@ -32,8 +32,10 @@ impl<E: Effects> Coordinators<E> {
         let offline = Arc::clone(replicas.offline());
         let hosting = Rc::clone(replicas);
         let may_lead = move |(topic_id, id)| hosting.may_lead(topic_id, id);
+        let transactions =
+            ElectedCoordinators::new(effects.clone(), Arc::clone(&offline), Box::new(may_lead.clone()));
         let groups = ElectedCoordinators::new(effects.clone(), offline, Box::new(may_lead));
-        Self { group_memory: GroupMemory::new(group_bytes_max), groups }
+        Self { group_memory: GroupMemory::new(group_bytes_max), groups, transactions }
     }
 
     /// This shard leads `partition` in a new epoch: if its topic has coordinators, one starts to load.
@@ -42,19 +44,29 @@ impl<E: Effects> Coordinators<E> {
             let removed = GroupNotice::RemovedBefore(removed_topics(image));
             let config = group_config(config, &self.group_memory);
             self.groups.elected(Rc::clone(partition), config, Some(removed));
+        } else if &*partition.name.topic == TRANSACTION_TOPIC {
+            let config = TransactionConfig {
+                expiration_ms: millis(config.transactional_id_expiration()),
+                first_ticket: Ticket {
+                    coordinator_epoch: partition.leader_epoch().0,
+                    number: partition.log.log_end_offset().0,
+                },
+                memory: self.group_memory.clone(),
+            };
+            self.transactions.elected(Rc::clone(partition), config, None);
         }
     }
 
     /// This shard does not lead `partition` any more.
     pub fn resign(&self, partition: &Partition<E>) {
-        if &*partition.name.topic == GROUP_TOPIC {
-            self.groups.resign((partition.topic_id, partition.name.partition));
-        }
+        self.groups.resign((partition.topic_id, partition.name.partition));
+        self.transactions.resign((partition.topic_id, partition.name.partition));
     }
 
     /// The broker shuts down.
     pub fn stop(&self) {
         self.groups.stop();
+        self.transactions.stop();
     }
 
     /// Topics were deleted somewhere in the cluster; what coordinators know about them goes as well.

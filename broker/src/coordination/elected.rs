@@ -105,6 +105,14 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
         self.changed.notify_all();
     }
 
+    /// Let the coordinator of a partition know something, if there is one.
+    pub fn notify(&self, partition: (TopicId, PartitionId), notice: M::Notice) {
+        let runner = self.runners.borrow().get(&partition).cloned();
+        if let Some(runner) = runner {
+            runner.notify(notice);
+        }
+    }
+
     /// Let every coordinator know something.
     pub fn notify_all(&self, notice: &M::Notice)
     where

@@ -4,3 +4,5 @@ pub mod directory;
 pub mod elected;
 pub mod groups;
 pub mod runner;
+
+pub mod transactions;

@@ -34,14 +34,20 @@ pub(super) const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the other side may say nothing. A connection whose other end is gone may never tell that.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Receive the next frame, unless there is none for too long.
+/// Receive the next frame, unless not a byte comes for too long.
 pub(super) async fn receive<E: Effects, T: Transport<E>>(
     effects: &E,
     connection: &PeerConnection<E, T>,
 ) -> Result<Bytes, LaneEnd> {
-    let clock = effects.clock();
-    let received = clock.finish_by(clock.now() + SILENCE_MAX, pin!(connection.recv())).await;
-    Ok(received.ok_or(LaneEnd::Silent)??)
+    let (clock, mut receiving) = (effects.clock(), pin!(connection.recv()));
+    loop {
+        let before = connection.receives();
+        match clock.finish_by(clock.now() + SILENCE_MAX, receiving.as_mut()).await {
+            Some(frame) => return Ok(frame?),
+            None if connection.receives() == before => return Err(LaneEnd::Silent),
+            None => {}
+        }
+    }
 }
 
 /// Why a lane has ended.
@@ -51,6 +57,9 @@ pub enum LaneEnd {
     /// Nobody wants it any more.
     #[error("it is not needed any more")]
     Done,
+    /// The metadata has another epoch or directory for the follower, at least so far.
+    #[error("it is not registered with this broker epoch and directory")]
+    NotOnRecord,
     /// Nothing is heard of the other side.
     #[error("nothing is heard of the other side")]
     Silent,

@@ -415,7 +415,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let clock = self.lane.replicas.effects().clock();
         loop {
             clock.sleep(PING_INTERVAL).await;
-            self.answers.borrow_mut().push(FollowerFrame::Progress { room: 0, acked: Vec::new() });
+            self.answers.borrow_mut().push(FollowerFrame::Ping);
             let any = self.lane.partitions.borrow().keys().next().copied();
             any.into_iter().for_each(|key| self.lane.changes.note(key));
         }

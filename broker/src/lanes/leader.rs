@@ -16,7 +16,7 @@ use runtime::sync::Notify;
 use runtime::{Clock, Effects};
 
 use super::LaneEnd;
-use super::connection::receive;
+use super::connection::{PING_INTERVAL, receive};
 use crate::mesh::calls::{Callee, Calls};
 use crate::mesh::placement::Placement;
 use crate::peers::PeerConnection;
@@ -48,17 +48,24 @@ pub async fn lead<T: Replicates, C: Transport<T::Effects>>(
     shard: &Rc<T>,
     connection: &PeerConnection<T::Effects, C>,
 ) -> LaneEnd {
-    match greeted(shard.replicas().effects(), connection).await {
+    match greeted(shard.replicas(), connection).await {
         Ok(greeting) => lead_greeted(shard, connection, greeting).await,
         Err(ended) => ended,
     }
 }
 
 async fn greeted<E: Effects, C: Transport<E>>(
-    effects: &E,
+    replicas: &ReplicaManager<E>,
     connection: &PeerConnection<E, C>,
 ) -> Result<Greeting, LaneEnd> {
-    let greeting: Greeting = decode(receive(effects, connection).await?)?.0;
+    let greeting: Greeting = decode(receive(replicas.effects(), connection).await?)?.0;
+    let (image, peer) = (replicas.image(), connection.peer());
+    if !image
+        .broker(peer.node_id)
+        .is_some_and(|it| it.epoch == greeting.broker_epoch && it.directories.contains(&peer.directory))
+    {
+        return Err(LaneEnd::NotOnRecord);
+    }
     if greeting.room > ROOM_BYTES_MAX {
         return Err(MalformedFrame("more room than a follower has").into());
     }
@@ -125,8 +132,8 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                     let attach = Attach { follower: self.connection.peer().node_id, handle, key, epoch, log };
                     self.tell(key, |replicas, lane| replicas.attach_follower(lane, attach)).await;
                 }
-                FollowerFrame::Progress { room: 0, acked } if acked.is_empty() => {
-                    self.answers.borrow_mut().push(LeaderFrame::Watermarks(Vec::new()));
+                FollowerFrame::Ping => {
+                    self.answers.borrow_mut().push(LeaderFrame::Pong);
                     self.wake();
                 }
                 FollowerFrame::Progress { room, acked } => {
@@ -218,8 +225,11 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
         loop {
             self.is_woken.set(false);
             throttled_until = throttled_until.filter(|until| clock.now() < *until);
-            let (pieces, batches) =
-                if throttled_until.is_none() { self.gather().await } else { Default::default() };
+            let (pieces, batches) = if throttled_until.is_none() {
+                self.audibly(self.gather()).await?
+            } else {
+                Default::default()
+            };
             let mut frames = Vec::new();
             if !pieces.is_empty() {
                 let bytes = batches.iter().map(Bytes::len).sum();
@@ -239,6 +249,17 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
             match throttled_until {
                 Some(until) => drop(clock.finish_by(until, woken).await),
                 None => woken.await,
+            }
+        }
+    }
+
+    /// Do `work`, and tell the follower meanwhile that this end is there.
+    async fn audibly<R>(&self, work: impl Future<Output = R>) -> Result<R, LaneEnd> {
+        let (clock, mut work) = (self.shard.replicas().effects().clock(), pin!(work));
+        loop {
+            match clock.finish_by(clock.recently() + PING_INTERVAL, work.as_mut()).await {
+                Some(done) => return Ok(done),
+                None => self.connection.send(vec![encode(&LeaderFrame::Pong)]).await?,
             }
         }
     }

@@ -36,7 +36,16 @@ impl<E: Effects> Dial<E> for Registered<E> {
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("node {leader} is not registered"));
         let endpoint = endpoint.ok_or_else(unknown)?;
         let address = (&*endpoint.host, endpoint.port);
-        dial(self.replicas.effects(), &self.identity, Purpose::Lane, address, Some(leader)).await
+        // A directory that has nothing but the metadata is not registered.
+        let directory = self.replicas.working_directory().unwrap_or(self.identity.directory);
+        dial(
+            self.replicas.effects(),
+            &Identity { directory, ..Identity::clone(&self.identity) },
+            Purpose::Lane,
+            address,
+            Some(leader),
+        )
+        .await
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

@@ -43,6 +43,11 @@ impl<Q> ByShard<Q> {
         }
     }
 
+    /// All things, to be changed in place.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Q> {
+        self.groups.iter_mut().flat_map(|(_, group)| group)
+    }
+
     /// Each shard that anything is for, and all of that.
     #[must_use]
     pub fn groups(&self) -> &[(usize, Vec<Q>)] {

@@ -33,5 +33,6 @@ pub use records::MetadataRecord;
 pub(crate) use records::{abort_transaction, encode_batch};
 pub use snapshot::{Snapshot, SnapshotId};
 pub use topic_name::{
-    CLUSTER_METADATA, GROUP_TOPIC, INTERNAL_TOPICS, is_internal, is_reserved, validate_topic_name,
+    CLUSTER_METADATA, GROUP_TOPIC, INTERNAL_TOPICS, TRANSACTION_TOPIC, is_internal, is_reserved,
+    validate_topic_name,
 };

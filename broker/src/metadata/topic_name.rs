@@ -1,7 +1,10 @@
 //! Which names a topic may have (Kafka's `org.apache.kafka.common.internals.Topic`).
 
 /// Topics that the broker itself writes; clients may read them.
-pub const INTERNAL_TOPICS: [&str; 3] = [GROUP_TOPIC, "__share_group_state", "__transaction_state"];
+pub const INTERNAL_TOPICS: [&str; 3] = [GROUP_TOPIC, "__share_group_state", TRANSACTION_TOPIC];
+
+/// The topic with transactional ids.
+pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 
 /// The topic with groups and their offsets.
 pub const GROUP_TOPIC: &str = "__consumer_offsets";

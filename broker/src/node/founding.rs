@@ -5,7 +5,8 @@
 //! |---|---|
 //! | one is in a cluster | joins it, as soon as somebody decides there |
 //! | one does not answer, and this one is the first | waits: that one may be in a cluster |
-//! | all are new, and this one is the first | begins a cluster; at once if there are no others |
+//! | all are new, and this one is the first | begins a cluster |
+//! | there are none | waits: those that have joined this address may have a cluster |
 //! | none is in a cluster, and this one is not the first | waits for the first |
 
 /// Where a broker is: a host and a port.
@@ -63,6 +64,10 @@ pub(super) fn decide(list: &[Address], seen: &[Seen]) -> Next {
         let first = list.iter().take(1).map(|(host, port)| format!("{host}:{port}"));
         return Next::Wait { reason, brokers: first.collect() };
     }
+    if seen.iter().all(|seen| *seen == Seen::Here) {
+        let reason = "--join names no other broker: name all, or leave it out to begin a new cluster";
+        return Next::Wait { reason, brokers: about(|_, _| Some(String::new())) };
+    }
     let silent = about(|seen, _| match seen {
         Seen::Silent(why) => Some(format!(" ({why})")),
         _ => None,
@@ -103,6 +108,6 @@ mod tests {
             };
             assert_eq!(told.as_deref(), awaited, "{seen:?}");
         }
-        assert_eq!(decide(&list[..1], &[Seen::Here]), Next::Begin);
+        assert_ne!(decide(&list[..1], &[Seen::Here]), Next::Begin);
     }
 }

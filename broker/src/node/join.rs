@@ -12,7 +12,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
@@ -60,10 +60,10 @@ pub(super) async fn find_origin<E: Effects>(effects: &E, options: &StartOptions)
     let dir = config.metadata_log_dir();
     let known = DirIdentity::read(effects, dir).await;
     let fixed = config.is_set("node.id").then_some(NodeId(config.node_id()));
+    if let Some(known) = &known {
+        check_cluster(effects, options, known).await?;
+    }
     if options.join.is_empty() || has_metadata(effects, dir).await {
-        if let Some(known) = &known {
-            check_cluster(effects, options, known).await?;
-        }
         let node_id = fixed.or(known.map(|known| known.node_id)).unwrap_or(NodeId(config.node_id()));
         return Ok(Origin { node_id, admitted: None });
     }
@@ -78,7 +78,14 @@ pub(super) async fn find_origin<E: Effects>(effects: &E, options: &StartOptions)
     };
     let node_id = admitted.node_id;
     tracing::info!(node = %node_id, cluster = cluster_id, "this broker has joined a cluster");
-    if known.is_none() {
+    if let Some(known) = known {
+        ensure!(
+            known.cluster_id == cluster_id,
+            "{} is of cluster {}, and --join names cluster {cluster_id}: join that one with an empty directory",
+            dir.display(),
+            known.cluster_id
+        );
+    } else {
         DirIdentity { cluster_id, node_id, directory }.write(effects, dir).await?;
         forget_joining(effects, dir).await;
     }

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use model::{BrokerEpoch, Uuid};
 use net::protocol::ErrorCode;
 use replication::lane::PartitionKey;
@@ -19,7 +18,7 @@ use runtime::{Clock, Effects};
 
 use crate::api::services::ShardServices;
 use crate::config::millis;
-use crate::controller::{Asked, Controller};
+use crate::controller::Controller;
 use crate::lanes::{Registered, follow};
 use crate::metadata::FEATURES;
 use crate::metadata::decide::CHANGED_AT_ONCE;
@@ -63,17 +62,20 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
         services.logs.dirs().note_registered(epoch);
         // Said of the life before this one.
         clean_stop = None;
-        if !mem::replace(&mut copies, true) {
-            let copy = move |shard: Rc<Shard<E>>| async move {
-                let replicas = &shard.services.replicas;
-                replicas.await_registration(epoch);
+        let is_first = !mem::replace(&mut copies, true);
+        let copy = move |shard: Rc<Shard<E>>| async move {
+            let Shard { services, .. } = &*shard;
+            let replicas = &services.replicas;
+            replicas.await_registration(epoch);
+            replicas.ask(Rc::new(ToController::new(services, epoch)));
+            if is_first {
                 let limits = LagLimits::of(millis(replicas.config().replica_lag_max()));
-                replicas.ask(Rc::new(ToController::new(&shard.services, epoch)), limits);
-                let dial = Registered::new(Rc::clone(replicas), Arc::clone(&shard.services.identity));
-                shard.services.effects.spawn(follow(Rc::clone(replicas), Rc::new(dial)));
-            };
-            shard.call_all(copy).await;
-        }
+                services.effects.spawn(Rc::clone(replicas).review(limits));
+                let dial = Registered::new(Rc::clone(replicas), Arc::clone(&services.identity));
+                services.effects.spawn(follow(Rc::clone(replicas), Rc::new(dial)));
+            }
+        };
+        shard.call_all(copy).await;
         while !services.stopping() && !is_unknown(send_heartbeat(services, &controller, epoch).await.as_ref())
         {
             pause(services, HEARTBEAT).await;
@@ -112,19 +114,6 @@ fn random_id<E: Effects>(effects: &E) -> Uuid {
     Uuid::random(|| effects.random())
 }
 
-/// Ask the active controller, which may be here.
-async fn ask<E: Effects>(
-    services: &Rc<ShardServices<E>>,
-    controller: &Rc<Controller<E>>,
-    request: LeaderRequest,
-) -> Option<LeaderReply> {
-    match controller.ask(request.clone(), Bytes::new()).await {
-        Asked::Answered(reply, _) => Some(reply),
-        Asked::Here => Some(controller.serve(services, request).await),
-        Asked::Nowhere => None,
-    }
-}
-
 /// Register this life of the broker; yield its number, or `None` if that has to be tried again.
 async fn register<E: Effects>(
     services: &Rc<ShardServices<E>>,
@@ -152,7 +141,7 @@ async fn register<E: Effects>(
             .collect(),
         clean_stop,
     };
-    match ask(services, controller, LeaderRequest::Register { registration }).await? {
+    match controller.have_done(services, LeaderRequest::Register { registration }).await? {
         LeaderReply::Registered { epoch } => Some(epoch),
         LeaderReply::Refused { reason, .. } => {
             tracing::warn!(reason, "this broker is not registered; it tries again");
@@ -172,12 +161,14 @@ async fn send_heartbeat<E: Effects>(
         node: services.identity.node_id,
         epoch,
         applied: controller.committed_offset(),
-        wants_fence: false,
+
         wants_shutdown: controller.is_leaving(),
     };
-    let reply = ask(services, controller, LeaderRequest::Heartbeat { heartbeat }).await;
-    if let Some(LeaderReply::Heard { .. }) = reply {
-        let until = services.effects.clock().now() + services.config().broker_session();
+    let until = services.effects.clock().now() + services.config().broker_session();
+    let reply = controller.have_done(services, LeaderRequest::Heartbeat { heartbeat }).await;
+    // Who is fenced and does not know it yet believes that it leads what others do.
+    let knows_fence = services.image().broker(heartbeat.node).is_none_or(|own| own.is_fenced);
+    if matches!(reply, Some(LeaderReply::Heard { role }) if role != BrokerRole::Fenced || knows_fence) {
         for target in 0..services.placement.shards() {
             services.tell(target, move |shard| shard.replicas.lead_until(until)).await;
         }
@@ -196,7 +187,7 @@ async fn report_unled<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc
     while !services.stopping() {
         let reports = services.call_all(|shard| async move { shard.replicas.recovery_reports() }).await;
         for reports in reports.concat().chunks(REPORTS_MAX).map(<[_]>::to_vec) {
-            let _asked_again = ask(&services, &controller, LeaderRequest::Report { reports }).await;
+            let _asked_again = controller.have_done(&services, LeaderRequest::Report { reports }).await;
         }
         pause(&services, HEARTBEAT).await;
     }
@@ -237,7 +228,7 @@ impl<E: Effects> ControllerRequests for ToController<E> {
                     let request =
                         LeaderRequest::Alter { leader: services.identity.node_id, epoch, alterations };
                     let asked = services.call_controller(|services, controller| async move {
-                        let _asked_again = ask(&services, &controller, request).await;
+                        let _asked_again = controller.have_done(&services, request).await;
                     });
                     asked.await;
                 }

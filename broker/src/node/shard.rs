@@ -17,6 +17,7 @@ use crate::api::metadata_answers::MetadataAnswers;
 use crate::api::request_memory::RequestMemory;
 use crate::api::services::{Current, ShardServices};
 use crate::api::shard_message::ShardMessage;
+use crate::api::transactions::markers;
 use crate::clients::connections::Connections;
 use crate::config::memory_plan::BESIDE_SHARE;
 use crate::controller::Controller;
@@ -25,6 +26,7 @@ use crate::coordination::directory::Coordinators;
 use crate::logging::LineLimit;
 use crate::mesh::calls::{Callee, Calls, Job};
 use crate::mesh::placement::Placement;
+use crate::metadata::TRANSACTION_TOPIC;
 use crate::node::start::StartOptions;
 use crate::quotas::QuotaUsage;
 use crate::replicas::offline_partitions::OfflinePartitions;
@@ -113,6 +115,7 @@ impl<E: Effects> Shard<E> {
             records: RecordChecker::new(effects.clone(), config.trusts_headers()),
             effects,
             metadata_answers: MetadataAnswers::new(memory_bytes / METADATA_ANSWERS_SHARE),
+            lines: RefCell::default(),
             producer_ids: ProducerIds::default(),
             failure_lines: LineLimit::new(FAILURE_LINES_MAX, FAILURE_LINES_PERIOD),
             quota_usage,
@@ -175,6 +178,9 @@ impl<E: Effects> LeadershipSubscriber<E> for ToCoordinators<E> {
     fn elected(&self, partition: &Rc<Partition<E>>) {
         if let Some(shard) = self.0.upgrade() {
             shard.coordinators.elected(partition, &shard.config(), &shard.image());
+            if &*partition.name.topic == TRANSACTION_TOPIC {
+                shard.effects.spawn(markers::send_all(Rc::clone(&shard), Rc::clone(partition)));
+            }
         }
     }
 

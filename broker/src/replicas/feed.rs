@@ -137,6 +137,7 @@ impl<E: Effects> ReplicaManager<E> {
         let found: Vec<Bytes> = match log.read_within(from, limits, false, &Unmetered).await {
             Ok(found) => found.parts.into_iter().filter_map(memory_of).collect(),
             Err(error) => {
+                partition.note_failed_read(&error);
                 let is_deleted = matches!(error, ReadError::OffsetOutOfRange { .. });
                 if !is_deleted && !error.is_passing() {
                     tracing::error!(partition = %partition.name, %error, "a follower cannot be sent what cannot be read");

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
-use model::{PartitionId, TopicId};
+use model::{DirectoryId, PartitionId, TopicId};
 use replication::lane::PartitionKey;
 use runtime::Effects;
 use runtime::sync::oneshot;
@@ -144,6 +144,12 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
+    /// One of the directories that take partitions.
+    #[must_use]
+    pub fn working_directory(&self) -> Option<DirectoryId> {
+        self.logs.dirs().working().next().map(|dir| dir.directory_id())
+    }
+
     fn has_directory(&self, topic: &TopicImage, id: PartitionId) -> bool {
         let directory = topic.partition(id).map(|partition| partition.directory(self.node));
         self.logs.dirs().working().any(|dir| Some(dir.directory_id()) == directory)
@@ -155,7 +161,12 @@ impl<E: Effects> ReplicaManager<E> {
         }
         match change {
             LogChange::Open { topic, partition } => self.open_partition(&topic, partition).await,
-            LogChange::Delete { topic_id, partition } => self.delete_log(topic_id, partition).await,
+            LogChange::Delete { topic_id, partition } => {
+                // It may have been moved back while it has waited for its turn, and be counted on again.
+                if self.image().topic_by_id(topic_id).is_none_or(|topic| self.may_delete(topic, partition)) {
+                    self.delete_log(topic_id, partition).await;
+                }
+            }
             LogChange::Replace { topic, partition } => {
                 tracing::warn!(topic = &*topic.name, %partition, "a damaged replica is deleted, and copied anew from its leader");
                 self.delete_log(topic.id, partition).await;

@@ -20,6 +20,7 @@ mod replica_tasks;
 mod review;
 mod strays;
 mod throttles;
+mod transactions;
 
 pub use acks::AckWait;
 pub use changes::Changes;
@@ -32,3 +33,4 @@ pub use replica_manager::{LeadershipSubscriber, Owns, ReplicaManager};
 pub use replica_stats::ReplicaStats;
 pub use replica_tasks::ControllerRequests;
 pub use throttles::{Throttle, Throttles};
+pub use transactions::Verified;

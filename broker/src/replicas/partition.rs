@@ -14,14 +14,18 @@ use replication::{
     ReplicationError, Role,
 };
 use runtime::{Clock, Effects, Monotonic};
-use storage::{AppendError, AppendOrigin, Log, LogEvent, LogSubscriber, StorageError, TruncateError};
+use storage::{
+    AppendError, AppendOrigin, Log, LogEvent, LogSubscriber, ReadError, StorageError, TruncateError,
+};
 
 use super::acks::{AckWait, AckWaiters};
 use super::fetch_waits::{FetchWait, FetchWaiters};
 use super::offline_partitions::{OfflinePartition, OfflinePartitions};
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
 use super::replica_tasks::{Cut, ReplicaTasks};
+use super::transactions::Tickets;
 use super::{Changes, CurrentLeader, LeadershipSubscriber, PartitionError};
+use crate::mutant::{Mutant, planted};
 
 /// One partition. Lives on the shard that owns it.
 pub struct Partition<E: Effects> {
@@ -54,6 +58,7 @@ pub struct Partition<E: Effects> {
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// It does not step down again before this.
     stays_until: Cell<Monotonic>,
+    pub(super) tickets: RefCell<Tickets>,
 }
 
 /// How long a leader stays that has stepped down for a full disk before: those of the others may be full, too.
@@ -93,6 +98,7 @@ impl<E: Effects> Partition<E> {
             tasks,
             watchers: RefCell::default(),
             is_restless: Cell::new(false),
+            tickets: RefCell::default(),
             follower_starts: RefCell::default(),
             stays_until: Cell::new(Monotonic(0)),
         });
@@ -215,10 +221,19 @@ impl<E: Effects> Partition<E> {
 
     /// Have another replica lead, if the others are enough: this one's disk is full.
     pub fn step_down(&self) {
+        self.make_way(self.look_at_replica(|it| it.config().min_insync_replicas()));
+    }
+
+    /// Have another replica lead if a read has met damage: its copy is likely to be whole. This one is kept, as that may be damaged elsewhere.
+    pub fn note_failed_read(&self, error: &ReadError) {
+        if matches!(error, ReadError::Corrupt(_)) {
+            self.make_way(1);
+        }
+    }
+
+    fn make_way(&self, others_min: usize) {
         let now = self.effects.clock().now();
-        if now >= self.stays_until.get()
-            && self.look_at_replica(|it| it.isr().len() > it.config().min_insync_replicas())
-        {
+        if now >= self.stays_until.get() && self.look_at_replica(|it| it.isr().len() > others_min) {
             self.stays_until.set(now + STEP_DOWN_PAUSE);
             self.tasks.alter(self.key(), Alteration::Withdraw { leader_epoch: self.leader_epoch() });
         }
@@ -303,6 +318,8 @@ impl<E: Effects> Partition<E> {
             tracing::error!(partition = %name, reason, "partition is offline");
             self.offline.note(self.topic_id, OfflinePartition { name, is_readable: false, reason });
         }
+        // Markers may be cut off before this node leads again.
+        self.tickets.take();
         self.acks.fail(&fence);
         self.fetches.wake();
     }
@@ -482,6 +499,9 @@ impl<E: Effects> Partition<E> {
     /// The offset up to which `read_committed` consumers see records.
     #[must_use]
     pub fn last_stable_offset(&self) -> Offset {
+        if planted(Mutant::ReadsBeyondStable) {
+            return self.high_watermark();
+        }
         self.log.last_stable_offset().min(self.high_watermark())
     }
 

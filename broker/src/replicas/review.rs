@@ -20,9 +20,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 impl<E: Effects> ReplicaManager<E> {
     /// Have replicas of this shard ask `controller` for what they want, from now on.
-    pub fn ask(self: &Rc<Self>, controller: Rc<dyn ControllerRequests>, limits: LagLimits) {
+    pub fn ask(&self, controller: Rc<dyn ControllerRequests>) {
         self.tasks.set_controller(controller);
-        self.effects.spawn(Rc::clone(self).review(limits));
     }
 
     /// What this shard has of partitions that nobody leads, for the controller to choose a leader by.
@@ -33,7 +32,8 @@ impl<E: Effects> ReplicaManager<E> {
         self.tasks.restless.borrow().iter().filter_map(report).collect()
     }
 
-    async fn review(self: Rc<Self>, limits: LagLimits) {
+    /// Look at the replicas until the broker stops.
+    pub async fn review(self: Rc<Self>, limits: LagLimits) {
         // Of each replica that cannot be used, in which epoch that was found.
         let (mut fenced, mut unusable) = (BTreeSet::new(), BTreeMap::new());
         while !self.is_stopping() {

@@ -110,7 +110,8 @@ impl Cluster {
 
     async fn start_broker(&mut self, name: &'static str) {
         if !self.running.contains_key(name) {
-            let broker = Broker::start(self.world.node(name), 2, &[]).await;
+            // The records say that they are of 1970.
+            let broker = Broker::start(self.world.node(name), 2, &[("log.retention.ms", "-1")]).await;
             self.running.insert(name, broker);
         }
     }

@@ -15,6 +15,9 @@ fn levels_change_only_to_what_is_supported() {
         let mut client = client_of(&world, &cluster(&world).await[2]).await;
         for (feature, max_version_level, upgrade_type, code, level) in [
             ("metadata.version", 33, 1, ErrorCode::None, Some(33)),
+            ("transaction.version", 1, 2, ErrorCode::None, Some(1)),
+            ("transaction.version", 3, 1, ErrorCode::InvalidUpdateVersion, Some(1)),
+            ("transaction.version", 2, 1, ErrorCode::None, Some(2)),
             ("metadata.version", 34, 1, ErrorCode::InvalidUpdateVersion, Some(33)),
             ("metadata.version", 20, 3, ErrorCode::InvalidUpdateVersion, Some(33)),
             ("unknown", 1, 1, ErrorCode::InvalidUpdateVersion, None),

@@ -122,8 +122,8 @@ fn batches_are_accepted_and_refused_as_by_kafka() {
             ("compacted", None, in_snappy(&keyless), 87, Some(1)),
             ("plain", None, keyless, 0, None),
             ("plain", None, transactional.clone(), 53, None),
-            // There are no transactions yet; Kafka would find the partition missing in this one.
-            ("plain", Some("id"), transactional, 48, None),
+            // There is no coordinator to ask.
+            ("plain", Some("id"), transactional, 19, None),
         ];
         for (row, (topic, id, records, code, blamed)) in rows.iter().enumerate() {
             let answer = produce(&mut client, topic, *id, records).await;

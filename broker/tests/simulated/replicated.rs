@@ -132,7 +132,8 @@ impl Cluster {
                 let (replicas, identity) = (&shard.services.replicas, Arc::clone(&shard.services.identity));
                 let dial = Registered::new(Rc::clone(replicas), identity);
                 shard.services.effects.spawn(follow(Rc::clone(replicas), Rc::new(dial)));
-                replicas.ask(Rc::new(ToController(NodeId(node), requests)), LagLimits::of(2_000));
+                replicas.ask(Rc::new(ToController(NodeId(node), requests)));
+                replicas.effects().spawn(Rc::clone(replicas).review(LagLimits::of(2_000)));
             })
             .await;
         if !self.record.replicas.is_empty() {
@@ -216,6 +217,7 @@ impl Cluster {
             endpoints,
             is_fenced,
             rack: Some(format!("r{id}")),
+            directories: self.running.get(&id.0).map(directory).into_iter().collect(),
             ..BrokerImage::default()
         }))
     }

@@ -68,8 +68,9 @@ pub enum FollowerFrame {
         /// What it has.
         log: LogExtent,
     },
-    /// It has got on. Without anything new: it asks whether the leader is there, which says so with empty
-    /// [`LeaderFrame::Watermarks`].
+    /// It asks whether the leader is there.
+    Ping,
+    /// It has got on.
     Progress {
         /// Bytes of record batches for which there is room again.
         room: u32,
@@ -104,6 +105,8 @@ pub enum LeaderFrame {
         /// How far the log is committed.
         watermarks: Watermarks,
     },
+    /// It is there.
+    Pong,
     /// Record batches follow.
     Records(Vec<Piece>),
     /// Logs are committed further, and there is nothing else to tell of them.

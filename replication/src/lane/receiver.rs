@@ -121,6 +121,7 @@ impl Receiver {
                     }
                 }
             }
+            LeaderFrame::Pong => {}
             LeaderFrame::Watermarks(told) => {
                 received.extend(told.into_iter().filter_map(|(handle, watermarks)| {
                     Some((self.attached.get(&handle)?.key, Received::Watermarks(watermarks)))

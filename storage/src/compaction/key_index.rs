@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Offset, ProducerId, RecordBatch, raw_records};
+use model::{EndMarker, Offset, ProducerId, RecordBatch, raw_records};
 
 use crate::compaction::offset_map::{KeyHash, OffsetMap};
 use crate::compaction::{Damage, verified};
@@ -104,7 +104,7 @@ impl KeyIndex {
     fn end_transaction(&mut self, marker: &RecordBatch<'_>) {
         let Some(open) = self.open.remove(&marker.producer_id()) else { return };
         self.waiting -= open.keys.len();
-        if is_commit(marker) {
+        if EndMarker::of(marker).is_some_and(|marker| marker.commits) {
             open.keys.into_iter().for_each(|(key, offset)| self.map.put(key, offset));
         } else {
             let aborted = self.aborted.entry(marker.producer_id()).or_default();
@@ -141,11 +141,4 @@ impl KeyIndex {
     pub(super) fn is_outdated(&self, key: &[u8], offset: Offset) -> bool {
         self.map.get(self.map.hash(key)).is_some_and(|newest| newest > offset)
     }
-}
-
-/// Whether a control batch ends a transaction well: its key has a version (2 bytes) and a type, 1 for a commit.
-fn is_commit(marker: &RecordBatch<'_>) -> bool {
-    let record = raw_records(marker.records(), marker.record_count()).next();
-    let key = record.and_then(Result::ok).and_then(|record| record.key);
-    key.and_then(|key| key.get(2..4)) == Some(&[0, 1])
 }

@@ -130,7 +130,7 @@ impl<E: Effects> Log<E> {
             let (base, batch, times) = (state.log_end, &one.batch, times(one));
             let header = header(batch, base, leader_epoch, times);
             segment.append(batch, &header, base, times.1, config.index_interval_bytes);
-            state.producers.record(batch, base, times.1, now_ms);
+            active.aborted.borrow_mut().add(state.producers.record(batch, base, times.1, now_ms));
             state.log_end = segment.next_offset;
         }
         state.epochs_dirty |= state.epochs.note_batch(leader_epoch, first_offset);

@@ -8,11 +8,9 @@ use runtime::Effects;
 
 use crate::commit::journal;
 use crate::compaction::filter::rest_of_gap;
-use crate::log::leader_epoch_cache::LeaderEpochCache;
 use crate::log::origin::AppendOrigin;
 use crate::log::{Log, LogState};
 use crate::mutant::{Mutant, planted};
-use crate::producer::budget::ChargedProducers;
 use crate::records::invalid;
 use crate::{AppendError, LogConfig};
 
@@ -68,9 +66,11 @@ impl<E: Effects> Log<E> {
         let (header, interval) = (&batch.bytes()[..RecordBatch::HEADER_SIZE], config.index_interval_bytes);
         segment.append(batch, header, base, times, interval);
         state.log_end = segment.next_offset;
-        let LogState { producers, epochs, .. } = state;
-        let producers = Some(producers).filter(|_| !planted(Mutant::FollowsWithoutProducers));
-        state.epochs_dirty |= note_stored(batch, producers, epochs, now_ms);
+        if !planted(Mutant::FollowsWithoutProducers) {
+            let aborted = state.producers.record(batch, base, times, now_ms);
+            active.aborted.borrow_mut().add(aborted.filter(|_| !planted(Mutant::FollowsWithoutAborts)));
+        }
+        state.epochs_dirty |= state.epochs.note_batch(batch.leader_epoch(), base);
         Ok(())
     }
 }
@@ -81,20 +81,6 @@ fn behind_gap(batches: &[u8], log_end: Offset) -> Option<Vec<u8>> {
     first.verify_crc().ok()?;
     let rest = rest_of_gap(&first, log_end)?;
     Some([&rest, &batches[first.size()..]].concat())
-}
-
-/// Note what a batch that stands in the log says of producers, unless a snapshot has that, and of epochs; say whether
-/// their file has to say more.
-pub(crate) fn note_stored(
-    batch: &RecordBatch<'_>,
-    producers: Option<&mut ChargedProducers>,
-    epochs: &mut LeaderEpochCache,
-    now_ms: i64,
-) -> bool {
-    if let Some(producers) = producers {
-        producers.record(batch, batch.base_offset(), batch.max_timestamp(), now_ms);
-    }
-    epochs.note_batch(batch.leader_epoch(), batch.base_offset())
 }
 
 /// Check that `batches` are whole, undamaged, and go on at `log_end`. What else a leader takes is its own business: it may

@@ -3,6 +3,7 @@
 //! The parts of its life are in files of their own: `append`, `follower`, `read`, `replay` and `timestamps` here; above in
 //! `commit`, `recovery` and `upkeep`, which cuts it, too.
 
+mod aborted;
 pub(crate) mod append;
 pub(crate) mod compacted;
 pub(crate) mod cuts;

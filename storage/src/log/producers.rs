@@ -4,6 +4,7 @@ use model::{Offset, ProducerEpoch, ProducerId, Sequence};
 use runtime::Effects;
 
 use crate::log::Log;
+use crate::producer::state::ProducerEntry;
 
 /// A producer that a log remembers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,14 +32,22 @@ impl<E: Effects> Log<E> {
     /// The producers that the log remembers, in order of their ids, at most `max`.
     pub fn active_producers(&self, max: usize) -> Vec<ActiveProducer> {
         let known = self.state.borrow().producers.freeze();
-        let told = known.producers.iter().take(max).map(|(id, entry)| ActiveProducer {
-            id: *id,
-            epoch: entry.epoch,
-            last_sequence: entry.newest().last_sequence,
-            last_timestamp: entry.last_timestamp,
-            coordinator_epoch: entry.coordinator_epoch,
-            transaction_start: entry.current_txn_first_offset,
-        });
-        told.collect()
+        known.producers.iter().take(max).map(|(id, entry)| told(*id, entry)).collect()
+    }
+
+    /// What the log remembers of one.
+    pub fn active_producer(&self, id: ProducerId) -> Option<ActiveProducer> {
+        self.state.borrow().producers.entry(id).map(|entry| told(id, entry))
+    }
+}
+
+fn told(id: ProducerId, entry: &ProducerEntry) -> ActiveProducer {
+    ActiveProducer {
+        id,
+        epoch: entry.epoch,
+        last_sequence: entry.newest().last_sequence,
+        last_timestamp: entry.last_timestamp,
+        coordinator_epoch: entry.coordinator_epoch,
+        transaction_start: entry.current_txn_first_offset,
     }
 }

@@ -42,7 +42,10 @@ pub(crate) fn believed<'a>(bytes: &'a [u8], config: &LogConfig) -> Result<Vec<Ap
     for batch in model::batches(bytes) {
         let batch = batch.map_err(AppendError::Corrupt)?;
         check_counts(&batch)?;
-        check_size(batch.size(), config)?;
+        // No setting keeps a transaction from ending.
+        if !batch.is_control() {
+            check_size(batch.size(), config)?;
+        }
         batch.verify_crc().map_err(AppendError::Corrupt)?;
         let largest = Facts::of_header(batch.base_timestamp(), batch.max_timestamp()).largest;
         batches.push(Appendable { batch, largest });

@@ -10,8 +10,10 @@ use std::rc::Rc;
 use model::{Offset, ProducerId, RecordBatch};
 
 use crate::AppendError;
+use crate::mutant::{Mutant, planted};
 use crate::producer::state::{BatchMetadata, ProducerEntry, ProducerState};
-use crate::producer::transactions::Transactions;
+use crate::producer::transactions::{TransactionChange, Transactions};
+use crate::segment::txn_index::AbortedTxn;
 
 /// What a producer costs in memory, about.
 pub const PRODUCER_BYTES: usize = 192;
@@ -66,7 +68,9 @@ impl ChargedProducers {
         }
         self.charge();
         while self.is_over() && self.forget_silent(ProducerId::NONE) {}
-        self.transactions = Transactions::new(self.state.open_transactions());
+        self.transactions = Transactions::new(
+            self.state.open_transactions().filter(|_| !planted(Mutant::ForgetsOpenTransactions)),
+        );
     }
 
     /// See [`ProducerState::check`].
@@ -88,18 +92,28 @@ impl ChargedProducers {
         self.state.check_epoch(batch)
     }
 
-    /// See [`ProducerState::record`].
+    /// What is remembered of a producer.
+    pub(crate) fn entry(&self, producer: ProducerId) -> Option<&ProducerEntry> {
+        self.state.producers.get(producer)
+    }
+
+    /// See [`ProducerState::record`]; yield the transaction that the batch aborts.
     pub(crate) fn record(
         &mut self,
         batch: &RecordBatch<'_>,
         base_offset: Offset,
         timestamp: i64,
         now_ms: i64,
-    ) {
-        self.transactions.apply(self.state.record(batch, base_offset, timestamp, now_ms));
+    ) -> Option<AbortedTxn> {
+        let (change, producer_id) =
+            (self.state.record(batch, base_offset, timestamp, now_ms), batch.producer_id());
+        self.transactions.apply(change);
         if self.charge() && self.is_over() {
-            self.forget_silent(batch.producer_id());
+            self.forget_silent(producer_id);
         }
+        let TransactionChange::Ended { first, marker, commits: false } = change else { return None };
+        let last_stable_offset = self.transactions.first_open().unwrap_or(marker.plus(1));
+        Some(AbortedTxn { producer_id, first_offset: first, last_offset: marker, last_stable_offset })
     }
 
     /// See [`Transactions::replicated_to`].

@@ -2,12 +2,12 @@
 //! tell duplicates from new batches from gaps. The rules are those of Kafka's `ProducerStateManager`,
 //! `ProducerStateEntry` and `ProducerAppendInfo`.
 
-use model::{Offset, ProducerEpoch, ProducerId, RecordBatch, Sequence};
+use model::{EndMarker, Offset, ProducerEpoch, ProducerId, RecordBatch, Sequence};
 
 use crate::AppendError;
 use crate::mutant::{Mutant, planted};
 use crate::producer::table::ProducerTable;
-use crate::producer::transactions::{EndMarker, TransactionChange};
+use crate::producer::transactions::TransactionChange;
 
 /// Batches remembered per producer; a producer may have as many requests in flight.
 pub(crate) const BATCHES_MAX: usize = 5;
@@ -107,7 +107,7 @@ impl ProducerEntry {
         if incoming < current {
             return Err(AppendError::InvalidProducerEpoch { producer_id, incoming, current });
         }
-        let coordinator = EndMarker::of(batch).and_then(|marker| marker.coordinator_epoch);
+        let coordinator = EndMarker::of(batch).map(|marker| marker.coordinator_epoch);
         match coordinator {
             Some(incoming) if incoming < self.coordinator_epoch => {
                 let current = self.coordinator_epoch;
@@ -176,6 +176,9 @@ impl ProducerState {
             }
         }
         entry.check_epoch(batch)?;
+        if entry.current_txn_first_offset.is_some() && !(batch.is_transactional() && epoch == entry.epoch) {
+            return Err(AppendError::InTransaction { producer_id });
+        }
         let current = entry.newest().last_sequence;
         let in_order = if epoch == entry.epoch { is_next(current, first) } else { first.0 == 0 };
         if in_order {
@@ -214,10 +217,15 @@ impl ProducerState {
         entry.last_timestamp = timestamp;
         entry.last_append_ms = now_ms;
         if let Some(marker) = marker {
-            entry.coordinator_epoch = marker.coordinator_epoch.unwrap_or(entry.coordinator_epoch);
+            entry.coordinator_epoch = marker.coordinator_epoch.max(entry.coordinator_epoch);
+            let commits = marker.commits;
             let open = entry.current_txn_first_offset.take();
             let marker = base_offset.plus(i64::from(batch.last_offset_delta()));
-            return open.map_or(TransactionChange::None, |first| TransactionChange::Ended { first, marker });
+            return open.map_or(TransactionChange::None, |first| TransactionChange::Ended {
+                first,
+                marker,
+                commits,
+            });
         }
         entry.push(BatchMetadata {
             last_sequence: batch.last_sequence(),

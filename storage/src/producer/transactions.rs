@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Offset, RecordBatch};
+use model::Offset;
 
 /// Ended transactions that are told apart while their ends are not below the high watermark. Of more, some end with a later
 /// one, as far as readers are concerned.
@@ -19,6 +19,7 @@ pub(crate) enum TransactionChange {
     Ended {
         first: Offset,
         marker: Offset,
+        commits: bool,
     },
 }
 
@@ -43,7 +44,7 @@ impl Transactions {
             TransactionChange::Begun(first) => {
                 self.open.insert(first);
             }
-            TransactionChange::Ended { first, marker } => {
+            TransactionChange::Ended { first, marker, .. } => {
                 self.open.remove(&first);
                 self.note_ended(first, marker);
             }
@@ -65,30 +66,15 @@ impl Transactions {
         }
     }
 
+    /// The first offset of those that are open.
+    pub(crate) fn first_open(&self) -> Option<Offset> {
+        self.open.first().copied()
+    }
+
     /// The first offset of all of them.
     pub(crate) fn first_unstable(&self) -> Option<Offset> {
         let (open, ended) = (self.open.first(), self.ended.keys().next());
         open.into_iter().chain(ended).min().copied()
-    }
-}
-
-/// What a control batch says that ends a transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct EndMarker {
-    /// Of the coordinator that wrote it; `None` if that cannot be read.
-    pub(crate) coordinator_epoch: Option<i32>,
-}
-
-impl EndMarker {
-    /// The marker in a producer's control batch; `None` if compaction has removed it, with all of its transaction.
-    pub(crate) fn of(batch: &RecordBatch<'_>) -> Option<Self> {
-        let is_marker = batch.is_control() && batch.producer_id().is_some() && batch.record_count() > 0;
-        is_marker.then(|| {
-            let record = batch.iter().next().and_then(Result::ok);
-            // A version (2) comes first.
-            let epoch = record.and_then(|record| record.value?.get(2..6)?.try_into().ok());
-            Self { coordinator_epoch: epoch.map(i32::from_be_bytes) }
-        })
     }
 }
 
@@ -97,7 +83,7 @@ mod tests {
     use super::*;
 
     fn ended(first: i64, marker: i64) -> TransactionChange {
-        TransactionChange::Ended { first: Offset(first), marker: Offset(marker) }
+        TransactionChange::Ended { first: Offset(first), marker: Offset(marker), commits: true }
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::dir::Checkpoint;
 use crate::dir::checkpoint::{LEADER_EPOCH_FILE, parse_epochs};
 use crate::dir::files::remove_snapshot;
 use crate::log::compacted::is_marked;
-use crate::log::follower::note_stored;
+
 use crate::log::leader_epoch_cache::LeaderEpochCache;
 use crate::log::unsynced::UNSYNCED_FILE;
 use crate::log::{Log, LogState, ToSeal};
@@ -33,7 +33,9 @@ use crate::segment::offset_index::OffsetIndex;
 use crate::segment::scan::{Scan, ScanEnd};
 use crate::segment::tail::to_u64;
 use crate::segment::time_index::{TimeIndex, TimesClaim};
-use crate::segment::{FileOf, Indexes, LogSegment, Stage, file_name, page_down, page_up, parse_file_name};
+use crate::segment::{
+    FileOf, Indexes, LogSegment, Stage, file_name, page_down, page_up, parse_file_name, txn_index,
+};
 use crate::shard::StorageShard;
 use crate::{CommitMode, LogConfig, StorageError};
 
@@ -243,8 +245,11 @@ impl<E: Effects> Recovery<'_, E> {
             .batches(from, expected, |batch| {
                 let mut state = segment.state.borrow_mut();
                 state.note_batch(batch, batch.base_offset(), batch.max_timestamp(), interval);
-                let producers = (batch.base_offset() >= snapshot).then_some(&mut *producers);
-                *epochs_dirty |= note_stored(batch, producers, epochs, now_ms);
+                if batch.base_offset() >= snapshot {
+                    let aborted = producers.record(batch, batch.base_offset(), batch.max_timestamp(), now_ms);
+                    segment.aborted.borrow_mut().add(aborted.filter(|_| !planted(Mutant::RecoversNoAborts)));
+                }
+                *epochs_dirty |= epochs.note_batch(batch.leader_epoch(), batch.base_offset());
             })
             .await?;
         let problem = self.damage_at_end(&segment, file, &scan, &end).await?;
@@ -522,6 +527,12 @@ impl<E: Effects> Recovery<'_, E> {
             last.state.borrow_mut().next_offset.0 -= 1;
         }
         let log_end = last.next_offset();
+        let indexed = with_ending(entries, txn_index::ENDING);
+        for segment in segments.iter().filter(|segment| indexed.binary_search(&segment.base).is_ok()) {
+            // Behind the snapshot the scan has found them; the file may have others there, which are gone.
+            let mut aborted = segment.aborted.borrow_mut();
+            (aborted.unread_below, aborted.is_dirty) = (Some(self.snapshot), !segment.is_sealed());
+        }
         let mut state = LogState::new(last, log_end, self.producers);
         state.segments = segments.into();
         let log_start = shard.dir.checkpoint(Checkpoint::LogStart, self.tp).unwrap_or(first);

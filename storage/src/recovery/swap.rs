@@ -40,7 +40,7 @@ pub(crate) async fn take_place<E: Effects>(
     for &old in replaced {
         for ending in ENDINGS {
             // The producers as of the start of the segment are the same.
-            if old == base && !["log", "txnindex"].contains(&ending) {
+            if old == base && ending != "log" {
                 continue;
             }
             let path = dir.join(file_name(old, ending));
@@ -50,7 +50,7 @@ pub(crate) async fn take_place<E: Effects>(
             }
         }
     }
-    for ending in ["index", "timeindex", "log"] {
+    for ending in ["index", "timeindex", "txnindex", "log"] {
         let path = dir.join(file_name(base, &format!("{ending}.{SWAP}")));
         rename_if_there(disk, &path, &dir.join(file_name(base, ending))).await?;
     }

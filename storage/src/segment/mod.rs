@@ -11,6 +11,7 @@ pub(crate) mod scan;
 pub(crate) mod sealed_files;
 pub(crate) mod tail;
 pub(crate) mod time_index;
+pub(crate) mod txn_index;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -27,6 +28,7 @@ use crate::segment::offset_index::OffsetIndex;
 use crate::segment::read_cache::Runs;
 use crate::segment::tail::{BatchMark, Tail, to_u64};
 use crate::segment::time_index::{TimeIndex, TimesClaim};
+use crate::segment::txn_index::TxnIndex;
 
 /// The file type of a set of effects.
 pub(crate) type FileOf<E> = <<E as Effects>::Disk as Disk>::File;
@@ -96,6 +98,7 @@ pub(crate) struct LogSegment<E: Effects> {
     pub(crate) buffered: RefCell<Option<FileOf<E>>>,
     /// What reads found in the file.
     pub(crate) runs: RefCell<Runs>,
+    pub(crate) aborted: RefCell<TxnIndex>,
 }
 
 /// What changes in a segment.
@@ -192,6 +195,7 @@ impl<E: Effects> LogSegment<E> {
             reader: RefCell::new(None),
             buffered: RefCell::new(None),
             runs: RefCell::default(),
+            aborted: RefCell::default(),
         }
     }
 
@@ -286,6 +290,7 @@ impl<E: Effects> LogSegment<E> {
         if self.naming.get() != Naming::Awaited {
             self.close_files();
             self.state.borrow_mut().indexes = None;
+            self.aborted.borrow_mut().release();
         }
     }
 
@@ -315,6 +320,7 @@ impl<E: Effects> LogSegment<E> {
         state.size + to_u64(size) > config.segment_bytes
             || state.is_old(config, max_timestamp, now_ms)
             || index_full
+            || self.aborted.borrow().entries.len() >= txn_index::ENTRIES_MAX
             || i32::try_from(last_offset.0 - self.base.0).is_err()
     }
 }

@@ -150,6 +150,7 @@ impl<E: Effects> Log<E> {
             self.written_soon_to(end).await?;
             self.sync_buffered().await?;
             self.write_epochs().await?;
+            self.write_aborted(&segment).await?;
             self.seal(&segment, &producers).await?;
             self.state.borrow_mut().to_seal.pop_front();
             self.move_recovery_point(end, end);
@@ -220,6 +221,7 @@ impl<E: Effects> Log<E> {
         }
         self.sync_buffered().await?;
         self.write_index_entries(&active, counts).await?;
+        self.write_aborted(&active).await?;
         // Last of the files: it makes the names of all of them durable.
         self.write_snapshot(target, &producers).await?;
         self.move_recovery_point(target, target);

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use model::Offset;
+use model::{EndMarker, Offset};
 use runtime::buffer::AppendChunk;
 use runtime::{Clock, Disk, Effects, File, WriteMode};
 
@@ -31,7 +31,7 @@ use crate::recovery::opening::list;
 use crate::recovery::swap::{CLEANED, SWAP, take_place};
 use crate::segment::naming::Naming;
 use crate::segment::tail::to_u64;
-use crate::segment::{FileOf, LogSegment, PAGE, Stage, file_name, parse_file_name};
+use crate::segment::{FileOf, LogSegment, PAGE, Stage, file_name, parse_file_name, txn_index};
 use crate::shard::StorageShard;
 
 /// A segment that is being written beside those whose place it is to take.
@@ -43,6 +43,8 @@ pub(crate) struct Replacement<E: Effects> {
     written: u64,
     /// What does not fill a page yet.
     rest: Vec<u8>,
+    /// Where markers stand that abort.
+    aborts: Vec<Offset>,
 }
 
 impl<E: Effects> Replacement<E> {
@@ -58,6 +60,8 @@ impl<E: Effects> Replacement<E> {
             let mut state = self.segment.state.borrow_mut();
             for batch in model::batches(&batches).map_while(Result::ok) {
                 state.note_batch(&batch, batch.base_offset(), batch.max_timestamp(), interval);
+                self.aborts
+                    .extend(EndMarker::of(&batch).filter(|it| !it.commits).map(|_| batch.last_offset()));
             }
         }
         self.rest.extend_from_slice(&batches);
@@ -120,7 +124,7 @@ impl<E: Effects> Log<E> {
         let path = self.dir.join(file_name(base, &format!("log.{CLEANED}")));
         let file = self.shard.open_to_write(&path).await?;
         let segment = LogSegment::new(Rc::clone(&self.dir), base, 0);
-        Ok(Replacement { segment, file, path, written: 0, rest: Vec::new() })
+        Ok(Replacement { segment, file, path, written: 0, rest: Vec::new(), aborts: Vec::new() })
     }
 
     /// Remove what was written of a segment that does not take its place: it may be large, and the disk full.
@@ -164,6 +168,7 @@ impl<E: Effects> Log<E> {
         let Some(at) = self.find_run(old).filter(|_| is_wanted) else { return Ok(false) };
         self.allow_gaps().await?;
         self.shard.dir.write_checkpoints(&self.shard.effects).await?;
+        self.carry_aborted(old, &replacement).await?;
         let path = replacement.path.clone();
         let created_ms = last.state.borrow().created_ms;
         let fresh = replacement.into_sealed(end, created_ms);
@@ -209,6 +214,32 @@ impl<E: Effects> Log<E> {
         let here = state.segments.iter().skip(at).take(old.len());
         let is_same = |(a, b): (&Rc<LogSegment<E>>, &Rc<LogSegment<E>>)| Rc::ptr_eq(a, b) && a.is_sealed();
         (here.len() == old.len() && here.zip(old).all(is_same)).then_some(at)
+    }
+
+    /// Give a new segment the aborted transactions whose markers it has. Told of one without its marker, a consumer would leave out all that
+    /// its producer has committed since.
+    async fn carry_aborted(
+        self: &Rc<Self>,
+        old: &[Rc<LogSegment<E>>],
+        new: &Replacement<E>,
+    ) -> Result<(), StorageError> {
+        let path = new.segment.path(&format!("{}.{SWAP}", txn_index::ENDING));
+        if old.iter().all(|segment| segment.aborted.borrow().is_empty()) {
+            // Of a try that was given up.
+            return self.shard.remove_if_there(&path).await;
+        }
+        let mut entries = Vec::new();
+        for segment in old {
+            entries.extend(
+                self.aborted_in(segment)
+                    .await?
+                    .into_iter()
+                    .filter(|it| new.aborts.binary_search(&it.last_offset).is_ok()),
+            );
+        }
+        self.shard.write_whole(&path, txn_index::encode(&entries)).await?;
+        new.segment.aborted.borrow_mut().entries = entries;
+        Ok(())
     }
 
     async fn write_swap_indexes(&self, segment: &LogSegment<E>) -> Result<(), StorageError> {

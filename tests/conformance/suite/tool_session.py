@@ -85,7 +85,7 @@ class Session:
         self.step("metadata-quorum describe --status", r'(?<=:) +-?\d+$|:909\d|"directoryId": [^,]*, ')
         self.step("metadata-quorum describe --replication", r"(?<=^\d)\s.*")
         # Those that only one of them has, or can turn off.
-        self.step("features describe", r"Epoch: \d+|^Feature: (group|share|streams|millrace|eligible|kraft|transaction).*")
+        self.step("features describe", r"Epoch: \d+|^Feature: (group|share|streams|millrace|eligible|kraft).*")
         self.step("features upgrade --metadata 4.4 --dry-run")
         self.step("features upgrade --feature nothing=1", r"(?<=to 1\.).*")
         self.step("cluster cluster-id")

@@ -3,6 +3,7 @@
 use model::NodeId;
 use net::protocol::ErrorCode;
 use runtime::Effects;
+use storage::AbortedTxn;
 
 use crate::api::fetch::read::Part;
 use crate::api::fetch::session::Trouble;
@@ -38,6 +39,8 @@ pub(super) struct Fetched<E: Effects> {
     pub(super) starved: bool,
     pub(super) source: Option<RecordSource>,
     pub(super) parts: Vec<Part<E>>,
+    /// The transactions among the records that the client has to leave out.
+    pub(super) aborted: Vec<AbortedTxn>,
     pub(super) bytes: usize,
     /// What counts for `min_bytes`: where there is more than could be read at once, all that is asked for.
     pub(super) counted: usize,
@@ -59,6 +62,7 @@ impl<E: Effects> Fetched<E> {
             starved: false,
             source: None,
             parts: Vec::new(),
+            aborted: Vec::new(),
             bytes: 0,
             counted: 0,
         }
@@ -67,6 +71,7 @@ impl<E: Effects> Fetched<E> {
     /// Leave the records for the next request.
     pub(super) fn leave(&mut self) {
         self.parts.clear();
+        self.aborted.clear();
         (self.bytes, self.counted) = (0, 0);
     }
 

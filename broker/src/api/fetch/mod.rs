@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{NodeId, PartitionId};
+use net::protocol::fetch::AbortedTransaction;
 use net::protocol::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData,
@@ -241,8 +242,15 @@ fn respond<E: Effects>(
             });
         }
         let hints = context.api_version >= VERSION_HINTS;
+        let mut aborted: Vec<_> = answer
+            .aborted
+            .iter()
+            .map(|it| AbortedTransaction { producer_id: it.producer_id.0, first_offset: it.first_offset.0 })
+            .collect();
+        // Not every client sorts them.
+        aborted.sort_by_key(|it| it.first_offset);
         let mut data = partition_data(wish.partition, answer, hints, &mut external);
-        data.aborted_transactions = committed_only.then(Vec::new);
+        data.aborted_transactions = committed_only.then_some(aborted);
         if context.api_version >= VERSION_ENDPOINTS && data.current_leader.leader_id >= 0 {
             leaders.insert(NodeId(data.current_leader.leader_id));
         }

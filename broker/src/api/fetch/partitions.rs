@@ -3,9 +3,10 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
+use model::Offset;
 use net::protocol::ErrorCode;
 use runtime::{Clock, Effects};
-use storage::{Log, ReadLimits};
+use storage::{AbortedTxn, Log, ReadError, ReadLimits};
 
 use crate::api::errors::{partition_error_code, read_error_code};
 use crate::api::fetch::fetched::{Fetched, Limits};
@@ -15,6 +16,7 @@ use crate::api::fetch::read::{Found, read_charged};
 use crate::api::response_records::RecordSource;
 use crate::api::services::ShardServices;
 use crate::mutant::{Mutant, planted};
+use crate::replicas::Partition;
 
 /// Read one after the other until one has given something, which may be larger than the limits; the rest together,
 /// as many at once as the limits allow, so that partitions on disk do not wait for each other.
@@ -110,11 +112,19 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     }
     // A consumer whose limits are spent still learns about the offsets.
     let max_bytes = item.max_bytes.min(bytes_left);
-    let limits = ReadLimits { max_bytes, min_one: first, up_to };
     let patience = if first { patience } else { Patience::None };
-    match read_charged(shard, log, item.fetch_offset, limits, log.reads_ranges(), patience).await {
-        Ok(Found { parts, bytes, more, starved }) => {
-            answer.bytes = bytes;
+    let read = async |up_to| {
+        let limits = ReadLimits { max_bytes, min_one: first, up_to };
+        read_charged(shard, log, item.fetch_offset, limits, log.reads_ranges(), patience).await
+    };
+    let found = if limits.committed_only && !planted(Mutant::TellsNoAborts) {
+        Box::pin(with_aborted(log, item.fetch_offset, up_to, read)).await
+    } else {
+        read(up_to).await.map(|found| (found, Vec::new()))
+    };
+    match found {
+        Ok((Found { parts, bytes, more, starved }, aborted)) => {
+            (answer.bytes, answer.aborted) = (bytes, aborted);
             answer.counted = if more { bytes.max(item.max_bytes) } else { bytes };
             // Behind something that was read, what there is no memory for waits for the next request.
             answer.starved = starved && first;
@@ -126,17 +136,46 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
                 memory: shard.fetch_memory.watch(),
             });
         }
-        Err(error) => {
-            let log_start = answer.log_start;
-            answer = Fetched::failed(item.slot, read_error_code(&error));
-            if answer.error == ErrorCode::OffsetOutOfRange {
-                answer.log_start = log_start;
-            } else if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
-                tracing::warn!(partition = %partition.name, offset = %item.fetch_offset, %error, left_out, "fetch failed");
-            }
-        }
+        Err(error) => return unreadable(shard, &partition, item, &error),
     }
     answer
+}
+
+fn unreadable<E: Effects>(
+    shard: &ShardServices<E>,
+    partition: &Partition<E>,
+    item: &Item,
+    error: &ReadError,
+) -> Fetched<E> {
+    partition.note_failed_read(error);
+    let mut answer = Fetched::failed(item.slot, read_error_code(error));
+    if answer.error == ErrorCode::OffsetOutOfRange {
+        answer.log_start = partition.log.log_start_offset().0;
+    } else if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
+        tracing::warn!(partition = %partition.name, offset = %item.fetch_offset, %error, left_out, "fetch failed");
+    }
+    answer
+}
+
+/// Have `read` go as far as the aborted transactions are known, and yield them with what it finds.
+async fn with_aborted<E: Effects>(
+    log: &Rc<Log<E>>,
+    from: Offset,
+    stable: Offset,
+    read: impl AsyncFn(Offset) -> Result<Found<E>, ReadError>,
+) -> Result<(Found<E>, Vec<AbortedTxn>), ReadError> {
+    loop {
+        let (aborted, up_to) = log.aborted_transactions(from, stable).await?;
+        let mut found = read(up_to).await?;
+        found.more |= up_to < stable;
+        if found.bytes == 0 || aborted.is_empty() {
+            return Ok((found, Vec::new()));
+        }
+        // Had the cleaner removed a marker meanwhile, the client would take its producer's next transaction for the aborted one.
+        if log.aborted_transactions(from, stable).await?.0.starts_with(&aborted) {
+            return Ok((found, aborted));
+        }
+    }
 }
 
 /// The last epoch that the log shares with the client's, and where it ended, if the client has records behind that.

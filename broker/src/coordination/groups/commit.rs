@@ -8,10 +8,10 @@ use super::api::{
     CommitRequest, CommitResponse, CommitTopicResult, FetchOffsetsRequest, FetchOffsetsResponse, FetchTopic,
     FetchedOffset, FetchedTopic, GroupError, OffsetDeleteRequest, OffsetDeleteResponse, Response,
 };
-use super::completion::Change;
+use super::completion::{Change, Completion};
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
-use super::offset_store::{CommittedOffset, OFFSET_BYTES, OffsetStore};
+use super::offset_store::{CommittedOffset, OFFSET_BYTES, OffsetStore, Pending};
 use super::records;
 use crate::coordination::runner::{AppendToken, RequestToken};
 use crate::mutant::{Mutant, planted};
@@ -62,14 +62,27 @@ impl GroupCoordinator {
                     &committed,
                 ));
                 let key = (request.group_id.as_str(), topic.name.as_str(), commit.partition);
-                self.offsets.stage(key, append, Some(committed));
+                match request.transaction {
+                    Some((producer, verified)) => self.offsets.add_pending(
+                        key,
+                        Pending { producer: producer.id, ticket: verified.ticket, append, committed },
+                    ),
+                    None => self.offsets.stage(key, append, Some(committed)),
+                }
                 changed.push((topic.name.clone(), commit.partition));
             }
             topics.push(CommitTopicResult { name: topic.name, topic_id: topic.topic_id, partitions });
         }
         let response = Response::Commit(CommitResponse { topics });
         let change = Change::Offsets { group: request.group_id, changed };
-        self.context.append_then_reply(log, change, token, response);
+        match request.transaction.filter(|_| !log.is_empty()) {
+            Some(transaction) => self.context.append_pending(
+                log,
+                transaction,
+                Completion { reply: Some((token, response)), change },
+            ),
+            None => self.context.append_then_reply(log, change, token, response),
+        }
     }
 
     /// A consumer asks where to go on. One that wants stable offsets waits for commits that are under way.
@@ -145,10 +158,10 @@ fn validate_commit(group: Option<&ClassicGroup>, request: &CommitRequest) -> Res
         if request.generation_id != group.generation {
             return Err(GroupError::IllegalGeneration);
         }
-    } else if !is_empty {
+    } else if !is_empty && request.transaction.is_none() {
         return Err(GroupError::UnknownMemberId);
     }
-    if group.state == State::CompletingRebalance {
+    if group.state == State::CompletingRebalance && request.transaction.is_none() {
         // The member knows the generation but not its assignment: it must not commit for partitions it may lose.
         return Err(GroupError::RebalanceInProgress);
     }
@@ -156,11 +169,18 @@ fn validate_commit(group: Option<&ClassicGroup>, request: &CommitRequest) -> Res
 }
 
 fn fetched(offsets: &OffsetStore, request: FetchOffsetsRequest) -> FetchOffsetsResponse {
-    let found = |partition, committed: Option<&CommittedOffset>| FetchedOffset {
-        partition,
-        offset: committed.map_or(-1, |committed| committed.offset),
-        leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch),
-        metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
+    let found = |topic: &str, partition, committed: Option<&CommittedOffset>| {
+        let is_unstable = request.require_stable
+            && offsets.has_pending(&request.group_id, topic, partition)
+            && !planted(Mutant::TellsUnstableOffsets);
+        let committed = committed.filter(|_| !is_unstable);
+        FetchedOffset {
+            partition,
+            offset: committed.map_or(-1, |committed| committed.offset),
+            leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch),
+            metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
+            is_unstable,
+        }
     };
     let group = &request.group_id;
     let topics = if let Some(asked) = request.topics {
@@ -169,7 +189,11 @@ fn fetched(offsets: &OffsetStore, request: FetchOffsetsRequest) -> FetchOffsetsR
                 .partitions
                 .iter()
                 .map(|&partition| {
-                    found(partition, offsets.durable(group, (&asked.name, asked.topic_id), partition))
+                    found(
+                        &asked.name,
+                        partition,
+                        offsets.durable(group, (&asked.name, asked.topic_id), partition),
+                    )
                 })
                 .collect(),
             name: asked.name,
@@ -184,7 +208,7 @@ fn fetched(offsets: &OffsetStore, request: FetchOffsetsRequest) -> FetchOffsetsR
                 topic_id: committed.topic_id,
                 partitions: Vec::new(),
             });
-            entry.partitions.push(found(partition, Some(committed)));
+            entry.partitions.push(found(topic, partition, Some(committed)));
         }
         all.into_values().collect()
     };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::{EndMarker, ProducerId, Ticket};
 use net::protocol::DecodeError;
 
 use super::api::{Action, FetchOffsetsRequest, GroupError, GroupNotice, Input, Request, Response};
@@ -9,7 +10,7 @@ use super::completion::{Change, Completion};
 use super::config::GroupConfig;
 use super::group::{ClassicGroup, State};
 use super::offset_cursor::OffsetCursor;
-use super::offset_store::OffsetStore;
+use super::offset_store::{OffsetStore, Pending};
 use super::records::{self, Replayed};
 use super::removed_topics::RemovedTopicsPass;
 use super::step_context::StepContext;
@@ -17,6 +18,8 @@ use super::timers::TimerKey;
 use crate::coordination::runner::{
     AppendToken, CoordinatorMachine, LogRecord, Now, Refusal, RequestToken, WriteError,
 };
+use crate::metadata::GROUP_TOPIC;
+use crate::mutant::{Mutant, planted};
 
 /// The groups whose ids hash to one partition, and their committed offsets.
 #[derive(Debug)]
@@ -32,7 +35,7 @@ pub struct GroupCoordinator {
 }
 
 impl CoordinatorMachine for GroupCoordinator {
-    const TOPIC: &'static str = "__consumer_offsets";
+    const TOPIC: &'static str = GROUP_TOPIC;
     const COORDINATES: &'static str = "groups";
 
     type Config = GroupConfig;
@@ -69,12 +72,38 @@ impl CoordinatorMachine for GroupCoordinator {
         Ok(())
     }
 
+    fn replay_pending(
+        &mut self,
+        producer: ProducerId,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), DecodeError> {
+        if let Replayed::Offset { group, topic, partition, offset: Some(committed) } =
+            records::decode(key, value)?
+            && !planted(Mutant::ReplaysNoPendingOffsets)
+        {
+            if !self.groups.contains_key(&group) {
+                self.insert_group(ClassicGroup::new(&group, None));
+            }
+            let pending = Pending { producer, ticket: Ticket::FIRST, append: AppendToken(0), committed };
+            self.offsets.add_pending((&group, &topic, partition), pending);
+        }
+        Ok(())
+    }
+
+    fn replay_marker(&mut self, marker: EndMarker) {
+        self.offsets.end_transaction(marker, None);
+    }
+
     fn step(&mut self, input: Input, now: Now) -> Vec<Action> {
         self.context.now = now;
         match input {
             Input::Request { token, request } => self.on_request(token, request),
             Input::Tick => self.on_tick(),
             Input::Appended { token, result } => self.on_appended(token, result),
+            Input::Notice(GroupNotice::Marked(marker, ticket)) => {
+                self.offsets.end_transaction(marker, ticket)
+            }
             Input::Notice(notice) => self.topics_removed(notice),
             Input::LoadDone => self.on_load_done(),
             Input::Resign => self.on_resign(),

@@ -34,14 +34,14 @@ impl GroupMemory {
 
     /// Whether what members take may grow from `before` bytes to `after`. What lasts leaves them a part: offsets that nobody
     /// uses stay for days, and a consumer that is refused ends.
-    pub(super) fn has_room(&self, before: usize, after: usize) -> bool {
+    pub(crate) fn has_room(&self, before: usize, after: usize) -> bool {
         let lasting = self.0.lasting.get();
         let used = self.used_bytes() - lasting + lasting.min(self.lasting_max());
         self.tell(after <= before || used.saturating_add(after - before) <= self.0.bytes_max)
     }
 
     /// Whether there is room for another group or offset of so many bytes.
-    pub(super) fn has_lasting_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_lasting_room(&self, bytes: usize) -> bool {
         let fits = |used: usize, bytes_max| used.saturating_add(bytes) <= bytes_max;
         self.tell(fits(self.0.lasting.get(), self.lasting_max()) && fits(self.used_bytes(), self.0.bytes_max))
     }
@@ -84,7 +84,7 @@ impl Eq for GroupMemory {}
 
 /// What one thing takes, given back when it is dropped. Counts for nobody until it is [told](MemoryShare::count_for) for whom.
 #[derive(Debug, Default)]
-pub(super) struct MemoryShare {
+pub(crate) struct MemoryShare {
     of: Option<GroupMemory>,
     bytes: usize,
     /// It stays when members go.
@@ -93,12 +93,12 @@ pub(super) struct MemoryShare {
 
 impl MemoryShare {
     /// For what stays when members go.
-    pub(super) fn lasting() -> Self {
+    pub(crate) fn lasting() -> Self {
         Self { of: None, bytes: 0, is_lasting: true }
     }
 
     /// Count for `memory` from now on.
-    pub(super) fn count_for(&mut self, memory: &GroupMemory) {
+    pub(crate) fn count_for(&mut self, memory: &GroupMemory) {
         let bytes = self.bytes;
         self.set(0);
         self.of = Some(memory.clone());
@@ -106,7 +106,7 @@ impl MemoryShare {
     }
 
     /// Note that it takes so much now.
-    pub(super) fn set(&mut self, bytes: usize) {
+    pub(crate) fn set(&mut self, bytes: usize) {
         if let Some(GroupMemory(shared)) = &self.of {
             shared.used.set(shared.used.get() - self.bytes + bytes);
             if self.is_lasting {
@@ -117,7 +117,7 @@ impl MemoryShare {
     }
 
     /// What it takes.
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 }

@@ -43,4 +43,5 @@ pub use api::{
 pub use config::GroupConfig;
 pub use group_coordinator::GroupCoordinator;
 pub use group_memory::GroupMemory;
+pub(crate) use group_memory::MemoryShare;
 pub use partitioner::partition_for_group;

@@ -1,12 +1,13 @@
 //! Committed offsets of all groups of a coordinator, with the changes that are not durable yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use model::Uuid;
+use model::{EndMarker, ProducerId, Ticket, Uuid};
 
 use super::group_memory::{GroupMemory, MemoryShare};
 use crate::coordination::runner::AppendToken;
+use crate::mutant::{Mutant, planted};
 
 /// An offset that a group committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,24 +31,51 @@ impl CommittedOffset {
     }
 }
 
+/// An offset that counts if its transaction is committed, unless a later record of the log counts by then: compaction keeps that one.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) producer: ProducerId,
+    pub(super) ticket: Ticket,
+    pub(super) append: AppendToken,
+    pub(super) committed: CommittedOffset,
+}
+
 /// The offset of one partition: the durable one, and those that follow as their records become durable.
 #[derive(Debug, Default)]
 struct Slot {
     durable: Option<CommittedOffset>,
     /// In append order; `None` is a deletion.
     staged: VecDeque<(AppendToken, Option<CommittedOffset>)>,
+    /// In append order, all behind the durable one.
+    pending: Vec<Pending>,
 }
 
 impl Slot {
-    /// What holds when everything staged becomes durable.
+    /// What holds when everything staged becomes durable, and all transactions are committed.
     fn latest(&self) -> Option<&CommittedOffset> {
+        if let Some(last) = self
+            .pending
+            .last()
+            .filter(|last| self.staged.back().is_none_or(|(staged, _)| *staged < last.append))
+        {
+            return Some(&last.committed);
+        }
         self.staged.back().map_or(self.durable.as_ref(), |(_, value)| value.as_ref())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.durable.is_none() && self.staged.is_empty() && self.pending.is_empty()
     }
 
     /// About what it takes in memory.
     fn bytes(&self) -> usize {
         let staged = self.staged.iter().filter_map(|(_, value)| value.as_ref());
-        self.durable.iter().chain(staged).map(|value| OFFSET_BYTES + value.metadata.len()).sum()
+        self.durable
+            .iter()
+            .chain(staged)
+            .chain(self.pending.iter().map(|it| &it.committed))
+            .map(|value| OFFSET_BYTES + value.metadata.len())
+            .sum()
     }
 }
 
@@ -60,13 +88,16 @@ type Topics = BTreeMap<String, Partitions>;
 #[derive(Debug)]
 pub(super) struct OffsetStore {
     groups: BTreeMap<String, Topics>,
+    /// Where each producer may have something pending.
+    open: BTreeMap<ProducerId, BTreeSet<(String, String, i32)>>,
     memory: MemoryShare,
 }
 
 impl OffsetStore {
     /// No offsets yet; what they take counts for `memory`.
     pub(super) fn new(memory: &GroupMemory) -> Self {
-        let mut store = Self { groups: BTreeMap::new(), memory: MemoryShare::lasting() };
+        let mut store =
+            Self { groups: BTreeMap::new(), open: BTreeMap::new(), memory: MemoryShare::lasting() };
         store.memory.count_for(memory);
         store
     }
@@ -79,7 +110,44 @@ impl OffsetStore {
         partition: i32,
         value: Option<CommittedOffset>,
     ) {
-        self.change((group, topic, partition), |slot| slot.durable = value);
+        self.change((group, topic, partition), |slot| (slot.durable, slot.pending) = (value, Vec::new()));
+    }
+
+    /// Note an offset of a transaction.
+    pub(super) fn add_pending(&mut self, key: (&str, &str, i32), pending: Pending) {
+        self.open.entry(pending.producer).or_default().insert((key.0.to_owned(), key.1.to_owned(), key.2));
+        self.change(key, |slot| slot.pending.push(pending));
+    }
+
+    /// Have the offsets count, or go, that a producer has written before `ticket`.
+    pub(super) fn end_transaction(&mut self, marker: EndMarker, ticket: Option<Ticket>) {
+        let (producer, commits) =
+            (marker.producer.id, marker.commits || planted(Mutant::KeepsAbortedOffsets));
+        let ends = |it: &Pending| it.producer == producer && ticket.is_none_or(|ticket| it.ticket < ticket);
+        for key in self.open.remove(&producer).unwrap_or_default() {
+            let mut has_later = false;
+            self.change((&key.0, &key.1, key.2), |slot| {
+                let last = slot.pending.iter().rposition(ends).filter(|_| commits);
+                if let Some(last) = last.and_then(|last| slot.pending.drain(..=last).next_back()) {
+                    slot.staged.retain(|(staged, _)| *staged > last.append);
+                    slot.durable = Some(last.committed);
+                }
+                slot.pending.retain(|it| !ends(it));
+                has_later = slot.pending.iter().any(|it| it.producer == producer);
+            });
+            if has_later {
+                self.open.entry(producer).or_default().insert(key);
+            }
+        }
+    }
+
+    /// Whether an open transaction may change an offset.
+    pub(super) fn has_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
+        self.slot(group, topic, partition).is_some_and(|slot| !slot.pending.is_empty())
+    }
+
+    fn slot(&self, group: &str, topic: &str, partition: i32) -> Option<&Slot> {
+        self.groups.get(group)?.get(topic)?.get(&partition)
     }
 
     /// Note a change whose record is being written.
@@ -105,8 +173,14 @@ impl OffsetStore {
                     && durable
                 {
                     slot.durable = value;
+                    slot.pending.retain(|it| it.append > token);
                 }
             }
+            // One takes the place of those before it in its transaction.
+            let own = slot.pending.iter().find(|it| it.append == token).map(|it| it.producer);
+            slot.pending.retain(|it| {
+                if durable { Some(it.producer) != own || it.append >= token } else { it.append != token }
+            });
         });
     }
 
@@ -117,7 +191,7 @@ impl OffsetStore {
         (topic, topic_id): (&str, Uuid),
         partition: i32,
     ) -> Option<&CommittedOffset> {
-        let durable = self.groups.get(group)?.get(topic)?.get(&partition)?.durable.as_ref()?;
+        let durable = self.slot(group, topic, partition)?.durable.as_ref()?;
         durable.is_in(topic_id).then_some(durable)
     }
 
@@ -158,8 +232,7 @@ impl OffsetStore {
 
     /// Whether an offset holds once everything staged is durable.
     pub(super) fn has_latest(&self, group: &str, topic: &str, partition: i32) -> bool {
-        let slot = || self.groups.get(group)?.get(topic)?.get(&partition);
-        slot().is_some_and(|slot| slot.latest().is_some())
+        self.slot(group, topic, partition).is_some_and(|slot| slot.latest().is_some())
     }
 
     /// The last append that a group's offsets wait for.
@@ -178,7 +251,7 @@ impl OffsetStore {
     pub(super) fn check_invariants(&self) {
         let topics = self.groups.values().flatten();
         let bytes = topics.map(|(topic, slots)| {
-            assert!(slots.values().all(|slot| slot.durable.is_some() || !slot.staged.is_empty()), "{topic}");
+            assert!(slots.values().all(|slot| !slot.is_empty()), "{topic}");
             TOPIC_BYTES + topic.len() + slots.values().map(Slot::bytes).sum::<usize>()
         });
         assert_eq!(bytes.sum::<usize>(), self.memory.bytes());
@@ -205,7 +278,7 @@ impl OffsetStore {
         bytes -= slot.bytes();
         change(slot);
         bytes += slot.bytes();
-        if slot.durable.is_none() && slot.staged.is_empty() {
+        if slot.is_empty() {
             slots.remove(&partition);
         }
         if slots.is_empty() {

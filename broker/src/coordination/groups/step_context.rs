@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use model::Producer;
+
 use super::api::{Action, GroupError, JoinResponse, Response};
 use super::completion::{Change, Completion};
 use super::config::GroupConfig;
 use super::timers::{TimerKey, Timers};
 use crate::coordination::runner::{AppendToken, LogRecord, Now, RequestToken};
 use crate::mutant::{Mutant, planted};
+use crate::replicas::Verified;
 
 /// The settings, the time of the running step, and what it has decided so far.
 #[derive(Debug)]
@@ -71,11 +74,26 @@ impl StepContext {
         completion: Completion,
     ) -> AppendToken {
         debug_assert!(!records.is_empty(), "an append has records");
-        let token = self.next_append();
-        self.appended += 1;
-        self.under_way.insert(token, completion);
+        let token = self.note_append(completion);
         self.actions.push(Action::Append { token, records, continues });
         token
+    }
+
+    /// Append records of a transaction, and note what follows.
+    pub(super) fn append_pending(
+        &mut self,
+        records: Vec<LogRecord>,
+        transaction: (Producer, Verified),
+        completion: Completion,
+    ) {
+        let token = self.note_append(completion);
+        self.actions.push(Action::AppendPending { token, records, transaction });
+    }
+
+    fn note_append(&mut self, completion: Completion) -> AppendToken {
+        self.appended += 1;
+        self.under_way.insert(AppendToken(self.appended), completion);
+        AppendToken(self.appended)
     }
 
     /// Reply once the records are durable; at once if there are none.

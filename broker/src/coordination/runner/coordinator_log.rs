@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use model::{LeaderEpoch, Offset, RecordBatch, RecordBatchBuilder, TopicId, TopicPartition};
+use model::{LeaderEpoch, Offset, Producer, RecordBatch, RecordBatchBuilder, TopicId, TopicPartition};
 use runtime::Effects;
 use storage::{AppendError, AppendOrigin, ReadError};
 
 use super::coordinator_machine::{LogRecord, WriteError};
-use crate::replicas::Partition;
+use crate::replicas::{Partition, Verified};
 
 /// A partition that this shard leads.
 pub trait CoordinatorLog: 'static {
@@ -30,7 +30,13 @@ pub trait CoordinatorLog: 'static {
     ///
     /// # Errors
     /// Nothing was appended.
-    fn append(&self, records: &[LogRecord], epoch: LeaderEpoch, now_ms: i64) -> Result<Offset, WriteError>;
+    fn append(
+        &self,
+        records: &[LogRecord],
+        transaction: Option<(Producer, Verified)>,
+        epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<Offset, WriteError>;
 
     /// Complete when everything below `end` is below the high watermark.
     ///
@@ -58,11 +64,22 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
         self.log.replay(self.log.log_start_offset(), visit).await
     }
 
-    fn append(&self, records: &[LogRecord], epoch: LeaderEpoch, now_ms: i64) -> Result<Offset, WriteError> {
+    fn append(
+        &self,
+        records: &[LogRecord],
+        transaction: Option<(Producer, Verified)>,
+        epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<Offset, WriteError> {
         if self.is_under_min_isr() {
             return Err(WriteError::Unavailable);
         }
-        let first = RecordBatchBuilder::new(self.log.log_end_offset());
+        let first = match transaction {
+            None => RecordBatchBuilder::new(self.log.log_end_offset()),
+            Some((producer, verified)) if self.admit(producer, verified) => producer.batch(),
+            // Its client asks again, and hears what the coordinator says then.
+            Some(_) => return Err(WriteError::Unavailable),
+        };
         let batch = records
             .iter()
             .fold(first, |batch, record| batch.record(now_ms, Some(&record.key), record.value.as_deref()));

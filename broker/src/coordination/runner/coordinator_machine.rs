@@ -3,6 +3,9 @@
 use std::fmt::{Debug, Display};
 
 use bytes::Bytes;
+use model::{EndMarker, Producer, ProducerId};
+
+use crate::replicas::Verified;
 
 /// The state that one partition of an internal topic holds. It sees no clock, no file, no socket and no wire type of a
 /// request.
@@ -40,6 +43,22 @@ pub trait CoordinatorMachine: Sized + 'static {
     /// # Errors
     /// When the record is malformed.
     fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Self::ReplayError>;
+
+    /// Take over a record of a transaction, which counts if that is committed. Most machines have none.
+    ///
+    /// # Errors
+    /// When the record is malformed.
+    fn replay_pending(
+        &mut self,
+        _producer: ProducerId,
+        _key: &[u8],
+        _value: Option<&[u8]>,
+    ) -> Result<(), Self::ReplayError> {
+        Ok(())
+    }
+
+    /// Take over the end of a transaction.
+    fn replay_marker(&mut self, _marker: EndMarker) {}
 
     /// Handle one input and say what is to be done.
     #[must_use]
@@ -120,6 +139,15 @@ pub enum Action<Response> {
         records: Vec<LogRecord>,
         /// Makes no sense without the append before it in the same step: fails if that could not be appended.
         continues: bool,
+    },
+    /// The same with records of a transaction, unless that has ended.
+    AppendPending {
+        /// Which records.
+        token: AppendToken,
+        /// In log order.
+        records: Vec<LogRecord>,
+        /// Whose they are, and what its coordinator has said.
+        transaction: (Producer, Verified),
     },
 }
 

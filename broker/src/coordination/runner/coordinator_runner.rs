@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use model::{LeaderEpoch, Offset};
+use model::{LeaderEpoch, Offset, Producer};
 use runtime::sync::{Notify, oneshot};
 use runtime::{Clock, Effects, Monotonic};
 
@@ -16,6 +16,7 @@ use super::coordinator_machine::{
 };
 use super::coordinator_state::CoordinatorState;
 use super::load::{LoadError, load};
+use crate::replicas::Verified;
 
 type ActionOf<M> = Action<<M as CoordinatorMachine>::Response>;
 type InputOf<M> = Input<<M as CoordinatorMachine>::Request, <M as CoordinatorMachine>::Notice>;
@@ -118,7 +119,9 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
             for action in machine.step(Input::Resign, self.now()) {
                 match action {
                     Action::Reply { token, response } => self.reply(token, response),
-                    Action::Append { .. } => debug_assert!(false, "who resigns writes nothing more"),
+                    Action::Append { .. } | Action::AppendPending { .. } => {
+                        debug_assert!(false, "who resigns writes nothing more")
+                    }
                 }
             }
         }
@@ -193,21 +196,21 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
     fn carry_out(&self, actions: Vec<ActionOf<M>>, steps: &mut VecDeque<Vec<ActionOf<M>>>) {
         let mut last = Ok(());
         for action in actions {
-            match action {
-                Action::Reply { token, response } => self.reply(token, response),
-                Action::Append { token, records, continues } => {
-                    let before = if continues { last } else { Ok(()) };
-                    match before.and_then(|()| self.append(&records)) {
-                        Ok(end) => {
-                            self.appends.borrow_mut().push_back((token, end));
-                            last = Ok(());
-                        }
-                        Err(error) => {
-                            last = Err(error);
-                            steps.extend(self.decide(Input::Appended { token, result: Err(error) }));
-                        }
-                    }
+            let (token, appended) = match action {
+                Action::Reply { token, response } => {
+                    self.reply(token, response);
+                    continue;
                 }
+                Action::Append { token, records, continues } => {
+                    (token, if continues { last } else { Ok(()) }.and_then(|()| self.append(&records, None)))
+                }
+                Action::AppendPending { token, records, transaction } => {
+                    (token, self.append(&records, Some(transaction)))
+                }
+            };
+            last = appended.map(|end| self.appends.borrow_mut().push_back((token, end)));
+            if last.is_err() {
+                steps.extend(self.decide(Input::Appended { token, result: last }));
             }
         }
     }
@@ -219,14 +222,18 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
         }
     }
 
-    fn append(&self, records: &[LogRecord]) -> Result<Offset, WriteError> {
+    fn append(
+        &self,
+        records: &[LogRecord],
+        transaction: Option<(Producer, Verified)>,
+    ) -> Result<Offset, WriteError> {
         let now = self.log.leader_epoch();
         if now != self.epoch {
             let (partition, elected) = (self.log.name(), self.epoch);
             tracing::warn!(%partition, %elected, %now, "the leader epoch has changed: a coordinator appends nothing more");
             return Err(WriteError::StaleEpoch);
         }
-        self.log.append(records, self.epoch, self.now().wall_ms)
+        self.log.append(records, transaction, self.epoch, self.now().wall_ms)
     }
 
     /// Make sure that somebody waits for the appends that are under way.

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use model::{Offset, RecordBatch, RecordIter};
+use model::{EndMarker, Offset, RecordBatch, RecordIter};
 use runtime::{Clock, Effects};
 use storage::ReadError;
 
@@ -61,6 +61,7 @@ async fn load_once<L: CoordinatorLog, M: CoordinatorMachine>(
 
 fn replay<M: CoordinatorMachine>(machine: &mut M, batch: &RecordBatch<'_>) -> Result<(), LoadError> {
     if batch.is_control() {
+        EndMarker::of(batch).into_iter().for_each(|marker| machine.replay_marker(marker));
         return Ok(());
     }
     let bad = |error: &dyn Display| LoadError::Record(batch.base_offset(), error.to_string());
@@ -68,7 +69,12 @@ fn replay<M: CoordinatorMachine>(machine: &mut M, batch: &RecordBatch<'_>) -> Re
     let (count, base) = (batch.record_count(), batch.base_offset());
     for record in RecordIter::new(&bytes, count, base, batch.base_timestamp()) {
         let record = record.map_err(|error| bad(&error))?;
-        machine.replay(record.key.unwrap_or_default(), record.value).map_err(|error| bad(&error))?;
+        let key = record.key.unwrap_or_default();
+        let replayed = match batch.is_transactional() {
+            true => machine.replay_pending(batch.producer_id(), key, record.value),
+            false => machine.replay(key, record.value),
+        };
+        replayed.map_err(|error| bad(&error))?;
     }
     Ok(())
 }

@@ -4,11 +4,11 @@
 use super::placement::Placer;
 use super::{Command, Decision, Facts, ReassignReplicas, Reassignment};
 use crate::config::BrokerConfig;
-use crate::metadata::{ControllerError, GROUP_TOPIC, MetadataImage};
+use crate::metadata::{ControllerError, GROUP_TOPIC, MetadataImage, TRANSACTION_TOPIC};
 
 /// The internal topics, each with the replicas that the settings ask for.
-fn wanted(config: &BrokerConfig) -> [(&'static str, usize); 1] {
-    [(GROUP_TOPIC, config.offsets_topic_replicas())]
+fn wanted(config: &BrokerConfig) -> [(&'static str, usize); 2] {
+    [(GROUP_TOPIC, config.offsets_topic_replicas()), (TRANSACTION_TOPIC, config.transaction_topic_replicas())]
 }
 
 /// With how many replicas an internal topic is created.

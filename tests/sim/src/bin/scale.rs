@@ -123,8 +123,7 @@ fn lose_rack(
         while let Some(&(sent, node)) = beats.first().filter(|(sent, _)| *sent <= now) {
             beats.pop_first();
             if sent < LOST_AT_MS || !is_lost(node) {
-                let heartbeat =
-                    Heartbeat { node, epoch, applied: Offset(0), wants_fence: false, wants_shutdown: false };
+                let heartbeat = Heartbeat { node, epoch, applied: Offset(0), wants_shutdown: false };
                 sessions.hear(&heartbeat, Millis(now)).expect("all are registered");
                 beats.insert((now + 2 * HOP_MS + HEARTBEAT_MS, node));
             }

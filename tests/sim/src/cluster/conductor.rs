@@ -10,7 +10,8 @@ use runtime::sim::{Fault, FaultKind, Latency, OpKind, SimWorld};
 use runtime::{Clock, Effects};
 
 use super::clients::{
-    Admin, AdminStep, Client, Consumer, Member, Producer, read_commits, read_everything, read_settings,
+    Admin, AdminStep, Client, Consumer, LEDGER, LEDGER_PARTITIONS, Member, Producer, Transactor, audit,
+    read_commits, read_everything, read_settings,
 };
 use super::faults::client_name;
 use super::inside;
@@ -74,6 +75,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     for (topic, partitions) in TOPICS {
         admin.carry_out(&AdminStep::Create(topic, partitions)).await;
     }
+    admin.carry_out(&AdminStep::Create(LEDGER, LEDGER_PARTITIONS)).await;
     admin.carry_out(&AdminStep::Set(COMPACTED, "cleanup.policy", "compact")).await;
     let at_work = AtWork::default();
     start_clients(stage, plan, &at_work);
@@ -155,6 +157,7 @@ async fn read_all(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Resul
             read_everything(&mut client, topic).await;
         }));
     }
+    office.spawn(reads.clone().during("the last reader of transactions".into(), audit(client())));
     let mut reader_of_settings = client();
     office.spawn(reads.clone().during("the last reader of settings".into(), async move {
         read_settings(&mut reader_of_settings).await;
@@ -188,6 +191,8 @@ fn start_clients(stage: &Rc<Stage>, plan: &Plan, at_work: &AtWork) {
             Item::Member(what) => {
                 effects.spawn(at_work.during(format!("member {name}"), Member::new(client(), what).run()));
             }
+            Item::Transactor(what) => effects
+                .spawn(at_work.during(format!("transactor {name}"), Transactor::new(client(), what).run())),
             Item::Admin { .. } | Item::Trouble { .. } | Item::Ending { .. } => {}
         }
     }

@@ -18,10 +18,18 @@ pub enum Mutant {
 /// All that a cluster of so many brokers is to show.
 #[must_use]
 pub fn mutants(brokers: usize) -> &'static [Mutant] {
-    if brokers == 1 { &OF_ONE } else { &OF_SEVERAL }
+    if brokers == 1 { OF_ONE } else { OF_SEVERAL }
 }
 
-const OF_SEVERAL: [Mutant; 28] = [
+const OF_SEVERAL: &[Mutant] = &[
+    Mutant::Storage(storage::Mutant::KeepsCutAborts),
+    Mutant::Storage(storage::Mutant::FollowsWithoutAborts),
+    Mutant::Broker(broker::Mutant::AppendsBehindMarker),
+    Mutant::Broker(broker::Mutant::MarksLate),
+    Mutant::Broker(broker::Mutant::AnswersMarkerEarly),
+    Mutant::Broker(broker::Mutant::MarksOnce),
+    Mutant::Broker(broker::Mutant::TellsUnstableOffsets),
+    Mutant::Broker(broker::Mutant::DecidesEarly),
     Mutant::Storage(storage::Mutant::FollowsWithoutProducers),
     Mutant::Replication(replication::Mutant::GivesRoomEarly),
     Mutant::Replication(replication::Mutant::LeadsBeforeOwnTerm),
@@ -52,7 +60,25 @@ const OF_SEVERAL: [Mutant; 28] = [
     Mutant::Replication(replication::Mutant::AppliesUncommitted),
 ];
 
-const OF_ONE: [Mutant; 30] = [
+const OF_ONE: &[Mutant] = &[
+    Mutant::Storage(storage::Mutant::WritesNoTxnIndex),
+    Mutant::Storage(storage::Mutant::LooksInOneSegment),
+    Mutant::Storage(storage::Mutant::RecoversNoAborts),
+    Mutant::Storage(storage::Mutant::ForgetsOpenTransactions),
+    Mutant::Broker(broker::Mutant::ReadsBeyondStable),
+    Mutant::Broker(broker::Mutant::TellsNoAborts),
+    Mutant::Broker(broker::Mutant::SkipsVerification),
+    Mutant::Broker(broker::Mutant::SkipsLastMarker),
+    Mutant::Broker(broker::Mutant::ForgetsPrepared),
+    Mutant::Broker(broker::Mutant::ForgetsPartitions),
+    Mutant::Broker(broker::Mutant::NeverTimesOut),
+    Mutant::Broker(broker::Mutant::CommitsOnTimeout),
+    Mutant::Broker(broker::Mutant::AbortsWithoutFence),
+    Mutant::Broker(broker::Mutant::IgnoresProducerEpoch),
+    Mutant::Broker(broker::Mutant::InheritsTransaction),
+    Mutant::Broker(broker::Mutant::BeginsBeforeMarkers),
+    Mutant::Broker(broker::Mutant::KeepsAbortedOffsets),
+    Mutant::Broker(broker::Mutant::ReplaysNoPendingOffsets),
     Mutant::Replication(replication::Mutant::AckBeforeDurable),
     Mutant::Storage(storage::Mutant::AcknowledgesLogEnd),
     Mutant::Storage(storage::Mutant::IgnoresWriteError),

@@ -6,7 +6,9 @@ use std::fmt;
 use model::Compression;
 use runtime::sim::OpKind;
 
-use super::clients::{AdminStep, ConsumerPlan, FetchStyle, MemberPlan, ProducerPlan};
+use super::clients::{
+    AdminStep, ConsumerPlan, FetchStyle, LEDGER, MemberPlan, ProducerPlan, TRANSACTIONAL_IDS, TransactorPlan,
+};
 use super::faults::Trouble;
 use super::nodes::MEMORY_KEY;
 use super::oracle::Promise;
@@ -72,6 +74,7 @@ pub(crate) enum Item {
     Producer(ProducerPlan),
     Consumer(ConsumerPlan),
     Member(MemberPlan),
+    Transactor(TransactorPlan),
     Admin {
         at_ms: u64,
         step: AdminStep,
@@ -116,6 +119,7 @@ impl Plan {
             draft.clients.iter().filter_map(consumer_of).filter(|_| rng.bool()).collect();
         draft.clients.extend(chosen.into_iter().flat_map(tails).map(Item::Consumer));
         draft.steps.extend((0..rng.usize(0..14)).map(|_| (rng.u64(0..trouble_ms), admin_step(&mut rng))));
+        add_transactions(&mut draft, seed);
         // In one run of five nothing goes wrong.
         if rng.u8(0..5) > 0 {
             (0..rng.usize(1..4)).for_each(|_| scenes::add_one(&mut draft, &mut rng));
@@ -227,6 +231,23 @@ fn snapshot_settings(seed: u64) -> BTreeMap<String, String> {
         pick("metadata.log.max.snapshot.interval.ms", &["0", "1", "1000", "3600000"]),
         pick("metadata.max.retention.bytes", &["0", "1000000"]),
     ])
+}
+
+/// Drawn apart, too.
+fn add_transactions(draft: &mut Draft, seed: u64) {
+    let mut rng = fastrand::Rng::with_seed(seed.rotate_left(16));
+    draft.settings.insert("transaction.state.log.num.partitions".into(), rng.u8(1..4).to_string());
+    draft.clients.extend((0..rng.u8(1..5)).map(|_| {
+        Item::Transactor(TransactorPlan {
+            id: TRANSACTIONAL_IDS[rng.usize(0..3)],
+            bumps: rng.bool(),
+            timeout_ms: [300, 2_000, 10_000][rng.usize(0..3)],
+            pause_ms: [20, 200][rng.usize(0..2)],
+        })
+    }));
+    if rng.bool() {
+        draft.steps.push((0, AdminStep::Set(LEDGER, "cleanup.policy", "compact")));
+    }
 }
 
 fn consumer_of(item: &Item) -> Option<ConsumerPlan> {

@@ -10,11 +10,12 @@ use std::time::Duration;
 use broker::metadata::{PartitionImage, is_internal};
 use broker::node::shard::Shard;
 use bytes::Bytes;
-use model::{NodeId, Offset, PartitionId, RecordBatch, TopicId, batches};
+use model::{EndMarker, NodeId, Offset, PartitionId, RecordBatch, TopicId, batches};
 use runtime::Clock;
 use runtime::sim::SimEffects;
 use storage::{ReadLimits, ReadPart, Unmetered};
 
+use super::clients::LEDGER;
 use super::nodes::Node;
 use super::oracle::Broken;
 use super::stage::Stage;
@@ -46,7 +47,14 @@ async fn compare_all(brokers: &[Rc<Node>]) -> Result<(), String> {
     for topic in image.topics() {
         for id in topic.partition_ids() {
             let Some(partition) = topic.partition(id) else { continue };
-            let compared = compare(&running, topic.id, id, partition, is_internal(&topic.name)).await;
+            let compared = compare(
+                &running,
+                topic.id,
+                id,
+                partition,
+                is_internal(&topic.name) || &*topic.name == LEDGER,
+            )
+            .await;
             compared.map_err(|what| format!("{}-{id}: {what}", topic.name))?;
         }
     }
@@ -168,11 +176,19 @@ impl Copied {
         self.batches.range(start..)
     }
 
-    /// The newest value of each key: replicas are compacted at different times.
+    /// The newest committed value of each key: replicas are compacted at different times.
     fn newest(&self) -> BTreeMap<Vec<u8>, (Offset, Vec<u8>)> {
-        let mut newest = BTreeMap::new();
-        for bytes in self.batches.values() {
-            let batch = RecordBatch::parse(bytes).expect("it was just parsed");
+        let (mut newest, mut commits) = (BTreeMap::new(), BTreeMap::new());
+        let all =
+            self.batches.values().rev().map(|bytes| RecordBatch::parse(bytes).expect("it was just parsed"));
+        let committed: Vec<_> = all
+            .filter(|batch| {
+                commits.extend(EndMarker::of(batch).map(|marker| (marker.producer.id, marker.commits)));
+                !batch.is_transactional()
+                    || (!batch.is_control() && commits.get(&batch.producer_id()) == Some(&true))
+            })
+            .collect();
+        for batch in committed.iter().rev() {
             for record in batch.iter().map_while(Result::ok) {
                 let key = record.key.unwrap_or_default().to_vec();
                 match record.value {

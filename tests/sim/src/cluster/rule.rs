@@ -26,6 +26,7 @@ use runtime::sim::SimEffects;
 use runtime::{Clock, Effects};
 
 use super::STAGE;
+use super::clients::LEDGER;
 use super::plan::{COMPACTED, VOLATILE};
 
 /// What has been seen of all brokers.
@@ -208,8 +209,8 @@ impl Rule {
             }
             let end = now.high_watermark;
             if end > seen.acknowledged.map_or(Offset::ZERO, |it| it.end) {
-                let is_compacted =
-                    &*partition.name.topic == COMPACTED || partition.name.topic.starts_with("__");
+                let is_compacted = [COMPACTED, LEDGER].contains(&&*partition.name.topic)
+                    || partition.name.topic.starts_with("__");
                 let last = now.epoch_before(end).filter(|_| !is_compacted);
                 // A new leader may have heard of it from the one before.
                 let by = if replica.epoch_start().is_some_and(|start| end > start) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::clients::AdminStep;
+use super::clients::{AdminStep, LEDGER};
 use super::faults::Trouble;
 use super::plan::{COMPACTED, Draft, EXPIRING, LASTING, TOPICS, VOLATILE};
 
@@ -39,7 +39,7 @@ impl Several {
             _ if self.wipes => 3,
             _ => [3, 3, 3, 3, 3, 3, 2, 1][self.rng.usize(0..8)],
         };
-        TOPICS.into_iter().map(|(topic, _)| (topic, draw(topic))).collect()
+        TOPICS.into_iter().map(|(topic, _)| topic).chain([LEDGER]).map(|topic| (topic, draw(topic))).collect()
     }
 
     /// Settings of clusters.
@@ -80,7 +80,8 @@ impl Several {
 
     fn admin_step(&mut self) -> AdminStep {
         let rng = &mut self.rng;
-        let (topic, partition) = ([LASTING, LASTING, EXPIRING, COMPACTED][rng.usize(0..4)], rng.i32(0..2));
+        let (topic, partition) =
+            ([LASTING, LASTING, EXPIRING, COMPACTED, LEDGER][rng.usize(0..5)], rng.i32(0..2));
         let least = 1 + usize::from(self.wipes);
         let mut replicas: Vec<i32> = (1..).take(self.brokers).collect();
         rng.shuffle(&mut replicas);

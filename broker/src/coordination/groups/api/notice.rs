@@ -5,7 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use model::Uuid;
+use model::{EndMarker, Ticket, Uuid};
 
 /// Something that the coordinator has to know and that nobody asks it for.
 #[derive(Debug, Clone)]
@@ -15,6 +15,8 @@ pub enum GroupNotice {
     TopicsDeleted(Rc<DeletedTopics>),
     /// Topics that may have gone while nobody could take note of it: before a kill, or during a load.
     RemovedBefore(RemovalCheck),
+    /// A marker is committed in the coordinator's log. It ends what was written with earlier tickets; without one, everything.
+    Marked(EndMarker, Option<Ticket>),
 }
 
 /// Deleted topics by name, with the ids of those that had it.

@@ -1,8 +1,9 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: how far groups have come.
 
-use model::Uuid;
+use model::{Producer, Uuid};
 
 use super::error::GroupError;
+use crate::replicas::Verified;
 
 /// OffsetCommit.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +20,8 @@ pub struct CommitRequest {
     pub retention_time_ms: Option<i64>,
     /// Versions 9 and up say GROUP_ID_NOT_FOUND where older ones say ILLEGAL_GENERATION.
     pub group_not_found_known: bool,
+    /// TxnOffsetCommit: the offsets count if this producer's transaction is committed.
+    pub transaction: Option<(Producer, Verified)>,
     /// What to commit; topics that do not exist were taken out before.
     pub topics: Vec<CommitTopic>,
 }
@@ -118,6 +121,8 @@ pub struct FetchedOffset {
     pub leader_epoch: i32,
     /// The client's own note.
     pub metadata: String,
+    /// Stable offsets were asked for, and an open transaction has another: none is told (KIP-447).
+    pub is_unstable: bool,
 }
 
 /// Each partition and what is wrong with it.

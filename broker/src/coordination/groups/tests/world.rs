@@ -91,6 +91,9 @@ impl World {
         self.coordinator.check_invariants();
         for action in actions {
             match action {
+                Action::AppendPending { .. } => {
+                    unreachable!("the simulation of whole brokers has the transactions")
+                }
                 Action::Reply { token, response } => {
                     assert!(self.open.remove(&token), "{token:?} was answered before, or never asked");
                     self.replies.insert(token, response);

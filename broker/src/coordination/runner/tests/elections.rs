@@ -45,7 +45,7 @@ fn the_next_epoch_loads_anew_and_an_earlier_one_changes_nothing() {
         elected.resign(partition(&log));
         assert_eq!(waits.await, Told::Refused(Refusal::NotCoordinator));
         let later = log.clone();
-        later.append(&[super::counter::record(20)], log.leader_epoch(), 0).unwrap();
+        later.append(&[super::counter::record(20)], None, log.leader_epoch(), 0).unwrap();
         later.set_epoch(3);
         elected.elected(later.clone(), 5_000, None);
         assert_eq!(

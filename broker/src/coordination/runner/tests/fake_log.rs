@@ -125,7 +125,13 @@ impl CoordinatorLog for FakeLog {
         self.0.read_errors.borrow_mut().pop_front().map_or(Ok(()), Err)
     }
 
-    fn append(&self, records: &[LogRecord], epoch: LeaderEpoch, now_ms: i64) -> Result<Offset, WriteError> {
+    fn append(
+        &self,
+        records: &[LogRecord],
+        _: Option<(model::Producer, crate::replicas::Verified)>,
+        epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<Offset, WriteError> {
         assert_eq!(epoch, self.0.epoch.get(), "an append in an epoch that is over");
         if let Some(Some(error)) = self.0.refusals.borrow_mut().pop_front() {
             return Err(error);

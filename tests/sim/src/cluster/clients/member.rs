@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use net::protocol::ErrorCode;
-use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::heartbeat::HeartbeatRequest;
 use net::protocol::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
 use net::protocol::leave_group::{LeaveGroupRequest, MemberIdentity};
@@ -16,7 +15,7 @@ use net::protocol::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, O
 use net::protocol::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
 
 use super::reader::{FetchStyle, Position, Reader};
-use super::{Client, name_of};
+use super::{Client, Target, name_of};
 
 /// What a member does.
 #[derive(Debug, Clone)]
@@ -64,7 +63,7 @@ impl Member {
 
     /// Join and work until it leaves. Yield whether it has committed; `None` if it was cut off.
     async fn be_member(&mut self) -> Option<bool> {
-        let coordinator = find_coordinator(&mut self.client, self.plan.group).await?;
+        let coordinator = self.client.find(Target::Group(self.plan.group)).await?;
         let joined = self.join(coordinator).await?;
         let mine = self.sync(coordinator, &joined).await?;
         let name = self.client.name.clone();
@@ -267,19 +266,10 @@ impl Member {
     }
 }
 
-async fn find_coordinator(client: &mut Client, group: &str) -> Option<SocketAddr> {
-    let keys = [group];
-    let request = FindCoordinatorRequest { coordinator_keys: keys[..].into(), ..Default::default() };
-    let broker = client.any_broker();
-    let response = client.call(broker, 4, &request).await?;
-    let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
-    format!("{}:{}", found.host, found.port).parse().ok()
-}
-
 /// Ask where a group has got to, until that is told, and have the oracle see that no commit is missing.
 pub(crate) async fn read_commits(client: &mut Client, group: &str, topic: &str, partitions: &[i32]) {
     loop {
-        if let Some(coordinator) = find_coordinator(client, group).await
+        if let Some(coordinator) = client.find(Target::Group(group)).await
             && committed(client, coordinator, group, topic, partitions).await.is_some()
         {
             return;

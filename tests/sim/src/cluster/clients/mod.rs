@@ -4,9 +4,11 @@
 mod admin;
 mod connection;
 mod consumer;
+mod ledger;
 mod member;
 mod producer;
 mod reader;
+mod transactor;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,6 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use model::Uuid;
+use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use net::protocol::{Decode, Encode, ErrorCode, Request, Response};
 use runtime::sim::SimEffects;
@@ -21,9 +24,11 @@ use runtime::{Clock, Effects};
 
 pub(crate) use admin::{Admin, AdminStep, read_settings};
 pub(crate) use consumer::{Consumer, ConsumerPlan};
+pub(crate) use ledger::{LEDGER, LEDGER_PARTITIONS, TRANSACTIONAL_IDS, audit};
 pub(crate) use member::{Member, MemberPlan, read_commits};
 pub(crate) use producer::{Producer, ProducerPlan};
 pub(crate) use reader::{FetchStyle, read_everything};
+pub(crate) use transactor::{Transactor, TransactorPlan};
 
 use self::connection::Connection;
 use super::oracle::PartitionKey;
@@ -38,8 +43,17 @@ pub(crate) struct Client {
     pub(crate) rng: fastrand::Rng,
     connections: BTreeMap<SocketAddr, Connection>,
     topics: BTreeMap<String, Topic>,
+    targets: BTreeMap<Target<'static>, SocketAddr>,
     /// The newest leader epochs that it was told of.
     epochs: BTreeMap<PartitionKey, i32>,
+}
+
+/// Which broker a request is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target<'a> {
+    Leader(&'a str, i32),
+    Group(&'a str),
+    Transaction(&'a str),
 }
 
 /// What a client was told of a topic.
@@ -72,6 +86,7 @@ impl Client {
             rng: fastrand::Rng::with_seed(seed),
             connections: BTreeMap::new(),
             topics: BTreeMap::new(),
+            targets: BTreeMap::new(),
             epochs: BTreeMap::new(),
         }
     }
@@ -139,6 +154,55 @@ impl Client {
     {
         self.send(address, version, request, true).await?;
         self.receive(address, version, Duration::ZERO).await
+    }
+
+    /// Send a request until the `code` of its answer is none that passes.
+    pub(crate) async fn insist<'a, R>(
+        &mut self,
+        target: Target<'static>,
+        version: i16,
+        request: &R,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, i16>
+    where
+        R: Request<'a> + Encode,
+        R::Response: Response + for<'b> Decode<'b>,
+    {
+        loop {
+            let known = self.targets.remove(&target);
+            if let Some(address) = if known.is_some() { known } else { self.find(target).await }
+                && let Some(response) = self.call(address, version, request).await
+            {
+                let code = code(&response);
+                if !is_retriable(code) && code != ErrorCode::ConcurrentTransactions.code() {
+                    self.targets.insert(target, address);
+                    return if code == 0 { Ok(response) } else { Err(code) };
+                }
+                self.stage.oracle.tell(|| {
+                    format!("{}: {} for {target:?}: {}", self.name, R::API_KEY.name(), name_of(code))
+                });
+            }
+            self.pause(100).await;
+        }
+    }
+
+    /// Ask where a broker is.
+    pub(crate) async fn find(&mut self, target: Target<'_>) -> Option<SocketAddr> {
+        let (keys, key_type) = match target {
+            Target::Leader(topic, partition) => {
+                self.refresh(topic).await?;
+                return self.topics.get(topic)?.leaders.get(&partition).copied();
+            }
+            Target::Group(key) => ([key], 0),
+            Target::Transaction(key) => ([key], 1),
+        };
+        let (request, broker) = (
+            FindCoordinatorRequest { coordinator_keys: keys[..].into(), key_type, key: "" },
+            self.any_broker(),
+        );
+        let response = self.call(broker, 4, &request).await?;
+        let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
+        format!("{}:{}", found.host, found.port).parse().ok()
     }
 
     /// End all connections.

@@ -232,16 +232,7 @@ impl Reader {
         }
         position.log_start = told.log_start;
         position.high = is_known.then_some(told.high);
-        let records: Vec<&[u8]> = data
-            .records
-            .iter()
-            .flat_map(|records| records.parts())
-            .map(|part| match part {
-                RecordsPart::Memory(bytes) => &bytes[..],
-                _ => unreachable!("decoded from a frame"),
-            })
-            .collect();
-        let records = records.concat();
+        let records = bytes_of(data);
         let mut whole = Vec::new();
         for batch in batches(&records) {
             match batch {
@@ -406,3 +397,12 @@ const LATEST: i64 = -1;
 const ANSWER_NS_MAX: u64 = 1_000_000_000;
 /// The first version that names topics by their ids.
 const VERSION_TOPIC_IDS: i16 = 13;
+
+/// The batches of an answer, in one piece.
+pub(super) fn bytes_of(data: &PartitionData) -> Vec<u8> {
+    let parts = data.records.iter().flat_map(|records| records.parts()).map(|part| match part {
+        RecordsPart::Memory(bytes) => &bytes[..],
+        _ => unreachable!("decoded from a frame"),
+    });
+    parts.collect::<Vec<_>>().concat()
+}

@@ -11,6 +11,7 @@ mod producers;
 mod promises;
 mod settings;
 mod topics;
+pub(crate) mod transactions;
 mod watermarks;
 
 use std::cell::RefCell;
@@ -72,6 +73,7 @@ pub(crate) struct Oracle {
     clock: SimClock,
     pub(crate) batches: SentBatches,
     pub(crate) promises: Promises,
+    pub(crate) history: RefCell<transactions::History>,
     pub(crate) settings: settings::Settings,
     partitions: RefCell<BTreeMap<PartitionKey, Known>>,
     /// Topics of which a power cut may take what was acknowledged, and how many there were since.
@@ -91,6 +93,7 @@ impl Oracle {
         Self {
             clock,
             batches: SentBatches::default(),
+            history: RefCell::default(),
             promises: Promises::default(),
             settings: settings::Settings::default(),
             partitions: RefCell::default(),

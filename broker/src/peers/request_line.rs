@@ -1,4 +1,4 @@
-//! Requests to the active controller where that is another broker: one connection, on which answers come in any order.
+//! Requests to another broker: one connection, on which answers come in any order.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -8,23 +8,26 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::lock::Mutex;
+use model::NodeId;
 use replication::link::{Identity, LeaderReply, LeaderRequest, LinkError, Purpose, decode, encode};
 use runtime::Effects;
 use runtime::sync::oneshot;
 
-use crate::metadata::QuorumMember;
 use crate::peers::{PeerConnection, PeerError, dial};
 use crate::transport::Plain;
 
-/// The way to the active controller, whoever that is. Lives on shard 0.
-pub(super) struct LeaderLine<E: Effects> {
+/// A broker, and where it is if that is known.
+type Peer = (NodeId, Option<(String, u16)>);
+
+/// The way to one broker at a time: who asks another one ends that to the last.
+pub struct RequestLine<E: Effects> {
     effects: E,
     me: Arc<Identity>,
     current: Mutex<Option<Rc<Line<E>>>>,
 }
 
 struct Line<E: Effects> {
-    leader: QuorumMember,
+    peer: Peer,
     connection: PeerConnection<E, Plain<E>>,
     next_id: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<(LeaderReply, Bytes)>>>,
@@ -32,23 +35,23 @@ struct Line<E: Effects> {
     has_ended: Cell<bool>,
 }
 
-impl<E: Effects> LeaderLine<E> {
+impl<E: Effects> RequestLine<E> {
     /// No connection yet.
-    pub(super) fn new(effects: E, me: Arc<Identity>) -> Self {
+    pub fn new(effects: E, me: Arc<Identity>) -> Self {
         Self { effects, me, current: Mutex::new(None) }
     }
 
-    /// Send `request` to `leader`, and wait for what becomes of it.
+    /// Send `request` to `peer`, and wait for what becomes of it. Who gives that up has to [end](RequestLine::end) the line.
     ///
     /// # Errors
     /// [`PeerError`]: it is not known whether it has arrived.
-    pub(super) async fn ask(
+    pub async fn ask(
         &self,
-        leader: QuorumMember,
+        peer: Peer,
         request: LeaderRequest,
         body: Bytes,
     ) -> Result<(LeaderReply, Bytes), PeerError> {
-        let line = self.line(leader).await?;
+        let line = self.line(peer).await?;
         let id = line.next_id.get();
         line.next_id.set(id + 1);
         let (sender, answer) = oneshot::channel();
@@ -65,26 +68,26 @@ impl<E: Effects> LeaderLine<E> {
     }
 
     /// End the connection, if there is one. Who waits for an answer asks again.
-    pub(super) fn end(&self) {
+    pub fn end(&self) {
         // One that is being dialled finds out itself.
         if let Some(line) = self.current.try_lock().and_then(|mut current| current.take()) {
             line.end();
         }
     }
 
-    async fn line(&self, leader: QuorumMember) -> Result<Rc<Line<E>>, PeerError> {
+    async fn line(&self, peer: Peer) -> Result<Rc<Line<E>>, PeerError> {
         let mut current = self.current.lock().await;
-        if let Some(line) = current.as_ref().filter(|line| line.leader == leader && !line.has_ended.get()) {
+        if let Some(line) = current.as_ref().filter(|line| line.peer == peer && !line.has_ended.get()) {
             return Ok(Rc::clone(line));
         }
         if let Some(former) = current.take() {
             former.end();
         }
-        let endpoint = leader.endpoint.clone();
+        let endpoint = peer.1.clone();
         let (host, port) = endpoint.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
-        let dialled = dial(&self.effects, &self.me, Purpose::Requests, (&host, port), Some(leader.node_id));
+        let dialled = dial(&self.effects, &self.me, Purpose::Requests, (&host, port), Some(peer.0));
         let line = Rc::new(Line {
-            leader,
+            peer,
             connection: dialled.await?,
             next_id: Cell::new(0),
             waiting: RefCell::default(),

@@ -1,7 +1,7 @@
 //! Connections between brokers: dialled, or accepted by a listener for clients, which tells them by their hello
 //! ([`replication::link`]).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::pin::pin;
@@ -16,12 +16,17 @@ use runtime::{Clock, Effects, Net};
 
 use crate::transport::{Plain, Transport};
 
+mod request_line;
+
+pub use request_line::RequestLine;
+
 /// A connection to another broker of the cluster. One task may receive while another sends.
 pub struct PeerConnection<E: Effects, T> {
     effects: E,
     transport: Rc<T>,
     decoder: RefCell<FrameDecoder>,
     peer: Identity,
+    receives: Cell<u64>,
 }
 
 /// Why there is no connection to a broker.
@@ -65,8 +70,13 @@ pub async fn dial<E: Effects>(
         let stream = effects.net().connect(resolve(effects, host, port).await?).await?;
         let transport = Rc::new(Plain::new(effects.clone(), stream));
         let decoder = RefCell::new(FrameDecoder::new(FRAME_BYTES_MAX, READ_BYTES));
-        let mut connection =
-            PeerConnection { effects: effects.clone(), transport, decoder, peer: me.clone() };
+        let mut connection = PeerConnection {
+            effects: effects.clone(),
+            transport,
+            decoder,
+            peer: me.clone(),
+            receives: Cell::new(0),
+        };
         connection.send(vec![me.hello(purpose)]).await?;
         let hello = connection.recv().await?;
         (connection.peer, _) = me.greeted(expected, hello)?;
@@ -111,7 +121,8 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         hello: Bytes,
     ) -> Result<(Self, Purpose), PeerError> {
         let (peer, purpose) = me.greeted(None, hello)?;
-        let connection = Self { effects, transport, decoder: RefCell::new(decoder), peer };
+        let connection =
+            Self { effects, transport, decoder: RefCell::new(decoder), peer, receives: Cell::new(0) };
         connection.send(vec![me.hello(purpose)]).await?;
         Ok((connection, purpose))
     }
@@ -127,7 +138,7 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         purpose: Purpose,
     ) -> Result<Self, PeerError> {
         let decoder = RefCell::new(FrameDecoder::new(SMALL_FRAME_BYTES_MAX, SMALL_FRAME_BYTES_MAX));
-        let mut connection = Self { effects, transport, decoder, peer: me.clone() };
+        let mut connection = Self { effects, transport, decoder, peer: me.clone(), receives: Cell::new(0) };
         let hello = connection.recv().await?;
         if is_hello(&hello) {
             // Before anything is refused: who has dialled itself finds that out.
@@ -143,6 +154,12 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         &self.peer
     }
 
+    /// How often bytes have come, whole frames or not.
+    #[must_use]
+    pub const fn receives(&self) -> u64 {
+        self.receives.get()
+    }
+
     /// Receive the next frame.
     ///
     /// # Errors
@@ -155,6 +172,7 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
             let buffer = self.decoder.borrow_mut().take_buffer(usize::MAX);
             let (received, buffer) = self.transport.recv(buffer).await;
             self.decoder.borrow_mut().received(buffer);
+            self.receives.set(self.receives.get() + 1);
             if received? == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
