@@ -50,11 +50,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             write!(io::stdout(), "{}", checked.text)?;
             Ok(if checked.is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
-        Command::Cluster(args) => {
-            let answer = ask_cluster(&args)?;
-            write!(io::stdout(), "{}", answer.text)?;
-            Ok(answer.exit_code())
-        }
+        Command::Cluster(args) => ask_cluster(&args),
+        Command::Topic(args) => args.run().map(|()| ExitCode::SUCCESS),
+        Command::Group(args) => args.run().map(|()| ExitCode::SUCCESS),
         Command::DumpLog(args) => {
             let mut out = io::BufWriter::new(io::stdout().lock());
             let options = storage::dump_log::Options {
@@ -67,7 +65,10 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             Ok(if summary.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Command::Config(args) => {
-            write!(io::stdout(), "{}", args.answer()?)?;
+            match &args.command {
+                Some(command) => command.run(&args.remote)?,
+                None => write!(io::stdout(), "{}", args.answer()?)?,
+            }
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -22,7 +22,7 @@ pub use ids::{
 };
 pub use raw_record::{RawRecord, raw_records};
 pub use record::{Record, RecordError, RecordHeader, RecordIter};
-pub use record_batch::{BatchError, RecordBatch, TimestampType, batches};
+pub use record_batch::{BatchError, RecordBatch, TimestampType, batches, first_timestamp};
 pub use record_batch_builder::RecordBatchBuilder;
 pub use topic_partition::{TopicId, TopicPartition};
 pub use transaction::{EndMarker, Producer, Ticket};

@@ -302,3 +302,11 @@ pub fn batches(bytes: &[u8]) -> impl Iterator<Item = Result<RecordBatch<'_>, Bat
 fn array<const N: usize>(slice: &[u8]) -> [u8; N] {
     slice.try_into().expect("the caller cut the slice to N bytes")
 }
+
+/// The newest time in the first of these batches that has anything for a consumer, in milliseconds since 1970.
+#[must_use]
+pub fn first_timestamp(bytes: &[u8]) -> Option<i64> {
+    let first =
+        batches(bytes).map_while(Result::ok).find(|batch| !batch.is_control() && batch.record_count() > 0)?;
+    Some(first.max_timestamp()).filter(|time| *time >= 0)
+}

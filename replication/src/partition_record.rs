@@ -252,6 +252,16 @@ impl PartitionRecord {
         }
     }
 
+    /// Have a whole and durable copy of a replica, in another directory of its broker, count in its place. As behind a restart, what the
+    /// replica had in memory is gone, so that there is a new epoch.
+    pub fn move_replica(&mut self, node: NodeId, to: DirectoryId) {
+        let Some(directory) = self.replicas.get_mut(&node) else { return };
+        if self.durable.among.remove(&std::mem::replace(directory, to)) {
+            self.durable.among.insert(to);
+        }
+        self.set_leader(self.leader);
+    }
+
     /// Elect a leader if there is none and a broker that has just come (back) may lead.
     pub fn unfence(&mut self, brokers: &Brokers, config: ReplicaConfig) {
         if self.leader.is_none() && self.electable(brokers).is_some() {

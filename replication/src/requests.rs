@@ -1,7 +1,9 @@
 //! What brokers ask each other, mostly the active controller: what their clients want of it (KIP-590), and what they have to say of themselves and of the
 //! partitions that they lead. Frames of a [`crate::link`]; their header is a number, by which the answer is known, and one of these.
 
-use model::{BrokerEpoch, DirectoryId, EndMarker, LeaderEpoch, NodeId, Offset, Producer, Ticket, Uuid};
+use model::{
+    BrokerEpoch, DirectoryId, EndMarker, LeaderEpoch, NodeId, Offset, PartitionEpoch, Producer, Ticket, Uuid,
+};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::lane::PartitionKey;
@@ -10,6 +12,11 @@ use crate::{BrokerRole, Heartbeat, IsrProposal, RecoveryReport, Settle};
 /// Something that only one broker can do: the active controller, unless another is named.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum LeaderRequest {
+    /// How much groups have yet to read of partitions that it leads.
+    Backlogs {
+        /// Each with the offset whose time is wanted.
+        positions: Vec<(PartitionKey, Option<Offset>)>,
+    },
     /// A client's request. Behind this is its body.
     Client {
         /// Kafka's number of the API.
@@ -121,6 +128,13 @@ pub enum Alteration {
         /// How often.
         settle: Settle,
     },
+    /// All that this broker's replica has is durable in this directory, and it takes nothing until a new epoch says so.
+    Move {
+        /// The record that it knows.
+        partition_epoch: PartitionEpoch,
+        /// Where.
+        directory: DirectoryId,
+    },
     /// This broker cannot use its replica, whether it leads or not.
     Withdraw {
         /// The newest epoch that it knows.
@@ -131,6 +145,11 @@ pub enum Alteration {
 /// What became of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum LeaderReply {
+    /// To [`LeaderRequest::Backlogs`].
+    Backlogs {
+        /// Of each that it leads the high watermark, and that time in milliseconds since 1970.
+        backlogs: Vec<Option<(Offset, Option<i64>)>>,
+    },
     /// Behind this is the response, as the client gets it.
     Response {
         /// How far the metadata went then: the client must not find less.

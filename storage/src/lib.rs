@@ -8,6 +8,7 @@
 mod at_once;
 mod commit;
 mod compaction;
+mod compress;
 mod config;
 mod decompress;
 mod dir;
@@ -25,6 +26,7 @@ mod shard;
 mod stats;
 mod upkeep;
 
+pub use compress::Packing;
 pub use config::{
     CleanerOptions, CommitMode, CompactionConfig, LOCK_PATIENCE, LogConfig, LogDirOptions, LogManagerOptions,
     RecordRules, SealedRead,

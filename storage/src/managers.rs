@@ -108,7 +108,7 @@ impl<E: Effects> LogManagers<E> {
     ///
     /// # Errors
     /// [`StorageError::NoDirectory`] if it is not open, [`StorageError::DirectoryFailed`] if it has failed beside others.
-    fn manager(&self, directory: DirectoryId) -> Result<&Rc<LogManager<E>>, StorageError> {
+    pub fn manager(&self, directory: DirectoryId) -> Result<&Rc<LogManager<E>>, StorageError> {
         if !self.dirs.are_several() && directory.is_zero() {
             return Ok(&self.managers[0]);
         }

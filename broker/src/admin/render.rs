@@ -10,6 +10,7 @@ use super::exposition::{Exposition, Kind, Labels};
 use super::latency_histogram::LatencyHistogram;
 use super::process::ProcessStats;
 use super::shard_stats::{PartitionStats, ShardStats, TopicStats};
+use crate::stats::GroupLag;
 
 /// Topics beyond this many, the last ones by name, are left out of /metrics; `millrace_topics_omitted` counts them.
 pub const TOPICS_MAX: usize = 1000;
@@ -67,7 +68,41 @@ pub fn render_metrics(version: &str, ready: bool, process: ProcessStats, shards:
     log_dirs(&mut out, shards);
     topics(&mut out, shards);
     partitions(&mut out, shards);
+    lags(&mut out, shards);
+    clients(&mut out, shards);
     out.finish()
+}
+
+fn lags(out: &mut Exposition, shards: &[ShardStats]) {
+    let mut family = |name, help, value: fn(&GroupLag) -> f64| {
+        out.family(name, Kind::Gauge, help);
+        for lag in shards.iter().flat_map(|stats| &*stats.lags) {
+            out.sample(
+                name,
+                &[
+                    ("group", &lag.group),
+                    ("topic", &lag.partition.topic),
+                    ("partition", &lag.partition.partition),
+                ],
+                value(lag),
+            );
+        }
+    };
+    family("millrace_group_lag_offsets", "From a group's committed offset to the high watermark.", |lag| {
+        lag.offsets as f64
+    });
+    family("millrace_group_lag_seconds", "The age of the first batch that a group has yet to read.", |lag| {
+        lag.age.as_secs_f64()
+    });
+}
+
+fn clients(out: &mut Exposition, shards: &[ShardStats]) {
+    out.family("millrace_client_metric", Kind::Gauge, "What clients have last pushed of their own metrics.");
+    for sample in shards.iter().flat_map(|stats| &stats.clients).flat_map(|samples| &**samples) {
+        let labels: Vec<(&str, &dyn std::fmt::Display)> =
+            sample.labels.iter().map(|(name, value)| (&**name, value as _)).collect();
+        out.sample("millrace_client_metric", &labels, sample.value);
+    }
 }
 
 /// What the broker has as a whole.

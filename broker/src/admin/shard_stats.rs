@@ -8,6 +8,7 @@ use storage::{LogDirStats, StorageStats};
 
 use super::cluster_stats::{ClusterStats, ReplicationStats};
 use super::latency_histogram::LatencyHistogram;
+use crate::stats::{GroupLag, clients::Sample};
 
 /// A copy of one shard's statistics.
 #[derive(Debug, Clone, Default)]
@@ -62,6 +63,10 @@ pub struct ShardStats {
     pub groups: u64,
     /// Memory that these take with their offsets.
     pub groups_bytes: u64,
+    /// How far they are behind.
+    pub lags: Arc<[GroupLag]>,
+    /// What each client has pushed.
+    pub clients: Vec<Arc<[Sample]>>,
     /// Memory that the metadata takes, which all shards share.
     pub metadata_bytes: u64,
     /// Connections that found no room, or that the system could not give us.

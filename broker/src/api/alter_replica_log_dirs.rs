@@ -1,5 +1,4 @@
-//! AlterReplicaLogDirs: moves replicas to other log directories of their broker (KIP-113). None move yet; to ask for the directory
-//! that a replica is in is fine.
+//! AlterReplicaLogDirs: moves replicas to other log directories of their broker (KIP-113). The answer comes when they set out.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,33 +10,40 @@ use net::protocol::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
+use replication::lane::PartitionKey;
+use replication::link::{Alteration, LeaderRequest};
 use runtime::{Disk, Effects};
 
+use crate::api::pace::Pace;
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
-use crate::metadata::MetadataImage;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 1..=2;
 
 /// Answer one request.
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     _context: &RequestContext,
     request: AlterReplicaLogDirsRequest<'_>,
 ) -> AlterReplicaLogDirsResponse {
-    let image = shard.image();
+    let mut pace = Pace::default();
     // Of a replica that is named several times the last directory counts, as in Kafka.
     let mut topics: BTreeMap<&str, BTreeMap<i32, ErrorCode>> = BTreeMap::new();
     for asked in request.dirs.iter() {
         let directory = directory(shard, asked.path);
         for topic in asked.topics.iter() {
             let told = topics.entry(topic.name).or_default();
-            let judged = topic.partitions.iter();
-            told.extend(
-                judged.map(|index| (index, check_move(shard, &image, directory, (topic.name, index)))),
-            );
+            for index in topic.partitions.iter() {
+                told.insert(
+                    index,
+                    begin_move(shard, directory, (topic.name, PartitionId(index)))
+                        .await
+                        .err()
+                        .unwrap_or(ErrorCode::None),
+                );
+                pace.worked(1).await;
+            }
         }
     }
     let results = topics.into_iter().map(|(name, partitions)| AlterReplicaLogDirTopicResult {
@@ -66,21 +72,35 @@ fn directory<E: Effects>(shard: &ShardServices<E>, path: &str) -> Result<Directo
     }
 }
 
-fn check_move<E: Effects>(
-    shard: &ShardServices<E>,
-    image: &MetadataImage,
+async fn begin_move<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
     directory: Result<DirectoryId, ErrorCode>,
-    (topic, index): (&str, i32),
-) -> ErrorCode {
-    let wanted = match directory {
-        Ok(wanted) => wanted,
-        Err(code) => return code,
+    (topic, partition): (&str, PartitionId),
+) -> Result<(), ErrorCode> {
+    let directory = directory?;
+    let topic = shard
+        .image()
+        .topic(topic)
+        .filter(|it| it.has_partition(partition))
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?
+        .id;
+    let begun = shard.call(shard.owner(topic, partition), move |shard| async move {
+        // Kafka's tool asks again for this code, until a reassignment has brought the replica.
+        let key = shard.replicas.hosted(topic, partition).ok_or(ErrorCode::ReplicaNotAvailable)?.key();
+        Rc::clone(&shard.replicas)
+            .move_replica(key, directory, async move |alteration| ask(&shard, key, alteration).await);
+        Ok(())
+    });
+    begun.await
+}
+
+async fn ask<E: Effects>(shard: &Rc<ShardServices<E>>, key: PartitionKey, alteration: Alteration) {
+    let Some((leader, epoch)) = shard.image().broker(shard.identity.node_id).map(|own| (own.id, own.epoch))
+    else {
+        return;
     };
-    let partition = image.topic(topic).and_then(|topic| topic.partition(PartitionId(index)));
-    match partition.map(|partition| partition.directory(shard.identity.node_id)) {
-        None => ErrorCode::UnknownTopicOrPartition,
-        // Of a replica in the only directory it may not be recorded.
-        Some(present) if present == wanted || present.is_zero() => ErrorCode::None,
-        Some(_) => ErrorCode::UnsupportedVersion,
-    }
+    let request = LeaderRequest::Alter { leader, epoch, alterations: vec![(key, alteration)] };
+    let _asked_again = shard
+        .call_controller(|shard, controller| async move { controller.have_done(&shard, request).await })
+        .await;
 }

@@ -10,7 +10,9 @@ use super::config_resources::{Resource, TYPE_BROKER, TYPE_TOPIC, resource};
 use super::loggers;
 use crate::api::services::ShardServices;
 use crate::metadata::ControllerError;
-use crate::metadata::decide::{AlterBrokerConfigs, AlterTopicConfigs, Command, ConfigChange};
+use crate::metadata::decide::{
+    AlterBrokerConfigs, AlterNamedConfigs, AlterTopicConfigs, Command, ConfigChange,
+};
 
 /// Change the settings of one resource, which the request names `times` times.
 ///
@@ -45,8 +47,8 @@ pub(super) async fn alter<E: Effects>(
                     ConfigChange::Replace(_) => invalid(&format!("Unknown resource type {kind}")),
                 };
             }
-            Resource::Unconfigured => {
-                return invalid("Only topics and brokers have configs that can be changed here yet.");
+            Resource::Named(resource) => {
+                return change_metadata(shard, AlterNamedConfigs { resource, change }, validate_only).await;
             }
         },
     };

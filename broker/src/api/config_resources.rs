@@ -3,6 +3,7 @@
 use model::NodeId;
 use net::protocol::ErrorCode;
 
+use crate::config::Scope;
 use crate::metadata::{ControllerError, validate_topic_name};
 
 /// Kafka's `ConfigResource.Type`.
@@ -28,8 +29,8 @@ pub(super) enum Resource {
     AllBrokers,
     /// The levels of this broker's log.
     Loggers,
-    /// Something that has configs in Kafka and none here yet: a subscription to clients' metrics, a group.
-    Unconfigured,
+    /// A subscription to clients' metrics, or a group.
+    Named((Scope, String)),
 }
 
 /// Find out what a request means.
@@ -49,11 +50,12 @@ pub(super) fn resource(kind: i8, name: &str, node: NodeId) -> Result<Resource, C
             format!("Unexpected broker id, expected {node} or empty string, but received {name}"),
         )),
         (TYPE_BROKER_LOGGER, name) => logger_resource(name, node),
-        (TYPE_CLIENT_METRICS | TYPE_GROUP, name) if !name.is_empty() => Ok(Resource::Unconfigured),
-        (TYPE_CLIENT_METRICS | TYPE_GROUP, name) => Err(ControllerError::new(
+        (TYPE_CLIENT_METRICS | TYPE_GROUP, "") => Err(ControllerError::new(
             ErrorCode::InvalidRequest,
-            format!("There is no resource of type {kind} with the name '{name}'."),
+            format!("A resource of type {kind} needs a name."),
         )),
+        (TYPE_CLIENT_METRICS, name) => Ok(Resource::Named((Scope::ClientMetrics, name.to_owned()))),
+        (TYPE_GROUP, name) => Ok(Resource::Named((Scope::Group, name.to_owned()))),
         _ => Err(ControllerError::new(ErrorCode::InvalidRequest, format!("Unknown resource type {kind}"))),
     }
 }

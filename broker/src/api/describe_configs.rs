@@ -16,7 +16,9 @@ use super::loggers;
 use super::pace::Pace;
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
-use crate::config::{ConfigEntry, describe_broker, describe_broker_defaults, describe_topic};
+use crate::config::{
+    ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
+};
 use crate::metadata::ControllerError;
 
 /// All stable versions of Kafka 4.4.
@@ -91,7 +93,9 @@ fn describe<E: Effects>(
         Resource::ThisBroker => describe_broker(&config, keys),
         Resource::AllBrokers => describe_broker_defaults(&image.broker_configs(None), keys),
         Resource::Loggers => return Ok(loggers::describe(&shard.loggers, keys)),
-        Resource::Unconfigured => Vec::new(),
+        Resource::Named(resource) => {
+            describe_resource(resource.0, &config, &image.named_configs(&resource), keys)
+        }
     };
     Ok(entries.into_iter().map(convert).collect())
 }

@@ -39,29 +39,31 @@ pub async fn handle<E: Effects>(
         .call_all(|shard| async move {
             let mut sizes = Vec::new();
             let size_of = |partition: &Partition<E>| {
-                let name = &partition.name;
-                let directory = partition.log.log_dir().directory_id();
-                sizes.push((
-                    directory,
-                    Arc::clone(&name.topic),
-                    name.partition.0,
-                    partition.log.size_bytes(),
-                ));
+                let (name, log) = (&partition.name, &partition.log);
+                let own = (log.log_dir().directory_id(), Some(Rc::clone(log)));
+                for ((directory, copy), is_future_key) in
+                    [Some(own), shard.replicas.future_of(partition)].into_iter().flatten().zip([false, true])
+                {
+                    let (bytes, end) =
+                        copy.map_or((0, 0), |copy| (copy.size_bytes(), copy.log_end_offset().0));
+                    let told = DescribeLogDirsPartition {
+                        partition_index: name.partition.0,
+                        partition_size: bytes.cast_signed(),
+                        offset_lag: (log.log_end_offset().0 - end).max(0),
+                        is_future_key,
+                    };
+                    sizes.push((directory, Arc::clone(&name.topic), told));
+                }
             };
             shard.replicas.for_each(size_of).await;
             sizes
         })
         .await;
     let mut topics: BTreeMap<DirectoryId, Topics> = BTreeMap::new();
-    for (directory, topic, partition, size) in
-        sizes.into_iter().flatten().filter(|(_, topic, index, _)| wanted(topic, *index))
+    for (directory, topic, told) in
+        sizes.into_iter().flatten().filter(|(_, topic, told)| wanted(topic, told.partition_index))
     {
-        topics.entry(directory).or_default().entry(topic).or_default().push(DescribeLogDirsPartition {
-            partition_index: partition,
-            partition_size: i64::try_from(size).unwrap_or(i64::MAX),
-            offset_lag: 0,
-            is_future_key: false,
-        });
+        topics.entry(directory).or_default().entry(topic).or_default().push(told);
     }
     let (dirs, mut results) = (shard.logs.dirs(), Vec::new());
     for dir in dirs.all().iter().filter(|dir| !dirs.is_for_metadata_only(dir)) {

@@ -134,8 +134,8 @@ pub(crate) async fn answer<E: Effects>(
                 Err(_) => (malformed(), None),
             }
         }
-        LeaderRequest::Verify { .. } | LeaderRequest::Mark { .. } => {
-            (super::transactions::serve(shard, request).await.unwrap_or(LeaderReply::NotController), None)
+        LeaderRequest::Verify { .. } | LeaderRequest::Mark { .. } | LeaderRequest::Backlogs { .. } => {
+            (super::brokers::serve(shard, request).await.unwrap_or(LeaderReply::NotController), None)
         }
         LeaderRequest::Observe { directory, index } => {
             let relayed = shard

@@ -11,6 +11,7 @@ use runtime::Effects;
 
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
+use crate::config::Scope;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=1;
@@ -41,12 +42,15 @@ pub async fn handle<E: Effects>(
         false => request.resource_types.iter().any(|asked| asked == kind),
     };
     let resource = |resource_type, resource_name| ConfigResource { resource_name, resource_type };
-    let mut config_resources = Vec::new();
+    let (image, mut config_resources) = (shard.image(), Vec::new());
     for kind in [BROKER, BROKER_LOGGER].into_iter().filter(|kind| is_asked(*kind)) {
-        config_resources.push(resource(kind, shard.identity.node_id.0.to_string()));
+        config_resources.extend(image.brokers().map(|broker| resource(kind, broker.id.to_string())));
+    }
+    for scope in Scope::NAMED.into_iter().filter(|scope| is_asked(*scope as i8)) {
+        config_resources
+            .extend(image.all_named_configs(scope).map(|(name, _)| resource(scope as i8, name.clone())));
     }
     if is_asked(TOPIC) {
-        let image = shard.image();
         config_resources.extend(image.topics().map(|topic| resource(TOPIC, topic.name.to_string())));
     }
     ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() }

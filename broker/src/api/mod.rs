@@ -17,6 +17,7 @@ use crate::api::request::{CloseReason, RequestContext};
 use crate::api::services::ShardServices;
 
 mod answer_room;
+mod brokers;
 pub(crate) mod cluster;
 mod config_changes;
 pub(crate) mod config_resources;
@@ -24,6 +25,7 @@ pub mod dispatch;
 pub(crate) mod forwarding;
 mod groups;
 mod internal_topics;
+pub mod lag;
 mod loggers;
 pub mod metadata_answers;
 mod named_topic;
@@ -39,6 +41,7 @@ pub mod response_records;
 pub mod services;
 pub mod session;
 pub mod shard_message;
+mod telemetry;
 pub mod throttle;
 mod topic_creation;
 pub(crate) mod transactions;
@@ -159,6 +162,7 @@ handlers! {
     elect_leaders: ElectLeadersRequest,
     end_txn: EndTxnRequest,
     find_coordinator: FindCoordinatorRequest,
+    get_telemetry_subscriptions: GetTelemetrySubscriptionsRequest,
     heartbeat: HeartbeatRequest,
     incremental_alter_configs: IncrementalAlterConfigsRequest,
     init_producer_id: InitProducerIdRequest,
@@ -172,6 +176,7 @@ handlers! {
     offset_delete: OffsetDeleteRequest,
     offset_fetch: OffsetFetchRequest,
     offset_for_leader_epoch: OffsetForLeaderEpochRequest,
+    push_telemetry: PushTelemetryRequest,
     remove_raft_voter: RemoveRaftVoterRequest,
     txn_offset_commit: TxnOffsetCommitRequest,
     unregister_broker: UnregisterBrokerRequest,

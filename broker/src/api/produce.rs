@@ -58,6 +58,9 @@ const VERSION_TOPIC_IDS: i16 = 13;
 /// From this version on the response names the records that broke a rule (KIP-467).
 const VERSION_RECORD_ERRORS: i16 = 8;
 
+/// By how much the batches of one request may grow together when they are packed anew.
+const GROWTH_BYTES_MAX: usize = 64 << 20;
+
 /// One partition's batch, on its way to the shard that owns the partition.
 struct Item {
     topic_id: TopicId,
@@ -194,10 +197,12 @@ async fn sort_out<E: Effects>(
     let places = request.topic_data.iter().map(|data| data.partition_data.len()).sum();
     let mut batches = FanOut::with_capacity(places);
     let repeated = repeated_batches(request);
-    let mut place = 0;
+    let (mut place, mut growth_left) = (0, GROWTH_BYTES_MAX);
     for data in request.topic_data.iter() {
         let topic = named_topic(&image, by_id, (data.name, data.topic_id));
         let partitions = Vec::with_capacity(data.partition_data.len());
+        let config = topic.ok().map(|topic| shard.replicas.topic_config(topic));
+        let repacking = config.and_then(|config| Some((config.packing?, config.max_message_bytes)));
         let mut slots = TopicSlots { name: data.name.to_owned(), topic_id: data.topic_id, partitions };
         for partition in data.partition_data.iter() {
             place += 1;
@@ -212,7 +217,13 @@ async fn sort_out<E: Effects>(
             };
             match item {
                 Ok((topic_id, partition, records)) => {
-                    let batch = shard.records.check(records).await;
+                    let (sent, mut batch) = (records.len(), shard.records.check(records).await);
+                    if let Some((packing, bytes_max)) = repacking {
+                        batch =
+                            Box::pin(shard.records.repack(batch, packing, bytes_max.min(sent + growth_left)))
+                                .await;
+                        growth_left -= batch.bytes().len().saturating_sub(sent);
+                    }
                     batches.ask(
                         shard.owner(topic_id, partition),
                         Item { topic_id, partition, batch, transaction: None },

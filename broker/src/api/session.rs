@@ -109,6 +109,11 @@ impl Session {
         self.muted_until.take()
     }
 
+    /// Name and version of what the client runs; empty if it has not said.
+    pub(super) fn software(&self) -> (String, String) {
+        self.software.borrow().as_ref().map(|it| (it.name.clone(), it.version.clone())).unwrap_or_default()
+    }
+
     /// Note what the client runs.
     pub fn note_software(&self, name: &str, version: &str) {
         *self.software.borrow_mut() =

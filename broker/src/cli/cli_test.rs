@@ -192,7 +192,10 @@ fn other_commands() {
         panic!("not cluster")
     };
     let under_replicated = Question::Partitions(PartitionsArgs { under_replicated: true, topic: None });
-    assert_eq!((&*args.bootstrap, args.json, args.question), ("a:1,b:1", true, Some(under_replicated)));
+    assert_eq!(
+        (&*args.remote.bootstrap.unwrap(), args.remote.json, args.question),
+        ("a:1,b:1", true, Some(under_replicated))
+    );
     assert!(matches!(parse("millrace cluster"), Ok(Command::Cluster(args)) if args.question.is_none()));
     for line in ["millrace dump-log", "millrace gadget", "millrace --no-such-flag", "millrace doctor --all"] {
         assert!(parse(line).is_err(), "{line}");

@@ -4,11 +4,11 @@
 mod allowed_cores;
 mod banner;
 mod check;
-mod cluster;
 mod doctor;
 mod internal_topics;
 mod listen_flags;
 mod place_checks;
+mod remote;
 mod serve_args;
 pub mod start_plan;
 
@@ -21,9 +21,10 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 pub use allowed_cores::{Cores, allowed_cores};
 pub use banner::{Banner, DataPlace, IoMode};
 pub use check::{Checked, check};
-pub use cluster::{Answer, ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
+pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
+pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
 pub use serve_args::ServeArgs;
 
 /// The version, and the commit of a release build.
@@ -66,9 +67,13 @@ pub enum Command {
     Check(CheckArgs),
     /// Say how a running cluster is
     Cluster(ClusterArgs),
+    /// List, create, change, write to and read topics
+    Topic(TopicArgs),
+    /// List consumer groups, say how far they are behind, move their offsets
+    Group(GroupArgs),
     /// Print what is in log segments; reads only, and survives damage
     DumpLog(DumpLogArgs),
-    /// Explain a setting, or print the reference page of all of them
+    /// Explain a setting, print the reference page of all of them, or get and set those of a running cluster
     Config(ConfigArgs),
     /// Print what makes a shell complete our command lines
     Completions(CompletionsArgs),
@@ -141,6 +146,12 @@ pub struct ConfigArgs {
     /// The key to explain
     #[arg(value_name = "KEY")]
     pub key: Option<String>,
+    /// Whom to ask
+    #[command(flatten)]
+    pub remote: Remote,
+    /// What to do in a running cluster
+    #[command(subcommand)]
+    pub command: Option<SettingsCommand>,
 }
 
 impl ConfigArgs {

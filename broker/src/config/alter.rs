@@ -78,6 +78,18 @@ pub fn alter_topic(
     Ok(altered)
 }
 
+/// The settings of a group or a subscription after these changes; all or nothing.
+pub fn alter_named(
+    scope: Scope,
+    broker: &BrokerConfig,
+    current: &Settings,
+    changes: &[Alteration],
+) -> Result<Settings, ConfigError> {
+    let altered = apply(scope, &broker.layers, current, changes)?;
+    super::subscription::selectors(&altered)?;
+    Ok(altered)
+}
+
 /// The dynamic settings of this broker, or of all brokers, after these changes; all or nothing.
 pub fn alter_broker(
     broker: &BrokerConfig,

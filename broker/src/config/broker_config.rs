@@ -75,7 +75,9 @@ typed_settings! {
     metadata_segment_bytes: u64 = "metadata.log.segment.bytes" by u64;
     metadata_snapshot_bytes: u64 = "metadata.log.max.record.bytes.between.snapshots" by u64;
     metadata_snapshot_interval: Duration = "metadata.log.max.snapshot.interval.ms" by milliseconds;
+    metrics_lags_max: usize = "millrace.metrics.lags.max" by usize;
     metrics_partitions_max: usize = "millrace.metrics.partitions.max" by usize;
+    move_bytes_per_s: u64 = "replica.alter.log.dirs.io.max.bytes.per.second" by u64;
     node_id: i32 = "node.id" by i32;
     num_partitions: i32 = "num.partitions" by i32;
     offset_metadata_bytes_max: usize = "offset.metadata.max.bytes" by usize;

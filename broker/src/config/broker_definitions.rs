@@ -1,11 +1,11 @@
 //! The settings of a broker that Millrace acts on.
 
 use super::definition::Rule::{
-    AtLeast, Between, Cores, EachOf, Fraction, HostPortOrEmpty, Listeners, OneOf, PartitionShards,
+    AtLeast, Between, BetweenOr, Cores, EachOf, Fraction, HostPortOrEmpty, Listeners, OneOf, PartitionShards,
 };
 use super::definition::ValueType::{Boolean, Double, Int, List, Long, Short, String};
 use super::definition::{Definition, same};
-use super::topic_definitions::{CLEANUP_POLICIES, DURABILITIES, TIMESTAMP_TYPES};
+use super::topic_definitions::{CLEANUP_POLICIES, COMPRESSION_TYPES, DURABILITIES, TIMESTAMP_TYPES};
 
 /// The largest number that Kafka writes for "never".
 const NEVER: &str = "9223372036854775807";
@@ -23,6 +23,10 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("broker.id", Int, "-1", "The old name of node.id.").high(),
     Definition::broker("broker.rack", String, "", "The rack or zone of this broker, told to clients.").null(),
     Definition::broker("broker.session.timeout.ms", Int, "2000", "After how long without a heartbeat others lead in a broker's place, and it takes no more records for partitions that they have, too. The same on all brokers.").rule(AtLeast(1000)),
+    Definition::broker("compression.gzip.level", Int, "-1", "The default of topics.").rule(BetweenOr(1, 9, -1)).cluster_wide(),
+    Definition::broker("compression.lz4.level", Int, "9", "The default of topics.").rule(Between(1, 17)).cluster_wide(),
+    Definition::broker("compression.type", String, "producer", "The default of topics.").rule(OneOf(COMPRESSION_TYPES)).cluster_wide().high(),
+    Definition::broker("compression.zstd.level", Int, "3", "The default of topics.").rule(Between(-131_072, 22)).cluster_wide(),
     Definition::broker("connections.max.idle.ms", Long, "600000", "A connection without traffic for this long is closed; negative is never."),
     Definition::broker("controller.listener.names", List, "", "Listeners of these names in listeners are left out: there is no separate controller.").high(),
     Definition::broker("default.replication.factor", Int, "1", "The replicas of topics created without a number, also of those that are created because a client names them.").rule(AtLeast(1)),
@@ -104,6 +108,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "The file that acknowledges small appends to several logs by one write, made when it is first needed; 0 does without.")
         .rule(AtLeast(0)).low(),
     Definition::broker("millrace.memory.per.shard.bytes", Long, "268435456", "The memory of one shard for data: up to half of it are append chunks, pending and cached; a quarter is for requests on their way in. The default is less where all shards together would take more than half of what the machine has or the control group allows.").rule(AtLeast(16_777_216)).high(),
+    Definition::broker("millrace.metrics.lags.max", Int, "5000", "Of how many committed offsets each shard tells the lag at /metrics; 0 for none.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("millrace.metrics.partitions.max", Int, "0", "The most partitions whose shard, log start and end, and high watermark, /metrics tells one by one; the first ones by topic and number, internal topics left out. 0 tells none.")
         .rule(Between(0, 10_000)).low(),
     Definition::broker("millrace.partition.shards", List, "", "Partitions that are to be on another shard than the broker would choose, so that one with too much to do can be relieved. Shards are counted from 0, as in /metrics.")
@@ -129,6 +134,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("producer.id.expiration.ms", Int, "86400000", "How long a producer's sequence numbers are remembered after its last write to a partition.").rule(AtLeast(1)).cluster_wide().low(),
     Definition::broker("quota.window.num", Int, "11", "A client that has used nothing of a quota for so many times quota.window.size.seconds may use at once what the quota gives for that time.").rule(AtLeast(1)).low(),
     Definition::broker("quota.window.size.seconds", Int, "1", "See quota.window.num. Also the longest time that a client is throttled for request_percentage, or a refused connection held for connection_creation_rate.").rule(AtLeast(1)).low(),
+    Definition::broker("replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807", "How fast replicas are copied from one log directory to another.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("replica.lag.time.max.ms", Long, "2000", "A follower leaves the ISR that has not had all of its leader's records for so long, or has taken none of them for a quarter of it.").rule(AtLeast(100)).high(),
     Definition::broker("replica.selector.class", String, "", "Which replica consumers are sent to. RackAwareReplicaSelector sends those that name their client.rack to a broker whose broker.rack is the same, if it has everything; else all read from leaders.")
         .null().rule(OneOf(&[RACK_AWARE_SELECTOR, "org.apache.kafka.common.replica.LeaderSelector"])),

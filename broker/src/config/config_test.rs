@@ -319,6 +319,7 @@ fn every_typed_topic_value_follows_its_key() {
         ("segment.ms", "11"),
     ]);
     let expected = TopicConfig {
+        packing: None,
         elects_unclean: false,
         throttled_leaders: Default::default(),
         throttled_followers: Default::default(),

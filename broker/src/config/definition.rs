@@ -28,13 +28,37 @@ pub struct Definition {
     pub prose: &'static str,
 }
 
-/// Where a setting is set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Where a setting is set, by Kafka's `ConfigResource.Type`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    /// On the broker: command line, file, or dynamically.
-    Broker,
     /// On one topic, at creation or later.
-    Topic,
+    Topic = 2,
+    /// On the broker: command line, file, or dynamically.
+    Broker = 4,
+    /// On a subscription to clients' metrics.
+    ClientMetrics = 16,
+    /// On a group.
+    Group = 32,
+}
+
+impl Scope {
+    /// Those whose resources are nothing but a name with settings.
+    pub const NAMED: [Self; 2] = [Self::ClientMetrics, Self::Group];
+
+    /// The one of these with this number of Kafka's.
+    pub fn named(resource_type: i8) -> Option<Self> {
+        Self::NAMED.into_iter().find(|scope| *scope as i8 == resource_type)
+    }
+
+    /// Its word.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Broker => "broker",
+            Self::ClientMetrics => "client metrics",
+            Self::Group => "group",
+        }
+    }
 }
 
 /// Kafka's config types.
@@ -210,8 +234,6 @@ pub enum Reason {
     ClassicGroupsOnly,
     /// Limits of connections that are not there.
     OtherLimits,
-    /// Recompression by the broker.
-    PassThrough,
     /// Metrics of the JVM.
     OwnMetrics,
     /// Buffers of the kernel, left to it.
@@ -242,7 +264,6 @@ impl Reason {
             Reason::OtherLimits => {
                 "connections are limited by max.connections and by the client quota connection_creation_rate"
             }
-            Reason::PassThrough => "record batches are stored as the producer compressed them",
             Reason::OwnMetrics => "metrics are at /metrics of the admin listener",
             Reason::KernelBuffers => "the kernel fits the buffers of a connection to its traffic",
             Reason::KafkaInternal => "it tunes a part of Kafka's implementation that does not exist here",

@@ -4,6 +4,7 @@ use super::broker_definitions::BROKER;
 use super::definition::{Definition, Scope};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::nearest::nearest;
+use super::resource_definitions::{CLIENT_METRICS, GROUP};
 use super::stored_broker_definitions::STORED_BROKER;
 use super::topic_definitions::TOPIC;
 
@@ -39,20 +40,22 @@ impl Definitions {
     }
 
     /// Every setting of this scope.
-    pub fn of(scope: Scope) -> Box<dyn Iterator<Item = &'static Definition>> {
+    pub fn of(scope: Scope) -> impl Iterator<Item = &'static Definition> {
+        Self::parts(scope).into_iter().flatten()
+    }
+
+    const fn parts(scope: Scope) -> [&'static [Definition]; 2] {
         match scope {
-            Scope::Topic => Box::new(Definitions::topic()),
-            Scope::Broker => Box::new(Definitions::broker()),
+            Scope::Topic => [TOPIC, &[]],
+            Scope::Broker => [BROKER, STORED_BROKER],
+            Scope::ClientMetrics => [CLIENT_METRICS, &[]],
+            Scope::Group => [GROUP, &[]],
         }
     }
 
     /// The row of a key, if there is one.
     pub fn find(scope: Scope, name: &str) -> Option<&'static Definition> {
-        let parts: [&'static [Definition]; 2] = match scope {
-            Scope::Topic => [TOPIC, &[]],
-            Scope::Broker => [BROKER, STORED_BROKER],
-        };
-        parts.into_iter().find_map(|rows| {
+        Self::parts(scope).into_iter().find_map(|rows| {
             let index = rows.binary_search_by(|row| row.name.cmp(name)).ok()?;
             rows.get(index)
         })
@@ -66,11 +69,7 @@ impl Definitions {
         if scope == Scope::Broker {
             refuse_security(name)?;
         }
-        let what = match scope {
-            Scope::Topic => "topic config",
-            Scope::Broker => "broker config",
-        };
-        Err(unknown(what, name, Definitions::of(scope)))
+        Err(unknown(&format!("{} config", scope.name()), name, Definitions::of(scope)))
     }
 
     /// The rows of a key that may be set on topics, on the broker or on both, or an error that suggests the nearest

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::broker_config::BrokerConfig;
-use super::definition::{Definition, UpdateMode, ValueType};
+use super::definition::{Definition, Scope, UpdateMode, ValueType};
 use super::definitions::Definitions;
 use super::layers::{ConfigSource, Found};
 
@@ -46,17 +46,34 @@ pub fn describe_topic(
     overrides: &BTreeMap<String, String>,
     keys: Option<&[&str]>,
 ) -> Vec<ConfigEntry> {
+    describe_resource(Scope::Topic, broker, overrides, keys)
+}
+
+/// The same of a topic, a group or a subscription.
+#[must_use]
+pub fn describe_resource(
+    scope: Scope,
+    broker: &BrokerConfig,
+    overrides: &BTreeMap<String, String>,
+    keys: Option<&[&str]>,
+) -> Vec<ConfigEntry> {
+    let source = match scope {
+        Scope::Topic => ConfigSource::DynamicTopic,
+        Scope::Broker => ConfigSource::DynamicBroker,
+        Scope::ClientMetrics => ConfigSource::DynamicClientMetrics,
+        Scope::Group => ConfigSource::DynamicGroup,
+    };
     let describe = |definition: &'static Definition| {
         let own = overrides.get(definition.name).map(|text| Found {
             name: definition.name,
             text,
             factor: 1,
-            source: ConfigSource::DynamicTopic,
+            source,
         });
         let found = own.into_iter().chain(broker.layers.all(definition)).collect();
         entry(definition, found, false)
     };
-    Definitions::topic().filter(|row| wanted(row, keys)).map(describe).collect()
+    Definitions::of(scope).filter(|row| wanted(row, keys)).map(describe).collect()
 }
 
 /// The settings of this broker; all of them, or those named in `keys`.

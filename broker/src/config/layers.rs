@@ -22,6 +22,10 @@ pub enum ConfigSource {
     StaticBroker,
     /// Set nowhere.
     Default,
+    /// The subscription's own.
+    DynamicClientMetrics,
+    /// The group's own.
+    DynamicGroup,
 }
 
 impl ConfigSource {
@@ -33,6 +37,8 @@ impl ConfigSource {
             ConfigSource::DynamicDefaultBroker => 3,
             ConfigSource::StaticBroker => 4,
             ConfigSource::Default => 5,
+            ConfigSource::DynamicClientMetrics => 7,
+            ConfigSource::DynamicGroup => 8,
         }
     }
 }
@@ -89,7 +95,7 @@ impl Layers {
 fn chain(definition: &'static Definition) -> Vec<Synonym> {
     let own = Synonym { name: definition.name, factor: 1 };
     match definition.scope {
-        Scope::Topic => definition.synonyms.to_vec(),
+        Scope::Topic | Scope::ClientMetrics | Scope::Group => definition.synonyms.to_vec(),
         Scope::Broker => {
             let borrowed = Definitions::topic()
                 .map(|topic| topic.synonyms)

@@ -24,19 +24,23 @@ mod pattern;
 mod properties;
 mod read;
 mod reference;
+mod resource_definitions;
 mod sources;
 mod stored_broker_definitions;
+mod subscription;
 mod topic_config;
 mod topic_definitions;
 mod units;
 mod value;
 
-pub use alter::{AlterOp, Alteration, BrokerScope, alter_broker, alter_topic};
+pub use alter::{AlterOp, Alteration, BrokerScope, alter_broker, alter_named, alter_topic};
 pub use broker_config::BrokerConfig;
 pub use cores::parse as parse_cores;
 pub use definition::{Definition, Effect, Importance, Reason, Rule, Scope, Synonym, UpdateMode, ValueType};
 pub use definitions::Definitions;
-pub use describe::{ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_topic};
+pub use describe::{
+    ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
+};
 pub use effective::{EffectiveSetting, effective_settings};
 pub use error::{ConfigError, ConfigErrorKind};
 pub use layers::{ConfigSource, Settings};
@@ -47,6 +51,7 @@ pub use pattern::whole_pattern;
 pub use properties::{Property, parse_properties};
 pub use reference::{explain, reference_page};
 pub use sources::StaticSettings;
+pub use subscription::Subscription;
 pub use topic_config::{TopicConfig, validate_topic_config, validate_topic_configs};
 pub use units::millis;
 

@@ -22,7 +22,7 @@ pub fn reference_page() -> String {
     page.push_str("| Key | Set on | Why |\n|---|---|---|\n");
     for row in Definitions::topic().chain(Definitions::broker()) {
         if let Effect::Stored(reason) = row.effect {
-            let _ = writeln!(page, "| `{}` | {} | {} |", row.name, scope_name(row.scope), reason.prose());
+            let _ = writeln!(page, "| `{}` | {} | {} |", row.name, row.scope.name(), reason.prose());
         }
     }
     page
@@ -32,7 +32,7 @@ pub fn reference_page() -> String {
 pub fn explain(key: &str) -> Result<String, ConfigError> {
     let mut text = String::new();
     for row in Definitions::require_anywhere(key)? {
-        let _ = writeln!(text, "{} ({} setting)", row.name, scope_name(row.scope));
+        let _ = writeln!(text, "{} ({} setting)", row.name, row.scope.name());
         let _ = writeln!(text, "  {}", row.documentation());
         let _ = writeln!(text, "  type: {}", row.value_type.name().to_lowercase());
         if !row.allowed().is_empty() {
@@ -60,7 +60,7 @@ fn table<'a>(page: &mut String, rows: impl Iterator<Item = &'a Definition>) {
     page.push_str("| Key | Type | Default | Allowed | Inherits from / changed | What it does |\n|---|---|---|---|---|---|\n");
     for row in rows {
         let origin = match row.scope {
-            Scope::Topic => inherits(row),
+            Scope::Topic | Scope::ClientMetrics | Scope::Group => inherits(row),
             Scope::Broker => change_text(row.mode).to_owned(),
         };
         let _ = writeln!(
@@ -73,13 +73,6 @@ fn table<'a>(page: &mut String, rows: impl Iterator<Item = &'a Definition>) {
             origin,
             row.documentation()
         );
-    }
-}
-
-fn scope_name(scope: Scope) -> &'static str {
-    match scope {
-        Scope::Topic => "topic",
-        Scope::Broker => "broker",
     }
 }
 

@@ -4,11 +4,10 @@
 use super::definition::Definition;
 use super::definition::Reason::{
     AlwaysSynced, ClassicGroupsOnly, KafkaInternal, KernelBuffers, Lanes, MemoryBudget, NoController, NoJvm,
-    NoTieredStorage, OtherLimits, OwnMetrics, PassThrough, ThreadPerCore, Transactions,
+    NoTieredStorage, OtherLimits, OwnMetrics, ThreadPerCore, Transactions,
 };
-use super::definition::Rule::{AtLeast, Between, BetweenOr, EachOf, OneOf, OneOfIgnoringCase};
+use super::definition::Rule::{AtLeast, Between, EachOf, OneOfIgnoringCase};
 use super::definition::ValueType::{Boolean, Class, Double, Int, List, Long, Short, String};
-use super::topic_definitions::COMPRESSION_TYPES;
 
 /// Rows in alphabetical order; names, types, defaults and bounds are those of Kafka 4.4.
 #[rustfmt::skip]
@@ -21,10 +20,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("background.threads", Int, "10", ThreadPerCore).rule(AtLeast(1)).cluster_wide().high(),
     Definition::stored_broker("broker.heartbeat.interval.ms", Int, "2000", NoController),
     Definition::stored_broker("client.quota.callback.class", Class, "", NoJvm).null().low(),
-    Definition::stored_broker("compression.gzip.level", Int, "-1", PassThrough).rule(BetweenOr(1, 9, -1)).cluster_wide(),
-    Definition::stored_broker("compression.lz4.level", Int, "9", PassThrough).rule(Between(1, 17)).cluster_wide(),
-    Definition::stored_broker("compression.type", String, "producer", PassThrough).rule(OneOf(COMPRESSION_TYPES)).cluster_wide().high(),
-    Definition::stored_broker("compression.zstd.level", Int, "3", PassThrough).rule(Between(-131_072, 22)).cluster_wide(),
     Definition::stored_broker("config.providers", List, "", NoJvm).cluster_wide().low(),
     Definition::stored_broker("controlled.shutdown.enable", Boolean, "true", Lanes),
     Definition::stored_broker("controller.performance.always.log.threshold.ms", Long, "2000", NoController).rule(AtLeast(0)),
@@ -178,7 +173,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("remote.log.storage.manager.class.path", String, "", NoTieredStorage).null(),
     Definition::stored_broker("remote.log.storage.manager.impl.prefix", String, "rsm.config.", NoTieredStorage),
     Definition::stored_broker("remote.log.storage.system.enable", Boolean, "false", NoTieredStorage),
-    Definition::stored_broker("replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807", Lanes).rule(AtLeast(0)).cluster_wide(),
     Definition::stored_broker("replica.fetch.backoff.ms", Int, "1000", Lanes).rule(AtLeast(0)),
     Definition::stored_broker("replica.fetch.max.bytes", Int, "1048576", Lanes).rule(AtLeast(0)),
     Definition::stored_broker("replica.fetch.min.bytes", Int, "1", Lanes).high(),

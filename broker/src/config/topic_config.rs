@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{NodeId, PartitionId, TimestampType};
+use model::{Compression, NodeId, PartitionId, TimestampType};
 use replication::{Durability, ReplicaConfig};
-use storage::CompactionConfig;
+use storage::{CompactionConfig, Packing};
 
 use super::broker_config::BrokerConfig;
 use super::definition::{Definition, Scope};
@@ -22,6 +22,8 @@ pub struct TopicConfig {
     pub cleanup_compact: bool,
     /// `min.cleanable.dirty.ratio` and what else says when that happens.
     pub compaction: CompactionConfig,
+    /// `compression.type` and its level; `None` keeps the producer's.
+    pub packing: Option<Packing>,
     /// `durability`.
     pub durability: Durability,
     /// `unclean.leader.election.enable`.
@@ -76,6 +78,7 @@ impl TopicConfig {
                 lag_max_ms: reader.unless_never("max.compaction.lag.ms"),
                 delete_retention_ms: reader.unsigned("delete.retention.ms"),
             },
+            packing: reader.packing(),
             durability: match reader.text("durability").as_str() {
                 "all-fsync" => Durability::AllFsync,
                 "kafka" => Durability::Kafka,
@@ -199,6 +202,18 @@ impl Reader<'_> {
                 read::integer(&found.expect("a test shows that every inherited number has a default"))
             }
         }
+    }
+
+    fn packing(&self) -> Option<Packing> {
+        let (codec, level) = match self.text("compression.type").as_str() {
+            "uncompressed" => (Compression::None, None),
+            "snappy" => (Compression::Snappy, None),
+            "gzip" => (Compression::Gzip, Some("compression.gzip.level")),
+            "lz4" => (Compression::Lz4, Some("compression.lz4.level")),
+            "zstd" => (Compression::Zstd, Some("compression.zstd.level")),
+            _ => return None,
+        };
+        Some(Packing { codec, level: level.and_then(|key| self.integer(key).try_into().ok()) })
     }
 
     fn boolean(&self, key: &str) -> bool {

@@ -1,8 +1,6 @@
 //! The settings of a topic: every one that Kafka 4.4 has, and Millrace's own.
 
-use super::definition::Reason::{
-    AlwaysSynced, ClassicGroupsOnly, KafkaInternal, NoTieredStorage, PassThrough,
-};
+use super::definition::Reason::{AlwaysSynced, ClassicGroupsOnly, KafkaInternal, NoTieredStorage};
 use super::definition::Rule::{
     AtLeast, Between, BetweenOr, EachOf, False, Fraction, OneOf, ThrottledReplicas,
 };
@@ -17,14 +15,14 @@ const NEVER: &str = "9223372036854775807";
 pub(super) static TOPIC: &[Definition] = &[
     Definition::topic("cleanup.policy", List, "delete", "What happens to old segments: delete removes them by age and size; compact keeps the last record of each key; both may be named; empty keeps everything. With compact, records without a key are refused.")
         .rule(EachOf(CLEANUP_POLICIES)).from(&[same("log.cleanup.policy")]),
-    Definition::topic("compression.gzip.level", Int, "-1", "")
-        .rule(BetweenOr(1, 9, -1)).from(&[same("compression.gzip.level")]).stored(PassThrough),
-    Definition::topic("compression.lz4.level", Int, "9", "")
-        .rule(Between(1, 17)).from(&[same("compression.lz4.level")]).stored(PassThrough),
-    Definition::topic("compression.type", String, "producer", "")
-        .rule(OneOf(COMPRESSION_TYPES)).from(&[same("compression.type")]).stored(PassThrough),
-    Definition::topic("compression.zstd.level", Int, "3", "")
-        .rule(Between(-131_072, 22)).from(&[same("compression.zstd.level")]).stored(PassThrough),
+    Definition::topic("compression.gzip.level", Int, "-1", "The level at which batches are packed anew with gzip.")
+        .rule(BetweenOr(1, 9, -1)).from(&[same("compression.gzip.level")]),
+    Definition::topic("compression.lz4.level", Int, "9", "The level at which batches are packed anew with lz4; 9 is its fast way, as in Kafka.")
+        .rule(Between(1, 17)).from(&[same("compression.lz4.level")]),
+    Definition::topic("compression.type", String, "producer", "The codec that batches are stored in; producer keeps each as it comes. Others are packed anew beside the shards, and refused if they grow beyond max.message.bytes.")
+        .rule(OneOf(COMPRESSION_TYPES)).from(&[same("compression.type")]),
+    Definition::topic("compression.zstd.level", Int, "3", "The level at which batches are packed anew with zstd.")
+        .rule(Between(-131_072, 22)).from(&[same("compression.zstd.level")]),
     Definition::topic("delete.retention.ms", Long, "86400000", "With compact, how long a record without a value stays once it is all that is left of its key, so that consumers can hear of the deletion.")
         .rule(AtLeast(0)).from(&[same("log.cleaner.delete.retention.ms")]),
     Definition::topic("durability", String, "quorum-fsync", "What an acknowledgement promises. quorum-fsync: on stable storage at min.insync.replicas replicas. all-fsync: on stable storage at all in-sync replicas. kafka: written to the kernel, not synced; a power cut takes acknowledged records, and clients do not notice, since the leader epoch stays the same.")

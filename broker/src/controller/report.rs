@@ -36,6 +36,9 @@ pub(super) fn report(before: &MetadataImage, record: &MetadataRecord) {
         MetadataRecord::BrokerConfig { node, key, .. } => {
             tracing::info!(broker = node.map(|node| node.0), key, "broker setting changed");
         }
+        MetadataRecord::NamedConfig { resource: (scope, name), key, value } => {
+            tracing::info!(name, key, value, "{} setting changed", scope.name());
+        }
         MetadataRecord::ClientQuota { entity, key, value } => {
             tracing::info!(?entity, key, value = value.map(|value| value.0), "client quota changed");
         }

@@ -48,6 +48,7 @@ impl MetadataDelta {
                 MetadataRecord::RemoveBroker { id, .. } => drop(delta.brokers.insert(*id)),
                 // Who needs them looks at the image.
                 MetadataRecord::ClientQuota { .. }
+                | MetadataRecord::NamedConfig { .. }
                 | MetadataRecord::ProducerIds { .. }
                 | MetadataRecord::Feature { .. } => {}
             }

@@ -21,6 +21,7 @@ use super::records::{self, LogRecord, MetadataRecord};
 use super::removed_topics::RemovedTopics;
 use super::replica_counts::ReplicaCounts;
 use super::topic_name::is_internal;
+use crate::config::{Scope, Settings};
 
 /// One topic as the metadata has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +76,7 @@ pub struct MetadataImage {
     replica_counts: ReplicaCounts,
     brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerImage>>,
     broker_configs: BTreeMap<Option<NodeId>, Arc<BTreeMap<String, String>>>,
+    named_configs: RedBlackTreeMapSync<(Scope, String), Settings>,
     client_quotas: Arc<ClientQuotas>,
     features: Arc<BTreeMap<String, i16>>,
     next_producer_id: i64,
@@ -178,6 +180,18 @@ impl MetadataImage {
         self.broker_configs.keys().copied()
     }
 
+    /// The groups or subscriptions that have settings, with these.
+    pub fn all_named_configs(&self, scope: Scope) -> impl Iterator<Item = (&String, &Settings)> {
+        let from = self.named_configs.range((scope, String::new())..);
+        from.map_while(move |((of, name), configs)| (*of == scope).then_some((name, configs)))
+    }
+
+    /// Those of one of them.
+    #[must_use]
+    pub fn named_configs(&self, resource: &(Scope, String)) -> Settings {
+        self.named_configs.get(resource).cloned().unwrap_or_default()
+    }
+
     /// What clients may use. Images share them until one changes.
     #[must_use]
     pub const fn client_quotas(&self) -> &Arc<ClientQuotas> {
@@ -271,7 +285,12 @@ impl MetadataImage {
         assert!(self.next_producer_id >= 0);
         let configs = self.broker_configs.values().map(|configs| configs_bytes(configs)).sum::<usize>();
         let brokers = self.brokers().map(|broker| broker.bytes()).sum::<usize>();
-        let others = configs + self.client_quotas.bytes() + self.carried.bytes() + brokers;
+        let named = self
+            .named_configs
+            .iter()
+            .map(|((_, name), configs)| name.len() + configs_bytes(configs))
+            .sum::<usize>();
+        let others = configs + named + self.client_quotas.bytes() + self.carried.bytes() + brokers;
         assert_eq!(self.bytes, others + self.topics().map(|topic| topic.bytes()).sum::<usize>());
     }
 }
@@ -401,6 +420,9 @@ impl ImageBuilder {
                 let configs = self.image.broker_configs.entry(*node).or_default();
                 set(Arc::make_mut(configs), &mut self.image.bytes, key, value.as_deref());
             }
+            MetadataRecord::NamedConfig { resource, key, value } => {
+                self.set_named_config(resource, key, value.as_deref())
+            }
             MetadataRecord::ClientQuota { entity, key, value } => {
                 let quotas = Arc::make_mut(&mut self.image.client_quotas);
                 let before = quotas.bytes_of(entity);
@@ -413,6 +435,18 @@ impl ImageBuilder {
             MetadataRecord::ProducerIds { next } => {
                 self.image.next_producer_id = self.image.next_producer_id.max(*next);
             }
+        }
+    }
+
+    fn set_named_config(&mut self, resource: &(Scope, String), key: &str, value: Option<&str>) {
+        let mut configs = self.image.named_configs(resource);
+        if self.image.named_configs.remove_mut(resource) {
+            self.image.bytes -= resource.1.len();
+        }
+        set(&mut configs, &mut self.image.bytes, key, value);
+        if !configs.is_empty() {
+            self.image.bytes += resource.1.len();
+            self.image.named_configs.insert_mut(resource.clone(), configs);
         }
     }
 

@@ -20,6 +20,7 @@ use net::protocol::{self, EncodeError, encode_metadata};
 use super::broker::{BrokerImage, RegistrationChange};
 use super::client_quotas::{QuotaEntity, QuotaValue};
 use super::partition::PartitionImage;
+use crate::config::Scope;
 
 /// One change of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +72,15 @@ pub enum MetadataRecord {
         key: String,
         /// The value; `None` removes it.
         value: Option<QuotaValue>,
+    },
+    /// A setting of a group, or of a subscription to clients' metrics.
+    NamedConfig {
+        /// Whose.
+        resource: (Scope, String),
+        /// The setting.
+        key: String,
+        /// `None` removes it.
+        value: Option<String>,
     },
     /// A broker has registered, or its registration is another one.
     Broker(Arc<BrokerImage>),
@@ -132,6 +142,9 @@ impl MetadataRecord {
             }
             Self::RemoveTopic { topic_id } => encode_metadata(&RemoveTopicRecord { topic_id: *topic_id }, 0),
             Self::TopicConfig { topic, key, value } => config(RESOURCE_TOPIC, topic, key, value.as_deref()),
+            Self::NamedConfig { resource: (scope, name), key, value } => {
+                config(*scope as i8, name, key, value.as_deref())
+            }
             Self::BrokerConfig { node, key, value } => {
                 let name = node.map(|node| node.to_string()).unwrap_or_default();
                 config(RESOURCE_BROKER, &name, key, value.as_deref())
@@ -191,6 +204,14 @@ impl LogRecord {
                 };
                 MetadataRecord::BrokerConfig { node, key: record.name, value: record.value }
             }
+            Wire::Config(record) => match Scope::named(record.resource_type) {
+                Some(scope) => MetadataRecord::NamedConfig {
+                    resource: (scope, record.resource_name),
+                    key: record.name,
+                    value: record.value,
+                },
+                None => return Ok(Self::Other(Wire::Config(record))),
+            },
             Wire::ClientQuota(record) => MetadataRecord::ClientQuota {
                 entity: record
                     .entity

@@ -20,6 +20,7 @@ use net::protocol::{Decode, DecodeError, Encode, EncodeError, Message, Reader, W
 use super::control::{ControlBatch, SNAPSHOT_FOOTER, SNAPSHOT_HEADER, VoterRecords, control_records};
 use super::image::{ImageBuilder, MetadataImage, TopicImage};
 use super::records::MetadataRecord;
+use crate::config::Scope;
 
 /// Which part of the log a snapshot stands for. Snapshots are in the order of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -155,7 +156,16 @@ fn records_of(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
         })
     });
     let topics = image.topics().flat_map(|topic| records_of_topic(topic));
-    registrations.chain(topics).chain(configs).chain(quotas).chain(producer_ids)
+    let named = Scope::NAMED.into_iter().flat_map(|scope| {
+        image.all_named_configs(scope).flat_map(move |(name, configs)| {
+            configs.clone().into_iter().map(move |(key, value)| MetadataRecord::NamedConfig {
+                resource: (scope, name.clone()),
+                key,
+                value: Some(value),
+            })
+        })
+    });
+    registrations.chain(topics).chain(configs).chain(named).chain(quotas).chain(producer_ids)
 }
 
 fn records_of_topic(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> {

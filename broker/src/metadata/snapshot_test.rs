@@ -27,6 +27,11 @@ fn sample(partitions: i32) -> Snapshot {
     let (key, value) = config("a");
     let others = [
         topic_config,
+        MetadataRecord::NamedConfig {
+            resource: (Scope::Group, "g".into()),
+            key: key.clone(),
+            value: value.clone(),
+        },
         MetadataRecord::BrokerConfig { node: None, key: key.clone(), value: value.clone() },
         MetadataRecord::BrokerConfig { node: Some(NodeId(1)), key, value },
         MetadataRecord::ClientQuota {

@@ -17,12 +17,14 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use model::{DirectoryId, NodeId, TopicId, TopicPartition};
-use runtime::{Clock, Effects};
+use replication::lane::PartitionKey;
+use runtime::{Clock, Disk, Effects};
 use storage::{LogDir, LogDirs};
 
 use crate::controller::Controller;
 use crate::metadata::decide::{DirectoryChoice, OwnDirectories};
 use crate::metadata::{MetadataRecord, TopicImage};
+use crate::replicas::move_note;
 
 /// The partitions in each open directory.
 pub(super) type Found = [(Arc<LogDir>, Vec<TopicPartition>)];
@@ -138,7 +140,7 @@ impl<'a, E: Effects> Search<'a, E> {
         Ok(verdict)
     }
 
-    /// Those directories whose partition of that name is this topic's, and not what is left of another one.
+    /// Those directories whose partition of that name is this topic's, and not what is left of another one or of a move.
     async fn of_topic(
         &self,
         named: &[&'a Arc<LogDir>],
@@ -154,7 +156,10 @@ impl<'a, E: Effects> Search<'a, E> {
                 // It cannot be read, and so may be.
                 Err(_) => true,
             };
-            if is_its {
+            let note = move_note(dir, PartitionKey { topic: topic_id, partition: tp.partition });
+            if is_its
+                && (dir.directory_id() == recorded || self.effects.disk().read_file(&note, 0).await.is_err())
+            {
                 found.push(*dir);
             }
         }

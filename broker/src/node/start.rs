@@ -285,6 +285,8 @@ pub async fn bring_up<E: Effects>(
             shard.apply_image(image, &everything)
         })
         .await;
+    // One of several does that when it has registered.
+    services.call_all(|shard| Rc::clone(&shard.replicas).tidy_moves()).await;
     if partitions > 0 {
         let took_ms = services.effects.clock().now().since(began).as_millis();
         let clean = services.logs.dirs().all().iter().all(|dir| dir.was_clean());

@@ -33,6 +33,7 @@ pub async fn publish<E: Effects>(
     executor: impl Fn() -> ExecutorStats,
 ) {
     let (mut traffic, mut cluster) = (TrafficTotals::default(), ClusterView::default());
+    shard.effects.spawn(crate::api::lag::watch(Rc::clone(&shard)));
     while !shard.stopping() {
         let told = traffic.gather(&shard).await;
         let cluster = cluster.look(&shard).await;
@@ -87,6 +88,8 @@ fn snapshot<E: Effects>(
         offline: offline(shard),
         replication: told.replication,
         cluster: None,
+        lags: stats.lags.borrow().clone(),
+        clients: stats.clients.borrow_mut().current(shard.effects.clock().now()),
     }
 }
 

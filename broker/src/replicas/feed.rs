@@ -11,7 +11,7 @@ use model::{LeaderEpoch, NodeId, Offset, RecordBatch};
 use replication::AttachAt;
 use replication::lane::{Handle, Led, LogExtent, PartitionKey, Read, Watermarks};
 use runtime::Effects;
-use storage::{ReadError, ReadLimits, ReadPart, Unmetered};
+use storage::{Log, ReadError, ReadLimits, ReadPart, Unmetered};
 
 use super::changes::Changes;
 use super::partition::Partition;
@@ -132,10 +132,10 @@ impl<E: Effects> ReplicaManager<E> {
         let log = &partition.log;
         // The first batch may begin before the log does, if records were deleted up to its middle.
         let from = read.from.max(log.log_start_offset());
-        let limits = ReadLimits { max_bytes: bytes_max, min_one: true, up_to: log.log_end_offset() };
+
         // A lane reads one log at a time, a few megabytes at most.
-        let found: Vec<Bytes> = match log.read_within(from, limits, false, &Unmetered).await {
-            Ok(found) => found.parts.into_iter().filter_map(memory_of).collect(),
+        let found: Vec<Bytes> = match read_batches(log, from, bytes_max).await {
+            Ok(found) => found,
             Err(error) => {
                 partition.note_failed_read(&error);
                 let is_deleted = matches!(error, ReadError::OffsetOutOfRange { .. });
@@ -195,12 +195,28 @@ impl<E: Effects> ReplicaManager<E> {
 
 /// Where the batch begins that the log starts with: records may have been deleted up to its middle, and a follower can only begin
 /// with a whole one.
-async fn first_batch_start<E: Effects>(partition: &Partition<E>) -> Option<Offset> {
+pub(super) async fn first_batch_start<E: Effects>(partition: &Partition<E>) -> Option<Offset> {
     let log = &partition.log;
-    let limits = ReadLimits { max_bytes: 1, min_one: true, up_to: log.log_end_offset() };
-    let read = log.read_within(log.log_start_offset(), limits, false, &Unmetered).await.ok()?;
-    let found: Vec<Bytes> = read.parts.into_iter().filter_map(memory_of).collect();
-    ends_of(&found).map(|(first, _)| first)
+    ends_of(&read_batches(log, log.log_start_offset(), 1).await.ok()?).map(|(first, _)| first)
+}
+
+/// Read at least one batch into memory, committed or not.
+///
+/// # Errors
+/// [`ReadError`].
+pub async fn read_batches<E: Effects>(
+    log: &Log<E>,
+    from: Offset,
+    max_bytes: usize,
+) -> Result<Vec<Bytes>, ReadError> {
+    let limits = ReadLimits { max_bytes, min_one: true, up_to: log.log_end_offset() };
+    Ok(log
+        .read_within(from, limits, false, &Unmetered)
+        .await?
+        .parts
+        .into_iter()
+        .filter_map(memory_of)
+        .collect())
 }
 
 /// Where the first of these batches begins, and the last one ends. A batch may lie in several parts, as it does in memory.

@@ -48,7 +48,7 @@ enum LogChange {
         topic_id: TopicId,
         partition: PartitionId,
     },
-    /// An empty one takes its place.
+    /// What the metadata names takes its place: an empty one, or one in another directory.
     Replace {
         topic: Arc<TopicImage>,
         partition: PartitionId,
@@ -124,7 +124,16 @@ impl<E: Effects> ReplicaManager<E> {
         let open = LogChange::Open { topic: Arc::clone(topic), partition: id };
         let delete = LogChange::Delete { topic_id: topic.id, partition: id };
         match self.hosted.borrow().get(&(topic.id, id)) {
-            None => is_wanted.then_some(open),
+            None => (is_wanted
+                && self.moves.closed.get() != Some(PartitionKey { topic: topic.id, partition: id }))
+            .then_some(open),
+            Some(Hosted::Online(it))
+                if !self.may_lag()
+                    && self.is_misplaced(it)
+                    && !self.counts_on(it.key(), it.log.log_dir().directory_id()) =>
+            {
+                Some(LogChange::Replace { topic: Arc::clone(topic), partition: id })
+            }
             Some(_) if self.may_delete(topic, id) => Some(delete),
             Some(Hosted::Offline(..)) if !is_wanted => {
                 Some(LogChange::Forget { topic_id: topic.id, partition: id })
@@ -168,7 +177,7 @@ impl<E: Effects> ReplicaManager<E> {
                 }
             }
             LogChange::Replace { topic, partition } => {
-                tracing::warn!(topic = &*topic.name, %partition, "a damaged replica is deleted, and copied anew from its leader");
+                tracing::warn!(topic = &*topic.name, %partition, "a damaged or superseded log is deleted; what the replica lacks then is copied from its leader");
                 self.delete_log(topic.id, partition).await;
                 self.open_partition(&topic, partition).await;
             }

@@ -34,7 +34,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
-    fn host(self: &Rc<Self>, opened: &Arc<TopicImage>, id: PartitionId, log: Rc<Log<E>>) {
+    pub(super) fn host(self: &Rc<Self>, opened: &Arc<TopicImage>, id: PartitionId, log: Rc<Log<E>>) {
         let newest = self.image().topic_by_id(opened.id).cloned();
         let topic = newest.as_ref().unwrap_or(opened);
         let Some(image) = topic.partition(id).or_else(|| opened.partition(id)) else { return };
@@ -52,7 +52,7 @@ impl<E: Effects> ReplicaManager<E> {
             offline,
             tasks,
         );
-        if !self.may_lag() {
+        if !self.may_lag() && !self.is_misplaced(&partition) {
             partition.begin(image.record(), config);
         }
         self.reopening.forget(topic.id, id);

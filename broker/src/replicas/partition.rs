@@ -396,8 +396,7 @@ impl<E: Effects> Partition<E> {
     /// What the log has, for a comparison with another.
     #[must_use]
     pub fn extent(&self) -> LogExtent {
-        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
-        LogExtent { start, end, epochs: self.log.epochs() }
+        super::moves::extent_of(&self.log)
     }
 
     /// How far the log is committed, and deleted.

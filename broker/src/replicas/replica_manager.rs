@@ -24,6 +24,7 @@ use super::error::{CurrentLeader, PartitionError};
 use super::feed::{Feed, LaneId};
 use super::fetch_waits::{FetchWait, FetchWaiters, FetchWaits};
 use super::log_changes::LogChanges;
+use super::moves::Moves;
 use super::offline_partitions::{Availability, OfflinePartitions};
 use super::partition::Partition;
 use super::producer_starts::ProducerStarts;
@@ -102,6 +103,7 @@ pub struct ReplicaManager<E: Effects> {
     awaited: RefCell<Vec<Rc<Partition<E>>>>,
     /// Log directories whose failure was told.
     pub(super) failed_dirs: Cell<usize>,
+    pub(super) moves: Moves,
     stopping: Cell<bool>,
 }
 
@@ -155,6 +157,7 @@ impl<E: Effects> ReplicaManager<E> {
             subscriber: RefCell::default(),
             awaited: RefCell::default(),
             failed_dirs: Cell::new(0),
+            moves: Moves::default(),
             stopping: Cell::new(false),
         });
         replicas.effects.spawn(Rc::clone(&replicas).expire_acks());
@@ -220,12 +223,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// What a log goes by. Nothing is deleted by settings that may have been changed while this broker was away.
     pub(super) fn log_config(&self, config: &TopicConfig) -> LogConfig {
-        let mut config = config.to_log_config();
-        if self.may_lag() {
-            (config.retention_ms, config.retention_bytes) = (None, None);
-            config.compaction.lag_min_ms = i64::MAX.cast_unsigned();
-        }
-        config
+        if self.may_lag() { without_upkeep(config.to_log_config()) } else { config.to_log_config() }
     }
 
     /// Note that the controller has heard this broker.
@@ -304,7 +302,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Give an open partition its role.
     fn apply_partition(&self, partition: &Rc<Partition<E>>, image: &PartitionImage, config: &TopicConfig) {
-        if self.may_lag() {
+        if self.may_lag() || self.is_misplaced(partition) {
             return;
         }
         let config = config.of_replicas(image.factor());
@@ -565,4 +563,11 @@ fn partitions_of<'a>(
     topics: impl Iterator<Item = &'a Arc<TopicImage>>,
 ) -> impl Iterator<Item = (TopicId, PartitionId)> {
     topics.flat_map(|topic| topic.partition_ids().map(|id| (topic.id, id)))
+}
+
+/// The same settings, by which nothing is deleted or compacted.
+pub(super) const fn without_upkeep(mut config: LogConfig) -> LogConfig {
+    (config.retention_ms, config.retention_bytes) = (None, None);
+    config.compaction.lag_min_ms = i64::MAX.cast_unsigned();
+    config
 }

@@ -35,6 +35,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
         strays.sort_unstable();
         let _stopping = self.add_log_changes(strays).await;
+        self.tidy_moves().await;
     }
 
     /// The topic of a partition on disk, if this shard should have no log of it.

@@ -7,9 +7,9 @@ use runtime::{Clock, Effects};
 use super::ReplicaManager;
 use crate::quotas::{Rate, Usage};
 
-/// What a broker has used of its two rates. Shared by all shards.
+/// What a broker has used of its rates. Shared by all shards.
 #[derive(Debug, Default)]
-pub struct Throttles([Usage; 2]);
+pub struct Throttles([Usage; 3]);
 
 /// One of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub enum Throttle {
     Leader,
     /// `follower.replication.throttled.rate`.
     Follower,
+    /// `replica.alter.log.dirs.io.max.bytes.per.second`.
+    Move,
 }
 
 /// What a rate gives for so long may be used at once.
@@ -29,6 +31,7 @@ impl<E: Effects> ReplicaManager<E> {
     /// Note that so many bytes were copied; yield how long it takes until the rate is kept again.
     pub fn charge(&self, throttle: Throttle, bytes: usize) -> Duration {
         let per_second = match throttle {
+            Throttle::Move => self.config().move_bytes_per_s(),
             Throttle::Leader => self.config().leader_bytes_per_s(),
             Throttle::Follower => self.config().follower_bytes_per_s(),
         };

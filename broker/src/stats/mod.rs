@@ -1,7 +1,11 @@
 //! What one shard counts. Plain fields, written by the shard alone; `admin` renders them.
 
+pub mod clients;
+pub mod otlp;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::TopicId;
@@ -14,6 +18,10 @@ use crate::metadata::client_quotas::QuotaKey;
 /// Counters of one shard. Lives on every shard.
 #[derive(Default)]
 pub struct Stats {
+    /// What clients say of themselves; on shard 0.
+    pub clients: RefCell<clients::ClientMetrics>,
+    /// How far the groups of this shard were behind when that was last looked at.
+    pub lags: RefCell<Arc<[GroupLag]>>,
     /// Bytes received from clients.
     pub received_bytes: Cell<u64>,
     /// Bytes sent to clients.
@@ -140,4 +148,17 @@ impl Stats {
         });
         named.collect()
     }
+}
+
+/// How far a group is behind in a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupLag {
+    /// The group.
+    pub group: Arc<str>,
+    /// The partition.
+    pub partition: model::TopicPartition,
+    /// From its committed offset to the high watermark.
+    pub offsets: i64,
+    /// The age of the first batch that it has yet to read.
+    pub age: Duration,
 }

@@ -47,7 +47,7 @@ impl ControllerRequests for ToController {
         let request = match alteration {
             Alteration::Isr { proposal } => Request::Isr(proposal),
             Alteration::Settle { settle } => Request::Settle(settle),
-            Alteration::Withdraw { .. } => panic!("no disk fails here"),
+            other => panic!("nothing happens to disks here: {other:?}"),
         };
         self.1.lock().unwrap().push_back((self.0, request));
     }

@@ -10,9 +10,9 @@ use model::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, RawRecord, RecordBatch, TimestampType, raw_records,
 };
 
-use crate::compaction::compress::compress;
 use crate::compaction::key_index::KeyIndex;
 use crate::compaction::{Damage, verified};
+use crate::compress::{compress, seal};
 use crate::decompress::unpacked_records;
 use crate::mutant::{Mutant, planted};
 
@@ -249,7 +249,7 @@ fn put_records(
         TimestampType::LogAppendTime => batch.max_timestamp(),
     };
     out.extend_from_slice(&batch.bytes()[..RecordBatch::HEADER_SIZE]);
-    compress(batch.compression().unwrap_or_default(), &plain, out)?;
+    compress(batch.compression().unwrap_or_default().into(), &plain, out)?;
     let written = &mut out[start..];
     if let Some(horizon) = new_horizon {
         written[21..23].copy_from_slice(&(batch.attributes() | HORIZON).to_be_bytes());
@@ -260,14 +260,6 @@ fn put_records(
     written[57..61].copy_from_slice(&count.to_be_bytes());
     seal(written);
     Ok(())
-}
-
-/// Put length and checksum into a finished batch.
-fn seal(batch: &mut [u8]) {
-    let length = i32::try_from(batch.len() - RecordBatch::LOG_OVERHEAD).expect("batches are smaller");
-    batch[8..12].copy_from_slice(&length.to_be_bytes());
-    let crc = crc32c::crc32c(&batch[RecordBatch::CRC_START..]);
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// The attribute of a batch with a delete horizon.

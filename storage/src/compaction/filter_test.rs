@@ -68,7 +68,7 @@ fn keys_at(batches: &[u8]) -> Vec<(i64, String)> {
 fn packed(plain: &Bytes, codec: Compression) -> Vec<u8> {
     let mut out = plain[..RecordBatch::HEADER_SIZE].to_vec();
     out[21..23].copy_from_slice(&codec.bits().to_be_bytes());
-    compress(codec, &plain[RecordBatch::HEADER_SIZE..], &mut out).unwrap();
+    compress(codec.into(), &plain[RecordBatch::HEADER_SIZE..], &mut out).unwrap();
     seal(&mut out);
     out
 }

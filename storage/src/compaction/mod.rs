@@ -6,7 +6,6 @@
 //! `Cleaner`: tombstones and the ends of transactions stay for `delete.retention.ms` once they are all that is left (KIP-534),
 //! the last batch of a producer stays without its records, so that its sequence lives on.
 
-pub(crate) mod compress;
 pub(crate) mod filter;
 pub(crate) mod key_index;
 pub(crate) mod offset_map;

@@ -18,13 +18,14 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 impl<E: Effects> Log<E> {
     /// The aborted transactions that have records from `from` on, and how far that list holds: to `up_to`, which has to be stable, or less
-    /// far where there are many.
+    /// far where there are many, but further than `beyond`.
     ///
     /// # Errors
     /// [`ReadError`] if an index cannot be read, nor built anew.
     pub async fn aborted_transactions(
         self: &Rc<Self>,
         from: Offset,
+        beyond: Offset,
         up_to: Offset,
     ) -> Result<(Vec<AbortedTxn>, Offset), ReadError> {
         let (mut found, mut next) = (Vec::new(), from);
@@ -38,7 +39,7 @@ impl<E: Effects> Log<E> {
             let entries = &entries[entries.partition_point(|it| it.last_offset < next)..];
             for (at, entry) in entries.iter().enumerate() {
                 found.extend((entry.first_offset < up_to).then_some(*entry));
-                let is_enough = entry.last_stable_offset > from
+                let is_enough = entry.last_stable_offset > beyond
                     && (found.len() >= TOLD_MAX || (segment.is_sealed() && at + 1 == entries.len()));
                 if entry.last_stable_offset >= up_to || is_enough {
                     return Ok((found, up_to.min(entry.last_stable_offset)));

@@ -65,7 +65,7 @@ pub(crate) fn is_marked(entries: &[DirEntry]) -> bool {
 
 impl<E: Effects> Log<E> {
     /// Whether offsets may be missing: the topic is compacted, perhaps by another broker, or was.
-    pub(crate) fn has_gaps(&self) -> bool {
+    pub fn has_gaps(&self) -> bool {
         self.compacted.is_marked.get() || self.compacted.was_cleaned.get() || self.config().compact
     }
 

@@ -12,6 +12,7 @@ use super::header_rules::check_header;
 use super::rules::{BrokenRule, Facts, Offenders};
 use super::unpack::{PIECE_BYTES, Unpack};
 use super::walk::{Malformed, Visit, Walk};
+use crate::compress::{Packing, repack};
 use crate::{AppendError, RecordRules};
 
 /// What a client sent for one partition, and whether it may be appended anywhere.
@@ -92,6 +93,39 @@ impl<E: Effects> RecordChecker<E> {
                 ClientBatch { bytes, facts }
             }
         }
+    }
+
+    /// Pack a checked batch anew, unless it has that codec, or is refused anyway. It is refused if it grows beyond `max` bytes.
+    pub async fn repack(&self, sent: ClientBatch, packing: Packing, max: usize) -> ClientBatch {
+        if !sent
+            .checked()
+            .is_ok_and(|(batch, _)| batch.compression() != Some(packing.codec) && batch.size() <= max)
+        {
+            return sent;
+        }
+        // Usual ones share the memory, others have all of it.
+        for (mebibytes, plain_bytes_max) in
+            [(mebibytes(&sent.bytes).max(4), 2 << 20), (ASIDE_MEBIBYTES_MAX, UNPACKED_BYTES_MAX)]
+        {
+            let (_memory, bytes) = (self.memory.acquire(mebibytes).await, sent.bytes.clone());
+            match self
+                .effects
+                .compute(move || repack(&RecordBatch::parse(&bytes).ok()?, packing, plain_bytes_max).ok())
+                .await
+            {
+                Ok(Some(packed)) if packed.len() <= max => {
+                    return ClientBatch { bytes: packed.into(), ..sent };
+                }
+                Ok(Some(packed)) => {
+                    return ClientBatch {
+                        facts: Err(AppendError::TooLarge { size: packed.len(), max }),
+                        ..sent
+                    };
+                }
+                _ => {}
+            }
+        }
+        ClientBatch { facts: Err(invalid("the records cannot be unpacked")), ..sent }
     }
 
     /// The records of a checked batch that break a rule, by their index; the first of them, if there are many. None where

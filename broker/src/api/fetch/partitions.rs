@@ -164,15 +164,21 @@ async fn with_aborted<E: Effects>(
     stable: Offset,
     read: impl AsyncFn(Offset) -> Result<Found<E>, ReadError>,
 ) -> Result<(Found<E>, Vec<AbortedTxn>), ReadError> {
+    let mut beyond = from;
     loop {
-        let (aborted, up_to) = log.aborted_transactions(from, stable).await?;
+        let (aborted, up_to) = log.aborted_transactions(from, beyond, stable).await?;
         let mut found = read(up_to).await?;
+        if found.bytes == 0 && up_to < stable && !found.more && !found.starved {
+            // The cleaner has left nothing up to there.
+            beyond = up_to;
+            continue;
+        }
         found.more |= up_to < stable;
         if found.bytes == 0 || aborted.is_empty() {
             return Ok((found, Vec::new()));
         }
         // Had the cleaner removed a marker meanwhile, the client would take its producer's next transaction for the aborted one.
-        if log.aborted_transactions(from, stable).await?.0.starts_with(&aborted) {
+        if log.aborted_transactions(from, beyond, stable).await?.0.starts_with(&aborted) {
             return Ok((found, aborted));
         }
     }

@@ -12,7 +12,7 @@ use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
-use super::{PATIENCE, ask_broker};
+use crate::api::brokers::{PATIENCE, ask_broker};
 use crate::api::errors::{append_error_code, partition_error_code};
 use crate::api::services::ShardServices;
 use crate::coordination::groups::GroupNotice;

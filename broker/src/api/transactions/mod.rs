@@ -3,12 +3,9 @@
 pub(crate) mod markers;
 pub(super) mod verification;
 
-use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use model::{NodeId, Producer, ProducerId, Ticket, TopicPartition};
+use model::{Producer, ProducerId, Ticket, TopicPartition};
 use net::protocol::ErrorCode;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
@@ -17,10 +14,6 @@ use super::internal_topics::locate;
 use super::services::ShardServices;
 use crate::coordination::transactions::{Operation, Request, Response, TransactionError};
 use crate::metadata::{ControllerError, TRANSACTION_TOPIC};
-use crate::peers::RequestLine;
-
-/// How long another broker may take. It answers within the half of that, whatever it waits for.
-const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Ask the coordinator of a transactional id, if that is on this broker.
 pub(super) async fn ask<E: Effects>(
@@ -110,52 +103,6 @@ pub(super) async fn new_producer_id<E: Effects>(
         }
         error.code
     })
-}
-
-/// Have a broker verify or mark, which may be this one. `None` if it is not known what has become of that.
-async fn ask_broker<E: Effects>(
-    shard: &Rc<ShardServices<E>>,
-    node: NodeId,
-    request: LeaderRequest,
-) -> Option<LeaderReply> {
-    if node == shard.identity.node_id {
-        return serve(shard, request).await;
-    }
-    let endpoint = shard.image().broker(node)?.endpoints.first().map(|it| (it.host.clone(), it.port));
-    let new = || Rc::new(RequestLine::new(shard.effects.clone(), shard.identity.clone()));
-    let (line, clock) =
-        (Rc::clone(shard.lines.borrow_mut().entry(node).or_insert_with(new)), shard.effects.clock());
-    let answer = clock
-        .finish_by(clock.now() + PATIENCE, pin!(line.ask((node, endpoint), request, Bytes::new())))
-        .await;
-    if answer.is_none() {
-        line.end();
-    }
-    answer?.ok().map(|(reply, _)| reply)
-}
-
-/// Do that for a broker; `None` if it takes too long, or something else is asked.
-pub(super) async fn serve<E: Effects>(
-    shard: &Rc<ShardServices<E>>,
-    request: LeaderRequest,
-) -> Option<LeaderReply> {
-    match request {
-        LeaderRequest::Verify { transactional_id, producer, partitions, adds } => {
-            let (clock, asked) = (
-                shard.effects.clock(),
-                Box::pin(verification::answer(shard, &transactional_id, producer, &partitions, adds)),
-            );
-            Some(LeaderReply::Verified {
-                tickets: clock.finish_by(clock.now() + PATIENCE / 2, asked).await??,
-            })
-        }
-        LeaderRequest::Mark { marker, ticket, partitions } => {
-            let partitions =
-                partitions.into_iter().map(|(key, epoch)| (Ok((key.topic, key.partition)), epoch));
-            Some(LeaderReply::Marked { codes: markers::write(shard, marker, Some(ticket), partitions).await })
-        }
-        _ => None,
-    }
 }
 
 /// The code for a coordinator's error.

@@ -8,7 +8,8 @@ use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
-use super::{add, ask_broker};
+use super::add;
+use crate::api::brokers::ask_broker;
 use crate::api::internal_topics::locate;
 use crate::api::owners::{PartitionQuestion, ask_owners};
 use crate::api::services::ShardServices;
@@ -80,7 +81,7 @@ pub(in crate::api) async fn verify<E: Effects>(
 }
 
 /// Answer a leader. `None` while this broker does not know the partitions: it would take them for deleted, and write no markers.
-pub(super) async fn answer<E: Effects>(
+pub(in crate::api) async fn answer<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     id: &str,
     producer: Producer,

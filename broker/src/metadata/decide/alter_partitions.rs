@@ -71,6 +71,12 @@ fn alter(
     let altered = changes.change(topic, id, before, |record, brokers, config| match alteration {
         Alteration::Isr { proposal } => record.alter_isr(leader, proposal, brokers, config),
         Alteration::Settle { settle } => record.settle(leader, *settle),
+        Alteration::Move { partition_epoch, directory } => {
+            if *partition_epoch == record.partition_epoch {
+                record.move_replica(leader, *directory);
+            }
+            Ok(())
+        }
         Alteration::Withdraw { leader_epoch } => {
             if *leader_epoch == record.leader_epoch
                 && record.replicas.len() > 1

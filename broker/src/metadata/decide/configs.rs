@@ -11,7 +11,8 @@ use super::super::records::MetadataRecord;
 use super::partition_changes::{COPIES_SETTINGS, PartitionChanges, has_own};
 use super::{Command, Decision, Facts, required_topic};
 use crate::config::{
-    Alteration, BrokerConfig, BrokerScope, ConfigError, Scope, Settings, alter_broker, alter_topic,
+    Alteration, BrokerConfig, BrokerScope, ConfigError, Scope, Settings, alter_broker, alter_named,
+    alter_topic,
 };
 
 /// How a resource's own settings change.
@@ -62,6 +63,30 @@ impl Command for AlterTopicConfigs {
         }
         records.extend(partitions.into_records());
         Ok(Decision { records, outcome: () })
+    }
+}
+
+/// Changes the settings of a group, or of a subscription to clients' metrics; all or nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlterNamedConfigs {
+    /// Whose.
+    pub resource: (Scope, String),
+    /// How they change.
+    pub change: ConfigChange,
+}
+
+impl Command for AlterNamedConfigs {
+    type Outcome = ();
+
+    fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
+        let (scope, before) = (self.resource.0, image.named_configs(&self.resource));
+        let altered = self
+            .change
+            .apply(&before, |current, changes| alter_named(scope, &facts.config, current, changes));
+        let altered = altered.map_err(|error| ControllerError::of_config(scope, &error))?;
+        let record =
+            |(key, value)| MetadataRecord::NamedConfig { resource: self.resource.clone(), key, value };
+        Ok(Decision { records: difference(&before, &altered).map(record).collect(), outcome: () })
     }
 }
 

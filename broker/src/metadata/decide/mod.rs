@@ -33,7 +33,7 @@ use net::protocol::ErrorCode;
 pub use alter_client_quotas::AlterClientQuotas;
 pub use alter_partitions::AlterPartitions;
 pub use broker_roles::{ChangeRoles, RoleChange, is_to_be_replaced};
-pub use configs::{AlterBrokerConfigs, AlterTopicConfigs, ConfigChange, FollowSettings};
+pub use configs::{AlterBrokerConfigs, AlterNamedConfigs, AlterTopicConfigs, ConfigChange, FollowSettings};
 pub use create_partitions::CreatePartitions;
 pub use create_topics::{CreatedTopic, NewTopic, TopicAssignment, TopicCreation, check_total};
 pub use delete_topics::DeleteTopics;

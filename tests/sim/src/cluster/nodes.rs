@@ -251,7 +251,7 @@ impl Node {
         effects: SimEffects,
         shards: usize,
     ) -> Result<Rc<Shard<SimEffects>>, String> {
-        let settings = self.settings.clone().into_iter().chain([("log.dirs".into(), self.dir.get().into())]);
+        let settings = [("log.dirs".into(), self.dir.get().into())].into_iter().chain(self.settings.clone());
         let config = BrokerConfig::from_static(settings.collect()).map_err(|error| error.to_string())?;
         let ip = effects.net().ip();
         let buffers = self.memory_bytes() / 4 * 3 + READ_CACHE_BYTES;

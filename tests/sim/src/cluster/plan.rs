@@ -10,7 +10,7 @@ use super::clients::{
     AdminStep, ConsumerPlan, FetchStyle, LEDGER, MemberPlan, ProducerPlan, TRANSACTIONAL_IDS, TransactorPlan,
 };
 use super::faults::Trouble;
-use super::nodes::MEMORY_KEY;
+use super::nodes::{DATA_DIR, MEMORY_KEY};
 use super::oracle::Promise;
 use super::scenes;
 use super::several::{Aim, Several};
@@ -126,6 +126,7 @@ impl Plan {
             add_troubles(&mut draft, &mut rng);
             several.add_troubles(&mut draft);
         }
+        add_moves(&mut draft, seed);
         let settings = std::mem::take(&mut draft.settings);
         let mut items = draft.into_items(&mut several);
         if rng.bool() {
@@ -247,6 +248,21 @@ fn add_transactions(draft: &mut Draft, seed: u64) {
     }));
     if rng.bool() {
         draft.steps.push((0, AdminStep::Set(LEDGER, "cleanup.policy", "compact")));
+    }
+}
+
+/// In some runs without bad disks brokers have two log directories, between which replicas move.
+fn add_moves(draft: &mut Draft, seed: u64) {
+    let (mut rng, dirs) = (fastrand::Rng::with_seed(seed.rotate_left(48)), [DATA_DIR, "/second"]);
+    if rng.bool() || draft.troubles.iter().any(|(_, it)| it.harms_disk() || *it == Trouble::Wipe) {
+        return;
+    }
+    draft.settings.insert("log.dirs".into(), dirs.join(","));
+    for _ in 0..rng.u8(4..20) {
+        let topic =
+            [LASTING, RECREATED, EXPIRING, COMPACTED, LEDGER, "__consumer_offsets", "__transaction_state"]
+                [rng.usize(0..7)];
+        draft.steps.push((rng.u64(0..draft.trouble_ms), AdminStep::Move(topic, dirs[rng.usize(0..2)])));
     }
 }
 

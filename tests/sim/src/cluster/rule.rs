@@ -93,10 +93,21 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
         |checked: Result<(), String>| checked.unwrap_or_else(|what| stage.oracle.broke("rule", what));
     loop {
         report(stage.rule.borrow_mut().see_metadata(&shard));
-        for (key, (_, directory)) in known.extract_if(.., |key, (it, _)| {
-            shard.replicas.hosted(key.topic, key.partition).is_none_or(|now| !Rc::ptr_eq(it, &now))
+        for (key, (it, directory)) in known.extract_if(.., |key, (it, _)| {
+            // One that moves is not hosted for a moment, and has its log all the same.
+            let is_open = shard
+                .replicas
+                .manager_of(it)
+                .is_some_and(|manager| manager.log(&it.name).is_some_and(|log| Rc::ptr_eq(&log, &it.log)));
+            shard.replicas.hosted(key.topic, key.partition).map_or(!is_open, |now| !Rc::ptr_eq(it, &now))
         }) {
-            report(stage.rule.borrow_mut().see_deleted(key, directory));
+            if shard
+                .replicas
+                .hosted(key.topic, key.partition)
+                .is_none_or(|now| !Rc::ptr_eq(&it.log, &now.log))
+            {
+                report(stage.rule.borrow_mut().see_deleted(key, directory));
+            }
         }
         for (topic, id, _) in
             shard.image().partitions_on(shard.identity.node_id).filter(|(topic, ..)| &*topic.name != VOLATILE)
@@ -108,7 +119,8 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
             };
             partition.watch(&changes);
             changes.note(partition.key());
-            known.insert(partition.key(), (partition, shard.identity.directory));
+            let directory = partition.log.log_dir().directory_id();
+            known.insert(partition.key(), (partition, directory));
         }
         let steps = pin!(async {
             loop {
@@ -233,8 +245,16 @@ impl Rule {
         };
         let broken = |what| Err(format!("{it:?} {what}: {record:?}, {:?}", seen.replicas));
         let (epoch, needs_no_view) = it.by;
-        for replica in seen.replicas.values().filter(|replica| self.lives[&replica.life.0] == replica.life.1)
+        for (directory, replica) in
+            seen.replicas.iter().filter(|(_, replica)| self.lives[&replica.life.0] == replica.life.1)
         {
+            if record.replicas.get(&replica.life.0).is_some_and(|recorded| {
+                recorded != directory
+                    && self.image().broker(replica.life.0).is_some_and(|it| it.directories.contains(recorded))
+            }) {
+                // It has been moved.
+                continue;
+            }
             let may_lead = record.isr.union(&record.elr).any(|node| *node == replica.life.0);
             if (may_lead || replica.leads_in >= Some(epoch)) && !replica.has(it) {
                 return broken("is not with everybody who may lead");

@@ -6,6 +6,9 @@ use net::protocol::ErrorCode;
 use net::protocol::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use net::protocol::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
 use net::protocol::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
 use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -36,6 +39,8 @@ pub(crate) enum AdminStep {
     Reassign(&'static str, i32, Option<Vec<i32>>),
     /// Have all partitions led by their first replicas.
     ElectPreferred,
+    /// What some broker has of a topic goes to this log directory.
+    Move(&'static str, &'static str),
 }
 
 /// The administrator at work.
@@ -69,6 +74,15 @@ impl Admin {
                     ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms: TIMEOUT_MS };
                 let broker = self.client.any_broker();
                 self.client.call(broker, 2, &request).await.map(drop)
+            }
+            AdminStep::Move(name, path) => {
+                let topics = [AlterReplicaLogDirTopic { name, partitions: [0, 1, 2][..].into() }];
+                let (dirs, broker) =
+                    ([AlterReplicaLogDir { path, topics: topics[..].into() }], self.client.any_broker());
+                self.client
+                    .call(broker, 2, &AlterReplicaLogDirsRequest { dirs: dirs[..].into() })
+                    .await
+                    .map(drop)
             }
             AdminStep::Delete(name) => self.delete(name).await,
             AdminStep::Set(name, key, value) => self.set(name, key, value).await,

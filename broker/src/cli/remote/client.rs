@@ -84,7 +84,7 @@ impl Client {
         R::Response: Response + for<'b> Decode<'b>,
     {
         self.correlation_id += 1;
-        let frame = encode_request(version, self.correlation_id, Some("millrace cluster"), request)?;
+        let frame = encode_request(version, self.correlation_id, Some("millrace"), request)?;
         for segment in &frame {
             if let Segment::Bytes(bytes) = segment {
                 self.stream.write_all(bytes)?;
@@ -125,8 +125,19 @@ pub(super) fn name_of(code: i16) -> String {
 /// Make an error of what a broker refuses, with its words if it has any.
 pub(super) fn check(code: i16, message: Option<&str>) -> anyhow::Result<()> {
     let words = message.filter(|words| !words.is_empty()).map(|words| format!(": {words}"));
-    ensure!(code == 0, "the broker refuses with {}{}", name_of(code), words.unwrap_or_default());
+    ensure!(code == 0, Refused(code, words.unwrap_or_default()));
     Ok(())
+}
+
+/// A broker's error code, and its words.
+#[derive(Debug, thiserror::Error)]
+#[error("the broker refuses with {name}{words}", name = name_of(*.0), words = .1)]
+pub(super) struct Refused(i16, String);
+
+impl Refused {
+    pub(super) fn passes(&self) -> bool {
+        ErrorCode::try_from(self.0).is_ok_and(ErrorCode::is_retriable)
+    }
 }
 
 #[cfg(test)]

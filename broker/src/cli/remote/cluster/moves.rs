@@ -16,11 +16,11 @@ use net::protocol::list_partition_reassignments::{
 use net::protocol::unregister_broker::UnregisterBrokerRequest;
 use serde_json::json;
 
-use super::client::{Client, check, name_of};
 use super::plan::{self, Assignment, Racks};
 use super::seen::Seen;
-use super::table::Table;
 use crate::api::config_resources::{TYPE_BROKER, TYPE_TOPIC};
+use crate::cli::remote::client::{Client, check, name_of};
+use crate::cli::remote::table::Table;
 
 /// Which partitions are meant; all where nothing is named.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -219,7 +219,6 @@ fn move_to(client: &mut Client, targets: &Assignment) -> anyhow::Result<()> {
                 targets.len()
             );
         }
-        #[expect(clippy::disallowed_methods, reason = "a command has no shard")]
         std::thread::sleep(LOOK);
     }
 }

@@ -1,28 +1,23 @@
 //! `millrace cluster`: how a running cluster is, and where its partitions are to be, asked of any of its brokers by Kafka's protocol.
 
-mod client;
 mod moves;
 mod plan;
 mod seen;
-mod table;
 
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 
-use client::Client;
+use super::Remote;
 use seen::Seen;
 
 /// What `cluster` takes.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// Brokers to ask, the first that answers: HOST:PORT, several separated by commas
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092", global = true)]
-    pub bootstrap: String,
-    /// Print JSON instead of a table
-    #[arg(long, global = true)]
-    pub json: bool,
+    /// Whom to ask
+    #[command(flatten)]
+    pub remote: Remote,
     /// What to tell; `status` where nothing is named
     #[command(subcommand)]
     pub question: Option<Question>,
@@ -58,29 +53,12 @@ pub struct PartitionsArgs {
     pub topic: Option<String>,
 }
 
-/// What to print, and how the process ends.
-#[derive(Debug)]
-pub struct Answer {
-    /// The text.
-    pub text: String,
-    /// Whether the cluster was found as it should be, where that was asked.
-    pub is_good: bool,
-}
-
-impl Answer {
-    /// The status of the process.
-    #[must_use]
-    pub fn exit_code(&self) -> ExitCode {
-        if self.is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-    }
-}
-
-/// Ask the cluster.
+/// Ask the cluster and print its answer; fail if it is not as it should be, where that was asked.
 ///
 /// # Errors
 /// No broker answers, or what it says cannot be read.
-pub fn ask(args: &ClusterArgs) -> anyhow::Result<Answer> {
-    let mut client = Client::connect(&args.bootstrap)?;
+pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
+    let mut client = args.remote.connect()?;
     let seen = Seen::ask(&mut client).with_context(|| format!("{} gives no answer", client.address()))?;
     let (table, is_good) = match args.question.as_ref().unwrap_or(&Question::Status) {
         Question::Status => (seen.status(), seen.is_whole()),
@@ -91,6 +69,6 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<Answer> {
         Question::Quorum => (seen.quorum(), true),
         Question::Partitions(which) => (seen.partitions(which), true),
     };
-    let text = if args.json { format!("{:#}\n", table.to_json()) } else { table.to_string() };
-    Ok(Answer { text, is_good })
+    args.remote.print(&table)?;
+    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -9,8 +9,8 @@ use net::protocol::metadata::{MetadataRequest, MetadataResponsePartition, Metada
 use serde_json::{Value, json};
 
 use super::PartitionsArgs;
-use super::client::{Client, check};
-use super::table::Table;
+use crate::cli::remote::client::{Client, check};
+use crate::cli::remote::table::Table;
 use crate::metadata::CLUSTER_METADATA;
 
 /// Kafka 4's versions of the three requests.

@@ -1,0 +1,64 @@
+//! What a shard asks of any broker, its own included: coordinators and leaders of each other.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::NodeId;
+use replication::link::{LeaderReply, LeaderRequest};
+use runtime::{Clock, Effects};
+
+use crate::api::services::ShardServices;
+use crate::api::transactions::{markers, verification};
+use crate::peers::RequestLine;
+
+/// How long another broker may take. It answers within the half of that, whatever it waits for.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Ask a broker, which may be this one. `None` if it is not known what has become of that.
+pub(super) async fn ask_broker<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    node: NodeId,
+    request: LeaderRequest,
+) -> Option<LeaderReply> {
+    if node == shard.identity.node_id {
+        return serve(shard, request).await;
+    }
+    let endpoint = shard.image().broker(node)?.endpoints.first().map(|it| (it.host.clone(), it.port));
+    let new = || Rc::new(RequestLine::new(shard.effects.clone(), shard.identity.clone()));
+    let (line, clock) =
+        (Rc::clone(shard.lines.borrow_mut().entry(node).or_insert_with(new)), shard.effects.clock());
+    let answer = clock
+        .finish_by(clock.now() + PATIENCE, pin!(line.ask((node, endpoint), request, Bytes::new())))
+        .await;
+    if answer.is_none() {
+        line.end();
+    }
+    answer?.ok().map(|(reply, _)| reply)
+}
+
+/// Do that for a broker; `None` if it takes too long, or something else is asked.
+pub(super) async fn serve<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    request: LeaderRequest,
+) -> Option<LeaderReply> {
+    match request {
+        LeaderRequest::Verify { transactional_id, producer, partitions, adds } => {
+            let (clock, asked) = (
+                shard.effects.clock(),
+                Box::pin(verification::answer(shard, &transactional_id, producer, &partitions, adds)),
+            );
+            Some(LeaderReply::Verified {
+                tickets: clock.finish_by(clock.now() + PATIENCE / 2, asked).await??,
+            })
+        }
+        LeaderRequest::Mark { marker, ticket, partitions } => {
+            let partitions =
+                partitions.into_iter().map(|(key, epoch)| (Ok((key.topic, key.partition)), epoch));
+            Some(LeaderReply::Marked { codes: markers::write(shard, marker, Some(ticket), partitions).await })
+        }
+        LeaderRequest::Backlogs { positions } => Some(super::lag::backlogs(shard, positions).await),
+        _ => None,
+    }
+}

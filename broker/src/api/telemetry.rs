@@ -1,0 +1,37 @@
+//! What GetTelemetrySubscriptions and PushTelemetry share. Nothing is kept of a client before it pushes.
+
+use model::Uuid;
+use runtime::Effects;
+
+use crate::api::request::RequestContext;
+use crate::api::services::ShardServices;
+use crate::config::{Scope, Subscription};
+
+/// What a client may push at once: Kafka's default.
+pub(super) const PUSH_BYTES_MAX: i32 = 1 << 20;
+
+/// What is wanted of the client of a request.
+pub(super) async fn subscription_of<E: Effects>(
+    shard: &ShardServices<E>,
+    context: &RequestContext,
+    instance: Uuid,
+) -> Subscription {
+    let (image, (name, version), peer) =
+        (shard.image(), context.session.software(), context.session.peer_addr);
+    if image.all_named_configs(Scope::ClientMetrics).next().is_none() {
+        return Subscription::default();
+    }
+    let client_id = context.client_id.as_deref().unwrap_or_default().to_owned();
+    let client = [
+        instance.to_string(),
+        client_id,
+        name,
+        version,
+        peer.ip().to_canonical().to_string(),
+        peer.port().to_string(),
+    ];
+    let found = shard.effects.compute(move || {
+        Subscription::of(image.all_named_configs(Scope::ClientMetrics).map(|(_, settings)| settings), &client)
+    });
+    found.await.unwrap_or_default()
+}

@@ -1,0 +1,223 @@
+//! `millrace group`.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use net::protocol::VersionedData;
+use net::protocol::delete_groups::DeleteGroupsRequest;
+use net::protocol::describe_groups::{DescribeGroupsRequest, DescribedGroup};
+use net::protocol::list_groups::{ListGroupsRequest, ListedGroup};
+use net::protocol::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use net::protocol::offset_fetch::OffsetFetchRequest;
+use net::protocol::records::consumer_protocol_assignment::ConsumerProtocolAssignment;
+use serde_json::json;
+
+use super::brokers::{Brokers, Position, Target, only, unix_ms};
+use super::client::check;
+use super::records::judged;
+use super::{Remote, Table};
+
+/// What `group` takes.
+#[derive(Debug, Args)]
+pub struct GroupArgs {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List the groups
+    List,
+    /// List a group's members, and what each reads
+    Describe { group: String },
+    /// Say how far groups are behind, in offsets and in seconds; all of them if none is named
+    Lag { groups: Vec<String> },
+    /// Have a group without members go on somewhere else
+    ResetOffsets(ResetArgs),
+    /// Delete a group without members, and its offsets
+    Delete { group: String },
+}
+
+#[derive(Debug, Args)]
+struct ResetArgs {
+    group: String,
+    /// earliest, latest, an offset, an age (2h) or a time (2026-01-31T12:00:00Z)
+    #[arg(long)]
+    to: Position,
+    /// In this topic; else wherever it has offsets
+    #[arg(long)]
+    topic: Option<String>,
+    /// Only in this partition of it
+    #[arg(long, requires = "topic")]
+    partition: Option<i32>,
+    /// Only say what would be done
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl GroupArgs {
+    /// Do it, and print what has come of it.
+    ///
+    /// # Errors
+    /// No broker answers, or it refuses.
+    pub fn run(&self) -> anyhow::Result<()> {
+        let brokers = &mut Brokers::connect(&self.remote)?;
+        self.remote.print(&match &self.verb {
+            Verb::List => {
+                let rows = listed(brokers)?.into_iter().map(|(id, (at, it))| {
+                    vec![json!(id), json!(it.group_state), json!(it.protocol_type), json!(at)]
+                });
+                Table::list(&["group", "state", "protocol", "coordinator"], rows)
+            }
+            Verb::Describe { group } => members(&existing(brokers, group)?),
+            Verb::Lag { groups } => lag(brokers, groups)?,
+            Verb::ResetOffsets(args) => reset(brokers, args)?,
+            Verb::Delete { group } => brokers.ask(Target::Coordinator(group), |client| {
+                let told = only(
+                    client.call(2, &DeleteGroupsRequest { groups_names: [&**group][..].into() })?.results,
+                )?;
+                check(told.error_code, None).map(|()| Table::list(&["deleted"], [vec![json!(group)]]))
+            })?,
+        })
+    }
+}
+
+/// All groups, each with its coordinator.
+fn listed(brokers: &mut Brokers<'_>) -> anyhow::Result<BTreeMap<String, (i32, ListedGroup)>> {
+    let mut all = BTreeMap::new();
+    for broker in brokers.metadata.brokers.clone() {
+        let groups = brokers.ask(Target::Broker(broker.node_id), |client| {
+            let told = client.call(4, &ListGroupsRequest::default())?;
+            check(told.error_code, None).map(|()| told.groups)
+        })?;
+        all.extend(groups.into_iter().map(|it| (it.group_id.clone(), (broker.node_id, it))));
+    }
+    Ok(all)
+}
+
+fn described(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<DescribedGroup> {
+    brokers.ask(Target::Coordinator(group), |client| {
+        let told = only(
+            client
+                .call(5, &DescribeGroupsRequest { groups: [group][..].into(), ..Default::default() })?
+                .groups,
+        )?;
+        check(told.error_code, None).map(|()| told)
+    })
+}
+
+fn existing(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<DescribedGroup> {
+    let told = described(brokers, group)?;
+    ensure!(told.group_state != "Dead", "there is no group {group}: `millrace group list` names all");
+    Ok(told)
+}
+
+fn members(group: &DescribedGroup) -> Table {
+    let rows = group.members.iter().map(|it| {
+        let assigned = ConsumerProtocolAssignment::decode(&it.member_assignment)
+            .ok()
+            .filter(|_| group.protocol_type == "consumer");
+        let topics = assigned.iter().flat_map(|assigned| &assigned.assigned_partitions);
+        let reads =
+            topics.flat_map(|of| of.partitions.iter().map(|partition| format!("{}-{partition}", of.topic)));
+        vec![
+            json!(it.member_id),
+            json!(it.group_instance_id),
+            json!(it.client_id),
+            json!(it.client_host),
+            json!(group.protocol_data),
+            reads.collect(),
+        ]
+    });
+    Table::list(&["member", "instance", "client", "host", "assignor", "reads"], rows)
+}
+
+fn committed(brokers: &mut Brokers<'_>, group_id: &str) -> anyhow::Result<BTreeMap<(String, i32), i64>> {
+    brokers.ask(Target::Coordinator(group_id), |client| {
+        let told = client.call(7, &OffsetFetchRequest { group_id, topics: None, ..Default::default() })?;
+        check(told.error_code, None)?;
+        let all = told.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
+        });
+        Ok(all.filter(|(_, offset)| *offset >= 0).collect())
+    })
+}
+
+fn lag(brokers: &mut Brokers<'_>, named: &[String]) -> anyhow::Result<Table> {
+    named.iter().try_for_each(|group| existing(brokers, group).map(drop))?;
+    let mut rows = Vec::new();
+    for group in if named.is_empty() { listed(brokers)?.into_keys().collect() } else { named.to_vec() } {
+        for ((topic, partition), offset) in committed(brokers, &group)? {
+            let from = brokers.resolve(&topic, partition, Position::Offset(offset))?;
+            let data = brokers.fetch(&topic, partition, from, 4_096)?;
+            let first_ms = judged(&data).find_map(|(batch, _)| model::first_timestamp(batch.bytes()));
+            let (end, age_ms) =
+                (data.high_watermark, first_ms.map_or(0, |first_ms| unix_ms(SystemTime::now()) - first_ms));
+            rows.push(vec![
+                json!(group),
+                json!(topic),
+                json!(partition),
+                json!(offset),
+                json!(end),
+                json!((end - offset).max(0)),
+                json!(age_ms.max(0) / 1_000),
+            ]);
+        }
+    }
+    Ok(Table::list(&["group", "topic", "partition", "committed", "end", "lag", "seconds"], rows))
+}
+
+fn reset(brokers: &mut Brokers<'_>, args: &ResetArgs) -> anyhow::Result<Table> {
+    let (group_id, mut rows) = (&*args.group, Vec::new());
+    ensure!(
+        args.dry_run || described(brokers, group_id)?.members.is_empty(),
+        "{group_id} has members: stop them first"
+    );
+    let before = committed(brokers, group_id)?;
+    let chosen: Vec<_> = match &args.topic {
+        Some(topic) => brokers
+            .chosen(topic, args.partition)?
+            .into_iter()
+            .map(|partition| (topic.clone(), partition))
+            .collect(),
+        None => before.keys().cloned().collect(),
+    };
+    ensure!(!chosen.is_empty(), "{group_id} has no offsets: name a --topic");
+    let mut offsets = BTreeMap::<&str, Vec<_>>::new();
+    for key @ (topic, partition) in &chosen {
+        let committed_offset = brokers.resolve(topic, *partition, args.to)?;
+        rows.push(vec![json!(topic), json!(partition), json!(before.get(key)), json!(committed_offset)]);
+        offsets.entry(topic).or_default().push(OffsetCommitRequestPartition {
+            partition_index: *partition,
+            committed_offset,
+            ..Default::default()
+        });
+    }
+    let topics: Vec<_> = offsets
+        .iter()
+        .map(|(name, partitions)| OffsetCommitRequestTopic {
+            name,
+            partitions: partitions[..].into(),
+            ..Default::default()
+        })
+        .collect();
+    if !args.dry_run {
+        brokers.ask(Target::Coordinator(group_id), |client| {
+            let told = client.call(
+                8,
+                &OffsetCommitRequest { group_id, topics: topics[..].into(), ..Default::default() },
+            )?;
+            told.topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .try_for_each(|it| check(it.error_code, None))
+        })?;
+    }
+    Ok(Table::list(&["topic", "partition", "before", "after"], rows))
+}

@@ -1,0 +1,111 @@
+//! What the subscriptions to clients' metrics want of one client (KIP-714).
+
+use std::collections::BTreeSet;
+
+use regex::Regex;
+
+use super::error::{ConfigError, ConfigErrorKind};
+use super::{Settings, value, whole_pattern};
+
+/// What `match` may name.
+const TRAITS: [&str; 6] = [
+    "client_instance_id",
+    "client_id",
+    "client_software_name",
+    "client_software_version",
+    "client_source_address",
+    "client_source_port",
+];
+const DEFAULT_INTERVAL_MS: i32 = 300_000;
+
+/// All subscriptions that match a client, together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscription {
+    /// How the names of the wanted metrics begin, or `*`.
+    pub metrics: BTreeSet<String>,
+    /// How often it is to push, or to ask again.
+    pub interval_ms: i32,
+}
+
+impl Default for Subscription {
+    fn default() -> Self {
+        Self { metrics: BTreeSet::new(), interval_ms: DEFAULT_INTERVAL_MS }
+    }
+}
+
+impl Subscription {
+    /// For the client with this instance id, client id, software name and version, address and port.
+    pub fn of<'a>(all: impl Iterator<Item = &'a Settings>, client: &[String; 6]) -> Self {
+        let matches = |settings: &&Settings| {
+            selectors(settings)
+                .is_ok_and(|all| all.iter().all(|(at, pattern)| pattern.is_match(&client[*at])))
+        };
+        let mut together = Self::default();
+        for settings in all.filter(matches) {
+            together.metrics.extend(list(settings, "metrics"));
+            let interval_ms = settings.get("interval.ms").and_then(|text| text.trim().parse().ok());
+            together.interval_ms = together.interval_ms.min(interval_ms.unwrap_or(DEFAULT_INTERVAL_MS));
+        }
+        if together.metrics.contains("*") {
+            together.metrics.retain(|name| name == "*");
+        }
+        together
+    }
+
+    /// A number that changes with it, the same on all brokers.
+    #[must_use]
+    pub fn id(&self) -> i32 {
+        self.metrics
+            .iter()
+            .fold(self.interval_ms.cast_unsigned(), |sum, name| crc32c::crc32c_append(sum, name.as_bytes()))
+            .cast_signed()
+    }
+
+    /// Whether this metric is asked for.
+    #[must_use]
+    pub fn wants(&self, metric: &str) -> bool {
+        self.metrics.iter().any(|begin| begin == "*" || metric.starts_with(begin))
+    }
+}
+
+fn list(settings: &Settings, key: &str) -> Vec<String> {
+    settings.get(key).map(|text| value::list(text)).unwrap_or_default()
+}
+
+/// The patterns of `match`, each with the place of what it is for.
+pub(super) fn selectors(settings: &Settings) -> Result<Vec<(usize, Regex)>, ConfigError> {
+    let parse = |text: &str| {
+        let (name, pattern) = text.split_once('=')?;
+        Some((TRAITS.iter().position(|known| *known == name.trim())?, whole_pattern(pattern.trim())?))
+    };
+    let illegal = |text| {
+        ConfigError::new(ConfigErrorKind::InvalidValue, format!("Illegal client matching pattern: {text}"))
+    };
+    let named = list(settings, "match").into_iter().enumerate();
+    named.map(|(at, text)| parse(&text).filter(|_| at < TRAITS.len()).ok_or_else(|| illegal(text))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_gets_all_that_match_it_wholly() {
+        let all = [("client_id=app.*", "a.", "900"), ("", "b.", "500"), ("client_id=app", "*", "100")].map(
+            |(selector, metrics, ms)| {
+                Settings::from(
+                    [("match", selector), ("metrics", metrics), ("interval.ms", ms)]
+                        .map(|(key, value)| (key.into(), value.into())),
+                )
+            },
+        );
+        let [longer, exact] = ["app-1", "app"]
+            .map(|id| Subscription::of(all.iter(), &["", id, "", "", "", ""].map(String::from)));
+        assert_eq!(
+            (longer.interval_ms, ["a.x", "b.x", "c.x"].map(|name| longer.wants(name))),
+            (500, [true, true, false])
+        );
+        assert_eq!(exact, Subscription { metrics: ["*".into()].into(), interval_ms: 100 });
+        assert_ne!(longer.id(), exact.id());
+    }
+}
