@@ -87,6 +87,7 @@ impl<E: Effects> ReplicaManager<E> {
         while let Some((partitions, done)) = self.log_changes.next() {
             // The next start makes up for what is left out.
             if !self.is_stopping() {
+                self.futile_move_ended().await;
                 self.align(partitions).await;
                 let _gone = done.send(());
             }

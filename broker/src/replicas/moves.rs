@@ -36,13 +36,20 @@ const NOTE_ENDING: &str = ".moving";
 pub(super) struct Moves {
     wanted: RefCell<BTreeMap<PartitionKey, DirectoryId>>,
     turn: Semaphore,
+    /// The partition whose turn it is.
+    current: Cell<Option<PartitionKey>>,
     /// The partition that is closed for its last step, and not to be opened.
     pub(super) closed: Cell<Option<PartitionKey>>,
 }
 
 impl Default for Moves {
     fn default() -> Self {
-        Self { wanted: RefCell::default(), turn: Semaphore::new(1), closed: Cell::new(None) }
+        Self {
+            wanted: RefCell::default(),
+            turn: Semaphore::new(1),
+            current: Cell::new(None),
+            closed: Cell::new(None),
+        }
     }
 }
 
@@ -73,7 +80,7 @@ impl<E: Effects> ReplicaManager<E> {
             let (_turn, mut tried) = (replicas.moves.turn.acquire(1).await, None);
             while let Some(to) = replicas.wanted_in(key).filter(|to| tried.replace(*to) != Some(*to)) {
                 if let Some(partition) = replicas.hosted(key.topic, key.partition).filter(|it| it.log.log_dir().directory_id() != to) {
-                    match replicas.carry_out(&partition, to, &ask).await {
+                    replicas.moves.current.set(Some(key)); match replicas.carry_out(&partition, to, &ask).await {
                         Ok(()) => tracing::info!(partition = %partition.name, "a replica is in another log directory now"),
                         Err(error) => tracing::warn!(partition = %partition.name, %error, "a replica is not moved"),
                     }
@@ -92,8 +99,24 @@ impl<E: Effects> ReplicaManager<E> {
         Some((to, self.logs.manager(to).ok()?.log(&partition.name)))
     }
 
+    /// Complete when no move has anything on disk of a replica that is none any more: the next log of that name may be due.
+    pub(super) async fn futile_move_ended(&self) {
+        while self.moves.current.get().is_some_and(|key| !self.is_replica(key)) {
+            self.effects.clock().sleep(PAUSE).await;
+        }
+    }
+
+    fn is_replica(&self, key: PartitionKey) -> bool {
+        self.image().partition(key).is_some_and(|it| it.replicas.contains(&self.node))
+    }
+
     fn wanted_in(&self, key: PartitionKey) -> Option<DirectoryId> {
-        self.moves.wanted.borrow().get(&key).copied().filter(|_| !self.is_stopping() && !self.may_lag())
+        self.moves
+            .wanted
+            .borrow()
+            .get(&key)
+            .copied()
+            .filter(|_| !self.is_stopping() && !self.may_lag() && self.is_replica(key))
     }
 
     async fn carry_out(
@@ -122,10 +145,11 @@ impl<E: Effects> ReplicaManager<E> {
             if copy.log_end_offset() >= end && !partition.is_being_cut() {
                 break;
             }
-            self.effects
-                .clock()
-                .sleep(if bytes == 0 { PAUSE } else { self.charge(Throttle::Move, bytes) })
-                .await;
+            let clock = self.effects.clock();
+            let next = clock.now() + if bytes == 0 { PAUSE } else { self.charge(Throttle::Move, bytes) };
+            while clock.now() < next && self.wanted_in(key) == Some(to) {
+                clock.sleep_until(next.min(clock.now() + PAUSE)).await;
+            }
         }
         self.moves.closed.set(Some(key));
         self.set_hosted(key.topic, key.partition, None);
@@ -258,6 +282,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Delete the copies that do not count, and the notes. What stays the next start finds.
     async fn tidy(&self, key: PartitionKey, name: &TopicPartition) {
+        self.moves.current.set(Some(key));
         for manager in self.logs.all().iter().take_while(|_| !self.is_stopping() && !self.may_lag()) {
             let (directory, note) = (manager.dir().directory_id(), move_note(manager.dir(), key));
             if self.effects.disk().read_file(&note, 0).await.is_err() {
@@ -275,6 +300,7 @@ impl<E: Effects> ReplicaManager<E> {
                 let _harmless = self.effects.disk().remove_file(&note).await;
             }
         }
+        self.moves.current.set(None);
     }
 }
 

@@ -4,6 +4,7 @@
 //! that the log is known to have.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ const WINDOW: u64 = 1 << 20;
 const MEMORY_PAUSE: Duration = Duration::from_millis(1);
 
 impl<E: Effects> Log<E> {
-    /// Call `visit` with every batch from the one that holds `from` to the end of the log, in order. Waits for memory. Where
+    /// Call `visit` with every batch from the one that holds `from` to where the log ends now, in order. Waits for memory. Where
     /// segments are replaced by compacted ones meanwhile, it goes on in those, behind what it has visited.
     ///
     /// # Errors
@@ -38,15 +39,16 @@ impl<E: Effects> Log<E> {
         let cuts = self.cuts.count();
         let from = from.max(self.log_start_offset());
         self.check_range(from)?;
-        self.written_to(self.log_end_offset()).await.map_err(ReadError::Storage)?;
+        let end = self.log_end_offset();
+        self.written_to(end).await.map_err(ReadError::Storage)?;
         let next = Cell::new(from);
         let mut visit = |batch: RecordBatch<'_>| {
-            if batch.last_offset() >= next.get() {
+            if (next.get()..end).contains(&batch.last_offset()) {
                 next.set(batch.next_offset());
                 visit(batch);
             }
         };
-        let end = self.log_end_offset();
+
         while next.get() < end {
             let (segment, is_last) = {
                 let state = self.state.borrow();
@@ -55,7 +57,7 @@ impl<E: Effects> Log<E> {
             };
             // Compaction may have removed the last records of a segment that others follow.
             let may_end_early = self.has_gaps() && !is_last;
-            let replayed = self.replay_segment(&segment, next.get(), may_end_early, &mut visit).await;
+            let replayed = self.replay_segment(&segment, next.get()..end, may_end_early, &mut visit).await;
             match self.check_uncut(cuts, replayed) {
                 Err(_) if segment.is_replaced() => {}
                 replayed => next.set(next.get().max(replayed?)),
@@ -77,7 +79,7 @@ impl<E: Effects> Log<E> {
     async fn replay_segment(
         &self,
         segment: &Rc<LogSegment<E>>,
-        from: Offset,
+        Range { start: from, end: up_to }: Range<Offset>,
         may_end_early: bool,
         visit: &mut impl FnMut(RecordBatch<'_>),
     ) -> Result<Offset, ReadError> {
@@ -125,7 +127,8 @@ impl<E: Effects> Log<E> {
                 Some(error) => return Err(self.corrupt(segment, position, expected, &error)),
             }
         }
-        if expected == next || (may_end_early && expected < next) {
+        // What has been appended since the replay began may not be in the file yet.
+        if expected == next || ((may_end_early || expected >= up_to) && expected < next) {
             return Ok(next);
         }
         let error = BatchError::Inconsistent("the segment does not end where it should");

@@ -24,6 +24,18 @@ class Driver:
     def _run(self, coroutine, timeout_s=TIMEOUT_S + 10):
         return self.loop.run_until_complete(asyncio.wait_for(coroutine, timeout_s))
 
+    def transact(self, **arguments):
+        return self._run(self._transact(**arguments))
+
+    async def _transact(self, topic, group, count):
+        async with AIOKafkaProducer(bootstrap_servers=self.bootstrap, transactional_id=group) as producer:
+            for number in range(count):
+                await producer.begin_transaction()
+                await producer.send_and_wait(topic, b"%d" % number)
+                await producer.send_offsets_to_transaction({TopicPartition(topic, 0): number}, group)
+                await (producer.abort_transaction if number % 2 else producer.commit_transaction)()
+        return {}
+
     def produce(self, timeout_s=TIMEOUT_S, **arguments):
         return self._run(self._produce(**arguments), timeout_s)
 
@@ -43,7 +55,8 @@ class Driver:
 
     def _consumer(self, group, *topics):
         return AIOKafkaConsumer(*topics, bootstrap_servers=self.bootstrap, group_id=group, enable_auto_commit=False,
-                                auto_offset_reset="earliest", fetch_max_wait_ms=100, session_timeout_ms=10000)
+                                auto_offset_reset="earliest", fetch_max_wait_ms=100, session_timeout_ms=10000,
+                                isolation_level="read_committed" if group else "read_uncommitted")
 
     @staticmethod
     async def _poll(consumer, count):

@@ -44,6 +44,19 @@ class Driver:
             raise TimeoutError(f"{len(delivered)} of {len(records)} delivered")
         return {"offsets": sorted(message.offset() for _, message in delivered)}
 
+    def transact(self, topic, group, count):
+        producer = Producer({"bootstrap.servers": self.bootstrap, "transactional.id": group})
+        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": group})
+        producer.init_transactions(TIMEOUT_S)
+        for number in range(count):
+            producer.begin_transaction()
+            producer.produce(topic, b"%d" % number)
+            producer.flush(TIMEOUT_S)
+            producer.send_offsets_to_transaction([TopicPartition(topic, 0, number)], consumer.consumer_group_metadata(), TIMEOUT_S)
+            (producer.abort_transaction if number % 2 else producer.commit_transaction)(TIMEOUT_S)
+        consumer.close()
+        return {}
+
     def stream(self, topic, partition, until, burst):
         producer = Producer({
             "bootstrap.servers": self.bootstrap, "acks": "all", "enable.idempotence": True, "linger.ms": 0,

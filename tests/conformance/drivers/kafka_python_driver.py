@@ -25,6 +25,17 @@ class Driver:
     def hello(self):
         return {"client": f"kafka-python {kafka.__version__}", "cannot": ["null-header"]}
 
+    def transact(self, topic, group, count):
+        producer = KafkaProducer(bootstrap_servers=self.bootstrap, transactional_id=group)
+        producer.init_transactions()
+        for number in range(count):
+            producer.begin_transaction()
+            producer.send(topic, b"%d" % number).get(TIMEOUT_S)
+            producer.send_offsets_to_transaction({TopicPartition(topic, 0): OffsetAndMetadata(number, "", -1)}, group)
+            (producer.abort_transaction if number % 2 else producer.commit_transaction)()
+        producer.close()
+        return {}
+
     def produce(self, topic, partition, codec, records, idempotent=False, request_bytes_max=None,
                 timeout_s=TIMEOUT_S):
         settings = {"max_request_size": request_bytes_max} if request_bytes_max else {}
@@ -42,7 +53,7 @@ class Driver:
     def _consumer(self, group):
         return KafkaConsumer(bootstrap_servers=self.bootstrap, group_id=group, enable_auto_commit=False,
                              auto_offset_reset="earliest", fetch_max_wait_ms=100, session_timeout_ms=10000,
-                             allow_auto_create_topics=False)
+                             allow_auto_create_topics=False, isolation_level="read_committed" if group else "read_uncommitted")
 
     def _poll(self, consumer, count):
         records, deadline = [], time.monotonic() + TIMEOUT_S

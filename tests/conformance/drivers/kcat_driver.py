@@ -15,7 +15,7 @@ class Driver:
     def hello(self):
         text = subprocess.run(["kcat", "-V"], capture_output=True, text=True, check=True).stdout
         version = next(line for line in text.splitlines() if line.startswith("Version"))
-        cannot = ["null-header", "binary", "timestamp", "create", "delete", "configs", "add-partitions", "alter",
+        cannot = ["transact", "null-header", "binary", "timestamp", "create", "delete", "configs", "add-partitions", "alter",
                   "max-timestamp", "empty-key"]
         return {"client": f"kcat {version}", "cannot": cannot}
 

@@ -7,7 +7,7 @@ import time
 
 from . import wire
 from .driver import DriverError
-from .records import content_samples, numbered, recent_timestamp, sendable
+from .records import Sample, content_samples, numbered, recent_timestamp, sendable
 from .report import Skipped, check, check_equal
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
@@ -258,6 +258,37 @@ def compacted(target, driver):
         check_equal([reply["o"] for reply in replies], left, f"offsets from {first} on")
 
 
+def transactions(target, driver):
+    """Of transactions that are committed and aborted in turn only the former count, with their offsets; a second producer goes on."""
+    if "transact" in driver.cannot:
+        raise Skipped(f"{driver.client} has one transaction a process")
+    topic = target.topic("transactions", driver.family)
+    target.create(topic)
+    for count in (2, 6):
+        driver.call("transact", topic=topic, group=topic, count=count)
+
+    def offsets_read(group, count):
+        return [reply["o"] for reply in driver.call("group", group=group, topic=topic, count=count)["records"]]
+    # Each has a record and a marker.
+    check_equal(offsets_read(f"{topic}-reader", 4), [0, 4, 8, 12], "committed records")
+    if "offsets-of-others" not in driver.cannot:
+        check_equal(offsets_read(topic, 3), [4, 8, 12], "from the committed offset on")
+
+
+def recompression(target, driver):
+    """A topic with a codec of its own stores that, at any level, and the client reads it; what grows too large is refused."""
+    levels = {"compression.gzip.level": "9", "compression.lz4.level": "17", "compression.zstd.level": "-5"}
+    for number, codec in enumerate(CODECS):
+        topic, samples = target.topic("repacked", driver.family, codec), numbered(50)
+        target.create(topic, configs={"compression.type": codec.replace("none", "uncompressed"), "max.message.bytes": "20000", **levels})
+        produce(driver, topic, samples, codec=CODECS[number - 1])
+        with wire.Connection(target.address) as connection:
+            check_equal({batch[22] & 7 for *_, batch in wire.parse_batches(connection.fetch(topic, 0, 0)[2])}, {number}, "stored codec")
+        check_records(driver.call("consume", topic=topic, partition=0, offset=0, count=len(samples))["records"], samples, driver.cannot)
+    check_refused(driver, "large", "produce", topic=target.topic("repacked", driver.family, "none"), partition=0, codec="gzip",
+                  records=[Sample(b"k", b"x" * 30_000).command()])
+
+
 def check_refused(driver, pattern, operation, **arguments):
     try:
         driver.call(operation, **arguments)
@@ -273,4 +304,5 @@ ONCE = [
     ("middle of a batch", middle_offset), ("keys to partitions", keyed_partitions),
     ("group commits", group_commits), ("idempotent", idempotent), ("auto topic creation", auto_creation),
     ("offsets by time", offsets), ("admin", admin), ("too large record", too_large),
+    ("transactions", transactions), ("recompression", recompression),
 ]

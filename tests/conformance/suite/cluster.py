@@ -18,6 +18,11 @@ SETTINGS = {
     **PROFILE, "default.replication.factor": "3", "min.insync.replicas": "2", "offsets.topic.num.partitions": "5",
     "transaction.state.log.num.partitions": "5", "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",
 }
+ALONE = {"default.replication.factor": 1, "min.insync.replicas": 1, "offsets.topic.replication.factor": 1,
+         "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1}
+# For small disks.
+SMALL = {"millrace.memory.per.shard.bytes": "64MiB", "millrace.disk.reserve.bytes": "32MiB", "log.segment.bytes": "1MiB",
+         "millrace.journal.bytes.per.shard": "4MiB"}
 # Who calls itself so may read from any replica.
 DEBUGGING_REPLICA = -2
 
@@ -51,7 +56,8 @@ class Node(Broker):
         super().__init__((self.disk.mount_point if self.disk else cluster.home) / f"data{number}", settings, cluster.home / f"{number}.log",
                          f"{self.host.ip}:9092", prefix=self.host.prefix)
         self.admin_address = f"{self.host.ip}:9644"
-        self.arguments = ["--join", cluster.bootstrap]
+        self.arguments = ["--join", cluster.bootstrap] if cluster.count > 1 else []
+        self.founders = range(1, cluster.count + 1)
 
     def is_running(self):
         return self.process is not None and self.process.poll() is None
@@ -64,13 +70,13 @@ class Node(Broker):
 
 
 class KafkaNode(Node):
-    """An Apache Kafka that is broker and controller, one of three."""
+    """An Apache Kafka that is broker and controller."""
 
     def command(self):
         ip, file = self.host.ip, self.data_dir.with_suffix(".properties")
         settings = {
             "process.roles": "broker,controller", "controller.listener.names": "CONTROLLER", "log.dirs": self.data_dir,
-            "controller.quorum.voters": ",".join(f"{n}@10.77.0.{n}:9093" for n in (1, 2, 3)),
+            "controller.quorum.voters": ",".join(f"{n}@10.77.0.{n}:9093" for n in self.founders),
             "listeners": f"PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093", **self.settings,
         }
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
@@ -107,7 +113,7 @@ class Cluster:
 
     def __init__(self, count, kind=Node, settings=None, disk_mib=0):
         self.home = pathlib.Path(tempfile.mkdtemp(prefix="millrace-cluster-"))
-        self.kind, self.settings, self.disk_mib = kind, {**SETTINGS, **(settings or {})}, disk_mib
+        self.kind, self.settings, self.disk_mib = kind, {**SETTINGS, **(ALONE if count == 1 else {}), **(settings or {})}, disk_mib
         self.count, self.nodes, self.drivers = count, {}, []
         self.bootstrap = ",".join(f"10.77.0.{number}:9092" for number in range(1, count + 1))
 
@@ -147,9 +153,21 @@ class Cluster:
 
     def ask(self, *arguments, at=None):
         """What `millrace cluster` answers."""
-        command = [binary(), "cluster", "--json", "--bootstrap", at.address if at else self.bootstrap, *map(str, arguments)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=300)
-        check(done.stdout, f"millrace cluster {arguments}: {done.stderr}")
+        return self.command("cluster", *arguments, at=at)
+
+    def write(self, topic, lines, at=None):
+        """Writes each KEY:VALUE, or VALUE."""
+        self.command("topic", "produce", topic, "--key-separator", ":", at=at, text="\n".join(lines))
+
+    def read(self, topic, partition=-1):
+        """KEY:VALUE of each committed record, as kcat reads them."""
+        command = ["kcat", "-Ceq", "-K:", "-b", self.bootstrap, "-t", topic, "-p", str(partition), "-X", "fetch.wait.max.ms=10"]
+        return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=300).stdout.splitlines()
+
+    def command(self, noun, *arguments, at=None, text=""):
+        command = [binary(), noun, "--json", "--bootstrap", at.address if at else self.bootstrap, *map(str, arguments)]
+        done = subprocess.run(command, input=text, capture_output=True, text=True, check=False, timeout=300)
+        check(done.stdout, f"millrace {noun} {arguments}: {done.stderr}")
         return json.loads(done.stdout)
 
     def until_whole(self, patience_s=120):

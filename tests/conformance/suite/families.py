@@ -134,6 +134,22 @@ def tool_process(main, *arguments):
     return [*tool_command()[:-1], main, *map(str, arguments)]
 
 
+def platform(main, *arguments):
+    """A program of Streams or Connect."""
+    return [*java_command("platform-pom.xml", "WordCount")[:-1], "-Xmx768m", main, *map(str, arguments)]
+
+
+def schema_registry():
+    """The jar of Apicurio Registry; Confluent's is not on Maven Central."""
+    target = CACHE / "apicurio"
+
+    def install():
+        run([need("mvn", "maven"), "-q", "-B", "dependency:copy", "-Dartifact=io.apicurio:apicurio-registry-app:3.0.9:tar.gz:all", f"-DoutputDirectory={target}"], cwd=target)
+        run(["tar", "xf", next(target.glob("*.tar.gz"))], cwd=target)
+    once(target / ".installed", [], install)
+    return str(next(target.rglob("*-runner.jar")))
+
+
 def tool_command():
     return java_command("tools-pom.xml", "ToolDriver")
 

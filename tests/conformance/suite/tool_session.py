@@ -3,7 +3,7 @@ import json
 import re
 import time
 
-from . import families
+from . import families, transaction_rules
 from .cluster import until
 from .java_tools import TOOLS
 
@@ -49,7 +49,7 @@ class Session:
         return path
 
     def run(self):
-        for part in (self.topics, self.moves, self.quorum, self.outage):
+        for part in (self.topics, self.moves, self.quorum, self.settings, self.groups, self.transactions, self.rules, self.outage):
             part()
         return self.printed
 
@@ -90,6 +90,45 @@ class Session:
         self.step("features upgrade --feature nothing=1", r"(?<=to 1\.).*")
         self.step("cluster cluster-id")
         self.step("cluster unregister --id 9")
+
+    def settings(self):
+        self.step("configs --alter --topic t --add-config retention.ms=x")
+        for entity, setting in (("--topic pair", "compression.type=zstd"), ("--group g", "consumer.session.timeout.ms=50000"),
+                                ("--broker 2", "log.cleaner.backoff.ms=200"), ("--client c", "producer_byte_rate=1000"),
+                                ("--ip 10.0.0.9", "connection_creation_rate=5")):
+            self.step(f"configs --alter {entity} --add-config {setting}")
+            self.step(f"configs --describe {entity}", COPIED_MIN_ISR)
+            self.step(f"configs --alter {entity} --delete-config {setting.split('=')[0]}")
+        self.step("client-metrics --alter --name m --metrics org.apache.kafka.producer. --interval 1000 --match client_id=a.*")
+        self.step("client-metrics --alter --name m --match nothing=a")
+        for verb in ("--list", "--describe --name m", "--delete --name m", "--list"):
+            self.step(f"client-metrics {verb}")
+
+    def groups(self):
+        self.step("console-consumer --topic t --group g --from-beginning --max-messages 30 --command-property group.protocol=classic")
+        self.step("groups --list")
+        for verb in ("--list --state --type", "--describe --group g", "--describe --group g --members", "--describe --group nobody",
+                     "--reset-offsets --group g --topic t --shift-by -2 --execute", "--delete-offsets --group g --topic t:1",
+                     "--describe --group g", "--delete --group g", "--delete --group g"):
+            self.step(f"consumer-groups {verb}")
+        self.step(f"delete-records --offset-json-file {self.file(partitions=[{'topic': 't', 'partition': 0, 'offset': 2}])}")
+
+    def transactions(self):
+        self.step("topics --create --topic open --replica-assignment 1:2:3")
+        writer = transaction_rules.Writer(self.cluster, "open", "open", bumps=False)
+        writer.play("init add write")
+        # Which broker coordinates, producer ids, times.
+        chance = r"(?<=^open)\s+\d\s+\d+|^\d\s+open\s+\d+|^\d+|\d{13}\s+-?\d+"
+        for verb in ("list --transactional-id-pattern o.*", "describe --transactional-id open", "describe-producers --topic open --partition 0",
+                     "find-hanging --broker-id 1", "abort --topic open --partition 0 --start-offset 0", "describe-producers --topic open --partition 0",
+                     "forceTerminateTransaction --transactionalId open", "list"):
+            self.step(f"transactions {verb}", chance)
+
+    def rules(self):
+        self.printed.update(transaction_rules.answers(self.cluster))
+        self.step("topics --create --topic cleaned --replica-assignment 1:2:3 --config cleanup.policy=compact --config segment.ms=500"
+                  " --config min.cleanable.dirty.ratio=0 --config delete.retention.ms=100")
+        self.printed["what compaction leaves"] = transaction_rules.survivors(self.cluster)
 
     def outage(self):
         self.cluster.nodes[3].stop()

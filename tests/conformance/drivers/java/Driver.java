@@ -82,6 +82,7 @@ public final class Driver {
             case "hello" -> Map.of("client", "Apache Kafka Java " + version(), "cannot", List.of());
             case "produce" -> produce(topic, command);
             case "stream" -> stream(topic, command);
+            case "transact" -> transact(topic, command.get("group").asText(), command.get("count").asInt());
             case "consume" -> consume(topic, command);
             case "group" -> group(topic, command);
             case "offset" -> offset(topic, command);
@@ -149,6 +150,24 @@ public final class Driver {
     }
 
     /** Sends numbers, idempotently, a burst every few milliseconds, until a file is there. */
+    private Object transact(String topic, String group, int count) throws Exception {
+        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "transactional.id", group);
+        try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer()); var consumer = consumer(group)) {
+            producer.initTransactions();
+            for (int number = 0; number < count; number++) {
+                producer.beginTransaction();
+                producer.send(new ProducerRecord<>(topic, String.valueOf(number).getBytes())).get();
+                producer.sendOffsetsToTransaction(Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(number)), consumer.groupMetadata());
+                if (number % 2 == 0) {
+                    producer.commitTransaction();
+                } else {
+                    producer.abortTransaction();
+                }
+            }
+        }
+        return Map.of();
+    }
+
     private Object stream(String topic, JsonNode command) throws Exception {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", bootstrap);
@@ -195,6 +214,7 @@ public final class Driver {
         if (group != null) {
             settings.put("group.id", group);
         }
+        settings.put("isolation.level", settings.containsKey("group.id") ? "read_committed" : "read_uncommitted");
         return new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
 

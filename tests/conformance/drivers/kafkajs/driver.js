@@ -89,6 +89,15 @@ const operations = {
       // It knows AlterConfigs only, not its successor.
       needs: { alter: 33 } };
   },
+  transact: ({ topic, group, count }) => use(kafka.producer({ transactionalId: group, idempotent: true }), async (producer) => {
+    for (let number = 0; number < count; number++) {
+      const transaction = await producer.transaction();
+      await transaction.send({ topic, messages: [{ value: `${number}` }] });
+      await transaction.sendOffsets({ consumerGroupId: group, topics: [{ topic, partitions: [{ partition: 0, offset: `${number}` }] }] });
+      await (number % 2 ? transaction.abort() : transaction.commit());
+    }
+    return {};
+  }),
   async produce({ topic, partition, codec, records, idempotent }) {
     const messages = records.map((record) => ({
       key: decode(record.k), value: decode(record.v), headers: headersOf(record.h || []),

@@ -99,7 +99,10 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
                 .replicas
                 .manager_of(it)
                 .is_some_and(|manager| manager.log(&it.name).is_some_and(|log| Rc::ptr_eq(&log, &it.log)));
-            shard.replicas.hosted(key.topic, key.partition).map_or(!is_open, |now| !Rc::ptr_eq(it, &now))
+            shard
+                .replicas
+                .hosted(key.topic, key.partition)
+                .map_or(!is_open && !shard.stopping(), |now| !Rc::ptr_eq(it, &now))
         }) {
             if shard
                 .replicas

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -72,6 +73,22 @@ func produce(command *wire.Command) (wire.Reply, error) {
 	}
 	slices.Sort(offsets)
 	return wire.Reply{"offsets": offsets}, nil
+}
+
+func transact(command *wire.Command) (wire.Reply, error) {
+	producer, err := client(kgo.TransactionalID(command.Group), kgo.DefaultProduceTopic(command.Topic))
+	if err != nil {
+		return nil, err
+	}
+	defer producer.Close()
+	for number := 0; number < command.Count && err == nil; number++ {
+		err = errors.Join(
+			producer.BeginTransaction(),
+			producer.ProduceSync(context.Background(), kgo.StringRecord(strconv.Itoa(number))).FirstErr(),
+			producer.EndTransaction(context.Background(), number%2 == 0),
+		)
+	}
+	return wire.Reply{}, err
 }
 
 func stream(command *wire.Command) (wire.Reply, error) {
@@ -145,7 +162,7 @@ func consume(command *wire.Command) (wire.Reply, error) {
 
 func group(command *wire.Command) (wire.Reply, error) {
 	consumer, err := client(
-		kgo.ConsumerGroup(command.Group), kgo.ConsumeTopics(command.Topic), kgo.DisableAutoCommit(),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumerGroup(command.Group), kgo.ConsumeTopics(command.Topic), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(10*time.Second),
 	)
 	if err != nil {
@@ -280,12 +297,12 @@ func alter(command *wire.Command) (wire.Reply, error) {
 }
 
 func hello(*wire.Command) (wire.Reply, error) {
-	return wire.Reply{"client": "franz-go " + wire.Version("github.com/twmb/franz-go"), "cannot": []string{}}, nil
+	return wire.Reply{"client": "franz-go " + wire.Version("github.com/twmb/franz-go"), "cannot": []string{"offsets-of-others"}}, nil
 }
 
 func main() {
 	wire.Serve(map[string]func(*wire.Command) (wire.Reply, error){
-		"hello": hello, "produce": produce, "stream": stream, "consume": consume, "group": group, "offset": offset, "create": create,
+		"hello": hello, "produce": produce, "stream": stream, "transact": transact, "consume": consume, "group": group, "offset": offset, "create": create,
 		"delete": remove, "add-partitions": addPartitions, "partitions": partitions, "topics": topics,
 		"config": config, "alter": alter,
 	})

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,7 @@ func settings() *sarama.Config {
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Enable = false
 	config.Consumer.MaxWaitTime = 100 * time.Millisecond
+	config.Consumer.IsolationLevel = sarama.ReadCommitted
 	config.Consumer.Return.Errors = true
 	config.Producer.RequiredAcks = sarama.WaitForAll
 	config.Producer.Return.Successes = true
@@ -94,6 +96,26 @@ func produce(command *wire.Command) (wire.Reply, error) {
 	}
 	slices.Sort(offsets)
 	return wire.Reply{"offsets": offsets}, nil
+}
+
+func transact(command *wire.Command) (wire.Reply, error) {
+	config := settings()
+	config.Producer.Idempotent, config.Producer.Transaction.ID, config.Net.MaxOpenRequests = true, command.Group, 1
+	producer, err := sarama.NewSyncProducer(bootstrap, config)
+	if err != nil {
+		return nil, err
+	}
+	defer producer.Close()
+	for number := 0; number < command.Count && err == nil; number++ {
+		offsets := map[string][]*sarama.PartitionOffsetMetadata{command.Topic: {{Offset: int64(number), LeaderEpoch: -1}}}
+		err = errors.Join(
+			producer.BeginTxn(),
+			producer.SendMessages([]*sarama.ProducerMessage{{Topic: command.Topic, Value: sarama.StringEncoder(strconv.Itoa(number))}}),
+			producer.AddOffsetsToTxn(offsets, command.Group),
+			[]func() error{producer.CommitTxn, producer.AbortTxn}[number%2](),
+		)
+	}
+	return wire.Reply{}, err
 }
 
 func stream(command *wire.Command) (wire.Reply, error) {
@@ -324,7 +346,7 @@ func hello(*wire.Command) (wire.Reply, error) {
 
 func main() {
 	wire.Serve(map[string]func(*wire.Command) (wire.Reply, error){
-		"hello": hello, "produce": produce, "stream": stream, "consume": consume, "group": group, "offset": offset, "create": create,
+		"hello": hello, "produce": produce, "stream": stream, "transact": transact, "consume": consume, "group": group, "offset": offset, "create": create,
 		"delete": remove, "add-partitions": addPartitions, "partitions": partitions, "topics": topics,
 		"config": config, "alter": alter,
 	})
