@@ -12,7 +12,7 @@ ROOMS = {
         {"config", "stats", "at_once", "mutant"},
         {"error"},
         {"records"},
-        {"decompress"},
+        {"compress", "decompress"},
         {"compaction"},
         {"segment"},
         {"producer"},

@@ -50,7 +50,7 @@ pub struct Ticket {
 
 impl Ticket {
     /// Below all that a coordinator gives.
-    pub const FIRST: Self = Self { coordinator_epoch: i32::MIN, number: i64::MIN };
+    pub const MIN: Self = Self { coordinator_epoch: i32::MIN, number: i64::MIN };
 }
 
 /// The end of a transaction in one partition: a control batch (Kafka's `EndTransactionMarker`).

@@ -58,7 +58,7 @@ pub enum LeaderRequest {
     },
     /// Partitions are to be on record otherwise (AlterPartition).
     Alter {
-        /// Who leads them.
+        /// Who asks: their leader, or for `Move` and `Withdraw` any replica.
         leader: NodeId,
         /// Its registration.
         epoch: BrokerEpoch,
@@ -184,7 +184,7 @@ pub enum LeaderReply {
         /// Kafka's code for each partition; without an error its marker is committed.
         codes: Vec<i16>,
     },
-    /// This broker is not the active controller. Nothing has happened.
+    /// This broker is not the active controller. Nothing has happened. To a `Verify`: no answer in time; partitions may have been added.
     NotController,
     /// It cannot be done.
     Refused {

@@ -50,4 +50,5 @@ pub use segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};
 pub use stats::{Histogram, LogDirStats, StorageStats};
 pub use upkeep::truncate::CutCommitted;
 
+pub use log::compacted::TombstoneHold;
 pub use segment::txn_index::AbortedTxn;

@@ -436,3 +436,25 @@ fn a_follower_takes_gaps_once_it_was_told_of_them() {
     });
     world.end();
 }
+
+#[test]
+fn a_tombstone_outlasts_its_time_while_a_copy_is_behind() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let (node, mut config) = (world.node("a"), config());
+        config.compaction.delete_retention_ms = 1;
+        let broker = start(node.clone(), options()).await.unwrap();
+        let log = broker.log(0, &config).await;
+        append(&log, &RecordBatchBuilder::new(Offset(0)).record(TIME, Some(b"gone"), None).build()).unwrap();
+        for hold in [Some(log.hold_tombstones()), None] {
+            for _ in 0..3 {
+                write(std::slice::from_ref(&log), 0..20).await;
+                pause(&node, SEALED_MS).await;
+                log.compact().await.unwrap();
+            }
+            let first = read_from_start(&log).await.remove(0).1;
+            let is_there = RecordBatch::parse(&first).unwrap().iter().any(|it| it.unwrap().value.is_none());
+            assert_eq!(is_there, hold.is_some());
+        }
+    });
+}

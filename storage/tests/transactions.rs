@@ -9,7 +9,7 @@ use std::rc::Rc;
 use fastrand::Rng;
 use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, RecordBatchBuilder, Sequence};
 use runtime::sim::{SimEffects, SimWorld};
-use runtime::{Clock, Effects};
+use runtime::{Clock, Disk, Effects};
 use storage::{AppendError, AppendOrigin, CutCommitted, Log, LogConfig, LogManagerOptions};
 use support::{Broker, batch, pause, start};
 
@@ -235,4 +235,33 @@ fn a_cut_undoes_what_it_takes_of_a_transaction() {
         assert_eq!((log.last_stable_offset(), log.high_watermark()), (Offset(50), Offset(50)));
     });
     world.end();
+}
+
+/// The producers of all aborted transactions.
+async fn aborted(log: &SimLog) -> Vec<i64> {
+    let end = log.log_end_offset();
+    let (found, _) = log.aborted_transactions(Offset(0), end, end).await.unwrap();
+    found.iter().map(|it| it.producer_id.0).collect()
+}
+
+#[test]
+fn what_was_aborted_is_found_again_when_all_indexes_are_removed() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let (node, broker, log) = opened(&world).await;
+        for id in 0..40 {
+            follow(&log, &[data(id, 0, 2 * id, 1), marker_of(id, false, 0, 2 * id + 1)].concat(), 0);
+        }
+        broker.stop().await;
+        let dir = log.log_dir().path().join(log.topic_partition().to_string());
+        for entry in node.disk().list_dir(&dir).await.unwrap().iter().filter(|it| it.name.ends_with("index"))
+        {
+            node.disk().remove_file(&dir.join(&entry.name)).await.unwrap();
+        }
+        for _ in 0..2 {
+            let (_, broker, log) = opened(&world).await;
+            assert_eq!(aborted(&log).await, Vec::from_iter(0..40));
+            broker.stop().await;
+        }
+    });
 }

@@ -3,6 +3,7 @@
 //! It runs on threads of its own and never waits for a shard. Admin reads statistics, it never changes them. It is
 //! meant for the loopback interface or a trusted network: it has no authentication.
 
+mod client_stats;
 mod cluster_stats;
 mod exposition;
 mod health;
@@ -14,6 +15,7 @@ mod server;
 mod shard_stats;
 mod stats_board;
 
+pub use client_stats::{GroupLag, Sample};
 pub use cluster_stats::{ClusterStats, FollowerStats, ReplicationStats};
 pub use latency_histogram::LatencyHistogram;
 pub use render::{TOPICS_MAX, render_metrics};

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use storage::{Histogram, LogDirStats};
 
+use super::client_stats::GroupLag;
 use super::cluster_stats::{ClusterStats, FollowerStats};
 use super::exposition::{Exposition, Kind, Labels};
 use super::latency_histogram::LatencyHistogram;
 use super::process::ProcessStats;
 use super::shard_stats::{PartitionStats, ShardStats, TopicStats};
-use crate::stats::GroupLag;
 
 /// Topics beyond this many, the last ones by name, are left out of /metrics; `millrace_topics_omitted` counts them.
 pub const TOPICS_MAX: usize = 1000;

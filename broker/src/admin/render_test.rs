@@ -37,6 +37,10 @@ fn shard(shard: usize) -> ShardStats {
         ReplicationStats { under_replicated: 2, followers: [(3, lag)].into(), ..ReplicationStats::default() };
     stats.cluster =
         (shard == 0).then_some(ClusterStats { is_controller: true, term: 4, ..ClusterStats::default() });
+    let (group, read) = (format!("g{shard}").into(), model::TopicPartition::new("t", model::PartitionId(0)));
+    stats.lags = [GroupLag { group, partition: read, offsets: 8, age: Duration::from_secs(2) }].into();
+    let labels = ["client_id", "metric"].map(|name| (name.to_owned(), format!("n{shard}"))).into();
+    stats.clients = vec![[crate::admin::Sample { labels, value: 1.0 }].into()];
     stats.partitions_max = 3;
     let number = i32::try_from(shard).unwrap();
     stats.partitions = [number, number + 2].map(partition).into();

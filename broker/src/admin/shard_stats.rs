@@ -6,9 +6,9 @@ use std::time::Duration;
 use runtime::executor::ExecutorStats;
 use storage::{LogDirStats, StorageStats};
 
+use super::client_stats::{GroupLag, Sample};
 use super::cluster_stats::{ClusterStats, ReplicationStats};
 use super::latency_histogram::LatencyHistogram;
-use crate::stats::{GroupLag, clients::Sample};
 
 /// A copy of one shard's statistics.
 #[derive(Debug, Clone, Default)]

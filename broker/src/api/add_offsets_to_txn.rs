@@ -11,7 +11,7 @@ use runtime::Effects;
 use super::internal_topics::{ensure, locate};
 use super::request::RequestContext;
 use super::services::ShardServices;
-use super::transactions::{add, told};
+use super::transactions::{add, client_error_code};
 use crate::metadata::GROUP_TOPIC;
 
 /// All stable versions of Kafka 4.4.
@@ -39,6 +39,6 @@ pub async fn handle<E: Effects>(
     };
     AddOffsetsToTxnResponse {
         throttle_time_ms: 0,
-        error_code: told(outcome, context.api_version >= VERSION_FENCED),
+        error_code: client_error_code(outcome, context.api_version >= VERSION_FENCED),
     }
 }

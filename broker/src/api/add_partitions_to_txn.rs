@@ -13,7 +13,7 @@ use runtime::Effects;
 
 use super::request::RequestContext;
 use super::services::ShardServices;
-use super::transactions::{add, told};
+use super::transactions::{add, client_error_code};
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=5;
@@ -90,7 +90,7 @@ async fn add_all<E: Effects>(
             })
             .collect(),
     };
-    let mut codes = outcomes.into_iter().map(|outcome| told(outcome, knows_fenced));
+    let mut codes = outcomes.into_iter().map(|outcome| client_error_code(outcome, knows_fenced));
     let result = |(partition_index, partition_error_code)| AddPartitionsToTxnPartitionResult {
         partition_index,
         partition_error_code,

@@ -12,11 +12,11 @@ pub(crate) const TYPE_TOPIC: i8 = 2;
 pub(crate) const TYPE_BROKER: i8 = 4;
 
 /// See [`TYPE_TOPIC`].
-const TYPE_BROKER_LOGGER: i8 = 8;
+pub(crate) const TYPE_BROKER_LOGGER: i8 = 8;
 /// See [`TYPE_TOPIC`].
-const TYPE_CLIENT_METRICS: i8 = 16;
+pub(crate) const TYPE_CLIENT_METRICS: i8 = 16;
 /// See [`TYPE_TOPIC`].
-const TYPE_GROUP: i8 = 32;
+pub(crate) const TYPE_GROUP: i8 = 32;
 
 /// A resource that may have configs.
 #[derive(Debug, Clone, PartialEq, Eq)]

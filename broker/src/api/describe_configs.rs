@@ -1,4 +1,4 @@
-//! DescribeConfigs: the settings of topics and brokers, and where they come from.
+//! DescribeConfigs: the settings of topics, brokers, groups and client metrics, and where they come from.
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;

@@ -9,7 +9,7 @@ use runtime::Effects;
 
 use super::request::RequestContext;
 use super::services::ShardServices;
-use super::transactions::{advance, told};
+use super::transactions::{advance, client_error_code};
 use crate::coordination::transactions::Operation;
 
 /// All stable versions of Kafka 4.4.
@@ -37,7 +37,7 @@ pub async fn handle<E: Effects>(
         outcome.ok().filter(|_| bumps).map_or((-1, -1), |it| (it.id.0, it.epoch.0));
     EndTxnResponse {
         throttle_time_ms: 0,
-        error_code: told(outcome, context.api_version >= VERSION_FENCED),
+        error_code: client_error_code(outcome, context.api_version >= VERSION_FENCED),
         producer_id,
         producer_epoch,
     }

@@ -13,7 +13,7 @@ use net::protocol::{
 use replication::link::{LeaderReply, LeaderRequest, encode};
 use runtime::Effects;
 
-use super::config_resources::{TYPE_BROKER, TYPE_TOPIC};
+use super::config_resources::TYPE_BROKER_LOGGER;
 use super::dispatch::{Handled, dispatch_here};
 use crate::api::reply::{ExternalPart, Reply};
 use crate::api::request::RequestContext;
@@ -92,7 +92,7 @@ fn bytes_of(segment: &Segment) -> &[u8] {
 pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool {
     let version = context.api_version;
     // The levels of its log each broker changes itself.
-    let is_shared = |kind: i8| kind == TYPE_TOPIC || kind == TYPE_BROKER;
+    let is_shared = |kind: i8| kind != TYPE_BROKER_LOGGER;
     match context.api_key {
         ApiKey::AddRaftVoter
         | ApiKey::AlterClientQuotas

@@ -1,4 +1,4 @@
-//! GetTelemetrySubscriptions: GetTelemetrySubscriptions: which of its metrics a client is to push (KIP-714).
+//! GetTelemetrySubscriptions: which of its metrics a client is to push (KIP-714).
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;

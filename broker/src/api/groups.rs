@@ -1,4 +1,4 @@
-//! What the group APIs share: finding a group's coordinator, and its errors.
+//! What the group APIs share: asking a group's coordinator, and its errors.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

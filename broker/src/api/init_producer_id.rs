@@ -10,7 +10,7 @@ use runtime::Effects;
 
 use super::request::RequestContext;
 use super::services::ShardServices;
-use super::transactions::{advance, new_producer_id, told};
+use super::transactions::{advance, client_error_code, new_producer_id};
 use crate::coordination::transactions::Operation;
 
 /// All stable versions of Kafka 4.4.
@@ -39,7 +39,7 @@ pub async fn handle<E: Effects>(
     };
     let (producer_id, producer_epoch) = outcome.map_or((-1, -1), |it| (it.id.0, it.epoch.0));
     InitProducerIdResponse {
-        error_code: told(outcome, context.api_version >= VERSION_FENCED),
+        error_code: client_error_code(outcome, context.api_version >= VERSION_FENCED),
         producer_id,
         producer_epoch,
         ..Default::default()

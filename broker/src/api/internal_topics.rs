@@ -8,7 +8,7 @@ use runtime::Effects;
 
 use super::services::ShardServices;
 use super::topic_creation;
-use crate::coordination::groups::partition_for_group;
+use crate::coordination::groups::partition_for_key;
 use crate::metadata::decide::internal_replicas;
 use crate::metadata::{ControllerError, GROUP_TOPIC, NewTopic, TopicAssignment};
 
@@ -21,7 +21,7 @@ pub(super) fn locate<E: Effects>(
     let image = shard.image();
     let topic = image.topic(topic)?;
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    partition_for_group(key, count).map(|partition| (topic.id, PartitionId(partition)))
+    partition_for_key(key, count).map(|partition| (topic.id, PartitionId(partition)))
 }
 
 /// Create one of them if it is not there yet.

@@ -11,6 +11,7 @@ use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
+use crate::admin::GroupLag;
 use crate::api::brokers::ask_broker;
 use crate::api::internal_topics::locate;
 use crate::api::owners::{PartitionQuestion, ask_owners};
@@ -18,7 +19,6 @@ use crate::api::services::ShardServices;
 use crate::coordination::groups::{FetchOffsetsRequest, ListRequest, Request, Response};
 use crate::metadata::GROUP_TOPIC;
 use crate::replicas::{Partition, read_batches};
-use crate::stats::GroupLag;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Positions of one request, each of which may have to be read.

@@ -24,6 +24,7 @@ pub(crate) mod config_resources;
 pub mod dispatch;
 pub(crate) mod forwarding;
 mod groups;
+mod growth;
 mod internal_topics;
 pub mod lag;
 mod loggers;

@@ -24,6 +24,7 @@ use runtime::{Clock, Effects};
 use storage::{AppendError, AppendLine, ClientBatch, LogManager, RecordRules};
 
 use super::cluster::{ReachableBroker, reachable};
+use super::growth::Growth;
 use super::named_topic::{named_partition, named_topic};
 use super::named_twice::Repeated;
 use super::transactions::verification::{Writer, verify};
@@ -49,17 +50,16 @@ const VERSION_ZSTD: i16 = 7;
 
 /// From this version on the response may say who leads now (KIP-951).
 const VERSION_HINTS: i16 = 10;
-/// From this version on clients know TRANSACTION_ABORTABLE, and from the next they add partitions to a transaction by writing to them (KIP-890).
+/// From this version on clients know TRANSACTION_ABORTABLE (KIP-890).
 const VERSION_ABORTABLE: i16 = 11;
+/// From this version on clients add a partition to their transaction by writing to it (KIP-890).
+const VERSION_IMPLICIT_ADD: i16 = VERSION_ABORTABLE + 1;
 
 /// From this version on topics are named by id.
 const VERSION_TOPIC_IDS: i16 = 13;
 
 /// From this version on the response names the records that broke a rule (KIP-467).
 const VERSION_RECORD_ERRORS: i16 = 8;
-
-/// By how much the batches of one request may grow together when they are packed anew.
-const GROWTH_BYTES_MAX: usize = 64 << 20;
 
 /// One partition's batch, on its way to the shard that owns the partition.
 struct Item {
@@ -135,10 +135,10 @@ pub(super) async fn start<E: Effects>(
         -1 => (Some(Acks::All), true),
         _ => (None, false),
     };
-    let (topics, batches) = sort_out(shard, context, &request, body, acks_valid).await;
+    let (topics, batches, grown) = sort_out(shard, context, &request, body, acks_valid).await;
     let (by_shard, mut outcomes) = batches.split();
     let by_shard = match request.transactional_id {
-        Some(id) => Box::pin(verified(shard, id, context.api_version, by_shard)).await,
+        Some(id) => Box::pin(verify_batches(shard, id, context.api_version, by_shard)).await,
         None => by_shard,
     };
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -155,7 +155,7 @@ pub(super) async fn start<E: Effects>(
     let context = context.clone();
     let no_reply = request.acks == 0 && !planted(Mutant::AnswersUnasked);
     let pending = Box::pin(async move {
-        let _kept = in_long_lines;
+        let _kept = (in_long_lines, grown);
         let answers = match calls.len() {
             1 => calls.remove(0).await,
             _ => join_all(calls).await.into_iter().flatten().collect(),
@@ -190,14 +190,14 @@ async fn sort_out<E: Effects>(
     request: &ProduceRequest<'_>,
     body: &Bytes,
     acks_valid: bool,
-) -> (Vec<TopicSlots>, FanOut<Item, Outcome>) {
+) -> (Vec<TopicSlots>, FanOut<Item, Outcome>, Vec<Permit>) {
     let image = shard.image();
     let by_id = context.api_version >= VERSION_TOPIC_IDS;
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let places = request.topic_data.iter().map(|data| data.partition_data.len()).sum();
     let mut batches = FanOut::with_capacity(places);
     let repeated = repeated_batches(request);
-    let (mut place, mut growth_left) = (0, GROWTH_BYTES_MAX);
+    let (mut place, mut growth) = (0, Growth::default());
     for data in request.topic_data.iter() {
         let topic = named_topic(&image, by_id, (data.name, data.topic_id));
         let partitions = Vec::with_capacity(data.partition_data.len());
@@ -217,12 +217,10 @@ async fn sort_out<E: Effects>(
             };
             match item {
                 Ok((topic_id, partition, records)) => {
-                    let (sent, mut batch) = (records.len(), shard.records.check(records).await);
-                    if let Some((packing, bytes_max)) = repacking {
+                    let mut batch = shard.records.check(records).await;
+                    if let Some(repacking) = repacking {
                         batch =
-                            Box::pin(shard.records.repack(batch, packing, bytes_max.min(sent + growth_left)))
-                                .await;
-                        growth_left -= batch.bytes().len().saturating_sub(sent);
+                            Box::pin(growth.repack(&shard.growth, &shard.records, batch, repacking)).await;
                     }
                     batches.ask(
                         shard.owner(topic_id, partition),
@@ -236,11 +234,11 @@ async fn sort_out<E: Effects>(
             topics.push(slots);
         }
     }
-    (topics, batches)
+    (topics, batches, growth.finish())
 }
 
 /// Note with the batches of a transaction what its coordinator says. They have to be of one producer.
-async fn verified<E: Effects>(
+async fn verify_batches<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     transactional_id: &str,
     version: i16,
@@ -262,7 +260,7 @@ async fn verified<E: Effects>(
     let writer = Writer {
         transactional_id,
         producer,
-        adds: version > VERSION_ABORTABLE,
+        adds: version >= VERSION_IMPLICIT_ADD,
         knows_abortable: version >= VERSION_ABORTABLE,
     };
     let told = match of_transaction.iter().all(|(other, _)| *other == producer) {

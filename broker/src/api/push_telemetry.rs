@@ -1,4 +1,4 @@
-//! PushTelemetry: PushTelemetry: a client's metrics, to be shown at /metrics (KIP-714).
+//! PushTelemetry: a client's metrics, to be shown at /metrics (KIP-714).
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;

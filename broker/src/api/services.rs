@@ -13,6 +13,7 @@ use runtime::sync::{Notify, oneshot};
 use runtime::{Clock, Effects, Monotonic};
 use storage::{LogManagers, RecordChecker};
 
+use super::growth::GrowthMemory;
 use crate::api::fetch::elements::FetchElements;
 use crate::api::fetch::memory::FetchMemory;
 use crate::api::fetch::session::FetchSessions;
@@ -63,6 +64,8 @@ pub struct ShardServices<E: Effects> {
     pub request_memory: RequestMemory,
     /// Looks at the records that clients of this shard send.
     pub records: RecordChecker<E>,
+    /// Memory for those of them that grow when they are packed anew.
+    pub growth: GrowthMemory,
     /// Answers to Metadata requests for all topics.
     pub metadata_answers: MetadataAnswers,
     /// To the brokers that this shard has had to do with for transactions.

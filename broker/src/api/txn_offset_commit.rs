@@ -24,8 +24,10 @@ use crate::replicas::Verified;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=6;
-/// From this version on clients know TRANSACTION_ABORTABLE, and from the next they send no AddOffsetsToTxn (KIP-890).
+/// From this version on clients know TRANSACTION_ABORTABLE (KIP-890).
 const VERSION_ABORTABLE: i16 = 4;
+/// From this version on clients add a partition to their transaction by writing to it (KIP-890).
+const VERSION_IMPLICIT_ADD: i16 = VERSION_ABORTABLE + 1;
 /// From this version on topics are named by id, and clients know that a group may not be found (KIP-1319).
 const VERSION_TOPIC_IDS: i16 = 6;
 
@@ -100,7 +102,7 @@ async fn transaction_of<E: Effects>(
     let writer = Writer {
         transactional_id: request.transactional_id,
         producer,
-        adds: version > VERSION_ABORTABLE,
+        adds: version >= VERSION_IMPLICIT_ADD,
         knows_abortable: version >= VERSION_ABORTABLE,
     };
     match verify(shard, writer, &[PartitionKey { topic, partition }]).await[0] {

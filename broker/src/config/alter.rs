@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs: turns a list of changes into the new own settings of a topic or broker.
+//! IncrementalAlterConfigs: turns a list of changes into the new own settings of a resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 

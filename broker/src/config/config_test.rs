@@ -86,9 +86,10 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             // Kafka opens and closes listeners while it runs; here that takes a restart.
             "listeners" | "listener.security.protocol.map" => UpdateMode::ReadOnly,
             "cordoned.log.dirs" | "millrace.quorum.votes" => UpdateMode::PerBroker,
-            "durability" | "millrace.quorum.voters" | "millrace.disk.reserve.bytes" => {
-                UpdateMode::ClusterWide
-            }
+            "durability"
+            | "millrace.quorum.voters"
+            | "millrace.metrics.lags.max"
+            | "millrace.disk.reserve.bytes" => UpdateMode::ClusterWide,
             name if CHANGED_WHILE_RUNNING.contains(&name) => UpdateMode::ClusterWide,
             _ => UpdateMode::ReadOnly,
         };

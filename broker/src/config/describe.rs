@@ -1,4 +1,4 @@
-//! What DescribeConfigs says about a topic or the broker.
+//! What DescribeConfigs says about a resource.
 
 use std::collections::BTreeMap;
 

@@ -7,10 +7,10 @@ use crate::config::{BrokerConfig, Settings};
 /// What the process takes at least beside what is planned: code, metadata, connections.
 pub const BASE_BYTES: u64 = 32 << 20;
 
-/// What is counted beside the memory for data may take this part of it each: on every shard groups with their offsets, what is
+/// What is counted beside the memory for data may take this part of it each: on every shard groups with their offsets, transactional ids, what is
 /// remembered of producers, and keys while a log is compacted; and the metadata image, which all shards share.
 pub const BESIDE_SHARE: usize = 8;
-const BESIDE_PER_SHARD: u64 = 3;
+const BESIDE_PER_SHARD: u64 = 4;
 
 /// What a plan that is made unasked leaves to it.
 const SPARED_BYTES: u64 = 64 << 20;
@@ -112,7 +112,7 @@ impl MemoryPlan {
             "Lower these settings".to_owned()
         };
         format!(
-            "{shards} shard(s) with {} of {PER_SHARD} and {} of {READ_CACHE} each, {} for groups, producers, compaction and metadata, and {} for \
+            "{shards} shard(s) with {} of {PER_SHARD} and {} of {READ_CACHE} each, {} for groups, transactions, producers, compaction and metadata, and {} for \
              the rest, are {}; {} allows {}. {remedy}, or lower the number of --cores, or raise the limit",
             Bytes(*shard_bytes),
             Bytes(*read_cache_bytes),
@@ -190,7 +190,7 @@ mod tests {
             (64, 256_000, 256, 500),
             (64, 8192, 63, 16),
             (1, 100, 18, 9),
-            (10, 256, 16, 0),
+            (9, 256, 16, 0),
         ] {
             let plan = plan(&[], shards, limit_mib).unwrap();
             let found = (plan.shard_bytes / MIB, plan.read_cache_bytes / MIB);
@@ -212,10 +212,10 @@ mod tests {
                 512,
                 &[
                     "256 MiB",
-                    "224 MiB for groups",
-                    "768 MiB",
+                    "288 MiB for groups",
+                    "832 MiB",
                     "the machine allows 512 MiB",
-                    "to 166MiB at most",
+                    "to 153MiB at most",
                 ][..],
             ),
             (&set(READ_CACHE, "268435456"), 2, 512, &["read.cache", "512 MiB", "Lower these settings"]),
@@ -226,7 +226,7 @@ mod tests {
                 assert!(refusal.contains(word), "{word} is not in {refusal}");
             }
         }
-        assert!(plan(&set(PER_SHARD, "174063616"), 2, 512).is_ok());
+        assert!(plan(&set(PER_SHARD, "160432128"), 2, 512).is_ok());
         assert!(plan(&set(PER_SHARD, "268435456"), 2, 0).is_ok());
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use regex::Regex;
+use regex_lite::Regex;
 
 use super::error::{ConfigError, ConfigErrorKind};
 use super::{Settings, value, whole_pattern};

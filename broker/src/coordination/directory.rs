@@ -19,6 +19,7 @@ use crate::replicas::{Partition, ReplicaManager};
 pub struct Coordinators<E: Effects> {
     /// What all groups take.
     pub group_memory: GroupMemory,
+    transaction_memory: GroupMemory,
     /// Of consumer groups.
     pub groups: Rc<ElectedCoordinators<E, Rc<Partition<E>>, GroupCoordinator>>,
     /// Of transactions.
@@ -26,7 +27,7 @@ pub struct Coordinators<E: Effects> {
 }
 
 impl<E: Effects> Coordinators<E> {
-    /// None yet, over the partitions of `replicas`; groups and their offsets may take about `group_bytes_max`.
+    /// None yet, over the partitions of `replicas`; groups and their offsets may take about `group_bytes_max`, and transactional ids as much.
     #[must_use]
     pub fn new(effects: &E, replicas: &Rc<ReplicaManager<E>>, group_bytes_max: usize) -> Self {
         let offline = Arc::clone(replicas.offline());
@@ -35,7 +36,11 @@ impl<E: Effects> Coordinators<E> {
         let transactions =
             ElectedCoordinators::new(effects.clone(), Arc::clone(&offline), Box::new(may_lead.clone()));
         let groups = ElectedCoordinators::new(effects.clone(), offline, Box::new(may_lead));
-        Self { group_memory: GroupMemory::new(group_bytes_max), groups, transactions }
+        let transaction_memory = GroupMemory::with_warning(
+            group_bytes_max,
+            "transactional ids take the memory that there is for them: new ones are refused; lower transactional.id.expiration.ms",
+        );
+        Self { group_memory: GroupMemory::new(group_bytes_max), transaction_memory, groups, transactions }
     }
 
     /// This shard leads `partition` in a new epoch: if its topic has coordinators, one starts to load.
@@ -51,7 +56,7 @@ impl<E: Effects> Coordinators<E> {
                     coordinator_epoch: partition.leader_epoch().0,
                     number: partition.log.log_end_offset().0,
                 },
-                memory: self.group_memory.clone(),
+                memory: self.transaction_memory.clone(),
             };
             self.transactions.elected(Rc::clone(partition), config, None);
         }

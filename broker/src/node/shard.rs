@@ -113,6 +113,7 @@ impl<E: Effects> Shard<E> {
             fetch_memory: FetchMemory::new(memory_bytes / 8),
             request_memory: RequestMemory::new(memory_bytes / 4, config.socket_request_bytes_max()),
             records: RecordChecker::new(effects.clone(), config.trusts_headers()),
+            growth: Default::default(),
             effects,
             metadata_answers: MetadataAnswers::new(memory_bytes / METADATA_ANSWERS_SHARE),
             lines: RefCell::default(),

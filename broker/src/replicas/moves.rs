@@ -80,7 +80,8 @@ impl<E: Effects> ReplicaManager<E> {
             let (_turn, mut tried) = (replicas.moves.turn.acquire(1).await, None);
             while let Some(to) = replicas.wanted_in(key).filter(|to| tried.replace(*to) != Some(*to)) {
                 if let Some(partition) = replicas.hosted(key.topic, key.partition).filter(|it| it.log.log_dir().directory_id() != to) {
-                    replicas.moves.current.set(Some(key)); match replicas.carry_out(&partition, to, &ask).await {
+                    replicas.moves.current.set(Some(key));
+                    match replicas.carry_out(&partition, to, &ask).await {
                         Ok(()) => tracing::info!(partition = %partition.name, "a replica is in another log directory now"),
                         Err(error) => tracing::warn!(partition = %partition.name, %error, "a replica is not moved"),
                     }
@@ -127,6 +128,7 @@ impl<E: Effects> ReplicaManager<E> {
     ) -> anyhow::Result<()> {
         let (key, manager, source) = (partition.key(), self.logs.manager(to)?, &partition.log);
         let topic = self.image().topic_by_id(key.topic).cloned().context("it is deleted")?;
+        let _hold = source.hold_tombstones();
         for dir in [manager.dir(), source.log_dir()] {
             self.effects.disk().write_file(&move_note(dir, key), Vec::new()).await?;
         }
@@ -136,6 +138,11 @@ impl<E: Effects> ReplicaManager<E> {
             .await?;
         ensure!(copy.topic_id() == key.topic, "another topic has its name by now");
         loop {
+            let (disk, left) = (manager.stats(), source.size_bytes().saturating_sub(copy.size_bytes()));
+            ensure!(
+                disk.disk_available_bytes > disk.disk_reserve_bytes.saturating_add(left),
+                "there is too little room in that directory"
+            );
             let end = source.log_end_offset();
             let bytes = self.copy_piece(partition, manager, &copy).await?;
             ensure!(

@@ -59,6 +59,8 @@ pub struct Partition<E: Effects> {
     /// It does not step down again before this.
     stays_until: Cell<Monotonic>,
     pub(super) tickets: RefCell<Tickets>,
+    /// While a replica is out of sync; on followers too, since it may catch up from any of them.
+    tombstone_hold: Cell<Option<storage::TombstoneHold>>,
 }
 
 /// How long a leader stays that has stepped down for a full disk before: those of the others may be full, too.
@@ -99,6 +101,7 @@ impl<E: Effects> Partition<E> {
             watchers: RefCell::default(),
             is_restless: Cell::new(false),
             tickets: RefCell::default(),
+            tombstone_hold: Cell::default(),
             follower_starts: RefCell::default(),
             stays_until: Cell::new(Monotonic(0)),
         });
@@ -115,6 +118,8 @@ impl<E: Effects> Partition<E> {
     /// Take over the controller's record of an image.
     pub(super) fn apply_record(&self, record: PartitionRecord, config: ReplicaConfig) -> Transition {
         let now = self.now();
+        self.tombstone_hold
+            .set((record.isr.len() < record.replicas.len()).then(|| self.log.hold_tombstones()));
         let stepped = self.state.borrow_mut().apply_record(record, config, now);
         let transition = stepped.transition;
         self.follow_up(stepped);

@@ -45,7 +45,7 @@ impl<E: Effects> Partition<E> {
         self.tickets.borrow().newest.get(&producer.id).map(|(ticket, _)| *ticket)
     }
 
-    /// Say whether a batch of a transaction may be appended, right now. If not, its coordinator has to be asked again.
+    /// Admit a batch of a transaction, noting its ticket if it opens one. If it is refused, its coordinator has to be asked again.
     pub fn admit(&self, producer: Producer, Verified { ticket, leader_epoch, asked_at }: Verified) -> bool {
         let holds = leader_epoch == self.leader_epoch()
             && self.effects.clock().recently() < asked_at + HOLDS_FOR
@@ -64,19 +64,30 @@ impl<E: Effects> Partition<E> {
     ///
     /// # Errors
     /// Nothing was appended.
-    pub fn mark(&self, marker: EndMarker, ticket: Option<Ticket>) -> Result<Offset, AppendError> {
+    pub fn append_marker(
+        &self,
+        mut marker: EndMarker,
+        ticket: Option<Ticket>,
+    ) -> Result<Offset, AppendError> {
         let (id, now_ms) = (marker.producer.id, self.effects.clock().unix_ms());
         if ticket.is_some_and(|ticket| ticket <= self.newest_ticket(id)) && !planted(Mutant::MarksLate) {
             return Ok(self.log.log_end_offset());
         }
+        if ticket.is_none() {
+            // An epoch that an operator has mistyped would fence the coordinator for good.
+            let known = self.log.active_producer(id).map_or(0, |it| it.coordinator_epoch.max(0));
+            marker.coordinator_epoch = marker.coordinator_epoch.min(known);
+        }
         let end =
             self.append(&marker.to_batch(now_ms), AppendOrigin::Coordinator, self.leader_epoch(), now_ms)?;
-        ticket.inspect(|ticket| self.note_ticket(id, *ticket));
+        if let Some(ticket) = ticket {
+            self.note_ticket(id, ticket);
+        }
         Ok(end)
     }
 
     fn newest_ticket(&self, producer: ProducerId) -> Ticket {
-        self.tickets.borrow().newest.get(&producer).map_or(Ticket::FIRST, |(ticket, _)| *ticket)
+        self.tickets.borrow().newest.get(&producer).map_or(Ticket::MIN, |(ticket, _)| *ticket)
     }
 
     fn note_ticket(&self, producer: ProducerId, ticket: Ticket) {

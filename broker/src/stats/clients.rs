@@ -7,25 +7,11 @@ use std::time::Duration;
 use model::Uuid;
 use runtime::Monotonic;
 
+use crate::admin::Sample;
+
 /// What is kept of one client, and of all; the rest is left out.
 pub(super) const CLIENT_BYTES_MAX: usize = 1 << 20;
 const BYTES_MAX: usize = 32 << 20;
-
-/// One line of /metrics.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Sample {
-    /// Values by the names of labels.
-    pub labels: BTreeMap<String, String>,
-    /// Its number.
-    pub value: f64,
-}
-
-impl Sample {
-    /// About what it takes in memory.
-    pub(super) fn bytes(&self) -> usize {
-        400 + self.labels.iter().map(|(name, value)| 100 + name.len() + value.len()).sum::<usize>()
-    }
-}
 
 /// Samples by the instance ids of clients.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use model::TopicId;
 use net::protocol::{ApiKey, ErrorCode};
 use runtime::hash::HashMap;
 
-use crate::admin::LatencyHistogram;
+use crate::admin::{GroupLag, LatencyHistogram};
 use crate::metadata::client_quotas::QuotaKey;
 
 /// Counters of one shard. Lives on every shard.
@@ -148,17 +148,4 @@ impl Stats {
         });
         named.collect()
     }
-}
-
-/// How far a group is behind in a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupLag {
-    /// The group.
-    pub group: Arc<str>,
-    /// The partition.
-    pub partition: model::TopicPartition,
-    /// From its committed offset to the high watermark.
-    pub offsets: i64,
-    /// The age of the first batch that it has yet to read.
-    pub age: Duration,
 }

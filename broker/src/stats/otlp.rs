@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::clients::{CLIENT_BYTES_MAX, Sample};
+use super::clients::CLIENT_BYTES_MAX;
+use crate::admin::Sample;
 
 /// `MetricsData`, `Gauge` and `Sum` have their parts in field 1, `ResourceMetrics` and `ScopeMetrics` in field 2.
 #[derive(Message)]

@@ -241,7 +241,7 @@ fn settings_are_described_for_every_kind_of_resource() {
         assert!(none == all && all > 20, "an empty list of keys means all: {none} of {all}");
         let id = describe(&mut client, 4, "1", Some(&["broker.id"])).await;
         assert_eq!(id.configs[0].value.as_deref(), Some("1"));
-        // (16) subscriptions to metrics and (32) groups have no settings here yet; (8) loggers have another test.
+        // (16) subscriptions to metrics, (32) groups; (8) loggers have another test.
         let rows = [
             (2, "a b", INVALID_TOPIC_EXCEPTION),
             (2, "", INVALID_TOPIC_EXCEPTION),
@@ -257,7 +257,11 @@ fn settings_are_described_for_every_kind_of_resource() {
         ];
         for (kind, name, code) in rows {
             let described = describe(&mut client, kind, name, None).await;
-            assert_eq!((described.error_code, described.configs.len()), (code, 0), "{kind} '{name}'");
+            assert_eq!(
+                (described.error_code, described.configs.is_empty()),
+                (code, code != 0),
+                "{kind} '{name}'"
+            );
         }
     });
 }

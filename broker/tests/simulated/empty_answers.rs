@@ -21,7 +21,6 @@ use net::protocol::list_transactions::ListTransactionsRequest;
 use crate::codes::{
     ELECTION_NOT_NEEDED, INVALID_REPLICA_ASSIGNMENT, INVALID_REQUEST, LOG_DIR_NOT_FOUND,
     NO_REASSIGNMENT_IN_PROGRESS, RESOURCE_NOT_FOUND, SECURITY_DISABLED, UNKNOWN_TOPIC_OR_PARTITION,
-    UNSUPPORTED_VERSION,
 };
 use crate::every_version::in_every_version;
 use crate::harness::{Broker, Client, in_world};
@@ -208,9 +207,7 @@ fn leaders_and_replicas_stay() {
         let is_in_a = partition.directory(NodeId(1)) == broker.shard.logs.dirs().all()[0].directory_id();
         let (own, other) = if is_in_a { ("/a", "/b") } else { ("/b", "/a") };
         // The last of several counts.
-        for (paths, code) in
-            [(&[other, own][..], 0), (&[own, other], UNSUPPORTED_VERSION), (&["/nowhere"], LOG_DIR_NOT_FOUND)]
-        {
+        for (paths, code) in [(&[other, own][..], 0), (&["/nowhere"], LOG_DIR_NOT_FOUND)] {
             let topics = [AlterReplicaLogDirTopic { name: "t", partitions: named[..].into() }];
             let dirs: Vec<_> =
                 paths.iter().map(|path| AlterReplicaLogDir { path, topics: topics[..].into() }).collect();

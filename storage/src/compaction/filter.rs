@@ -33,6 +33,8 @@ pub(crate) struct Filter {
     producers: Vec<LastOfProducer>,
     now_ms: i64,
     delete_retention_ms: i64,
+    /// No tombstone and no marker has expired.
+    pub(crate) keeps_tombstones: bool,
     /// Producers of which a batch was met that belongs to a transaction, and not its end.
     in_transaction: BTreeSet<ProducerId>,
     /// Behind the last batch that was read, and what a batch in its place has to have.
@@ -62,6 +64,7 @@ impl Filter {
             producers,
             now_ms,
             delete_retention_ms: i64::try_from(delete_retention_ms).unwrap_or(i64::MAX),
+            keeps_tombstones: false,
             in_transaction: BTreeSet::new(),
             read: Place { next: Offset::ZERO, epoch: LeaderEpoch::NONE, max_timestamp: -1 },
             written: Offset::ZERO,
@@ -122,7 +125,7 @@ impl Filter {
 
     fn batch(&mut self, batch: &RecordBatch<'_>, out: &mut Vec<u8>) -> Result<(), String> {
         let horizon = batch.has_delete_horizon().then(|| batch.base_timestamp());
-        let is_expired = horizon.is_some_and(|horizon| horizon <= self.now_ms);
+        let is_expired = !self.keeps_tombstones && horizon.is_some_and(|horizon| horizon <= self.now_ms);
         let is_over = self.is_over(batch);
         let discarded = is_over && (!batch.is_control() || is_expired);
         let (plain, count) = match discarded {

@@ -5,6 +5,7 @@
 //! an empty file, whatever its topic's `cleanup.policy` becomes.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use model::Offset;
 use runtime::{DirEntry, Effects};
@@ -28,9 +29,24 @@ pub(crate) struct Compacted {
     uncleanable: Cell<bool>,
     /// Nothing could be cleaned of what ends here.
     fruitless_end: Cell<Option<Offset>>,
+    /// Each [`TombstoneHold`] has a clone.
+    holds: Rc<()>,
+}
+
+/// While there is one, compaction removes no tombstones and no markers of its log, whatever `delete.retention.ms` says: a copy that
+/// has what they end, and missed them, would keep that for ever. A pass that is under way does no harm, since what those that it
+/// removes have ended went with an earlier one.
+#[derive(Debug)]
+#[must_use]
+pub struct TombstoneHold {
+    _held: Rc<()>,
 }
 
 impl Compacted {
+    pub(crate) fn are_tombstones_held(&self) -> bool {
+        Rc::strong_count(&self.holds) > 1
+    }
+
     /// Take over whether the directory says so, see [`is_marked`], and whether there is a checkpoint of the log's compaction.
     pub(crate) fn load(&self, is_marked: bool, was_cleaned: bool) {
         self.is_marked.set(is_marked);
@@ -64,6 +80,11 @@ pub(crate) fn is_marked(entries: &[DirEntry]) -> bool {
 }
 
 impl<E: Effects> Log<E> {
+    /// Keep tombstones and markers for a copy of the log that is behind.
+    pub fn hold_tombstones(&self) -> TombstoneHold {
+        TombstoneHold { _held: Rc::clone(&self.compacted.holds) }
+    }
+
     /// Whether offsets may be missing: the topic is compacted, perhaps by another broker, or was.
     pub fn has_gaps(&self) -> bool {
         self.compacted.is_marked.get() || self.compacted.was_cleaned.get() || self.config().compact

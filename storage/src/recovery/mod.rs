@@ -180,9 +180,13 @@ pub(crate) async fn recover<E: Effects>(
 impl<E: Effects> Recovery<'_, E> {
     /// Take the newest good snapshot that the recovery point covers.
     async fn load_snapshot(&mut self) -> Result<(), StorageError> {
-        for offset in
-            snapshots(&self.files.entries).into_iter().rev().filter(|&offset| offset <= self.recovery_point)
-        {
+        // Who has removed the offset index of a segment may have removed that of its transactions too, which not all have.
+        let indexed = with_ending(&self.files.entries, "index");
+        let bare = with_ending(&self.files.entries, "log")
+            .into_iter()
+            .find(|base| indexed.binary_search(base).is_err());
+        let known_to = bare.map_or(self.recovery_point, |bare| bare.min(self.recovery_point));
+        for offset in snapshots(&self.files.entries).into_iter().rev().filter(|&offset| offset <= known_to) {
             let path = self.dir.join(file_name(offset, "snapshot"));
             let bytes = self.files.read(&file_name(offset, "snapshot")).await?;
             let batches = self.files.read(&file_name(offset, BATCHES_ENDING)).await?;

@@ -1,4 +1,4 @@
-//! One segment of a log: a `.log` file with its two indexes. The last segment of a log is active and grows;
+//! One segment of a log: a `.log` file with its offset, time and transaction indexes. The last segment of a log is active and grows;
 //! the others are sealed.
 
 pub(crate) mod chunk_memory;

@@ -254,6 +254,7 @@ impl<E: Effects> Log<E> {
         let now_ms = self.shard.effects.clock().unix_ms();
         let producers = self.last_of_producers();
         let mut filter = Filter::new(keys, producers, now_ms, config.compaction.delete_retention_ms);
+        filter.keeps_tombstones = self.compacted.are_tombstones_held();
         let facts: Vec<SegmentFacts> = segments.iter().map(|segment| facts_of(segment)).collect();
         for run in runs(&facts, config.segment_bytes) {
             let old = &segments[run];

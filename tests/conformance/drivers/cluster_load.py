@@ -52,7 +52,8 @@ class Load:
                 self.wrong.append(f"partition {partition}: acknowledged out of order")
         for read in [*self.tailed, self.read("")]:
             for partition, pair in enumerate(zip(self.acked, read)):
-                differs = [both for both in itertools.zip_longest(*pair) if both[0] != both[1]]
+                # librdkafka takes the acknowledgement of a batch for one of those before it, and has no offsets for them.
+                differs = [(told, found) for told, found in itertools.zip_longest(*pair) if not found or told not in (found, (None, found[1]))]
                 self.wrong += [f"partition {partition}: (offset, number) acknowledged and read: {both}" for both in differs[:1]]
         return {**self.look(), "commits": self.commits, "from_followers": self.from_followers}
 

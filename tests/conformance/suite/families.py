@@ -1,6 +1,8 @@
 """The client families: how to install what each needs into the cache, and how to start its driver."""
+import json
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -104,6 +106,21 @@ def go(name):
     inputs = [source / "go.sum", source / "wire" / "wire.go", source / name / "main.go"]
     once(CACHE / "go" / f"{name}.installed", inputs, install)
     return [str(binary)]
+
+
+def sarama_suite():
+    """The program of sarama's functional tests, their names, and Toxiproxy."""
+    target = CACHE / "sarama-suite"
+
+    def install():
+        module = subprocess.check_output([go_command(), "mod", "download", "-json", "github.com/IBM/sarama"], cwd=DRIVERS / "go")
+        source = pathlib.Path(json.loads(module)["Dir"])
+        run([go_command(), "test", "-vet=off", "-tags", "functional", "-c", "-o", target / "tests"], cwd=source)
+        run([go_command(), "install", "github.com/Shopify/toxiproxy/v2/cmd/server@v2.5.0"], env=dict(os.environ, GOBIN=str(target)))
+        text = "".join(path.read_text() for path in sorted(source.glob("functional*_test.go")))
+        (target / "names").write_text(" ".join(re.findall(r"^func (Test\w+)\(t ", text, re.M)))
+    once(target / ".installed", [DRIVERS / "go" / "go.sum"], install)
+    return target / "tests", (target / "names").read_text().split(), target / "server"
 
 
 def java_classpath(pom, driver):

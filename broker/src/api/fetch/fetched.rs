@@ -16,6 +16,8 @@ pub(super) struct Limits {
     pub(super) max_bytes: usize,
     pub(super) min_bytes: usize,
     pub(super) committed_only: bool,
+    /// From version 10 on (KIP-110).
+    pub(super) knows_zstd: bool,
     /// A follower may answer, not only the leader.
     pub(super) from_followers: bool,
 }

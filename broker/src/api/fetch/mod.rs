@@ -99,6 +99,7 @@ pub async fn handle<E: Effects>(
         // More than may be sent is never there.
         min_bytes: positive(request.min_bytes).min(max_bytes),
         committed_only: request.isolation_level == READ_COMMITTED,
+        knows_zstd: context.api_version >= 10,
         // Nobody else was ever sent to a follower: they have missed who leads.
         from_followers: !request.rack_id.is_empty()
             || [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_REPLICA),

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use model::Offset;
+use model::{Compression, Offset};
 use net::protocol::ErrorCode;
 use runtime::{Clock, Effects};
 use storage::{AbortedTxn, Log, ReadError, ReadLimits};
@@ -81,7 +81,9 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
             return Fetched { not_led: Some(code), current_leader: error.current_leader(), ..failed };
         }
     };
-    let leader_epoch = partition.leader_epoch();
+    if !limits.knows_zstd && is_packed_by_zstd(shard, partition.topic_id) {
+        return Fetched::failed(item.slot, ErrorCode::UnsupportedCompressionType);
+    }
     let mut answer = Fetched::failed(item.slot, ErrorCode::None);
     let log = &partition.log;
     if item.fetch_offset >= log.log_end_offset()
@@ -102,7 +104,7 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     if let Some(reader) = partition.preferred_reader(near, item.fetch_offset) {
         return Fetched { preferred_reader: Some(reader), urgent: true, ..answer };
     }
-    if item.last_fetched_epoch > leader_epoch {
+    if item.last_fetched_epoch > partition.leader_epoch() {
         answer.error = ErrorCode::OffsetOutOfRange;
         return answer;
     }
@@ -192,4 +194,10 @@ fn diverging<E: Effects>(log: &Log<E>, item: &Item) -> Option<(i32, i64)> {
     let (epoch, end) = log.end_offset_for_epoch(item.last_fetched_epoch);
     let diverges = end.0 >= 0 && (epoch < item.last_fetched_epoch || end < item.fetch_offset);
     diverges.then_some((epoch.0, end.0))
+}
+
+fn is_packed_by_zstd<E: Effects>(shard: &ShardServices<E>, topic: model::TopicId) -> bool {
+    let packing =
+        shard.image().topic_by_id(topic).and_then(|topic| shard.replicas.topic_config(topic).packing);
+    packing.is_some_and(|it| it.codec == Compression::Zstd)
 }

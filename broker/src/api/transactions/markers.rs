@@ -134,7 +134,7 @@ async fn write_one<E: Effects>(
     if partition.is_under_min_isr() || !shard.takes_appends() {
         return Err(ErrorCode::NotEnoughReplicas);
     }
-    let end = partition.mark(marker, ticket).map_err(|error| append_error_code(&error))?;
+    let end = partition.append_marker(marker, ticket).map_err(|error| append_error_code(&error))?;
     // How the transaction ends is on record already, and what is appended from now on stands behind the marker.
     shard.coordinators.groups.notify(key, GroupNotice::Marked(marker, ticket));
     let wait = AckWait::new();

@@ -123,7 +123,7 @@ pub(super) const fn code_of(error: TransactionError) -> ErrorCode {
 }
 
 /// The code for a client that may be too old for PRODUCER_FENCED (KIP-588).
-pub(super) fn told<T>(outcome: Result<T, ErrorCode>, knows_fenced: bool) -> i16 {
+pub(super) fn client_error_code<T>(outcome: Result<T, ErrorCode>, knows_fenced: bool) -> i16 {
     match outcome {
         Ok(_) => 0,
         Err(ErrorCode::ProducerFenced) if !knows_fenced => ErrorCode::InvalidProducerEpoch.code(),

@@ -29,7 +29,7 @@ pub(in crate::api) struct Writer<'a> {
 }
 
 /// Get the coordinator's word for each of these partitions, which this broker has to lead. Where the transaction has begun, that is the one
-/// that it began with. [`ErrorCode::CoordinatorNotAvailable`] is for whatever passes.
+/// that it began with. [`ErrorCode::CoordinatorNotAvailable`] stands for every transient failure.
 pub(in crate::api) async fn verify<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     writer: Writer<'_>,
@@ -66,7 +66,7 @@ pub(in crate::api) async fn verify<E: Effects>(
     }
     let mut next_ticket = || match tickets.next().map(|told| told.map_err(ErrorCode::try_from)) {
         Some(Ok(ticket)) => Ok(ticket),
-        _ if planted(Mutant::SkipsVerification) => Ok(Ticket::FIRST),
+        _ if planted(Mutant::SkipsVerification) => Ok(Ticket::MIN),
         Some(Err(Ok(ErrorCode::ProducerFenced))) => Err(ErrorCode::InvalidProducerEpoch),
         Some(Err(Ok(ErrorCode::TransactionAbortable))) if !writer.knows_abortable => {
             Err(ErrorCode::InvalidTxnState)

@@ -85,7 +85,7 @@ impl CoordinatorMachine for GroupCoordinator {
             if !self.groups.contains_key(&group) {
                 self.insert_group(ClassicGroup::new(&group, None));
             }
-            let pending = Pending { producer, ticket: Ticket::FIRST, append: AppendToken(0), committed };
+            let pending = Pending { producer, ticket: Ticket::MIN, append: AppendToken(0), committed };
             self.offsets.add_pending((&group, &topic, partition), pending);
         }
         Ok(())

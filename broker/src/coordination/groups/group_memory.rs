@@ -4,12 +4,14 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The memory of the groups of one shard. Clones are the same.
+/// The memory of the groups of one shard, or of its transactional ids. Clones are the same.
 #[derive(Debug, Clone)]
 pub struct GroupMemory(Rc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    /// What the log says when it is full.
+    warning: &'static str,
     bytes_max: usize,
     used: Cell<usize>,
     /// The part of it that stays when members go: groups and their offsets.
@@ -22,8 +24,16 @@ impl GroupMemory {
     /// Nothing is taken of `bytes_max` yet.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
+        Self::with_warning(
+            bytes_max,
+            "groups and their offsets take the memory that there is for them: more members, and offsets in more partitions, are refused; delete groups that nobody uses or lower offsets.retention.minutes",
+        )
+    }
+
+    /// The same for something other than groups; `warning` says what is refused, and what helps.
+    pub(crate) fn with_warning(bytes_max: usize, warning: &'static str) -> Self {
         let (used, lasting, is_told) = (Cell::new(0), Cell::new(0), Cell::new(false));
-        Self(Rc::new(Shared { bytes_max, used, lasting, is_told }))
+        Self(Rc::new(Shared { warning, bytes_max, used, lasting, is_told }))
     }
 
     /// About what all groups take. More than there is if a log had more, which is loaded in any case.
@@ -38,6 +48,11 @@ impl GroupMemory {
         let lasting = self.0.lasting.get();
         let used = self.used_bytes() - lasting + lasting.min(self.lasting_max());
         self.tell(after <= before || used.saturating_add(after - before) <= self.0.bytes_max)
+    }
+
+    /// Whether something that lasts may grow for a while from `before` bytes to `after`.
+    pub(crate) fn has_room_in_all(&self, before: usize, after: usize) -> bool {
+        self.tell(after <= before || self.used_bytes().saturating_add(after - before) <= self.0.bytes_max)
     }
 
     /// Whether there is room for another group or offset of so many bytes.
@@ -57,11 +72,7 @@ impl GroupMemory {
             self.0.is_told.set(false);
         }
         if !has_room && !self.0.is_told.replace(true) {
-            tracing::warn!(
-                used,
-                bytes_max,
-                "groups and their offsets take the memory that there is for them: more members, and offsets in more partitions, are refused; delete groups that nobody uses or lower offsets.retention.minutes, or raise millrace.memory.per.shard.bytes"
-            );
+            tracing::warn!(used, bytes_max, "{}, or raise millrace.memory.per.shard.bytes", self.0.warning);
         }
         has_room
     }

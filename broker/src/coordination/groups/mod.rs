@@ -44,4 +44,4 @@ pub use config::GroupConfig;
 pub use group_coordinator::GroupCoordinator;
 pub use group_memory::GroupMemory;
 pub(crate) use group_memory::MemoryShare;
-pub use partitioner::partition_for_group;
+pub use partitioner::partition_for_key;

@@ -39,7 +39,9 @@ impl GroupCoordinator {
             for (topic, partition, committed) in
                 self.offsets.latest_behind(id, after).filter(|_| !is_changing)
             {
-                if committed.is_some_and(|offset| group.is_expired(topic, offset, now_ms, retention_ms)) {
+                if committed.is_some_and(|offset| group.is_expired(topic, offset, now_ms, retention_ms))
+                    && !self.offsets.has_pending(id, topic, partition)
+                {
                     doomed.push((id.clone(), topic.to_owned(), partition));
                 }
                 looked_at += 1;

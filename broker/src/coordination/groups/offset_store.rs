@@ -89,7 +89,7 @@ type Topics = BTreeMap<String, Partitions>;
 pub(super) struct OffsetStore {
     groups: BTreeMap<String, Topics>,
     /// Where each producer may have something pending.
-    open: BTreeMap<ProducerId, BTreeSet<(String, String, i32)>>,
+    open: BTreeMap<ProducerId, BTreeMap<(String, String), BTreeSet<i32>>>,
     memory: MemoryShare,
 }
 
@@ -115,8 +115,32 @@ impl OffsetStore {
 
     /// Note an offset of a transaction.
     pub(super) fn add_pending(&mut self, key: (&str, &str, i32), pending: Pending) {
-        self.open.entry(pending.producer).or_default().insert((key.0.to_owned(), key.1.to_owned(), key.2));
+        self.note_open(pending.producer, key);
         self.change(key, |slot| slot.pending.push(pending));
+    }
+
+    fn note_open(&mut self, producer: ProducerId, (group, topic, partition): (&str, &str, i32)) {
+        let topics = self.open.entry(producer).or_default();
+        topics.entry((group.to_owned(), topic.to_owned())).or_default().insert(partition);
+    }
+
+    /// Forget where an append has failed that had a producer's only pending offset there.
+    fn forget_open(
+        &mut self,
+        (group, topic, partition): (&str, &str, i32),
+        failed: AppendToken,
+    ) -> Option<()> {
+        let pending = &self.slot(group, topic, partition)?.pending;
+        let producer = pending.iter().find(|it| it.append == failed)?.producer;
+        if pending.iter().all(|it| it.producer != producer || it.append == failed) {
+            let (topics, key) = (self.open.get_mut(&producer)?, (group.to_owned(), topic.to_owned()));
+            let partitions = topics.get_mut(&key)?;
+            partitions.remove(&partition);
+            if partitions.is_empty() {
+                topics.remove(&key);
+            }
+        }
+        Some(())
     }
 
     /// Have the offsets count, or go, that a producer has written before `ticket`.
@@ -124,9 +148,12 @@ impl OffsetStore {
         let (producer, commits) =
             (marker.producer.id, marker.commits || planted(Mutant::KeepsAbortedOffsets));
         let ends = |it: &Pending| it.producer == producer && ticket.is_none_or(|ticket| it.ticket < ticket);
-        for key in self.open.remove(&producer).unwrap_or_default() {
+        let open = self.open.remove(&producer).unwrap_or_default();
+        for key in open.iter().flat_map(|((group, topic), all)| {
+            all.iter().map(|partition| (group.as_str(), topic.as_str(), *partition))
+        }) {
             let mut has_later = false;
-            self.change((&key.0, &key.1, key.2), |slot| {
+            self.change(key, |slot| {
                 let last = slot.pending.iter().rposition(ends).filter(|_| commits);
                 if let Some(last) = last.and_then(|last| slot.pending.drain(..=last).next_back()) {
                     slot.staged.retain(|(staged, _)| *staged > last.append);
@@ -136,7 +163,7 @@ impl OffsetStore {
                 has_later = slot.pending.iter().any(|it| it.producer == producer);
             });
             if has_later {
-                self.open.entry(producer).or_default().insert(key);
+                self.note_open(producer, key);
             }
         }
     }
@@ -167,6 +194,9 @@ impl OffsetStore {
         token: AppendToken,
         durable: bool,
     ) {
+        if !durable {
+            self.forget_open((group, topic, partition), token);
+        }
         self.change((group, topic, partition), |slot| {
             while let Some(at) = slot.staged.iter().position(|(staged, _)| *staged == token) {
                 if let Some((_, value)) = slot.staged.remove(at)
@@ -243,6 +273,7 @@ impl OffsetStore {
     /// Drop everything that is not durable.
     pub(super) fn clear(&mut self) {
         self.groups.clear();
+        self.open.clear();
         self.memory.set(0);
     }
 

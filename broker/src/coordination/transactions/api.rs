@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{EndMarker, Producer, ProducerId, Ticket, TopicPartition};
-use regex::Regex;
+use regex_lite::Regex;
 
 use super::{Transaction, TransactionState};
 use crate::coordination::groups::GroupMemory;

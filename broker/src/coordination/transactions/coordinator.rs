@@ -129,8 +129,8 @@ impl CoordinatorMachine for TransactionCoordinator {
             Input::Appended { token, result } => self.on_appended(token, result),
             Input::LoadDone => {
                 for (id, entry) in mem::take(&mut self.ids) {
-                    self.take_over(&id, entry.known);
-                    self.go_on(&id);
+                    self.apply(&id, entry.known);
+                    self.decide_waiting(&id);
                 }
                 self.endings.retain(|_| !planted(Mutant::ForgetsPrepared));
             }
@@ -181,7 +181,7 @@ impl TransactionCoordinator {
                     return self.reply(token, Err(TransactionError::Concurrent));
                 }
                 self.entry(&id).waiting.push_back(Asked { token, operation, spare, until_ms });
-                self.go_on(&id);
+                self.decide_waiting(&id);
             }
             Request::Describe(id) => {
                 let known = self.ids.get(&id).and_then(|entry| entry.known.clone());
@@ -197,7 +197,7 @@ impl TransactionCoordinator {
     }
 
     /// Decide on the requests that wait for an id, as far as that can be done now, and set its timer.
-    fn go_on(&mut self, id: &Arc<str>) {
+    fn decide_waiting(&mut self, id: &Arc<str>) {
         let now = self.now;
         while let entry = self.entry(id)
             && !entry.is_changing
@@ -220,7 +220,7 @@ impl TransactionCoordinator {
                     (0, bytes) if self.config.memory.has_lasting_room(bytes) => {
                         self.write(id, Some(next), Some(asked))
                     }
-                    (1.., bytes) if self.config.memory.has_room(before, bytes) => {
+                    (1.., bytes) if self.config.memory.has_room_in_all(before, bytes) => {
                         self.write(id, Some(next), Some(asked))
                     }
                     _ => self.reply(asked.token, Err(TransactionError::NoRoom)),
@@ -233,7 +233,9 @@ impl TransactionCoordinator {
         let timer = entry.waiting.front().map(|asked| asked.until_ms).or(is_at_rest.then_some(entry.due_ms));
         let (former, is_gone) =
             (mem::replace(&mut entry.timer, timer), entry.known.is_none() && !entry.is_changing);
-        former.map(|at| self.timers.remove(&(at, Arc::clone(id))));
+        if let Some(at) = former {
+            self.timers.remove(&(at, Arc::clone(id)));
+        }
         self.timers.extend(timer.map(|at| (at, Arc::clone(id))));
         if is_gone {
             self.ids.remove(id);
@@ -269,16 +271,17 @@ impl TransactionCoordinator {
                 entry.due_ms = now + PATIENCE_MS;
                 self.write(&id, aborted, None);
             }
-            self.go_on(&id);
+            self.decide_waiting(&id);
         }
     }
 
     fn write(&mut self, id: &Arc<str>, next: Option<Transaction>, asked: Option<Asked>) {
         let next = next.map(|next| Transaction { updated_ms: self.now.wall_ms, ..next });
         let Some(token) = self.append(id, next.as_ref()) else {
-            return asked
-                .into_iter()
-                .for_each(|asked| self.reply(asked.token, Err(TransactionError::NoRoom)));
+            if let Some(asked) = asked {
+                self.reply(asked.token, Err(TransactionError::NoRoom));
+            }
+            return;
         };
         self.entry(id).is_changing = true;
         self.changes.insert(token, Change { id: Arc::clone(id), next, asked });
@@ -308,10 +311,12 @@ impl TransactionCoordinator {
             }
         } else {
             self.ticket.number += 1;
-            self.take_over(&id, next);
-            asked.inspect(|asked| self.answer(&id, asked));
+            self.apply(&id, next);
+            if let Some(asked) = asked {
+                self.answer(&id, &asked);
+            }
         }
-        self.go_on(&id);
+        self.decide_waiting(&id);
     }
 
     fn complete(&mut self, id: &Arc<str>, ticket: Ticket) {
@@ -319,15 +324,15 @@ impl TransactionCoordinator {
         let Some(completed) = entry.and_then(|entry| entry.known.as_ref()).map(Transaction::completed) else {
             return;
         };
-        self.take_over(id, Some(completed.clone()));
-        self.go_on(id);
+        self.apply(id, Some(completed.clone()));
+        self.decide_waiting(id);
         if !self.entry(id).is_changing {
             self.append(id, Some(&completed));
         }
     }
 
     /// Go by what is on record of an id from now on.
-    fn take_over(&mut self, id: &Arc<str>, next: Option<Transaction>) {
+    fn apply(&mut self, id: &Arc<str>, next: Option<Transaction>) {
         let (now, ticket) = (self.now, self.ticket);
         let entry = self.ids.entry(Arc::clone(id)).or_default();
         let before = mem::replace(&mut entry.known, next);

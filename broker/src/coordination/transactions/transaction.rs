@@ -17,6 +17,7 @@ use crate::mutant::{Mutant, planted};
 /// | `Empty`, `Complete…` | InitProducerId | `Empty`, in the next epoch |
 /// | `Empty`, `Complete…`, `Ongoing` | a partition that is added | `Ongoing` |
 /// | `Ongoing` | EndTxn | `Prepare…` |
+/// | `Empty`, `Complete…` | EndTxn that aborts, with `transaction.version` 2 | `PrepareAbort`, in the next epoch |
 /// | `Ongoing` | InitProducerId, its timeout | `PrepareAbort`, in the next epoch |
 /// | `Prepare…` | all markers are committed | `Complete…` |
 /// | `Empty`, `Complete…` | `transactional.id.expiration.ms` | gone |

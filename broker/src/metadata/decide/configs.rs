@@ -1,4 +1,4 @@
-//! Changed settings of topics and brokers.
+//! Changed settings of topics, brokers, groups and client metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the group coordinator is told of topics, since offsets go with their topics.
+//! What the group coordinator is told of removed topics and ended transactions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ pub enum GroupNotice {
     TopicsDeleted(Rc<DeletedTopics>),
     /// Topics that may have gone while nobody could take note of it: before a kill, or during a load.
     RemovedBefore(RemovalCheck),
-    /// A marker is committed in the coordinator's log. It ends what was written with earlier tickets; without one, everything.
+    /// A marker was appended to the coordinator's log; it may not be committed yet. It ends what was written with earlier tickets; without one, everything.
     Marked(EndMarker, Option<Ticket>),
 }
 
