@@ -12,8 +12,8 @@ use runtime::Effects;
 use storage::ActiveProducer;
 
 use super::answer_room::AnswerRoom;
+use super::errors::partition_error_code;
 use super::named_topic::{named_partition, named_topic};
-use super::owners::{PartitionQuestion, ask_owners};
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
 use crate::metadata::validate_topic_name;
@@ -68,11 +68,13 @@ async fn ask<E: Effects>(
     room: usize,
 ) -> Result<Vec<ActiveProducer>, (ErrorCode, Option<String>)> {
     let of = named_partition(named_topic(&shard.image(), false, (topic, TopicId::ZERO)), index);
-    let question = std::iter::once(PartitionQuestion { of, leader_epoch: LeaderEpoch::NONE, question: room });
-    let told = ask_owners(shard, question, async |partition, room: usize| {
-        Ok(partition.log.active_producers(room + 1))
+    let (topic_id, id) = of.map_err(|code| (code, None))?;
+    // Followers tell it too: who looks for hanging transactions asks one broker about all that it has.
+    let told = shard.call(shard.owner(topic_id, id), move |shard| async move {
+        let partition = shard.replicas.readable(topic_id, id, LeaderEpoch::NONE);
+        partition.map(|it| it.log.active_producers(room + 1)).map_err(|error| partition_error_code(&error))
     });
-    let producers = told.await.remove(0).map_err(|code| (code, None))?;
+    let producers = told.await.map_err(|code| (code, None))?;
     if producers.len() > room {
         let message = "Too many producers for one answer: ask for fewer partitions at a time.".to_owned();
         return Err((ErrorCode::PolicyViolation, Some(message)));

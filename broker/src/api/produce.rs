@@ -37,7 +37,7 @@ use crate::api::shard_message::ShardMessage;
 use crate::mesh::fan_out::{ByShard, FanOut, Placed};
 use crate::metadata::{TopicImage, is_internal};
 use crate::mutant::{Mutant, planted};
-use crate::replicas::{AckWait, PartitionError, SentBatch, Verified};
+use crate::replicas::{AckWait, Partition, PartitionError, SentBatch, Verified};
 
 /// Advertised from 0 on because old librdkafka drops compression otherwise (KAFKA-18659); bodies below 3 are refused.
 pub const VERSIONS: RangeInclusive<i16> = 0..=13;
@@ -66,8 +66,26 @@ struct Item {
     topic_id: TopicId,
     partition: PartitionId,
     batch: ClientBatch,
-    /// If it is of a transaction: whose, and what its coordinator says.
-    transaction: Option<Box<(Producer, Result<Verified, ErrorCode>)>>,
+    transaction: Option<Box<InTransaction>>,
+}
+
+/// What is known of a batch of a transaction.
+struct InTransaction {
+    producer: Producer,
+    /// What its coordinator says.
+    verified: Result<Verified, ErrorCode>,
+    /// Its producer counts from 0 in each transaction (KIP-890), and this is not 0.
+    has_forerunner: bool,
+}
+
+impl InTransaction {
+    fn admit<E: Effects>(&self, partition: &Partition<E>) -> Result<bool, ErrorCode> {
+        let verified = self.verified?;
+        if self.has_forerunner && partition.log.active_producer(self.producer.id).is_none() {
+            return Err(ErrorCode::OutOfOrderSequenceNumber);
+        }
+        Ok(partition.admit(self.producer, verified))
+    }
 }
 
 /// What one shard is to append of a request, and how.
@@ -268,7 +286,9 @@ async fn verify_batches<E: Effects>(
         false => vec![Err(ErrorCode::InvalidProducerIdMapping); keys.len()],
     };
     for ((_, item), verified) in of_transaction.into_iter().zip(told) {
-        item.transaction = Some(Box::new((producer, verified)));
+        let has_forerunner = version >= VERSION_IMPLICIT_ADD
+            && model::RecordBatch::parse(item.batch.bytes()).is_ok_and(|it| it.base_sequence().0 != 0);
+        item.transaction = Some(Box::new(InTransaction { producer, verified, has_forerunner }));
     }
     items
 }
@@ -473,11 +493,7 @@ fn append_to_log<E: Effects>(
     if acks == Some(Acks::All) && partition.is_under_min_isr() {
         return Outcome::failed(ErrorCode::NotEnoughReplicas);
     }
-    match item
-        .transaction
-        .as_deref()
-        .map(|(producer, verified)| verified.map(|it| partition.admit(*producer, it)))
-    {
+    match item.transaction.as_deref().map(|it| it.admit(&partition)) {
         None | Some(Ok(true)) => {}
         // The code for which all clients send again, as in Kafka.
         Some(Ok(false) | Err(ErrorCode::CoordinatorNotAvailable)) => {
@@ -485,6 +501,9 @@ fn append_to_log<E: Effects>(
                 ErrorCode::NotEnoughReplicas,
                 "it is not known yet whether the partition is in the transaction",
             );
+        }
+        Some(Err(code @ ErrorCode::OutOfOrderSequenceNumber)) => {
+            return Outcome::refused(code, "a transaction begins at sequence 0");
         }
         Some(Err(code)) => {
             return Outcome::refused(

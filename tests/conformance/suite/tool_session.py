@@ -118,7 +118,7 @@ class Session:
         writer = transaction_rules.Writer(self.cluster, "open", "open", bumps=False)
         writer.play("init add write")
         # Which broker coordinates, producer ids, times.
-        chance = r"(?<=^open)\s+\d\s+\d+|^\d\s+open\s+\d+|^\d+|\d{13}\s+-?\d+"
+        chance = r"(?<=^open)\s+\d\s+\d+|^\d\s+open\s+\d+|^\d+|\d{13}(\s+-?\d+)?"
         for verb in ("list --transactional-id-pattern o.*", "describe --transactional-id open", "describe-producers --topic open --partition 0",
                      "find-hanging --broker-id 1", "abort --topic open --partition 0 --start-offset 0", "describe-producers --topic open --partition 0",
                      "forceTerminateTransaction --transactionalId open", "list"):
