@@ -434,7 +434,7 @@ async fn append_to<E: Effects>(
     }
 }
 
-/// Append one batch, and remember it if it is refused and the log does not know its producer: nothing that was sent behind it
+/// Append one batch, and remember it if it is refused: nothing that was sent behind it
 /// may take its place.
 fn append_one<E: Effects>(
     shard: &Rc<ShardServices<E>>,
@@ -454,15 +454,25 @@ fn append_one<E: Effects>(
         partition.is_some_and(|partition| partition.log.knows_producer(sent.producer))
     };
     let time = shard.effects.clock().recently();
-    if starts.borrow().is_overtaking(&sent, time) && !is_known() {
-        let message =
-            format!("an earlier batch of producer {} was refused and has yet to come again", sent.producer);
-        return Outcome::refused(ErrorCode::OutOfOrderSequenceNumber, message);
-    }
-    let outcome = append_to_log(shard, item, acks, wait, index, now);
+    let overtaking = |code| {
+        Outcome::refused(
+            code,
+            format!("an earlier batch of producer {} was refused and has yet to come again", sent.producer),
+        )
+    };
+    let outcome = if starts.borrow().is_overtaking(&sent, time) && !is_known() {
+        overtaking(ErrorCode::OutOfOrderSequenceNumber)
+    } else {
+        append_to_log(shard, item, acks, wait, index, now)
+    };
     match &outcome {
+        Outcome::Failed { code: ErrorCode::OutOfOrderSequenceNumber, .. }
+            if starts.borrow().follows_refusal(&sent, time) =>
+        {
+            return overtaking(ErrorCode::NotEnoughReplicas);
+        }
         Outcome::Appended { .. } => starts.borrow_mut().note_taken(&sent),
-        Outcome::Failed { code, .. } if is_sent_again(*code) && !is_known() => {
+        Outcome::Failed { code, .. } if is_sent_again(*code) => {
             starts.borrow_mut().note_refused(&sent, time);
         }
         Outcome::Failed { .. } | Outcome::RecordsRefused(_) => {}

@@ -5,6 +5,9 @@
 //! the first one, sent again, would be out of order for good. So what was refused is remembered, and what its producer
 //! sent behind it is refused as well, as by a log that knows the producer. Clients know that from there: they send all of it
 //! again, the first batch first. (Kafka has such a memory for transactions, KIP-890.)
+//!
+//! What was on its way right behind a refused batch is told to come again, not that it is out of order, whether or not the log knows its
+//! producer. Else librdkafka takes a new epoch, in which it sends again what other partitions may have: they would have it twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +21,9 @@ const STARTS_MAX: usize = 4096;
 /// How long one is remembered behind the last refusal: what was on its way then has arrived, and a client that has given up the
 /// batch may go on without it.
 const MEMORY: Duration = Duration::from_secs(60);
+
+/// What comes later behind a refusal was sent by a client that knows of it.
+const IN_FLIGHT: Duration = Duration::from_secs(2);
 
 /// A batch of an idempotent producer, on its way into a partition.
 #[derive(Debug, Clone, Copy)]
@@ -64,12 +70,14 @@ impl Start {
 #[derive(Debug, Default)]
 pub struct ProducerStarts {
     refused: BTreeMap<Key, Start>,
+    sweep_at: Monotonic,
 }
 
 impl ProducerStarts {
     /// Note that `batch` was refused, and will be sent again.
     pub fn note_refused(&mut self, batch: &SentBatch, now: Monotonic) {
-        if self.refused.len() >= STARTS_MAX {
+        if self.refused.len() >= STARTS_MAX && now >= self.sweep_at {
+            self.sweep_at = now + IN_FLIGHT;
             self.refused.retain(|_, start| !start.is_over(now));
         }
         let mut start = Start { epoch: batch.epoch, sequence: batch.sequence, refused_at: now };
@@ -85,9 +93,16 @@ impl ProducerStarts {
 
     /// Note that `batch` is in the log, which knows its producer from now on.
     pub fn note_taken(&mut self, batch: &SentBatch) {
-        if !self.refused.is_empty() {
+        let is_due = |start: &Start| (start.epoch, start.sequence) <= (batch.epoch, batch.sequence);
+        if self.refused.get(&batch.key()).is_some_and(is_due) {
             self.refused.remove(&batch.key());
         }
+    }
+
+    /// Whether `batch` was on its way when one before it was refused.
+    #[must_use]
+    pub fn follows_refusal(&self, batch: &SentBatch, now: Monotonic) -> bool {
+        self.is_overtaking(batch, now) && now.since(self.refused[&batch.key()].refused_at) < IN_FLIGHT
     }
 
     /// Whether a batch that its producer has sent before `batch` was refused, and has not come again.
@@ -131,6 +146,9 @@ mod tests {
         ] {
             assert_eq!(starts.is_overtaking(&next, at(2)), is_overtaking, "{what}");
         }
+        // A duplicate of an earlier one changes nothing.
+        starts.note_taken(&batch(7, 1, 9));
+        assert_eq!([2, 3].map(|now| starts.follows_refusal(&batch(7, 1, 11), at(now))), [true, false]);
         starts.note_taken(&batch(7, 1, 10));
         assert!(!starts.is_overtaking(&batch(7, 1, 11), at(2)));
     }

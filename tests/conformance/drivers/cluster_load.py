@@ -54,12 +54,12 @@ class Load:
             for partition, pair in enumerate(zip(self.acked, read)):
                 # librdkafka takes the acknowledgement of a batch for one of those before it, and has no offsets for them.
                 differs = [(told, found) for told, found in itertools.zip_longest(*pair) if not found or told not in (found, (None, found[1]))]
-                self.wrong += [f"partition {partition}: (offset, number) acknowledged and read: {both}" for both in differs[:1]]
+                self.wrong += [f"partition {partition}: (offset, number) acknowledged and read: {differs[:3]}"] * bool(differs)
         return {**self.look(), "commits": self.commits, "from_followers": self.from_followers}
 
     def produce(self, rate):
         # A batch is given up for another try after the shorter of the two timeouts.
-        producer = Producer({**COMMON, "enable.idempotence": True, "linger.ms": 1, "request.timeout.ms": 2_000, "message.timeout.ms": 0})
+        producer = Producer({**COMMON, "enable.idempotence": True, "linger.ms": 1, "request.timeout.ms": 2_000, "message.timeout.ms": 0, "debug": "eos"})
 
         def delivered(error, message):
             if error:
