@@ -265,3 +265,20 @@ fn what_was_aborted_is_found_again_when_all_indexes_are_removed() {
         }
     });
 }
+
+#[test]
+fn an_abort_that_is_cut_off_does_not_count() {
+    for planted in [Some(storage::Mutant::KeepsCutAborts), None] {
+        storage::plant(planted);
+        let world = SimWorld::new(1);
+        world.block_on(async {
+            let (_, broker, log) = opened(&world).await;
+            follow(&log, &[plain(0), data(1, 0, 1, 1), marker_of(1, false, 0, 2)].concat(), 0);
+            broker.stop().await;
+            let (_, _broker, log) = opened(&world).await;
+            log.truncate_to(Offset(1), CutCommitted::Allow).await.unwrap();
+            follow(&log, &[data(1, 0, 1, 1), marker_of(1, true, 0, 2)].concat(), 0);
+            assert_eq!(aborted(&log).await.is_empty(), planted.is_none());
+        });
+    }
+}

@@ -36,6 +36,7 @@ mod listeners;
 mod log_dirs;
 mod log_lines;
 mod long_polls;
+mod markers;
 mod metadata;
 mod metadata_answers;
 mod metadata_snapshots;

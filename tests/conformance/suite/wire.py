@@ -215,7 +215,7 @@ class Connection:
     def is_stable(self, topic, partition):
         """Whether this broker leads the partition, and no transaction is open there; by ListOffsets v2 at both isolation levels."""
         latest = array([string(topic) + array([struct.pack(">iq", partition, -1)])])
-        ends = [struct.unpack(">hqq", self.request(LIST_OFFSETS, 2, struct.pack(">ib", -1, level) + latest).rest()[-18:]) for level in (0, 1)]
+        ends = [struct.unpack(">hqq", self.request(LIST_OFFSETS, 2, struct.pack(">ib", -1, level) + latest).data[-18:]) for level in (0, 1)]
         return ends[0] == ends[1] and not ends[0][0]
 
     def read_partition(self, topic, partition, offset=0, patience_s=10):

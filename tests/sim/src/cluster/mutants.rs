@@ -22,11 +22,7 @@ pub fn mutants(brokers: usize) -> &'static [Mutant] {
 }
 
 const OF_SEVERAL: &[Mutant] = &[
-    Mutant::Storage(storage::Mutant::KeepsCutAborts),
     Mutant::Storage(storage::Mutant::FollowsWithoutAborts),
-    Mutant::Broker(broker::Mutant::AppendsBehindMarker),
-    Mutant::Broker(broker::Mutant::MarksLate),
-    Mutant::Broker(broker::Mutant::AnswersMarkerEarly),
     Mutant::Broker(broker::Mutant::MarksOnce),
     Mutant::Broker(broker::Mutant::TellsUnstableOffsets),
     Mutant::Broker(broker::Mutant::DecidesEarly),

@@ -1,0 +1,56 @@
+//! Proves what random runs hardly meet: markers and records that overtake each other, and a marker on a disk that takes its time.
+
+use std::time::Duration;
+
+use broker::Mutant;
+use broker::replicas::Verified;
+use model::{EndMarker, PartitionId, Producer, ProducerEpoch, ProducerId, Ticket};
+use net::protocol::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
+use runtime::{Clock, Effects};
+
+use crate::harness::{Broker, Client, in_world};
+use crate::records::create_topic;
+
+const PRODUCER: Producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
+
+#[test]
+fn each_rule_for_markers_holds_unless_its_bug_is_planted() {
+    let mutants = [Mutant::AnswersMarkerEarly, Mutant::AppendsBehindMarker, Mutant::MarksLate].map(Some);
+    for planted in mutants.into_iter().chain([None]) {
+        broker::plant(planted);
+        in_world(91, async |world| {
+            let (node, broker) = (world.node("client"), Broker::start(world.node("broker"), 1, &[]).await);
+            let mut client = Client::connect(&node, broker.address).await;
+            create_topic(&mut client, "t", 1).await;
+            let topic = broker.shard.image().topic("t").expect("created").id;
+            let partition = broker.shard.replicas.hosted(topic, PartitionId(0)).expect("open");
+
+            // An operator's, with an epoch that no coordinator has: it fences none.
+            world.disk("broker").stall(Duration::from_millis(100));
+            let topics = [WritableTxnMarkerTopic { name: "t", partition_indexes: [0][..].into() }];
+            let markers = [WritableTxnMarker {
+                producer_id: 7,
+                coordinator_epoch: 1000,
+                topics: topics[..].into(),
+                ..Default::default()
+            }];
+            let answer = client
+                .call(1, &WriteTxnMarkersRequest { markers: markers[..].into() })
+                .await
+                .expect("an answer");
+            assert_eq!(answer.markers[0].topics[0].partitions[0].error_code, 0);
+            let is_early = partition.log.durable_end() < partition.log.log_end_offset();
+
+            let ticket = |number| Ticket { coordinator_epoch: 0, number };
+            let (leader_epoch, asked_at) = (partition.leader_epoch(), broker.shard.effects.clock().now());
+            let admits = |number| {
+                partition.admit(PRODUCER, Verified { ticket: ticket(number), leader_epoch, asked_at })
+            };
+            let marker = EndMarker { producer: PRODUCER, commits: false, coordinator_epoch: 0 };
+            let mark = || partition.append_marker(marker, Some(ticket(2))).expect("not fenced");
+            let (end, admits_overtaken) = (mark(), admits(1));
+            assert!(admits(3), "the next transaction");
+            assert_eq!([is_early, admits_overtaken, mark() > end], mutants.map(|it| it == planted));
+        });
+    }
+}
