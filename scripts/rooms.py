@@ -12,7 +12,6 @@ ROOMS = {
         {"config", "stats", "at_once", "mutant"},
         {"error"},
         {"records"},
-        {"compress", "decompress"},
         {"compaction"},
         {"segment"},
         {"producer"},

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use model::{Offset, RecordBatch, RecordIter, TopicPartition};
 
-use crate::decompress::records;
 use crate::producer::snapshot::{BATCHES_ENDING, Recent, decode, decode_batches};
 use crate::records::UNPACKED_BYTES_MAX;
+use crate::records::decompress::records;
 use crate::segment::parse_file_name;
 
 /// What to print.

@@ -8,9 +8,7 @@
 mod at_once;
 mod commit;
 mod compaction;
-mod compress;
 mod config;
-mod decompress;
 mod dir;
 pub mod dump_log;
 mod error;
@@ -26,12 +24,10 @@ mod shard;
 mod stats;
 mod upkeep;
 
-pub use compress::Packing;
 pub use config::{
     CleanerOptions, CommitMode, CompactionConfig, LOCK_PATIENCE, LogConfig, LogDirOptions, LogManagerOptions,
     RecordRules, SealedRead,
 };
-pub use decompress::unpacked_records;
 pub use dir::LogDir;
 pub use error::{AppendError, ReadError, StorageError, TruncateError};
 pub use log::events::{LogEvent, LogSubscriber};
@@ -44,6 +40,8 @@ pub use managers::LogManagers;
 #[cfg(any(test, feature = "mutants"))]
 pub use mutant::{Mutant, plant};
 pub use producer::budget::PRODUCER_BYTES;
+pub use records::compress::Packing;
+pub use records::decompress::unpacked_records;
 pub use records::{BrokenRule, ClientBatch, RecordChecker};
 pub use recovery::log_dirs::{DirIdentity, LogDirPlaces, LogDirs, UnopenedDir};
 pub use segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};

@@ -12,9 +12,9 @@ use model::{
 
 use crate::compaction::key_index::KeyIndex;
 use crate::compaction::{Damage, verified};
-use crate::compress::{compress, seal};
-use crate::decompress::unpacked_records;
 use crate::mutant::{Mutant, planted};
+use crate::records::compress::{compress, seal};
+use crate::records::decompress::unpacked_records;
 
 /// The last thing that a log knows of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use model::{EndMarker, Offset, ProducerId, RecordBatch, raw_records};
 
 use crate::compaction::offset_map::{KeyHash, OffsetMap};
 use crate::compaction::{Damage, verified};
-use crate::decompress::unpacked_records;
+use crate::records::decompress::unpacked_records;
 
 /// The newest offsets of the keys of a part of a log.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use super::header_rules::check_header;
 use super::rules::{BrokenRule, Facts, Offenders};
 use super::unpack::{PIECE_BYTES, Unpack};
 use super::walk::{Malformed, Visit, Walk};
-use crate::compress::{Packing, repack};
+use crate::records::compress::{Packing, repack};
 use crate::{AppendError, RecordRules};
 
 /// What a client sent for one partition, and whether it may be appended anywhere.

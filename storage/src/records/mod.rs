@@ -5,6 +5,8 @@
 //! Kafka, so that whatever reads headers later (recovery, indexes, retention, look-ups) reads the truth.
 
 mod check;
+pub(crate) mod compress;
+pub(crate) mod decompress;
 mod header_rules;
 mod rules;
 mod unpack;

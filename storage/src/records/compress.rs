@@ -26,7 +26,7 @@ pub(crate) fn repack(
     plain_bytes_max: usize,
 ) -> io::Result<Vec<u8>> {
     let mut out = batch.bytes()[..RecordBatch::HEADER_SIZE].to_vec();
-    compress(packing, &crate::decompress::records(batch, plain_bytes_max)?, &mut out)?;
+    compress(packing, &crate::records::decompress::records(batch, plain_bytes_max)?, &mut out)?;
     out[21..23].copy_from_slice(&(batch.attributes() & !7 | packing.codec.bits()).to_be_bytes());
     seal(&mut out);
     Ok(out)
