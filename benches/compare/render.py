@@ -12,7 +12,7 @@ import svg
 # A target is (text, subject compared with, factor): ours must be at least (or at most) factor times theirs.
 FIGURES = [
     ("produce", "produce, 64 KiB batches, acks=all", "mb_per_s", "MB/s", True,
-     [("≥ 5x Kafka, fsync", "kafka-fsync", 5), ("≥ 1x Kafka, no fsync", "kafka", 1)]),
+     [("≥ 5x Kafka, fsync", "kafka-fsync", 5), ("≥ 1.2x Kafka, no fsync", "kafka", 1.2)]),
     ("produce", "… p99", "produce_latency_us.p99", "µs", False, [("≤ 1x Kafka, no fsync", "kafka", 1)]),
     ("produce", "… broker CPU per GB", "broker.cpu_s_per_gb", "s", False, [("≤ 1/3 Kafka, no fsync", "kafka", 1 / 3)]),
     ("produce", "… bytes written per byte acknowledged", "written_share", "", False, []),

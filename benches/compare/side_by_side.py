@@ -1,6 +1,7 @@
 """What bench-cluster and bench-transactions share: rows, which yield (title, figure), run on one subject after the other."""
 import argparse
 import collections
+import contextlib
 import json
 import os
 import pathlib
@@ -9,6 +10,7 @@ import subprocess
 import sys
 import time
 
+from profiles import profiled
 from suite import families, network, wire
 from suite.broker import binary
 from suite.cluster import Cluster, KafkaNode, Node, until
@@ -22,10 +24,19 @@ SUBJECTS = {
 SETTINGS = {"log.segment.delete.delay.ms": 1000}
 
 
+def watched(cluster, title, node=None):
+    """Profiles a Millrace, by default the first, if the command line asks for that."""
+    node = node or cluster.nodes[1]
+    if "--profile" in sys.argv and cluster.kind is Node:
+        return profiled(ROOT / "bench-results" / "profiles.md", title, node.pid, node.admin_address)
+    return contextlib.nullcontext()
+
+
 def produce(cluster, topic, *arguments):
     os.sync()
     command = [binary("loadgen"), "produce", "--json", "--bootstrap", cluster.nodes[1].address, "--topic", topic, "--record-size", 1000, *arguments]
-    return json.loads(subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, check=True).stdout)
+    with watched(cluster, " ".join(map(str, ["produce", *arguments]))):
+        return json.loads(subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, check=True).stdout)
 
 
 def topic_on(cluster, replicas=None):
@@ -55,10 +66,12 @@ def compare(name, usage, brokers, subjects, warm, repeated, once, common=None):
     parser.add_argument("--only", default=",".join(rows), help="%(default)s")
     parser.add_argument("--subjects", default=",".join(subjects), help="%(default)s")
     parser.add_argument("--repeats", type=int, default=3)
+    parser.add_argument("--profile", action="store_true", help="write profiles.md too; needs perf")
     options, figures = parser.parse_args(), collections.defaultdict(lambda: collections.defaultdict(list))
     if "MILLRACE_BIN" not in os.environ:
         subprocess.run(["cargo", "build", "--release", "--locked", "-p", "millrace", "-p", "millrace-loadgen"], cwd=ROOT, check=True)
     families.tool_command()
+    (ROOT / "bench-results").mkdir(exist_ok=True)
     if reason := network.enter():
         raise SystemExit(reason)
     try:
@@ -83,6 +96,5 @@ def write(name, subjects, figures):
         return middle if len(values) == 1 else f"{middle} ({low}-{high})"
     lines = [f"| measure | {' | '.join(SUBJECTS[subject][0] for subject in subjects)} |", "|---" * (1 + len(subjects)) + "|"]
     lines += [f"| {title} | {' | '.join(cell(of[subject]) if of[subject] else '' for subject in subjects)} |" for title, of in figures.items()]
-    (ROOT / "bench-results").mkdir(exist_ok=True)
     (ROOT / "bench-results" / f"{name}.md").write_text("\n".join(lines) + "\n")
     print("\n".join(lines))

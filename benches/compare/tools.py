@@ -1,11 +1,14 @@
 """Paths, pinning and the calls of loadgen and of the bare appender."""
 
+import contextlib
 import json
 import os
 import pathlib
 import subprocess
 import sys
 import time
+
+from profiles import profiled
 
 # A disk is at rest while less than this is written or discarded in so many seconds; Kafka removes files a second late.
 REST_BYTES = 1 << 20
@@ -17,6 +20,7 @@ SECTOR_BYTES = 512
 def add_arguments(parser):
     """The options that every script with a broker under load has."""
     parser.add_argument("--no-build", action="store_true")
+    parser.add_argument("--profile", action="store_true", help="write profiles.md about every timed load on Millrace; needs perf")
     parser.add_argument("--port", type=int, default=19700)
     parser.add_argument("--broker-core", default="0")
     parser.add_argument("--client-core", default="1")
@@ -36,6 +40,7 @@ class Tools:
         self.loadgen_bin = pathlib.Path(options.loadgen or self.release / "loadgen")
         self.appender_bin = pathlib.Path(options.appender or self.release / "dsync_appender")
         self.millrace = pathlib.Path(options.millrace or self.release / "millrace")
+        self.profile = options.profile
         self.broker_core = options.broker_core
         self.client_core = options.client_core
         self.work_dir = pathlib.Path(options.work_dir or target / "bench-compare").resolve()
@@ -91,9 +96,13 @@ class Tools:
         """The JSON report of a run against `broker`. Failed records and violations are kept in it as `failed`."""
         # What earlier rows left in the page cache must not be written back during this one.
         os.sync()
+        watch = contextlib.nullcontext()
+        if self.profile and broker.name == "millrace" and "--duration" in arguments:
+            watch = profiled(self.results / "profiles.md", " ".join(map(str, [mode, *arguments])), broker.pid, f"127.0.0.1:{broker.port + 1}")
         try:
-            return json.loads(self.loadgen_text([
-                mode, "--json", "--bootstrap", broker.bootstrap, "--broker-pid", broker.pid, *arguments]))
+            with watch:
+                return json.loads(self.loadgen_text([
+                    mode, "--json", "--bootstrap", broker.bootstrap, "--broker-pid", broker.pid, *arguments]))
         except subprocess.CalledProcessError as error:
             if error.returncode != 1 or not error.stdout.strip():
                 raise

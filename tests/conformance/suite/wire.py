@@ -201,14 +201,14 @@ class Connection:
         return reader.unpack("hqq")
 
     def fetch(self, topic, partition, offset, bytes_max=8 << 20, wait_ms=100, replica_id=-1):
-        """(error, high watermark, raw record bytes), by Fetch v4."""
-        one = string(topic) + array([struct.pack(">iqi", partition, offset, bytes_max)])
-        head = struct.pack(">iiiib", replica_id, wait_ms, 1, bytes_max, 0)
-        reader = self.request(FETCH, 4, head + array([one]))
-        reader.unpack("ii")
+        """(error, high watermark, raw record bytes), by Fetch v10, the first that may be sent zstd."""
+        one = string(topic) + array([struct.pack(">iiqqi", partition, -1, offset, -1, bytes_max)])
+        head = struct.pack(">iiiibii", replica_id, wait_ms, 1, bytes_max, 0, 0, -1)
+        reader = self.request(FETCH, 10, head + array([one]) + array([]))
+        reader.unpack("ihii")
         reader.string()
         reader.unpack("ii")
-        error, high_watermark, _ = reader.unpack("hqq")
+        error, high_watermark, _, _ = reader.unpack("hqqq")
         reader.array(lambda: reader.unpack("qq"))
         return error, high_watermark, reader.nullable_bytes() or b""
 
