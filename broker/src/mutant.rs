@@ -65,4 +65,20 @@ model::mutants! {
     TellsUnstableOffsets,
     /// Forget the offsets of transactions at a load.
     ReplaysNoPendingOffsets,
+    /// Give a member a partition that another has not given up yet.
+    AssignsUnreleased,
+    /// Take a partition for revoked while its member says that it has it.
+    RevokesUnasked,
+    /// Answer a member's heartbeat before what it tells is committed.
+    AnswersMemberEarly,
+    /// Forget what could not be written of a group.
+    ForgetsUnwritten,
+    /// Take a member's commit whatever its epoch.
+    IgnoresMemberEpoch,
+    /// Take acknowledgements of records that somebody else has acquired.
+    IgnoresAcquirer,
+    /// Store acquired records as complete.
+    StoresAcquiredComplete,
+    /// Deliver a record however often it was.
+    IgnoresDeliveryLimit,
 }

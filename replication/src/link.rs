@@ -32,7 +32,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::MalformedFrame;
 pub use crate::joining::{JoinReply, JoinRequest};
-pub use crate::requests::{Alteration, LeaderReply, LeaderRequest, Registration};
+pub use crate::requests::{Alteration, LeaderReply, LeaderRequest, Registration, ShareState, ShareWrite};
 
 const MAGIC: &[u8; 4] = b"MRL1";
 /// The versions of frames that this broker speaks; docs/CLUSTER.md says when they rise.

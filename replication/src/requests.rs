@@ -94,6 +94,42 @@ pub enum LeaderRequest {
         /// Where, each if it is led in this epoch.
         partitions: Vec<(PartitionKey, LeaderEpoch)>,
     },
+    /// A leader has the coordinator of a share group store how far that has come (ReadShareGroupState, WriteShareGroupState).
+    Share {
+        /// What, and whose.
+        write: Box<ShareWrite>,
+    },
+}
+
+/// How far a share group has come in a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct ShareState {
+    /// All records before this are complete.
+    pub start: Offset,
+    /// A character for each record from there on: `.` if it is complete, else in base 36 how often it was delivered.
+    pub deliveries: String,
+}
+
+impl ShareState {
+    /// The character of a record that is complete.
+    pub const COMPLETE: char = '.';
+}
+
+/// A [`ShareState`] on its way to the coordinator.
+#[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct ShareWrite {
+    /// The group.
+    pub group_id: String,
+    /// The partition.
+    pub key: PartitionKey,
+    /// In which the writer leads it.
+    pub leader_epoch: LeaderEpoch,
+    /// A random number for the copy that the writer has in memory.
+    pub holder: u64,
+    /// Counts the holder's writes. With 0 it takes over what is stored; `state` counts only if there is nothing.
+    pub sequence: u64,
+    /// What to store.
+    pub state: ShareState,
 }
 
 /// What a broker says of itself when it has started.
@@ -192,5 +228,10 @@ pub enum LeaderReply {
         code: i16,
         /// The reason.
         reason: String,
+    },
+    /// To [`LeaderRequest::Share`].
+    Shared {
+        /// What is committed now, or Kafka's code.
+        state: Result<ShareState, i16>,
     },
 }

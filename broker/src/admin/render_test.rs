@@ -196,7 +196,9 @@ fn every_alert_is_explained() {
 #[test]
 fn series_hardly_grow_with_shards() {
     let series = |shards: usize| {
-        let shards: Vec<ShardStats> = (0..shards).map(shard).collect();
+        // Groups and clients are as many however many shards have them.
+        let bare = |index| ShardStats { lags: Default::default(), clients: Vec::new(), ..shard(index) };
+        let shards: Vec<ShardStats> = (0..shards).map(bare).collect();
         let text = render_metrics("0.1.0", true, whole_process(), &shards);
         text.lines().filter(|line| !line.starts_with('#')).count()
     };

@@ -9,8 +9,10 @@ use model::NodeId;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
+use super::groups::{self, group_error_code};
 use crate::api::services::ShardServices;
 use crate::api::transactions::{markers, verification};
+use crate::coordination::groups::Request;
 use crate::peers::RequestLine;
 
 /// How long another broker may take. It answers within the half of that, whatever it waits for.
@@ -59,6 +61,12 @@ pub(super) async fn serve<E: Effects>(
             Some(LeaderReply::Marked { codes: markers::write(shard, marker, Some(ticket), partitions).await })
         }
         LeaderRequest::Backlogs { positions } => Some(super::lag::backlogs(shard, positions).await),
+        LeaderRequest::Share { write } => {
+            let (clock, group_id) = (shard.effects.clock(), write.group_id.clone());
+            let asked = Box::pin(groups::ask(shard, &group_id, Request::ShareState(*write)));
+            let state = clock.finish_by(clock.now() + PATIENCE / 2, asked).await?.into_share_state();
+            Some(LeaderReply::Shared { state: state.map_err(|error| group_error_code(error).code()) })
+        }
         _ => None,
     }
 }

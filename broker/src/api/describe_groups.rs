@@ -23,7 +23,7 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=6;
 const VERSION_GROUP_NOT_FOUND: i16 = 6;
 
 /// The operations on a group: READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
-const GROUP_OPERATIONS: i32 = (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11);
+pub(super) const GROUP_OPERATIONS: i32 = (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11);
 
 /// Answer one request.
 pub async fn handle<E: Effects>(

@@ -134,7 +134,10 @@ pub(crate) async fn answer<E: Effects>(
                 Err(_) => (malformed(), None),
             }
         }
-        LeaderRequest::Verify { .. } | LeaderRequest::Mark { .. } | LeaderRequest::Backlogs { .. } => {
+        LeaderRequest::Verify { .. }
+        | LeaderRequest::Mark { .. }
+        | LeaderRequest::Share { .. }
+        | LeaderRequest::Backlogs { .. } => {
             (super::brokers::serve(shard, request).await.unwrap_or(LeaderReply::NotController), None)
         }
         LeaderRequest::Observe { directory, index } => {

@@ -119,6 +119,11 @@ pub(super) const fn group_error_code(error: GroupError) -> ErrorCode {
         GroupError::GroupIdNotFound => ErrorCode::GroupIdNotFound,
         GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
         GroupError::GroupSubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
+        GroupError::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
+        GroupError::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
+        GroupError::UnreleasedInstanceId => ErrorCode::UnreleasedInstanceId,
+        GroupError::UnsupportedVersion => ErrorCode::UnsupportedVersion,
+        GroupError::FencedState => ErrorCode::FencedStateEpoch,
         GroupError::UnknownServerError => ErrorCode::UnknownServerError,
     }
 }
@@ -126,8 +131,13 @@ pub(super) const fn group_error_code(error: GroupError) -> ErrorCode {
 /// What to tell people about an error of one group, where the protocol has room for it.
 pub(super) fn explain(error: GroupError, group_id: &str) -> String {
     match error {
-        GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
+        GroupError::GroupIdNotFound => format!("Group {} not found.", shortened(group_id)),
         GroupError::NonEmptyGroup => "The group is not empty.".to_owned(),
         other => group_error_code(other).name().to_owned(),
     }
+}
+
+/// As much of an id as a sentence tells: with all of it that might not fit into the answer.
+pub(super) fn shortened(group_id: &str) -> &str {
+    &group_id[..group_id.floor_char_boundary(1_000)]
 }

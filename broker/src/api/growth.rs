@@ -37,6 +37,11 @@ impl Growth {
         batch: ClientBatch,
         (packing, bytes_max): (Packing, usize),
     ) -> ClientBatch {
+        if model::RecordBatch::parse(batch.bytes())
+            .is_ok_and(|sent| sent.compression() == Some(packing.codec))
+        {
+            return batch;
+        }
         if self.turn.is_none() {
             self.turn = Some(memory.turn.acquire(1).await);
         }

@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
-use model::{PartitionId, TopicId};
+use model::{NodeId, PartitionId, TopicId};
 use net::protocol::ErrorCode;
+use replication::lane::PartitionKey;
 use runtime::Effects;
 
 use super::services::ShardServices;
@@ -22,6 +23,12 @@ pub(super) fn locate<E: Effects>(
     let topic = image.topic(topic)?;
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     partition_for_key(key, count).map(|partition| (topic.id, PartitionId(partition)))
+}
+
+/// The broker that leads that partition.
+pub(super) fn coordinator_of<E: Effects>(shard: &ShardServices<E>, topic: &str, key: &str) -> Option<NodeId> {
+    let (topic, partition) = locate(shard, topic, key)?;
+    Some(shard.image().partition(PartitionKey { topic, partition })?.leader)
 }
 
 /// Create one of them if it is not there yet.

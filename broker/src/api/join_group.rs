@@ -97,7 +97,7 @@ pub(super) async fn handle<E: Effects>(
 }
 
 /// An address as Java prints it: behind a slash, and IPv6 without leaving out zeros.
-fn client_host(address: IpAddr) -> String {
+pub(super) fn client_host(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => format!("/{address}"),
         IpAddr::V6(address) => {

@@ -80,7 +80,12 @@ async fn committed<E: Effects>(shard: &ShardServices<E>) -> Vec<(Arc<str>, Topic
         let told = groups
             .ask(
                 at,
-                Request::FetchOffsets(FetchOffsetsRequest { group_id, require_stable: false, topics: None }),
+                Request::FetchOffsets(FetchOffsetsRequest {
+                    member: None,
+                    group_id,
+                    require_stable: false,
+                    topics: None,
+                }),
             )
             .await;
         for told in told.into_fetch_offsets().topics {

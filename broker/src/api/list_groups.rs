@@ -52,6 +52,6 @@ fn group(listed: groups::ListedGroup) -> ListedGroup {
         group_id: listed.group_id,
         protocol_type: listed.protocol_type,
         group_state: listed.state.to_owned(),
-        group_type: "classic".to_owned(),
+        group_type: listed.group_type.to_owned(),
     }
 }

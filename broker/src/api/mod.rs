@@ -29,6 +29,7 @@ mod internal_topics;
 pub mod lag;
 mod loggers;
 pub mod metadata_answers;
+mod modern_groups;
 mod named_topic;
 mod named_twice;
 mod owners;
@@ -42,6 +43,8 @@ pub mod response_records;
 pub mod services;
 pub mod session;
 pub mod shard_message;
+mod share_session;
+mod shares;
 mod telemetry;
 pub mod throttle;
 mod topic_creation;
@@ -58,6 +61,7 @@ macro_rules! handlers {
             let mut offered = vec![
                 (ApiKey::Produce, produce::VERSIONS),
                 (ApiKey::Fetch, fetch::VERSIONS),
+                (ApiKey::ShareFetch, share_fetch::VERSIONS),
                 (ApiKey::Metadata, metadata::VERSIONS),
                 (ApiKey::JoinGroup, join_group::VERSIONS),
                 (ApiKey::SyncGroup, sync_group::VERSIONS),
@@ -84,6 +88,11 @@ macro_rules! handlers {
                     let (request, _granted) =
                         admit(shard, context, fetch::VERSIONS, &body, &repaired).await?;
                     Box::pin(fetch::handle(shard, context, request)).await.map(Handled::Replied)
+                }
+                ApiKey::ShareFetch => {
+                    let (request, granted) =
+                        admit(shard, context, share_fetch::VERSIONS, &body, &repaired).await?;
+                    Box::pin(share_fetch::handle(shard, context, request, granted)).await.map(Handled::Replied)
                 }
                 ApiKey::Metadata => {
                     let (request, mut granted) =
@@ -130,6 +139,7 @@ pub mod fetch;
 pub mod join_group;
 pub mod metadata;
 pub mod produce;
+pub mod share_fetch;
 pub mod sync_group;
 
 handlers! {
@@ -140,7 +150,9 @@ handlers! {
     alter_configs: AlterConfigsRequest,
     alter_partition_reassignments: AlterPartitionReassignmentsRequest,
     alter_replica_log_dirs: AlterReplicaLogDirsRequest,
+    alter_share_group_offsets: AlterShareGroupOffsetsRequest,
     api_versions: ApiVersionsRequest,
+    consumer_group_describe: ConsumerGroupDescribeRequest,
     consumer_group_heartbeat: ConsumerGroupHeartbeatRequest,
     create_acls: CreateAclsRequest,
     create_partitions: CreatePartitionsRequest,
@@ -148,6 +160,7 @@ handlers! {
     delete_acls: DeleteAclsRequest,
     delete_groups: DeleteGroupsRequest,
     delete_records: DeleteRecordsRequest,
+    delete_share_group_offsets: DeleteShareGroupOffsetsRequest,
     delete_topics: DeleteTopicsRequest,
     describe_acls: DescribeAclsRequest,
     describe_client_quotas: DescribeClientQuotasRequest,
@@ -157,6 +170,7 @@ handlers! {
     describe_log_dirs: DescribeLogDirsRequest,
     describe_producers: DescribeProducersRequest,
     describe_quorum: DescribeQuorumRequest,
+    describe_share_group_offsets: DescribeShareGroupOffsetsRequest,
     describe_topic_partitions: DescribeTopicPartitionsRequest,
     describe_transactions: DescribeTransactionsRequest,
     describe_user_scram_credentials: DescribeUserScramCredentialsRequest,
@@ -179,6 +193,9 @@ handlers! {
     offset_for_leader_epoch: OffsetForLeaderEpochRequest,
     push_telemetry: PushTelemetryRequest,
     remove_raft_voter: RemoveRaftVoterRequest,
+    share_acknowledge: ShareAcknowledgeRequest,
+    share_group_describe: ShareGroupDescribeRequest,
+    share_group_heartbeat: ShareGroupHeartbeatRequest,
     txn_offset_commit: TxnOffsetCommitRequest,
     unregister_broker: UnregisterBrokerRequest,
     update_features: UpdateFeaturesRequest,

@@ -93,7 +93,7 @@ async fn one_group<E: Effects>(
         };
         topics.iter().map(topic).collect::<Vec<_>>()
     });
-    let mut fetched = fetch(shard, request.group_id, request.require_stable, asked.clone()).await;
+    let mut fetched = fetch(shard, request.group_id, None, request.require_stable, asked.clone()).await;
     if asked.is_none() {
         fetched.topics = current_topics(&image, fetched.topics, false);
     }
@@ -160,7 +160,9 @@ async fn many_groups_entry<E: Effects>(
         known
     });
     let wants_all = asked.is_none();
-    let mut fetched = fetch(shard, group.group_id, require_stable, asked).await;
+    let member = Some((group.member_id.unwrap_or_default().to_owned(), group.member_epoch))
+        .filter(|(_, epoch)| *epoch >= 0);
+    let mut fetched = fetch(shard, group.group_id, member, require_stable, asked).await;
     let found_nothing = fetched.error.is_some();
     if wants_all {
         fetched.topics = current_topics(&image, fetched.topics, by_id);
@@ -178,13 +180,17 @@ async fn many_groups_entry<E: Effects>(
 }
 
 /// The id of the topic that has a name now; zero if none has.
-fn id_of(image: &MetadataImage, name: &str) -> TopicId {
+pub(super) fn id_of(image: &MetadataImage, name: &str) -> TopicId {
     image.topic(name).map(|topic| topic.id).unwrap_or_default()
 }
 
 /// Leave out the offsets of removed topics, whose name may belong to another by now. A client that knows topics by id
 /// has no use for those without one either.
-fn current_topics(image: &MetadataImage, topics: Vec<FetchedTopic>, by_id: bool) -> Vec<FetchedTopic> {
+pub(super) fn current_topics(
+    image: &MetadataImage,
+    topics: Vec<FetchedTopic>,
+    by_id: bool,
+) -> Vec<FetchedTopic> {
     let mut current: Vec<FetchedTopic> = Vec::with_capacity(topics.len());
     for mut topic in topics {
         let committed_in = topic.topic_id;
@@ -201,14 +207,15 @@ fn current_topics(image: &MetadataImage, topics: Vec<FetchedTopic>, by_id: bool)
     current
 }
 
-async fn fetch<E: Effects>(
+pub(super) async fn fetch<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     group_id: &str,
+    member: Option<(String, i32)>,
     require_stable: bool,
     mut topics: Option<Vec<FetchTopic>>,
 ) -> FetchOffsetsResponse {
     topics.iter_mut().for_each(|topics| name_once(topics));
-    let request = FetchOffsetsRequest { group_id: group_id.to_owned(), require_stable, topics };
+    let request = FetchOffsetsRequest { group_id: group_id.to_owned(), require_stable, member, topics };
     ask(shard, group_id, Request::FetchOffsets(request)).await.into_fetch_offsets()
 }
 

@@ -50,6 +50,15 @@ const fn limits(key: ApiKey) -> Limits {
         | ApiKey::DescribeGroups
         | ApiKey::LeaveGroup => (10_000, 1024),
         ApiKey::SyncGroup => (10_000, 0),
+        ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::AlterShareGroupOffsets => (10_000, 1024),
+        // Topics, partitions, and single records that are acknowledged.
+        ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareFetch
+        | ApiKey::ShareAcknowledge => (100_000, 256),
         // Each gives all settings, of which only the first are told.
         ApiKey::DescribeConfigs => (30_000, 1024),
         ApiKey::JoinGroup => (1_000, 0),
@@ -71,6 +80,12 @@ const fn writes(key: ApiKey) -> bool {
             | ApiKey::TxnOffsetCommit
             | ApiKey::AddPartitionsToTxn
             | ApiKey::WriteTxnMarkers
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::ShareGroupHeartbeat
+            | ApiKey::ShareFetch
+            | ApiKey::ShareAcknowledge
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
             | ApiKey::DeleteGroups
             | ApiKey::CreateTopics
             | ApiKey::DeleteTopics

@@ -10,6 +10,7 @@ use runtime::Monotonic;
 use runtime::sync::{Notify, Permit};
 use storage::AppendLine;
 
+use super::share_session::ShareSession;
 use crate::quotas::ClientLimits;
 
 /// One client connection, as handlers know it. Made when the connection is accepted; lives on that shard.
@@ -35,6 +36,8 @@ pub struct Session {
     answer_memory: RefCell<Vec<Permit>>,
     /// The limits of the last client, if there are quotas.
     pub(super) quota_limits: RefCell<Option<Rc<ClientLimits>>>,
+    /// Taken out while a request uses it.
+    pub(super) share: RefCell<Option<Box<ShareSession>>>,
     muted_until: Cell<Option<Monotonic>>,
     ending: Cell<bool>,
     end_began: Notify,
@@ -74,6 +77,7 @@ impl Session {
             in_long_line: Rc::default(),
             answer_memory: RefCell::default(),
             quota_limits: RefCell::default(),
+            share: RefCell::default(),
             muted_until: Cell::default(),
             ending: Cell::new(false),
             end_began: Notify::new(),

@@ -34,7 +34,7 @@ pub(super) async fn handle<E: Effects>(
     let spent = Cell::new(Duration::ZERO);
     let handled = timed(shard.effects.clock(), &spent, super::handle(shard, context, body)).await?;
     // Who gets no records owes nothing for that.
-    if let (ApiKey::Fetch, Handled::Replied(reply)) = (context.api_key, &handled)
+    if let (ApiKey::Fetch | ApiKey::ShareFetch, Handled::Replied(reply)) = (context.api_key, &handled)
         && context.throttle_time.get().is_zero()
     {
         use_up(shard, context, &limits, QuotaKey::ConsumerByteRate, counted(reply.bytes()));

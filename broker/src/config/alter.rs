@@ -87,6 +87,9 @@ pub fn alter_named(
 ) -> Result<Settings, ConfigError> {
     let altered = apply(scope, &broker.layers, current, changes)?;
     super::subscription::selectors(&altered)?;
+    if scope == Scope::Group {
+        super::GroupSettings { broker, own: altered.clone() }.check()?;
+    }
     Ok(altered)
 }
 

@@ -52,6 +52,8 @@ typed_settings! {
     cleaner_enable: bool = "log.cleaner.enable" by boolean;
     cleaner_keys_bytes: usize = "log.cleaner.dedupe.buffer.size" by usize;
     connection_idle_max: Option<Duration> = "connections.max.idle.ms" by optional_milliseconds;
+    consumer_group_size_max: usize = "group.consumer.max.size" by usize;
+    share_group_size_max: usize = "group.share.max.size" by usize;
     checkpoint_bytes: u64 = "millrace.checkpoint.bytes" by u64;
     checkpoint_interval: Duration = "millrace.checkpoint.ms" by milliseconds;
     default_replication_factor: usize = "default.replication.factor" by usize;

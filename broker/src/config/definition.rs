@@ -230,8 +230,8 @@ pub enum Reason {
     NoTieredStorage,
     /// Transactions.
     Transactions,
-    /// KIP-848, share and streams groups.
-    ClassicGroupsOnly,
+    /// What Kafka has about groups beyond ours.
+    OtherGroups,
     /// Limits of connections that are not there.
     OtherLimits,
     /// Metrics of the JVM.
@@ -260,7 +260,9 @@ impl Reason {
             Reason::Transactions => {
                 "transactions are always verified, each ends at its own time, and none has two phases"
             }
-            Reason::ClassicGroupsOnly => "only classic consumer groups are there yet",
+            Reason::OtherGroups => {
+                "groups have fixed assignors, change their protocol only when empty and keep all state in __consumer_offsets; streams groups and dead letters are not there yet"
+            }
             Reason::OtherLimits => {
                 "connections are limited by max.connections and by the client quota connection_creation_rate"
             }

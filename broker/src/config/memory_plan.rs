@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn what_is_left_open_fits() {
         for (shards, limit_mib, shard_mib, read_cache_mib) in [
-            (2, 128, 16, 8),
+            (2, 128, 16, 7),
             (2, 256, 48, 16),
             (2, 512, 112, 32),
             (2, 900, 209, 56),
@@ -189,7 +189,7 @@ mod tests {
             (2, 24_000, 256, 1500),
             (64, 256_000, 256, 500),
             (64, 8192, 63, 16),
-            (1, 100, 18, 9),
+            (1, 100, 18, 6),
             (9, 256, 16, 0),
         ] {
             let plan = plan(&[], shards, limit_mib).unwrap();

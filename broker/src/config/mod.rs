@@ -13,6 +13,7 @@ mod definitions;
 mod describe;
 mod effective;
 mod error;
+mod group_settings;
 mod layers;
 mod listener;
 mod listeners;
@@ -43,6 +44,7 @@ pub use describe::{
 };
 pub use effective::{EffectiveSetting, effective_settings};
 pub use error::{ConfigError, ConfigErrorKind};
+pub use group_settings::{GroupSettings, OffsetReset};
 pub use layers::{ConfigSource, Settings};
 pub use listener::Listener;
 pub(crate) use listeners::protocol as listener_protocol;

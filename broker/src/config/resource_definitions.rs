@@ -14,27 +14,27 @@ pub(super) const CLIENT_METRICS: &[Definition] = &[
 /// None of them is about classic groups, in Kafka neither.
 #[rustfmt::skip]
 pub(super) const GROUP: &[Definition] = &[
-    group("consumer.assignment.interval.ms", Int, "1000").rule(AtLeast(0)).from(&[same("group.consumer.assignment.interval.ms")]),
-    group("consumer.heartbeat.interval.ms", Int, "5000").rule(AtLeast(1)).from(&[same("group.consumer.heartbeat.interval.ms")]),
-    group("consumer.session.timeout.ms", Int, "45000").rule(AtLeast(1)).from(&[same("group.consumer.session.timeout.ms")]),
-    group("errors.deadletterqueue.copy.record.enable", Boolean, "false"),
-    group("errors.deadletterqueue.topic.name", String, ""),
-    group("share.assignment.interval.ms", Int, "1000").rule(AtLeast(0)).from(&[same("group.share.assignment.interval.ms")]),
-    group("share.auto.offset.reset", String, "latest"),
-    group("share.delivery.count.limit", Int, "5").rule(AtLeast(2)).from(&[same("group.share.delivery.count.limit")]),
-    group("share.heartbeat.interval.ms", Int, "5000").rule(AtLeast(1)).from(&[same("group.share.heartbeat.interval.ms")]),
-    group("share.isolation.level", String, "read_uncommitted").rule(OneOf(&["read_committed", "read_uncommitted"])),
-    group("share.partition.max.record.locks", Int, "2000").rule(AtLeast(100)).from(&[same("group.share.partition.max.record.locks")]),
-    group("share.record.lock.duration.ms", Int, "30000").rule(AtLeast(1000)).from(&[same("group.share.record.lock.duration.ms")]),
-    group("share.renew.acknowledge.enable", Boolean, "true"),
-    group("share.session.timeout.ms", Int, "45000").rule(AtLeast(1)).from(&[same("group.share.session.timeout.ms")]),
-    group("streams.assignment.interval.ms", Int, "1000").rule(AtLeast(0)).from(&[same("group.streams.assignment.interval.ms")]),
-    group("streams.assignor.name", String, "sticky"),
-    group("streams.heartbeat.interval.ms", Int, "5000").rule(AtLeast(1)).from(&[same("group.streams.heartbeat.interval.ms")]),
-    group("streams.initial.rebalance.delay.ms", Int, "3000").rule(AtLeast(0)).from(&[same("group.streams.initial.rebalance.delay.ms")]),
-    group("streams.num.standby.replicas", Int, "0").rule(AtLeast(0)).from(&[same("group.streams.num.standby.replicas")]),
-    group("streams.rack.aware.assignment.tags", List, ""),
-    group("streams.session.timeout.ms", Int, "45000").rule(AtLeast(1)).from(&[same("group.streams.session.timeout.ms")]),
+    group("consumer.assignment.interval.ms", Int, "1000", "Consumer groups: the least time between two assignments.").rule(AtLeast(0)).from(&[same("group.consumer.assignment.interval.ms")]),
+    group("consumer.heartbeat.interval.ms", Int, "5000", "Consumer groups: how often members send a heartbeat.").rule(AtLeast(1)).from(&[same("group.consumer.heartbeat.interval.ms")]),
+    group("consumer.session.timeout.ms", Int, "45000", "Consumer groups: how long a member may be silent.").rule(AtLeast(1)).from(&[same("group.consumer.session.timeout.ms")]),
+    group("errors.deadletterqueue.copy.record.enable", Boolean, "false", "").stored(Reason::OtherGroups),
+    group("errors.deadletterqueue.topic.name", String, "", "").stored(Reason::OtherGroups),
+    group("share.assignment.interval.ms", Int, "1000", "Share groups: the least time between two assignments.").rule(AtLeast(0)).from(&[same("group.share.assignment.interval.ms")]),
+    group("share.auto.offset.reset", String, "latest", "Share groups: where it begins in a partition, earliest, latest or by_duration:PnDTnHnMn.nS."),
+    group("share.delivery.count.limit", Int, "5", "Share groups: how often a record is delivered before it is given up.").rule(AtLeast(2)).from(&[same("group.share.delivery.count.limit")]),
+    group("share.heartbeat.interval.ms", Int, "5000", "Share groups: how often members send a heartbeat.").rule(AtLeast(1)).from(&[same("group.share.heartbeat.interval.ms")]),
+    group("share.isolation.level", String, "read_uncommitted", "Share groups: whether records of open and aborted transactions are delivered.").rule(OneOf(&["read_committed", "read_uncommitted"])),
+    group("share.partition.max.record.locks", Int, "2000", "Share groups: how many offsets of a partition may be in flight.").rule(AtLeast(100)).from(&[same("group.share.partition.max.record.locks")]),
+    group("share.record.lock.duration.ms", Int, "30000", "Share groups: how long a member has to acknowledge a record.").rule(AtLeast(1000)).from(&[same("group.share.record.lock.duration.ms")]),
+    group("share.renew.acknowledge.enable", Boolean, "true", "Share groups: whether members may renew their locks."),
+    group("share.session.timeout.ms", Int, "45000", "Share groups: how long a member may be silent.").rule(AtLeast(1)).from(&[same("group.share.session.timeout.ms")]),
+    group("streams.assignment.interval.ms", Int, "1000", "").stored(Reason::OtherGroups).rule(AtLeast(0)).from(&[same("group.streams.assignment.interval.ms")]),
+    group("streams.assignor.name", String, "sticky", "").stored(Reason::OtherGroups),
+    group("streams.heartbeat.interval.ms", Int, "5000", "").stored(Reason::OtherGroups).rule(AtLeast(1)).from(&[same("group.streams.heartbeat.interval.ms")]),
+    group("streams.initial.rebalance.delay.ms", Int, "3000", "").stored(Reason::OtherGroups).rule(AtLeast(0)).from(&[same("group.streams.initial.rebalance.delay.ms")]),
+    group("streams.num.standby.replicas", Int, "0", "").stored(Reason::OtherGroups).rule(AtLeast(0)).from(&[same("group.streams.num.standby.replicas")]),
+    group("streams.rack.aware.assignment.tags", List, "", "").stored(Reason::OtherGroups),
+    group("streams.session.timeout.ms", Int, "45000", "").stored(Reason::OtherGroups).rule(AtLeast(1)).from(&[same("group.streams.session.timeout.ms")]),
 ];
 
 const fn subscription(
@@ -46,9 +46,11 @@ const fn subscription(
     Definition { scope: Scope::ClientMetrics, ..Definition::topic(name, value_type, default, prose) }
 }
 
-const fn group(name: &'static str, value_type: ValueType, default: &'static str) -> Definition {
-    Definition {
-        scope: Scope::Group,
-        ..Definition::topic(name, value_type, default, "").stored(Reason::ClassicGroupsOnly)
-    }
+const fn group(
+    name: &'static str,
+    value_type: ValueType,
+    default: &'static str,
+    prose: &'static str,
+) -> Definition {
+    Definition { scope: Scope::Group, ..Definition::topic(name, value_type, default, prose) }
 }

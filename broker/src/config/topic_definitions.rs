@@ -1,6 +1,6 @@
 //! The settings of a topic: every one that Kafka 4.4 has, and Millrace's own.
 
-use super::definition::Reason::{AlwaysSynced, ClassicGroupsOnly, KafkaInternal, NoTieredStorage};
+use super::definition::Reason::{AlwaysSynced, KafkaInternal, NoTieredStorage, OtherGroups};
 use super::definition::Rule::{
     AtLeast, Between, BetweenOr, EachOf, False, Fraction, OneOf, ThrottledReplicas,
 };
@@ -27,7 +27,7 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(0)).from(&[same("log.cleaner.delete.retention.ms")]),
     Definition::topic("durability", String, "quorum-fsync", "What an acknowledgement promises. quorum-fsync: on stable storage at min.insync.replicas replicas. all-fsync: on stable storage at all in-sync replicas. kafka: written to the kernel, not synced; a power cut takes acknowledged records, and clients do not notice, since the leader epoch stays the same.")
         .rule(OneOf(DURABILITIES)).from(&[same("durability")]).high(),
-    Definition::topic("errors.deadletterqueue.group.enable", Boolean, "false", "").stored(ClassicGroupsOnly),
+    Definition::topic("errors.deadletterqueue.group.enable", Boolean, "false", "").stored(OtherGroups),
     Definition::topic("file.delete.delay.ms", Long, "60000", "How long a removed segment stays on disk under its .deleted name.")
         .rule(AtLeast(0)).from(&[same("log.segment.delete.delay.ms")]),
     Definition::topic("flush.messages", Long, NEVER, "")

@@ -131,6 +131,7 @@ impl<E: Effects> Controller<E> {
                 .map(|first| LeaderReply::ProducerIds { first }),
             LeaderRequest::Verify { .. }
             | LeaderRequest::Mark { .. }
+            | LeaderRequest::Share { .. }
             | LeaderRequest::Backlogs { .. }
             | LeaderRequest::Client { .. }
             | LeaderRequest::Observe { .. } => Ok(LeaderReply::NotController),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::Ticket;
 use runtime::Effects;
 
+use super::shares::SharePartitions;
 use super::transactions::{TransactionConfig, TransactionCoordinator};
 use crate::config::{BrokerConfig, millis};
 use crate::coordination::elected::ElectedCoordinators;
@@ -22,6 +23,8 @@ pub struct Coordinators<E: Effects> {
     transaction_memory: GroupMemory,
     /// Of consumer groups.
     pub groups: Rc<ElectedCoordinators<E, Rc<Partition<E>>, GroupCoordinator>>,
+    /// What share groups have in flight in the partitions that are led here.
+    pub(crate) shares: SharePartitions,
     /// Of transactions.
     pub transactions: Rc<ElectedCoordinators<E, Rc<Partition<E>>, TransactionCoordinator>>,
 }
@@ -40,14 +43,25 @@ impl<E: Effects> Coordinators<E> {
             group_bytes_max,
             "transactional ids take the memory that there is for them: new ones are refused; lower transactional.id.expiration.ms",
         );
-        Self { group_memory: GroupMemory::new(group_bytes_max), transaction_memory, groups, transactions }
+        Self {
+            group_memory: GroupMemory::new(group_bytes_max),
+            transaction_memory,
+            groups,
+            shares: SharePartitions::default(),
+            transactions,
+        }
     }
 
     /// This shard leads `partition` in a new epoch: if its topic has coordinators, one starts to load.
-    pub fn elected(&self, partition: &Rc<Partition<E>>, config: &BrokerConfig, image: &Arc<MetadataImage>) {
+    pub fn elected(
+        &self,
+        partition: &Rc<Partition<E>>,
+        config: &Arc<BrokerConfig>,
+        image: &Arc<MetadataImage>,
+    ) {
         if &*partition.name.topic == GROUP_TOPIC {
             let removed = GroupNotice::RemovedBefore(removed_topics(image));
-            let config = group_config(config, &self.group_memory);
+            let config = group_config(config, image, &self.group_memory);
             self.groups.elected(Rc::clone(partition), config, Some(removed));
         } else if &*partition.name.topic == TRANSACTION_TOPIC {
             let config = TransactionConfig {
@@ -93,7 +107,7 @@ fn removed_topics(image: &Arc<MetadataImage>) -> RemovalCheck {
     RemovalCheck::new(move |name, id| image.was_removed(id) || (id.is_zero() && image.topic(name).is_none()))
 }
 
-fn group_config(config: &BrokerConfig, memory: &GroupMemory) -> GroupConfig {
+fn group_config(config: &Arc<BrokerConfig>, image: &Arc<MetadataImage>, memory: &GroupMemory) -> GroupConfig {
     let millis_i32 = |duration| i32::try_from(millis(duration)).unwrap_or(i32::MAX);
     GroupConfig {
         min_session_timeout_ms: millis_i32(config.group_session_timeout_min()),
@@ -104,5 +118,7 @@ fn group_config(config: &BrokerConfig, memory: &GroupMemory) -> GroupConfig {
         offsets_retention_ms: i64::try_from(millis(config.offsets_retention())).unwrap_or(i64::MAX),
         offsets_retention_check_interval_ms: millis(config.offsets_retention_check_interval()),
         memory: memory.clone(),
+        image: Arc::clone(image),
+        broker: Arc::clone(config),
     }
 }

@@ -4,5 +4,5 @@ pub mod directory;
 pub mod elected;
 pub mod groups;
 pub mod runner;
-
+pub(crate) mod shares;
 pub mod transactions;

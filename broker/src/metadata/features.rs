@@ -16,13 +16,15 @@ pub struct Feature {
 }
 
 /// In the order of their names.
-pub static FEATURES: [Feature; 5] = [
+pub static FEATURES: [Feature; 7] = [
     Feature { name: "eligible.leader.replicas.version", supported: 1..=1, default: 1, can_downgrade: false },
+    Feature { name: "group.version", supported: 0..=1, default: 1, can_downgrade: true },
     Feature { name: "kraft.version", supported: 0..=1, default: 1, can_downgrade: false },
     // From Kafka's 3.3-IV3 to 4.4-IV2.
     Feature { name: "metadata.version", supported: 7..=33, default: 33, can_downgrade: false },
     // Records and fields of our own: docs/CLUSTER.md.
     Feature { name: "millrace.version", supported: 1..=1, default: 1, can_downgrade: false },
+    Feature { name: "share.version", supported: 0..=1, default: 1, can_downgrade: true },
     // At 2 clients that can add partitions by writing to them, and have an epoch for each transaction (KIP-890).
     Feature { name: "transaction.version", supported: 0..=2, default: 2, can_downgrade: true },
 ];

@@ -21,7 +21,7 @@ use super::records::{self, LogRecord, MetadataRecord};
 use super::removed_topics::RemovedTopics;
 use super::replica_counts::ReplicaCounts;
 use super::topic_name::is_internal;
-use crate::config::{Scope, Settings};
+use crate::config::{BrokerConfig, GroupSettings, Scope, Settings};
 
 /// One topic as the metadata has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -190,6 +190,12 @@ impl MetadataImage {
     #[must_use]
     pub fn named_configs(&self, resource: &(Scope, String)) -> Settings {
         self.named_configs.get(resource).cloned().unwrap_or_default()
+    }
+
+    /// The settings that count for a group.
+    #[must_use]
+    pub fn group_settings<'a>(&self, broker: &'a BrokerConfig, group: &str) -> GroupSettings<'a> {
+        GroupSettings { broker, own: self.named_configs(&(Scope::Group, group.to_owned())) }
     }
 
     /// What clients may use. Images share them until one changes.

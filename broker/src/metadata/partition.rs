@@ -42,7 +42,7 @@ impl PartitionImage {
 
     /// One for tests, led by node 1 alone.
     #[cfg(test)]
-    pub(super) fn sample() -> Self {
+    pub(crate) fn sample() -> Self {
         Self {
             replicas: vec![NodeId(1)],
             directories: vec![Uuid([3; 16])],

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, join_all};
 use model::{DirectoryId, NodeId};
+use replication::lane::PartitionKey;
 use runtime::Effects;
 
 use crate::api::services::ShardServices;
 use crate::config::BrokerConfig;
 use crate::controller::ControllerHost;
+use crate::coordination::groups::GroupNotice;
 use crate::metadata::{MetadataDelta, MetadataImage};
 
 impl<E: Effects> ControllerHost<E> for Rc<ShardServices<E>> {
@@ -59,7 +61,15 @@ impl<E: Effects> ShardServices<E> {
         if delta.broker_configs().next().is_some() {
             self.apply_broker_configs(&image);
         }
+        let before = self.image();
+        let is_new = |(topic, partition)| before.partition(PartitionKey { topic, partition }).is_none();
+        let has_other_partitions = delta.removed_topics().next().is_some() || delta.partitions().any(is_new);
         self.current.replace_image(Arc::clone(&image));
+        self.coordinators.groups.notify_all(&GroupNotice::Metadata {
+            image: Arc::clone(&image),
+            broker: self.config(),
+            has_other_partitions,
+        });
         self.coordinators.topics_deleted(delta.removed_topics());
         self.replicas.apply_image(image, &self.config(), delta)
     }

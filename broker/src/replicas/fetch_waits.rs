@@ -46,7 +46,7 @@ impl FetchWait {
 
 /// The fetches that wait for one partition.
 #[derive(Default)]
-pub(super) struct FetchWaiters {
+pub(crate) struct FetchWaiters {
     waiting: RefCell<Vec<Weak<FetchWait>>>,
 }
 
@@ -55,7 +55,7 @@ const FETCHERS_SWEEP: usize = 64;
 
 impl FetchWaiters {
     /// Wake `wait` when there may be more to read. It is forgotten when dropped.
-    pub(super) fn add(&self, wait: &Rc<FetchWait>) {
+    pub(crate) fn add(&self, wait: &Rc<FetchWait>) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() >= FETCHERS_SWEEP && waiting.len() == waiting.capacity() {
             waiting.retain(|waiting| waiting.strong_count() > 0);
@@ -64,7 +64,7 @@ impl FetchWaiters {
     }
 
     /// Wake everybody.
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if self.waiting.borrow().is_empty() {
             return;
         }

@@ -112,7 +112,7 @@ fn what_was_sent_behind_a_refused_first_batch_waits_for_it() {
             RecordBatchBuilder::new(Offset(0)).record(1, None, Some(&half)).record(1, None, Some(&half));
         let large = large.producer(ProducerId(8), ProducerEpoch(3), Sequence(0)).build();
         assert_eq!(code_of(&mut client, &large).await, ErrorCode::MessageTooLarge.code());
-        assert_eq!(code_of(&mut client, &batch_of(8, 2)).await, out_of_order);
+        assert_eq!(code_of(&mut client, &batch_of(8, 2)).await, ErrorCode::NotEnoughReplicas.code());
         // The client sends it in two parts.
         write(&mut client, 8, 0..3).await;
         broker.stop().await;

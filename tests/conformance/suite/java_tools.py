@@ -218,6 +218,8 @@ def dump_log(tools, data_dir):
         # Looking deeper it complains of every record that compaction has removed.
         "compacted logs": ([p for p in plain if is_compacted(p)], []),
         "offsets": ([p for p in logs if is_offsets(p)], ["--offsets-decoder"]),
+        "transactions": ([p for p in logs if p.parent.name.startswith("__transaction_state-")], ["--transaction-log-decoder"]),
+        "indexes of aborts": ([p for p in files if p.suffix == ".txnindex"], []),
         "metadata": ([p for p in metadata if p.suffix in (".log", ".checkpoint")], ["--cluster-metadata-decoder"]),
         "index sanity": (indexes, ["--index-sanity-check"]),
         "index content": (indexes, ["--verify-index-only"]),

@@ -12,7 +12,8 @@ CLASSES = {
     "reassign-partitions": "reassign.ReassignPartitionsCommand", "leader-election": "LeaderElectionCommand", "cluster": "ClusterTool",
     "metadata-quorum": "MetadataQuorumCommand", "features": "FeatureCommand", "log-dirs": "LogDirsCommand", "get-offsets": "GetOffsetShell",
     "delete-records": "DeleteRecordsCommand", "consumer-groups": "consumer.group.ConsumerGroupCommand", "transactions": "TransactionsCommand",
-    "client-metrics": "ClientMetricsCommand", "groups": "GroupsCommand",
+    "client-metrics": "ClientMetricsCommand", "groups": "GroupsCommand", "console-share-consumer": "consumer.ConsoleShareConsumer",
+    "share-groups": "consumer.group.ShareGroupCommand",
 }
 # Ids, paths, and where in Java something was thrown or logged.
 NEVER_SAME = r"(?<![\w.-])(?=\S*[a-z])(?=\S*[A-Z])[\w-]{21}[AQgw](?![\w.-])|/\S*?millrace-cluster-\w+|^\s+(at |\.\.\. ).*|^\[[^]]*\] (WARN|ERROR).*"
@@ -49,7 +50,7 @@ class Session:
         return path
 
     def run(self):
-        for part in (self.topics, self.moves, self.quorum, self.settings, self.groups, self.transactions, self.rules, self.outage):
+        for part in (self.topics, self.moves, self.quorum, self.settings, self.modern_groups, self.groups, self.transactions, self.rules, self.outage):
             part()
         return self.printed
 
@@ -84,8 +85,8 @@ class Session:
         # Who leads is chance, and Kafka's voters have a port of their own and, named in its settings, no directory.
         self.step("metadata-quorum describe --status", r'(?<=:) +-?\d+$|:909\d|"directoryId": [^,]*, ')
         self.step("metadata-quorum describe --replication", r"(?<=^\d)\s.*")
-        # Those that only one of them has, or can turn off.
-        self.step("features describe", r"Epoch: \d+|^Feature: (group|share|streams|millrace|eligible|kraft).*")
+        # Those that only one of them has (share.version 2), or can turn off.
+        self.step("features describe", r"Epoch: \d+|^Feature: (share|streams|millrace|eligible|kraft).*")
         self.step("features upgrade --metadata 4.4 --dry-run")
         self.step("features upgrade --feature nothing=1", r"(?<=to 1\.).*")
         self.step("cluster cluster-id")
@@ -103,6 +104,19 @@ class Session:
         self.step("client-metrics --alter --name m --match nothing=a")
         for verb in ("--list", "--describe --name m", "--delete --name m", "--list"):
             self.step(f"client-metrics {verb}")
+
+    def modern_groups(self):
+        self.step("console-consumer --include t --group c --from-beginning --max-messages 30 --command-property group.protocol=consumer")
+        self.step("configs --alter --group s --add-config share.auto.offset.reset=earliest")
+        self.step("console-share-consumer --topic t --group s --max-messages 30")
+        self.step("groups --list")
+        for verb in ("--describe --group c", "--describe --group c --state", "--delete --group c"):
+            self.step(f"consumer-groups {verb}", r"\S+:9092 +\(\d\)")
+        # Kafka tells a start of 0 here, beside a lag of 0.
+        self.step("share-groups --describe --group s", r"\d+(?= +0 *$)")
+        for verb in ("--list --state", "--reset-offsets --group s --topic t --to-earliest --execute", "--describe --group s",
+                     "--delete-offsets --group s --topic t", "--describe --group s", "--delete --group s"):
+            self.step(f"share-groups {verb}")
 
     def groups(self):
         self.step("console-consumer --topic t --group g --from-beginning --max-messages 30 --command-property group.protocol=classic")

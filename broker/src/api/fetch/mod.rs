@@ -5,7 +5,7 @@ mod fetched;
 pub(super) mod long_poll;
 pub mod memory;
 pub mod owners;
-mod partitions;
+pub(super) mod partitions;
 mod racks;
 pub(crate) mod read;
 pub mod session;
@@ -122,7 +122,7 @@ fn refuse<E: Effects>(context: &RequestContext, code: ErrorCode) -> Result<Reply
     Reply::encode(context, &response)
 }
 
-fn positive(value: i32) -> usize {
+pub(super) fn positive(value: i32) -> usize {
     usize::try_from(value).unwrap_or(0)
 }
 
@@ -297,7 +297,7 @@ fn leader_hint(leader: CurrentLeader) -> LeaderIdAndEpoch {
 }
 
 /// Put tokens where records stand in the response.
-fn external_records<E: Effects>(
+pub(super) fn external_records<E: Effects>(
     parts: Vec<Part<E>>,
     source: Option<RecordSource>,
     external: &mut Vec<ExternalPart<E>>,

@@ -160,7 +160,7 @@ fn unreadable<E: Effects>(
 }
 
 /// Have `read` go as far as the aborted transactions are known, and yield them with what it finds.
-async fn with_aborted<E: Effects>(
+pub(in crate::api) async fn with_aborted<E: Effects>(
     log: &Rc<Log<E>>,
     from: Offset,
     stable: Offset,

@@ -10,7 +10,7 @@ use runtime::{Clock, Effects};
 
 use super::add;
 use crate::api::brokers::ask_broker;
-use crate::api::internal_topics::locate;
+use crate::api::internal_topics::coordinator_of;
 use crate::api::owners::{PartitionQuestion, ask_owners};
 use crate::api::services::ShardServices;
 use crate::metadata::TRANSACTION_TOPIC;
@@ -47,11 +47,8 @@ pub(in crate::api) async fn verify<E: Effects>(
     let found = ask_owners(shard, questions, look).await;
     let unknown = partitions.iter().zip(&found).filter(|(_, found)| matches!(found, Ok((_, None))));
     let partitions: Vec<_> = unknown.map(|(key, _)| *key).collect();
-    let located =
-        locate(shard, TRANSACTION_TOPIC, writer.transactional_id).filter(|_| !partitions.is_empty());
-    let coordinator = located.and_then(|(topic, partition)| {
-        Some(shard.image().partition(PartitionKey { topic, partition })?.leader)
-    });
+    let coordinator =
+        coordinator_of(shard, TRANSACTION_TOPIC, writer.transactional_id).filter(|_| !partitions.is_empty());
     let mut tickets = Vec::new().into_iter();
     if let Some(node) = coordinator
         && let request = (LeaderRequest::Verify {

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
-use net::protocol::VersionedData;
+use net::protocol::consumer_group_describe::ConsumerGroupDescribeRequest;
 use net::protocol::delete_groups::DeleteGroupsRequest;
 use net::protocol::describe_groups::{DescribeGroupsRequest, DescribedGroup};
 use net::protocol::list_groups::{ListGroupsRequest, ListedGroup};
@@ -14,7 +14,9 @@ use net::protocol::offset_commit::{
 };
 use net::protocol::offset_fetch::OffsetFetchRequest;
 use net::protocol::records::consumer_protocol_assignment::ConsumerProtocolAssignment;
-use serde_json::json;
+use net::protocol::share_group_describe::ShareGroupDescribeRequest;
+use net::protocol::{ErrorCode, VersionedData};
+use serde_json::{Value, json};
 
 use super::brokers::{Brokers, Position, Target, only, unix_ms};
 use super::client::check;
@@ -75,7 +77,10 @@ impl GroupArgs {
                 });
                 Table::list(&["group", "state", "protocol", "coordinator"], rows)
             }
-            Verb::Describe { group } => members(&existing(brokers, group)?),
+            Verb::Describe { group } => Table::list(
+                &["member", "instance", "client", "host", "assignor", "reads"],
+                existing(brokers, group)?,
+            ),
             Verb::Lag { groups } => lag(brokers, groups)?,
             Verb::ResetOffsets(args) => reset(brokers, args)?,
             Verb::Delete { group } => brokers.ask(Target::Coordinator(group), |client| {
@@ -101,41 +106,93 @@ fn listed(brokers: &mut Brokers<'_>) -> anyhow::Result<BTreeMap<String, (i32, Li
     Ok(all)
 }
 
-fn described(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<DescribedGroup> {
+/// A row for each member of a group.
+type Members = Vec<Vec<Value>>;
+
+/// The members of a group, asked for in the API of its type; `None` if there is no such group.
+fn members(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Option<Members>> {
+    let ids = &[group][..];
+    let is_there = |code| {
+        if code == ErrorCode::GroupIdNotFound.code() { Ok(false) } else { check(code, None).map(|()| true) }
+    };
+
     brokers.ask(Target::Coordinator(group), |client| {
-        let told = only(
-            client
-                .call(5, &DescribeGroupsRequest { groups: [group][..].into(), ..Default::default() })?
-                .groups,
+        let classic = only(
+            client.call(5, &DescribeGroupsRequest { groups: ids.into(), ..Default::default() })?.groups,
         )?;
-        check(told.error_code, None).map(|()| told)
+        check(classic.error_code, None)?;
+        if classic.group_state != "Dead" {
+            return Ok(Some(classic_members(&classic)));
+        }
+        let listed = client.call(4, &ListGroupsRequest::default())?;
+        check(listed.error_code, None)?;
+        Ok(match listed.groups.iter().find(|it| it.group_id == group).map(|it| &*it.protocol_type) {
+            Some("consumer") => {
+                let told = only(
+                    client
+                        .call(
+                            0,
+                            &ConsumerGroupDescribeRequest { group_ids: ids.into(), ..Default::default() },
+                        )?
+                        .groups,
+                )?;
+                let rows = told.members.iter().map(|it| {
+                    let reads =
+                        it.assignment.topic_partitions.iter().map(|of| (&of.topic_name, &of.partitions));
+                    row(
+                        [&it.member_id, &it.client_id, &it.client_host, &told.assignor_name],
+                        it.instance_id.as_deref(),
+                        reads,
+                    )
+                });
+                is_there(told.error_code)?.then(|| rows.collect())
+            }
+            Some("share") => {
+                let told = only(
+                    client
+                        .call(1, &ShareGroupDescribeRequest { group_ids: ids.into(), ..Default::default() })?
+                        .groups,
+                )?;
+                let rows = told.members.iter().map(|it| {
+                    let reads =
+                        it.assignment.topic_partitions.iter().map(|of| (&of.topic_name, &of.partitions));
+                    row([&it.member_id, &it.client_id, &it.client_host, &told.assignor_name], None, reads)
+                });
+                is_there(told.error_code)?.then(|| rows.collect())
+            }
+            _ => None,
+        })
     })
 }
 
-fn existing(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<DescribedGroup> {
-    let told = described(brokers, group)?;
-    ensure!(told.group_state != "Dead", "there is no group {group}: `millrace group list` names all");
-    Ok(told)
+fn existing(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Members> {
+    members(brokers, group)?
+        .ok_or_else(|| anyhow::anyhow!("there is no group {group}: `millrace group list` names all"))
 }
 
-fn members(group: &DescribedGroup) -> Table {
+fn row<'a>(
+    [member, client, host, assignor]: [&str; 4],
+    instance: Option<&str>,
+    topics: impl Iterator<Item = (&'a String, &'a Vec<i32>)>,
+) -> Vec<Value> {
+    let reads =
+        topics.flat_map(|(topic, all)| all.iter().map(move |partition| format!("{topic}-{partition}")));
+    vec![json!(member), json!(instance), json!(client), json!(host), json!(assignor), reads.collect()]
+}
+
+fn classic_members(group: &DescribedGroup) -> Members {
     let rows = group.members.iter().map(|it| {
         let assigned = ConsumerProtocolAssignment::decode(&it.member_assignment)
             .ok()
             .filter(|_| group.protocol_type == "consumer");
         let topics = assigned.iter().flat_map(|assigned| &assigned.assigned_partitions);
-        let reads =
-            topics.flat_map(|of| of.partitions.iter().map(|partition| format!("{}-{partition}", of.topic)));
-        vec![
-            json!(it.member_id),
-            json!(it.group_instance_id),
-            json!(it.client_id),
-            json!(it.client_host),
-            json!(group.protocol_data),
-            reads.collect(),
-        ]
+        row(
+            [&it.member_id, &it.client_id, &it.client_host, &group.protocol_data],
+            it.group_instance_id.as_deref(),
+            topics.map(|of| (&of.topic, &of.partitions)),
+        )
     });
-    Table::list(&["member", "instance", "client", "host", "assignor", "reads"], rows)
+    rows.collect()
 }
 
 fn committed(brokers: &mut Brokers<'_>, group_id: &str) -> anyhow::Result<BTreeMap<(String, i32), i64>> {
@@ -176,7 +233,7 @@ fn lag(brokers: &mut Brokers<'_>, named: &[String]) -> anyhow::Result<Table> {
 fn reset(brokers: &mut Brokers<'_>, args: &ResetArgs) -> anyhow::Result<Table> {
     let (group_id, mut rows) = (&*args.group, Vec::new());
     ensure!(
-        args.dry_run || described(brokers, group_id)?.members.is_empty(),
+        args.dry_run || members(brokers, group_id)?.is_none_or(|all| all.is_empty()),
         "{group_id} has members: stop them first"
     );
     let before = committed(brokers, group_id)?;

@@ -6,7 +6,7 @@ use model::Uuid;
 
 use super::api::{
     CommitRequest, CommitResponse, CommitTopicResult, FetchOffsetsRequest, FetchOffsetsResponse, FetchTopic,
-    FetchedOffset, FetchedTopic, GroupError, OffsetDeleteRequest, OffsetDeleteResponse, Response,
+    FetchedOffset, FetchedTopic, GroupError, GroupKind, OffsetDeleteRequest, OffsetDeleteResponse, Response,
 };
 use super::completion::{Change, Completion};
 use super::group::{ClassicGroup, State};
@@ -20,7 +20,10 @@ impl GroupCoordinator {
     /// A member, or a consumer without membership, says how far it came.
     pub(super) fn commit(&mut self, token: RequestToken, request: CommitRequest) {
         let group = self.groups.get(&request.group_id);
-        if let Err(error) = validate_commit(group, &request) {
+        let modern = self.modern.get(&request.group_id);
+        if let Err(error) =
+            modern.map_or_else(|| validate_commit(group, &request), |group| group.validate_commit(&request))
+        {
             return self.context.reply(token, Response::Commit(request.refused(error)));
         }
         if let Some(group) = group
@@ -28,6 +31,11 @@ impl GroupCoordinator {
         {
             group.restart_session(&request.member_id, &mut self.context);
         }
+        self.store_offsets(token, request);
+    }
+
+    /// Write the offsets of somebody who may.
+    pub(super) fn store_offsets(&mut self, token: RequestToken, request: CommitRequest) {
         let now_ms = self.context.now.wall_ms;
         let expire_timestamp_ms = request.retention_time_ms.map(|retention| now_ms.saturating_add(retention));
         let append = self.context.next_append();
@@ -87,6 +95,15 @@ impl GroupCoordinator {
 
     /// A consumer asks where to go on. One that wants stable offsets waits for commits that are under way.
     pub(super) fn fetch_offsets(&mut self, token: RequestToken, request: FetchOffsetsRequest) {
+        if let Some((group, (member, epoch))) =
+            self.modern.get(&request.group_id).zip(request.member.as_ref())
+            && let Err(error) = group.validate_fetch(member, *epoch)
+        {
+            return self.context.reply(
+                token,
+                Response::FetchOffsets(FetchOffsetsResponse { error: Some(error), topics: Vec::new() }),
+            );
+        }
         if request.require_stable
             && let Some(staged) = self.offsets.last_staged(&request.group_id)
         {
@@ -103,16 +120,25 @@ impl GroupCoordinator {
         if request.group_id.is_empty() {
             return self.context.reply(token, refused(GroupError::InvalidGroupId));
         }
-        let Some(group) = self.groups.get(&request.group_id) else {
+        let is_shared = self.modern_group(GroupKind::Share, &request.group_id).is_ok();
+        let Some(group) = self.groups.get(&request.group_id).filter(|_| !is_shared) else {
             return self.context.reply(token, refused(GroupError::GroupIdNotFound));
         };
         if group.state != State::Empty && !group.uses_consumer_protocol() {
             return self.context.reply(token, refused(GroupError::NonEmptyGroup));
         }
+        self.forget_offsets(token, request);
+    }
+
+    /// Delete offsets of a group that exists, unless its members read their topics.
+    pub(super) fn forget_offsets(&mut self, token: RequestToken, request: OffsetDeleteRequest) {
+        let (group, modern) = (&self.groups[&request.group_id], self.modern.get(&request.group_id));
         let append = self.context.next_append();
         let (mut log, mut changed, mut topics) = (Vec::new(), Vec::new(), Vec::new());
         for (topic, asked) in request.topics {
-            let error = group.is_subscribed_to(&topic).then_some(GroupError::GroupSubscribedToTopic);
+            let is_read =
+                group.is_subscribed_to(&topic) || modern.is_some_and(|group| group.is_subscribed_to(&topic));
+            let error = is_read.then_some(GroupError::GroupSubscribedToTopic);
             for &partition in asked.iter().filter(|_| error.is_none()) {
                 if self.offsets.has_latest(&group.id, &topic, partition) {
                     log.push(records::offset_tombstone(&group.id, &topic, partition));

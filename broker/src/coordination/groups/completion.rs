@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::api::{Protocol, Response};
 use super::group::ClassicGroup;
+use super::modern::{Entry, ModernGroup};
 use crate::coordination::runner::{AppendToken, RequestToken};
 
 /// An append that is under way.
@@ -31,6 +32,8 @@ pub(super) enum Change {
     None,
     /// A group was created by a join; without its record it does not exist.
     Created {
+        /// The consumer group that had its id, to be put back on failure.
+        former: Option<Box<ModernGroup>>,
         /// The group.
         group: String,
     },
@@ -45,6 +48,15 @@ pub(super) enum Change {
     },
     /// A static member came back under a new id without a rebalance.
     Rejoined(Box<StaticRejoin>),
+    /// Entries of a modern group were written; if not, they have to be again.
+    Entries {
+        /// The group.
+        group: String,
+        /// Which.
+        entries: Vec<Entry>,
+        /// What its members hear then.
+        replies: Vec<(RequestToken, Response)>,
+    },
     /// Offsets were committed or deleted.
     Offsets {
         /// Of which group.
@@ -56,6 +68,8 @@ pub(super) enum Change {
     Deleted {
         /// The groups as they were, to be put back on failure.
         groups: Vec<ClassicGroup>,
+        /// The same of those among them that were modern.
+        modern: BTreeMap<String, ModernGroup>,
         /// Group, topic and partition.
         offsets: Vec<(String, String, i32)>,
     },
@@ -77,6 +91,15 @@ pub(super) struct StaticRejoin {
 }
 
 impl Completion {
+    /// Take out all replies that wait for it.
+    pub(super) fn take_replies(&mut self) -> impl Iterator<Item = (RequestToken, Response)> + use<> {
+        let further = match &mut self.change {
+            Change::Entries { replies, .. } => std::mem::take(replies),
+            _ => Vec::new(),
+        };
+        self.reply.take().into_iter().chain(further)
+    }
+
     /// Nothing to do.
     pub(super) const NOTHING: Self = Self { reply: None, change: Change::None };
 }

@@ -1,9 +1,13 @@
 //! Settings of the group coordinator, as values: where they come from is not its business.
 
+use std::sync::Arc;
+
 use super::group_memory::GroupMemory;
+use crate::config::BrokerConfig;
+use crate::metadata::MetadataImage;
 
 /// The broker's group settings. Defaults are Kafka's.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`
     pub min_session_timeout_ms: i32,
@@ -21,6 +25,10 @@ pub struct GroupConfig {
     pub offsets_retention_check_interval_ms: u64,
     /// What the groups of a shard take, and how much they may.
     pub memory: GroupMemory,
+    /// The topics that there are, and the settings of single groups.
+    pub image: Arc<MetadataImage>,
+    /// What those inherit.
+    pub broker: Arc<BrokerConfig>,
 }
 
 impl Default for GroupConfig {
@@ -34,6 +42,8 @@ impl Default for GroupConfig {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1_000,
             offsets_retention_check_interval_ms: 600_000,
             memory: GroupMemory::default(),
+            image: Arc::default(),
+            broker: Arc::default(),
         }
     }
 }

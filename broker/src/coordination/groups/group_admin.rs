@@ -1,5 +1,7 @@
 //! DescribeGroups, ListGroups and DeleteGroups.
 
+use std::collections::BTreeMap;
+
 use super::api::{
     DeleteResponse, DescribedGroup, DescribedMember, GroupError, ListRequest, ListedGroup, Response,
 };
@@ -7,13 +9,14 @@ use super::completion::{Change, Completion};
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
 use super::member::Member;
+use super::modern::ModernGroup;
 use super::records;
 use crate::coordination::runner::{AppendToken, RequestToken};
 
 impl GroupCoordinator {
     /// What there is to say about each group.
     pub(super) fn describe(&mut self, token: RequestToken, ids: &[String]) {
-        let describe = |id: &String| match self.groups.get(id) {
+        let describe = |id: &String| match self.groups.get(id).filter(|_| !self.modern.contains_key(id)) {
             Some(group) => group.described(),
             None => DescribedGroup::without_members(id, Some(GroupError::GroupIdNotFound), DEAD),
         };
@@ -26,15 +29,22 @@ impl GroupCoordinator {
         let matches = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|asked| asked.trim().eq_ignore_ascii_case(name))
         };
-        let wanted = |group: &&ClassicGroup| {
-            matches(&request.states, group.state.name()) && matches(&request.types, GROUP_TYPE)
+        let wanted = |group: &ListedGroup| {
+            matches(&request.states, group.state) && matches(&request.types, group.group_type)
         };
-        let listed = |group: &ClassicGroup| ListedGroup {
-            group_id: group.id.clone(),
-            protocol_type: group.protocol_type.clone().unwrap_or_default(),
-            state: group.state.name(),
+        let listed = |group: &ClassicGroup| {
+            let (group_type, protocol_type, state) = match self.modern.get(&group.id) {
+                Some(modern) => (modern.kind.name(), modern.kind.name(), modern.state()),
+                None => ("classic", group.protocol_type.as_deref().unwrap_or_default(), group.state.name()),
+            };
+            ListedGroup {
+                group_type,
+                group_id: group.id.clone(),
+                protocol_type: protocol_type.to_owned(),
+                state,
+            }
         };
-        let groups = self.groups.values().filter(wanted).map(listed).collect();
+        let groups = self.groups.values().map(listed).filter(wanted).collect();
         self.context.reply(token, Response::List(Ok(groups)));
     }
 
@@ -46,7 +56,9 @@ impl GroupCoordinator {
                 // A second mention of the same group finds it gone.
                 None => Some(GroupError::GroupIdNotFound),
                 Some(_) if doomed.contains(&id) => Some(GroupError::GroupIdNotFound),
-                Some(group) if group.state != State::Empty => Some(GroupError::NonEmptyGroup),
+                Some(group) if group.state != State::Empty || self.has_modern_members(&id) => {
+                    Some(GroupError::NonEmptyGroup)
+                }
                 Some(_) => {
                     doomed.push(id.clone());
                     None
@@ -95,7 +107,7 @@ impl GroupCoordinator {
             if part.len() == RECORDS_PER_APPEND_MAX || (bytes > BYTES_PER_APPEND_MAX && !log.is_empty()) {
                 bytes = tombstone.key.len();
                 let (log, offsets) = (std::mem::take(&mut log), std::mem::take(&mut part));
-                let change = Change::Deleted { groups: Vec::new(), offsets };
+                let change = Change::Deleted { groups: Vec::new(), modern: BTreeMap::new(), offsets };
                 self.context.append_behind(continues, log, Completion { reply: None, change });
                 continues = true;
             }
@@ -103,8 +115,11 @@ impl GroupCoordinator {
             log.push(tombstone);
             part.push((group, topic, partition));
         }
+        let modern: BTreeMap<_, _> =
+            groups.iter().filter_map(|group| self.modern.remove_entry(&group.id)).collect();
+        log.extend(modern.values().flat_map(ModernGroup::tombstones));
         log.extend(groups.iter().map(|group| records::group_tombstone(&group.id)));
-        let change = Change::Deleted { groups, offsets: part };
+        let change = Change::Deleted { groups, modern, offsets: part };
         self.context.append_behind(continues, log, Completion { reply: None, change })
     }
 }
@@ -138,5 +153,3 @@ const RECORDS_PER_APPEND_MAX: usize = 1_000;
 const BYTES_PER_APPEND_MAX: usize = 256 * 1024;
 /// How a group that does not exist is described.
 const DEAD: &str = "Dead";
-/// The type of all groups here, in lower case as clients ask for it.
-const GROUP_TYPE: &str = "classic";

@@ -9,6 +9,7 @@ use super::api::{Action, FetchOffsetsRequest, GroupError, GroupNotice, Input, Re
 use super::completion::{Change, Completion};
 use super::config::GroupConfig;
 use super::group::{ClassicGroup, State};
+use super::modern::ModernGroup;
 use super::offset_cursor::OffsetCursor;
 use super::offset_store::{OffsetStore, Pending};
 use super::records::{self, Replayed};
@@ -24,7 +25,10 @@ use crate::mutant::{Mutant, planted};
 /// The groups whose ids hash to one partition, and their committed offsets.
 #[derive(Debug)]
 pub struct GroupCoordinator {
+    /// All groups. One of another protocol stands here without members: offsets live and go with this entry.
     pub(super) groups: BTreeMap<String, ClassicGroup>,
+    /// The members of consumer groups and share groups.
+    pub(super) modern: BTreeMap<String, ModernGroup>,
     pub(super) offsets: OffsetStore,
     /// Fetches of stable offsets, by the append that they wait for.
     pub(super) waiting_fetches: BTreeMap<AppendToken, Vec<(RequestToken, FetchOffsetsRequest)>>,
@@ -47,6 +51,7 @@ impl CoordinatorMachine for GroupCoordinator {
     fn new(config: GroupConfig) -> Self {
         Self {
             groups: BTreeMap::new(),
+            modern: BTreeMap::new(),
             offsets: OffsetStore::new(&config.memory),
             waiting_fetches: BTreeMap::new(),
             expiration: None,
@@ -63,10 +68,14 @@ impl CoordinatorMachine for GroupCoordinator {
                 }
                 self.offsets.replay(&group, &topic, partition, offset);
             }
-            Replayed::Group { group: Some(group), .. } => self.insert_group(*group),
-            Replayed::Group { id, group: None } => {
+            Replayed::Group { id, group } => {
+                self.modern.remove(&id);
                 self.groups.remove(&id);
+                if let Some(group) = group {
+                    self.insert_group(*group);
+                }
             }
+            Replayed::Modern(record) => self.replay_modern(*record),
             Replayed::Other => {}
         }
         Ok(())
@@ -103,6 +112,10 @@ impl CoordinatorMachine for GroupCoordinator {
             Input::Appended { token, result } => self.on_appended(token, result),
             Input::Notice(GroupNotice::Marked(marker, ticket)) => {
                 self.offsets.end_transaction(marker, ticket)
+            }
+            Input::Notice(GroupNotice::Metadata { image, broker, has_other_partitions }) => {
+                (self.context.config.image, self.context.config.broker) = (image, broker);
+                self.context.topics_version += u64::from(has_other_partitions);
             }
             Input::Notice(notice) => self.topics_removed(notice),
             Input::LoadDone => self.on_load_done(),
@@ -148,6 +161,14 @@ impl GroupCoordinator {
             Request::List(list) => self.list(token, &list),
             Request::Delete(ids) => self.delete(token, ids),
             Request::OffsetDelete(delete) => self.delete_offsets(token, delete),
+            Request::Member(heartbeat) => self.member_heartbeat(token, *heartbeat),
+            Request::Summary(kind, id) => {
+                let summary = self.modern_group(kind, &id).map(ModernGroup::summary);
+                self.context.reply(token, Response::Summary(summary));
+            }
+            Request::ShareState(write) => self.write_share_state(token, write),
+            Request::AlterShareOffsets(alter) => self.alter_share_offsets(token, alter),
+            Request::DeleteShareOffsets(delete) => self.delete_share_offsets(token, delete),
         }
     }
 
@@ -164,6 +185,13 @@ impl GroupCoordinator {
         let record = match key {
             TimerKey::OffsetExpiration => return self.on_expiration_timer(),
             TimerKey::RemovedTopics => return self.on_removed_topics_timer(),
+            TimerKey::Patterns(id) => return self.on_patterns_timer(id),
+            TimerKey::Revocation { group, member } => {
+                return self.fence(group, member, "it has not given up partitions in time");
+            }
+            TimerKey::Session { group, member } if self.modern.contains_key(group) => {
+                return self.fence(group, member, "its session has expired");
+            }
             TimerKey::Join(id) => groups.get_mut(id).and_then(|group| group.on_join_timer(context)),
             TimerKey::Sync(id) => groups.get_mut(id).and_then(|group| group.on_sync_timer(context)),
             TimerKey::Session { group, member } => {
@@ -180,10 +208,16 @@ impl GroupCoordinator {
     }
 
     fn on_appended(&mut self, token: AppendToken, result: Result<(), WriteError>) {
-        let Some(completion) = self.context.under_way.remove(&token) else { return };
+        let Some(mut completion) = self.context.under_way.remove(&token) else { return };
+        let replies = completion.take_replies();
         match completion.change {
+            Change::Entries { group, entries, .. } => {
+                if let Some(group) = self.modern.get_mut(&group).filter(|_| result.is_err()) {
+                    group.write_again(entries);
+                }
+            }
             Change::None => {}
-            Change::Created { group } => self.on_created(token, &group, result),
+            Change::Created { former, group } => self.on_created(token, &group, former, result),
             Change::Assigned { group, generation, assignments } => {
                 let group = self.groups.get_mut(&group);
                 let record = group
@@ -196,9 +230,11 @@ impl GroupCoordinator {
                 }
             }
             Change::Offsets { group, changed } => self.on_offsets(token, &group, &changed, result),
-            Change::Deleted { groups, offsets } => self.on_deleted(token, groups, &offsets, result),
+            Change::Deleted { groups, modern, offsets } => {
+                self.on_deleted(token, groups, modern, &offsets, result)
+            }
         }
-        if let Some((request, response)) = completion.reply {
+        for (request, response) in replies {
             let response = match result {
                 Ok(()) => response,
                 Err(error) => response.fail(error.into()),
@@ -209,7 +245,13 @@ impl GroupCoordinator {
     }
 
     /// A group whose existence could not be written does not exist.
-    fn on_created(&mut self, token: AppendToken, id: &str, result: Result<(), WriteError>) {
+    fn on_created(
+        &mut self,
+        token: AppendToken,
+        id: &str,
+        former: Option<Box<ModernGroup>>,
+        result: Result<(), WriteError>,
+    ) {
         let Err(error) = result else { return };
         if self.groups.get(id).is_none_or(|group| group.created_by != Some(token)) {
             return;
@@ -219,7 +261,8 @@ impl GroupCoordinator {
             group.cancel_timers(&mut self.context);
         }
         // A commit without membership that became durable meanwhile keeps it, as it would after a restart.
-        if self.offsets.durable_of(id).next().is_some() && !self.is_being_deleted(id) {
+        if (former.is_some() || self.offsets.durable_of(id).next().is_some()) && !self.is_being_deleted(id) {
+            self.modern.extend(former.map(|former| (id.to_owned(), *former)));
             self.insert_simple_group(id);
         }
     }
@@ -241,7 +284,7 @@ impl GroupCoordinator {
     }
 
     /// A group of a consumer without membership.
-    fn insert_simple_group(&mut self, id: &str) {
+    pub(super) fn insert_simple_group(&mut self, id: &str) {
         self.insert_group(ClassicGroup::new(id, Some(self.context.now.wall_ms)));
     }
 
@@ -264,6 +307,7 @@ impl GroupCoordinator {
         &mut self,
         token: AppendToken,
         groups: Vec<ClassicGroup>,
+        mut modern: BTreeMap<String, ModernGroup>,
         offsets: &[(String, String, i32)],
         result: Result<(), WriteError>,
     ) {
@@ -273,6 +317,7 @@ impl GroupCoordinator {
         // Whoever used the id since has a group of its own, and a later deletion has the last word.
         for group in groups {
             if result.is_err() && !self.groups.contains_key(&group.id) && !self.is_being_deleted(&group.id) {
+                self.modern.extend(modern.remove_entry(&group.id));
                 self.insert_group(group);
             }
         }
@@ -280,6 +325,7 @@ impl GroupCoordinator {
 
     fn on_load_done(&mut self) {
         self.schedule_offset_expiration();
+        self.resume_modern_groups();
         let mut records = Vec::new();
         for group in self.groups.values_mut() {
             for member_id in group.member_ids() {
@@ -299,8 +345,8 @@ impl GroupCoordinator {
         for group in self.groups.values_mut() {
             group.send_everyone_away(GroupError::NotCoordinator, &mut self.context);
         }
-        for completion in std::mem::take(&mut self.context.under_way).into_values() {
-            if let Some((token, response)) = completion.reply {
+        for mut completion in std::mem::take(&mut self.context.under_way).into_values() {
+            for (token, response) in completion.take_replies() {
                 self.context.reply(token, response.fail(GroupError::NotCoordinator));
             }
         }
@@ -308,6 +354,7 @@ impl GroupCoordinator {
             self.context.reply(token, Request::FetchOffsets(request).refused(GroupError::NotCoordinator));
         }
         self.groups.clear();
+        self.modern.clear();
         self.offsets.clear();
         self.context.timers.clear();
     }
@@ -320,6 +367,7 @@ impl GroupCoordinator {
             group.check_invariants();
         }
         self.offsets.check_invariants();
+        assert!(self.modern.keys().all(|id| self.groups[id].state == State::Empty));
         assert!(self.waiting_fetches.keys().all(|token| self.context.under_way.contains_key(token)));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::api::{GroupError, JoinRequest, JoinResponse};
+use super::api::{GroupError, GroupKind, JoinRequest, JoinResponse};
 use super::completion::{Change, Completion};
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
@@ -23,7 +23,11 @@ impl GroupCoordinator {
         if !timeouts.contains(&request.session_timeout_ms) {
             return context.reply(token, refused(GroupError::InvalidSessionTimeout));
         }
-        let known = self.groups.get(&request.group_id);
+        let modern = self.modern.get(&request.group_id);
+        if modern.is_some_and(|group| group.kind == GroupKind::Share || !group.is_empty()) {
+            return context.reply(token, refused(GroupError::InconsistentGroupProtocol));
+        }
+        let known = self.groups.get(&request.group_id).filter(|_| modern.is_none());
         if known.is_none() && !request.member_id.is_empty() {
             return context.reply(token, refused(GroupError::UnknownMemberId));
         }
@@ -61,9 +65,12 @@ impl GroupCoordinator {
 
     /// A group that nobody knew. Its record makes it known after a restart as well.
     fn create_group(&mut self, group_id: &str) {
+        let former = self.modern.remove(group_id).map(Box::new);
+        let mut records = former.as_ref().map(|group| group.tombstones()).unwrap_or_default();
         let mut group = ClassicGroup::new(group_id, Some(self.context.now.wall_ms));
-        let change = Change::Created { group: group_id.to_owned() };
-        let token = self.context.append(vec![empty_group(&group)], Completion { reply: None, change });
+        let change = Change::Created { former, group: group_id.to_owned() };
+        records.push(empty_group(&group));
+        let token = self.context.append(records, Completion { reply: None, change });
         group.created_by = Some(token);
         self.insert_group(group);
     }

@@ -1,6 +1,6 @@
 //! LeaveGroup.
 
-use super::api::{GroupError, LeaveRequest, LeaveResponse, LeaveResult, LeavingMember, Response};
+use super::api::{GroupError, GroupKind, LeaveRequest, LeaveResponse, LeaveResult, LeavingMember, Response};
 use super::completion::Change;
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
@@ -14,6 +14,20 @@ impl GroupCoordinator {
         if request.group_id.is_empty() {
             let error = Some(GroupError::InvalidGroupId);
             return context.reply(token, Response::Leave(LeaveResponse { error, members: Vec::new() }));
+        }
+        if let Some(group) =
+            self.modern.get_mut(&request.group_id).filter(|group| group.kind == GroupKind::Consumer)
+        {
+            let members = request
+                .members
+                .iter()
+                .map(|member| result_of(member.clone(), group.send_away(member, context)))
+                .collect();
+            return self.write_then_reply(
+                &request.group_id,
+                token,
+                Response::Leave(LeaveResponse { error: None, members }),
+            );
         }
         let Some(group) = self.groups.get_mut(&request.group_id) else {
             let unknown = |member| result_of(member, Err(GroupError::UnknownMemberId));

@@ -17,6 +17,7 @@ mod group_memory;
 mod join;
 mod leave;
 mod member;
+mod modern;
 mod offset_cursor;
 mod offset_expiration;
 mod offset_store;
@@ -24,6 +25,7 @@ mod partitioner;
 mod rebalance;
 mod records;
 mod removed_topics;
+mod share_state;
 mod static_rejoin;
 mod step_context;
 mod sync;
@@ -33,12 +35,13 @@ mod timers;
 mod tests;
 
 pub use api::{
-    Action, CommitPartition, CommitRequest, CommitResponse, CommitTopic, CommitTopicResult, DeleteResponse,
-    DeletedTopics, DescribedGroup, DescribedMember, FetchOffsetsRequest, FetchOffsetsResponse, FetchTopic,
-    FetchedOffset, FetchedTopic, GroupError, GroupNotice, HeartbeatRequest, Input, JoinMember, JoinRequest,
-    JoinResponse, LeaveRequest, LeaveResponse, LeaveResult, LeavingMember, ListRequest, ListedGroup,
-    OffsetDeleteRequest, OffsetDeleteResponse, PartitionResults, Protocol, RemovalCheck, Request, Response,
-    SyncRequest, SyncResponse,
+    Action, Assignment, CommitPartition, CommitRequest, CommitResponse, CommitTopic, CommitTopicResult,
+    DeleteResponse, DeletedTopics, DescribedGroup, DescribedMember, FetchOffsetsRequest,
+    FetchOffsetsResponse, FetchTopic, FetchedOffset, FetchedTopic, GroupError, GroupKind, GroupNotice,
+    GroupSummary, HeartbeatRequest, Input, JoinMember, JoinRequest, JoinResponse, LeaveRequest,
+    LeaveResponse, LeaveResult, LeavingMember, ListRequest, ListedGroup, MemberHeartbeat, MemberProfile,
+    MemberSummary, MemberUpdate, OffsetDeleteRequest, OffsetDeleteResponse, PartitionResults, Protocol,
+    RemovalCheck, Request, Response, SyncRequest, SyncResponse, by_topic, keys_of,
 };
 pub use config::GroupConfig;
 pub use group_coordinator::GroupCoordinator;

@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use super::api::GroupKind;
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
 use super::offset_cursor::{LOOKED_AT_MAX, OffsetCursor, PASS_PAUSE_MS};
@@ -34,6 +35,7 @@ impl GroupCoordinator {
             self.groups.range::<str, _>((Bound::Included(&*from.group), Bound::Unbounded))
         {
             let after = from.after_in(id);
+            let modern = self.modern.get(id);
             // A change that is under way is newer than any retention.
             let is_changing = after.is_none() && self.offsets.last_staged(id).is_some();
             for (topic, partition, committed) in
@@ -41,6 +43,9 @@ impl GroupCoordinator {
             {
                 if committed.is_some_and(|offset| group.is_expired(topic, offset, now_ms, retention_ms))
                     && !self.offsets.has_pending(id, topic, partition)
+                    && modern.is_none_or(|group| {
+                        group.kind == GroupKind::Consumer && !group.is_subscribed_to(topic)
+                    })
                 {
                     doomed.push((id.clone(), topic.to_owned(), partition));
                 }
@@ -50,7 +55,11 @@ impl GroupCoordinator {
                     break 'groups;
                 }
             }
-            if !is_changing && group.state == State::Empty && group.pending_join.is_empty() {
+            if !is_changing
+                && group.state == State::Empty
+                && group.pending_join.is_empty()
+                && !self.has_modern_members(id)
+            {
                 unused.push(id.clone());
             }
             looked_at += 1;

@@ -168,6 +168,11 @@ impl OffsetStore {
         }
     }
 
+    /// What holds when all that is under way has become durable.
+    pub(super) fn latest(&self, (group, topic, partition): (&str, &str, i32)) -> Option<&CommittedOffset> {
+        self.slot(group, topic, partition)?.latest()
+    }
+
     /// Whether an open transaction may change an offset.
     pub(super) fn has_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.slot(group, topic, partition).is_some_and(|slot| !slot.pending.is_empty())

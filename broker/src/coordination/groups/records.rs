@@ -1,4 +1,4 @@
-//! The coordinator's records in Kafka's bytes: the only file here that knows how they are encoded.
+//! The records of offsets and classic groups in Kafka's bytes.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,9 @@ pub(super) enum Replayed {
     },
     /// The group is as given, or gone.
     Group { id: String, group: Option<Box<ClassicGroup>> },
-    /// Something that this coordinator has no use for, such as a member of a KIP-848 group.
+    /// Something about a group of another protocol.
+    Modern(Box<GroupRecord>),
+    /// Something that this version does not know.
     Other,
 }
 
@@ -115,7 +117,7 @@ pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Replayed, Decod
             let group = value.map(|value| Box::new(loaded_group(&key.group, value)));
             Replayed::Group { id: key.group, group }
         }
-        _ => Replayed::Other,
+        other => Replayed::Modern(Box::new(other)),
     })
 }
 
@@ -187,4 +189,5 @@ fn offset_key(group: &str, topic: &str, partition: i32) -> Bytes {
 const GROUP_METADATA_VERSION: i16 = 3;
 /// The first version with a topic id; what Kafka 4.4 writes.
 const OFFSET_COMMIT_VERSION: i16 = 4;
-const FIELDS_CAME_OFF_THE_WIRE: &str = "every string came in a request with the same length limits";
+pub(super) const FIELDS_CAME_OFF_THE_WIRE: &str =
+    "every string came in a request with the same length limits";

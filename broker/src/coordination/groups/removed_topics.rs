@@ -34,7 +34,7 @@ const PUT_TOGETHER_MAX: usize = 100;
 impl Sought {
     fn add(&mut self, notice: GroupNotice) {
         match notice {
-            GroupNotice::Marked(..) => {}
+            GroupNotice::Marked(..) | GroupNotice::Metadata { .. } => {}
             GroupNotice::TopicsDeleted(topics) => self.add_deleted(topics),
             GroupNotice::RemovedBefore(topics) => self.before = Some(topics),
         }

@@ -17,6 +17,8 @@ use crate::replicas::Verified;
 pub(super) struct StepContext {
     pub(super) config: GroupConfig,
     pub(super) now: Now,
+    /// Rises when topics or partitions come or go.
+    pub(super) topics_version: u64,
     pub(super) timers: Timers,
     pub(super) under_way: BTreeMap<AppendToken, Completion>,
     appended: u64,
@@ -28,6 +30,7 @@ impl StepContext {
         Self {
             config,
             now: Now::default(),
+            topics_version: 0,
             timers: Timers::default(),
             under_way: BTreeMap::new(),
             appended: 0,

@@ -12,6 +12,15 @@ pub(super) enum TimerKey {
         /// The member.
         member: String,
     },
+    /// A member of a consumer group had long enough to give up partitions.
+    Revocation {
+        /// The group.
+        group: String,
+        /// The member.
+        member: String,
+    },
+    /// Time to match further topics with the patterns of a consumer group.
+    Patterns(String),
     /// Members had long enough to join.
     Join(String),
     /// Members had long enough to ask for their assignment.

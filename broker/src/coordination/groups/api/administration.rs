@@ -47,9 +47,11 @@ pub struct ListRequest {
     pub types: Vec<String>,
 }
 
-/// A group as ListGroups tells it. The type of all of them is `classic`.
+/// A group as ListGroups tells it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
+    /// `classic`, `consumer` or `share`.
+    pub group_type: &'static str,
     /// Its id.
     pub group_id: String,
     /// Empty if none.

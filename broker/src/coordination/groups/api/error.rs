@@ -39,6 +39,16 @@ pub enum GroupError {
     NonEmptyGroup,
     /// Members of the group consume the topic.
     GroupSubscribedToTopic,
+    /// The member's epoch is over: it has to give up its partitions and join again.
+    FencedMemberEpoch,
+    /// The member has to ask again with the epoch that its heartbeat tells.
+    StaleMemberEpoch,
+    /// Another process still is this static member.
+    UnreleasedInstanceId,
+    /// The request's version has no member epochs.
+    UnsupportedVersion,
+    /// The state of a share-partition has passed to another leader, or was reset.
+    FencedState,
     /// None of the above.
     UnknownServerError,
 }

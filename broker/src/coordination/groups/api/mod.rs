@@ -3,6 +3,7 @@
 mod administration;
 mod error;
 mod membership;
+mod modern;
 mod notice;
 mod offsets;
 mod request;
@@ -12,6 +13,11 @@ pub use error::GroupError;
 pub use membership::{
     HeartbeatRequest, JoinMember, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, LeaveResult,
     LeavingMember, Protocol, SyncRequest, SyncResponse,
+};
+pub(super) use modern::NAME_BYTES;
+pub use modern::{
+    Assignment, GroupKind, GroupSummary, MemberHeartbeat, MemberProfile, MemberSummary, MemberUpdate,
+    by_topic, keys_of,
 };
 pub use notice::{DeletedTopics, GroupNotice, RemovalCheck};
 pub use offsets::{

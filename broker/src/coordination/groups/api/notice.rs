@@ -7,9 +7,21 @@ use std::sync::Arc;
 
 use model::{EndMarker, Ticket, Uuid};
 
+use crate::config::BrokerConfig;
+use crate::metadata::MetadataImage;
+
 /// Something that the coordinator has to know and that nobody asks it for.
 #[derive(Debug, Clone)]
 pub enum GroupNotice {
+    /// The metadata has changed.
+    Metadata {
+        /// As it is now.
+        image: Arc<MetadataImage>,
+        /// The broker's settings by it.
+        broker: Arc<BrokerConfig>,
+        /// Topics or partitions have come or gone.
+        has_other_partitions: bool,
+    },
     /// Topics are gone; offsets committed in them are forgotten, but not those in new ones of their names. All coordinators share
     /// what they are told.
     TopicsDeleted(Rc<DeletedTopics>),

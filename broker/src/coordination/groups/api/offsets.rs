@@ -75,6 +75,8 @@ pub struct FetchOffsetsRequest {
     pub group_id: String,
     /// Wait for commits that are under way.
     pub require_stable: bool,
+    /// Id and epoch of the member of a consumer group that asks.
+    pub member: Option<(String, i32)>,
     /// `None` asks for everything.
     pub topics: Option<Vec<FetchTopic>>,
 }

@@ -1,10 +1,13 @@
 //! Every request to the group coordinator, and its reply.
 
+use replication::link::{ShareState, ShareWrite};
+
 use super::administration::{DeleteResponse, DescribedGroup, ListRequest, ListedGroup};
 use super::error::GroupError;
 use super::membership::{
     HeartbeatRequest, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, SyncRequest, SyncResponse,
 };
+use super::modern::{GroupKind, GroupSummary, MemberHeartbeat, MemberUpdate};
 use super::offsets::{
     CommitRequest, CommitResponse, FetchOffsetsRequest, FetchOffsetsResponse, OffsetDeleteRequest,
     OffsetDeleteResponse,
@@ -33,6 +36,16 @@ pub enum Request {
     Delete(Vec<String>),
     /// OffsetDelete.
     OffsetDelete(OffsetDeleteRequest),
+    /// ConsumerGroupHeartbeat or ShareGroupHeartbeat.
+    Member(Box<MemberHeartbeat>),
+    /// ConsumerGroupDescribe or ShareGroupDescribe of one group.
+    Summary(GroupKind, String),
+    /// A leader stores how far a share group has come in a partition.
+    ShareState(ShareWrite),
+    /// AlterShareGroupOffsets; answered as OffsetCommit.
+    AlterShareOffsets(CommitRequest),
+    /// DeleteShareGroupOffsets; answered as OffsetDelete.
+    DeleteShareOffsets(OffsetDeleteRequest),
 }
 
 /// The reply to the [`Request`] of the same name.
@@ -58,6 +71,12 @@ pub enum Response {
     Delete(DeleteResponse),
     /// To OffsetDelete.
     OffsetDelete(OffsetDeleteResponse),
+    /// To ConsumerGroupHeartbeat or ShareGroupHeartbeat.
+    Member(Result<MemberUpdate, GroupError>),
+    /// To ConsumerGroupDescribe or ShareGroupDescribe.
+    Summary(Result<GroupSummary, GroupError>),
+    /// To a leader: what is stored now.
+    ShareState(Result<ShareState, GroupError>),
 }
 
 impl Request {
@@ -69,7 +88,10 @@ impl Request {
             Self::Sync(_) => SyncResponse::refused(error),
             Self::Heartbeat(_) => Response::Heartbeat(Some(error)),
             Self::Leave(_) => Response::Leave(LeaveResponse { error: Some(error), members: Vec::new() }),
-            Self::Commit(commit) => Response::Commit(commit.refused(error)),
+            Self::Member(_) => Response::Member(Err(error)),
+            Self::Summary(..) => Response::Summary(Err(error)),
+            Self::ShareState(_) => Response::ShareState(Err(error)),
+            Self::Commit(commit) | Self::AlterShareOffsets(commit) => Response::Commit(commit.refused(error)),
             Self::FetchOffsets(_) => {
                 Response::FetchOffsets(FetchOffsetsResponse { error: Some(error), topics: Vec::new() })
             }
@@ -79,7 +101,7 @@ impl Request {
             }
             Self::List(_) => Response::List(Err(error)),
             Self::Delete(ids) => Response::Delete(ids.iter().map(|id| (id.clone(), Some(error))).collect()),
-            Self::OffsetDelete(_) => {
+            Self::OffsetDelete(_) | Self::DeleteShareOffsets(_) => {
                 Response::OffsetDelete(OffsetDeleteResponse { error: Some(error), topics: Vec::new() })
             }
         }
@@ -116,6 +138,9 @@ response_of_kind! {
     into_list: List(Result<Vec<ListedGroup>, GroupError>) = "ListGroups";
     into_delete: Delete(DeleteResponse) = "DeleteGroups";
     into_offset_delete: OffsetDelete(OffsetDeleteResponse) = "OffsetDelete";
+    into_member: Member(Result<MemberUpdate, GroupError>) = "a member's heartbeat";
+    into_summary: Summary(Result<GroupSummary, GroupError>) = "ConsumerGroupDescribe or ShareGroupDescribe";
+    into_share_state: ShareState(Result<ShareState, GroupError>) = "the leader of a share-partition";
 }
 
 impl Response {
@@ -134,6 +159,9 @@ impl Response {
             Self::FetchOffsets(_) => {
                 Self::FetchOffsets(FetchOffsetsResponse { error: Some(error), topics: Vec::new() })
             }
+            Self::Member(_) => Self::Member(Err(error)),
+            Self::Summary(_) => Self::Summary(Err(error)),
+            Self::ShareState(_) => Self::ShareState(Err(error)),
             Self::Describe(groups) => Self::Describe(groups),
             Self::List(_) => Self::List(Err(error)),
             Self::Delete(groups) => {

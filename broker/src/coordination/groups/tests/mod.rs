@@ -1,9 +1,11 @@
 //! Scenarios and properties of the group coordinator.
 
 mod admin;
+mod consumer_groups;
 mod offsets;
 mod properties;
 mod rebalances;
 mod recovery;
+mod share_state;
 mod static_members;
 mod world;

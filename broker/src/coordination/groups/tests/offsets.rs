@@ -440,8 +440,12 @@ fn offsets_are_those_of_the_topic_asked_for() {
         request.topics[0].topic_id = committed;
         w.send_commit(request);
         let topic = FetchTopic { name: "t".into(), topic_id: asked, partitions: vec![0] };
-        let fetch =
-            FetchOffsetsRequest { group_id: "g".into(), require_stable: true, topics: Some(vec![topic]) };
+        let fetch = FetchOffsetsRequest {
+            member: None,
+            group_id: "g".into(),
+            require_stable: true,
+            topics: Some(vec![topic]),
+        };
         let fetched = w.ask(Request::FetchOffsets(fetch)).into_fetch_offsets();
         assert_eq!(fetched.topics[0].partitions[0].offset, expect, "{committed:?} {asked:?}");
     }

@@ -340,12 +340,18 @@ pub(super) fn commit(member: &str, generation: i32, topic: &str, offset: i64) ->
 }
 
 pub(super) fn fetch_all() -> Request {
-    Request::FetchOffsets(FetchOffsetsRequest { group_id: "g".into(), require_stable: false, topics: None })
+    Request::FetchOffsets(FetchOffsetsRequest {
+        member: None,
+        group_id: "g".into(),
+        require_stable: false,
+        topics: None,
+    })
 }
 
 pub(super) fn fetch_one(require_stable: bool) -> Request {
     let topic = FetchTopic { name: "t".into(), partitions: vec![0], ..FetchTopic::default() };
     Request::FetchOffsets(FetchOffsetsRequest {
+        member: None,
         group_id: "g".into(),
         require_stable,
         topics: Some(vec![topic]),

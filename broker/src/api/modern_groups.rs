@@ -1,0 +1,143 @@
+//! What the APIs of consumer groups and share groups have in common.
+
+use std::rc::Rc;
+
+use model::TopicId;
+use net::protocol::ErrorCode;
+use runtime::Effects;
+
+use super::answer_room::AnswerRoom;
+use super::cluster::OPERATIONS_NOT_ASKED;
+use super::describe_groups::GROUP_OPERATIONS;
+use super::groups::{ask, explain, group_error_code, shortened};
+use super::join_group::client_host;
+use super::request::RequestContext;
+use super::services::ShardServices;
+use crate::config::whole_pattern;
+use crate::coordination::groups::{
+    Assignment, GroupError, GroupKind, GroupSummary, MemberHeartbeat, MemberSummary, MemberUpdate, Request,
+    by_topic,
+};
+use crate::metadata::{FEATURES, MetadataImage};
+
+/// Kafka's code, and a sentence.
+pub(super) type Refusal = (i16, Option<String>);
+
+/// Of the names in a subscription: its record has to fit into a batch.
+const SUBSCRIPTION_BYTES_MAX: usize = 512 << 10;
+
+/// Check a heartbeat, and hand it to its coordinator.
+pub(super) async fn heartbeat<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    mut request: MemberHeartbeat,
+) -> Result<MemberUpdate, Refusal> {
+    check(&shard.image(), &request).map_err(|(code, why)| (code.code(), Some(why.to_owned())))?;
+    request.profile.client_id = context.client_id.as_deref().unwrap_or_default().to_owned();
+    request.profile.client_host = client_host(context.session.peer_addr.ip());
+    let (kind, id) = (request.kind, request.group_id.clone());
+    ask(shard, &id, Request::Member(Box::new(request)))
+        .await
+        .into_member()
+        .map_err(|error| refusal(error, kind, &id))
+}
+
+fn check(image: &MetadataImage, request: &MemberHeartbeat) -> Result<(), (ErrorCode, &'static str)> {
+    use ErrorCode::{InvalidRegularExpression, InvalidRequest, UnsupportedAssignor, UnsupportedVersion};
+    let (said, joins, is_consumer) =
+        (&request.profile, request.epoch == MemberHeartbeat::JOIN, request.kind == GroupKind::Consumer);
+    let feature = if is_consumer { "group.version" } else { "share.version" };
+    let is_off = FEATURES.iter().any(|it| it.name == feature && image.level_of(it) == 0);
+    let mut ids =
+        [&request.group_id, &request.member_id].into_iter().chain(&said.instance_id).chain(&said.rack_id);
+    let epoch_min =
+        if said.instance_id.is_some() { MemberHeartbeat::LEAVE_FOR_NOW } else { MemberHeartbeat::LEAVE };
+    let is_fresh =
+        said.rebalance_timeout_ms.is_some() && request.owned.as_ref().is_some_and(Assignment::is_empty);
+    let subscription_bytes: usize = said.topics.iter().flatten().map(String::len).sum();
+    let is_unknown = |name: &str| !["uniform", "range"].contains(&name);
+    let faults = [
+        (is_off, UnsupportedVersion, "Such groups are switched off: see kafka-features.sh."),
+        (
+            ids.any(|id| id.trim().is_empty()),
+            InvalidRequest,
+            "The ids of group, member, instance and rack cannot be empty.",
+        ),
+        (
+            request.epoch < epoch_min,
+            InvalidRequest,
+            "A member leaves with epoch -1, a static one also with -2.",
+        ),
+        (
+            joins && said.topics.is_none() && said.pattern.is_none(),
+            InvalidRequest,
+            "A member joins with a subscription.",
+        ),
+        (
+            joins && is_consumer && !is_fresh,
+            InvalidRequest,
+            "A member joins with a rebalance timeout and an empty list of partitions.",
+        ),
+        (subscription_bytes > SUBSCRIPTION_BYTES_MAX, InvalidRequest, "Subscribe to fewer topics."),
+        (
+            said.assignor.as_deref().is_some_and(is_unknown),
+            UnsupportedAssignor,
+            "group.remote.assignor is uniform or range.",
+        ),
+        (
+            said.pattern.as_ref().is_some_and(|it| whole_pattern(it).is_none()),
+            InvalidRegularExpression,
+            "The pattern is no regular expression, or too large.",
+        ),
+    ];
+    faults.into_iter().find(|(is_there, ..)| *is_there).map_or(Ok(()), |(_, code, why)| Err((code, why)))
+}
+
+pub(super) fn refusal(error: GroupError, kind: GroupKind, id: &str) -> Refusal {
+    let id = shortened(id);
+    let why = match error {
+        GroupError::GroupIdNotFound => format!(
+            "There is no {} group {id}; the id may be in use by a group of another protocol.",
+            kind.name()
+        ),
+        other => explain(other, id),
+    };
+    (group_error_code(error).code(), Some(why))
+}
+
+/// Describe a group if the answer has room for more.
+pub(super) async fn summary<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    room: &mut AnswerRoom,
+    kind: GroupKind,
+    id: &str,
+) -> Result<GroupSummary, Refusal> {
+    if !room.is_left() {
+        return Err((
+            ErrorCode::PolicyViolation.code(),
+            Some("Too many groups in one request: ask for fewer at a time.".to_owned()),
+        ));
+    }
+    let group = ask(shard, id, Request::Summary(kind, id.to_owned()))
+        .await
+        .into_summary()
+        .map_err(|error| (group_error_code(error).code(), Some(explain(error, id))))?;
+    let bytes = |it: &MemberSummary| {
+        2 * (it.id.len() + it.profile.bytes()) + 128 * (4 + it.assigned.len() + it.target.len())
+    };
+    room.take(group.members.iter().map(bytes).sum());
+    Ok(group)
+}
+
+/// The partitions of the topics that still exist, with their names.
+pub(super) fn named(
+    image: &MetadataImage,
+    keys: &Assignment,
+) -> impl Iterator<Item = (TopicId, String, Vec<i32>)> {
+    by_topic(keys)
+        .filter_map(|(id, partitions)| Some((id, image.topic_by_id(id)?.name.to_string(), partitions)))
+}
+
+pub(super) const fn operations(are_asked: bool) -> i32 {
+    if are_asked { GROUP_OPERATIONS } else { OPERATIONS_NOT_ASKED }
+}

@@ -1,0 +1,122 @@
+//! The settings of one group: its own, or else the broker's.
+
+use std::time::Duration;
+
+use super::definition::Scope;
+use super::{BrokerConfig, ConfigError, ConfigErrorKind, Definitions, Settings, read, value};
+
+/// What counts for one group.
+#[derive(Debug)]
+pub struct GroupSettings<'a> {
+    /// What it inherits.
+    pub broker: &'a BrokerConfig,
+    /// What was set for it.
+    pub own: Settings,
+}
+
+/// `share.auto.offset.reset`: where a share group begins in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OffsetReset {
+    /// At its start.
+    Earliest,
+    /// At its end.
+    Latest,
+    /// At the first record that is not older than this.
+    ByDuration(Duration),
+}
+
+impl GroupSettings<'_> {
+    /// The value of a setting that is a number.
+    ///
+    /// # Panics
+    /// If groups have no such number.
+    #[must_use]
+    pub fn number(&self, key: &str) -> u32 {
+        let definition = Definitions::find(Scope::Group, key).expect("a key of the table");
+        let number = match self.own.get(key).map(|text| value::parse(definition, text)) {
+            Some(Ok(value::Value::Integer(own))) => own,
+            _ => read::integer(&self.broker.layers.effective(definition).expect("numbers have defaults")),
+        };
+        u32::try_from(number).expect("the table declares it as INT of at least 0")
+    }
+
+    /// Whether the group has set a key to this word.
+    #[must_use]
+    pub fn is(&self, key: &str, word: &str) -> bool {
+        self.own.get(key).is_some_and(|own| own.trim().eq_ignore_ascii_case(word))
+    }
+
+    /// `share.auto.offset.reset`; `None` if it cannot be understood.
+    #[must_use]
+    pub fn offset_reset(&self) -> Option<OffsetReset> {
+        match self.own.get("share.auto.offset.reset").map_or("latest", |text| text.trim()) {
+            "earliest" => Some(OffsetReset::Earliest),
+            "latest" => Some(OffsetReset::Latest),
+            other => {
+                let iso_8601 = other.strip_prefix("by_duration:")?.to_lowercase();
+                let duration = iso_8601.strip_prefix('p')?;
+                let (days, time) = duration.split_once('t').unwrap_or((duration, ""));
+                // Months and years have no fixed length.
+                let parsed = humantime::parse_duration(&format!("{days}{time}"))
+                    .ok()
+                    .filter(|_| !days.contains(['m', 'y']));
+                parsed.map(OffsetReset::ByDuration)
+            }
+        }
+    }
+
+    /// Check the group's own settings against the broker's bounds, and against each other.
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let refuse = |message| Err(ConfigError::new(ConfigErrorKind::InvalidValue, message));
+        for key in self.own.keys() {
+            let bound = |which| {
+                let name = format!("group.{}", key.replacen('.', which, 1));
+                Some((
+                    read::integer(&self.broker.layers.effective(Definitions::find(Scope::Broker, &name)?)?),
+                    name,
+                ))
+            };
+            if let Some(((min, min_name), (max, max_name))) = bound(".min.").zip(bound(".max."))
+                && Definitions::find(Scope::Group, key).is_some()
+                && !(min..=max).contains(&self.number(key).into())
+            {
+                return refuse(format!("{key} must be from {min} ({min_name}) to {max} ({max_name})"));
+            }
+        }
+        for kind in ["consumer", "share"] {
+            let (session, heartbeat) =
+                (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
+            if self.number(&session) <= self.number(&heartbeat) {
+                return refuse(format!("{session} must be greater than {heartbeat}"));
+            }
+        }
+        match self.offset_reset() {
+            Some(_) => Ok(()),
+            None => refuse(
+                "share.auto.offset.reset must be earliest, latest or by_duration:PnDTnHnMn.nS".to_owned(),
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_settings_count_within_the_bounds_of_the_broker() {
+        let broker = &BrokerConfig::default();
+        let with =
+            |key: &str, value: &str| GroupSettings { broker, own: [(key.into(), value.into())].into() };
+        let (limit, reset) = ("share.delivery.count.limit", "share.auto.offset.reset");
+        assert_eq!([with(limit, "7").number(limit), with(reset, "latest").number(limit)], [7, 5]);
+        assert_eq!([with(limit, "10").check().is_ok(), with(limit, "11").check().is_ok()], [true, false]);
+        assert_eq!(
+            with(reset, "by_duration:P1DT2M").offset_reset(),
+            Some(OffsetReset::ByDuration(Duration::from_secs(86_520)))
+        );
+        for refused in ["none", "by_duration:P1M", "by_duration:1h", "by_duration:P"] {
+            assert!(with(reset, refused).check().is_err(), "{refused}");
+        }
+    }
+}

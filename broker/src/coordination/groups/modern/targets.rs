@@ -1,0 +1,147 @@
+//! From subscriptions to targets, and from a target to what its member has (Kafka's `TargetAssignmentBuilder`, `CurrentAssignmentBuilder`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::TopicId;
+use replication::lane::PartitionKey;
+
+use super::assignors::Wanted;
+use super::group::{Current, Entry, Member, ModernGroup, PARTITION_BYTES};
+use super::patterns::STEP_BYTES_MAX;
+use crate::coordination::groups::api::{Assignment, GroupKind};
+use crate::coordination::groups::offset_cursor::PASS_PAUSE_MS;
+use crate::coordination::groups::step_context::StepContext;
+use crate::coordination::groups::timers::TimerKey;
+use crate::metadata::MetadataImage;
+use crate::mutant::{Mutant, planted};
+
+impl ModernGroup {
+    /// Begin a new epoch if members `have_changed` what they want, or those topics have changed.
+    pub(super) fn refresh(&mut self, have_changed: bool, context: &mut StepContext) {
+        if have_changed || self.topics_version.is_none() {
+            self.gather_patterns();
+        }
+        let is_other = self.match_patterns(context) || have_changed;
+        if self.topics_version.replace(context.topics_version) == Some(context.topics_version) && !is_other {
+            return;
+        }
+        let names: BTreeSet<&String> =
+            self.members.values().flat_map(|member| self.subscriptions(member)).flatten().collect();
+        let topics = names.into_iter().filter_map(|name| context.config.image.topic(name));
+        let hash = topics.fold(0, |hash, it| {
+            crc32c::crc32c_append(hash, format!("{}{}", it.id, it.partitions.len()).as_bytes())
+        });
+        if is_other || self.topics_hash != i64::from(hash) {
+            (self.epoch, self.topics_hash) = (self.epoch.saturating_add(1), hash.into());
+            self.unwritten.insert(Entry::Epoch);
+        }
+    }
+
+    /// Keep the patterns that members have, and no others.
+    pub(super) fn gather_patterns(&mut self) {
+        let used: BTreeSet<&str> = self.members.values().filter_map(Member::pattern).collect();
+        let mut unused = std::mem::take(&mut self.patterns);
+        self.patterns =
+            used.into_iter().map(|text| (text.to_owned(), unused.remove(text).unwrap_or_default())).collect();
+        self.unwritten.extend(unused.into_keys().map(Entry::Pattern));
+    }
+
+    /// Take one step with a pattern that is due; say whether it matches other topics now.
+    fn match_patterns(&mut self, context: &mut StepContext) -> bool {
+        let due = self.patterns.iter_mut().filter(|(_, it)| it.is_due(context.topics_version));
+        let next =
+            due.min_by_key(|(_, it)| it.turn()).filter(|_| context.config.memory.has_room(0, STEP_BYTES_MAX));
+        let Some((text, pattern)) = next else { return false };
+        let others_bytes = self.memory.bytes().saturating_sub(pattern.bytes());
+        context.schedule(TimerKey::Patterns(self.id.clone()), PASS_PAUSE_MS);
+        let has_changed = pattern.step(text, &context.config.image, context.topics_version);
+        self.memory.set(others_bytes + pattern.bytes());
+        self.unwritten.extend(has_changed.then(|| Entry::Pattern(text.clone())));
+        has_changed
+    }
+
+    /// Compute the targets of the present epoch, unless the last ones are too recent or there is no memory for them.
+    pub(super) fn assign(&mut self, StepContext { config, now, .. }: &StepContext) {
+        if self.assignment_epoch == self.epoch
+            || now.wall_ms.abs_diff(self.assigned_ms) < self.setting("assignment.interval.ms", config).into()
+        {
+            return;
+        }
+        self.assigned_ms = now.wall_ms;
+        let mut members: Vec<(&String, &Member)> = self.members.iter().collect();
+        // A static member keeps its place under a new id.
+        members.sort_by_key(|(_, member)| &member.profile.instance_id);
+        let wanted = self.wanted(members.iter().map(|(_, member)| *member), &config.image);
+        let (ids, before): (Vec<String>, Vec<&Assignment>) =
+            members.into_iter().map(|(id, member)| (id.clone(), &member.target)).unzip();
+        let targets = self.assignor().assign(&wanted, &before);
+        let bytes = |target: &Assignment| target.len() * PARTITION_BYTES;
+        if !config.memory.has_room(before.into_iter().map(bytes).sum(), targets.iter().map(bytes).sum()) {
+            return;
+        }
+        for (id, target) in ids.into_iter().zip(targets) {
+            if let Some(member) = self.members.get_mut(&id).filter(|member| member.target != target) {
+                member.target = target;
+                self.unwritten.insert(Entry::Target(id));
+            }
+        }
+        self.assignment_epoch = self.epoch;
+        self.unwritten.insert(Entry::AssignmentEpoch);
+    }
+
+    /// The topics of these members; first those that fewest want.
+    fn wanted<'a>(&'a self, members: impl Iterator<Item = &'a Member>, image: &MetadataImage) -> Vec<Wanted> {
+        let mut wanted: BTreeMap<TopicId, Wanted> = BTreeMap::new();
+        for (place, member) in members.enumerate() {
+            for topic in self.subscriptions(member).flatten().filter_map(|name| image.topic(name)) {
+                let keys = topic.partition_ids().map(|partition| PartitionKey { topic: topic.id, partition });
+                let wanted = wanted
+                    .entry(topic.id)
+                    .or_insert_with(|| Wanted { partitions: keys.collect(), members: Vec::new() });
+                if wanted.members.last() != Some(&place) {
+                    wanted.members.push(place);
+                }
+            }
+        }
+        let mut wanted: Vec<Wanted> = wanted.into_values().collect();
+        wanted.sort_by_key(|topic| topic.members.len());
+        wanted
+    }
+
+    /// The next step of a member that knows of `previous_epoch` and has `owned`, if it can take one. It gives up partitions in its old epoch, and gets those of
+    /// the new one as others have given them up.
+    pub(super) fn next_of(
+        &self,
+        id: &str,
+        previous_epoch: i32,
+        owned: Option<&Assignment>,
+    ) -> Option<Current> {
+        let member @ Member { current, target, .. } = self.members.get(id)?;
+        let is_exclusive = self.kind == GroupKind::Consumer;
+        let may_have = |keys: &BTreeMap<PartitionKey, i32>| {
+            is_exclusive
+                && keys.keys().any(|key| owned.is_none_or(|owned| owned.contains(key)))
+                && !planted(Mutant::RevokesUnasked)
+        };
+        if self.is_reconciled(member) || may_have(&current.revoking) {
+            return None;
+        }
+        let (mut assigned, revoking): (BTreeMap<_, _>, _) =
+            current.assigned.clone().into_iter().partition(|(key, _)| target.contains(key));
+        if may_have(&revoking) {
+            return Some(Current { epoch: current.epoch, previous_epoch, assigned, revoking });
+        }
+        let mut free: Assignment = target.iter().filter(|key| !assigned.contains_key(key)).copied().collect();
+        if is_exclusive && !free.is_empty() && !planted(Mutant::AssignsUnreleased) {
+            let others =
+                self.members.iter().filter(|(other, _)| *other != id).map(|(_, other)| &other.current);
+            for key in others.flat_map(|other| other.assigned.keys().chain(other.revoking.keys())) {
+                free.remove(key);
+            }
+        }
+        assigned.extend(free.into_iter().map(|key| (key, self.assignment_epoch)));
+        let next =
+            Current { epoch: self.assignment_epoch, previous_epoch, assigned, revoking: BTreeMap::new() };
+        (next != *current).then_some(next)
+    }
+}
