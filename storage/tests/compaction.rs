@@ -458,3 +458,22 @@ fn a_tombstone_outlasts_its_time_while_a_copy_is_behind() {
         }
     });
 }
+
+#[test]
+fn segments_that_a_start_scans_again_do_not_set_back_where_the_log_was_closed() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        for life in 0..3 {
+            let node = world.node("broker");
+            let broker = start(node.clone(), options()).await.unwrap();
+            let log = broker.log(0, &config()).await;
+            if life == 0 {
+                (0..20).for_each(|number| drop(append(&log, &keyed(number).build())));
+            }
+            assert_eq!((log.offline().is_none(), log.log_end_offset()), (true, Offset(20)));
+            broker.stop().await;
+            let dir = log.log_dir().path().join(log.topic_partition().to_string());
+            node.disk().remove_file(&dir.join("00000000000000000000.index")).await.unwrap();
+        }
+    });
+}

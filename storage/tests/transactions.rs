@@ -282,3 +282,19 @@ fn an_abort_that_is_cut_off_does_not_count() {
         });
     }
 }
+
+#[test]
+fn a_copy_knows_the_batches_that_only_its_original_has_had() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let (_, broker, copy) = opened(&world).await;
+        let (original, batch) = (broker.log(1, &LogConfig::default()).await, support::idempotent(7, 0, 5));
+        support::append_durably(&original, &batch).await;
+        copy.reset_to(Offset(5), CutCommitted::Allow).await.unwrap();
+        copy.adopt_producers(&original).await.unwrap();
+        broker.stop().await;
+        let (_, _broker, copy) = opened(&world).await;
+        support::append(&copy, &batch).unwrap();
+        assert_eq!(copy.log_end_offset(), Offset(5), "it is there twice");
+    });
+}

@@ -227,6 +227,7 @@ impl<E: Effects> ReplicaManager<E> {
         );
         copy.update_high_watermark(source.high_watermark());
         copy.flush().await?;
+        copy.adopt_producers(source).await?;
         copy.advance_log_start(source.log_start_offset()).await?;
         Ok(manager.write_views([(&**copy, source.view())]).await?)
     }

@@ -73,6 +73,12 @@ impl ChargedProducers {
         );
     }
 
+    /// Know what those of another copy of the log know.
+    pub(crate) fn adopt(&mut self, other: &Self) {
+        (self.state, self.transactions) = (other.freeze(), other.transactions.clone());
+        self.charge();
+    }
+
     /// See [`ProducerState::check`].
     pub(crate) fn check(
         &self,

@@ -24,7 +24,7 @@ pub(crate) enum TransactionChange {
 }
 
 /// The transactions of a log that are not stable.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Transactions {
     /// First offsets of those that are open.
     open: BTreeSet<Offset>,

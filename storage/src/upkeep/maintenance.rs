@@ -153,9 +153,27 @@ impl<E: Effects> Log<E> {
             self.write_aborted(&segment).await?;
             self.seal(&segment, &producers).await?;
             self.state.borrow_mut().to_seal.pop_front();
-            self.move_recovery_point(end, end);
+            self.move_recovery_point(end);
         }
         self.take_checkpoint().await
+    }
+
+    /// Take over the producers of `original`, which ends where this copy of it does and also knows of batches that are deleted; durable when
+    /// this returns. Nothing may be appended to either meanwhile.
+    ///
+    /// # Errors
+    /// [`StorageError`] if the snapshot cannot be written.
+    pub async fn adopt_producers(self: &Rc<Self>, original: &Self) -> Result<(), StorageError> {
+        let _permit = self.maintenance.acquire(1).await;
+        if let Some(error) = self.offline() {
+            return Err(error);
+        }
+        self.seal_and_checkpoint().await?;
+        self.state.borrow_mut().producers.adopt(&original.state.borrow().producers);
+        let producers = self.state.borrow().producers.freeze();
+        self.write_snapshot(self.log_end_offset(), &producers).await?;
+        self.move_recovery_point(self.log_end_offset());
+        self.shard.dir.write_checkpoints(&self.shard.effects).await
     }
 
     /// Have what was only handed to the kernel on stable storage. Sealed segments have been through it.
@@ -224,7 +242,7 @@ impl<E: Effects> Log<E> {
         self.write_aborted(&active).await?;
         // Last of the files: it makes the names of all of them durable.
         self.write_snapshot(target, &producers).await?;
-        self.move_recovery_point(target, target);
+        self.move_recovery_point(target);
         self.shard.stats.borrow_mut().checkpoints += 1;
         self.unmark_synced().await
     }
@@ -240,10 +258,11 @@ impl<E: Effects> Log<E> {
         written.inspect_err(|_| self.state.borrow_mut().epochs_dirty = true)
     }
 
-    fn move_recovery_point(&self, to: Offset, snapshot: Offset) {
-        let change = self.shard.dir.set_checkpoint(Checkpoint::RecoveryPoint, &self.tp, to);
+    /// Note a snapshot. One below the recovery point, of a segment that a recovery had to scan again, does not lower that.
+    fn move_recovery_point(&self, snapshot: Offset) {
         let mut state = self.state.borrow_mut();
-        state.recovery_point = state.recovery_point.max(to);
+        state.recovery_point = state.recovery_point.max(snapshot);
+        let change = self.shard.dir.set_checkpoint(Checkpoint::RecoveryPoint, &self.tp, state.recovery_point);
         if state.snapshots.last().is_none_or(|&(last, _)| last < snapshot) {
             state.snapshots.push((snapshot, change));
         }
