@@ -89,7 +89,7 @@ impl LeaderEpochCache {
     /// Forget epochs that begin at or behind the new log end. Return whether anything changed.
     pub(crate) fn truncate_from_end(&mut self, log_end: Offset) -> bool {
         let before = self.epochs.len();
-        self.epochs.retain(|&(_, start)| start < log_end);
+        self.epochs.truncate(self.epochs.partition_point(|&(_, start)| start < log_end));
         self.epochs.len() < before
     }
 }

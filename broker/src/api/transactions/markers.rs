@@ -34,28 +34,28 @@ pub(crate) async fn send_all<E: Effects>(shard: Rc<ShardServices<E>>, log: Rc<Pa
             .ask((log.topic_id, log.name.partition), Request::NextMarkers)
             .await
         {
-            Ok(Response::Markers(endings)) => endings
-                .into_iter()
-                .for_each(|ending| shard.effects.spawn(send(Rc::clone(&shard), Rc::clone(&log), ending))),
+            Ok(Response::Markers(endings)) => endings.into_iter().for_each(|ending| {
+                shard.effects.spawn(send(Rc::clone(&shard), (log.topic_id, log.name.partition), ending))
+            }),
             Err(TransactionError::Loading) => {}
             _ => return,
         }
     }
 }
 
-async fn send<E: Effects>(shard: Rc<ShardServices<E>>, log: Rc<Partition<E>>, ending: Ending) {
+/// The ticket says for how long: who has waited for a coordinator to load may have got the endings of a later one, on another copy of the log.
+async fn send<E: Effects>(shard: Rc<ShardServices<E>>, coordinator: (TopicId, PartitionId), ending: Ending) {
     let (Ending { id, marker, ticket, partitions: mut left }, mut pause) = (ending, PAUSES[0]);
     if planted(Mutant::SkipsLastMarker) {
         left.pop();
     }
-    while log.check_leads(LeaderEpoch(ticket.coordinator_epoch)).is_ok() && !shard.stopping() {
+    while shard.replicas.led(coordinator.0, coordinator.1, LeaderEpoch(ticket.coordinator_epoch)).is_ok()
+        && !shard.stopping()
+    {
         left = send_once(&shard, marker, ticket, left).await;
         if left.is_empty() || planted(Mutant::MarksOnce) {
-            let _resigned = shard
-                .coordinators
-                .transactions
-                .ask((log.topic_id, log.name.partition), Request::Marked(id, ticket))
-                .await;
+            let _resigned =
+                shard.coordinators.transactions.ask(coordinator, Request::Marked(id, ticket)).await;
             return;
         }
         shard.effects.clock().sleep(pause).await;

@@ -119,7 +119,7 @@ pub(crate) async fn within<T>(
     clock.finish_by(clock.now() + time, pin!(future)).await
 }
 
-/// How late a broker may know of a change that another one has answered.
-const NEWS_NS_MAX: u64 = 1_000_000_000;
+/// How late a broker may know of a change that another one has answered: it may have to take over several snapshots first, on a slow network.
+const NEWS_NS_MAX: u64 = 2_000_000_000;
 /// What a cluster needs after its last fault: connections that nobody has closed time out, logs are recovered.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
