@@ -82,3 +82,31 @@ fn files_that_nobody_needs_are_closed() {
         world.end();
     }
 }
+
+#[test]
+fn more_logs_than_there_are_descriptors_are_written_at_once() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.block_on(async {
+        let broker = start(node.clone(), LogManagerOptions { active_open_max: 20, ..Default::default() })
+            .await
+            .unwrap();
+        let mut logs = Vec::new();
+        for index in 0..LOGS {
+            logs.push(broker.log(index, &LogConfig::default()).await);
+        }
+        world.disk("a").set_descriptors(Some(DESCRIPTORS));
+        for round in 1..4 {
+            for log in &logs {
+                support::append(log, &batch(0, 1, 100, 1_000)).unwrap();
+            }
+            pause(&node, 5_000).await;
+            assert_eq!(
+                logs.iter().filter(|log| log.durable_end() < Offset(round)).count(),
+                0,
+                "round {round}"
+            );
+        }
+    });
+    world.end();
+}

@@ -124,6 +124,8 @@ fn stall_or_fail<E: Effects>(log: &Rc<Log<E>>, error: &StorageError) {
         log.shard.note_disk_full();
     } else {
         tracing::warn!(partition = %log.tp, %error, "could not be written now, is tried again");
+        // Else only who has opened a file does that, and none can be opened.
+        log.shard.close_surplus_files();
     }
     log.commit.stall();
     log.shard.stalled.borrow_mut().push(Rc::clone(log));
@@ -289,6 +291,10 @@ fn note_written<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegment<E>>, end: 
 /// Prewrite ahead of the writer, in the background, where that pays.
 pub(crate) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegment<E>>) {
     if !log.shard.options().prewrite || log.shard.disk_full.get().is_some() || log.shard.closing.get() {
+        return;
+    }
+    // Each that waits for its turn keeps a file open.
+    if log.shard.has_surplus_files() {
         return;
     }
     let is_active = Rc::ptr_eq(segment, &log.active());

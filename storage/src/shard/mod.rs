@@ -229,9 +229,20 @@ impl<E: Effects> StorageShard<E> {
     /// Remember that a log has opened a file of a segment that is not sealed. Of too many, those that are at rest close
     /// theirs.
     pub(crate) fn note_unsealed_opened(&self, log: &Log<E>) {
-        if log.files_noted.replace(true) {
-            return;
+        if !log.files_noted.replace(true) {
+            self.close_surplus_files();
+            self.unsealed_opened.borrow_mut().push_back(log.this.clone());
         }
+    }
+
+    /// Whether clearly more logs have such files than should: they are too busy to close them.
+    pub(crate) fn has_surplus_files(&self) -> bool {
+        let most = self.options().active_open_max;
+        self.unsealed_opened.borrow().len() > most.saturating_add(most / 4)
+    }
+
+    /// Have some of the logs close their files that are too many.
+    pub(crate) fn close_surplus_files(&self) {
         let mut logs = self.unsealed_opened.borrow_mut();
         for _ in 0..CLOSE_TRIES {
             if logs.len() < self.options().active_open_max {
@@ -245,7 +256,6 @@ impl<E: Effects> StorageShard<E> {
                 logs.push_back(oldest);
             }
         }
-        logs.push_back(log.this.clone());
     }
 
     /// Why nothing in the directory is written any more, if so.
@@ -271,6 +281,7 @@ impl<E: Effects> StorageShard<E> {
         if error.is_disk_full() {
             self.note_disk_full();
         } else if error.is_passing() {
+            self.close_surplus_files();
             tracing::warn!(%error, "work in the background is tried again later");
         } else {
             self.fail(error);

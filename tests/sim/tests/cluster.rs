@@ -6,7 +6,8 @@ use sim_tests::cluster::{Mutant, Plan, run, tell_log_lines};
 
 #[test]
 fn everything_holds_under_a_few_seeds() {
-    for (seed, brokers) in [(0, 1), (1, 1), (0, 3), (1, 3), (0, 5)] {
+    // With the last one a transaction has hung behind a move of its coordinator's log.
+    for (seed, brokers) in [(0, 1), (1, 1), (0, 3), (1, 3), (0, 5), (10_000, 3)] {
         let outcome = run(&Plan::of_seed(seed, brokers), false);
         assert_eq!(outcome.broken, None, "seed {seed} with {brokers} broker(s)");
         assert!(outcome.batches > 0, "seed {seed} with {brokers} broker(s) writes nothing");
