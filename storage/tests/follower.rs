@@ -506,10 +506,8 @@ fn an_epoch_without_records_gives_way_to_a_batch_of_an_earlier_one() {
         let log = broker.log(0, &LogConfig::default()).await;
         for base in [0, 1].map(Offset) {
             log.assign_epoch(LeaderEpoch(1));
-            let batch = model::RecordBatchBuilder::new(base)
-                .leader_epoch(LeaderEpoch(0))
-                .record(1, None, None)
-                .build();
+            let batch =
+                RecordBatchBuilder::new(base).leader_epoch(LeaderEpoch(0)).record(1, None, None).build();
             log.append_as_follower(&batch, LeaderEpoch(2), 0).unwrap();
             assert_eq!(log.epochs(), [(LeaderEpoch(0), Offset(0))]);
         }
