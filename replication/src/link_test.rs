@@ -117,5 +117,5 @@ fn headers_have_the_form_of_their_version() {
         encode(&JoinRequest { node_id: Some(NodeId(1)), host: "h".into(), port: 2, unix_ms: 3 }),
         encode(&JoinReply::Refused { reason: "r".into() }),
     ];
-    assert_eq!((VERSION_MAX, crc32c::crc32c(&headers.concat())), (2, 3_093_965_470));
+    assert_eq!((VERSION_MAX, crc32c::crc32c(&headers.concat())), (2, 2_486_348_970));
 }

@@ -288,8 +288,10 @@ fn a_copy_knows_the_batches_that_only_its_original_has_had() {
     let world = SimWorld::new(1);
     world.block_on(async {
         let (_, broker, copy) = opened(&world).await;
-        let (original, batch) = (broker.log(1, &LogConfig::default()).await, support::idempotent(7, 0, 5));
-        support::append_durably(&original, &batch).await;
+        let (original, now_ms) = (broker.log(1, &LogConfig::default()).await, world.clock().unix_ms());
+        let batch =
+            support::builder(7, 5, 20, now_ms).producer(ProducerId(7), ProducerEpoch(0), Sequence(0)).build();
+        original.append(&batch, AppendOrigin::Client, LeaderEpoch(0), now_ms).unwrap();
         copy.reset_to(Offset(5), CutCommitted::Allow).await.unwrap();
         copy.adopt_producers(&original).await.unwrap();
         broker.stop().await;

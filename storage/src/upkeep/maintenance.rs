@@ -494,6 +494,8 @@ impl<E: Effects> Log<E> {
         active.state.borrow_mut().finish_time_index();
         self.seal_and_checkpoint().await?;
         self.cut(&active).await?;
+        // What a scan has found again below the recovery point: once there is an offset index, no start looks for it.
+        self.write_aborted(&active).await?;
         self.write_indexes(&active).await
     }
 }

@@ -308,6 +308,9 @@ impl GroupCoordinator {
     }
 
     fn replayed(&mut self, kind: GroupKind, id: String) -> &mut ModernGroup {
+        if !self.groups.contains_key(&id) {
+            self.insert_simple_group(&id);
+        }
         self.modern.entry(id).or_insert_with_key(|id| ModernGroup::new(kind, id, &self.context.config))
     }
 
