@@ -287,8 +287,8 @@ fn an_abort_that_is_cut_off_does_not_count() {
 fn a_copy_knows_the_batches_that_only_its_original_has_had() {
     let world = SimWorld::new(1);
     world.block_on(async {
-        let (_, broker, copy) = opened(&world).await;
-        let (original, now_ms) = (broker.log(1, &LogConfig::default()).await, world.clock().unix_ms());
+        let (node, broker, copy) = opened(&world).await;
+        let (original, now_ms) = (broker.log(1, &LogConfig::default()).await, node.clock().unix_ms());
         let batch =
             support::builder(7, 5, 20, now_ms).producer(ProducerId(7), ProducerEpoch(0), Sequence(0)).build();
         original.append(&batch, AppendOrigin::Client, LeaderEpoch(0), now_ms).unwrap();
