@@ -296,7 +296,7 @@ fn a_copy_knows_the_batches_that_only_its_original_has_had() {
         copy.adopt_producers(&original).await.unwrap();
         broker.stop().await;
         let (_, _broker, copy) = opened(&world).await;
-        support::append(&copy, &batch).unwrap();
+        copy.append(&batch, AppendOrigin::Client, LeaderEpoch(0), now_ms).unwrap();
         assert_eq!(copy.log_end_offset(), Offset(5), "it is there twice");
     });
 }
