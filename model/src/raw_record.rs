@@ -22,13 +22,14 @@ pub struct RawRecord<'a> {
 }
 
 impl RawRecord<'_> {
-    /// Append the record with another distance from the base timestamp.
-    pub fn write_with_timestamp_delta(&self, out: &mut Vec<u8>, timestamp_delta: i64) {
-        let mut head = vec![self.attributes];
-        put_varlong(&mut head, timestamp_delta);
-        put_varlong(out, i64::try_from(head.len() + self.rest.len()).unwrap_or(i64::MAX));
-        out.extend_from_slice(&head);
-        out.extend_from_slice(self.rest);
+    /// The record with another distance from the base timestamp: its first bytes, and the rest, which stays as it is.
+    #[must_use]
+    pub fn with_timestamp_delta(&self, timestamp_delta: i64) -> (Vec<u8>, &[u8]) {
+        let (mut head, mut fields) = (Vec::new(), vec![self.attributes]);
+        put_varlong(&mut fields, timestamp_delta);
+        put_varlong(&mut head, i64::try_from(fields.len() + self.rest.len()).unwrap_or(i64::MAX));
+        head.append(&mut fields);
+        (head, self.rest)
     }
 }
 
@@ -78,7 +79,8 @@ mod tests {
         assert_eq!(told, [(0, 0, Some(&b"k"[..]), true), (1, 300, Some(b"gone"), false)]);
         let mut moved = Vec::new();
         found.iter().for_each(|record| {
-            record.write_with_timestamp_delta(&mut moved, record.timestamp_delta - 9_000_000);
+            let (head, rest) = record.with_timestamp_delta(record.timestamp_delta - 9_000_000);
+            moved.extend(head.iter().chain(rest));
         });
         let read = crate::RecordIter::new(&moved, 2, Offset(5), 9_001_000);
         let plain: Vec<_> = batch.iter().map(Result::unwrap).collect();

@@ -11,6 +11,8 @@
 //! | 21-22 | attributes | | 57-60 | record count |
 //! | 23-26 | lastOffsetDelta | | 61- | records |
 
+use std::ops::ControlFlow;
+
 use crate::{Compression, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RecordIter, Sequence};
 
 /// Where the timestamps of a batch come from (`message.timestamp.type`).
@@ -303,10 +305,17 @@ fn array<const N: usize>(slice: &[u8]) -> [u8; N] {
     slice.try_into().expect("the caller cut the slice to N bytes")
 }
 
-/// The newest time in the first of these batches that has anything for a consumer, in milliseconds since 1970.
-#[must_use]
-pub fn first_timestamp(bytes: &[u8]) -> Option<i64> {
-    let first =
-        batches(bytes).map_while(Result::ok).find(|batch| !batch.is_control() && batch.record_count() > 0)?;
-    Some(first.max_timestamp()).filter(|time| *time >= 0)
+/// Look for the first of these batches that has anything for a consumer. Break with its newest time in milliseconds since 1970, if it has
+/// one, and also if there are no batches; go on at the offset behind them if they are all markers or empty.
+pub fn first_timestamp<'a>(
+    batches: impl Iterator<Item = RecordBatch<'a>>,
+) -> ControlFlow<Option<i64>, Offset> {
+    let mut found = ControlFlow::Break(None);
+    for batch in batches {
+        if !batch.is_control() && batch.record_count() > 0 {
+            return ControlFlow::Break(Some(batch.max_timestamp()).filter(|time| *time >= 0));
+        }
+        found = ControlFlow::Continue(batch.next_offset());
+    }
+    found
 }

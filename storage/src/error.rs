@@ -308,4 +308,12 @@ impl ReadError {
             Self::OffsetOutOfRange { .. } | Self::Corrupt(_) => false,
         }
     }
+
+    /// The same for who has asked for offsets that the log had: if they are gone, it has changed meanwhile.
+    pub(crate) fn into_storage(self) -> StorageError {
+        match self {
+            Self::Storage(error) | Self::Corrupt(error) => error,
+            Self::OffsetOutOfRange { .. } => StorageError::Replaced,
+        }
+    }
 }

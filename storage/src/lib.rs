@@ -24,6 +24,7 @@ mod shard;
 mod stats;
 mod upkeep;
 
+pub use compaction::filter::fill_gaps;
 pub use config::{
     CleanerOptions, CommitMode, CompactionConfig, LOCK_PATIENCE, LogConfig, LogDirOptions, LogManagerOptions,
     RecordRules, SealedRead,

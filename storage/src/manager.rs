@@ -131,6 +131,7 @@ impl<E: Effects> LogManager<E> {
         let Some(log) = self.shard.logs.borrow_mut().remove(tp) else { return Ok(()) };
         log.state.borrow_mut().offline = Some(StorageError::Closed);
         log.progress.notify_all();
+        self.shard.stats.borrow_mut().logs_uncleanable -= u64::from(log.compacted.is_uncleanable());
         let _permit = log.maintenance.acquire(1).await;
         if self.shard.stalled.borrow_mut().extract_if(.., |stalled| Rc::ptr_eq(stalled, &log)).count() > 0 {
             log.commit.resume();

@@ -55,6 +55,34 @@ model::mutants! {
     ReplaysDeleted,
     /// Have compaction remove the newest record of a key, too.
     RemovesNewest,
+    /// Let a tombstone go with the next cleaning.
+    ExpiresTombstonesAtOnce,
+    /// Give tombstones and markers no time at which they go.
+    NeverExpires,
+    /// Begin the time of a tombstone whose key there was no room for.
+    DatesUnindexedTombstone,
+    /// Let what was aborted outdate other records.
+    CountsAbortedKeys,
+    /// Keep what was aborted in what is clean.
+    KeepsAbortedRecords,
+    /// Let a marker expire whose records stay.
+    DropsLiveMarker,
+    /// Leave nothing of the last batch of a producer.
+    DropsLastBatch,
+    /// Clean records of a transaction without looking for its end.
+    SeeksNoMarkers,
+    /// Put one batch in the place of those of several leader epochs.
+    JoinsEpochs,
+    /// Clean what may still be cut off.
+    CleansUnstable,
+    /// Clean what is younger than `min.compaction.lag.ms`.
+    CleansYoung,
+    /// Call the rest of a segment clean for whose keys there was no room.
+    SkipsUnindexed,
+    /// Give a cleaned segment no aborted transactions.
+    CarriesNoAborts,
+    /// Give it also those whose markers are gone.
+    CarriesAllAborts,
     /// Answer a deletion of records that is not on disk.
     ForgetsLogStart,
     /// Write a recovery point before what lies below it.

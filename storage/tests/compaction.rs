@@ -477,3 +477,66 @@ fn segments_that_a_start_scans_again_do_not_set_back_where_the_log_was_closed() 
         }
     });
 }
+
+/// Segments of 100 KB with three keys, behind three records that stay.
+async fn bulky(node: &SimEffects, options: LogManagerOptions, config: LogConfig) -> (Broker, SimLog) {
+    let broker = start(node.clone(), options).await.unwrap();
+    let log = broker.log(0, &LogConfig { segment_bytes: 100_000, ..config }).await;
+    for number in 0..100 {
+        append_bulky(&log, number).await;
+    }
+    pause(node, SEALED_MS).await;
+    (broker, log)
+}
+
+async fn append_bulky(log: &SimLog, number: u8) {
+    let batch = RecordBatchBuilder::new(Offset(0)).record(
+        TIME,
+        Some(&[if number < 3 { 100 + number } else { number % 3 }]),
+        Some(&[number; 9_000]),
+    );
+    append_durably(log, &batch.build()).await;
+}
+
+#[test]
+fn a_cleaning_needs_room_for_what_stays_and_is_not_tried_again_and_again_without_it() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.block_on(async {
+        let reserve = 1 << 30;
+        let (broker, log) =
+            bulky(&node, LogManagerOptions { disk_reserve_bytes: reserve, ..options() }, config()).await;
+        let leave = async |room: u64| {
+            let space = node.disk().space(Path::new("/data")).await.unwrap();
+            world.disk("a").set_capacity(Some(space.total - space.available + reserve + room));
+            pause(&node, 60_000).await;
+            broker.manager.stats()
+        };
+        let short = leave(10_000).await;
+        assert_eq!(short.cleanings, 0);
+        assert!(
+            (log.size_bytes() / 2..2 * log.size_bytes()).contains(&short.cleaner_read_bytes),
+            "{short:?}"
+        );
+        assert_eq!(leave(50_000).await.cleanings, 1, "with less room than a segment has");
+    });
+    world.end();
+}
+
+#[test]
+fn retention_starves_no_cleaning_that_takes_longer_than_a_segment_lives() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.block_on(async {
+        let mut options = LogManagerOptions { retention_check_ms: 100, ..options() };
+        (options.cleaner.io_bytes_per_s, options.cleaner.check_ms) = (100_000, 100);
+        let config = LogConfig { delete_retention: true, retention_bytes: Some(500_000), ..config() };
+        let (broker, log) = bulky(&node, options, config).await;
+        for number in 0..=u8::MAX {
+            append_bulky(&log, number).await;
+            pause(&node, 200).await;
+        }
+        assert!(broker.manager.stats().cleanings > 0);
+    });
+    world.end();
+}

@@ -249,9 +249,9 @@ fn a_gap_that_apache_kafka_left_costs_nothing_when_the_recovery_point_is_lost() 
     world.end();
 }
 
-/// Else it would write the clean part again and again for as long as the transaction's end is not in a sealed segment.
+/// Under transactions most segments end within one.
 #[test]
-fn nothing_is_cleaned_while_all_that_is_dirty_waits_for_the_end_of_a_transaction() {
+fn a_transaction_whose_end_is_in_the_active_segment_holds_up_no_cleaning() {
     with_log(async |node, _broker, log| {
         let in_transaction = |builder: RecordBatchBuilder, attributes: i16| {
             builder.producer(ProducerId(4), ProducerEpoch(0), Sequence(0)).attributes(attributes)
@@ -265,11 +265,9 @@ fn nothing_is_cleaned_while_all_that_is_dirty_waits_for_the_end_of_a_transaction
         assert_eq!(log.last_stable_offset(), Offset(76));
         pause(&node, SEALED_MS).await;
         assert!(log.segment_count() > sealed);
-        // What was dirty before it may be cleaned, once.
-        log.compact().await.unwrap();
-        for _ in 0..3 {
-            assert!(!log.compact().await.unwrap(), "nothing can be cleaned");
-        }
+        assert!(log.compact().await.unwrap());
+        assert!(log.first_dirty_offset() > Offset(61));
+        assert!(!log.compact().await.unwrap(), "nothing is dirty");
         write(&log, 76..90).await;
         pause(&node, SEALED_MS).await;
         assert!(log.compact().await.unwrap());

@@ -300,3 +300,26 @@ fn a_copy_knows_the_batches_that_only_its_original_has_had() {
         assert_eq!(copy.log_end_offset(), Offset(5), "it is there twice");
     });
 }
+
+#[test]
+fn few_aborts_are_told_at_a_time_also_behind_a_long_transaction() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let (_node, _broker, log) = opened(&world).await;
+        log.set_config(LogConfig::default());
+        follow(&log, &data(1, 0, 0, 1), 0);
+        for (sequence, base) in (0..1_500).zip((1..).step_by(2)) {
+            follow(&log, &[data(2, sequence, base, 1), marker_of(2, false, 0, base + 1)].concat(), 0);
+        }
+        follow(&log, &marker_of(1, false, 0, 3_001), 0);
+        let (mut from, mut told, end) = (Offset(0), 0, log.log_end_offset());
+        while from < end {
+            let (some, up_to) = log.aborted_transactions(from, from, end).await.unwrap();
+            assert!(up_to > from && some.len() <= 512, "{} from {from}", some.len());
+            assert_eq!(some.last().unwrap().first_offset, Offset(0), "the long one has records everywhere");
+            (from, told) = (up_to, told + some.len() - 1);
+        }
+        assert_eq!(told, 1_500);
+    });
+    world.end();
+}

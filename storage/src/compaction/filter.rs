@@ -3,18 +3,18 @@
 //! A batch of which everything stays goes on as it is. Of another, what stays keeps its offsets, and the batch its first and
 //! last offset, sequences, epochs and codec. Where batches are gone, one without records says how many offsets they had. So no
 //! offset is missing, and a damaged one shows: a base offset lies outside the checksum, but how many offsets a batch has does not.
+//! Each leader epoch has its own such batch: who copies the log learns from the batches where epochs begin.
 
 use std::collections::BTreeSet;
+use std::io;
 
-use model::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, RawRecord, RecordBatch, TimestampType, raw_records,
-};
+use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, RawRecord, RecordBatch, TimestampType};
 
 use crate::compaction::key_index::KeyIndex;
 use crate::compaction::{Damage, verified};
 use crate::mutant::{Mutant, planted};
-use crate::records::compress::{compress, seal};
-use crate::records::decompress::unpacked_records;
+use crate::records::compress::{compress_written, seal};
+use crate::records::decompress::each_record;
 
 /// The last thing that a log knows of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,8 @@ pub(crate) struct Filter {
     delete_retention_ms: i64,
     /// No tombstone and no marker has expired.
     pub(crate) keeps_tombstones: bool,
+    /// Records below this were deleted, and only share a segment with others. No pass knows whether they were aborted.
+    pub(crate) log_start: Offset,
     /// Producers of which a batch was met that belongs to a transaction, and not its end.
     in_transaction: BTreeSet<ProducerId>,
     /// Behind the last batch that was read, and what a batch in its place has to have.
@@ -65,6 +67,7 @@ impl Filter {
             now_ms,
             delete_retention_ms: i64::try_from(delete_retention_ms).unwrap_or(i64::MAX),
             keeps_tombstones: false,
+            log_start: Offset::ZERO,
             in_transaction: BTreeSet::new(),
             read: Place { next: Offset::ZERO, epoch: LeaderEpoch::NONE, max_timestamp: -1 },
             written: Offset::ZERO,
@@ -86,11 +89,14 @@ impl Filter {
             let (before, offset) = (out.len(), batch.base_offset());
             self.fill(offset, out).map_err(|problem| Damage { at, offset, problem })?;
             let start = out.len();
-            self.batch(&batch, out).map_err(|problem| Damage { at, offset, problem })?;
+            self.batch(&batch, out).map_err(|error| Damage { at, offset, problem: error.to_string() })?;
             let (next, epoch) = (batch.next_offset(), batch.leader_epoch());
+            let begins_epoch = epoch != self.read.epoch && !planted(Mutant::JoinsEpochs);
             self.read = Place { next, epoch, max_timestamp: batch.max_timestamp() };
             if out.len() > start {
                 self.written = next;
+            } else if begins_epoch {
+                self.written = offset;
             } else {
                 out.truncate(before);
             }
@@ -110,70 +116,64 @@ impl Filter {
         if self.written < end {
             let missing = i32::try_from(end.0 - self.written.0 - 1);
             let delta = missing.map_err(|_| "more offsets are missing than a segment has".to_owned())?;
-            let mut header = [0; RecordBatch::HEADER_SIZE];
-            header[0..8].copy_from_slice(&self.written.0.to_be_bytes());
-            header[12..16].copy_from_slice(&self.read.epoch.0.to_be_bytes());
-            header[16] = 2;
-            header[23..27].copy_from_slice(&delta.to_be_bytes());
-            header[35..43].copy_from_slice(&self.read.max_timestamp.to_be_bytes());
-            header[43..53].fill(0xff);
-            header[53..57].fill(0xff);
-            put_empty(header, out);
+            put_gap(self.written, delta, self.read.epoch, self.read.max_timestamp, out);
         }
         Ok(())
     }
 
-    fn batch(&mut self, batch: &RecordBatch<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+    fn batch(&mut self, batch: &RecordBatch<'_>, out: &mut Vec<u8>) -> io::Result<()> {
         let horizon = batch.has_delete_horizon().then(|| batch.base_timestamp());
-        let is_expired = !self.keeps_tombstones && horizon.is_some_and(|horizon| horizon <= self.now_ms);
+        let is_expired = !self.keeps_tombstones
+            && horizon
+                .is_some_and(|horizon| horizon <= self.now_ms || planted(Mutant::ExpiresTombstonesAtOnce));
         let is_over = self.is_over(batch);
         let discarded = is_over && (!batch.is_control() || is_expired);
-        let (plain, count) = match discarded {
-            true => (Default::default(), 0),
-            false => (unpacked_records(batch).map_err(|error| error.to_string())?, batch.record_count()),
-        };
-        let (mut kept, mut tombstones) = (Vec::new(), false);
-        for record in raw_records(&plain, count) {
-            let record = record.map_err(|error| error.to_string())?;
-            if batch.is_control() || self.keeps(batch, &record, is_expired) {
-                tombstones |= !record.has_value;
-                kept.push(record);
-            }
+        let keeps = |record: &RawRecord<'_>| batch.is_control() || self.keeps(batch, record, is_expired);
+        let (mut kept, mut tombstones) = (0, false);
+        if !discarded {
+            each_record(batch, |record| {
+                if keeps(&record) {
+                    (kept, tombstones) = (kept + 1, tombstones || !record.has_value);
+                }
+                Ok(())
+            })?;
         }
-        if kept.is_empty() {
-            if self.is_last_of_producer(batch) {
+        if kept == 0 {
+            if self.is_last_of_producer(batch) && !planted(Mutant::DropsLastBatch) {
                 put_empty(without_records(batch), out);
             }
             return Ok(());
         }
         // Of what is not indexed yet older records may be there: whoever reads those has to find the tombstone, too.
-        let is_indexed = batch.last_offset() < self.keys.end();
+        let is_indexed = batch.last_offset() < self.keys.end() || planted(Mutant::DatesUnindexedTombstone);
         let has_nothing_else = (tombstones && is_indexed) || (is_over && batch.is_control());
         let new_horizon = self.now_ms.saturating_add(self.delete_retention_ms);
-        let new_horizon = (horizon.is_none() && has_nothing_else).then_some(new_horizon);
-        if new_horizon.is_none() && i32::try_from(kept.len()) == Ok(batch.record_count()) {
+        let new_horizon =
+            (horizon.is_none() && has_nothing_else && !planted(Mutant::NeverExpires)).then_some(new_horizon);
+        if new_horizon.is_none() && kept == batch.record_count() {
             out.extend_from_slice(batch.bytes());
             return Ok(());
         }
-        put_records(batch, &kept, new_horizon, out).map_err(|error| error.to_string())
+        put_records(batch, keeps, new_horizon, out)
     }
 
     /// Whether nothing counts that a batch says of a transaction: it was aborted, or this is its end and nothing is left of it.
     fn is_over(&mut self, batch: &RecordBatch<'_>) -> bool {
         if batch.is_control() {
-            let had_data = self.in_transaction.remove(&batch.producer_id());
+            let had_data =
+                self.in_transaction.remove(&batch.producer_id()) && !planted(Mutant::DropsLiveMarker);
             return batch.record_count() == 0 || (batch.producer_id().is_some() && !had_data);
         }
         if batch.is_transactional() {
             self.in_transaction.insert(batch.producer_id());
         }
-        self.keys.is_aborted(batch)
+        self.keys.is_aborted(batch) && !planted(Mutant::KeepsAbortedRecords)
     }
 
     fn keeps(&self, batch: &RecordBatch<'_>, record: &RawRecord<'_>, is_expired: bool) -> bool {
         let offset = batch.base_offset().plus(i64::from(record.offset_delta));
-        if offset >= self.keys.end() {
-            return true;
+        if !(self.log_start..self.keys.end()).contains(&offset) {
+            return offset >= self.log_start;
         }
         // Nobody can ask for a record without a key; Kafka drops them, too.
         let Some(key) = record.key else { return false };
@@ -219,6 +219,36 @@ pub(crate) fn rest_of_gap(batch: &RecordBatch<'_>, from: Offset) -> Option<Vec<u
     Some(rest)
 }
 
+/// The batches, which are to go on at `from`, with one without records wherever offsets are missing, as they are in what Apache Kafka has
+/// compacted. So a follower takes them whatever the topic's policy is by now. Those have no leader epoch: nobody knows in which the offsets were.
+#[must_use]
+pub fn fill_gaps(batches: &[u8], mut from: Offset) -> Vec<u8> {
+    let mut out = Vec::with_capacity(batches.len());
+    for batch in model::batches(batches).map_while(Result::ok) {
+        while from < batch.base_offset() {
+            let delta = i32::try_from(batch.base_offset().0 - from.0 - 1).unwrap_or(i32::MAX);
+            put_gap(from, delta, LeaderEpoch::NONE, -1, &mut out);
+            from = from.plus(i64::from(delta) + 1);
+        }
+        out.extend_from_slice(batch.bytes());
+        from = batch.next_offset();
+    }
+    out
+}
+
+/// Append a batch that stands for missing offsets.
+fn put_gap(base: Offset, last_offset_delta: i32, epoch: LeaderEpoch, max_timestamp: i64, out: &mut Vec<u8>) {
+    let mut header = [0; RecordBatch::HEADER_SIZE];
+    header[0..8].copy_from_slice(&base.0.to_be_bytes());
+    header[12..16].copy_from_slice(&epoch.0.to_be_bytes());
+    header[16] = 2;
+    header[23..27].copy_from_slice(&last_offset_delta.to_be_bytes());
+    header[35..43].copy_from_slice(&max_timestamp.to_be_bytes());
+    // No producer, epoch or sequence.
+    header[43..57].fill(0xff);
+    put_empty(header, out);
+}
+
 /// Append a batch without records; the header says the rest.
 fn put_empty(mut header: [u8; RecordBatch::HEADER_SIZE], out: &mut Vec<u8>) {
     header[27..35].copy_from_slice(&(-1_i64).to_be_bytes());
@@ -228,38 +258,37 @@ fn put_empty(mut header: [u8; RecordBatch::HEADER_SIZE], out: &mut Vec<u8>) {
     seal(&mut out[start..]);
 }
 
-/// Append the batch with only `records` of its own. With a delete horizon that stands in place of the base timestamp.
+/// Append the batch with only the records that it `keeps`. With a delete horizon that stands in place of the base timestamp.
 fn put_records(
     batch: &RecordBatch<'_>,
-    records: &[RawRecord<'_>],
+    keeps: impl Fn(&RawRecord<'_>) -> bool,
     new_horizon: Option<i64>,
     out: &mut Vec<u8>,
-) -> std::io::Result<()> {
-    let (start, base) = (out.len(), batch.base_timestamp());
-    let mut plain = Vec::new();
-    for record in records {
-        match new_horizon {
-            None => plain.extend_from_slice(record.bytes),
-            Some(horizon) => {
-                let timestamp = base.wrapping_add(record.timestamp_delta);
-                record.write_with_timestamp_delta(&mut plain, timestamp.wrapping_sub(horizon));
+) -> io::Result<()> {
+    let (start, mut count, mut largest) = (out.len(), 0_i32, i64::MIN);
+    out.extend_from_slice(&batch.bytes()[..RecordBatch::HEADER_SIZE]);
+    compress_written(batch.compression().unwrap_or_default().into(), out, |plain| {
+        each_record(batch, |record| {
+            if !keeps(&record) {
+                return Ok(());
             }
-        }
-    }
-    let largest = records.iter().map(|record| base.wrapping_add(record.timestamp_delta)).max().unwrap_or(-1);
+            let timestamp = batch.base_timestamp().wrapping_add(record.timestamp_delta);
+            (count, largest) = (count + 1, largest.max(timestamp));
+            let Some(horizon) = new_horizon else { return plain.write_all(record.bytes) };
+            let (head, rest) = record.with_timestamp_delta(timestamp.wrapping_sub(horizon));
+            plain.write_all(&head).and_then(|()| plain.write_all(rest))
+        })
+    })?;
     let max_timestamp = match batch.timestamp_type() {
         TimestampType::CreateTime => largest,
         TimestampType::LogAppendTime => batch.max_timestamp(),
     };
-    out.extend_from_slice(&batch.bytes()[..RecordBatch::HEADER_SIZE]);
-    compress(batch.compression().unwrap_or_default().into(), &plain, out)?;
     let written = &mut out[start..];
     if let Some(horizon) = new_horizon {
         written[21..23].copy_from_slice(&(batch.attributes() | HORIZON).to_be_bytes());
         written[27..35].copy_from_slice(&horizon.to_be_bytes());
     }
     written[35..43].copy_from_slice(&max_timestamp.to_be_bytes());
-    let count = i32::try_from(records.len()).expect("no more than there were");
     written[57..61].copy_from_slice(&count.to_be_bytes());
     seal(written);
     Ok(())

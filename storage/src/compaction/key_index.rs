@@ -2,15 +2,17 @@
 //!
 //! What a transaction has written counts when its end says that it was committed. So its keys wait for that; they take room in
 //! the map meanwhile. As in Apache Kafka the pass ends with the record for whose key there is no room, wherever in its batch that is: so it
-//! gets on however little memory there is. Only the ends of transactions that have keys here are looked for behind it.
+//! gets on however little memory there is. Only the ends of transactions that have keys here are looked for behind it, as far as the log goes.
 
 use std::collections::BTreeMap;
+use std::io;
 
-use model::{EndMarker, Offset, ProducerId, RecordBatch, raw_records};
+use model::{EndMarker, Offset, ProducerId, RecordBatch};
 
 use crate::compaction::offset_map::{KeyHash, OffsetMap};
 use crate::compaction::{Damage, verified};
-use crate::records::decompress::unpacked_records;
+use crate::mutant::{Mutant, planted};
+use crate::records::decompress::each_record;
 
 /// The newest offsets of the keys of a part of a log.
 #[derive(Debug)]
@@ -20,12 +22,13 @@ pub(crate) struct KeyIndex {
     from: Offset,
     /// Behind the last record that was looked at.
     end: Offset,
+    /// No more keys are noted.
     full: bool,
     open: BTreeMap<ProducerId, OpenTransaction>,
-    /// Keys of open transactions.
-    waiting: usize,
-    /// Transactions that were aborted: their first offsets and their ends, by producer.
-    aborted: BTreeMap<ProducerId, Vec<(Offset, Offset)>>,
+    /// Room of the map that is taken beside it: by each key of an open transaction, and by each transaction that was aborted.
+    taken: usize,
+    /// Transactions that were aborted: the offsets of their markers, by producer and first offset.
+    aborted: BTreeMap<(ProducerId, Offset), Offset>,
 }
 
 /// What a transaction has written whose end was not met yet.
@@ -38,15 +41,7 @@ struct OpenTransaction {
 impl KeyIndex {
     /// Of a log whose dirty part begins at `from`.
     pub(crate) const fn new(map: OffsetMap, from: Offset) -> Self {
-        Self {
-            map,
-            from,
-            end: from,
-            full: false,
-            open: BTreeMap::new(),
-            waiting: 0,
-            aborted: BTreeMap::new(),
-        }
+        Self { map, from, end: from, full: false, open: BTreeMap::new(), taken: 0, aborted: BTreeMap::new() }
     }
 
     /// Go on over whole batches; say whether those behind them are of use.
@@ -63,7 +58,11 @@ impl KeyIndex {
                 self.end_transaction(&batch);
             } else if !self.full {
                 let added = self.add_records(&batch);
-                added.map_err(|problem| Damage { at, offset: batch.base_offset(), problem })?;
+                added.map_err(|error| Damage {
+                    at,
+                    offset: batch.base_offset(),
+                    problem: error.to_string(),
+                })?;
             }
             if !self.full {
                 self.end = batch.next_offset();
@@ -75,25 +74,23 @@ impl KeyIndex {
     }
 
     /// Note the keys of a batch, up to the first for which there is no room.
-    fn add_records(&mut self, batch: &RecordBatch<'_>) -> Result<(), String> {
-        let records = unpacked_records(batch).map_err(|error| error.to_string())?;
+    fn add_records(&mut self, batch: &RecordBatch<'_>) -> io::Result<()> {
         let mut keys = Vec::new();
-        for record in raw_records(&records, batch.record_count()) {
-            let record = record.map_err(|error| error.to_string())?;
+        each_record(batch, |record| {
             let offset = batch.base_offset().plus(i64::from(record.offset_delta));
-            let Some(key) = record.key.filter(|_| offset >= self.from) else { continue };
-            if self.waiting + keys.len() >= self.map.room() {
-                (self.end, self.full) = (offset, true);
-                break;
+            match record.key.filter(|_| offset >= self.from && !self.full) {
+                None => {}
+                Some(_) if self.taken + keys.len() >= self.map.room() => {
+                    (self.end, self.full) = (offset, true)
+                }
+                Some(key) if batch.is_transactional() => keys.push((self.map.hash(key), offset)),
+                Some(key) => self.map.put(self.map.hash(key), offset),
             }
-            match batch.is_transactional() {
-                true => keys.push((self.map.hash(key), offset)),
-                false => self.map.put(self.map.hash(key), offset),
-            }
-        }
+            Ok(())
+        })?;
         // A transaction of which nothing counts is for the next time.
         if batch.is_transactional() && !(self.full && keys.is_empty()) {
-            self.waiting += keys.len();
+            self.taken += keys.len();
             let first = batch.base_offset();
             let open = self.open.entry(batch.producer_id());
             open.or_insert_with(|| OpenTransaction { first, keys: Vec::new() }).keys.extend(keys);
@@ -103,12 +100,14 @@ impl KeyIndex {
 
     fn end_transaction(&mut self, marker: &RecordBatch<'_>) {
         let Some(open) = self.open.remove(&marker.producer_id()) else { return };
-        self.waiting -= open.keys.len();
-        if EndMarker::of(marker).is_some_and(|marker| marker.commits) {
+        self.taken -= open.keys.len();
+        let commits = EndMarker::of(marker).is_some_and(|marker| marker.commits);
+        if commits || planted(Mutant::CountsAbortedKeys) {
             open.keys.into_iter().for_each(|(key, offset)| self.map.put(key, offset));
-        } else {
-            let aborted = self.aborted.entry(marker.producer_id()).or_default();
-            aborted.push((open.first, marker.last_offset()));
+        }
+        if !commits {
+            self.aborted.insert((marker.producer_id(), open.first), marker.last_offset());
+            self.taken += 1;
         }
     }
 
@@ -124,17 +123,17 @@ impl KeyIndex {
         self.end
     }
 
-    /// Where the first transaction begins whose end was not met: what it has written may count or not.
-    pub(crate) fn first_undecided(&self) -> Option<Offset> {
-        self.open.values().map(|open| open.first).min()
+    /// Note no more keys; say whether the end of a transaction is still to be met.
+    pub(crate) fn seek_markers(&mut self) -> bool {
+        self.full = true;
+        !self.open.is_empty()
     }
 
     /// Whether a batch belongs to a transaction that was aborted.
     pub(super) fn is_aborted(&self, batch: &RecordBatch<'_>) -> bool {
-        let offset = batch.base_offset();
-        let aborted = self.aborted.get(&batch.producer_id());
-        batch.is_transactional()
-            && aborted.is_some_and(|all| all.iter().any(|(first, end)| (*first..*end).contains(&offset)))
+        let (id, offset) = (batch.producer_id(), batch.base_offset());
+        let last_begun = || self.aborted.range((id, Offset::ZERO)..=(id, offset)).next_back();
+        batch.is_transactional() && last_begun().is_some_and(|(_, marker)| offset < *marker)
     }
 
     /// Whether a newer record of the same key is known.

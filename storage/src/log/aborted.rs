@@ -12,7 +12,7 @@ use crate::producer::budget::ChargedProducers;
 use crate::segment::LogSegment;
 use crate::segment::txn_index::{self, AbortedTxn};
 
-/// Aborted transactions that one read tells of, unless more were open at a time.
+/// Aborted transactions that one read tells of, or twice as many, unless more were open at a time.
 const TOLD_MAX: usize = 256;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -26,7 +26,7 @@ impl<E: Effects> Log<E> {
         self: &Rc<Self>,
         from: Offset,
         beyond: Offset,
-        up_to: Offset,
+        mut up_to: Offset,
     ) -> Result<(Vec<AbortedTxn>, Offset), ReadError> {
         let (mut found, mut next) = (Vec::new(), from);
         while let Some(segment) = self.next_with_aborted(next).filter(|_| from < up_to) {
@@ -38,7 +38,12 @@ impl<E: Effects> Log<E> {
             let entries = &segment.aborted.borrow().entries;
             let entries = &entries[entries.partition_point(|it| it.last_offset < next)..];
             for (at, entry) in entries.iter().enumerate() {
-                found.extend((entry.first_offset < up_to).then_some(*entry));
+                if entry.first_offset < up_to {
+                    found.push(*entry);
+                    if found.len().is_multiple_of(2 * TOLD_MAX) {
+                        up_to = narrow(&mut found, beyond, up_to);
+                    }
+                }
                 let is_enough = entry.last_stable_offset > beyond
                     && (found.len() >= TOLD_MAX || (segment.is_sealed() && at + 1 == entries.len()));
                 if entry.last_stable_offset >= up_to || is_enough {
@@ -102,10 +107,7 @@ impl<E: Effects> Log<E> {
         self: &Rc<Self>,
         segment: &Rc<LogSegment<E>>,
     ) -> Result<Vec<AbortedTxn>, StorageError> {
-        self.load_aborted(segment).await.map_err(|error| match error {
-            ReadError::Storage(error) | ReadError::Corrupt(error) => error,
-            ReadError::OffsetOutOfRange { .. } => StorageError::Replaced,
-        })?;
+        self.load_aborted(segment).await.map_err(ReadError::into_storage)?;
         Ok(segment.aborted.borrow().entries.clone())
     }
 
@@ -123,4 +125,15 @@ impl<E: Effects> Log<E> {
         index.is_dirty = index.entries.len() > entries.len();
         Ok(())
     }
+}
+
+/// Lower `up_to` until few of `found` begin between `beyond` and it, and keep only those below: behind a long transaction very many may be aborted
+/// before it is known how that one ends.
+fn narrow(found: &mut Vec<AbortedTxn>, beyond: Offset, up_to: Offset) -> Offset {
+    let mut firsts: Vec<Offset> =
+        found.iter().map(|it| it.first_offset).filter(|first| *first > beyond).collect();
+    firsts.sort_unstable();
+    let up_to = firsts.get(TOLD_MAX).copied().unwrap_or(up_to);
+    found.retain(|it| it.first_offset < up_to);
+    up_to
 }

@@ -7,8 +7,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use model::Offset;
-use runtime::{DirEntry, Effects};
+use runtime::{DirEntry, Effects, Monotonic};
 
 use crate::StorageError;
 use crate::log::Log;
@@ -27,8 +26,10 @@ pub(crate) struct Compacted {
     replacements: Cell<u64>,
     /// It could not be cleaned, and is not tried again before the next start.
     uncleanable: Cell<bool>,
-    /// Nothing could be cleaned of what ends here.
-    fruitless_end: Cell<Option<Offset>>,
+    /// It is being cleaned. Retention waits for that, as in Kafka: else a cleaning that takes longer than a segment lives would never end.
+    pub(crate) is_under_way: Cell<bool>,
+    /// The bytes that were too few for the last cleaning, and when.
+    pub(crate) lacked_room: Cell<Option<(u64, Monotonic)>>,
     /// Each [`TombstoneHold`] has a clone.
     holds: Rc<()>,
 }
@@ -64,14 +65,6 @@ impl Compacted {
     pub(crate) fn set_uncleanable(&self) {
         self.uncleanable.set(true);
     }
-
-    pub(crate) fn fruitless_end(&self) -> Option<Offset> {
-        self.fruitless_end.get()
-    }
-
-    pub(crate) fn set_fruitless_end(&self, end: Option<Offset>) {
-        self.fruitless_end.set(end);
-    }
 }
 
 /// Whether a log's directory says that offsets may be missing.
@@ -91,7 +84,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Have the log take missing offsets for what compaction leaves, whatever its topic's policy is; durable when this returns.
-    /// A follower calls it whose leader's log was compacted, before it appends what that has.
+    /// A copy of a compacted log calls it before it appends what that has; a follower is sent no gaps ([`crate::fill_gaps`]).
     ///
     /// # Errors
     /// [`StorageError`].

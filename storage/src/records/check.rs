@@ -42,6 +42,12 @@ impl ClientBatch {
         Self { bytes, facts }
     }
 
+    /// The same batch, which no log takes: there is no memory for it now, and its client is to send it again.
+    #[must_use]
+    pub fn without_memory(self) -> Self {
+        Self { facts: Err(AppendError::OverBudget), ..self }
+    }
+
     /// What was sent.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
@@ -134,11 +140,11 @@ impl<E: Effects> RecordChecker<E> {
         if self.trust {
             return Vec::new();
         }
-        let sent = batch.bytes.clone();
+        let sent = batch.clone();
         let start = move || {
-            let batch = check_header(&sent)?;
-            let offenders = Offenders::new(rules, &batch);
-            Ok(Check { batch: None, reading: Reading::new(&sent, &batch, offenders)? })
+            let (batch, facts) = sent.checked()?;
+            let offenders = Offenders::new(rules, &facts, &batch);
+            Ok(Check { batch: None, reading: Reading::new(&sent.bytes, &batch, offenders)? })
         };
         self.aside(&batch.bytes, start).await.map(|offenders| offenders.found).unwrap_or_default()
     }
@@ -214,7 +220,8 @@ struct Check<V> {
 impl Check<Facts> {
     fn new(bytes: &Bytes) -> Result<Self, AppendError> {
         let batch = check_header(bytes)?;
-        let reading = Reading::new(bytes, &batch, Facts::NOTHING)?;
+        let came_packed = batch.compression() != Some(model::Compression::None);
+        let reading = Reading::new(bytes, &batch, Facts { came_packed, ..Facts::NOTHING })?;
         Ok(Self { batch: Some(bytes.slice_ref(batch.bytes())), reading })
     }
 }

@@ -96,7 +96,13 @@ fn every_codec_is_checked_at_once_and_aside_alike() {
                 let checked = checker.check(batch.clone()).await;
                 let record_size = checked.facts.as_ref().unwrap().record_size;
                 assert!((size..size + 20).contains(&(record_size as usize)), "{record_size}");
-                let expected = Facts { largest, smallest: Some(TIME), null_key: true, record_size };
+                let expected = Facts {
+                    largest,
+                    smallest: Some(TIME),
+                    null_key: true,
+                    record_size,
+                    came_packed: codec != Compression::None,
+                };
                 assert_eq!(checked.facts.clone().ok(), Some(expected), "{name}, {count} of {size}");
                 assert_eq!(ClientBatch::check(batch).facts.ok(), Some(expected), "{name}, {count} of {size}");
                 assert_eq!(checker.memory.available(), ASIDE_MEBIBYTES_MAX);
@@ -193,10 +199,7 @@ fn who_trusts_headers_looks_no_further() {
     on_a_shard(true, async |checker| {
         let garbage = with_records(&plain_batch(3, 10), Compression::Gzip, &[0xa5; 200]);
         let facts = checker.check(garbage.clone()).await.facts.unwrap();
-        assert_eq!(
-            facts,
-            Facts { largest: TIME + 2000, smallest: Some(TIME), null_key: false, record_size: 0 }
-        );
+        assert_eq!(facts, Facts { largest: TIME + 2000, smallest: Some(TIME), ..Facts::NOTHING });
         let mut flipped = garbage.to_vec();
         flipped[100] ^= 1;
         assert!(matches!(checker.check(flipped.into()).await.facts, Err(AppendError::Corrupt(_))));

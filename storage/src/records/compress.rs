@@ -1,6 +1,6 @@
 //! Packing records again: what the cleaner leaves of a batch, and what a topic wants in another codec. Every frame is one that Apache Kafka reads.
 
-use std::io::{self, Write as _};
+use std::io::{self, BufWriter, IntoInnerError, Write};
 
 use model::{Compression, RecordBatch};
 
@@ -41,53 +41,78 @@ pub(crate) fn seal(batch: &mut [u8]) {
 }
 
 /// Append `plain`, packed, to `out`.
-pub(crate) fn compress(Packing { codec, level }: Packing, plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+pub(crate) fn compress(packing: Packing, plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+    if packing.codec == Compression::Zstd {
+        // It fits its memory to a size that it knows.
+        return out.write_all(&zstd::bulk::compress(plain, packing.level.unwrap_or(ZSTD_LEVEL))?);
+    }
+    compress_written(packing, out, |encoder| encoder.write_all(plain))
+}
+
+/// Append what `write` writes, packed, to `out`.
+pub(crate) fn compress_written(
+    Packing { codec, level }: Packing,
+    out: &mut Vec<u8>,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
     let unsigned = level.and_then(|level| u32::try_from(level).ok());
     match codec {
-        Compression::None => out.extend_from_slice(plain),
+        Compression::None => write(out),
         Compression::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(
-                out,
-                unsigned.map(flate2::Compression::new).unwrap_or_default(),
-            );
-            encoder.write_all(plain)?;
-            encoder.finish()?;
+            let level = unsigned.map(flate2::Compression::new).unwrap_or_default();
+            in_blocks(flate2::write::GzEncoder::new(out, level), write)?.finish().map(drop)
         }
-        Compression::Snappy => snappy(plain, out)?,
+        Compression::Snappy => {
+            out.extend_from_slice(SNAPPY_JAVA_HEADER);
+            in_blocks(SnappyBlocks { encoder: snap::raw::Encoder::new(), out }, write).map(drop)
+        }
         Compression::Lz4 => {
-            let level = unsigned.filter(|level| *level != LZ4_FAST).unwrap_or(0);
-            let mut encoder = lz4::EncoderBuilder::new()
-                .level(level)
+            let encoder = lz4::EncoderBuilder::new()
+                .level(unsigned.filter(|level| *level != LZ4_FAST).unwrap_or(0))
                 .block_mode(lz4::BlockMode::Independent)
                 .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
                 .checksum(lz4::ContentChecksum::NoChecksum)
                 .build(out)?;
-            encoder.write_all(plain)?;
-            encoder.finish().1?;
+            in_blocks(encoder, write)?.finish().1
         }
         Compression::Zstd => {
-            out.extend_from_slice(&zstd::bulk::compress(plain, level.unwrap_or(ZSTD_LEVEL))?)
+            in_blocks(zstd::Encoder::new(out, level.unwrap_or(ZSTD_LEVEL))?, write)?.finish().map(drop)
         }
     }
-    Ok(())
 }
 
-/// Blocks in the framing of snappy-java.
-fn snappy(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    out.extend_from_slice(SNAPPY_JAVA_HEADER);
-    let mut encoder = snap::raw::Encoder::new();
-    for part in plain.chunks(SNAPPY_BLOCK_BYTES) {
-        let block = encoder.compress_vec(part).map_err(io::Error::other)?;
+/// Hand what `write` writes to an encoder, small records together.
+fn in_blocks<W: Write>(encoder: W, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<W> {
+    let mut blocks = BufWriter::with_capacity(BLOCK_BYTES, encoder);
+    write(&mut blocks)?;
+    blocks.into_inner().map_err(IntoInnerError::into_error)
+}
+
+/// Makes a block of each write, in the framing of snappy-java.
+struct SnappyBlocks<'a> {
+    encoder: snap::raw::Encoder,
+    out: &'a mut Vec<u8>,
+}
+
+impl Write for SnappyBlocks<'_> {
+    fn write(&mut self, plain: &[u8]) -> io::Result<usize> {
+        let part = &plain[..plain.len().min(BLOCK_BYTES)];
+        let block = self.encoder.compress_vec(part).map_err(io::Error::other)?;
         let length = u32::try_from(block.len()).expect("blocks are small");
-        out.extend_from_slice(&length.to_be_bytes());
-        out.extend_from_slice(&block);
+        self.out.extend_from_slice(&length.to_be_bytes());
+        self.out.extend_from_slice(&block);
+        Ok(part.len())
     }
-    Ok(())
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The magic, the version, and the oldest version that reads it.
 const SNAPPY_JAVA_HEADER: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
+/// As snappy-java's.
+const BLOCK_BYTES: usize = 32 << 10;
 
 /// Kafka's default, for which it takes the fast compressor.
 const LZ4_FAST: u32 = 9;

@@ -1,10 +1,10 @@
-//! The records of a stored batch as a whole, unpacked, for `dump-log` and for coordinators that load their logs.
+//! The records of a stored batch unpacked: as a whole, for `dump-log` and for coordinators that load their logs, or one by one.
 
 use std::borrow::Cow;
 use std::io;
 
 use bytes::Bytes;
-use model::{Compression, RecordBatch};
+use model::{Compression, RawRecord, RecordBatch, raw_records};
 
 use crate::records::{PIECE_BYTES, UNPACKED_BYTES_MAX, Unpack};
 
@@ -37,6 +37,37 @@ pub(crate) fn records(batch: &RecordBatch<'_>, max: usize) -> io::Result<Vec<u8>
         }
         out.extend_from_slice(piece);
     }
+}
+
+/// Visit the records of a batch in order, with memory for the largest of them, however much all of them unpack to.
+pub(crate) fn each_record(
+    batch: &RecordBatch<'_>,
+    mut visit: impl FnMut(RawRecord<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut left = batch.record_count();
+    if batch.compression() == Some(Compression::None) {
+        return raw_records(batch.records(), left)
+            .try_for_each(|record| visit(record.map_err(io::Error::other)?));
+    }
+    let codec = batch.compression().ok_or_else(|| bad("unknown compression codec"))?;
+    let mut unpack = Unpack::new(codec, Bytes::copy_from_slice(batch.records()))?.expect("it has a codec");
+    let (mut unread, mut scratch, mut unpacked) = (Vec::new(), vec![0; PIECE_BYTES], 0);
+    while left > 0 {
+        let piece = unpack.next_piece(&mut scratch)?;
+        unpacked += piece.len();
+        if piece.is_empty() || unpacked > UNPACKED_BYTES_MAX {
+            return Err(bad("does not unpack to as many records as it says"));
+        }
+        unread.extend_from_slice(piece);
+        let mut read = 0;
+        // The next piece may make a record of what is none yet.
+        for record in raw_records(&unread, left).map_while(Result::ok) {
+            (read, left) = (read + record.bytes.len(), left - 1);
+            visit(record)?;
+        }
+        unread.drain(..read);
+    }
+    Ok(())
 }
 
 fn bad(message: &'static str) -> io::Error {
@@ -81,6 +112,23 @@ mod tests {
             out.extend_from_slice(&block);
         }
         out
+    }
+
+    #[test]
+    fn records_are_visited_whole_wherever_pieces_end() {
+        let sizes = [10, PIECE_BYTES - 40, 0, 3 * PIECE_BYTES, 7];
+        let add = |batch: RecordBatchBuilder, size| batch.record(5, None, Some(&vec![7; size]));
+        let plain = sizes.into_iter().fold(RecordBatchBuilder::new(Offset(0)), add).build();
+        let plain = RecordBatch::parse(&plain).unwrap();
+        for codec in (0..5).filter_map(Compression::from_attributes) {
+            let mut bytes = crate::records::compress::repack(&plain, codec.into(), usize::MAX).unwrap();
+            let mut found = Vec::new();
+            let visit = |record: RawRecord<'_>| found.write_all(record.bytes);
+            each_record(&RecordBatch::parse(&bytes).unwrap(), visit).unwrap();
+            assert!(found == plain.records(), "{codec:?}");
+            bytes[RecordBatch::HEADER_SIZE - 1] += 1;
+            assert!(each_record(&RecordBatch::parse(&bytes).unwrap(), |_| Ok(())).is_err(), "one is missing");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The rules that a topic has for each record: keys where it is compacted, timestamps within bounds. A batch is judged by
 //! what one walk noted of all its records; which of them break a rule is only found out when some do.
 
-use model::{Compression, RecordBatch, TimestampType};
+use model::{RecordBatch, TimestampType};
 
 use super::walk::{Record, Visit};
 use crate::config::RecordRules;
@@ -17,10 +17,13 @@ pub(crate) struct Facts {
     pub(crate) null_key: bool,
     /// Bytes of the largest record.
     pub(crate) record_size: u32,
+    /// They were sent compressed, however the batch is packed by now.
+    pub(crate) came_packed: bool,
 }
 
 impl Facts {
-    pub(crate) const NOTHING: Self = Self { largest: -1, smallest: None, null_key: false, record_size: 0 };
+    pub(crate) const NOTHING: Self =
+        Self { largest: -1, smallest: None, null_key: false, record_size: 0, came_packed: false };
 
     /// What the header alone says.
     pub(crate) fn of_header(base_timestamp: i64, max_timestamp: i64) -> Self {
@@ -49,7 +52,7 @@ impl Visit for Facts {
 impl RecordRules {
     /// Whether no record breaks a rule.
     pub(crate) fn allow(&self, facts: &Facts, batch: &RecordBatch<'_>) -> bool {
-        let sizes = facts.record_size <= self.size_max(batch);
+        let sizes = facts.record_size <= self.size_max(facts);
         let keys = !(self.keyed && facts.null_key);
         let times = match self.bounds {
             Some((oldest, newest)) => {
@@ -62,8 +65,8 @@ impl RecordRules {
     }
 
     /// Bytes that a record of this batch may have. What was sent as it is fits by the size of its batch.
-    fn size_max(&self, batch: &RecordBatch<'_>) -> u32 {
-        if batch.compression() == Some(Compression::None) { u32::MAX } else { self.unpacked_max }
+    const fn size_max(&self, facts: &Facts) -> u32 {
+        if facts.came_packed { self.unpacked_max } else { u32::MAX }
     }
 
     /// The rule that a record breaks.
@@ -126,8 +129,8 @@ pub(crate) struct Offenders {
 }
 
 impl Offenders {
-    pub(crate) fn new(rules: RecordRules, batch: &RecordBatch<'_>) -> Self {
-        let size_max = rules.size_max(batch);
+    pub(crate) fn new(rules: RecordRules, facts: &Facts, batch: &RecordBatch<'_>) -> Self {
+        let size_max = rules.size_max(facts);
         Self { rules, size_max, timestamp_type: batch.timestamp_type(), found: Vec::new() }
     }
 }

@@ -29,6 +29,14 @@ impl<E: Effects> LogRead<E> {
     pub(crate) const fn nothing() -> Self {
         Self { parts: Vec::new(), size_bytes: 0, more: false }
     }
+
+    /// The bytes of a read that was allowed no ranges of files.
+    pub fn in_memory(self) -> impl Iterator<Item = Bytes> {
+        self.parts.into_iter().map(|part| match part {
+            ReadPart::Memory(part) => part.bytes,
+            ReadPart::File { .. } => unreachable!("ranges of files were not allowed"),
+        })
+    }
 }
 
 /// A piece of a read.

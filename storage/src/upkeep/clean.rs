@@ -5,6 +5,7 @@
 //! notices. As in Apache Kafka nothing is compacted that is still written to, may be undone, or is younger than
 //! `min.compaction.lag.ms`.
 
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,16 +21,20 @@ use crate::compaction::offset_map::OffsetMap;
 use crate::compaction::plan::{Dirt, SegmentFacts, reach, runs};
 use crate::dir::Checkpoint;
 use crate::log::Log;
+use crate::mutant::{Mutant, planted};
 use crate::recovery::first_timestamp;
 use crate::segment::scan::{Scan, check_gap};
 use crate::segment::tail::to_u64;
 use crate::segment::{LogSegment, PAGE};
 use crate::shard::StorageShard;
 use crate::upkeep::every;
-use crate::{LogConfig, StorageError};
+use crate::{LogConfig, ReadError, ReadLimits, StorageError, Unmetered};
 
 /// Bytes read at a time, unless a single batch is larger.
 const WINDOW: u64 = (1 << 20) - PAGE;
+
+/// How long a log that has found too little room is left alone, unless there is twice as much.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(300);
 
 /// How often a pause looks whether the shard closes.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +46,7 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
 
 /// Compact a log if it is due, in a task that a close waits for.
 async fn clean_aside<E: Effects>(log: &Rc<Log<E>>) {
-    if !log.config().compact || !log.shard.options().cleaner.enable || log.shard.disk_full.get().is_some() {
+    if !log.config().compact || !log.shard.options().cleaner.enable || log.still_lacks_room() {
         return;
     }
     let done = Rc::new(Semaphore::new(1));
@@ -84,27 +89,43 @@ impl<E: Effects> Log<E> {
         // What retention removes need not be written again.
         self.apply_retention().await?;
         let cleanable = self.cleanable().await?;
-        let end = cleanable.segments.last().map(|last| last.next_offset());
-        if end == self.compacted.fruitless_end() || !self.is_due(&cleanable).await? {
+        if !self.is_due(&cleanable).await? {
             return Ok(false);
         }
-        let keys = self.index_keys(&cleanable).await?;
-        let undecided = keys.first_undecided().unwrap_or(Offset(i64::MAX));
-        let Cleanable { mut segments, first_dirty } = cleanable;
-        segments.retain(|segment| segment.base < keys.end() && segment.next_offset() <= undecided);
-        let Some(last) = segments.last().filter(|last| last.next_offset() > first_dirty) else {
-            // A transaction that ends behind them began in the first that is dirty.
-            self.compacted.set_fruitless_end(end);
-            return Ok(false);
-        };
-        let cleaned_to = keys.end().min(last.next_offset());
+        self.compacted.is_under_way.set(true);
+        let cleaned = self.clean(cleanable).await;
+        self.compacted.is_under_way.set(false);
+        // It has waited.
+        self.shard.retention_due.add(&self.tp);
+        cleaned
+    }
+
+    async fn clean(self: &Rc<Self>, cleanable: Cleanable<E>) -> Result<bool, StorageError> {
+        let mut keys = self.index_keys(&cleanable).await?;
+        let mut segments = cleanable.segments;
+        let end = segments.last().expect("something is dirty").next_offset();
+        if keys.seek_markers() && !planted(Mutant::SeeksNoMarkers) {
+            keys = self.index_markers(keys, end).await?;
+        }
+        segments.retain(|segment| segment.base < keys.end());
+        let Some(last) = segments.last() else { return Ok(false) };
+        let cleaned_to = if planted(Mutant::SkipsUnindexed) { last.next_offset() } else { keys.end() };
         if !self.write_again(&segments, keys).await? {
             return Ok(false);
         }
         self.shard.dir.set_checkpoint(Checkpoint::Cleaner, &self.tp, cleaned_to);
         self.shard.stats.borrow_mut().cleanings += 1;
+        self.compacted.lacked_room.set(None);
         self.shard.dir.write_checkpoints(&self.shard.effects).await?;
         Ok(true)
+    }
+
+    /// Where what has been compacted ends (Kafka's `firstDirtyOffset`): below it no key is there twice.
+    pub fn first_dirty_offset(&self) -> Offset {
+        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        let known = self.shard.dir.checkpoint(Checkpoint::Cleaner, &self.tp);
+        // One that lies elsewhere is of a log that was cut.
+        known.filter(|known| (start..=end).contains(known)).unwrap_or(start)
     }
 
     /// Take note of why the log was not compacted. Damage in it does not go away; others go on.
@@ -112,6 +133,12 @@ impl<E: Effects> Log<E> {
         match error {
             _ if self.is_closed() => {}
             StorageError::DirectoryFailed(_) | StorageError::Truncating | StorageError::Replaced => {}
+            error if error.is_disk_full() => {
+                let lacked = (self.room(), self.shard.effects.clock().now());
+                if self.compacted.lacked_room.replace(Some(lacked)).is_none() {
+                    tracing::warn!(partition = %self.tp, %error, "too little disk space to compact the log, which grows until there is more");
+                }
+            }
             error if error.may_pass() => {
                 tracing::debug!(partition = %self.tp, %error, "not compacted now, is tried again");
             }
@@ -146,26 +173,20 @@ impl<E: Effects> Log<E> {
     /// The segments that may be compacted, and what of them was before.
     async fn cleanable(&self) -> Result<Cleanable<E>, StorageError> {
         let config = self.config();
-        let (sealed, log_start, log_end) = {
-            let state = self.state.borrow();
-            let sealed = state.segments.iter().take_while(|segment| segment.is_sealed());
-            (sealed.cloned().collect::<Vec<_>>(), state.log_start, state.log_end)
-        };
-        let known = self.shard.dir.checkpoint(Checkpoint::Cleaner, &self.tp);
-        // One that lies elsewhere is of a log that was cut.
-        let first_dirty = known.filter(|known| (log_start..=log_end).contains(known)).unwrap_or(log_start);
-        let stable = self.last_stable_offset();
+        let sealed: Vec<_> =
+            self.state.borrow().segments.iter().take_while(|segment| segment.is_sealed()).cloned().collect();
+        let (first_dirty, stable) = (self.first_dirty_offset(), self.last_stable_offset());
         let now_ms = self.shard.effects.clock().unix_ms();
         let mut segments = Vec::with_capacity(sealed.len());
         for segment in sealed {
-            if segment.next_offset() > stable {
+            if segment.next_offset() > stable && !planted(Mutant::CleansUnstable) {
                 break;
             }
             if config.compaction.lag_min_ms > 0 && segment.next_offset() > first_dirty {
                 let lag_min_ms = i64::try_from(config.compaction.lag_min_ms).unwrap_or(i64::MAX);
                 let newest = self.largest_timestamp(&segment).await;
                 let Some((newest, _)) = self.unless_gone(&segment, newest)? else { break };
-                if newest > now_ms.saturating_sub(lag_min_ms) {
+                if newest > now_ms.saturating_sub(lag_min_ms) && !planted(Mutant::CleansYoung) {
                     break;
                 }
             }
@@ -209,10 +230,19 @@ impl<E: Effects> Log<E> {
         if read.is_err() && !is_there() { Err(StorageError::Replaced) } else { read }
     }
 
-    /// Whether so much more may be written without appends being refused for it.
-    fn has_room_for(&self, bytes: u64) -> bool {
+    /// Bytes that a new segment may take: no more than leaves room for appends, and half of what is left once they are refused anyway.
+    fn room(&self) -> u64 {
         let stats = self.shard.stats.borrow();
-        stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes) > bytes
+        match self.shard.disk_full.get() {
+            Some(available) => available / 2,
+            None => stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes),
+        }
+    }
+
+    /// Whether another try would read all of the log again, only to find too little room as the last one did.
+    fn still_lacks_room(&self) -> bool {
+        let Some((room, at)) = self.compacted.lacked_room.get() else { return false };
+        self.room() / 2 <= room && self.shard.effects.clock().now() < at + NO_ROOM_PAUSE
     }
 
     /// The first pass: the newest offset of each key in what is dirty, or in as much of it as there is memory for.
@@ -243,6 +273,27 @@ impl<E: Effects> Log<E> {
         Ok(index)
     }
 
+    /// Read on from `next` until the transactions that are open there have ended. They have, since they are stable; their markers say how,
+    /// not the indexes, which may be lost.
+    async fn index_markers(&self, mut index: KeyIndex, mut next: Offset) -> Result<KeyIndex, StorageError> {
+        while index.seek_markers() {
+            let limits = ReadLimits { max_bytes: 1 << 20, min_one: true, up_to: self.log_end_offset() };
+            let read =
+                self.read_within(next, limits, false, &Unmetered).await.map_err(ReadError::into_storage)?;
+            let batches = Vec::from_iter(read.in_memory()).concat();
+            let Some(last) = model::batches(&batches).map_while(Result::ok).last() else { break };
+            let from = std::mem::replace(&mut next, last.next_offset());
+            let added = self.aside(batches.len(), move || index.add(&batches, Offset::ZERO).map(|_| index));
+            index = added.await?.map_err(|Damage { problem, .. }| StorageError::Corrupt {
+                path: self.dir.to_path_buf(),
+                position: 0,
+                offset: from,
+                message: problem,
+            })?;
+        }
+        Ok(index)
+    }
+
     /// The second pass: writes the segments again without what is outdated, several as one where that is no larger than one
     /// may be. `false` if the log has changed so that this is of no use any more.
     async fn write_again(
@@ -255,14 +306,11 @@ impl<E: Effects> Log<E> {
         let producers = self.last_of_producers();
         let mut filter = Filter::new(keys, producers, now_ms, config.compaction.delete_retention_ms);
         filter.keeps_tombstones = self.compacted.are_tombstones_held();
+        filter.log_start = self.log_start_offset();
         let facts: Vec<SegmentFacts> = segments.iter().map(|segment| facts_of(segment)).collect();
         for run in runs(&facts, config.segment_bytes) {
             let old = &segments[run];
-            let before = old.iter().map(|segment| segment.size()).sum();
-            if !self.has_room_for(before) {
-                tracing::debug!(partition = %self.tp, before, "too little room to compact it now");
-                return Ok(false);
-            }
+            let before: u64 = old.iter().map(|segment| segment.size()).sum();
             match self.replace_run(old, filter).await {
                 Ok(Some((left, after))) => {
                     filter = left;
@@ -286,6 +334,7 @@ impl<E: Effects> Log<E> {
         mut filter: Filter,
     ) -> Result<Option<(Filter, u64)>, StorageError> {
         let mut fresh = self.begin_replacement(old[0].base).await?;
+        let room = self.room();
         filter.begin(old[0].base);
         for segment in old {
             let mut place = (0, segment.base);
@@ -298,6 +347,9 @@ impl<E: Effects> Log<E> {
                 let cleaned = cleaned.await?;
                 filter = cleaned.0;
                 let out = cleaned.1.map_err(|damage| damaged(segment, place.0, damage))?;
+                if fresh.size() + to_u64(out.len()) > room {
+                    return Err(StorageError::io("compact", &self.dir, &ErrorKind::StorageFull.into()));
+                }
                 fresh.append(self, out).await?;
                 place = next;
             }

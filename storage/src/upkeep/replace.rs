@@ -229,14 +229,12 @@ impl<E: Effects> Log<E> {
             return self.shard.remove_if_there(&path).await;
         }
         let mut entries = Vec::new();
-        for segment in old {
-            entries.extend(
-                self.aborted_in(segment)
-                    .await?
-                    .into_iter()
-                    .filter(|it| new.aborts.binary_search(&it.last_offset).is_ok()),
-            );
+        for segment in old.iter().filter(|_| !planted(Mutant::CarriesNoAborts)) {
+            entries.extend(self.aborted_in(segment).await?);
         }
+        entries.retain(|it| {
+            new.aborts.binary_search(&it.last_offset).is_ok() || planted(Mutant::CarriesAllAborts)
+        });
         self.shard.write_whole(&path, txn_index::encode(&entries)).await?;
         new.segment.aborted.borrow_mut().entries = entries;
         Ok(())

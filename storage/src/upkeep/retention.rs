@@ -142,7 +142,8 @@ impl<E: Effects> Log<E> {
     pub async fn apply_retention(self: &Rc<Self>) -> Result<(), StorageError> {
         // What is counted must not change meanwhile.
         let _turn = self.retention.acquire(1).await;
-        if self.offline().is_some() {
+        let waits = self.compacted.is_under_way.get() && self.shard.disk_full.get().is_none();
+        if waits || self.offline().is_some() {
             return Ok(());
         }
         let old = self.expired().await?;

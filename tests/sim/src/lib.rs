@@ -12,4 +12,4 @@ mod scenarios;
 mod server;
 mod workload;
 
-pub use scenarios::{MUTANTS, Mutant, SCENARIOS, Scenario, counters};
+pub use scenarios::{CLEANING_MUTANTS, MUTANTS, Mutant, SCENARIOS, Scenario, counters};

@@ -1,6 +1,6 @@
 //! A few seeds of every scenario find nothing, and every planted bug is found.
 
-use sim_tests::{MUTANTS, SCENARIOS, counters};
+use sim_tests::{CLEANING_MUTANTS, MUTANTS, SCENARIOS, counters};
 
 fn run(name: &str, seeds: std::ops::Range<u64>) {
     let scenario = SCENARIOS.iter().find(|it| it.name == name).expect("the scenario exists");
@@ -25,6 +25,19 @@ fn a_directory_survives_many_lives() {
 fn the_newest_record_of_each_key_survives_compaction() {
     run("compacted-power-cut", 0..1);
     run("compacted-lives", 0..40);
+}
+
+#[test]
+fn a_compacted_log_keeps_what_its_model_keeps() {
+    run("cleaning", 0..20);
+}
+
+#[test]
+fn every_rule_of_compaction_is_missed_when_it_is_left_out() {
+    for mutant in CLEANING_MUTANTS {
+        let found = (0..100).find_map(|seed| Some((seed, mutant.run(seed).err()?)));
+        println!("{mutant:?}: {:?}", found.unwrap_or_else(|| panic!("{mutant:?} was not found")));
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use model::{EndMarker, NodeId, Offset, PartitionId, RecordBatch, TopicId, batches};
 use runtime::Clock;
 use runtime::sim::SimEffects;
-use storage::{ReadLimits, ReadPart, Unmetered};
+use storage::{ReadLimits, Unmetered};
 
 use super::clients::LEDGER;
 use super::nodes::Node;
@@ -147,11 +147,7 @@ impl Copied {
                 Ok(read) => read,
                 Err(error) => return Some(Err(format!("at {next}: {error}"))),
             };
-            let parts = read.parts.iter().map(|part| match part {
-                ReadPart::Memory(part) => &part.bytes[..],
-                ReadPart::File { .. } => unreachable!("ranges are not allowed"),
-            });
-            let bytes = Bytes::from(parts.collect::<Vec<_>>().concat());
+            let bytes = Bytes::from(Vec::from_iter(read.in_memory()).concat());
             // Behind its last batch a compacted log may have nothing.
             let Some(last) = batches(&bytes).map_while(Result::ok).last() else { break };
             next = last.next_offset();

@@ -1,6 +1,7 @@
 //! The scenarios, one per file: what happens to the server, and what may come of it.
 
 mod bit_rot;
+mod cleaning;
 mod full_disk;
 mod journal_rot;
 mod many_lives;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use runtime::sim::{OpKind, SimWorld};
 use storage::{CommitMode, StorageStats};
 
-pub use mutant::{MUTANTS, Mutant};
+pub use mutant::{CLEANING_MUTANTS, MUTANTS, Mutant};
 
 use crate::invariants::{Broken, check_restart};
 use crate::oracle::Clients;
@@ -33,11 +34,12 @@ pub struct Scenario {
 }
 
 /// All scenarios.
-pub const SCENARIOS: [Scenario; 8] = [
+pub const SCENARIOS: [Scenario; 9] = [
     Scenario { name: "power-cut-everywhere", run: |seed| named(power_cut::everywhere(seed, None, false)) },
     Scenario { name: "compacted-power-cut", run: |seed| named(power_cut::everywhere(seed, None, true)) },
     Scenario { name: "many-lives", run: |seed| named(many_lives::run(seed, false)) },
     Scenario { name: "compacted-lives", run: |seed| named(many_lives::run(seed, true)) },
+    Scenario { name: "cleaning", run: |seed| named(cleaning::run(seed)) },
     Scenario { name: "bit-rot", run: |seed| named(bit_rot::run(seed)) },
     Scenario { name: "journal-rot", run: |seed| named(journal_rot::run(seed)) },
     Scenario { name: "full-disk", run: |seed| named(full_disk::run(seed)) },

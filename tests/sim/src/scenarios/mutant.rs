@@ -5,7 +5,7 @@ use std::panic::catch_unwind;
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 use storage::CommitMode;
 
-use super::{named, power_cut};
+use super::{cleaning, named, power_cut};
 use crate::server::NODE;
 
 /// A bug that is planted to see that the scenarios catch it: a promise of the disk that is not asked for, or a step of
@@ -24,6 +24,8 @@ pub enum Mutant {
     UnsyncedDeletion,
     /// A step of storage.
     Storage(storage::Mutant),
+    /// A rule of compaction, which the scenario `cleaning` is to miss.
+    Cleaning(storage::Mutant),
 }
 
 /// The mutants that random scripts find within a few seeds. `storage::Mutant::CutsFileFirst` they meet once in fifty: storage's
@@ -40,17 +42,39 @@ pub const MUTANTS: [Mutant; 9] = [
     Mutant::Storage(storage::Mutant::KeepsRecoveryPoint),
 ];
 
+/// The mutants of what compaction keeps.
+pub const CLEANING_MUTANTS: [Mutant; 15] = [
+    Mutant::Cleaning(storage::Mutant::RemovesNewest),
+    Mutant::Cleaning(storage::Mutant::ExpiresTombstonesAtOnce),
+    Mutant::Cleaning(storage::Mutant::NeverExpires),
+    Mutant::Cleaning(storage::Mutant::DatesUnindexedTombstone),
+    Mutant::Cleaning(storage::Mutant::CountsAbortedKeys),
+    Mutant::Cleaning(storage::Mutant::KeepsAbortedRecords),
+    Mutant::Cleaning(storage::Mutant::DropsLiveMarker),
+    Mutant::Cleaning(storage::Mutant::DropsLastBatch),
+    Mutant::Cleaning(storage::Mutant::SeeksNoMarkers),
+    Mutant::Cleaning(storage::Mutant::JoinsEpochs),
+    Mutant::Cleaning(storage::Mutant::CleansUnstable),
+    Mutant::Cleaning(storage::Mutant::CleansYoung),
+    Mutant::Cleaning(storage::Mutant::SkipsUnindexed),
+    Mutant::Cleaning(storage::Mutant::CarriesNoAborts),
+    Mutant::Cleaning(storage::Mutant::CarriesAllAborts),
+];
+
 impl Mutant {
-    /// Run the power cuts of one seed with the bug planted; `Err` is what caught it, an assertion of storage included.
+    /// Run one seed with the bug planted; `Err` is what caught it, an assertion of storage included.
     ///
     /// # Errors
     /// What was broken.
     pub fn run(self, seed: u64) -> Result<(), String> {
         storage::plant(match self {
-            Self::Storage(mutant) => Some(mutant),
+            Self::Storage(mutant) | Self::Cleaning(mutant) => Some(mutant),
             _ => None,
         });
-        let run = catch_unwind(|| named(power_cut::everywhere(seed, Some(self), false)));
+        let run = catch_unwind(|| match self {
+            Self::Cleaning(_) => named(cleaning::run(seed)),
+            _ => named(power_cut::everywhere(seed, Some(self), false)),
+        });
         storage::plant(None);
         run.unwrap_or_else(|_| Err("a panic".to_owned()))
     }
@@ -62,7 +86,7 @@ impl Mutant {
     pub(super) fn plant(self, world: &SimWorld) {
         let lie = |op, path: &str| world.disk(NODE).inject(Fault::new(op, FaultKind::Lie).on(path));
         match self {
-            Self::AckBeforeDurable | Self::Storage(_) => {}
+            Self::AckBeforeDurable | Self::Storage(_) | Self::Cleaning(_) => {}
             Self::UnsyncedWrites => lie(OpKind::Write, ".log"),
             Self::UnsyncedJournal => lie(OpKind::Write, "/journal-"),
             Self::UnsyncedDirectory => lie(OpKind::Sync, "/orders-"),
