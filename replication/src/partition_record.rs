@@ -214,6 +214,10 @@ impl PartitionRecord {
             }
             self.replicas.insert(node, directory);
         } else if before != directory {
+            // Too few directories for an acknowledgement: there has been none, and nobody need wait for what was in that one.
+            if self.durable.among.len() < self.durable.copies && self.durable.among.remove(&before) {
+                self.durable.among.insert(directory);
+            }
             self.replicas.insert(node, directory);
             self.changed();
         }

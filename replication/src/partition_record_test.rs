@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
 use crate::{
-    BrokerState, Brokers, Durability, IsrProposal, PartitionRecord, RecordError, RecoveryReport,
+    BrokerState, Brokers, Durability, DurableSet, IsrProposal, PartitionRecord, RecordError, RecoveryReport,
     ReplicaConfig, Settle,
 };
 
@@ -197,4 +197,18 @@ fn leadership_moves_to_members_only() {
     }
     assert_eq!(record.move_leader(NodeId(1), &brokers(&[2])), Ok(()));
     assert_eq!((record.leader, record.leader_epoch), (Some(NodeId(1)), LeaderEpoch(1)));
+}
+
+#[test]
+fn a_lost_disk_is_waited_for_only_if_something_may_have_been_acknowledged() {
+    for (m, recovers) in [(1, false), (2, true)] {
+        // Created while the others were away.
+        let durable = DurableSet { among: directories(&[0]), copies: m };
+        let mut record = PartitionRecord { isr: nodes(&[0]), durable, ..record(m) };
+        record.register(NodeId(0), directory(9), false, &brokers(&[0]), config(m));
+        let (epoch, view) = (record.leader_epoch, LeaderEpoch::NONE);
+        let report =
+            RecoveryReport { node: NodeId(0), directory: directory(9), epoch, view, log_end: Offset::ZERO };
+        assert_eq!(record.recover(&[report], config(m)), recovers, "min.insync.replicas={m}");
+    }
 }

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -195,7 +195,8 @@ async fn report_unled<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc
 
 /// How the leaders of a shard reach the active controller.
 struct ToController<E: Effects> {
-    services: Rc<ShardServices<E>>,
+    /// They have this.
+    services: Weak<ShardServices<E>>,
     /// The registration of this life.
     epoch: BrokerEpoch,
     /// What is to be on record, and is not on its way yet.
@@ -205,7 +206,12 @@ struct ToController<E: Effects> {
 
 impl<E: Effects> ToController<E> {
     fn new(services: &Rc<ShardServices<E>>, epoch: BrokerEpoch) -> Self {
-        Self { services: Rc::clone(services), epoch, alterations: Rc::default(), is_sending: Rc::default() }
+        Self {
+            services: Rc::downgrade(services),
+            epoch,
+            alterations: Rc::default(),
+            is_sending: Rc::default(),
+        }
     }
 }
 
@@ -213,12 +219,12 @@ impl<E: Effects> ControllerRequests for ToController<E> {
     /// Send what has come together, one request at a time. What is refused the leaders ask for again.
     fn alter(&self, partition: PartitionKey, alteration: Alteration) {
         self.alterations.borrow_mut().insert(partition, alteration);
-        if self.is_sending.replace(true) {
+        let Some(services) = self.services.upgrade().filter(|_| !self.is_sending.replace(true)) else {
             return;
-        }
-        let (services, alterations) = (Rc::clone(&self.services), Rc::clone(&self.alterations));
+        };
+        let (effects, alterations) = (services.effects.clone(), Rc::clone(&self.alterations));
         let (is_sending, epoch) = (Rc::clone(&self.is_sending), self.epoch);
-        self.services.effects.spawn(async move {
+        effects.spawn(async move {
             loop {
                 let all = Vec::from_iter(alterations.take());
                 if all.is_empty() {

@@ -9,7 +9,7 @@ fn everything_holds_under_a_few_seeds() {
     // With the last one a transaction has hung behind a move of its coordinator's log.
     for (seed, brokers) in [(0, 1), (1, 1), (0, 3), (1, 3), (0, 5), (10_000, 3)] {
         let outcome = run(&Plan::of_seed(seed, brokers), false);
-        assert_eq!(outcome.broken, None, "seed {seed} with {brokers} broker(s)");
+        assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "seed {seed} with {brokers} broker(s)");
         assert!(outcome.batches > 0, "seed {seed} with {brokers} broker(s) writes nothing");
     }
 }

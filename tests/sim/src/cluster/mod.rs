@@ -47,6 +47,8 @@ pub struct Outcome {
     pub batches: usize,
     /// Effects of the run, as a hash: equal for equal runs.
     pub trace: u64,
+    /// Lives of brokers whose memory has outlasted the run: thousands of runs in one process cannot afford that.
+    pub leaked_lives: usize,
 }
 
 /// Carry out a plan. With `tells` it keeps what happens.
@@ -62,16 +64,12 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
         Ok(result) => result.err(),
         Err(_) => Some(Broken { invariant: "assertion", what: PANIC.take().unwrap_or_default() }),
     };
-    let outcome = Outcome {
-        broken,
-        story: stage.oracle.story(),
-        batches: stage.oracle.batches.count(),
-        trace: world.trace().hash,
-    };
+    let (story, batches, trace) = (stage.oracle.story(), stage.oracle.batches.count(), world.trace().hash);
     STAGE.take();
     // Behind a panic destructors may panic again.
     let _ended = catch_unwind(AssertUnwindSafe(|| world.end()));
-    outcome
+    let leaked_lives = stage.shards.borrow().iter().filter(|shard| shard.strong_count() > 0).count();
+    Outcome { broken, story, batches, trace, leaked_lives }
 }
 
 thread_local! {

@@ -229,6 +229,7 @@ impl Node {
             let life = match node.open(effects, shards).await {
                 Ok(shard) => {
                     node.stage.oracle.tell(|| format!("{} is up", node.name));
+                    node.stage.shards.borrow_mut().push(Rc::downgrade(&shard.services));
                     if node.stage.brokers.len() > 1 {
                         shard
                             .services

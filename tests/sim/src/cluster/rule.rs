@@ -26,8 +26,7 @@ use runtime::sim::SimEffects;
 use runtime::{Clock, Effects};
 
 use super::STAGE;
-use super::clients::LEDGER;
-use super::plan::{COMPACTED, VOLATILE};
+use super::plan::VOLATILE;
 
 /// What has been seen of all brokers.
 #[derive(Default)]
@@ -53,7 +52,7 @@ struct Seen {
 #[derive(Debug, Clone, Copy)]
 struct Acknowledged {
     end: Offset,
-    /// Of the last record; not known where compaction joins batches.
+    /// Of the last record.
     epoch: Option<LeaderEpoch>,
     /// In which epoch it was acknowledged, and whether there was no other replica then, and so no view.
     by: (LeaderEpoch, bool),
@@ -224,11 +223,10 @@ impl Rule {
             }
             let end = now.high_watermark;
             if end > seen.acknowledged.map_or(Offset::ZERO, |it| it.end) {
-                let is_compacted = [COMPACTED, LEDGER].contains(&&*partition.name.topic)
-                    || partition.name.topic.starts_with("__");
-                let last = now.epoch_before(end).filter(|_| !is_compacted);
-                // A new leader may have heard of it from the one before.
-                let by = if replica.epoch_start().is_some_and(|start| end > start) {
+                let last = now.epoch_before(end);
+                // A new leader may have heard of it from the one before, and one that is seen for the first time may have been alone.
+                let is_own = replica.epoch_start().is_some_and(|start| end > start);
+                let by = if is_own && seen.replicas.contains_key(&directory) {
                     (epoch, is_sole)
                 } else {
                     (epoch, true)

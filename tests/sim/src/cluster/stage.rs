@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::rc::Weak;
 use std::time::Duration;
 
+use broker::api::services::ShardServices;
 use runtime::Clock;
 use runtime::sim::{SimEffects, SimWorld};
 
@@ -20,6 +22,8 @@ pub(crate) struct Stage {
     pub(crate) world: SimWorld,
     pub(crate) oracle: Oracle,
     pub(crate) rule: RefCell<Rule>,
+    /// The first shard of every life of a broker.
+    pub(crate) shards: RefCell<Vec<Weak<ShardServices<SimEffects>>>>,
     /// Where each broker listens.
     pub(crate) brokers: Vec<SocketAddr>,
     replicas: BTreeMap<&'static str, i16>,
@@ -37,6 +41,7 @@ impl Stage {
         Self {
             oracle: Oracle::new(world.clock(), tells),
             rule: RefCell::default(),
+            shards: RefCell::default(),
             brokers,
             replicas: plan.replicas.clone(),
             has_good_disks: plan.has_good_disks(),
