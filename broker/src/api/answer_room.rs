@@ -18,21 +18,26 @@ pub(super) async fn charge_told<E: Effects>(
     }
 }
 
+/// Wait for the turn of an answer of which nobody knows before how large it gets, such as a list of all there is. Each shard has one at a
+/// time, until its client has taken it.
+pub(super) async fn charge_unmeasured<E: Effects>(shard: &ShardServices<E>, context: &RequestContext) {
+    context.session.keep_for_answer(shard.request_memory.unmeasured().await);
+}
+
 /// What such an answer may still take.
 pub(super) struct AnswerRoom {
     left_bytes: usize,
 }
 
 impl AnswerRoom {
-    /// Room for an answer about so many things. About several there is one at a time on each shard, until its client has taken it:
-    /// nobody knows before how much there is to tell.
+    /// Room for an answer about so many things. One about several is [unmeasured](charge_unmeasured).
     pub(super) async fn new<E: Effects>(
         shard: &ShardServices<E>,
         context: &RequestContext,
         named: usize,
     ) -> Self {
         if named > 1 {
-            context.session.keep_for_answer(shard.request_memory.unmeasured().await);
+            charge_unmeasured(shard, context).await;
         }
         Self { left_bytes: shard.request_memory.building_bytes_max() }
     }

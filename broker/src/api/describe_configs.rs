@@ -1,13 +1,16 @@
 //! DescribeConfigs: the settings of topics, brokers, groups and client metrics, and where they come from.
+//!
+//! Tools ask for all topics at once. So settings are encoded as they are found, and topics that have the same share those bytes.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use net::protocol::ErrorCode;
+use bytes::{Bytes, BytesMut};
 use net::protocol::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
-    DescribeConfigsResult, DescribeConfigsSynonym,
+    DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsSynonym,
 };
+use net::protocol::{ApiKey, Encode, ErrorCode, Message, Response, Segment, Writer};
 use runtime::Effects;
 
 use super::answer_room::AnswerRoom;
@@ -19,42 +22,103 @@ use crate::api::services::ShardServices;
 use crate::config::{
     ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
-use crate::metadata::ControllerError;
+use crate::metadata::{ControllerError, MetadataImage};
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 1..=4;
+
+/// A [`DescribeConfigsResponse`] whose lists of settings are encoded already.
+pub struct Described(Vec<DescribedResource>);
+
+struct DescribedResource {
+    resource_type: i8,
+    name: String,
+    configs: Result<Bytes, ControllerError>,
+}
 
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     context: &RequestContext,
     request: DescribeConfigsRequest<'_>,
-) -> DescribeConfigsResponse {
+) -> Described {
     let mut results = Vec::with_capacity(request.resources.len());
     let mut pace = Pace::default();
     let mut room = AnswerRoom::new(shard, context, request.resources.len()).await;
+    let (image, mut of_topics) = (shard.image(), BTreeMap::new());
+    let convert = |entry| converted(entry, request.include_synonyms, request.include_documentation);
     for asked in request.resources.iter() {
-        let mut result = DescribeConfigsResult {
-            resource_type: asked.resource_type,
-            resource_name: asked.resource_name.to_owned(),
-            ..DescribeConfigsResult::default()
-        };
-        let convert = |entry| converted(entry, request.include_synonyms, request.include_documentation);
-        let described = if room.is_left() { describe(shard, &asked, convert) } else { Err(too_many()) };
-        match described {
-            Ok(configs) => {
-                room.take(configs.iter().map(size_bytes).sum());
-                result.configs = configs;
-            }
-            Err(error) => {
-                result.error_code = error.code.code();
-                result.error_message = Some(error.message);
-            }
-        }
-        pace.worked(1 + result.configs.len()).await;
-        results.push(result);
+        let keys: Option<Vec<&str>> = asked.configuration_keys.map(|keys| keys.iter().collect());
+        let mut work = 1;
+        let configs =
+            resource(asked.resource_type, asked.resource_name, shard.identity.node_id).and_then(|resource| {
+                let topic = if let Resource::Topic(name) = &resource { image.topic(name) } else { None };
+                let alike = topic.map(|topic| (&topic.configs, keys.clone()));
+                if !room.is_left() {
+                    return Err(too_many());
+                }
+                if let Some(shared) = alike.as_ref().and_then(|alike| of_topics.get(alike)) {
+                    // They take no memory, but the time of those who wait until this answer is sent.
+                    room.take(Bytes::len(shared) / 2);
+                    return Ok(Bytes::clone(shared));
+                }
+                let configs = describe(shard, &image, resource, keys.as_deref(), convert)?;
+                work += configs.len();
+                let configs = encoded(&configs, context.api_version)?;
+                room.take(configs.len());
+                of_topics.extend(alike.map(|alike| (alike, configs.clone())));
+                Ok(configs)
+            });
+        let (resource_type, name) = (asked.resource_type, asked.resource_name.to_owned());
+        results.push(DescribedResource { resource_type, name, configs });
+        pace.worked(work).await;
     }
-    DescribeConfigsResponse { throttle_time_ms: 0, results }
+    Described(results)
+}
+
+impl Message for Described {
+    const NAME: &'static str = DescribeConfigsResponse::NAME;
+    const MIN_VERSION: i16 = DescribeConfigsResponse::MIN_VERSION;
+    const MAX_VERSION: i16 = DescribeConfigsResponse::MAX_VERSION;
+    const FIRST_FLEXIBLE: Option<i16> = DescribeConfigsResponse::FIRST_FLEXIBLE;
+}
+
+impl Response for Described {
+    const API_KEY: ApiKey = ApiKey::DescribeConfigs;
+}
+
+impl Encode for Described {
+    fn write(&self, writer: &mut Writer) {
+        writer.put_throttle_time_ms(0);
+        writer.put(&self.0);
+        writer.begin_tags();
+    }
+}
+
+impl Encode for DescribedResource {
+    fn write(&self, writer: &mut Writer) {
+        let error = self.configs.as_ref().err();
+        writer.put_error_code(error.map_or(0, |error| error.code.code()));
+        writer.put(&error.map(|error| error.message.as_str()));
+        writer.put(&self.resource_type);
+        writer.put(&self.name);
+        match &self.configs {
+            Ok(configs) => writer.put_shared(configs.clone()),
+            Err(_) => writer.put(&Vec::<DescribeConfigsResourceResult>::new()),
+        }
+        writer.begin_tags();
+    }
+}
+
+/// In memory of just their size.
+fn encoded(configs: &Vec<DescribeConfigsResourceResult>, version: i16) -> Result<Bytes, ControllerError> {
+    let mut writer = Writer::new(BytesMut::new(), version, Described::is_flexible(version));
+    writer.put(configs);
+    let segments = writer
+        .finish()
+        .map_err(|error| ControllerError::new(ErrorCode::UnsupportedVersion, error.to_string()))?;
+    let [Segment::Bytes(bytes)] = &segments[..] else { unreachable!("settings have no records") };
+    Ok(Bytes::copy_from_slice(bytes))
 }
 
 /// What an answer within the memory for one has no room for.
@@ -65,24 +129,15 @@ fn too_many() -> ControllerError {
     )
 }
 
-/// About what a setting takes, as built and as encoded.
-fn size_bytes(config: &DescribeConfigsResourceResult) -> usize {
-    let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
-    let synonyms = config.synonyms.iter().map(|synonym| 64 + synonym.name.len() + text(&synonym.value));
-    256 + 2
-        * (config.name.len() + text(&config.value) + text(&config.documentation) + synonyms.sum::<usize>())
-}
-
 fn describe<E: Effects>(
     shard: &ShardServices<E>,
-    asked: &DescribeConfigsResource<'_>,
+    image: &MetadataImage,
+    resource: Resource,
+    keys: Option<&[&str]>,
     convert: impl FnMut(ConfigEntry) -> DescribeConfigsResourceResult,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ControllerError> {
-    let keys: Option<Vec<&str>> = asked.configuration_keys.map(|keys| keys.iter().collect());
-    let keys = keys.as_deref();
-    let image = shard.image();
     let config = shard.config();
-    let entries = match resource(asked.resource_type, asked.resource_name, shard.identity.node_id)? {
+    let entries = match resource {
         Resource::Topic(name) => match image.topic(&name) {
             Some(topic) => describe_topic(&config, &topic.configs, keys),
             None => {

@@ -10,6 +10,7 @@ use net::protocol::describe_transactions::{
 };
 use runtime::Effects;
 
+use super::answer_room::charge_unmeasured;
 use super::request::RequestContext;
 use super::services::ShardServices;
 use super::transactions::{ask, code_of};
@@ -21,9 +22,10 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=0;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: DescribeTransactionsRequest<'_>,
 ) -> DescribeTransactionsResponse {
+    charge_unmeasured(shard, context).await;
     // Each once, so that the answer is no larger than what coordinators have.
     let (mut seen, mut transaction_states) = (BTreeSet::new(), Vec::new());
     for id in request.transactional_ids.iter().filter(|id| seen.insert(*id)) {

@@ -2,6 +2,7 @@
 //! (KIP-590). The client is answered when this broker knows of the change, so it finds here what it has just made.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use net::protocol::alter_configs::AlterConfigsRequest;
@@ -11,7 +12,7 @@ use net::protocol::{
     decode_response_frame, encode_request,
 };
 use replication::link::{LeaderReply, LeaderRequest, encode};
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
 use super::config_resources::TYPE_BROKER_LOGGER;
 use super::dispatch::{Handled, dispatch_here};
@@ -35,7 +36,23 @@ pub(super) async fn forward<E: Effects>(
         client_id: context.client_id.as_deref().map(str::to_owned),
         is_of_broker: false,
     };
-    response_to(shard, request, body.clone()).await.map(Reply::forwarded)
+    let response = response_to(shard, request, body.clone()).await?;
+    if let Some(time) = throttle_time(context, &response) {
+        context.session.mute_until(shard.effects.clock().now() + time);
+    }
+    Some(Reply::forwarded(response))
+}
+
+/// For how long the controller throttles a client. In the responses to changes of topics that stands first, behind the header.
+fn throttle_time(context: &RequestContext, frame: &[u8]) -> Option<Duration> {
+    let RequestContext { api_key, api_version, .. } = *context;
+    if !matches!(api_key, ApiKey::CreatePartitions | ApiKey::CreateTopics | ApiKey::DeleteTopics) {
+        return None;
+    }
+    // A correlation id, and no tagged fields.
+    let header_bytes = size_of::<i32>() + usize::from(api_key.is_flexible(api_version));
+    let milliseconds = u32::from_be_bytes(*frame.get(FRAME_SIZE_BYTES + header_bytes..)?.first_chunk()?);
+    (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
 }
 
 /// Have the active controller answer; complete when all shards know what it knew then.

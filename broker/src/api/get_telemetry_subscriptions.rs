@@ -11,7 +11,7 @@ use runtime::Effects;
 
 use super::request::RequestContext;
 use super::services::ShardServices;
-use crate::api::telemetry::{PUSH_BYTES_MAX, subscription_of};
+use crate::api::telemetry::subscription_of;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=0;
@@ -30,7 +30,7 @@ pub async fn handle<E: Effects>(
         client_instance_id,
         subscription_id: subscription.id(),
         push_interval_ms: subscription.interval_ms,
-        telemetry_max_bytes: PUSH_BYTES_MAX,
+        telemetry_max_bytes: shard.config().telemetry_bytes_max(),
         requested_metrics: subscription.metrics.into_iter().collect(),
         ..Default::default()
     }

@@ -46,12 +46,17 @@ impl Growth {
             self.turn = Some(memory.turn.acquire(1).await);
         }
         let sent = batch.bytes().len();
-        let batch = checker.repack(batch, packing, bytes_max.min(sent + BYTES_MAX - self.bytes)).await;
-        if let grown @ 1.. = batch.bytes().len().saturating_sub(sent) {
+        let packed = checker.repack(batch.clone(), packing, bytes_max.min(sent + BYTES_MAX)).await;
+        let grown = packed.bytes().len().saturating_sub(sent);
+        if self.bytes + grown > BYTES_MAX {
+            // It fits when it comes without those before it.
+            return batch.without_memory();
+        }
+        if grown > 0 {
             self.bytes += grown;
             self.permits.push(memory.bytes.acquire(grown).await);
         }
-        batch
+        packed
     }
 
     /// Let the next request grow; yield what has to be kept until the batches are appended.

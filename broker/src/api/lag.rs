@@ -1,6 +1,7 @@
 //! How far groups are behind: their coordinators ask the leaders of what they read, every few seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicPartition};
 use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
+use storage::Log;
 
 use crate::admin::GroupLag;
 use crate::api::brokers::ask_broker;
@@ -23,8 +25,9 @@ use crate::replicas::{Partition, read_batches};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Positions of one request, each of which may have to be read.
 const ASKED_AT_ONCE: usize = 32;
-/// What is read to get past markers.
+/// What is read to get past markers, and how often at most.
 const READ_BYTES: usize = 4_096;
+const READS_MAX: usize = 16;
 
 type Position = (PartitionKey, Offset);
 /// The high watermark of each, and the time of the first batch from there on.
@@ -140,15 +143,26 @@ pub(super) async fn backlogs<E: Effects>(
         question,
     });
     let look = async |partition: Rc<Partition<E>>, from: Option<Offset>| {
-        let (log, end) = (&partition.log, partition.high_watermark());
-        let Some(from) = from.filter(|from| *from < end) else { return Ok((end, None)) };
-        let read = read_batches(log, from.max(log.log_start_offset()), READ_BYTES)
-            .await
-            .unwrap_or_default()
-            .concat();
-        Ok((end, model::first_timestamp(&read)))
+        let end = partition.high_watermark();
+        let Some(from) = from else { return Ok((end, None)) };
+        Ok((end, first_timestamp(&partition.log, from, end).await))
     };
     LeaderReply::Backlogs {
         backlogs: ask_owners(shard, questions, look).await.into_iter().map(Result::ok).collect(),
     }
+}
+
+/// The time of the first batch between two offsets that has anything for a consumer.
+async fn first_timestamp<E: Effects>(log: &Log<E>, from: Offset, end: Offset) -> Option<i64> {
+    let mut next = from.max(log.log_start_offset());
+    for _ in 0..READS_MAX {
+        let read =
+            if next < end { read_batches(log, next, READ_BYTES).await.ok()?.concat() } else { Vec::new() };
+        let batches = model::batches(&read).map_while(Result::ok);
+        match model::first_timestamp(batches.take_while(|batch| batch.base_offset() < end)) {
+            ControlFlow::Break(time) => return time,
+            ControlFlow::Continue(behind) => next = behind,
+        }
+    }
+    None
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use net::protocol::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use runtime::Effects;
 
+use super::answer_room::charge_unmeasured;
 use super::groups::group_error_code;
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
@@ -17,9 +18,10 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=5;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: ListGroupsRequest<'_>,
 ) -> ListGroupsResponse {
+    charge_unmeasured(shard, context).await;
     let list = Request::List(ListRequest {
         states: request.states_filter.iter().map(str::to_owned).collect(),
         types: request.types_filter.iter().map(str::to_owned).collect(),

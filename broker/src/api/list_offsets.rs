@@ -121,15 +121,16 @@ async fn find<E: Effects>(
     };
     let nothing = TimestampOffset { offset: Offset(-1), timestamp: -1, leader_epoch: LeaderEpoch(-1) };
     let since = |(_, version): (i64, i16)| question.version >= version;
-    let found = |result: Result<Option<TimestampOffset>, ReadError>| match result {
-        Ok(found) => Ok(found.unwrap_or(nothing)),
-        Err(error) => Err(read_error_code(&error)),
-    };
     // Where a new leader does not know the end yet, a client would take an earlier one for it.
     let is_end_known = || match partition.known_high_watermark() {
         Some(_) => Ok(()),
         None if question.version >= VERSION_NOT_AVAILABLE => Err(ErrorCode::OffsetNotAvailable),
         None => Err(ErrorCode::LeaderNotAvailable),
+    };
+    let found = |result: Result<Option<TimestampOffset>, ReadError>| match result {
+        Ok(Some(found)) if found.offset < end => Ok(found),
+        Ok(_) => is_end_known().map(|()| nothing),
+        Err(error) => Err(read_error_code(&error)),
     };
     let earliest = [EARLIEST, EARLIEST_LOCAL.0].contains(&question.timestamp);
     if !earliest {
@@ -145,9 +146,6 @@ async fn find<E: Effects>(
         timestamp if timestamp == LATEST_TIERED.0 && since(LATEST_TIERED) => Ok(nothing),
         timestamp if timestamp == EARLIEST_PENDING_UPLOAD.0 && since(EARLIEST_PENDING_UPLOAD) => Ok(nothing),
         timestamp if timestamp < 0 => Err(ErrorCode::UnsupportedVersion),
-        timestamp => match log.offset_for_timestamp(timestamp, end).await {
-            Ok(None) => is_end_known().map(|()| nothing),
-            result => found(result),
-        },
+        timestamp => found(log.offset_for_timestamp(timestamp, end).await),
     }
 }

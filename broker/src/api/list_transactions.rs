@@ -7,8 +7,10 @@ use std::sync::Arc;
 use model::ProducerId;
 use net::protocol::ErrorCode;
 use net::protocol::list_transactions::{ListTransactionsRequest, ListTransactionsResponse, TransactionState};
+use regex_lite::Regex;
 use runtime::Effects;
 
+use super::answer_room::charge_unmeasured;
 use super::request::RequestContext;
 use super::services::ShardServices;
 use crate::config::whole_pattern;
@@ -19,10 +21,13 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=2;
 /// States that Kafka knows by name, and that no id is ever found in.
 const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
+/// Bytes of ids that are matched before others have their turn: each may be looked at once for each state of the pattern.
+const MATCHED_AT_ONCE: usize = 16 << 10;
+
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: ListTransactionsRequest<'_>,
 ) -> ListTransactionsResponse {
     let refused =
@@ -40,8 +45,8 @@ pub async fn handle<E: Effects>(
         producers: (!request.producer_id_filters.is_empty())
             .then(|| request.producer_id_filters.iter().map(ProducerId).collect()),
         older_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
-        pattern,
     }));
+    charge_unmeasured(shard, context).await;
     let mut transaction_states = Vec::new();
     for answer in shard
         .call_all(|shard| async move { shard.coordinators.transactions.ask_all(&list).await })
@@ -61,6 +66,12 @@ pub async fn handle<E: Effects>(
             _ => {}
         }
     }
+    if let Some(pattern) = pattern {
+        let Ok(matching) = matching(shard, pattern, transaction_states).await else {
+            return refused(ErrorCode::UnknownServerError);
+        };
+        transaction_states = matching;
+    }
     let unknown = request
         .state_filters
         .iter()
@@ -70,4 +81,28 @@ pub async fn handle<E: Effects>(
         transaction_states,
         ..Default::default()
     }
+}
+
+/// Those whose ids match (KIP-1152), found off the shard.
+async fn matching<E: Effects>(
+    shard: &ShardServices<E>,
+    pattern: Regex,
+    listed: Vec<TransactionState>,
+) -> std::io::Result<Vec<TransactionState>> {
+    let (pattern, mut left, mut found) = (Arc::new(pattern), listed.into_iter(), Vec::new());
+    while left.len() > 0 {
+        let (pattern, mut some, mut bytes) = (Arc::clone(&pattern), Vec::new(), 0);
+        while bytes < MATCHED_AT_ONCE
+            && let Some(one) = left.next()
+        {
+            bytes += one.transactional_id.len();
+            some.push(one);
+        }
+        let matched = shard.effects.compute(move || {
+            some.retain(|one| pattern.is_match(&one.transactional_id));
+            some
+        });
+        found.extend(matched.await?);
+    }
+    Ok(found)
 }

@@ -10,7 +10,7 @@ use runtime::{Clock, Effects};
 
 use super::request::RequestContext;
 use super::services::ShardServices;
-use crate::api::telemetry::{PUSH_BYTES_MAX, subscription_of};
+use crate::api::telemetry::subscription_of;
 use crate::stats::otlp;
 
 /// All stable versions of Kafka 4.4.
@@ -39,7 +39,9 @@ async fn take<E: Effects>(
         _ if instance.is_zero() => return Err(ErrorCode::InvalidRequest),
         it if it.subscription_id != subscription.id() => return Err(ErrorCode::UnknownSubscriptionId),
         it if it.compression_type != 0 => return Err(ErrorCode::UnsupportedCompressionType),
-        it if it.metrics.len() > PUSH_BYTES_MAX as usize => return Err(ErrorCode::TelemetryTooLarge),
+        it if it.metrics.len() > shard.config().telemetry_bytes_max().unsigned_abs() as usize => {
+            return Err(ErrorCode::TelemetryTooLarge);
+        }
         _ => {}
     }
     let interval = Duration::from_millis(subscription.interval_ms.unsigned_abs().into());

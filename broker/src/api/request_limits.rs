@@ -59,8 +59,8 @@ const fn limits(key: ApiKey) -> Limits {
         | ApiKey::ShareGroupHeartbeat
         | ApiKey::ShareFetch
         | ApiKey::ShareAcknowledge => (100_000, 256),
-        // Each gives all settings, of which only the first are told.
-        ApiKey::DescribeConfigs => (30_000, 1024),
+        // Without their settings, which the handler bounds.
+        ApiKey::DescribeConfigs => (30_000, 512),
         ApiKey::JoinGroup => (1_000, 0),
         // Filters: each is compared with every group.
         ApiKey::ListGroups => (100, 64),

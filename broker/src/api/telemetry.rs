@@ -7,9 +7,6 @@ use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
 use crate::config::{Scope, Subscription};
 
-/// What a client may push at once: Kafka's default.
-pub(super) const PUSH_BYTES_MAX: i32 = 1 << 20;
-
 /// What is wanted of the client of a request.
 pub(super) async fn subscription_of<E: Effects>(
     shard: &ShardServices<E>,

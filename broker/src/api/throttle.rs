@@ -105,6 +105,17 @@ pub fn refuse_connection<E: Effects>(shard: &ShardServices<E>, address: IpAddr) 
     Some(delay)
 }
 
+/// Note a connection; complete when `max.connection.creation.rate` allows it (KIP-612).
+pub async fn pace_connection<E: Effects>(shard: &ShardServices<E>) {
+    let clock = shard.effects.clock();
+    let Some(limit) = Limit::of_connections(&shard.quota_usage, &shard.config(), clock.now()) else { return };
+    let delay = limit.record(clock.now(), 1.0);
+    if !delay.is_zero() {
+        shard.stats.throttled(QuotaKey::ConnectionCreationRate, delay);
+        clock.sleep(delay).await;
+    }
+}
+
 /// The limits of a request's client, which its session keeps.
 fn limits<E: Effects>(shard: &ShardServices<E>, context: &RequestContext) -> Rc<ClientLimits> {
     let image = shard.image();

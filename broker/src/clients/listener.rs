@@ -10,7 +10,7 @@ use runtime::sync::Semaphore;
 use runtime::{Clock, Effects, ListenOptions, Listener, Net, Stream};
 
 use crate::api::services::ShardServices;
-use crate::api::throttle::refuse_connection;
+use crate::api::throttle::{pace_connection, refuse_connection};
 use crate::clients::connections::Connections;
 use crate::transport::Plain;
 
@@ -51,6 +51,7 @@ async fn accept<E: Effects>(
         };
         match accepted {
             Ok(stream) => {
+                pace_connection(&shard).await;
                 if shard.stopping() {
                     continue;
                 }

@@ -52,7 +52,10 @@ typed_settings! {
     cleaner_enable: bool = "log.cleaner.enable" by boolean;
     cleaner_keys_bytes: usize = "log.cleaner.dedupe.buffer.size" by usize;
     connection_idle_max: Option<Duration> = "connections.max.idle.ms" by optional_milliseconds;
+    connection_rate_max: u32 = "max.connection.creation.rate" by u32;
     consumer_group_size_max: usize = "group.consumer.max.size" by usize;
+    controller_quota_window_num: u32 = "controller.quota.window.num" by u32;
+    controller_quota_window_size: Duration = "controller.quota.window.size.seconds" by seconds;
     share_group_size_max: usize = "group.share.max.size" by usize;
     checkpoint_bytes: u64 = "millrace.checkpoint.bytes" by u64;
     checkpoint_interval: Duration = "millrace.checkpoint.ms" by milliseconds;
@@ -104,6 +107,7 @@ typed_settings! {
     socket_request_bytes_max: usize = "socket.request.max.bytes" by usize;
     spin: Duration = "millrace.spin.us" by microseconds;
     stall_threshold: Duration = "millrace.stall.us" by microseconds;
+    telemetry_bytes_max: i32 = "telemetry.max.bytes" by i32;
     transaction_timeout_ms_max: i32 = "transaction.max.timeout.ms" by i32;
     transaction_topic_min_isr: usize = "transaction.state.log.min.isr" by usize;
     transaction_topic_partitions: i32 = "transaction.state.log.num.partitions" by i32;

@@ -29,6 +29,8 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("compression.zstd.level", Int, "3", "The default of topics.").rule(Between(-131_072, 22)).cluster_wide(),
     Definition::broker("connections.max.idle.ms", Long, "600000", "A connection without traffic for this long is closed; negative is never."),
     Definition::broker("controller.listener.names", List, "", "Listeners of these names in listeners are left out: there is no separate controller.").high(),
+    Definition::broker("controller.quota.window.num", Int, "11", "As quota.window.num, for controller_mutation_rate.").rule(AtLeast(1)).low(),
+    Definition::broker("controller.quota.window.size.seconds", Int, "1", "As quota.window.size.seconds, for controller_mutation_rate.").rule(AtLeast(1)).low(),
     Definition::broker("default.replication.factor", Int, "1", "The replicas of topics created without a number, also of those that are created because a client names them.").rule(AtLeast(1)),
     Definition::broker("delete.topic.enable", Boolean, "true", "Whether topics can be deleted.").high(),
     Definition::broker("durability", String, "quorum-fsync", "The durability of topics that do not set their own.")
@@ -112,6 +114,7 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(AtLeast(1_048_576)).cluster_wide().high(),
     Definition::broker("log.segment.delete.delay.ms", Long, "60000", "The file.delete.delay.ms of topics that do not set their own.")
         .rule(AtLeast(0)).cluster_wide().high(),
+    Definition::broker("max.connection.creation.rate", Int, "2147483647", "The connections that this broker accepts in a second, those of other brokers among them; more have to wait.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("max.connections", Int, "2147483647", "The most connections of this broker, an equal part of them on each shard; more are closed at once.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("max.decompressed.message.bytes", Int, "2147483639", "The max.decompressed.message.bytes of topics that do not set their own.")
         .rule(AtLeast(1)).cluster_wide(),
@@ -170,6 +173,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("security.inter.broker.protocol", String, "PLAINTEXT", "Only PLAINTEXT is there yet.").rule(OneOf(&["PLAINTEXT"])),
     Definition::broker("socket.listen.backlog.size", Int, "50", "Connections that may wait to be accepted, per shard.").rule(AtLeast(1)),
     Definition::broker("socket.request.max.bytes", Int, "104857600", "The largest request; a connection that announces a larger one is closed. The default is a quarter of millrace.memory.per.shard.bytes where that had to be lowered.").rule(AtLeast(1)).high(),
+    Definition::broker("telemetry.max.bytes", Int, "1048576", "The most that a client may push of its metrics at once.").rule(AtLeast(1)).low(),
     Definition::broker("transaction.max.timeout.ms", Int, "900000", "The longest transaction timeout a producer may ask for.").rule(AtLeast(1)).high(),
     Definition::broker("transaction.state.log.min.isr", Int, "2", "min.insync.replicas of __transaction_state, when that is created.").rule(AtLeast(1)).high(),
     Definition::broker("transaction.state.log.num.partitions", Int, "50", "The partitions of __transaction_state, when that is created.").rule(AtLeast(1)).high(),

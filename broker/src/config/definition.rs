@@ -264,7 +264,7 @@ impl Reason {
                 "groups have fixed assignors, change their protocol only when empty and keep all state in __consumer_offsets; streams groups and dead letters are not there yet"
             }
             Reason::OtherLimits => {
-                "connections are limited by max.connections and by the client quota connection_creation_rate"
+                "connections are limited by max.connections, max.connection.creation.rate and the client quota connection_creation_rate"
             }
             Reason::OwnMetrics => "metrics are at /metrics of the admin listener",
             Reason::KernelBuffers => "the kernel fits the buffers of a connection to its traffic",

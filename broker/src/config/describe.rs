@@ -122,7 +122,7 @@ fn entry(definition: &'static Definition, found: Vec<Found<'_>>, read_only: bool
     // Inherited hours are shown in the unit of the key that is described.
     let value = match first {
         Some(place) if place.factor != 1 => Some(super::read::integer(place).to_string()),
-        Some(place) => Some(place.text.to_owned()),
+        Some(place) => Some(super::value::normalised(definition, place.text)),
         None => definition.default.map(str::to_owned),
     };
     ConfigEntry {

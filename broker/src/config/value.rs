@@ -52,6 +52,19 @@ pub(super) fn parse(definition: &Definition, text: &str) -> Result<Value, Config
     Ok(value)
 }
 
+/// A value as Kafka tells it, however it was typed (`ConfigDef.convertToString`).
+pub(super) fn normalised(definition: &Definition, text: &str) -> String {
+    match parse(definition, text) {
+        Ok(Value::Boolean(value)) => value.to_string(),
+        Ok(Value::Integer(value)) => value.to_string(),
+        // Java writes others with an exponent of its own.
+        Ok(Value::Double(value)) if value == 0.0 || (1e-3..1e7).contains(&value) => format!("{value:?}"),
+        Ok(Value::Text(text)) => text,
+        Ok(Value::List(items)) => items.join(","),
+        Ok(Value::Double(_)) | Err(_) => text.to_owned(),
+    }
+}
+
 /// Split a list as Kafka does; empty text is the empty list.
 pub(super) fn list(text: &str) -> Vec<String> {
     let text = text.trim();

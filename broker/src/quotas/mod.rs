@@ -74,6 +74,14 @@ impl Limit {
         Some(Self { rate: rate(config, quota), usage: usage.of(quota, entity, now) })
     }
 
+    /// The limit for all connections together, if there is one.
+    pub fn of_connections(usage: &QuotaUsage, config: &BrokerConfig, now: Monotonic) -> Option<Self> {
+        let per_second = Some(config.connection_rate_max()).filter(|rate| *rate < i32::MAX.unsigned_abs())?;
+        let quota = (QuotaKey::ConnectionCreationRate, f64::from(per_second.max(1)));
+        let all = QuotaEntity::from([(IP.to_owned(), None)]);
+        Some(Self { rate: rate(config, quota), usage: usage.of(quota, all, now) })
+    }
+
     /// As [`Usage::record`].
     pub fn record(&self, now: Monotonic, amount: f64) -> Duration {
         self.usage.record(now, amount, &self.rate)
@@ -135,12 +143,17 @@ impl ClientLimits {
 }
 
 fn rate(config: &BrokerConfig, (key, per_second): (QuotaKey, f64)) -> Rate {
-    let size = config.quota_window_size();
+    let (size, windows) = match key {
+        QuotaKey::ControllerMutationRate => {
+            (config.controller_quota_window_size(), config.controller_quota_window_num())
+        }
+        _ => (config.quota_window_size(), config.quota_window_num()),
+    };
     let delay_max = match key {
         QuotaKey::RequestPercentage | QuotaKey::ConnectionCreationRate => size,
         _ => DELAY_MAX,
     };
-    Rate { per_second, window: size.saturating_mul(config.quota_window_num()), delay_max }
+    Rate { per_second, window: size.saturating_mul(windows), delay_max }
 }
 
 /// As many milliseconds as a response can tell.

@@ -11,7 +11,7 @@ use model::{LeaderEpoch, NodeId, Offset, RecordBatch};
 use replication::AttachAt;
 use replication::lane::{Handle, Led, LogExtent, PartitionKey, Read, Watermarks};
 use runtime::Effects;
-use storage::{Log, ReadError, ReadLimits, ReadPart, Unmetered};
+use storage::{Log, ReadError, ReadLimits, Unmetered};
 
 use super::changes::Changes;
 use super::partition::Partition;
@@ -135,6 +135,7 @@ impl<E: Effects> ReplicaManager<E> {
 
         // A lane reads one log at a time, a few megabytes at most.
         let found: Vec<Bytes> = match read_batches(log, from, bytes_max).await {
+            Ok(found) if log.has_gaps() => without_gaps(found, from),
             Ok(found) => found,
             Err(error) => {
                 partition.note_failed_read(&error);
@@ -210,25 +211,27 @@ pub async fn read_batches<E: Effects>(
     max_bytes: usize,
 ) -> Result<Vec<Bytes>, ReadError> {
     let limits = ReadLimits { max_bytes, min_one: true, up_to: log.log_end_offset() };
-    Ok(log
-        .read_within(from, limits, false, &Unmetered)
-        .await?
-        .parts
-        .into_iter()
-        .filter_map(memory_of)
-        .collect())
+    Ok(log.read_within(from, limits, false, &Unmetered).await?.in_memory().collect())
 }
 
-/// Where the first of these batches begins, and the last one ends. A batch may lie in several parts, as it does in memory.
+/// Where each of these batches begins and ends. A batch may lie in several parts, as it does in memory.
+fn offsets_of(parts: &[Bytes]) -> impl Iterator<Item = (Offset, Offset)> {
+    let (mut at, mut header) = (0, [0; RecordBatch::HEADER_SIZE]);
+    std::iter::from_fn(move || {
+        at += copy_from(parts, at, &mut header).then(|| RecordBatch::peek_size(&header))?.ok()?;
+        Some(RecordBatch::peek_offsets(&header))
+    })
+}
+
+/// Where the first of these batches begins, and the last one ends.
 fn ends_of(parts: &[Bytes]) -> Option<(Offset, Offset)> {
-    let (mut ends, mut at) = (None, 0);
-    let mut header = [0; RecordBatch::HEADER_SIZE];
-    while copy_from(parts, at, &mut header) {
-        let (start, end) = RecordBatch::peek_offsets(&header);
-        ends = Some((ends.map_or(start, |(first, _)| first), end));
-        at += RecordBatch::peek_size(&header).ok()?;
-    }
-    ends
+    offsets_of(parts).reduce(|(first, _), (_, end)| (first, end))
+}
+
+/// The batches from an offset on; copied only if offsets are missing.
+fn without_gaps(parts: Vec<Bytes>, from: Offset) -> Vec<Bytes> {
+    let follows = offsets_of(&parts).try_fold(from, |due, (start, end)| (start <= due).then_some(end));
+    if follows.is_some() { parts } else { vec![storage::fill_gaps(&parts.concat(), from).into()] }
 }
 
 /// Copy what stands so many bytes behind the beginning of `parts`; say whether all of it is there.
@@ -240,13 +243,6 @@ fn copy_from(parts: &[Bytes], mut at: usize, mut to: &mut [u8]) -> bool {
         (to, at) = (rest, at.saturating_sub(part.len()));
     }
     to.is_empty()
-}
-
-fn memory_of<E: Effects>(part: ReadPart<E>) -> Option<Bytes> {
-    match part {
-        ReadPart::Memory(part) => Some(part.bytes),
-        ReadPart::File { .. } => None,
-    }
 }
 
 #[cfg(test)]
@@ -266,5 +262,15 @@ mod tests {
             }
         }
         assert_eq!(ends_of(&[]), None);
+    }
+
+    #[test]
+    fn a_follower_is_sent_every_offset() {
+        let batch = |start| RecordBatchBuilder::new(Offset(start)).record(1, None, Some(b"value")).build();
+        let far = 8 + (1 << 31);
+        let sent = without_gaps(vec![batch(7), batch(far + 1)], Offset(5));
+        let ends = offsets_of(&sent).map(|(start, end)| (start.0, end.0));
+        assert_eq!(Vec::from_iter(ends), [(5, 7), (7, 8), (8, far), (far, far + 1), (far + 1, far + 2)]);
+        assert!(model::batches(&sent[0]).all(|batch| batch.is_ok_and(|batch| batch.verify_crc().is_ok())));
     }
 }

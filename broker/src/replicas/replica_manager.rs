@@ -34,7 +34,7 @@ use super::replica_stats::ReplicaStats;
 use super::replica_tasks::ReplicaTasks;
 use super::throttles::Throttles;
 use crate::config::{BrokerConfig, TopicConfig};
-use crate::metadata::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
+use crate::metadata::{MetadataDelta, MetadataImage, PartitionImage, TRANSACTION_TOPIC, TopicImage};
 
 /// Hears which leaderships begin and end on a shard, while the image that says so is taken over.
 pub trait LeadershipSubscriber<E: Effects> {
@@ -518,7 +518,12 @@ impl<E: Effects> ReplicaManager<E> {
         if let Some(known) = self.topic_configs.borrow().get(&topic.id) {
             return Arc::clone(known);
         }
-        let resolved = Arc::new(TopicConfig::resolve(&self.config.borrow(), &topic.configs));
+        let mut resolved = TopicConfig::resolve(&self.config.borrow(), &topic.configs);
+        if &*topic.name == TRANSACTION_TOPIC {
+            // The record that ends a transaction is larger than the one before it, and no setting may keep it from ending.
+            resolved.max_message_bytes = usize::MAX;
+        }
+        let resolved = Arc::new(resolved);
         // Who has been under way since before a change may ask about an older image: that must not be remembered.
         let image = self.image.borrow();
         if image.topic_by_id(topic.id).is_some_and(|newest| std::ptr::eq(&raw const **newest, topic)) {

@@ -17,6 +17,7 @@ use runtime::{Clock, Effects};
 use crate::codes::{INVALID_REQUEST, POLICY_VIOLATION, THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION};
 use crate::every_version::in_every_version;
 use crate::harness::{Broker, Client, in_world};
+use crate::quorum::{cluster, pause};
 use crate::records::{create_topic, fetch, send_produce, values};
 
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
@@ -285,6 +286,46 @@ fn connections_beyond_the_quota_of_an_address_are_closed() {
         assert!(!served[5], "{served:?}");
         assert!(served[6..].contains(&true), "a refused one is held until there is room: {served:?}");
         assert!(first.call(12, &MetadataRequest::default()).await.is_some());
+        broker.stop().await;
+    });
+}
+
+#[test]
+fn a_client_that_the_controller_throttles_waits_at_whichever_broker_it_has_asked() {
+    in_world(135, async |world| {
+        let (brokers, node) = (cluster(&world).await, world.node("client"));
+        for (broker, name) in brokers.iter().zip(["a", "b", "c"]) {
+            let mut client = Client::connect(&node, broker.address).await;
+            assert_eq!(alter(&mut client, CLIENTS, "controller_mutation_rate", Some(1.0)).await, 0);
+            let topics =
+                [CreatableTopic { name, num_partitions: 20, replication_factor: 1, ..Default::default() }];
+            let request =
+                CreateTopicsRequest { topics: topics[..].into(), timeout_ms: 60_000, validate_only: false };
+            assert!(client.call(5, &request).await.expect("an answer").throttle_time_ms > 5_000, "{name}");
+            let told = node.clock().now();
+            client.call(12, &MetadataRequest::default()).await.expect("an answer");
+            assert!(node.clock().now().since(told) > Duration::from_secs(5), "{name}");
+            pause(&world, 100).await;
+        }
+    });
+}
+
+#[test]
+fn connections_beyond_the_rate_of_the_broker_wait() {
+    in_world(136, async |world| {
+        let (node, settings) =
+            (world.node("client"), [("quota.window.num", "1"), ("max.connection.creation.rate", "10")]);
+        let broker = Broker::start(world.node("broker"), 2, &settings).await;
+        let began = node.clock().now();
+        for _ in 0..40 {
+            let mut client = Client::connect(&node, broker.address).await;
+            client.call(12, &MetadataRequest::default()).await.expect("none is refused");
+        }
+        assert_eq!(
+            (node.clock().now().since(began).as_millis() + 500) / 1_000,
+            3,
+            "ten at once, then ten a second"
+        );
         broker.stop().await;
     });
 }

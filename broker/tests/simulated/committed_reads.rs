@@ -11,13 +11,17 @@ use crate::records::{create_topic, values};
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 
+const LATEST: i64 = -1;
+const MAX_TIMESTAMP: i64 = -3;
+
+/// That at offset 1 is the newest.
 fn batch(base: i64, attributes: i16, key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut builder = RecordBatchBuilder::new(Offset(base)).attributes(attributes);
     if attributes & TRANSACTIONAL != 0 {
         let sequence = if attributes & CONTROL == 0 { 0 } else { -1 };
         builder = builder.producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
     }
-    builder.record(1_000, Some(key), Some(value)).build().to_vec()
+    builder.record(if base == 1 { 2_000 } else { 1_000 }, Some(key), Some(value)).build().to_vec()
 }
 
 /// What a fetch from the start yields: the last stable offset and the offsets of the records.
@@ -43,8 +47,8 @@ async fn fetched(client: &mut Client, isolation_level: i8) -> (i64, Vec<i64>) {
     (stable, records.map(|(offset, _)| offset).collect())
 }
 
-async fn latest(client: &mut Client, isolation_level: i8) -> i64 {
-    let partitions = [ListOffsetsPartition { partition_index: 0, timestamp: -1, current_leader_epoch: -1 }];
+async fn listed(client: &mut Client, timestamp: i64, isolation_level: i8) -> i64 {
+    let partitions = [ListOffsetsPartition { partition_index: 0, timestamp, current_leader_epoch: -1 }];
     let topics = [ListOffsetsTopic { name: "t", partitions: partitions[..].into() }];
     let request = ListOffsetsRequest {
         replica_id: -1,
@@ -70,10 +74,12 @@ fn readers_of_committed_records_stop_at_the_first_open_transaction() {
             world.disk("broker").set_content("/data/t-0/00000000000000000000.log", log.clone());
             let broker = Broker::start(world.node("broker"), 1, &[]).await;
             let mut client = Client::connect(&client, broker.address).await;
-            let all: Vec<i64> = (0..latest(&mut client, 0).await).collect();
+            let all: Vec<i64> = (0..listed(&mut client, LATEST, 0).await).collect();
             assert_eq!(fetched(&mut client, 0).await, (stable, all));
             assert_eq!(fetched(&mut client, 1).await, (stable, committed));
-            assert_eq!(latest(&mut client, 1).await, stable);
+            assert_eq!(listed(&mut client, LATEST, 1).await, stable);
+            assert_eq!(listed(&mut client, MAX_TIMESTAMP, 0).await, 1);
+            assert_eq!(listed(&mut client, MAX_TIMESTAMP, 1).await, if stable > 1 { 1 } else { -1 });
             broker.stop().await;
             log.extend(batch(3, TRANSACTIONAL | CONTROL, marker.0, &marker.1));
         }

@@ -7,6 +7,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use net::protocol::ErrorCode;
+use net::protocol::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
 use net::protocol::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 use runtime::{Clock, Disk, Effects};
@@ -87,6 +91,41 @@ fn partitions_go_where_fewest_are_and_stay_there() {
         let (broker, mut client) = start(&world, TWO).await;
         assert_eq!(described(&mut client).await.iter().map(topics).collect::<Vec<_>>()[1], topics(&dirs[1]));
         assert_eq!(read(&mut client, 1).await, ["v"]);
+        stop(&world, broker).await;
+    });
+}
+
+#[test]
+fn a_replica_that_moves_is_told_in_both_directories_until_it_has_arrived() {
+    in_world(310, async |world| {
+        let (broker, mut client) =
+            start(&world, &[TWO[0], ("replica.alter.log.dirs.io.max.bytes.per.second", "1000000")]).await;
+        create_topic(&mut client, "t", 1).await;
+        let value = "v".repeat(900_000);
+        for _ in 0..5 {
+            produce(&mut client, "t", &[0], -1, &value).await.expect("an answer");
+        }
+        for (path, name, code) in [
+            ("/c", "t", ErrorCode::LogDirNotFound),
+            ("/b", "u", ErrorCode::UnknownTopicOrPartition),
+            ("/b", "t", ErrorCode::None),
+        ] {
+            let topics = [AlterReplicaLogDirTopic { name, partitions: [0][..].into() }];
+            let dirs = [AlterReplicaLogDir { path, topics: topics[..].into() }];
+            let answer = client
+                .call(2, &AlterReplicaLogDirsRequest { dirs: dirs[..].into() })
+                .await
+                .expect("an answer");
+            assert_eq!(answer.results[0].partitions[0].error_code, code.code(), "{path} {name}");
+        }
+        for (wait_ms, are_future) in [(300, [vec![false], vec![true]]), (60_000, [vec![], vec![false]])] {
+            world.clock().sleep(Duration::from_millis(wait_ms)).await;
+            let of = |dir: &DescribeLogDirsResult| {
+                Vec::from_iter(dir.topics.iter().flat_map(|it| &it.partitions).map(|it| it.is_future_key))
+            };
+            assert_eq!(Vec::from_iter(described(&mut client).await.iter().map(of)), are_future);
+        }
+        assert!(read(&mut client, 0).await[0] == value);
         stop(&world, broker).await;
     });
 }

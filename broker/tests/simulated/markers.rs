@@ -5,6 +5,10 @@ use std::time::Duration;
 use broker::Mutant;
 use broker::replicas::Verified;
 use model::{EndMarker, PartitionId, Producer, ProducerEpoch, ProducerId, Ticket};
+use net::protocol::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
+use net::protocol::end_txn::EndTxnRequest;
+use net::protocol::find_coordinator::FindCoordinatorRequest;
+use net::protocol::init_producer_id::InitProducerIdRequest;
 use net::protocol::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest};
 use runtime::{Clock, Effects};
 
@@ -53,4 +57,38 @@ fn each_rule_for_markers_holds_unless_its_bug_is_planted() {
             assert_eq!([is_early, admits_overtaken, mark() > end], mutants.map(|it| it == planted));
         });
     }
+}
+
+#[test]
+fn no_limit_for_batches_keeps_a_transaction_from_ending() {
+    in_world(92, async |world| {
+        let settings = [("message.max.bytes", "200"), ("transaction.state.log.num.partitions", "1")];
+        let broker = Broker::start(world.node("broker"), 1, &settings).await;
+        let mut client = Client::connect(&world.node("client"), broker.address).await;
+        create_topic(&mut client, "t", 50).await;
+        client
+            .call(3, &FindCoordinatorRequest { key: "x", key_type: 1, ..Default::default() })
+            .await
+            .expect("an answer");
+        world.clock().sleep(Duration::from_secs(1)).await;
+        let init = InitProducerIdRequest {
+            transactional_id: Some("x"),
+            transaction_timeout_ms: 60_000,
+            ..Default::default()
+        };
+        let told = client.call(4, &init).await.expect("an answer");
+        let (producer_id, producer_epoch, all) =
+            (told.producer_id, told.producer_epoch, Vec::from_iter(0..50));
+        let topics = [AddPartitionsToTxnTopic { name: "t", partitions: all[..].into() }];
+        let add = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: "x",
+            v3_and_below_producer_id: producer_id,
+            v3_and_below_producer_epoch: producer_epoch,
+            v3_and_below_topics: topics[..].into(),
+            ..Default::default()
+        };
+        client.call(3, &add).await.expect("an answer");
+        let end = EndTxnRequest { transactional_id: "x", producer_id, producer_epoch, committed: true };
+        assert_eq!(client.call(5, &end).await.expect("an answer").error_code, 0);
+    });
 }

@@ -314,13 +314,22 @@ fn what_is_named_often_is_answered_as_long_as_there_is_room() {
         let place = place(world.node("a")).await;
         let resource =
             DescribeConfigsResource { resource_type: 2, resource_name: "t", configuration_keys: None };
-        let resources = vec![resource; 3_000];
-        let request = DescribeConfigsRequest {
+        let (topics, brokers) = (
+            vec![resource; 3_000],
+            vec![DescribeConfigsResource { resource_type: 4, resource_name: "1", ..resource }; 3_000],
+        );
+        let [of_topics, of_brokers] = [&topics, &brokers].map(|resources| DescribeConfigsRequest {
             resources: resources[..].into(),
             include_synonyms: true,
             include_documentation: true,
-        };
-        let (answer, turns) = place.answers(4, &request).await;
+        });
+        let (answer, _) = place.answers(4, &of_topics).await;
+        let first = &answer.results[0];
+        assert!(
+            !first.configs.is_empty() && answer.results.iter().all(|it| it == first),
+            "topics that are alike share the room"
+        );
+        let (answer, turns) = place.answers(4, &of_brokers).await;
         let full = answer.results.iter().filter(|result| !result.configs.is_empty()).count();
         assert!((100..3_000).contains(&full), "{full}");
         let refused = answer.results.last().expect("answered");

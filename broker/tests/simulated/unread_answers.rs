@@ -10,7 +10,10 @@ use broker::api::session::Session;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use net::protocol::describe_transactions::DescribeTransactionsRequest;
 use net::protocol::join_group::JoinGroupRequestProtocol;
+use net::protocol::list_groups::ListGroupsRequest;
+use net::protocol::list_transactions::ListTransactionsRequest;
 use net::protocol::metadata::{MetadataRequest, MetadataRequestTopic};
 use net::protocol::{Encode, Request, RequestHeader, Segment, encode_request};
 use runtime::{Clock, Effects};
@@ -56,6 +59,21 @@ fn partitions_of_topics_are_charged_until_they_are_taken() {
             let held = held_by_answer(&broker, 9, &request).await;
             assert!((least + 400 * 100..least + 400 * 300).contains(&held), "{held} for {}", named.len());
         }
+    });
+}
+
+/// A request of a few bytes can ask for all that coordinators have.
+#[test]
+fn lists_of_coordinators_are_charged_until_they_are_taken() {
+    in_world(134, async |world| {
+        let broker = Broker::start(world.node("a"), 1, &SETTINGS).await;
+        let held = [
+            held_by_answer(&broker, 5, &ListGroupsRequest::default()).await,
+            held_by_answer(&broker, 2, &ListTransactionsRequest::default()).await,
+            held_by_answer(&broker, 0, &DescribeTransactionsRequest { transactional_ids: ["t"][..].into() })
+                .await,
+        ];
+        assert_eq!(held, [4 * MIB; 3]);
     });
 }
 

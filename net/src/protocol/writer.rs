@@ -130,6 +130,12 @@ impl Writer {
         self.buffer.put_slice(bytes);
     }
 
+    /// Have bytes that are encoded already stand here, without a copy.
+    pub fn put_shared(&mut self, bytes: Bytes) {
+        self.holes_bytes += bytes.len();
+        self.holes.push((self.buffer.len(), RecordsPart::Memory(bytes)));
+    }
+
     /// Note that `field` holds a value that this version cannot express.
     #[cold]
     pub fn not_in_version(&mut self, field: &'static str) {

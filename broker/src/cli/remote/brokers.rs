@@ -16,6 +16,9 @@ use super::client::{Client, Refused, check};
 /// The special times of ListOffsets.
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
+/// The isolation levels of Fetch.
+pub(super) const READ_UNCOMMITTED: i8 = 0;
+pub(super) const READ_COMMITTED: i8 = 1;
 /// How long a broker may take for a change.
 pub(super) const TIMEOUT_MS: i32 = 20_000;
 /// How long a leader or a coordinator is waited for.
@@ -62,6 +65,12 @@ impl<'a> Brokers<'a> {
         let chosen: Vec<_> = all.filter(|it| only.is_none_or(|only| only == *it)).collect();
         anyhow::ensure!(!chosen.is_empty(), "{topic} has no such partition");
         Ok(chosen)
+    }
+
+    /// Whether a partition is there and has a leader.
+    pub(super) fn is_led(&self, topic: &str, partition: i32) -> bool {
+        self.partitions(topic)
+            .is_ok_and(|all| all.iter().any(|it| it.partition_index == partition && it.leader_id >= 0))
     }
 
     /// Have a talk with a broker, and again while it fails for reasons that pass.
@@ -132,18 +141,18 @@ impl<'a> Brokers<'a> {
         }
     }
 
-    /// Read what is stable from an offset on, without waiting.
+    /// Read from an offset on, without waiting.
     pub(super) fn fetch(
         &mut self,
         topic: &str,
         partition: i32,
         fetch_offset: i64,
-        partition_max_bytes: i32,
+        (isolation_level, partition_max_bytes): (i8, i32),
     ) -> anyhow::Result<PartitionData> {
         let partitions =
             [FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() }];
         let topics = [FetchTopic { topic, partitions: partitions[..].into(), ..Default::default() }];
-        let request = FetchRequest { isolation_level: 1, topics: topics[..].into(), ..Default::default() };
+        let request = FetchRequest { isolation_level, topics: topics[..].into(), ..Default::default() };
         self.ask(Target::Leader(topic, partition), |client| {
             let told = only(only(client.call(12, &request)?.responses)?.partitions)?;
             check(told.error_code, None).map(|()| told)
@@ -176,7 +185,7 @@ impl std::str::FromStr for Position {
         match (text, text.parse()) {
             ("earliest", _) => Ok(Self::Time(EARLIEST)),
             ("latest", _) => Ok(Self::Time(LATEST)),
-            (_, Ok(offset)) => Ok(Self::Offset(offset)),
+            (_, Ok(offset @ 0..)) => Ok(Self::Offset(offset)),
             _ => humantime::parse_rfc3339_weak(text).ok().or_else(ago).map(|time| Self::Time(unix_ms(time))).ok_or("write earliest, latest, an offset, an age such as 2h, or a time such as 2026-01-31T12:00:00Z"),
         }
     }

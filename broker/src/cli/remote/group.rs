@@ -1,6 +1,7 @@
 //! `millrace group`.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::SystemTime;
 
 use anyhow::ensure;
@@ -18,7 +19,7 @@ use net::protocol::share_group_describe::ShareGroupDescribeRequest;
 use net::protocol::{ErrorCode, VersionedData};
 use serde_json::{Value, json};
 
-use super::brokers::{Brokers, Position, Target, only, unix_ms};
+use super::brokers::{Brokers, LATEST, Position, READ_UNCOMMITTED, Target, only, unix_ms};
 use super::client::check;
 use super::records::judged;
 use super::{Remote, Table};
@@ -79,7 +80,7 @@ impl GroupArgs {
             }
             Verb::Describe { group } => Table::list(
                 &["member", "instance", "client", "host", "assignor", "reads"],
-                existing(brokers, group)?,
+                existing(brokers, group)?.into_iter().map(Member::into_row),
             ),
             Verb::Lag { groups } => lag(brokers, groups)?,
             Verb::ResetOffsets(args) => reset(brokers, args)?,
@@ -106,8 +107,22 @@ fn listed(brokers: &mut Brokers<'_>) -> anyhow::Result<BTreeMap<String, (i32, Li
     Ok(all)
 }
 
-/// A row for each member of a group.
-type Members = Vec<Vec<Value>>;
+/// A member of a group.
+struct Member {
+    /// Its id, instance, client, host and assignor.
+    who: Vec<Value>,
+    /// Topics and partitions.
+    reads: Vec<(String, i32)>,
+}
+
+impl Member {
+    fn into_row(mut self) -> Vec<Value> {
+        self.who.push(self.reads.iter().map(|(topic, partition)| format!("{topic}-{partition}")).collect());
+        self.who
+    }
+}
+
+type Members = Vec<Member>;
 
 /// The members of a group, asked for in the API of its type; `None` if there is no such group.
 fn members(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Option<Members>> {
@@ -139,7 +154,7 @@ fn members(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Option<Memb
                 let rows = told.members.iter().map(|it| {
                     let reads =
                         it.assignment.topic_partitions.iter().map(|of| (&of.topic_name, &of.partitions));
-                    row(
+                    member(
                         [&it.member_id, &it.client_id, &it.client_host, &told.assignor_name],
                         it.instance_id.as_deref(),
                         reads,
@@ -156,7 +171,7 @@ fn members(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Option<Memb
                 let rows = told.members.iter().map(|it| {
                     let reads =
                         it.assignment.topic_partitions.iter().map(|of| (&of.topic_name, &of.partitions));
-                    row([&it.member_id, &it.client_id, &it.client_host, &told.assignor_name], None, reads)
+                    member([&it.member_id, &it.client_id, &it.client_host, &told.assignor_name], None, reads)
                 });
                 is_there(told.error_code)?.then(|| rows.collect())
             }
@@ -170,14 +185,16 @@ fn existing(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Members> {
         .ok_or_else(|| anyhow::anyhow!("there is no group {group}: `millrace group list` names all"))
 }
 
-fn row<'a>(
+fn member<'a>(
     [member, client, host, assignor]: [&str; 4],
     instance: Option<&str>,
     topics: impl Iterator<Item = (&'a String, &'a Vec<i32>)>,
-) -> Vec<Value> {
-    let reads =
-        topics.flat_map(|(topic, all)| all.iter().map(move |partition| format!("{topic}-{partition}")));
-    vec![json!(member), json!(instance), json!(client), json!(host), json!(assignor), reads.collect()]
+) -> Member {
+    let reads = topics.flat_map(|(topic, all)| all.iter().map(|partition| (topic.clone(), *partition)));
+    Member {
+        who: vec![json!(member), json!(instance), json!(client), json!(host), json!(assignor)],
+        reads: reads.collect(),
+    }
 }
 
 fn classic_members(group: &DescribedGroup) -> Members {
@@ -186,7 +203,7 @@ fn classic_members(group: &DescribedGroup) -> Members {
             .ok()
             .filter(|_| group.protocol_type == "consumer");
         let topics = assigned.iter().flat_map(|assigned| &assigned.assigned_partitions);
-        row(
+        member(
             [&it.member_id, &it.client_id, &it.client_host, &group.protocol_data],
             it.group_instance_id.as_deref(),
             topics.map(|of| (&of.topic, &of.partitions)),
@@ -206,28 +223,52 @@ fn committed(brokers: &mut Brokers<'_>, group_id: &str) -> anyhow::Result<BTreeM
     })
 }
 
+/// A row for each partition that a group has an offset in or is assigned, with what is known of it.
 fn lag(brokers: &mut Brokers<'_>, named: &[String]) -> anyhow::Result<Table> {
-    named.iter().try_for_each(|group| existing(brokers, group).map(drop))?;
     let mut rows = Vec::new();
     for group in if named.is_empty() { listed(brokers)?.into_keys().collect() } else { named.to_vec() } {
-        for ((topic, partition), offset) in committed(brokers, &group)? {
-            let from = brokers.resolve(&topic, partition, Position::Offset(offset))?;
-            let data = brokers.fetch(&topic, partition, from, 4_096)?;
-            let first_ms = judged(&data).find_map(|(batch, _)| model::first_timestamp(batch.bytes()));
-            let (end, age_ms) =
-                (data.high_watermark, first_ms.map_or(0, |first_ms| unix_ms(SystemTime::now()) - first_ms));
+        let members = if named.is_empty() {
+            members(brokers, &group)?.unwrap_or_default()
+        } else {
+            existing(brokers, &group)?
+        };
+        let mut offsets: BTreeMap<_, _> =
+            members.into_iter().flat_map(|it| it.reads).map(|key| (key, None)).collect();
+        offsets.extend(committed(brokers, &group)?.into_iter().map(|(key, offset)| (key, Some(offset))));
+        for ((topic, partition), offset) in offsets {
+            let is_led = brokers.is_led(&topic, partition);
+            let end = is_led.then(|| brokers.offset_at(&topic, partition, LATEST)).transpose()?;
+            let lag = end.zip(offset).map(|(end, offset)| (end - offset).max(0));
+            let seconds = offset
+                .filter(|_| is_led)
+                .map(|offset| age_s(brokers, &topic, partition, offset))
+                .transpose()?;
             rows.push(vec![
                 json!(group),
                 json!(topic),
                 json!(partition),
                 json!(offset),
                 json!(end),
-                json!((end - offset).max(0)),
-                json!(age_ms.max(0) / 1_000),
+                json!(lag),
+                json!(seconds),
             ]);
         }
     }
     Ok(Table::list(&["group", "topic", "partition", "committed", "end", "lag", "seconds"], rows))
+}
+
+/// The age of the first batch from an offset on that has anything for a consumer; 0 if there is none.
+fn age_s(brokers: &mut Brokers<'_>, topic: &str, partition: i32, offset: i64) -> anyhow::Result<i64> {
+    let mut next = brokers.resolve(topic, partition, Position::Offset(offset))?;
+    loop {
+        let data = brokers.fetch(topic, partition, next, (READ_UNCOMMITTED, 4_096))?;
+        match model::first_timestamp(judged(&data).map(|(batch, _)| batch)) {
+            ControlFlow::Break(time) => {
+                return Ok(time.map_or(0, |ms| (unix_ms(SystemTime::now()) - ms).max(0) / 1_000));
+            }
+            ControlFlow::Continue(behind) => next = behind.0,
+        }
+    }
 }
 
 fn reset(brokers: &mut Brokers<'_>, args: &ResetArgs) -> anyhow::Result<Table> {

@@ -15,7 +15,7 @@ use net::protocol::produce::{PartitionProduceData, ProduceRequest, TopicProduceD
 use serde_json::json;
 
 use super::Table;
-use super::brokers::{Brokers, Position, TIMEOUT_MS, Target, only, unix_ms};
+use super::brokers::{Brokers, Position, READ_COMMITTED, TIMEOUT_MS, Target, only, unix_ms};
 use super::client::check;
 
 #[derive(Debug, Args)]
@@ -39,15 +39,17 @@ impl ProduceArgs {
             check(told.error_code, None).map(|()| Producer::new(told.producer_id, told.producer_epoch))
         })?;
         let (mut input, mut line, mut lines) =
-            (BufReader::with_capacity(64 << 10, io::stdin()), String::new(), 0);
+            (BufReader::with_capacity(64 << 10, io::stdin()), Vec::new(), 0);
         let (mut batches, mut sent) = (BTreeMap::new(), BTreeMap::<i32, i32>::new());
-        while input.read_line(&mut line).context("standard input")? > 0 {
-            let text = line.strip_suffix('\n').unwrap_or(&line);
-            let (key, value) =
-                self.key_separator.as_deref().and_then(|between| text.split_once(between)).unzip();
-            let lot = key.map_or(lines, |key| {
-                (murmur2::murmur2(key.as_bytes(), murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize
-            });
+        while input.read_until(b'\n', &mut line).context("standard input")? > 0 {
+            let text = line.strip_suffix(b"\n").unwrap_or(&line);
+            let (key, value) = self
+                .key_separator
+                .as_deref()
+                .and_then(|between| split_once(text, between.as_bytes()))
+                .unzip();
+            let lot =
+                key.map_or(lines, |key| (murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize);
             let partition = partitions[lot % partitions.len()];
             let count = sent.entry(partition).or_default();
             let batch = batches.remove(&partition).unwrap_or_else(|| {
@@ -55,11 +57,7 @@ impl ProduceArgs {
             });
             batches.insert(
                 partition,
-                batch.record(
-                    unix_ms(SystemTime::now()),
-                    key.map(str::as_bytes),
-                    Some(value.unwrap_or(text).as_bytes()),
-                ),
+                batch.record(unix_ms(SystemTime::now()), key, Some(value.unwrap_or(text))),
             );
             (*count, lines) = (*count + 1, lines + 1);
             line.clear();
@@ -92,6 +90,11 @@ impl ProduceArgs {
     }
 }
 
+/// What stands before the first `between`, and behind it.
+fn split_once<'a>(line: &'a [u8], between: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    (0..=line.len()).find_map(|at| Some((&line[..at], line[at..].strip_prefix(between)?)))
+}
+
 #[derive(Debug, Args)]
 pub(super) struct ConsumeArgs {
     topic: String,
@@ -119,7 +122,7 @@ impl ConsumeArgs {
         while left > 0 && !places.is_empty() {
             let before = places.clone();
             for (partition, next, end) in &mut places {
-                let data = brokers.fetch(&self.topic, *partition, *next, 1 << 20)?;
+                let data = brokers.fetch(&self.topic, *partition, *next, (READ_COMMITTED, 1 << 20))?;
                 *end = data.last_stable_offset.min(*end);
                 for (batch, counts) in judged(&data) {
                     batch.verify_crc()?;

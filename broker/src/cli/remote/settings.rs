@@ -91,7 +91,12 @@ impl SettingsCommand {
             Self::Unset(args) => alter(client, scope, &name, &[], &args.keys),
         };
         remote.print(&match of.broker {
-            Some(id) => Brokers::connect(remote)?.ask(Target::Broker(id), talk)?,
+            Some(id) => {
+                let mut brokers = Brokers::connect(remote)?;
+                let runs = brokers.metadata.brokers.iter().any(|it| it.node_id == id);
+                anyhow::ensure!(runs, "no broker {id} runs: `millrace cluster brokers` names all");
+                brokers.ask(Target::Broker(id), talk)?
+            }
             None => talk(&mut remote.connect()?)?,
         })
     }
@@ -111,6 +116,12 @@ fn get(
             .results,
     )?;
     check(told.error_code, told.error_message.as_deref())?;
+    // Of the defaults of all brokers only those are told that are set.
+    if let Some(key) =
+        keys.iter().find(|key| !resource_name.is_empty() && told.configs.iter().all(|it| it.name != **key))
+    {
+        anyhow::bail!("{resource_name} has no setting {key}: --all lists them");
+    }
     told.configs.sort_by(|a, b| a.name.cmp(&b.name));
     let rows = told.configs.iter().filter_map(|it| {
         let source = *SOURCES.get(usize::from(it.config_source.cast_unsigned())).unwrap_or(&SOURCES[0]);

@@ -162,25 +162,22 @@ fn create(client: &mut Client, shape: &Shape, replicas: Option<i16>) -> anyhow::
 }
 
 fn alter(client: &mut Client, shape: &Shape, unset: &[String]) -> anyhow::Result<Table> {
+    // Settings are refused as a whole, and not made if the partitions would be.
+    shape.partitions.map(|count| grow(client, &shape.topic, count, true)).transpose()?;
     let mut changed = settings::alter(client, Scope::Topic, &shape.topic, &shape.set, unset)?;
     if let Some(count) = shape.partitions {
-        let topics = [CreatePartitionsTopic { name: &shape.topic, count, assignments: None }];
-        let told = only(
-            client
-                .call(
-                    3,
-                    &CreatePartitionsRequest {
-                        topics: topics[..].into(),
-                        timeout_ms: TIMEOUT_MS,
-                        validate_only: false,
-                    },
-                )?
-                .results,
-        )?;
-        check(told.error_code, told.error_message.as_deref())?;
+        grow(client, &shape.topic, count, false)?;
         changed.rows.push(vec![json!("partitions"), json!(count)]);
     }
     Ok(changed)
+}
+
+fn grow(client: &mut Client, name: &str, count: i32, validate_only: bool) -> anyhow::Result<()> {
+    let topics = [CreatePartitionsTopic { name, count, assignments: None }];
+    let request =
+        CreatePartitionsRequest { topics: topics[..].into(), timeout_ms: TIMEOUT_MS, validate_only };
+    let told = only(client.call(3, &request)?.results)?;
+    check(told.error_code, told.error_message.as_deref())
 }
 
 fn delete(client: &mut Client, topic: &str) -> anyhow::Result<Table> {
@@ -206,12 +203,20 @@ fn purge(
     partition: Option<i32>,
     before: Position,
 ) -> anyhow::Result<Table> {
-    let mut rows = Vec::new();
-    for partition_index in brokers.chosen(name, partition)? {
-        let partitions = [DeleteRecordsPartition {
-            partition_index,
-            offset: brokers.resolve(name, partition_index, before)?,
-        }];
+    let (mut rows, mut starts) = (Vec::new(), Vec::new());
+    for index in brokers.chosen(name, partition)? {
+        let start = brokers.resolve(name, index, before)?;
+        if let Position::Offset(offset) = before {
+            // It may be a time in milliseconds, and would take everything.
+            anyhow::ensure!(
+                offset <= start,
+                "{name}-{index} ends at offset {start}, before {offset}, so nothing is deleted: write `latest` for all records, or a time as 2026-01-31T12:00:00Z"
+            );
+        }
+        starts.push((index, start));
+    }
+    for (partition_index, offset) in starts {
+        let partitions = [DeleteRecordsPartition { partition_index, offset }];
         let topics = [DeleteRecordsTopic { name, partitions: partitions[..].into() }];
         let request = DeleteRecordsRequest { topics: topics[..].into(), timeout_ms: TIMEOUT_MS };
         rows.push(brokers.ask(Target::Leader(name, partition_index), |client| {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{EndMarker, Producer, ProducerId, Ticket, TopicPartition};
-use regex_lite::Regex;
 
 use super::{Transaction, TransactionState};
 use crate::coordination::groups::GroupMemory;
@@ -81,8 +80,6 @@ pub struct ListFilter {
     pub producers: Option<BTreeSet<ProducerId>>,
     /// Those whose transaction began more than so many milliseconds ago (KIP-994).
     pub older_than_ms: Option<i64>,
-    /// Those that match (KIP-1152).
-    pub pattern: Option<Regex>,
 }
 
 /// What it answers where it does not refuse.

@@ -388,13 +388,12 @@ impl TransactionCoordinator {
 
     fn list(&self, filter: &ListFilter) -> Response {
         let all = self.ids.iter().filter_map(|(id, entry)| Some((id, entry.known.as_ref()?)));
-        let listed = all.filter(|(id, known)| {
+        let listed = all.filter(|(_, known)| {
             filter.states.as_ref().is_none_or(|states| states.contains(&known.state))
                 && filter.producers.as_ref().is_none_or(|producers| producers.contains(&known.producer.id))
                 && filter
                     .older_than_ms
                     .is_none_or(|ms| self.now.wall_ms.saturating_sub(known.started_ms) > ms)
-                && filter.pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
         });
         Response::Listed(listed.map(|(id, known)| (Arc::clone(id), known.producer.id, known.state)).collect())
     }
