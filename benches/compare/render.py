@@ -71,6 +71,7 @@ def many_partitions(row, partitions, clean_targets, killed_targets):
         (row, f"{partitions:,} partitions: create", "create_ms", "ms", False, []),
         (row, "… memory of each, empty", "empty_bytes_each", "B", False, [("≤ 1/5 Kafka", "kafka", 1 / 5)]),
         (row, "… memory of each at rest, with records", "bytes_each", "B", False, [("≤ 1/5 Kafka", "kafka", 1 / 5)]),
+        (row, "… descriptors at rest, with records", "descriptors", "", False, []),
         (row, "… clean restart, empty", "clean_empty_ms", "ms", False, clean_targets),
         (row, "… clean restart", "clean_ms", "ms", False, clean_targets),
         (row, "… restart after kill -9 at rest", "killed_at_rest_ms", "ms", False, killed_targets),
@@ -80,7 +81,8 @@ def many_partitions(row, partitions, clean_targets, killed_targets):
     ]
 
 
-FIGURES += many_partitions("partitions", 10_000, [("≤ 1.5 s", None, 1500)], [("≤ 3 s", None, 3000)])
+FIGURES += many_partitions("partitions", 10_000, [("≤ 1/20 Kafka", "kafka", 1 / 20), ("≤ 1.5 s", None, 1500)],
+                           [("≤ 1/20 Kafka", "kafka", 1 / 20), ("≤ 3 s", None, 3000)])
 FIGURES += many_partitions("partitions100k", 100_000, [], [])
 COLUMNS = [("kafka", "Kafka 4.4.0, no fsync"), ("kafka-fsync", "Kafka 4.4.0, fsync per append"),
            ("millrace", "Millrace, fsync before ack"), ("null", "null broker (ceiling)")]

@@ -319,6 +319,7 @@ def many_partitions(bench, subject, row, count):
     figures["clean_ms"] = broker.start(topics[-1])
     bench.tools.rest()
     figures["bytes_each"] = (resident_bytes(broker.pid) - before) / count
+    figures["descriptors"] = len(os.listdir(f"/proc/{broker.pid}/fd"))
     broker.kill()
     figures["killed_at_rest_ms"] = broker.start(topics[-1])
     write()

@@ -123,6 +123,37 @@ def sarama_suite():
     return target / "tests", (target / "names").read_text().split(), target / "server"
 
 
+def kafka_go_suite():
+    """The program of kafka-go's tests, and the directory that they run in."""
+    target = CACHE / "kafka-go-suite"
+    target.mkdir(parents=True, exist_ok=True)
+    module = subprocess.check_output([go_command(), "mod", "download", "-json", "github.com/segmentio/kafka-go@v0.4.51"], cwd=target)
+    source = pathlib.Path(json.loads(module)["Dir"])
+    once(target / f"{source.name}.installed", [], lambda: run([go_command(), "test", "-vet=off", "-c", "-o", target / "tests"], cwd=source))
+    return target / "tests", source
+
+
+def kafka_python_suite():
+    """An interpreter for kafka-python's tests, and its source distribution, which has them."""
+    target, requirements = CACHE / "kafka-python-suite", DRIVERS / "requirements.txt"
+
+    def install():
+        pinned = next(line for line in requirements.read_text().splitlines() if line.startswith("kafka-python"))
+        run([python("")[0], "-m", "venv", "--clear", target])
+        run([target / "bin" / "pip", "install", "-q", "pytest", "pytest-timeout", "pytest-mock", "crc32c", "-r", requirements])
+        run([target / "bin" / "pip", "download", "-q", "--no-deps", "--no-binary", "kafka-python", pinned], cwd=target)
+        (target / "source").mkdir()
+        run(["tar", "xf", next(target.glob("*.tar.gz")), "--strip-components=1"], cwd=target / "source")
+        # Their broker has the id 0, ours has 1.
+        admin = target / "source" / "test" / "integration" / "test_admin_integration.py"
+        admin.write_text(admin.read_text().replace("[[0], [0]]", "[[1], [1]]").replace("broker_ids=[0]", "broker_ids=[1]"))
+        # The distribution leaves out what starts brokers, which the tests import all the same.
+        (target / "source" / "test" / "__init__.py").touch()
+        shutil.copy(DRIVERS / "kafka_python_service.py", target / "source" / "test" / "service.py")
+    once(target / ".installed", [requirements, DRIVERS / "kafka_python_service.py"], install)
+    return target / "bin" / "python", target / "source"
+
+
 def java_classpath(pom, driver):
     """The jars of a pom and the driver that needs them, compiled once."""
     source, target = DRIVERS / "java", CACHE / driver

@@ -13,7 +13,7 @@ CLASSES = {
     "metadata-quorum": "MetadataQuorumCommand", "features": "FeatureCommand", "log-dirs": "LogDirsCommand", "get-offsets": "GetOffsetShell",
     "delete-records": "DeleteRecordsCommand", "consumer-groups": "consumer.group.ConsumerGroupCommand", "transactions": "TransactionsCommand",
     "client-metrics": "ClientMetricsCommand", "groups": "GroupsCommand", "console-share-consumer": "consumer.ConsoleShareConsumer",
-    "share-groups": "consumer.group.ShareGroupCommand",
+    "share-groups": "consumer.group.ShareGroupCommand", "streams-application-reset": "StreamsResetter", "acls": "AclCommand",
 }
 # Ids, paths, and where in Java something was thrown or logged.
 NEVER_SAME = r"(?<![\w.-])(?=\S*[a-z])(?=\S*[A-Z])[\w-]{21}[AQgw](?![\w.-])|/\S*?millrace-cluster-\w+|^\s+(at |\.\.\. ).*|^\[[^]]*\] (WARN|ERROR).*"
@@ -50,7 +50,7 @@ class Session:
         return path
 
     def run(self):
-        for part in (self.topics, self.moves, self.quorum, self.settings, self.modern_groups, self.groups, self.transactions, self.rules, self.outage):
+        for part in (self.topics, self.moves, self.quorum, self.settings, self.modern_groups, self.groups, self.members, self.transactions, self.rules, self.outage):
             part()
         return self.printed
 
@@ -62,7 +62,9 @@ class Session:
         self.step("topics --alter --topic t --partitions 3 --replica-assignment 1:2:3,2:3:1,3:1:2")
         self.step("console-producer --topic t --sync --reader-property parse.key=true", text="".join(f"{n}\t{n}\n" for n in range(30)))
         self.step("topics --describe --topic t")
-        self.step("get-offsets --topic t")
+        self.step("topics --describe --topics-with-overrides --exclude-internal")
+        for time_asked in ("", " --time earliest", " --time 1", " --time 9999999999999"):
+            self.step(f"get-offsets --topic t{time_asked}")
         told = json.loads(re.search(r"^\{.*", self.call("log-dirs --describe --topic-list t"), re.MULTILINE)[0])
         self.note("log-dirs --describe", "\n".join(f"{broker['broker']} {each['error']} {partition}" for broker in told["brokers"]
                                                    for each in broker["logDirs"] for partition in each["partitions"]))
@@ -73,6 +75,8 @@ class Session:
         self.note("replica-verification", found[1] + found[2])
 
     def moves(self):
+        # Where they are to go is chance.
+        self.step(f"reassign-partitions --generate --broker-list 1,2,3 --topics-to-move-json-file {self.file(topics=[{'topic': 'pair'}])}", r'(?s)Proposed.*\}|"log_dirs":[^]]*')
         plan = self.file(partitions=[{"topic": "pair", "partition": 0, "replicas": [3, 2]}])
         self.step(f"reassign-partitions --execute --reassignment-json-file {plan} --throttle 1000000")
         self.step("configs --describe --topic pair", COPIED_MIN_ISR)
@@ -89,17 +93,26 @@ class Session:
         self.step("features describe", r"Epoch: \d+|^Feature: (share|streams|millrace|eligible|kraft).*")
         self.step("features upgrade --metadata 4.4 --dry-run")
         self.step("features upgrade --feature nothing=1", r"(?<=to 1\.).*")
+        self.step("features downgrade --feature transaction.version=1 --dry-run")
+        self.step("features disable --feature transaction.version --dry-run")
         self.step("cluster cluster-id")
         self.step("cluster unregister --id 9")
 
     def settings(self):
         self.step("configs --alter --topic t --add-config retention.ms=x")
-        for entity, setting in (("--topic pair", "compression.type=zstd"), ("--group g", "consumer.session.timeout.ms=50000"),
+        for entity, setting in (("--topic pair", "compression.type=zstd"), ("--topic pair", "min.cleanable.dirty.ratio=0.50"), ("--user u", "request_percentage=50"),
+                                ("--group g", "consumer.session.timeout.ms=50000"),
                                 ("--broker 2", "log.cleaner.backoff.ms=200"), ("--client c", "producer_byte_rate=1000"),
                                 ("--ip 10.0.0.9", "connection_creation_rate=5")):
             self.step(f"configs --alter {entity} --add-config {setting}")
             self.step(f"configs --describe {entity}", COPIED_MIN_ISR)
             self.step(f"configs --alter {entity} --delete-config {setting.split('=')[0]}")
+        self.step("configs --alter --broker-defaults --add-config log.retention.ms=99999999")
+        # Ours is one more, and Kafka's copy of its own min.insync.replicas another.
+        self.step("configs --describe --broker-defaults", r"^ *min.insync.replicas=.*")
+        self.step("configs --describe --all --topic pair", COPIED_MIN_ISR + r"|^ *durability=.*")
+        self.step("configs --alter --broker-defaults --delete-config log.retention.ms")
+        self.step("acls --list")
         self.step("client-metrics --alter --name m --metrics org.apache.kafka.producer. --interval 1000 --match client_id=a.*")
         self.step("client-metrics --alter --name m --match nothing=a")
         for verb in ("--list", "--describe --name m", "--delete --name m", "--list"):
@@ -122,10 +135,24 @@ class Session:
         self.step("console-consumer --topic t --group g --from-beginning --max-messages 30 --command-property group.protocol=classic")
         self.step("groups --list")
         for verb in ("--list --state --type", "--describe --group g", "--describe --group g --members", "--describe --group nobody",
+                     "--reset-offsets --group g --topic t --to-datetime 2020-01-01T00:00:00.000 --dry-run", "--reset-offsets --group g --all-topics --by-duration PT0S --dry-run",
                      "--reset-offsets --group g --topic t --shift-by -2 --execute", "--delete-offsets --group g --topic t:1",
                      "--describe --group g", "--delete --group g", "--delete --group g"):
             self.step(f"consumer-groups {verb}")
         self.step(f"delete-records --offset-json-file {self.file(partitions=[{'topic': 't', 'partition': 0, 'offset': 2}])}")
+
+    def members(self):
+        """A group with a member that has read everything."""
+        member = self.cluster.program("member", ["kcat", "-b", self.cluster.bootstrap, "-X", "auto.offset.reset=earliest", "-X", "auto.commit.interval.ms=100", "-G", "live", "t"])
+        until("its commits", lambda: sum(row["committed"] or 0 for row in self.cluster.command("group", "lag")) == 30)
+        for verb in ("--describe --group live", "--describe --group live --members --verbose", "--describe --group live --state", "--list --state stable",
+                     "--list --type consumer", "--delete --group live", "--delete-offsets --group live --topic t",
+                     "--reset-offsets --group live --topic t --to-earliest --execute"):
+            self.step(f"consumer-groups {verb}", r"rdkafka-[-0-9a-f]{36}|\S+:9092 +\(\d\)")
+        self.step("streams-application-reset --application-id live --input-topics t", r"rdkafka-[-0-9a-f]{36}")
+        member.stop()
+        self.step("streams-application-reset --application-id live --input-topics t")
+        self.step("consumer-groups --describe --group live")
 
     def transactions(self):
         self.step("topics --create --topic open --replica-assignment 1:2:3")
@@ -149,6 +176,7 @@ class Session:
         self.step("cluster list-endpoints --include-fenced-brokers")
         self.step("topics --describe --topic t --under-replicated-partitions")
         self.step("topics --describe --topic t --at-min-isr-partitions")
+        self.step("topics --describe --unavailable-partitions")
         self.step("leader-election --election-type preferred --topic t --partition 2")
         self.step("topics --create --topic one --replica-assignment 1 --config min.insync.replicas=1")
         plan = self.file(partitions=[{"topic": "one", "partition": 0, "replicas": [3]}])

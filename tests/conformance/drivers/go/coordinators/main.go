@@ -1,6 +1,6 @@
 // Load on coordinators by franz-go, for scripts/bench-transactions. Prints one line of JSON.
 //
-//	BOOTSTRAP transact TOPIC INTERVAL_MS           32 producers write a record, and commit it when the interval is over
+//	BOOTSTRAP transact TOPIC INTERVAL_MS PRODUCERS each writes a record, and commits it when the interval is over
 //	BOOTSTRAP commit TOPIC COUNT GROUPS PARTITIONS METADATA_BYTES
 //	BOOTSTRAP register COUNT                       so many transactional ids
 package main
@@ -22,7 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const clients, warmup, window = 32, 2 * time.Second, 4 * time.Second
+const connections, window = 32, 4 * time.Second
 
 var ctx, epoch = context.Background(), time.Now()
 
@@ -41,7 +41,7 @@ func connect(options ...kgo.Opt) *kgo.Client {
 	return must(kgo.NewClient(append(options, kgo.SeedBrokers(os.Args[1]))...))
 }
 
-func together(work func(int)) {
+func together(clients int, work func(int)) {
 	var all sync.WaitGroup
 	for client := range clients {
 		all.Add(1)
@@ -50,13 +50,14 @@ func together(work func(int)) {
 	all.Wait()
 }
 
-func transact(topic string, interval time.Duration) figures {
+func transact(topic string, interval time.Duration, producers int) figures {
+	warmup := 2*time.Second + 6*interval
 	var committed atomic.Int64
 	var ended atomic.Bool
 	go func() {
-		together(func(client int) {
+		together(producers, func(client int) {
 			producer := connect(kgo.TransactionalID(fmt.Sprint(topic, client)), kgo.ProducerLinger(0), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
-			time.Sleep(interval * time.Duration(client) / clients)
+			time.Sleep(interval * time.Duration(client) / time.Duration(producers))
 			for began := time.Since(epoch); began < warmup+window; began = time.Since(epoch) {
 				must(0, producer.BeginTransaction())
 				must(producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte(began.String())}).First())
@@ -85,9 +86,9 @@ func transact(topic string, interval time.Duration) figures {
 
 // Send so many requests, each until it is taken, one at a time on each connection.
 func ask(count int, send func(*kgo.Broker, int) int16) figures {
-	together(func(client int) {
+	together(connections, func(client int) {
 		broker := connect().SeedBrokers()[0]
-		for index := client; index < count; index += clients {
+		for index := client; index < count; index += connections {
 			for err := kerr.ErrorForCode(send(broker, index)); err != nil; err = kerr.ErrorForCode(send(broker, index)) {
 				if !kerr.IsRetriable(err) {
 					panic(err)
@@ -129,7 +130,9 @@ func register(count int) figures {
 
 func main() {
 	modes := map[string]func() figures{
-		"transact": func() figures { return transact(os.Args[3], time.Duration(number(4))*time.Millisecond) },
+		"transact": func() figures {
+			return transact(os.Args[3], time.Duration(number(4))*time.Millisecond, number(5))
+		},
 		"commit": func() figures {
 			return commit(os.Args[3], number(4), number(5), number(6), strings.Repeat("m", number(7)))
 		},
