@@ -214,9 +214,10 @@ impl PartitionRecord {
             }
             self.replicas.insert(node, directory);
         } else if before != directory {
-            // Too few directories for an acknowledgement: there has been none, and nobody need wait for what was in that one.
-            if self.durable.among.len() < self.durable.copies && self.durable.among.remove(&before) {
-                self.durable.among.insert(directory);
+            // One directory is too few for an acknowledgement: there has been none, and nobody need wait for what was in it.
+            if self.durable.copies > 1 && self.durable.among == BTreeSet::from([before]) && !before.is_zero()
+            {
+                self.durable.among = BTreeSet::from([directory]);
             }
             self.replicas.insert(node, directory);
             self.changed();

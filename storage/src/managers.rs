@@ -120,16 +120,18 @@ impl<E: Effects> LogManagers<E> {
         }
     }
 
-    /// Have the checkpoints forget partitions that are deleted next, all at once. Each deletion sees to that itself, but would
-    /// have all checkpoints written for its own sake.
+    /// Have the checkpoints forget logs that are deleted next, all at once. Each deletion sees to that itself, but would
+    /// have all checkpoints written for its own sake. Another directory may have a later topic's log of the same name.
     ///
     /// # Errors
     /// [`StorageError`]: the deletions will tell.
-    pub async fn forget_checkpoints(&self, partitions: &[TopicPartition]) -> Result<(), StorageError> {
+    pub async fn forget_checkpoints(&self, logs: &[Rc<Log<E>>]) -> Result<(), StorageError> {
         let mut outcome = Ok(());
         // What was synced in a directory that has failed is not known any more, so its recovery points stay as they are.
         for manager in self.managers.iter().filter(|manager| !manager.dir().is_failed()) {
-            outcome = outcome.and(manager.dir().forget(&manager.shard.effects, partitions).await);
+            let own = logs.iter().filter(|log| Rc::ptr_eq(&log.shard, &manager.shard));
+            let names: Vec<_> = own.map(|log| log.tp.clone()).collect();
+            outcome = outcome.and(manager.dir().forget(&manager.shard.effects, &names).await);
         }
         outcome
     }

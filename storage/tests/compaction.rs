@@ -532,11 +532,12 @@ fn retention_starves_no_cleaning_that_takes_longer_than_a_segment_lives() {
         (options.cleaner.io_bytes_per_s, options.cleaner.check_ms) = (100_000, 100);
         let config = LogConfig { delete_retention: true, retention_bytes: Some(500_000), ..config() };
         let (broker, log) = bulky(&node, options, config).await;
+        let before = broker.manager.stats().cleanings;
         for number in 0..=u8::MAX {
             append_bulky(&log, number).await;
             pause(&node, 200).await;
         }
-        assert!(broker.manager.stats().cleanings > 0);
+        assert!(broker.manager.stats().cleanings > before);
     });
     world.end();
 }

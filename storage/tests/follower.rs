@@ -15,7 +15,7 @@ use model::{
 use runtime::Clock;
 use runtime::Effects;
 use runtime::sim::{OpKind, SimEffects, SimWorld};
-use storage::{AppendError, AppendOrigin, CutCommitted, Log, LogConfig, LogManagerOptions, ReadPart};
+use storage::{AppendError, AppendOrigin, CutCommitted, Log, LogConfig, LogManagerOptions};
 use support::{Broker, batch, idempotent, listen, pause, read_all, start};
 
 type SimLog = Rc<Log<SimEffects>>;
@@ -40,12 +40,7 @@ async fn opened(world: &SimWorld, node: &str, config: &LogConfig) -> (Broker, Si
 /// What the leader has from `from` on, as it stands there.
 async fn bytes_of(leader: &SimLog, from: Offset, max_bytes: usize) -> Bytes {
     let read = leader.read(from, max_bytes, true, leader.log_end_offset()).await.unwrap();
-    let mut bytes = Vec::new();
-    for part in read.parts {
-        let ReadPart::Memory(part) = part else { panic!("direct reads yield memory") };
-        bytes.extend_from_slice(&part.bytes);
-    }
-    Bytes::from(bytes)
+    Vec::from_iter(read.in_memory()).concat().into()
 }
 
 /// Have the follower catch up, so many bytes at a time.

@@ -174,7 +174,7 @@ fn a_directory_that_fails_takes_its_own_logs_only() {
             assert!(matches!(refused, Err(StorageError::DirectoryFailed(_))));
             let recovery_points = || world.disk("a").read("/b/recovery-point-offset-checkpoint").unwrap();
             let before = recovery_points();
-            broker.logs.forget_checkpoints(&[tp(1)]).await.unwrap();
+            broker.logs.forget_checkpoints(&[Rc::clone(&bad), Rc::clone(&idle)]).await.unwrap();
             assert_eq!(recovery_points(), before, "seed {seed}");
             assert!(broker.logs.delete_log(&idle).await.is_err());
             let working: Vec<_> = broker.dirs.working().map(|dir| dir.directory_id()).collect();
@@ -325,6 +325,23 @@ fn changed_options_count_at_once() {
         let stats = logs.stats();
         assert!(stats.cleanings > 0);
         assert_eq!((stats.producers, stats.disk_reserve_bytes), (0, 12_345));
+    });
+    world.end();
+}
+
+/// A start goes through old metadata, in which a former topic of the name was in another directory.
+#[test]
+fn a_deletion_leaves_the_checkpoints_of_a_namesake_in_another_directory() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.block_on(async {
+        let broker = Broker::start(&node, &places(&["/a", "/b"], "/a")).await;
+        let [former, later] = [broker.log(0, broker.ids()[0]).await, broker.log(0, broker.ids()[1]).await];
+        let view = model::LeaderEpoch(3);
+        broker.logs.all()[1].write_views([(&*later, view)]).await.unwrap();
+        broker.logs.forget_checkpoints(std::slice::from_ref(&former)).await.unwrap();
+        broker.logs.delete_log(&former).await.unwrap();
+        assert_eq!(later.view(), view);
     });
     world.end();
 }

@@ -13,7 +13,7 @@ use crate::api::services::ShardServices;
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 1..=3;
 
-/// What Kafka says without an authorizer.
+/// What Kafka says to a change without an authorizer.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Answer one request.
@@ -25,7 +25,7 @@ pub async fn handle<E: Effects>(
 ) -> DescribeAclsResponse {
     DescribeAclsResponse {
         error_code: ErrorCode::SecurityDisabled.code(),
-        error_message: Some(NO_AUTHORIZER.to_owned()),
+        error_message: Some("No Authorizer is configured on the broker".to_owned()),
         ..DescribeAclsResponse::default()
     }
 }

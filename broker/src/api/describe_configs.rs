@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use net::protocol::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsSynonym,
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
+    DescribeConfigsSynonym,
 };
 use net::protocol::{ApiKey, Encode, ErrorCode, Message, Response, Segment, Writer};
 use runtime::Effects;
@@ -44,36 +45,63 @@ pub async fn handle<E: Effects>(
 ) -> Described {
     let mut results = Vec::with_capacity(request.resources.len());
     let mut pace = Pace::default();
-    let mut room = AnswerRoom::new(shard, context, request.resources.len()).await;
-    let (image, mut of_topics) = (shard.image(), BTreeMap::new());
-    let convert = |entry| converted(entry, request.include_synonyms, request.include_documentation);
+    let room = AnswerRoom::new(shard, context, request.resources.len()).await;
+    let (image, version) = (shard.image(), context.api_version);
+    let mut answer = Answer { image: &image, request: &request, version, room, by_settings: BTreeMap::new() };
     for asked in request.resources.iter() {
-        let keys: Option<Vec<&str>> = asked.configuration_keys.map(|keys| keys.iter().collect());
-        let mut work = 1;
-        let configs =
-            resource(asked.resource_type, asked.resource_name, shard.identity.node_id).and_then(|resource| {
-                let topic = if let Resource::Topic(name) = &resource { image.topic(name) } else { None };
-                let alike = topic.map(|topic| (&topic.configs, keys.clone()));
-                if !room.is_left() {
-                    return Err(too_many());
-                }
-                if let Some(shared) = alike.as_ref().and_then(|alike| of_topics.get(alike)) {
-                    // They take no memory, but the time of those who wait until this answer is sent.
-                    room.take(Bytes::len(shared) / 2);
-                    return Ok(Bytes::clone(shared));
-                }
-                let configs = describe(shard, &image, resource, keys.as_deref(), convert)?;
-                work += configs.len();
-                let configs = encoded(&configs, context.api_version)?;
-                room.take(configs.len());
-                of_topics.extend(alike.map(|alike| (alike, configs.clone())));
-                Ok(configs)
-            });
+        let described = answer.configs_of(shard, &asked);
+        pace.worked(1 + described.as_ref().map_or(0, |(_, work)| *work)).await;
         let (resource_type, name) = (asked.resource_type, asked.resource_name.to_owned());
-        results.push(DescribedResource { resource_type, name, configs });
-        pace.worked(work).await;
+        results.push(DescribedResource {
+            resource_type,
+            name,
+            configs: described.map(|(configs, _)| configs),
+        });
     }
     Described(results)
+}
+
+/// A topic's own settings, and the keys that are asked for.
+type Settings<'a> = (&'a BTreeMap<String, String>, Option<Vec<&'a str>>);
+
+/// An answer that is being put together.
+struct Answer<'a> {
+    image: &'a MetadataImage,
+    request: &'a DescribeConfigsRequest<'a>,
+    version: i16,
+    room: AnswerRoom,
+    by_settings: BTreeMap<Settings<'a>, Bytes>,
+}
+
+/// So many shared bytes count as one: they take no memory, but the time of those who wait until the answer is sent.
+const SHARED_PER_BYTE: usize = 2;
+
+impl<'a> Answer<'a> {
+    /// The encoded settings of a resource, and how many had to be looked up.
+    fn configs_of<E: Effects>(
+        &mut self,
+        shard: &ShardServices<E>,
+        asked: &DescribeConfigsResource<'a>,
+    ) -> Result<(Bytes, usize), ControllerError> {
+        if !self.room.is_left() {
+            return Err(too_many());
+        }
+        let keys: Option<Vec<&str>> = asked.configuration_keys.map(|keys| keys.iter().collect());
+        let resource = resource(asked.resource_type, asked.resource_name, shard.identity.node_id)?;
+        let topic = if let Resource::Topic(name) = &resource { self.image.topic(name) } else { None };
+        let settings = topic.map(|topic| (&topic.configs, keys.clone()));
+        if let Some(shared) = settings.as_ref().and_then(|settings| self.by_settings.get(settings)) {
+            self.room.take(shared.len() / SHARED_PER_BYTE);
+            return Ok((shared.clone(), 0));
+        }
+        let convert =
+            |entry| converted(entry, self.request.include_synonyms, self.request.include_documentation);
+        let configs = describe(shard, self.image, resource, keys.as_deref(), convert)?;
+        let bytes = encoded(&configs, self.version)?;
+        self.room.take(bytes.len());
+        self.by_settings.extend(settings.map(|settings| (settings, bytes.clone())));
+        Ok((bytes, configs.len()))
+    }
 }
 
 impl Message for Described {

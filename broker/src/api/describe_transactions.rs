@@ -14,7 +14,7 @@ use super::answer_room::charge_unmeasured;
 use super::request::RequestContext;
 use super::services::ShardServices;
 use super::transactions::{ask, code_of};
-use crate::coordination::transactions::{Request, Response};
+use crate::coordination::transactions::{Request, Response, TransactionError};
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=0;
@@ -25,12 +25,22 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: DescribeTransactionsRequest<'_>,
 ) -> DescribeTransactionsResponse {
-    charge_unmeasured(shard, context).await;
+    if request.transactional_ids.len() > 1 {
+        charge_unmeasured(shard, context).await;
+    }
+    let mut is_loading = false;
     // Each once, so that the answer is no larger than what coordinators have.
     let (mut seen, mut transaction_states) = (BTreeSet::new(), Vec::new());
     for id in request.transactional_ids.iter().filter(|id| seen.insert(*id)) {
         let named = TransactionState { transactional_id: id.to_owned(), ..Default::default() };
-        transaction_states.push(match ask(shard, id, Request::Describe(id.into())).await {
+        // Other answers wait for this one, so a coordinator that loads is waited for once.
+        let told = if is_loading {
+            Err(TransactionError::Loading)
+        } else {
+            ask(shard, id, Request::Describe(id.into())).await
+        };
+        is_loading = told == Err(TransactionError::Loading);
+        transaction_states.push(match told {
             Ok(Response::Described(known)) => TransactionState {
                 transaction_state: known.state.name(),
                 transaction_timeout_ms: known.timeout_ms,

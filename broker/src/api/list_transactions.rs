@@ -1,14 +1,16 @@
 //! ListTransactions: the transactional ids that this broker coordinates (KIP-664).
 
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::ProducerId;
 use net::protocol::ErrorCode;
 use net::protocol::list_transactions::{ListTransactionsRequest, ListTransactionsResponse, TransactionState};
 use regex_lite::Regex;
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
 use super::answer_room::charge_unmeasured;
 use super::request::RequestContext;
@@ -23,6 +25,8 @@ const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Bytes of ids that are matched before others have their turn: each may be looked at once for each state of the pattern.
 const MATCHED_AT_ONCE: usize = 16 << 10;
+/// Other lists wait meanwhile: a pattern that takes longer is refused.
+const MATCHING_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Answer one request.
 pub async fn handle<E: Effects>(
@@ -67,8 +71,9 @@ pub async fn handle<E: Effects>(
         }
     }
     if let Some(pattern) = pattern {
-        let Ok(matching) = matching(shard, pattern, transaction_states).await else {
-            return refused(ErrorCode::UnknownServerError);
+        let (clock, matching) = (shard.effects.clock(), pin!(matching(shard, pattern, transaction_states)));
+        let Some(Ok(matching)) = clock.finish_by(clock.now() + MATCHING_TIME_MAX, matching).await else {
+            return refused(ErrorCode::InvalidRegularExpression);
         };
         transaction_states = matching;
     }

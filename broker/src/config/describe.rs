@@ -6,6 +6,7 @@ use super::broker_config::BrokerConfig;
 use super::definition::{Definition, Scope, UpdateMode, ValueType};
 use super::definitions::Definitions;
 use super::layers::{ConfigSource, Found};
+use super::value::normalised;
 
 /// One setting as DescribeConfigs reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,12 +118,16 @@ fn wanted(definition: &Definition, keys: Option<&[&str]>) -> bool {
 }
 
 fn entry(definition: &'static Definition, found: Vec<Found<'_>>, read_only: bool) -> ConfigEntry {
-    let show = |place: &Found<'_>| (!definition.sensitive).then(|| place.text.to_owned());
+    let show = |place: &Found<'_>| match place.source {
+        _ if definition.sensitive => None,
+        ConfigSource::DynamicTopic => Some(normalised(definition, place.text)),
+        _ => Some(place.text.to_owned()),
+    };
     let first = found.first();
     // Inherited hours are shown in the unit of the key that is described.
     let value = match first {
         Some(place) if place.factor != 1 => Some(super::read::integer(place).to_string()),
-        Some(place) => Some(super::value::normalised(definition, place.text)),
+        Some(place) => Some(normalised(definition, place.text)),
         None => definition.default.map(str::to_owned),
     };
     ConfigEntry {

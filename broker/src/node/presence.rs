@@ -195,7 +195,7 @@ async fn report_unled<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc
 
 /// How the leaders of a shard reach the active controller.
 struct ToController<E: Effects> {
-    /// They have this.
+    /// Weak, since they own this.
     services: Weak<ShardServices<E>>,
     /// The registration of this life.
     epoch: BrokerEpoch,
@@ -219,9 +219,10 @@ impl<E: Effects> ControllerRequests for ToController<E> {
     /// Send what has come together, one request at a time. What is refused the leaders ask for again.
     fn alter(&self, partition: PartitionKey, alteration: Alteration) {
         self.alterations.borrow_mut().insert(partition, alteration);
-        let Some(services) = self.services.upgrade().filter(|_| !self.is_sending.replace(true)) else {
+        let Some(services) = self.services.upgrade() else { return };
+        if self.is_sending.replace(true) {
             return;
-        };
+        }
         let (effects, alterations) = (services.effects.clone(), Rc::clone(&self.alterations));
         let (is_sending, epoch) = (Rc::clone(&self.is_sending), self.epoch);
         effects.spawn(async move {

@@ -107,14 +107,18 @@ impl<E: Effects> ReplicaManager<E> {
         stream::iter(work).for_each_concurrent(LOG_CHANGES_MAX, |change| self.change_log(change)).await;
     }
 
-    /// What the checkpoints say of logs that go together is dropped together, some at a time.
+    /// What the checkpoints say of the logs of deleted topics is dropped together, some at a time. Not so of a replica that has been moved
+    /// away: it may be moved back before its turn.
     async fn forget_deleted(&self, work: &[LogChange]) {
+        let image = self.image();
         let deleted = work.iter().filter_map(|change| match change {
-            LogChange::Delete { topic_id, partition } => self.hosted(*topic_id, *partition),
-            LogChange::Open { .. } | LogChange::Replace { .. } | LogChange::Forget { .. } => None,
+            LogChange::Delete { topic_id, partition } if image.topic_by_id(*topic_id).is_none() => {
+                self.hosted(*topic_id, *partition)
+            }
+            _ => None,
         });
-        let names: Vec<_> = deleted.map(|partition| partition.name.clone()).collect();
-        for some in names.chunks(FORGOTTEN_AT_ONCE) {
+        let logs: Vec<_> = deleted.map(|partition| Rc::clone(&partition.log)).collect();
+        for some in logs.chunks(FORGOTTEN_AT_ONCE) {
             // Each deletion tells what goes wrong.
             let _told = self.logs.forget_checkpoints(some).await;
         }

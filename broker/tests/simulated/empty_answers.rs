@@ -38,7 +38,10 @@ fn access_rules_quotas_and_users() {
             |version, response| {
                 let told = (response.error_code, response.resources.len());
                 assert_eq!(told, (SECURITY_DISABLED, 0), "version {version}: security is disabled");
-                assert_eq!(response.error_message.as_deref(), Some("No Authorizer is configured."));
+                assert_eq!(
+                    response.error_message.as_deref(),
+                    Some("No Authorizer is configured on the broker")
+                );
             },
         )
         .await;

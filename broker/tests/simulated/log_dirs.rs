@@ -98,8 +98,15 @@ fn partitions_go_where_fewest_are_and_stay_there() {
 #[test]
 fn a_replica_that_moves_is_told_in_both_directories_until_it_has_arrived() {
     in_world(310, async |world| {
-        let (broker, mut client) =
-            start(&world, &[TWO[0], ("replica.alter.log.dirs.io.max.bytes.per.second", "1000000")]).await;
+        let (broker, mut client) = start(
+            &world,
+            &[
+                TWO[0],
+                ("replica.alter.log.dirs.io.max.bytes.per.second", "1000000"),
+                ("log.retention.ms", "-1"),
+            ],
+        )
+        .await;
         create_topic(&mut client, "t", 1).await;
         let value = "v".repeat(900_000);
         for _ in 0..5 {

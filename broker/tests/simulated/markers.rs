@@ -60,7 +60,7 @@ fn each_rule_for_markers_holds_unless_its_bug_is_planted() {
 }
 
 #[test]
-fn no_limit_for_batches_keeps_a_transaction_from_ending() {
+fn no_limit_for_batches_counts_for_the_records_of_a_transaction() {
     in_world(92, async |world| {
         let settings = [("message.max.bytes", "200"), ("transaction.state.log.num.partitions", "1")];
         let broker = Broker::start(world.node("broker"), 1, &settings).await;
@@ -87,7 +87,8 @@ fn no_limit_for_batches_keeps_a_transaction_from_ending() {
             v3_and_below_topics: topics[..].into(),
             ..Default::default()
         };
-        client.call(3, &add).await.expect("an answer");
+        let added = client.call(3, &add).await.expect("an answer");
+        assert_eq!(added.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code, 0);
         let end = EndTxnRequest { transactional_id: "x", producer_id, producer_epoch, committed: true };
         assert_eq!(client.call(5, &end).await.expect("an answer").error_code, 0);
     });

@@ -21,7 +21,6 @@ use replication::{
 };
 use runtime::sim::{SimEffects, SimWorld};
 use runtime::{Clock, Effects};
-use storage::ReadPart;
 
 use crate::harness::{Broker, Client};
 
@@ -305,10 +304,7 @@ impl Cluster {
             let mut next = log.log_start_offset();
             while next < log.log_end_offset() {
                 let read = log.read(next, 1 << 20, true, log.log_end_offset()).await.ok()?;
-                for part in read.parts {
-                    let ReadPart::Memory(part) = part else { unreachable!("not asked for") };
-                    bytes.extend_from_slice(&part.bytes);
-                }
+                read.in_memory().for_each(|part| bytes.extend_from_slice(&part));
                 next = Offset(end(&bytes));
             }
             let (high_watermark, log_start) = (partition.high_watermark().0, log.log_start_offset().0);

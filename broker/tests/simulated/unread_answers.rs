@@ -70,8 +70,12 @@ fn lists_of_coordinators_are_charged_until_they_are_taken() {
         let held = [
             held_by_answer(&broker, 5, &ListGroupsRequest::default()).await,
             held_by_answer(&broker, 2, &ListTransactionsRequest::default()).await,
-            held_by_answer(&broker, 0, &DescribeTransactionsRequest { transactional_ids: ["t"][..].into() })
-                .await,
+            held_by_answer(
+                &broker,
+                0,
+                &DescribeTransactionsRequest { transactional_ids: ["t", "u"][..].into() },
+            )
+            .await,
         ];
         assert_eq!(held, [4 * MIB; 3]);
     });

@@ -172,8 +172,11 @@ impl Filter {
 
     fn keeps(&self, batch: &RecordBatch<'_>, record: &RawRecord<'_>, is_expired: bool) -> bool {
         let offset = batch.base_offset().plus(i64::from(record.offset_delta));
-        if !(self.log_start..self.keys.end()).contains(&offset) {
-            return offset >= self.log_start;
+        if offset < self.log_start {
+            return false;
+        }
+        if offset >= self.keys.end() {
+            return true;
         }
         // Nobody can ask for a record without a key; Kafka drops them, too.
         let Some(key) = record.key else { return false };

@@ -185,7 +185,7 @@ fn what_there_is_no_room_for_is_cleaned_the_next_time() {
     while from < end {
         let mut keys = KeyIndex::new(OffsetMap::new([3, 4], u64::MAX, 0), from);
         keys.add(&cleaned, Offset(0)).unwrap();
-        assert!(keys.end() > from && !keys.seek_markers(), "{from}");
+        assert!(keys.end() > from && !keys.has_open_transactions(), "{from}");
         from = keys.end();
         let mut filter = Filter::new(keys, Vec::new(), NOW, RETENTION_MS);
         let mut out = Vec::new();
@@ -267,9 +267,10 @@ fn a_transaction_whose_end_is_not_met_is_told() {
         [written_by(1, 0, batch(0, &[("a", Some("1"))])), batch(1, &[("a", Some("2"))]).build()].concat();
     let mut keys = KeyIndex::new(OffsetMap::new([3, 4], 10, usize::MAX), Offset(0));
     assert!(keys.add(&log, Offset(0)).unwrap());
-    assert!(keys.seek_markers());
+    assert!(keys.has_open_transactions());
+    keys.stop_noting_keys();
     assert!(!keys.add(&marker(2, 1, true), Offset(2)).unwrap());
-    assert!(!keys.seek_markers());
+    assert!(!keys.has_open_transactions());
     assert_eq!(keys.end(), Offset(2));
 }
 

@@ -123,10 +123,20 @@ impl KeyIndex {
         self.end
     }
 
-    /// Note no more keys; say whether the end of a transaction is still to be met.
-    pub(crate) fn seek_markers(&mut self) -> bool {
+    /// Look for markers only from now on.
+    pub(crate) const fn stop_noting_keys(&mut self) {
         self.full = true;
+    }
+
+    /// Whether the end of a transaction is still to be met.
+    pub(crate) fn has_open_transactions(&self) -> bool {
         !self.open.is_empty()
+    }
+
+    /// Take stable transactions for which the log has no marker as consumers take them. Apache Kafka has left such, with producers that expired.
+    pub(crate) fn commit_open_transactions(&mut self) {
+        let keys = std::mem::take(&mut self.open).into_values().flat_map(|open| open.keys);
+        keys.for_each(|(key, offset)| self.map.put(key, offset));
     }
 
     /// Whether a batch belongs to a transaction that was aborted.

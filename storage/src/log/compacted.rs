@@ -26,8 +26,8 @@ pub(crate) struct Compacted {
     replacements: Cell<u64>,
     /// It could not be cleaned, and is not tried again before the next start.
     uncleanable: Cell<bool>,
-    /// It is being cleaned. Retention waits for that, as in Kafka: else a cleaning that takes longer than a segment lives would never end.
-    pub(crate) is_under_way: Cell<bool>,
+    /// Retention waits for that, as in Kafka: else a cleaning that takes longer than a segment lives would never end.
+    pub(crate) is_being_cleaned: Cell<bool>,
     /// The bytes that were too few for the last cleaning, and when.
     pub(crate) lacked_room: Cell<Option<(u64, Monotonic)>>,
     /// Each [`TombstoneHold`] has a clone.

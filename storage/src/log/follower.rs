@@ -16,7 +16,7 @@ use crate::{AppendError, LogConfig};
 
 impl<E: Effects> Log<E> {
     /// Append whole batches of the leader of `leader_epoch`, in memory, and wake the commit loop; for a follower, with what
-    /// its leader sends. Where the log is or was compacted offsets may be missing ([`Log::allow_gaps`]). Yield where the log ends then: that is before the
+    /// its leader sends. Where the log is or was compacted offsets may be missing, as in a copy from another directory. Yield where the log ends then: that is before the
     /// end of `batches` if there was memory for some of them only.
     ///
     /// # Errors

@@ -121,10 +121,7 @@ impl<E: Effects> Log<E> {
                 self.check_uncut(cuts, read)?
             }
         };
-        let mut parts = read.parts.into_iter().filter_map(|part| match part {
-            ReadPart::Memory(part) => Some(part.bytes),
-            ReadPart::File { .. } => None,
-        });
+        let mut parts = read.in_memory();
         let first = parts.next().unwrap_or_default();
         let rest: Vec<Bytes> = parts.collect();
         if rest.is_empty() {

@@ -27,11 +27,14 @@ use crate::segment::scan::{Scan, check_gap};
 use crate::segment::tail::to_u64;
 use crate::segment::{LogSegment, PAGE};
 use crate::shard::StorageShard;
-use crate::upkeep::every;
-use crate::{LogConfig, ReadError, ReadLimits, StorageError, Unmetered};
+use crate::upkeep::{every, space};
+use crate::{LogConfig, ReadError, ReadLimits, StorageError};
 
 /// Bytes read at a time, unless a single batch is larger.
 const WINDOW: u64 = (1 << 20) - PAGE;
+
+/// Bytes read at a time of what follows the segments that are cleaned.
+const AHEAD_BYTES: usize = 256 << 10;
 
 /// How long a log that has found too little room is left alone, unless there is twice as much.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(300);
@@ -54,8 +57,9 @@ async fn clean_aside<E: Effects>(log: &Rc<Log<E>>) {
     let log = Rc::clone(log);
     let shard = Rc::clone(&log.shard);
     shard.spawn(async move {
+        let room = log.room();
         if let Err(error) = log.compact().await {
-            log.note_unclean(&error);
+            log.note_unclean(&error, room);
         }
         drop(permit);
     });
@@ -92,21 +96,24 @@ impl<E: Effects> Log<E> {
         if !self.is_due(&cleanable).await? {
             return Ok(false);
         }
-        self.compacted.is_under_way.set(true);
+        self.compacted.is_being_cleaned.set(true);
         let cleaned = self.clean(cleanable).await;
-        self.compacted.is_under_way.set(false);
-        // It has waited.
+        self.compacted.is_being_cleaned.set(false);
+        // Retention has waited for this.
         self.shard.retention_due.add(&self.tp);
         cleaned
     }
 
     async fn clean(self: &Rc<Self>, cleanable: Cleanable<E>) -> Result<bool, StorageError> {
+        let cuts = self.cuts.count();
         let mut keys = self.index_keys(&cleanable).await?;
         let mut segments = cleanable.segments;
         let end = segments.last().expect("something is dirty").next_offset();
-        if keys.seek_markers() && !planted(Mutant::SeeksNoMarkers) {
+        if !planted(Mutant::SeeksNoMarkers) {
             keys = self.index_markers(keys, end).await?;
         }
+        // A cut may have taken markers.
+        let keys = self.check_uncut(cuts, Ok(keys)).map_err(ReadError::into_storage)?;
         segments.retain(|segment| segment.base < keys.end());
         let Some(last) = segments.last() else { return Ok(false) };
         let cleaned_to = if planted(Mutant::SkipsUnindexed) { last.next_offset() } else { keys.end() };
@@ -128,13 +135,13 @@ impl<E: Effects> Log<E> {
         known.filter(|known| (start..=end).contains(known)).unwrap_or(start)
     }
 
-    /// Take note of why the log was not compacted. Damage in it does not go away; others go on.
-    fn note_unclean(&self, error: &StorageError) {
+    /// Take note of why the log was not compacted in so much room. Damage in it does not go away; others go on.
+    fn note_unclean(&self, error: &StorageError, room: u64) {
         match error {
             _ if self.is_closed() => {}
             StorageError::DirectoryFailed(_) | StorageError::Truncating | StorageError::Replaced => {}
             error if error.is_disk_full() => {
-                let lacked = (self.room(), self.shard.effects.clock().now());
+                let lacked = (room, self.shard.effects.clock().now());
                 if self.compacted.lacked_room.replace(Some(lacked)).is_none() {
                     tracing::warn!(partition = %self.tp, %error, "too little disk space to compact the log, which grows until there is more");
                 }
@@ -230,13 +237,26 @@ impl<E: Effects> Log<E> {
         if read.is_err() && !is_there() { Err(StorageError::Replaced) } else { read }
     }
 
-    /// Bytes that a new segment may take: no more than leaves room for appends, and half of what is left once they are refused anyway.
+    /// Bytes that cleanings may still write: no more than leaves room for appends, and half of the reserve once those are refused anyway.
     fn room(&self) -> u64 {
         let stats = self.shard.stats.borrow();
-        match self.shard.disk_full.get() {
-            Some(available) => available / 2,
-            None => stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes),
+        let reserve = stats.disk_reserve_bytes;
+        stats.disk_available_bytes.saturating_sub(if self.shard.disk_full.get().is_some() {
+            reserve / 2
+        } else {
+            reserve
+        })
+    }
+
+    /// Look at free space anew, which other shards take from as well.
+    async fn check_room(&self, bytes: usize) -> Result<(), StorageError> {
+        if bytes > 0 {
+            space::check(&self.shard).await?;
         }
+        if to_u64(bytes) > self.room() {
+            return Err(StorageError::io("compact", &self.dir, &ErrorKind::StorageFull.into()));
+        }
+        Ok(())
     }
 
     /// Whether another try would read all of the log again, only to find too little room as the last one did.
@@ -276,12 +296,15 @@ impl<E: Effects> Log<E> {
     /// Read on from `next` until the transactions that are open there have ended. They have, since they are stable; their markers say how,
     /// not the indexes, which may be lost.
     async fn index_markers(&self, mut index: KeyIndex, mut next: Offset) -> Result<KeyIndex, StorageError> {
-        while index.seek_markers() {
-            let limits = ReadLimits { max_bytes: 1 << 20, min_one: true, up_to: self.log_end_offset() };
-            let read =
-                self.read_within(next, limits, false, &Unmetered).await.map_err(ReadError::into_storage)?;
-            let batches = Vec::from_iter(read.in_memory()).concat();
-            let Some(last) = model::batches(&batches).map_while(Result::ok).last() else { break };
+        index.stop_noting_keys();
+        while index.has_open_transactions() {
+            self.check_open()?;
+            let limits = ReadLimits { max_bytes: AHEAD_BYTES, min_one: true, up_to: self.log_end_offset() };
+            let batches = self.read_bytes(next, limits).await.map_err(ReadError::into_storage)?;
+            let Some(last) = model::batches(&batches).map_while(Result::ok).last() else {
+                index.commit_open_transactions();
+                break;
+            };
             let from = std::mem::replace(&mut next, last.next_offset());
             let added = self.aside(batches.len(), move || index.add(&batches, Offset::ZERO).map(|_| index));
             index = added.await?.map_err(|Damage { problem, .. }| StorageError::Corrupt {
@@ -334,7 +357,6 @@ impl<E: Effects> Log<E> {
         mut filter: Filter,
     ) -> Result<Option<(Filter, u64)>, StorageError> {
         let mut fresh = self.begin_replacement(old[0].base).await?;
-        let room = self.room();
         filter.begin(old[0].base);
         for segment in old {
             let mut place = (0, segment.base);
@@ -347,9 +369,7 @@ impl<E: Effects> Log<E> {
                 let cleaned = cleaned.await?;
                 filter = cleaned.0;
                 let out = cleaned.1.map_err(|damage| damaged(segment, place.0, damage))?;
-                if fresh.size() + to_u64(out.len()) > room {
-                    return Err(StorageError::io("compact", &self.dir, &ErrorKind::StorageFull.into()));
-                }
+                self.check_room(out.len()).await?;
                 fresh.append(self, out).await?;
                 place = next;
             }
@@ -372,6 +392,11 @@ impl<E: Effects> Log<E> {
         last.collect()
     }
 
+    /// A close waits for a cleaning, which must not go on for long.
+    fn check_open(&self) -> Result<(), StorageError> {
+        if self.shard.closing.get() || self.is_closed() { Err(StorageError::Closed) } else { Ok(()) }
+    }
+
     /// The next whole batches of a segment from `place` on, a position and the offset due there, and the place behind them.
     async fn next_batches(
         &self,
@@ -379,9 +404,7 @@ impl<E: Effects> Log<E> {
         place: (u64, Offset),
     ) -> Result<Option<(Bytes, (u64, Offset))>, StorageError> {
         let (position, _) = place;
-        if self.shard.closing.get() || self.is_closed() {
-            return Err(StorageError::Closed);
-        }
+        self.check_open()?;
         if position >= segment.size() {
             return Ok(None);
         }

@@ -135,14 +135,14 @@ async fn pause<E: Effects>(shard: &StorageShard<E>, appended: &mut u64) -> u64 {
 
 impl<E: Effects> Log<E> {
     /// Delete the segments that retention, size and the log's start allow to go. The broker need not call this:
-    /// it happens every `log.retention.check.interval.ms`.
+    /// it happens every `log.retention.check.interval.ms`. Does nothing during a cleaning, unless the disk is full.
     ///
     /// # Errors
     /// [`StorageError`] if files could not be renamed.
     pub async fn apply_retention(self: &Rc<Self>) -> Result<(), StorageError> {
         // What is counted must not change meanwhile.
         let _turn = self.retention.acquire(1).await;
-        let waits = self.compacted.is_under_way.get() && self.shard.disk_full.get().is_none();
+        let waits = self.compacted.is_being_cleaned.get() && self.shard.disk_full.get().is_none();
         if waits || self.offline().is_some() {
             return Ok(());
         }

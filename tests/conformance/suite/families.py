@@ -126,11 +126,15 @@ def sarama_suite():
 def kafka_go_suite():
     """The program of kafka-go's tests, and the directory that they run in."""
     target = CACHE / "kafka-go-suite"
-    target.mkdir(parents=True, exist_ok=True)
-    module = subprocess.check_output([go_command(), "mod", "download", "-json", "github.com/segmentio/kafka-go@v0.4.51"], cwd=target)
-    source = pathlib.Path(json.loads(module)["Dir"])
-    once(target / f"{source.name}.installed", [], lambda: run([go_command(), "test", "-vet=off", "-c", "-o", target / "tests"], cwd=source))
-    return target / "tests", source
+
+    def install():
+        module = subprocess.check_output([go_command(), "mod", "download", "-json", "github.com/segmentio/kafka-go@v0.4.51"], cwd=target)
+        # Its go.mod has to be brought up to date.
+        shutil.copytree(json.loads(module)["Dir"], target / "source", copy_function=shutil.copyfile, dirs_exist_ok=True)
+        run(["chmod", "-R", "u+w", target / "source"])
+        run([go_command(), "test", "-mod=mod", "-vet=off", "-c", "-o", target / "tests"], cwd=target / "source")
+    once(target / ".installed", [], install)
+    return target / "tests", target / "source"
 
 
 def kafka_python_suite():

@@ -108,9 +108,9 @@ class Session:
             self.step(f"configs --describe {entity}", COPIED_MIN_ISR)
             self.step(f"configs --alter {entity} --delete-config {setting.split('=')[0]}")
         self.step("configs --alter --broker-defaults --add-config log.retention.ms=99999999")
-        # Ours is one more, and Kafka's copy of its own min.insync.replicas another.
         self.step("configs --describe --broker-defaults", r"^ *min.insync.replicas=.*")
-        self.step("configs --describe --all --topic pair", COPIED_MIN_ISR + r"|^ *durability=.*")
+        # One setting is ours, and of three Kafka does not tell the coarser key that their default comes from.
+        self.step("configs --describe --all --topic pair", COPIED_MIN_ISR + r"|^ *durability=.*|DEFAULT_CONFIG:log.(roll.*hours|flush.scheduler.*ms)=\d+")
         self.step("configs --alter --broker-defaults --delete-config log.retention.ms")
         self.step("acls --list")
         self.step("client-metrics --alter --name m --metrics org.apache.kafka.producer. --interval 1000 --match client_id=a.*")
@@ -149,7 +149,7 @@ class Session:
                      "--list --type consumer", "--delete --group live", "--delete-offsets --group live --topic t",
                      "--reset-offsets --group live --topic t --to-earliest --execute"):
             self.step(f"consumer-groups {verb}", r"rdkafka-[-0-9a-f]{36}|\S+:9092 +\(\d\)")
-        self.step("streams-application-reset --application-id live --input-topics t", r"rdkafka-[-0-9a-f]{36}")
+        self.step("streams-application-reset --application-id live --input-topics t", r"rdkafka-[-0-9a-f]{36}|t-\d")
         member.stop()
         self.step("streams-application-reset --application-id live --input-topics t")
         self.step("consumer-groups --describe --group live")

@@ -33,7 +33,7 @@ fn a_compacted_log_keeps_what_its_model_keeps() {
 }
 
 #[test]
-fn every_rule_of_compaction_is_missed_when_it_is_left_out() {
+fn every_planted_bug_of_compaction_is_found() {
     for mutant in CLEANING_MUTANTS {
         let found = (0..100).find_map(|seed| Some((seed, mutant.run(seed).err()?)));
         println!("{mutant:?}: {:?}", found.unwrap_or_else(|| panic!("{mutant:?} was not found")));

@@ -147,7 +147,8 @@ impl<'a> Brokers<'a> {
         topic: &str,
         partition: i32,
         fetch_offset: i64,
-        (isolation_level, partition_max_bytes): (i8, i32),
+        isolation_level: i8,
+        partition_max_bytes: i32,
     ) -> anyhow::Result<PartitionData> {
         let partitions =
             [FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() }];

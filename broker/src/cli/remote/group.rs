@@ -257,11 +257,14 @@ fn lag(brokers: &mut Brokers<'_>, named: &[String]) -> anyhow::Result<Table> {
     Ok(Table::list(&["group", "topic", "partition", "committed", "end", "lag", "seconds"], rows))
 }
 
+/// What is read at a time to get past markers.
+const PEEK_BYTES: i32 = 4_096;
+
 /// The age of the first batch from an offset on that has anything for a consumer; 0 if there is none.
 fn age_s(brokers: &mut Brokers<'_>, topic: &str, partition: i32, offset: i64) -> anyhow::Result<i64> {
     let mut next = brokers.resolve(topic, partition, Position::Offset(offset))?;
     loop {
-        let data = brokers.fetch(topic, partition, next, (READ_UNCOMMITTED, 4_096))?;
+        let data = brokers.fetch(topic, partition, next, READ_UNCOMMITTED, PEEK_BYTES)?;
         match model::first_timestamp(judged(&data).map(|(batch, _)| batch)) {
             ControlFlow::Break(time) => {
                 return Ok(time.map_or(0, |ms| (unix_ms(SystemTime::now()) - ms).max(0) / 1_000));

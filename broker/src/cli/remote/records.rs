@@ -122,7 +122,7 @@ impl ConsumeArgs {
         while left > 0 && !places.is_empty() {
             let before = places.clone();
             for (partition, next, end) in &mut places {
-                let data = brokers.fetch(&self.topic, *partition, *next, (READ_COMMITTED, 1 << 20))?;
+                let data = brokers.fetch(&self.topic, *partition, *next, READ_COMMITTED, 1 << 20)?;
                 *end = data.last_stable_offset.min(*end);
                 for (batch, counts) in judged(&data) {
                     batch.verify_crc()?;

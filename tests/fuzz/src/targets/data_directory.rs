@@ -12,7 +12,7 @@ use model::{
 use runtime::sim::{SimEffects, SimWorld};
 use runtime::{Clock, Effects};
 use storage::{
-    AppendOrigin, Log, LogConfig, LogDir, LogDirOptions, LogManager, LogManagerOptions, ReadError, ReadPart,
+    AppendOrigin, Log, LogConfig, LogDir, LogDirOptions, LogManager, LogManagerOptions, ReadError,
     StorageError,
 };
 
@@ -79,13 +79,7 @@ pub(super) async fn read_all(
             Ok(read) => read,
             Err(error) => return (found, Err(error)),
         };
-        let mut bytes = Vec::new();
-        for part in read.parts {
-            match part {
-                ReadPart::Memory(part) => bytes.extend_from_slice(&part.bytes),
-                ReadPart::File { .. } => unreachable!("reads are direct"),
-            }
-        }
+        let bytes = Vec::from_iter(read.in_memory()).concat();
         let before = next;
         for batch in model::batches(&bytes) {
             let batch = batch.expect("a read yields whole batches");

@@ -10,7 +10,6 @@ use std::fmt;
 use std::rc::Rc;
 
 use model::{Offset, RecordBatch};
-use storage::ReadPart;
 
 use crate::oracle::{Clients, Known};
 use crate::server::{Server, SimLog};
@@ -67,11 +66,7 @@ impl Content {
             let read = log.read(next, 1 << 20, true, log.log_end_offset()).await;
             let read = read.map_err(|error| Broken::Unreadable(error.to_string()))?;
             let before = next;
-            let mut bytes = Vec::new();
-            for part in read.parts {
-                let ReadPart::Memory(part) = part else { unreachable!("reads are direct here") };
-                bytes.extend_from_slice(&part.bytes);
-            }
+            let bytes = Vec::from_iter(read.in_memory()).concat();
             for batch in model::batches(&bytes).filter_map(Result::ok) {
                 next = batch.next_offset();
                 batches.push(bytes::Bytes::copy_from_slice(batch.bytes()));

@@ -24,7 +24,7 @@ pub enum Mutant {
     UnsyncedDeletion,
     /// A step of storage.
     Storage(storage::Mutant),
-    /// A rule of compaction, which the scenario `cleaning` is to miss.
+    /// A rule of compaction, which the scenario `cleaning` is to catch.
     Cleaning(storage::Mutant),
 }
 

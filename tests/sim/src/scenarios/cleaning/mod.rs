@@ -32,7 +32,7 @@ const TRANSACTORS: i64 = 3;
 /// Has an epoch for each transaction (KIP-890).
 const BUMPING: i64 = 0;
 /// Times that something is written and [`DELETE_RETENTION_MS`] pass, until a log has to be rid of all that expires.
-const LAST_ROUNDS_MAX: u8 = 40;
+const LAST_ROUNDS_MAX: u8 = 100;
 
 /// The log lives several times; in the end it has to be rid of all that does not count.
 pub(super) fn run(seed: u64) -> Outcome {
@@ -96,7 +96,7 @@ impl<'a> Life<'a> {
     async fn step(&mut self) -> Result<(), Broken> {
         match self.rng.u8(..40) {
             0..24 => self.write()?,
-            24..28 => self.pause(DELETE_RETENTION_MS).await,
+            24..28 => self.watch().await?,
             28 => self.log.set_config(config(self.history, self.rng)),
             29 => self.undo().await?,
             30 if self.rng.u8(..4) == 0 => {
@@ -107,6 +107,15 @@ impl<'a> Life<'a> {
             _ => drop(self.check().await?),
         }
         self.commit().await
+    }
+
+    /// Read again and again while time passes: else nobody would know how long a tombstone has stayed.
+    async fn watch(&mut self) -> Result<(), Broken> {
+        for _ in 0..self.rng.u8(1..6) {
+            self.pause(DELETE_RETENTION_MS / 2).await;
+            self.check().await?;
+        }
+        Ok(())
     }
 
     /// Append records of somebody, or the end of a transaction.
@@ -258,7 +267,7 @@ fn options(rng: &mut Rng) -> LogManagerOptions {
         sealed_read: SealedRead::Direct,
         ..LogManagerOptions::default()
     };
-    options.cleaner.check_ms = rng.u64(100..1_000);
+    options.cleaner.check_ms = rng.u64(100..2_000);
     options.cleaner.keys_bytes_max = [24 * 24, 1 << 20][rng.usize(..2)];
     options
 }
