@@ -385,15 +385,7 @@ impl DiskModel {
         if !is_root(path) && self.names.get(path) != Some(&Entry::Dir) {
             return Err(not_found(path));
         }
-        let there: Vec<(PathBuf, Entry)> =
-            self.names.children(path).map(|(dir, name, entry)| (dir.join(name), entry)).collect();
-        let before: Vec<PathBuf> = self.stable.children(path).map(|(dir, name, _)| dir.join(name)).collect();
-        for gone in before.iter().filter(|name| self.names.get(name).is_none()) {
-            self.stable.remove_tree(gone);
-        }
-        for (name, entry) in there {
-            self.stable.insert(&name, entry);
-        }
+        self.stable.copy_children(&self.names, path);
         Ok(())
     }
 

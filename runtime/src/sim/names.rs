@@ -72,10 +72,25 @@ impl Names {
         &'a self,
         dir: &'a Path,
     ) -> impl Iterator<Item = (&'a Path, &'a OsStr, Entry)> + 'a {
-        let roots = ["", "/", "."].map(Path::new);
-        let same = roots.into_iter().filter(move |_| is_root(dir)).chain((!is_root(dir)).then_some(dir));
-        same.filter_map(|dir| self.dirs.get_key_value(dir))
+        spellings(dir)
+            .filter_map(|dir| self.dirs.get_key_value(dir))
             .flat_map(|(dir, names)| names.iter().map(|(name, entry)| (&**dir, &**name, *entry)))
+    }
+
+    /// Have in a directory what `other` has there; what is below a name goes with it.
+    pub(super) fn copy_children(&mut self, other: &Self, dir: &Path) {
+        let none = Dir::new();
+        for dir in spellings(dir) {
+            let (own, wanted) = (self.dirs.get(dir).unwrap_or(&none), other.dirs.get(dir).unwrap_or(&none));
+            if own == wanted {
+                continue;
+            }
+            let gone = own.keys().filter(|name| !wanted.contains_key(*name));
+            let new = wanted.iter().filter(|(name, entry)| own.get(*name) != Some(entry));
+            let (gone, new): (Vec<_>, Vec<_>) = (gone.map(|name| dir.join(name)).collect(), new.collect());
+            gone.iter().for_each(|path| self.remove_tree(path));
+            new.into_iter().for_each(|(name, entry)| self.insert(&dir.join(name), *entry));
+        }
     }
 
     /// All names with what they stand for, by directory.
@@ -98,6 +113,12 @@ impl Names {
             from.map(|(dir, _)| dir).take_while(|dir| dir.starts_with(path)).cloned().collect();
         below.into_iter().filter_map(|dir| self.dirs.remove_entry(&dir)).collect()
     }
+}
+
+/// The paths that mean the same directory.
+fn spellings(dir: &Path) -> impl Iterator<Item = &Path> {
+    let roots = ["", "/", "."].map(Path::new);
+    roots.into_iter().filter(move |_| is_root(dir)).chain((!is_root(dir)).then_some(dir))
 }
 
 /// Whether a path is the directory that always exists.
