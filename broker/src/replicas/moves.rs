@@ -3,7 +3,7 @@
 //! | step | a start that finds it cut off here |
 //! |---|---|
 //! | both directories get a note that only the metadata tells which copy counts | removes the notes |
-//! | the copy catches up; the partition is closed; the rest, the start and the view are copied and made durable | deletes the copy |
+//! | the copy catches up and is made durable; the partition is closed; the rest, the start and the view are copied and made durable | deletes the copy |
 //! | the metadata names the other directory, in a new epoch | deletes the original |
 //! | the copy is served, the original deleted, the notes removed | removes the notes |
 
@@ -137,6 +137,7 @@ impl<E: Effects> ReplicaManager<E> {
             .open_log(partition.name.clone(), key.topic, without_upkeep((*source.config()).clone()))
             .await?;
         ensure!(copy.topic_id() == key.topic, "another topic has its name by now");
+        let mut is_synced = false;
         loop {
             let (disk, left) = (manager.stats(), source.size_bytes().saturating_sub(copy.size_bytes()));
             ensure!(
@@ -150,7 +151,12 @@ impl<E: Effects> ReplicaManager<E> {
                 "it is called off, or the replica is gone"
             );
             if copy.log_end_offset() >= end && !partition.is_being_cut() {
-                break;
+                if std::mem::replace(&mut is_synced, true) {
+                    break;
+                }
+                // While clients are served: they wait only for what comes meanwhile.
+                copy.flush().await?;
+                copy.checkpoint().await?;
             }
             let clock = self.effects.clock();
             let next = clock.now() + if bytes == 0 { PAUSE } else { self.charge(Throttle::Move, bytes) };

@@ -158,6 +158,18 @@ impl<E: Effects> Log<E> {
         self.take_checkpoint().await
     }
 
+    /// Seal what is full and take a checkpoint now, so that the next one has little to do.
+    ///
+    /// # Errors
+    /// [`StorageError`] if the log is offline, or a file cannot be written.
+    pub async fn checkpoint(self: &Rc<Self>) -> Result<(), StorageError> {
+        let _permit = self.maintenance.acquire(1).await;
+        if let Some(error) = self.offline() {
+            return Err(error);
+        }
+        self.seal_and_checkpoint().await
+    }
+
     /// Take over the producers of `original`, which ends where this copy of it does and also knows of batches that are deleted; durable when
     /// this returns. Nothing may be appended to either meanwhile.
     ///

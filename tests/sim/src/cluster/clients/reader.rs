@@ -23,6 +23,8 @@ pub(crate) struct Position {
     /// What was told last.
     pub(crate) log_start: i64,
     pub(crate) high: Option<i64>,
+    /// The last answer was an error.
+    was_refused: bool,
 }
 
 impl Position {
@@ -149,7 +151,7 @@ impl Reader {
             let since =
                 client.stage.oracle.known_since(topic.key(*partition), self.positions[partition].offset);
             let waited = since.map_or(0, |since| client.now().saturating_sub(since.max(began)));
-            if waited > ANSWER_NS_MAX {
+            if waited > if self.positions[partition].was_refused { OPENING_NS_MAX } else { ANSWER_NS_MAX } {
                 let what = format!("{} has waited {waited} ns for what is in {partition}", client.name);
                 client.stage.oracle.broke("progress", what);
             }
@@ -210,7 +212,8 @@ impl Reader {
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             return Next::FindStart;
         }
-        if data.error_code != 0 {
+        position.was_refused = data.error_code != 0;
+        if position.was_refused {
             oracle.tell(|| {
                 format!("{} is told {} of {}", client.name, name_of(data.error_code), data.partition_index)
             });
@@ -395,6 +398,8 @@ const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 /// How late a fetch may be answered behind the first record that it wants.
 const ANSWER_NS_MAX: u64 = 1_000_000_000;
+/// The same behind an error: the last step of a move to another directory takes dozens of writes. Less than the longest wait of a fetch.
+const OPENING_NS_MAX: u64 = 4_000_000_000;
 /// The first version that names topics by their ids.
 const VERSION_TOPIC_IDS: i16 = 13;
 
