@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod compression;
+mod error_code;
 mod ids;
 mod mutants;
 mod raw_record;
@@ -16,6 +17,7 @@ mod transaction;
 mod uuid;
 
 pub use compression::Compression;
+pub use error_code::{ErrorCode, UnknownErrorCode};
 pub use ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, ProducerEpoch, ProducerId,
     Sequence,

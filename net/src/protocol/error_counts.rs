@@ -30,7 +30,7 @@ impl ErrorCounts {
 
     /// Each code with its count; a number that Kafka does not know counts as UNKNOWN_SERVER_ERROR, as clients take it.
     pub fn iter(&self) -> impl Iterator<Item = (ErrorCode, u64)> {
-        let known = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
+        let known = |code| ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError);
         self.counts.iter().map(move |(code, count)| (known(*code), *count))
     }
 

@@ -14,7 +14,6 @@ mod codec;
 mod decode;
 mod encode;
 mod error;
-mod error_code;
 mod error_counts;
 mod generated;
 mod header;
@@ -36,7 +35,6 @@ pub use array::{Array, ArrayIter};
 pub use decode::Decode;
 pub use encode::Encode;
 pub use error::{DecodeError, EncodeError};
-pub use error_code::UnknownErrorCode;
 pub use error_counts::ErrorCounts;
 pub use generated::*;
 pub use header::RequestHeader;
@@ -46,6 +44,7 @@ pub use message::{
 };
 #[cfg(any(test, feature = "client"))]
 pub use message::{decode_response_frame, encode_request};
+pub use model::UnknownErrorCode;
 pub use reader::Reader;
 pub use record::{
     MetadataBody, RecordKey, RecordValue, VersionedData, encode_body, encode_metadata, record_type,

@@ -42,7 +42,6 @@ pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod end_txn;
-mod error_code;
 pub mod expire_delegation_token;
 pub mod fetch;
 pub mod find_coordinator;
@@ -89,4 +88,4 @@ pub mod write_txn_markers;
 
 pub use any::*;
 pub use api_key::ApiKey;
-pub use error_code::ErrorCode;
+pub use model::ErrorCode;

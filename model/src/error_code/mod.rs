@@ -1,8 +1,14 @@
 //! Conversions of Kafka's result codes.
+//!
+//! They name the errors of a partition for every protocol, and in the frames between brokers. A front end for another protocol
+//! translates them into its own.
 
 use std::fmt;
 
-use super::generated::ErrorCode;
+pub use generated::ErrorCode;
+
+#[allow(missing_docs, clippy::all, clippy::too_many_lines)]
+mod generated;
 
 impl ErrorCode {
     /// The number on the wire.
