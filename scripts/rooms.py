@@ -39,6 +39,7 @@ ROOMS = {
         {"clients"},
         {"cli"},
         {"node"},
+        {"legacy"},
     ],
 }
 

@@ -10,6 +10,7 @@ pub mod config;
 pub mod controller;
 pub mod coordination;
 pub mod lanes;
+mod legacy;
 pub mod logging;
 pub mod mesh;
 pub mod metadata;

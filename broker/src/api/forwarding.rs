@@ -7,20 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use net::protocol::alter_configs::AlterConfigsRequest;
 use net::protocol::incremental_alter_configs::IncrementalAlterConfigsRequest;
-use net::protocol::{
-    ApiKey, Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_message,
-    decode_response_frame, encode_request,
-};
+use net::protocol::{ApiKey, ErrorCode, RequestHeader, Segment, decode_message};
 use replication::link::{LeaderReply, LeaderRequest, encode};
 use runtime::{Clock, Effects};
 
 use super::config_resources::TYPE_BROKER_LOGGER;
 use super::dispatch::{Handled, dispatch_here};
+use crate::api::controller_requests::{FRAME_SIZE_BYTES, response_to};
 use crate::api::reply::{ExternalPart, Reply};
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
 use crate::api::session::Session;
-use crate::controller::Asked;
 
 /// Have the active controller answer a request if that is another broker. `None` if it is to be answered here, with a refusal where
 /// nobody could be asked.
@@ -53,56 +50,6 @@ fn throttle_time(context: &RequestContext, frame: &[u8]) -> Option<Duration> {
     let header_bytes = size_of::<i32>() + usize::from(api_key.is_flexible(api_version));
     let milliseconds = u32::from_be_bytes(*frame.get(FRAME_SIZE_BYTES + header_bytes..)?.first_chunk()?);
     (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
-}
-
-/// Have the active controller answer; complete when all shards know what it knew then.
-async fn response_to<E: Effects>(
-    shard: &Rc<ShardServices<E>>,
-    request: LeaderRequest,
-    body: Bytes,
-) -> Option<Bytes> {
-    let asked =
-        shard.call_controller(|_, controller| async move { controller.ask(request, body).await }).await;
-    let Asked::Answered(LeaderReply::Response { .. }, response) = asked else { return None };
-    // Behind the image, which is on its way.
-    shard.call_all(|_| async {}).await;
-    Some(response)
-}
-
-/// Ask the active controller something that no client has asked for; `None` if this broker is it, or it cannot be reached.
-pub(super) async fn ask<'a, E: Effects, R>(
-    shard: &Rc<ShardServices<E>>,
-    version: i16,
-    request: &R,
-) -> Option<R::Response>
-where
-    R: Request<'a> + Encode,
-    R::Response: Response + for<'b> Decode<'b>,
-{
-    let frame = encode_request(version, 0, None, request).ok()?;
-    let frame: Vec<u8> = frame.iter().flat_map(bytes_of).copied().collect();
-    let frame = Bytes::from(frame).slice(FRAME_SIZE_BYTES..);
-    let (_, body) = RequestHeader::decode(&frame).ok()?;
-    let body = frame.slice_ref(body);
-    let forwarded = LeaderRequest::Client {
-        api_key: R::API_KEY.code(),
-        api_version: version,
-        correlation_id: 0,
-        client_id: None,
-        is_of_broker: true,
-    };
-    let response = response_to(shard, forwarded, body).await?;
-    let (_, response) = decode_response_frame(version, response.get(FRAME_SIZE_BYTES..)?).ok()?;
-    Some(response)
-}
-
-const FRAME_SIZE_BYTES: usize = 4;
-
-fn bytes_of(segment: &Segment) -> &[u8] {
-    match segment {
-        Segment::Bytes(bytes) => bytes,
-        Segment::External { .. } => &[],
-    }
 }
 
 /// Whether only the active controller can answer a request.

@@ -19,6 +19,7 @@ use super::pace::Pace;
 use super::partition_state::PartitionState;
 use super::reply::Reply;
 use super::topic_creation;
+use crate::api::kafka_state::kafka;
 use crate::api::request::{CloseReason, RequestContext};
 use crate::api::request_memory::FREE_BYTES;
 use crate::api::services::ShardServices;
@@ -125,7 +126,7 @@ async fn all_topics<E: Effects>(
         let response = topics_of.response(topics);
         Ok::<_, CloseReason>(encode_response(context.api_version, context.correlation_id, &response)?)
     };
-    let answer = shard.metadata_answers.answer(&variant, source, make).await?;
+    let answer = kafka(shard).metadata_answers.answer(&variant, source, make).await?;
     Ok(Reply::repeated(context, &answer))
 }
 

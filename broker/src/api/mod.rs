@@ -17,15 +17,18 @@ use crate::api::request::{CloseReason, RequestContext};
 use crate::api::services::ShardServices;
 
 mod answer_room;
+pub(crate) mod append;
 mod brokers;
 pub(crate) mod cluster;
 mod config_changes;
 pub(crate) mod config_resources;
+mod controller_requests;
 pub mod dispatch;
 pub(crate) mod forwarding;
 mod groups;
 mod growth;
 mod internal_topics;
+pub mod kafka_state;
 pub mod lag;
 mod loggers;
 pub mod metadata_answers;

@@ -1,6 +1,7 @@
 //! What a shard has for those who answer clients. Built by the node; everything in it is used by the shard's own thread
 //! only.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,10 +15,7 @@ use runtime::{Clock, Effects, Monotonic};
 use storage::{LogManagers, RecordChecker};
 
 use super::growth::GrowthMemory;
-use crate::api::fetch::elements::FetchElements;
 use crate::api::fetch::memory::FetchMemory;
-use crate::api::fetch::session::FetchSessions;
-use crate::api::metadata_answers::MetadataAnswers;
 use crate::api::request_memory::RequestMemory;
 use crate::api::shard_message::ShardMessage;
 use crate::config::BrokerConfig;
@@ -54,10 +52,6 @@ pub struct ShardServices<E: Effects> {
     pub coordinators: Coordinators<E>,
     /// Calls to other shards.
     pub calls: Calls<Self>,
-    /// Fetch sessions of the connections accepted here.
-    pub sessions: RefCell<FetchSessions>,
-    /// Room for the partitions that fetches name.
-    pub fetch_elements: FetchElements,
     /// Memory for records on their way out.
     pub fetch_memory: FetchMemory,
     /// Memory for large requests on their way in.
@@ -66,8 +60,6 @@ pub struct ShardServices<E: Effects> {
     pub records: RecordChecker<E>,
     /// Memory for those of them that grow when they are packed anew.
     pub growth: GrowthMemory,
-    /// Answers to Metadata requests for all topics.
-    pub metadata_answers: MetadataAnswers,
     /// To the brokers that this shard has had to do with for transactions.
     pub lines: RefCell<BTreeMap<NodeId, Rc<RequestLine<E>>>>,
     /// Producer ids to give away.
@@ -82,6 +74,8 @@ pub struct ShardServices<E: Effects> {
     pub controller: Option<Rc<Controller<E>>>,
     /// What changes while the shard serves.
     pub current: Current,
+    /// What each protocol front end keeps on this shard, under a type of its own.
+    pub(crate) front_ends: Vec<Box<dyn Any>>,
 }
 
 /// What changes while a shard serves: the newest metadata and settings, and how far it stops.
@@ -153,6 +147,12 @@ impl<E: Effects> ShardServices<E> {
     #[must_use]
     pub fn config(&self) -> Arc<BrokerConfig> {
         Arc::clone(&self.current.config.borrow())
+    }
+
+    /// What a protocol front end keeps on this shard.
+    pub(crate) fn front_end<T: Any>(&self) -> &T {
+        let found = self.front_ends.iter().find_map(|state| state.downcast_ref());
+        found.expect("the node builds the state of every front end")
     }
 
     /// Whether the broker is shutting down.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use runtime::Effects;
 
-use crate::api::fetch::long_poll::{Visit, Visited};
-use crate::api::produce::{Appends, Outcome, append};
+use crate::api::append::{Appends, Outcome, append};
+use crate::api::fetch::visit::{Visit, Visited};
 use crate::api::services::ShardServices;
 use crate::mesh::calls::{AnswerTo, Calls, Job};
 use crate::mesh::fan_out::Placed;

@@ -10,10 +10,8 @@ use runtime::Effects;
 use runtime::mesh::MeshPort;
 use storage::{LogDirs, LogManagers, RecordChecker};
 
-use crate::api::fetch::elements::FetchElements;
 use crate::api::fetch::memory::FetchMemory;
-use crate::api::fetch::session::FetchSessions;
-use crate::api::metadata_answers::MetadataAnswers;
+use crate::api::kafka_state::KafkaState;
 use crate::api::request_memory::RequestMemory;
 use crate::api::services::{Current, ShardServices};
 use crate::api::shard_message::ShardMessage;
@@ -71,9 +69,6 @@ pub struct Shard<E: Effects> {
 const FAILURE_LINES_MAX: u32 = 100;
 const FAILURE_LINES_PERIOD: Duration = Duration::from_secs(10);
 
-/// The part of a shard's memory that may go to kept answers to Metadata requests.
-const METADATA_ANSWERS_SHARE: usize = 64;
-
 impl<E: Effects> Shard<E> {
     /// A shard with an empty image. `controller` is given to shard 0 only.
     pub fn new(
@@ -108,14 +103,12 @@ impl<E: Effects> Shard<E> {
             coordinators: Coordinators::new(&effects, &replicas, memory_bytes / BESIDE_SHARE),
             replicas,
             calls: Calls::new(index, ports.services),
-            sessions: RefCell::new(FetchSessions::new(shards, config, effects.random())),
-            fetch_elements: FetchElements::new(memory_bytes),
+            front_ends: vec![Box::new(KafkaState::new(shards, config, effects.random()))],
             fetch_memory: FetchMemory::new(memory_bytes / 8),
             request_memory: RequestMemory::new(memory_bytes / 4, config.socket_request_bytes_max()),
             records: RecordChecker::new(effects.clone(), config.trusts_headers()),
             growth: Default::default(),
             effects,
-            metadata_answers: MetadataAnswers::new(memory_bytes / METADATA_ANSWERS_SHARE),
             lines: RefCell::default(),
             producer_ids: ProducerIds::default(),
             failure_lines: LineLimit::new(FAILURE_LINES_MAX, FAILURE_LINES_PERIOD),

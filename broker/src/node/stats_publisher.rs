@@ -15,6 +15,7 @@ use crate::admin::{
     ApiStats, ErrorStats, OfflineStats, PartitionStats, ReplicationStats, ShardStats, StatsBoard, TOPICS_MAX,
     TopicStats,
 };
+use crate::api::kafka_state::kafka;
 use crate::api::services::ShardServices;
 use crate::node::cluster_view::ClusterView;
 use crate::replicas::Partition;
@@ -109,7 +110,7 @@ fn memory_used_bytes<E: Effects>(shard: &ShardServices<E>) -> usize {
     shard.effects.buffers().mapped_bytes()
         + shard.fetch_memory.copied_bytes()
         + shard.request_memory.used_bytes()
-        + shard.sessions.borrow().bytes()
+        + kafka(shard).sessions.borrow().bytes()
 }
 
 /// What is told of topics and partitions.

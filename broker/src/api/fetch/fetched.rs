@@ -5,8 +5,8 @@ use net::protocol::ErrorCode;
 use runtime::Effects;
 use storage::AbortedTxn;
 
+use crate::api::fetch::item::Trouble;
 use crate::api::fetch::read::Part;
-use crate::api::fetch::session::Trouble;
 use crate::api::response_records::RecordSource;
 use crate::replicas::CurrentLeader;
 

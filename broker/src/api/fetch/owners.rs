@@ -1,18 +1,16 @@
 //! Which shard owns what a fetch asks for, and what is said about the partitions that no shard has.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
-use model::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
+use model::{LeaderEpoch, NodeId, Offset, TopicId};
 use net::protocol::ErrorCode;
 use runtime::Effects;
 
-use crate::api::fetch::fetched::Limits;
+pub use crate::api::fetch::item::Item;
 use crate::api::fetch::session::{FetchWish, Trouble};
 use crate::api::services::ShardServices;
 use crate::mesh::fan_out::ByShard;
 use crate::metadata::MetadataImage;
-use crate::replicas::{Partition, PartitionError};
 
 /// What one request asks for.
 #[derive(Debug, Clone, Copy)]
@@ -25,47 +23,6 @@ pub struct Asked<'a> {
     pub again: bool,
     /// Brokers that are nearer to the client than this one.
     pub near: Option<&'a Arc<[NodeId]>>,
-}
-
-/// One partition of a request, on its way to the shard that owns it.
-#[derive(Debug, Clone)]
-pub struct Item {
-    /// Its place among the wishes.
-    pub slot: usize,
-    /// The topic.
-    pub topic_id: TopicId,
-    /// The partition.
-    pub partition: PartitionId,
-    /// The first offset wanted.
-    pub fetch_offset: Offset,
-    /// At most so many bytes.
-    pub max_bytes: usize,
-    /// The leader epoch that the client knows.
-    pub current_leader_epoch: LeaderEpoch,
-    /// The epoch of the last record that the client has.
-    pub last_fetched_epoch: LeaderEpoch,
-    /// What the client knows to be wrong with it.
-    pub told: Option<Trouble>,
-    /// Brokers that are nearer to the client than this one.
-    pub near: Option<Arc<[NodeId]>>,
-}
-
-impl Item {
-    /// The partition, on the shard that owns it.
-    ///
-    /// # Errors
-    /// [`PartitionError`]: this broker does not have it for the client.
-    pub(super) fn partition<E: Effects>(
-        &self,
-        shard: &ShardServices<E>,
-        limits: Limits,
-    ) -> Result<Rc<Partition<E>>, PartitionError> {
-        let (topic_id, id, known) = (self.topic_id, self.partition, self.current_leader_epoch);
-        match limits.from_followers {
-            true => shard.replicas.readable(topic_id, id, known),
-            false => shard.replicas.led(topic_id, id, known),
-        }
-    }
 }
 
 /// Who owns the partitions of a request.

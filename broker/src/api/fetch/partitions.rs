@@ -10,8 +10,8 @@ use storage::{AbortedTxn, Log, ReadError, ReadLimits};
 
 use crate::api::errors::{partition_error_code, read_error_code};
 use crate::api::fetch::fetched::{Fetched, Limits};
+use crate::api::fetch::item::Item;
 use crate::api::fetch::memory::Patience;
-use crate::api::fetch::owners::Item;
 use crate::api::fetch::read::{Found, read_charged};
 use crate::api::response_records::RecordSource;
 use crate::api::services::ShardServices;

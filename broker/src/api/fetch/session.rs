@@ -10,6 +10,7 @@ use net::protocol::ErrorCode;
 use runtime::Monotonic;
 use runtime::hash::HashMap;
 
+pub use crate::api::fetch::item::Trouble;
 use crate::config::BrokerConfig;
 
 /// What a consumer wants of one partition.
@@ -40,15 +41,6 @@ impl FetchWish {
             && self.current_leader_epoch == other.current_leader_epoch
             && self.last_fetched_epoch == other.last_fetched_epoch
     }
-}
-
-/// What keeps a partition from being read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
-    /// An error.
-    Error(ErrorCode),
-    /// The client's log has parted from ours: the last epoch that both have, and where it ends.
-    Diverging(i32, i64),
 }
 
 /// A partition of a session, and what was last said about it.
