@@ -1,2 +1,10 @@
 //! The admin HTTP server. It runs on threads of its own and never waits for a shard.
+//!
+//! This crate knows HTTP and its limits; the broker supplies the pages through [`Site`].
 #![forbid(unsafe_code)]
+
+mod page;
+mod server;
+
+pub use page::{Page, Site};
+pub use server::Server;

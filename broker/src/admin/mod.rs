@@ -10,7 +10,6 @@ mod health;
 mod latency_histogram;
 mod process;
 mod render;
-mod request_head;
 mod server;
 mod shard_stats;
 mod stats_board;

@@ -1,0 +1,215 @@
+//! The listener: one thread serves all connections, and a few worker threads render pages.
+//!
+//! A connection carries one request. The number of connections, the size of a request and the time that it may take are
+//! limited by the constants below.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use crate::{Page, Site};
+
+/// A running server. Dropping it closes its port and stops its threads.
+#[derive(Debug)]
+pub struct Server {
+    address: SocketAddr,
+    running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+/// Connections served at the same time. Further ones wait in the listen queue.
+const CONNECTIONS_MAX: usize = 32;
+/// Pages rendered at the same time.
+const WORKERS_MAX: usize = 4;
+/// A longer request head gets status 431.
+const HEAD_BYTES_MAX: usize = 8 * 1024;
+/// A connection that has not sent its request head by then is closed.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection that has not taken its response by then is closed.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after an accept error, which mostly means that descriptors have run out.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+impl Server {
+    /// Listen on `listen` (`host:port`) and serve `site` until dropped.
+    ///
+    /// # Errors
+    /// The address cannot be listened on, or a thread cannot be started.
+    pub fn start(listen: &str, site: Arc<dyn Site>) -> io::Result<Self> {
+        let listener = std::net::TcpListener::bind(listen)?;
+        listener.set_nonblocking(true)?;
+        let address = listener.local_addr()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(WORKERS_MAX)
+            .thread_name("admin-worker")
+            .build()?;
+        let listener = {
+            let _context = runtime.enter();
+            TcpListener::from_std(listener)?
+        };
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
+            runtime.spawn(accept(listener, site));
+            let _sender_dropped = runtime.block_on(stopped);
+        })?;
+        Ok(Self { address, running: Some((stop, thread)) })
+    }
+
+    /// The address it listens on, with the port that the kernel chose if it was 0.
+    #[must_use]
+    pub fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            let _panicked = thread.join();
+        }
+    }
+}
+
+async fn accept(listener: TcpListener, site: Arc<dyn Site>) {
+    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        match listener.accept().await {
+            Ok((stream, _)) => drop(tokio::spawn(serve(stream, Arc::clone(&site), Arc::new(place)))),
+            Err(error) => {
+                tracing::debug!(%error, "the admin listener cannot accept a connection");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn serve(stream: TcpStream, site: Arc<dyn Site>, place: Arc<OwnedSemaphorePermit>) {
+    let service = service_fn(move |request| respond(request, Arc::clone(&site), Arc::clone(&place)));
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .keep_alive(false)
+        .half_close(true)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service);
+    if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await {
+        tracing::debug!(%error, "an admin connection failed");
+    }
+}
+
+/// The worker keeps the connection's `place`, so pages of closed connections cannot pile up.
+async fn respond(
+    request: Request<Incoming>,
+    site: Arc<dyn Site>,
+    place: Arc<OwnedSemaphorePermit>,
+) -> Result<Response<Full<Bytes>>, hyper::http::Error> {
+    let mut response = Response::builder().header(X_CONTENT_TYPE_OPTIONS, "nosniff");
+    let page = if matches!(*request.method(), Method::GET | Method::HEAD) {
+        let path = request.uri().path().to_owned();
+        let rendered = tokio::task::spawn_blocking(move || (site.page(&path), place)).await;
+        rendered.map_or_else(|_| Page::text(500, "The page could not be rendered.\n"), |(page, _)| page)
+    } else {
+        response = response.header(ALLOW, "GET, HEAD");
+        Page::text(405, "Only GET is served here.\n")
+    };
+    response.status(page.status).header(CONTENT_TYPE, page.content_type).body(Full::from(page.body))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpStream;
+    use std::sync::{Mutex, mpsc};
+
+    use super::*;
+
+    /// Echoes the path; `/slow` waits until the test lets it go on.
+    struct Echo(Mutex<mpsc::Receiver<()>>);
+
+    impl Site for Echo {
+        fn page(&self, path: &str) -> Page {
+            if path == "/slow" {
+                self.0.lock().unwrap().recv().unwrap();
+            }
+            Page::text(200, path)
+        }
+    }
+
+    fn start() -> (Server, mpsc::Sender<()>) {
+        let (release, released) = mpsc::channel();
+        (Server::start("127.0.0.1:0", Arc::new(Echo(Mutex::new(released)))).unwrap(), release)
+    }
+
+    fn send(server: &Server, request: &[u8]) -> TcpStream {
+        let mut stream = TcpStream::connect(server.local_addr()).unwrap();
+        stream.write_all(request).unwrap();
+        stream
+    }
+
+    fn response(mut stream: TcpStream) -> String {
+        let mut bytes = Vec::new();
+        // The unread rest of a refused request may cause a reset after the response.
+        let _reset = stream.read_to_end(&mut bytes);
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn requests_get_their_status() {
+        let (server, _release) = start();
+        for (request, status, body) in [
+            (&b"GET /a?b=c HTTP/1.1\r\nHost: x\r\n\r\n"[..], "200", "/a"),
+            (b"GET /a HTTP/1.0\n\n", "200", "/a"),
+            (b"HEAD /a HTTP/1.1\r\n\r\n", "200", ""),
+            (b"POST /a HTTP/1.1\r\n\r\n", "405", "Only GET is served here.\n"),
+            (b"GET /\r\n\r\n", "400", ""),
+            (b"\x16\x03\x01\x02\x00", "400", ""),
+            (&[b'a'; HEAD_BYTES_MAX], "431", ""),
+        ] {
+            let text = response(send(&server, request));
+            assert_eq!(text.split(' ').nth(1), Some(status), "{text}");
+            assert_eq!(text.split_once("\r\n\r\n").unwrap().1, body, "{text}");
+        }
+    }
+
+    #[test]
+    fn silent_clients_and_a_slow_page_hold_up_no_other_request() {
+        let (server, release) = start();
+        let silent: Vec<_> = (0..CONNECTIONS_MAX / 2).map(|_| send(&server, b"GET /")).collect();
+        let slow = send(&server, b"GET /slow HTTP/1.1\r\n\r\n");
+        assert!(response(send(&server, b"GET /quick HTTP/1.1\r\n\r\n")).ends_with("/quick"));
+        release.send(()).unwrap();
+        assert!(response(slow).ends_with("/slow"));
+        drop(silent);
+    }
+
+    #[test]
+    fn silent_clients_lose_their_places() {
+        let (server, _release) = start();
+        let silent: Vec<_> = (0..CONNECTIONS_MAX).map(|_| send(&server, b"")).collect();
+        assert!(response(send(&server, b"GET /next HTTP/1.1\r\n\r\n")).ends_with("/next"));
+        drop(silent);
+    }
+
+    #[test]
+    fn a_dropped_server_frees_its_port() {
+        let (server, _release) = start();
+        let address = server.local_addr();
+        drop(server);
+        std::net::TcpListener::bind(address).unwrap();
+    }
+}
