@@ -1,6 +1,10 @@
 //! Bugs that tests plant, to see that the simulator catches them.
 
 model::mutants! {
+    /// Give the retry of an append a new producer epoch, so that the log does not recognise it.
+    RestampsRetry,
+    /// Give a batch the sequence number of one that was given up.
+    ReusesAbandonedStamp,
     /// Send consumers what is not durable yet.
     ReadsBeyondHighWatermark,
     /// Leave the first of several fetches that wait for records asleep.

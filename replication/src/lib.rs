@@ -24,6 +24,7 @@ mod partition_replica;
 mod progress;
 pub mod quorum;
 mod reassignment;
+mod record_requests;
 mod requests;
 mod sessions;
 mod time;

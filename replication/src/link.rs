@@ -32,6 +32,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::MalformedFrame;
 pub use crate::joining::{JoinReply, JoinRequest};
+pub use crate::record_requests::{
+    RECORDS_API_KEY, RECORDS_API_VERSION, RecordsOperation, RecordsReply, RecordsRequest,
+};
 pub use crate::requests::{Alteration, LeaderReply, LeaderRequest, Registration, ShareState, ShareWrite};
 
 const MAGIC: &[u8; 4] = b"MRL1";

@@ -10,7 +10,7 @@ use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
 use super::groups::{self, group_error_code};
-use crate::api::services::ShardServices;
+use crate::api::services::{Lines, ShardServices};
 use crate::api::transactions::{markers, verification};
 use crate::coordination::groups::Request;
 use crate::peers::RequestLine;
@@ -27,17 +27,28 @@ pub(super) async fn ask_broker<E: Effects>(
     if node == shard.identity.node_id {
         return serve(shard, request).await;
     }
+    ask_on(shard, &shard.lines, node, request, Vec::new()).await.map(|(reply, _)| reply)
+}
+
+/// Send another broker a request with a body, over its connection among `lines`. `None` if the outcome is unknown.
+pub(super) async fn ask_on<E: Effects>(
+    shard: &ShardServices<E>,
+    lines: &Lines<E>,
+    node: NodeId,
+    request: LeaderRequest,
+    body: Vec<Bytes>,
+) -> Option<(LeaderReply, Bytes)> {
     let endpoint = shard.image().broker(node)?.endpoints.first().map(|it| (it.host.clone(), it.port));
     let new = || Rc::new(RequestLine::new(shard.effects.clone(), shard.identity.clone()));
     let (line, clock) =
-        (Rc::clone(shard.lines.borrow_mut().entry(node).or_insert_with(new)), shard.effects.clock());
+        (Rc::clone(lines.borrow_mut().entry(node).or_insert_with(new)), shard.effects.clock());
     let answer = clock
-        .finish_by(clock.now() + PATIENCE, pin!(line.ask((node, endpoint), request, Bytes::new())))
+        .finish_by(clock.now() + PATIENCE, pin!(line.ask_in_parts((node, endpoint), request, body)))
         .await;
     if answer.is_none() {
         line.end();
     }
-    answer?.ok().map(|(reply, _)| reply)
+    answer?.ok()
 }
 
 /// Do that for a broker; `None` if it takes too long, or something else is asked.

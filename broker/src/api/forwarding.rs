@@ -8,12 +8,13 @@ use bytes::Bytes;
 use net::protocol::alter_configs::AlterConfigsRequest;
 use net::protocol::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use net::protocol::{ApiKey, ErrorCode, RequestHeader, Segment, decode_message};
-use replication::link::{LeaderReply, LeaderRequest, encode};
+use replication::link::{LeaderReply, LeaderRequest, RECORDS_API_KEY, RECORDS_API_VERSION, encode};
 use runtime::{Clock, Effects};
 
 use super::config_resources::TYPE_BROKER_LOGGER;
 use super::dispatch::{Handled, dispatch_here};
 use crate::api::controller_requests::{FRAME_SIZE_BYTES, response_to};
+use crate::api::leader_calls::answer_broker;
 use crate::api::reply::{ExternalPart, Reply};
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
@@ -88,6 +89,11 @@ pub(crate) async fn answer<E: Effects>(
     body: Bytes,
 ) -> (Vec<Bytes>, Vec<ExternalPart<E>>) {
     let (reply, response) = match request {
+        LeaderRequest::Client { api_key: RECORDS_API_KEY, api_version: RECORDS_API_VERSION, .. } => {
+            let mut frame = vec![encode(&(id, LeaderReply::Response { metadata_end: model::Offset::ZERO }))];
+            frame.extend(Box::pin(answer_broker(shard, body)).await);
+            return (frame, Vec::new());
+        }
         LeaderRequest::Client { api_key, api_version, correlation_id, client_id, is_of_broker } => {
             let client_id = client_id.map(Into::into);
             match ApiKey::try_from(api_key) {

@@ -61,7 +61,11 @@ pub struct ShardServices<E: Effects> {
     /// Memory for those of them that grow when they are packed anew.
     pub growth: GrowthMemory,
     /// To the brokers that this shard has had to do with for transactions.
-    pub lines: RefCell<BTreeMap<NodeId, Rc<RequestLine<E>>>>,
+    pub lines: Lines<E>,
+    /// To the leaders that this shard has sent appends to.
+    pub(crate) append_lines: Lines<E>,
+    /// To the leaders that this shard has sent reads to.
+    pub(crate) read_lines: Lines<E>,
     /// Producer ids to give away.
     pub producer_ids: ProducerIds,
     /// Lines about requests that fail through no fault of their client, which tries again at once.
@@ -77,6 +81,9 @@ pub struct ShardServices<E: Effects> {
     /// What each protocol front end keeps on this shard, under a type of its own.
     pub(crate) front_ends: Vec<Box<dyn Any>>,
 }
+
+/// One connection for requests to each of some brokers.
+pub(crate) type Lines<E> = RefCell<BTreeMap<NodeId, Rc<RequestLine<E>>>>;
 
 /// What changes while a shard serves: the newest metadata and settings, and how far it stops.
 pub struct Current {

@@ -110,6 +110,8 @@ impl<E: Effects> Shard<E> {
             growth: Default::default(),
             effects,
             lines: RefCell::default(),
+            append_lines: RefCell::default(),
+            read_lines: RefCell::default(),
             producer_ids: ProducerIds::default(),
             failure_lines: LineLimit::new(FAILURE_LINES_MAX, FAILURE_LINES_PERIOD),
             quota_usage,

@@ -51,14 +51,25 @@ impl<E: Effects> RequestLine<E> {
         request: LeaderRequest,
         body: Bytes,
     ) -> Result<(LeaderReply, Bytes), PeerError> {
+        self.ask_in_parts(peer, request, vec![body]).await
+    }
+
+    /// As [`RequestLine::ask`], with a body in parts that are not copied.
+    pub(crate) async fn ask_in_parts(
+        &self,
+        peer: Peer,
+        request: LeaderRequest,
+        mut parts: Vec<Bytes>,
+    ) -> Result<(LeaderReply, Bytes), PeerError> {
         let line = self.line(peer).await?;
         let id = line.next_id.get();
         line.next_id.set(id + 1);
         let (sender, answer) = oneshot::channel();
         line.waiting.borrow_mut().insert(id, sender);
+        parts.insert(0, encode(&(id, request)));
         let sent = {
             let _sending = line.sending.lock().await;
-            line.connection.send(vec![encode(&(id, request)), body]).await
+            line.connection.send(parts).await
         };
         if let Err(error) = sent {
             line.end();

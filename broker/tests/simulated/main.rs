@@ -2,6 +2,7 @@
 
 mod ack_timeouts;
 mod admin_rules;
+mod any_node;
 mod away;
 mod chosen_shards;
 mod clean_stop;

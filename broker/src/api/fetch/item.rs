@@ -38,7 +38,7 @@ impl Item {
     ///
     /// # Errors
     /// [`PartitionError`]: this broker does not have it for the client.
-    pub(super) fn partition<E: Effects>(
+    pub(crate) fn partition<E: Effects>(
         &self,
         shard: &ShardServices<E>,
         limits: Limits,

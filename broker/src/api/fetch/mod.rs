@@ -1,8 +1,8 @@
 //! Fetch: record batches from a given offset on, at once or when there are enough.
 
 pub mod elements;
-mod fetched;
-mod item;
+pub(super) mod fetched;
+pub(super) mod item;
 mod long_poll;
 pub mod memory;
 pub mod owners;
@@ -103,6 +103,7 @@ pub async fn handle<E: Effects>(
         min_bytes: positive(request.min_bytes).min(max_bytes),
         committed_only: request.isolation_level == READ_COMMITTED,
         knows_zstd: context.api_version >= 10,
+        takes_file_ranges: true,
         // Nobody else was ever sent to a follower: they have missed who leads.
         from_followers: !request.rack_id.is_empty()
             || [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_REPLICA),

@@ -20,7 +20,7 @@ use crate::replicas::Partition;
 
 /// Read one after the other until one has given something, which may be larger than the limits; the rest together,
 /// as many at once as the limits allow, so that partitions on disk do not wait for each other.
-pub(super) async fn read_all<E: Effects>(
+pub(crate) async fn read_all<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     items: &[Item],
     limits: Limits,
@@ -115,9 +115,10 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     // A consumer whose limits are spent still learns about the offsets.
     let max_bytes = item.max_bytes.min(bytes_left);
     let patience = if first { patience } else { Patience::None };
+    let ranges = limits.takes_file_ranges && log.reads_ranges();
     let read = async |up_to| {
         let limits = ReadLimits { max_bytes, min_one: first, up_to };
-        read_charged(shard, log, item.fetch_offset, limits, log.reads_ranges(), patience).await
+        read_charged(shard, log, item.fetch_offset, limits, ranges, patience).await
     };
     let found = if limits.committed_only && !planted(Mutant::TellsNoAborts) {
         Box::pin(with_aborted(log, item.fetch_offset, up_to, read)).await

@@ -136,7 +136,7 @@ async fn read_until_enough<E: Effects>(
 }
 
 /// A wait that ends when there is more in the partitions of `items` than `fetched` has seen, or something else to say of them.
-fn wait_for_more_than<E: Effects>(
+pub(crate) fn wait_for_more_than<E: Effects>(
     shard: &ShardServices<E>,
     items: &[Item],
     fetched: &[Fetched<E>],
