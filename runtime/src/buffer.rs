@@ -4,7 +4,7 @@
 //! are answered from it, and the log keeps it as its cache. That works because a chunk only grows: bytes below
 //! [`AppendChunk::len`] never change, so slices of them may be shared with other shards and with the kernel.
 
-use std::alloc::{Layout, handle_alloc_error};
+use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::fmt;
 use std::ops::{Deref, Range};
 use std::ptr::NonNull;
@@ -14,8 +14,15 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use crossbeam::queue::ArrayQueue;
 
-/// The unit of direct I/O: offsets, lengths and memory are multiples of it.
+/// The unit of direct I/O: offsets, lengths and memory are multiples of it. It is part of the stored formats, and the same on
+/// every machine. The kernel's pages may be larger.
 pub const PAGE_SIZE: usize = 4096;
+
+/// The size of the kernel's pages: 4, 16 or 64 KiB.
+pub(crate) fn system_page_size() -> usize {
+    // SAFETY: no memory is involved.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(PAGE_SIZE)
+}
 
 /// The sizes that memory comes in, in bytes. A larger wish is rounded up to whole pages and not pooled.
 const CLASSES: [usize; 7] = [PAGE_SIZE, 16 << 10, 64 << 10, 256 << 10, 1 << 20, 2 << 20, 4 << 20];
@@ -384,10 +391,13 @@ impl Drop for Memory {
 }
 
 /// Page-aligned memory, zeroed when allocated. Mapped, so that pages cost nothing until they are used; large
-/// regions are aligned to huge pages, which makes direct I/O of a megabyte twice as fast.
+/// regions are aligned to huge pages, which makes direct I/O of a megabyte twice as fast. A region that is smaller
+/// than a page of the kernel comes from the heap, because a mapping would take more memory than the budget counts.
 struct Region {
     start: NonNull<u8>,
     size: usize,
+    /// The length of its mapping; `None` on the heap.
+    mapped: Option<usize>,
 }
 
 /// The size of a huge page, and the least size of a region that asks for some.
@@ -401,16 +411,38 @@ unsafe impl Sync for Region {}
 
 impl Region {
     fn new(size: usize) -> Self {
+        Self::with_pages_of(size, system_page_size())
+    }
+
+    fn with_pages_of(size: usize, system_page: usize) -> Self {
         let size = size.max(PAGE_SIZE).next_multiple_of(PAGE_SIZE);
-        let start = if size < HUGE_PAGE { map(size) } else { map_huge(size) };
-        Self { start, size }
+        if size < system_page {
+            // SAFETY: the size is not zero.
+            let start = NonNull::new(unsafe { alloc_zeroed(layout(size)) });
+            return Self {
+                start: start.unwrap_or_else(|| handle_alloc_error(layout(size))),
+                size,
+                mapped: None,
+            };
+        }
+        let mapped = size.next_multiple_of(system_page);
+        let start = if size < HUGE_PAGE { map(mapped) } else { map_huge(mapped) };
+        Self { start, size, mapped: Some(mapped) }
     }
 }
 
 impl Drop for Region {
     fn drop(&mut self) {
-        unmap(self.start, self.size);
+        match self.mapped {
+            Some(mapped) => unmap(self.start, mapped),
+            // SAFETY: the region was allocated with this layout, and nothing refers to it any more.
+            None => unsafe { dealloc(self.start.as_ptr(), layout(self.size)) },
+        }
     }
+}
+
+fn layout(size: usize) -> Layout {
+    Layout::from_size_align(size, PAGE_SIZE).expect("far below isize::MAX")
 }
 
 /// A huge page of zeros to write to files, aligned like all memory here. The process has it once, and the kernel keeps no
@@ -429,7 +461,7 @@ fn map(size: usize) -> NonNull<u8> {
     let start = unsafe { libc::mmap(std::ptr::null_mut(), size, protection, flags, -1, 0) };
     match NonNull::new(start.cast::<u8>()) {
         Some(first) if start != libc::MAP_FAILED => first,
-        _ => handle_alloc_error(Layout::from_size_align(size, PAGE_SIZE).expect("far below isize::MAX")),
+        _ => handle_alloc_error(layout(size)),
     }
 }
 
@@ -496,6 +528,25 @@ mod tests {
         std::thread::spawn(move || drop(bytes)).join().unwrap();
         assert_eq!(pool.used_bytes(), 0);
         assert!(pool.buffer(CLASSES[0]).is_ok());
+    }
+
+    /// `munmap` needs whole pages of the kernel, and a small region must not occupy a whole large page.
+    #[test]
+    fn regions_fit_kernels_with_large_pages() {
+        const PAGE: usize = 64 << 10;
+        for (size, mapped) in [
+            (PAGE_SIZE, None),
+            (16 << 10, None),
+            (PAGE, Some(PAGE)),
+            ((4 << 20) + PAGE_SIZE, Some((4 << 20) + PAGE)),
+        ] {
+            let region = Region::with_pages_of(size, PAGE);
+            assert_eq!((region.size, region.mapped), (size, mapped));
+            assert!(region.start.addr().get().is_multiple_of(PAGE_SIZE));
+            // SAFETY: the region has `size` initialised bytes, and no other user.
+            let bytes = unsafe { std::slice::from_raw_parts(region.start.as_ptr(), size) };
+            assert_eq!((bytes[0], bytes[size - 1]), (0, 0));
+        }
     }
 
     /// Free memory of one size makes way for another.

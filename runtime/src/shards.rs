@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use crate::uring::{DurableWrite, PreparedShard, UringEffects};
+use crate::uring::{DurableWrite, Features, PreparedShard, UringEffects};
 
 /// The process's exit code after a panic on a shard, where panics unwind: its siblings must not serve on without it. In a
 /// release build a panic aborts the process at once.
@@ -99,7 +99,7 @@ fn prepare(options: &ShardOptions) -> io::Result<PreparedShard> {
     if let Some(core) = options.core {
         crate::uring::pin_to_core(core)?;
     }
-    PreparedShard::new(options).map_err(|error| explain(&error))
+    PreparedShard::new(options, Features::usable()?).map_err(|error| explain(&error))
 }
 
 /// Add what the checks of the machine have to say.

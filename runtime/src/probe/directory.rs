@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::Finding;
 use crate::DiskSpace;
 use crate::buffer::{BufferPool, PAGE_SIZE};
-use crate::uring::{check, space};
+use crate::uring::{DISABLE_VARIABLE, Feature, Features, Volume, check, space};
 
 /// Below this much free space a broker is about to stop.
 const SPACE_MIN: u64 = 1 << 30;
@@ -26,7 +26,7 @@ pub struct DirectoryFacts {
     pub file_system: String,
     /// Whether mixing direct writes and buffered reads of the same file is known to be safe there.
     pub known_safe: bool,
-    /// Whether direct reads and writes work, tried on a temporary file.
+    /// Whether to use direct I/O: false if a test on a temporary file shows that it does not work.
     pub direct: bool,
     /// The alignment of direct I/O that the kernel demands, if it says so.
     pub alignment: Option<u32>,
@@ -37,16 +37,60 @@ pub struct DirectoryFacts {
 /// # Errors
 /// If the directory cannot be used at all.
 pub fn directory_facts(directory: &Path) -> io::Result<DirectoryFacts> {
-    let magic = file_system(directory)?;
-    let (file_system, known_safe) = known(magic);
-    let scratch = Scratch::new(directory);
-    let direct = round_trip(&scratch).is_ok();
-    Ok(DirectoryFacts { file_system, known_safe, direct, alignment: alignment(&scratch.0) })
+    examine(directory, Features::disabled()?).map(|(facts, _)| facts)
+}
+
+/// Declare a log directory before it is used. It gets helper threads of its own, and [`crate::Disk::open`] refuses direct I/O below
+/// it unless `facts` allow it. Paths are compared as they are spelled.
+pub fn register_directory(directory: &Path, facts: &DirectoryFacts) {
+    Volume::register(directory, facts.direct);
+}
+
+/// The result of the direct I/O test.
+#[derive(Debug, PartialEq, Eq)]
+enum DirectIo {
+    Works,
+    /// It must not be used, for this reason.
+    Unusable(String),
+    /// The test failed for another reason, such as a full disk.
+    Untested(String),
+}
+
+impl DirectIo {
+    fn of(round_trip: io::Result<()>, alignment: Option<u32>) -> Self {
+        use io::ErrorKind::{InvalidData, InvalidInput, Unsupported};
+        match (round_trip, alignment) {
+            (_, Some(0)) => Self::Unusable("the file system does not support it".to_owned()),
+            (_, Some(bytes)) if bytes as usize > PAGE_SIZE => {
+                Self::Unusable(format!("it requires an alignment of {bytes} bytes, more than {PAGE_SIZE}"))
+            }
+            (Ok(()), _) => Self::Works,
+            (Err(error), _) if matches!(error.kind(), InvalidInput | Unsupported | InvalidData) => {
+                Self::Unusable(error.to_string())
+            }
+            (Err(error), _) => Self::Untested(error.to_string()),
+        }
+    }
+}
+
+fn examine(directory: &Path, disabled: Features) -> io::Result<(DirectoryFacts, DirectIo)> {
+    let (file_system, known_safe) = known(file_system(directory)?);
+    let (test, alignment) = if disabled.has(Feature::DirectIo) {
+        (DirectIo::Unusable(format!("disabled by {DISABLE_VARIABLE}")), None)
+    } else {
+        let scratch = Scratch::new(directory);
+        let result = round_trip(&scratch);
+        let alignment = if disabled.has(Feature::StatxAlignment) { None } else { alignment(&scratch.0) };
+        (DirectIo::of(result, alignment), alignment)
+    };
+    let direct = !matches!(test, DirectIo::Unusable(_));
+    Ok((DirectoryFacts { file_system, known_safe, direct, alignment }, test))
 }
 
 pub(super) fn all(directory: &Path, reserve_bytes: u64) -> Vec<Finding> {
-    let facts = match directory_facts(directory) {
-        Ok(facts) => facts,
+    // The checks of the machine report a mistake in the variable.
+    let (facts, direct_io) = match examine(directory, Features::disabled().unwrap_or_default()) {
+        Ok(examined) => examined,
         Err(error) => {
             let detail = format!("{}: {error}", directory.display());
             return vec![Finding::fail("data directory", detail, cure(&error))];
@@ -60,7 +104,7 @@ pub(super) fn all(directory: &Path, reserve_bytes: u64) -> Vec<Finding> {
     }
     vec![
         type_finding(&facts),
-        direct_finding(&facts, &scratch),
+        direct_finding(&facts, &direct_io),
         space_finding(space(directory), reserve_bytes),
         latency_finding(&facts, &scratch),
     ]
@@ -95,16 +139,20 @@ fn type_finding(facts: &DirectoryFacts) -> Finding {
     Finding::warn(NAME, detail, "use ext4 or xfs for the data directory")
 }
 
-fn direct_finding(facts: &DirectoryFacts, scratch: &Scratch) -> Finding {
+fn direct_finding(facts: &DirectoryFacts, test: &DirectIo) -> Finding {
     const NAME: &str = "direct I/O";
     let fix = "use ext4 or xfs on a local device for the data directory";
-    match (round_trip(scratch), facts.alignment) {
-        (Err(error), _) => Finding::warn(NAME, format!("does not work: {error}"), fix),
-        (Ok(()), Some(align)) if align as usize > PAGE_SIZE => {
-            Finding::fail(NAME, format!("needs an alignment of {align} bytes, more than {PAGE_SIZE}"), fix)
+    match (test, facts.alignment) {
+        (DirectIo::Unusable(reason), _) => {
+            Finding::warn(NAME, format!("not available ({reason}); logs use the page cache"), fix)
         }
-        (Ok(()), Some(align)) => Finding::ok(NAME, format!("works, alignment {align} bytes")),
-        (Ok(()), None) => Finding::ok(NAME, "works, alignment not reported"),
+        (DirectIo::Untested(reason), _) => Finding::warn(
+            NAME,
+            format!("could not be tested: {reason}"),
+            "fix the cause and run doctor again",
+        ),
+        (DirectIo::Works, Some(align)) => Finding::ok(NAME, format!("works, alignment {align} bytes")),
+        (DirectIo::Works, None) => Finding::ok(NAME, "works, alignment not reported"),
     }
 }
 
@@ -178,15 +226,15 @@ impl Drop for Scratch {
     }
 }
 
-/// Write a page directly, read it back and compare.
+/// Write a page directly, read it back and compare. Its offset is a multiple of no larger block size.
 fn round_trip(scratch: &Scratch) -> io::Result<()> {
     let pool = BufferPool::new(2 * PAGE_SIZE);
     let mut written = pool.buffer(PAGE_SIZE).map_err(io::Error::other)?;
     let mut read = pool.buffer(PAGE_SIZE).map_err(io::Error::other)?;
     written.as_mut().fill(0xa5);
     let file = scratch.open(true)?;
-    file.write_all_at(written.as_ref(), 0)?;
-    file.read_exact_at(read.as_mut(), 0)?;
+    file.write_all_at(written.as_ref(), PAGE_SIZE as u64)?;
+    file.read_exact_at(read.as_mut(), PAGE_SIZE as u64)?;
     if written.as_ref() == read.as_ref() {
         Ok(())
     } else {
@@ -245,13 +293,39 @@ fn alignment(path: &Path) -> Option<u32> {
     let result =
         unsafe { libc::statx(libc::AT_FDCWD, name.as_ptr(), 0, libc::STATX_DIOALIGN, &raw mut stat) };
     check(result).ok()?;
-    (stat.stx_mask & libc::STATX_DIOALIGN != 0).then_some(stat.stx_dio_offset_align)
+    (stat.stx_mask & libc::STATX_DIOALIGN != 0)
+        .then_some(stat.stx_dio_offset_align.max(stat.stx_dio_mem_align))
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::Status;
     use super::*;
+
+    #[test]
+    fn only_a_clear_failure_rules_out_direct_io() {
+        for (error, alignment, usable) in [
+            (None, None, true),
+            (None, Some(4096), true),
+            (None, Some(16_384), false),
+            (None, Some(0), false),
+            (Some(libc::EINVAL), None, false),
+            (Some(libc::EOPNOTSUPP), None, false),
+            (Some(libc::ENOSPC), Some(512), true),
+        ] {
+            let test =
+                DirectIo::of(error.map_or(Ok(()), |code| Err(io::Error::from_raw_os_error(code))), alignment);
+            assert_eq!(!matches!(test, DirectIo::Unusable(_)), usable, "{error:?}, {alignment:?}");
+        }
+    }
+
+    #[test]
+    fn disabled_features_are_not_used() {
+        let without = |feature| examine(&std::env::temp_dir(), Features::from_iter([feature])).unwrap();
+        assert_eq!(without(Feature::StatxAlignment).0.alignment, None);
+        let (facts, test) = without(Feature::DirectIo);
+        assert!(!facts.direct && direct_finding(&facts, &test).detail.contains("page cache"));
+    }
 
     #[test]
     fn each_error_has_its_cure() {

@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::Path;
 
 pub use control_groups::{GroupLimit, GroupLimits};
-pub use directory::{DirectoryFacts, directory_facts};
+pub use directory::{DirectoryFacts, directory_facts, register_directory};
 pub use resources::Resources;
 
 /// How a check ended.

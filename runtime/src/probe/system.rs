@@ -5,6 +5,8 @@ use std::io;
 use io_uring::{IoUring, opcode};
 
 use super::Finding;
+use crate::buffer::system_page_size;
+use crate::uring::{DISABLE_VARIABLE, Feature, Features, has_required_features};
 
 /// Locked memory that a shard's ring may need on kernels that charge it.
 const MEMLOCK_MIN: u64 = 8 << 20;
@@ -12,35 +14,47 @@ const MEMLOCK_MIN: u64 = 8 << 20;
 /// Descriptors that a small broker needs: connections and log segments.
 const NOFILE_MIN: u64 = 10_000;
 
-/// The oldest kernel on which everything is used that matters for latency: deferred task work.
-const KERNEL_GOOD: (u32, u32) = (6, 1);
-
-/// The oldest kernel that works at all.
-const KERNEL_MIN: (u32, u32) = (5, 11);
-
 pub(super) fn all() -> Vec<Finding> {
-    vec![kernel(), ring(), memlock(), nofile()]
+    let ring = ring();
+    // Without a ring, every probe fails for that one reason.
+    let optional = (ring.status != super::Status::Fail).then(|| match Features::disabled() {
+        Ok(disabled) => optional_features(Features::supported(), disabled),
+        Err(error) => Finding::fail(OPTIONAL, error.to_string(), "correct or unset the variable"),
+    });
+    [kernel(), ring].into_iter().chain(optional).chain([memlock(), nofile()]).collect()
 }
 
+/// The version decides nothing, because distributions backport features. The probes do.
 fn kernel() -> Finding {
-    const NAME: &str = "kernel";
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let release = release.trim();
-    let mut numbers = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    let fix = format!("use Linux {}.{} or newer", KERNEL_GOOD.0, KERNEL_GOOD.1);
-    if version >= KERNEL_GOOD {
-        Finding::ok(NAME, release)
-    } else if version >= KERNEL_MIN {
-        Finding::warn(NAME, format!("{release} works, but without deferred task work"), fix)
+    Finding::ok("kernel", format!("{}, {} KiB pages", release.trim(), system_page_size() >> 10))
+}
+
+const OPTIONAL: &str = "optional kernel features";
+
+fn optional_features(supported: Features, disabled: Features) -> Finding {
+    let probed = || Feature::ALL.into_iter().filter(|feature| !feature.is_per_directory());
+    let missing: Vec<_> = probed().filter(|feature| !supported.has(*feature)).collect();
+    let absent = missing.iter().map(|feature| format!("{} (Linux {})", feature.name(), feature.since()));
+    let off = Feature::ALL.into_iter().filter(|feature| disabled.has(*feature) && !missing.contains(feature));
+    let unused: Vec<_> = absent.chain(off.map(|feature| format!("{} (disabled)", feature.name()))).collect();
+    if unused.is_empty() {
+        return Finding::ok(OPTIONAL, probed().map(Feature::name).collect::<Vec<_>>().join(", "));
+    }
+    let detail = format!("fallbacks are used for {}", unused.join(", "));
+    if disabled != Features::default() {
+        Finding::warn(OPTIONAL, detail, format!("unset {DISABLE_VARIABLE}"))
+    } else if missing == [Feature::Cachestat] {
+        Finding::ok(OPTIONAL, detail)
     } else {
-        Finding::fail(NAME, format!("{release} is too old"), fix)
+        Finding::warn(OPTIONAL, detail, "use Linux 6.1 or newer for the lowest latency")
     }
 }
 
 fn ring() -> Finding {
     match IoUring::new(64) {
-        Ok(ring) => opcodes(&ring),
+        Ok(ring) if has_required_features(&ring) => opcodes(&ring),
+        Ok(_) => Finding::fail("io_uring", "too old: it lacks EXT_ARG or NODROP", "use Linux 5.11 or newer"),
         Err(error) => refused(&error),
     }
 }
@@ -142,6 +156,21 @@ fn nofile() -> Finding {
 mod tests {
     use super::*;
     use crate::probe::Status;
+
+    #[test]
+    fn missing_and_disabled_features_are_named() {
+        let (all, none) = (Features::from_iter(Feature::ALL), Features::default());
+        let only = |feature| Features::from_iter([feature]);
+        for (supported, disabled, status, words) in [
+            (all, none, Status::Ok, "poll-first"),
+            (all.without(only(Feature::Cachestat)), none, Status::Ok, "used for cachestat (Linux 6.5)"),
+            (none, none, Status::Warn, "poll-first (Linux 5.19)"),
+            (all, only(Feature::PollFirst), Status::Warn, "used for poll-first (disabled)"),
+        ] {
+            let finding = optional_features(supported, disabled);
+            assert!(finding.status == status && finding.detail.contains(words), "{finding}");
+        }
+    }
 
     #[test]
     fn a_refused_ring_is_explained() {

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use super::dir_sync::sync_dir;
 use super::fd::check;
 use super::file::UringFile;
-use super::helper::{self, Lane};
+use super::helper::Lane;
+use super::volume::Volume;
 use crate::effects::{DirContent, DirEntry, Disk, DiskSpace, NewDir, OpenOptions, if_there};
 
 /// Entries of a directory up to which what is below it is synced file by file.
@@ -57,8 +58,18 @@ async fn on_helper<T: Send + 'static>(
     path: &Path,
     job: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let path = path.to_owned();
-    helper::run(lane, move || job(&path).map_err(explain(what, &path))).await
+    let (helper, path) = (Volume::of(path).helper(lane), path.to_owned());
+    helper.run(move || job(&path).map_err(explain(what, &path))).await
+}
+
+/// As [`on_helper`] for a job that changes nothing, and need not run once its caller has given up.
+async fn read_on_helper<T: Send + 'static>(
+    what: &'static str,
+    path: &Path,
+    job: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (helper, path) = (Volume::of(path).helper(Lane::Urgent), path.to_owned());
+    helper.run_cancellable(move || job(&path).map_err(explain(what, &path))).await
 }
 
 fn parent(path: &Path) -> &Path {
@@ -69,6 +80,9 @@ fn parent(path: &Path) -> &Path {
 }
 
 fn open(path: &Path, options: OpenOptions) -> io::Result<UringFile> {
+    if options.direct && !Volume::of(path).has_direct_io() {
+        return Err(Error::new(ErrorKind::Unsupported, "direct I/O is not available in this directory"));
+    }
     let direct = if options.direct { libc::O_DIRECT } else { 0 };
     let open = |flags| {
         fs::OpenOptions::new()
@@ -312,7 +326,12 @@ impl Disk for UringDisk {
     type File = UringFile;
 
     async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<UringFile> {
-        on_helper(Lane::Urgent, "open", path, move |path| open(path, options)).await
+        let job = move |path: &Path| open(path, options);
+        if options.create {
+            on_helper(Lane::Urgent, "open", path, job).await
+        } else {
+            read_on_helper("open", path, job).await
+        }
     }
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -363,11 +382,11 @@ impl Disk for UringDisk {
     }
 
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        on_helper(Lane::Urgent, "list directory", path, list_dir).await
+        read_on_helper("list directory", path, list_dir).await
     }
 
     async fn read_file(&self, path: &Path, size_max: u64) -> io::Result<Vec<u8>> {
-        on_helper(Lane::Urgent, "read", path, move |path| read_file(path, size_max)).await
+        read_on_helper("read", path, move |path| read_file(path, size_max)).await
     }
 
     async fn read_dir(
@@ -376,7 +395,7 @@ impl Disk for UringDisk {
         choose: impl FnOnce(&[DirEntry]) -> Vec<String> + Send + 'static,
         size_max: u64,
     ) -> io::Result<DirContent> {
-        on_helper(Lane::Urgent, "read directory", path, move |path| read_dir(path, choose, size_max)).await
+        read_on_helper("read directory", path, move |path| read_dir(path, choose, size_max)).await
     }
 
     async fn write_within(&self, path: &Path, position: u64, content: Vec<u8>) -> io::Result<bool> {
@@ -388,7 +407,7 @@ impl Disk for UringDisk {
     }
 
     async fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        on_helper(Lane::Urgent, "find the free space of", path, space).await
+        read_on_helper("find the free space of", path, space).await
     }
 
     fn display(&self, path: &Path) -> PathBuf {

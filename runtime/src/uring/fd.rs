@@ -4,23 +4,27 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::OnceLock;
 
+use super::helper::Lane;
+use super::volume::Volume;
+
 /// A descriptor that is closed when its last user is gone.
 #[derive(Debug)]
 pub(crate) struct Descriptor {
     fd: Option<OwnedFd>,
-    slow_to_close: bool,
+    /// The directory of a file, whose helper threads close it.
+    volume: Option<&'static Volume>,
 }
 
 impl Descriptor {
     /// A socket or the like.
     pub(crate) const fn new(fd: OwnedFd) -> Self {
-        Self { fd: Some(fd), slow_to_close: false }
+        Self { fd: Some(fd), volume: None }
     }
 
     /// A file: closing the last descriptor of an unlinked file frees its blocks, which takes long enough for
     /// a helper thread to do it.
-    pub(crate) const fn of_file(fd: OwnedFd) -> Self {
-        Self { fd: Some(fd), slow_to_close: true }
+    pub(crate) const fn of_file(fd: OwnedFd, volume: &'static Volume) -> Self {
+        Self { fd: Some(fd), volume: Some(volume) }
     }
 }
 
@@ -33,9 +37,9 @@ impl AsRawFd for Descriptor {
 impl Drop for Descriptor {
     fn drop(&mut self) {
         if let Some(fd) = self.fd.take()
-            && self.slow_to_close
+            && let Some(volume) = self.volume
         {
-            super::helper::close(fd);
+            volume.helper(Lane::Bulk).close(fd);
         }
     }
 }

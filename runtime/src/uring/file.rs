@@ -14,10 +14,11 @@ use super::clock;
 use super::durable_write::{DurableChooser, LARGE_BYTES};
 use super::fd::Descriptor;
 use super::give_way::{DiskPlace, LargeReads};
-use super::helper::{self, Lane};
+use super::helper::{Helper, Lane};
 use super::pace::Pace;
 use super::payload::{Parts, Payload};
 use super::reactor::Reactor;
+use super::volume::Volume;
 use crate::buffer::{AlignedBuf, ChunkSlice, PAGE_SIZE, zeros};
 use crate::effects::{File, WriteMode};
 use crate::time::Monotonic;
@@ -65,6 +66,7 @@ struct Shared {
     path: PathBuf,
     direct: bool,
     disk: DiskPlace,
+    volume: &'static Volume,
     /// The tick in which the last operation that has ended was begun.
     tick: AtomicU64,
     /// For a direct file, a second, buffered descriptor that only reads.
@@ -73,14 +75,15 @@ struct Shared {
 
 impl UringFile {
     pub(super) fn new(file: fs::File, path: &Path, direct: bool) -> Self {
-        let disk = DiskPlace::of(&file);
-        let fd = Arc::new(Descriptor::of_file(file.into()));
+        let (disk, volume) = (DiskPlace::of(&file), Volume::of(path));
+        let fd = Arc::new(Descriptor::of_file(file.into(), volume));
         Self {
             shared: Arc::new(Shared {
                 fd,
                 path: path.to_owned(),
                 direct,
                 disk,
+                volume,
                 tick: AtomicU64::new(0),
                 buffered: OnceLock::new(),
             }),
@@ -91,6 +94,11 @@ impl UringFile {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.shared.path
+    }
+
+    /// The helper threads of its directory.
+    pub(super) fn helper(&self, lane: Lane) -> &'static Helper {
+        self.shared.volume.helper(lane)
     }
 
     /// A descriptor that reads through the page cache.
@@ -104,11 +112,12 @@ impl UringFile {
         // By descriptor, not by path: the file may have been renamed.
         let path = format!("/proc/self/fd/{}", self.shared.fd.as_raw_fd());
         let shared = Arc::clone(&self.shared);
-        helper::run(Lane::Urgent, move || {
-            let fd = Arc::new(Descriptor::of_file(fs::File::open(path)?.into()));
-            Ok(Arc::clone(shared.buffered.get_or_init(|| fd)))
-        })
-        .await
+        self.helper(Lane::Urgent)
+            .run_cancellable(move || {
+                let fd = Arc::new(Descriptor::of_file(fs::File::open(path)?.into(), shared.volume));
+                Ok(Arc::clone(shared.buffered.get_or_init(|| fd)))
+            })
+            .await
     }
 
     /// Whether an operation that begins in this tick may keep the thread in the kernel: the file system may have to note a
@@ -146,7 +155,7 @@ impl UringFile {
         job: impl FnOnce(&fs::File) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let shared = Arc::clone(&self.shared);
-        helper::run(lane, move || with_file(&shared.fd, job)).await
+        self.helper(lane).run(move || with_file(&shared.fd, job)).await
     }
 
     async fn read_into(
@@ -368,6 +377,9 @@ impl File for UringFile {
     }
 
     async fn length(&self) -> io::Result<u64> {
-        self.on_helper(Lane::Urgent, |file| Ok(file.metadata()?.len())).await
+        let fd = Arc::clone(&self.shared.fd);
+        self.helper(Lane::Urgent)
+            .run_cancellable(move || with_file(&fd, |file| Ok(file.metadata()?.len())))
+            .await
     }
 }

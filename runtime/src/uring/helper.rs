@@ -3,13 +3,16 @@
 //! Jobs go into lanes, each with threads of its own, so that what an acknowledgement waits for never stands behind what
 //! takes long. Within a lane jobs begin in the order in which they came; several run at the same time, since a slow disk
 //! makes each of them wait and file systems commit what waits together. A lane starts a thread when a job finds none free,
-//! up to its limit. Queues are bounded: who finds one full waits. A job runs to its end even if the future that waits for it
-//! is dropped.
+//! up to its limit. Each log directory has its own lanes ([`super::volume`]).
+//!
+//! Queues are bounded, and a caller waits while its queue is full. When a caller gives up, a queued job without effects is removed;
+//! any other job runs to its end.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
@@ -28,29 +31,23 @@ pub(crate) enum Lane {
     Change,
     /// What nobody waits for: zeros, removals, closing.
     Bulk,
-    /// What only computes, and longer than a shard may be held.
-    Compute,
 }
 
 /// How many threads a lane may have.
 #[derive(Debug, Clone, Copy)]
-enum Threads {
+pub(crate) enum Threads {
     Fixed(usize),
     /// One for so many cores of the process, since the shards should have most of them.
     PerCores(usize),
 }
 
-/// The lanes, in the order of [`Lane`].
-static LANES: [Helper; 4] = [
-    Helper::new("urgent", Threads::Fixed(16)),
-    Helper::new("change", Threads::Fixed(8)),
-    Helper::new("bulk", Threads::Fixed(2)),
-    Helper::new("compute", Threads::PerCores(4)),
-];
+/// The threads for work that only computes, and takes longer than a shard may be held.
+pub(crate) static COMPUTE: Helper = Helper::new("compute", Threads::PerCores(4));
 
 type Job = Box<dyn FnOnce() + Send>;
 
-struct Helper {
+/// A queue of jobs and its threads.
+pub(crate) struct Helper {
     name: &'static str,
     threads_max: Threads,
     queue: Mutex<Queue>,
@@ -58,8 +55,10 @@ struct Helper {
 }
 
 struct Queue {
-    jobs: VecDeque<Job>,
-    waiting: VecDeque<Waker>,
+    /// Each with the ticket of its caller.
+    jobs: VecDeque<(u64, Job)>,
+    /// Callers that found the queue full, by ticket.
+    waiting: BTreeMap<u64, Waker>,
     threads: usize,
     /// Threads that wait for a job.
     idle: usize,
@@ -71,8 +70,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Helper {
-    const fn new(name: &'static str, threads_max: Threads) -> Self {
-        let queue = Queue { jobs: VecDeque::new(), waiting: VecDeque::new(), threads: 0, idle: 0 };
+    pub(super) const fn new(name: &'static str, threads_max: Threads) -> Self {
+        let queue = Queue { jobs: VecDeque::new(), waiting: BTreeMap::new(), threads: 0, idle: 0 };
         Self { name, threads_max, queue: Mutex::new(queue), arrived: Condvar::new() }
     }
 
@@ -83,8 +82,30 @@ impl Helper {
         }
     }
 
-    fn of(lane: Lane) -> &'static Self {
-        &LANES[lane as usize]
+    /// Run `job` and wait for its result. Once queued, it runs even if the future is dropped.
+    pub(crate) async fn run<T: Send + 'static>(
+        &'static self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        Caller::new(self, false).run(job).await
+    }
+
+    /// As [`Helper::run`] for a job without effects, which is discarded if the future is dropped before the job has started.
+    pub(crate) async fn run_cancellable<T: Send + 'static>(
+        &'static self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        Caller::new(self, true).run(job).await
+    }
+
+    /// Close a descriptor on one of the threads.
+    pub(crate) fn close(&'static self, fd: OwnedFd) {
+        self.push(&mut lock(&self.queue), NO_CALLER, Box::new(move || drop(fd)));
+    }
+
+    /// Jobs that wait.
+    pub(crate) fn queue_len(&self) -> usize {
+        lock(&self.queue).jobs.len()
     }
 
     fn work(&self) -> ! {
@@ -94,7 +115,7 @@ impl Helper {
             let mut queue = lock(&self.queue);
             let job = loop {
                 match queue.jobs.pop_front() {
-                    Some(job) => break job,
+                    Some((_, job)) => break job,
                     None => {
                         queue.idle += 1;
                         queue = self.arrived.wait(queue).unwrap_or_else(PoisonError::into_inner);
@@ -102,17 +123,17 @@ impl Helper {
                     }
                 }
             };
-            // All of them: some may belong to tasks that do not wait any more.
+            // All of them: the first may give up before it takes the free place.
             let waiting = std::mem::take(&mut queue.waiting);
             drop(queue);
-            waiting.into_iter().for_each(Waker::wake);
+            waiting.into_values().for_each(Waker::wake);
             // A panic of a job reaches the one who waits, as an error, because the job's answer is dropped.
             let _reported = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
         }
     }
 
-    fn push(&'static self, queue: &mut Queue, job: Job) {
-        queue.jobs.push_back(job);
+    fn push(&'static self, queue: &mut Queue, ticket: u64, job: Job) {
+        queue.jobs.push_back((ticket, job));
         if queue.jobs.len() > queue.idle && queue.threads < self.threads_max() {
             let started = std::thread::Builder::new().name(self.name.to_owned()).spawn(|| self.work());
             // Where no further thread can be had, those that are there do the work.
@@ -156,95 +177,166 @@ impl<T> Drop for Reply<T> {
     }
 }
 
-/// Run `job` on a thread of the lane and wait for its result.
-pub(crate) async fn run<T: Send + 'static>(
-    lane: Lane,
-    job: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let answer = Arc::new(Answer { state: Mutex::new(State::Waiting(None)) });
-    let reply = Reply(Arc::clone(&answer));
-    let mut job: Option<Job> = Some(Box::new(move || {
-        let result = job();
-        // The reply moves in here and is dropped after it was used, or by the unwinding of a panic.
-        reply.set(result);
-    }));
-    poll_fn(|context| {
-        let helper = Helper::of(lane);
-        let mut queue = lock(&helper.queue);
-        if queue.jobs.len() >= JOBS_MAX {
-            queue.waiting.push_back(context.waker().clone());
-            return Poll::Pending;
-        }
-        if let Some(job) = job.take() {
-            helper.push(&mut queue, job);
-        }
-        Poll::Ready(())
-    })
-    .await;
-    poll_fn(|context| {
-        let mut state = lock(&answer.state);
-        match std::mem::replace(&mut *state, State::Waiting(Some(context.waker().clone()))) {
-            State::Done(result) => Poll::Ready(result),
-            State::Waiting(_) => Poll::Pending,
-        }
-    })
-    .await
+/// The ticket of jobs that have no caller.
+const NO_CALLER: u64 = 0;
+
+/// One call of a helper. If it is dropped before it has its result, it takes back what it has left in the queue.
+struct Caller {
+    helper: &'static Helper,
+    ticket: u64,
+    is_cancellable: bool,
+    is_done: bool,
 }
 
-/// Close a descriptor on a helper thread.
-pub(crate) fn close(fd: OwnedFd) {
-    let helper = Helper::of(Lane::Bulk);
-    helper.push(&mut lock(&helper.queue), Box::new(move || drop(fd)));
+impl Caller {
+    fn new(helper: &'static Helper, is_cancellable: bool) -> Self {
+        static NEXT_TICKET: AtomicU64 = AtomicU64::new(NO_CALLER + 1);
+        Self { helper, ticket: NEXT_TICKET.fetch_add(1, Ordering::Relaxed), is_cancellable, is_done: false }
+    }
+
+    async fn run<T: Send + 'static>(
+        mut self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let answer = Arc::new(Answer { state: Mutex::new(State::Waiting(None)) });
+        let reply = Reply(Arc::clone(&answer));
+        let mut job: Option<Job> = Some(Box::new(move || {
+            let result = job();
+            // The reply moves in here and is dropped after it was used, or by the unwinding of a panic.
+            reply.set(result);
+        }));
+        poll_fn(|context| {
+            let mut queue = lock(&self.helper.queue);
+            if queue.jobs.len() >= JOBS_MAX {
+                queue.waiting.insert(self.ticket, context.waker().clone());
+                return Poll::Pending;
+            }
+            queue.waiting.remove(&self.ticket);
+            if let Some(job) = job.take() {
+                self.helper.push(&mut queue, self.ticket, job);
+            }
+            Poll::Ready(())
+        })
+        .await;
+        let result = poll_fn(|context| {
+            let mut state = lock(&answer.state);
+            match std::mem::replace(&mut *state, State::Waiting(Some(context.waker().clone()))) {
+                State::Done(result) => Poll::Ready(result),
+                State::Waiting(_) => Poll::Pending,
+            }
+        })
+        .await;
+        self.is_done = true;
+        result
+    }
 }
 
-/// Jobs that wait.
-pub(crate) fn queue_len() -> usize {
-    LANES.iter().map(|helper| lock(&helper.queue).jobs.len()).sum()
+impl Drop for Caller {
+    fn drop(&mut self) {
+        if self.is_done {
+            return;
+        }
+        let mut queue = lock(&self.helper.queue);
+        queue.waiting.remove(&self.ticket);
+        if self.is_cancellable
+            && let Some(index) = queue.jobs.iter().position(|(ticket, _)| *ticket == self.ticket)
+        {
+            let (job, waiting) = (queue.jobs.remove(index), std::mem::take(&mut queue.waiting));
+            drop(queue);
+            // Outside the lock: the job may own a file, and closing that queues another job.
+            drop(job);
+            waiting.into_values().for_each(Waker::wake);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::path::Path;
+    use std::pin::{Pin, pin};
     use std::sync::mpsc;
     use std::task::Context;
 
+    use super::super::volume::Volume;
+    use super::*;
+
+    fn poll_once<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
+        future.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
     /// A job that ends when the sender is dropped, begun.
-    fn block(lane: Lane) -> mpsc::Sender<()> {
+    fn block(helper: &'static Helper) -> mpsc::Sender<()> {
         let (release, released) = mpsc::channel::<()>();
         let (begun, begins) = mpsc::channel();
-        let mut job = Box::pin(run(lane, move || {
+        let _pending = poll_once(pin!(helper.run(move || {
             begun.send(()).map_err(io::Error::other)?;
             let _ended = released.recv();
             Ok(())
-        }));
-        let _pending = job.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        })));
         begins.recv().expect("the job begins although nobody waits for its end");
         release
+    }
+
+    fn volume(name: &str) -> &'static Volume {
+        Volume::register(Path::new(name), true);
+        Volume::of(Path::new(name))
     }
 
     /// With a lane stuck, the others go on; and one stuck job does not hold the others of its lane.
     #[test]
     fn lanes_and_jobs_do_not_wait_for_each_other() {
-        let stuck: Vec<_> = [Lane::Bulk, Lane::Bulk, Lane::Compute, Lane::Urgent].map(block).into();
+        let volume = volume("helper-test-lanes");
+        let stuck = [Lane::Bulk, Lane::Bulk, Lane::Urgent].map(|lane| block(volume.helper(lane)));
+        let computing = block(&COMPUTE);
         for lane in [Lane::Urgent, Lane::Change] {
-            drop(block(lane));
+            drop(block(volume.helper(lane)));
         }
-        drop(stuck);
+        drop((stuck, computing));
+    }
+
+    #[test]
+    fn a_directory_that_hangs_takes_no_threads_from_another() {
+        let (hangs, works) = (volume("helper-test-hangs"), volume("helper-test-works"));
+        for lane in [Lane::Urgent, Lane::Change, Lane::Bulk] {
+            let helper = hangs.helper(lane);
+            let stuck: Vec<_> = (0..helper.threads_max()).map(|_| block(helper)).collect();
+            drop(block(works.helper(lane)));
+            drop(stuck);
+        }
+    }
+
+    #[test]
+    fn abandoned_jobs_stay_queued_only_if_they_have_effects() {
+        static HELPER: Helper = Helper::new("test", Threads::Fixed(1));
+        let stuck = block(&HELPER);
+        for _ in 0..2 * JOBS_MAX {
+            assert!(poll_once(pin!(HELPER.run_cancellable(|| Ok(())))).is_pending());
+        }
+        assert_eq!(HELPER.queue_len(), 0);
+        let (done, count) = mpsc::channel();
+        for _ in 0..2 * JOBS_MAX {
+            let done = done.clone();
+            assert!(
+                poll_once(pin!(HELPER.run(move || done.send(()).map_err(io::Error::other)))).is_pending()
+            );
+        }
+        assert_eq!(HELPER.queue_len(), JOBS_MAX);
+        assert!(lock(&HELPER.queue).waiting.is_empty(), "callers that gave up left wakers");
+        drop((stuck, done));
+        assert_eq!(count.iter().count(), JOBS_MAX);
     }
 
     /// A thread that a pinned one has started runs wherever the process may.
     #[test]
     fn helpers_are_not_pinned() {
+        static HELPER: Helper = Helper::new("test", Threads::Fixed(1));
         let (send, receive) = mpsc::channel();
         std::thread::spawn(move || {
             let before = super::super::fd::affinity().expect("can be asked");
             super::super::fd::pin_to_core(0).expect("there is a core");
-            let helper = Helper::of(Lane::Change);
-            let mut job = Box::pin(run(Lane::Change, move || {
+            let _pending = poll_once(pin!(HELPER.run(move || {
                 send.send((before, super::super::fd::affinity()?)).map_err(io::Error::other)
-            }));
-            let _pending = job.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-            assert!(lock(&helper.queue).threads > 0);
+            })));
         });
         let (before, after) = receive.recv().expect("the job runs");
         assert_eq!(format!("{before:?}"), format!("{after:?}"));

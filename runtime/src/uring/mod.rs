@@ -9,11 +9,13 @@ mod dir_sync;
 mod disk;
 mod durable_write;
 mod fd;
+mod features;
 mod file;
 mod give_way;
 mod helper;
 mod net;
 mod pace;
+mod page_cache;
 mod payload;
 mod port;
 mod reactor;
@@ -21,6 +23,7 @@ mod ring;
 mod send_file;
 mod slots;
 mod timers;
+mod volume;
 
 use std::cell::RefCell;
 use std::fmt;
@@ -34,11 +37,15 @@ pub use clock::UringClock;
 pub use disk::UringDisk;
 pub(crate) use disk::space;
 pub use durable_write::DurableWrite;
-pub(crate) use fd::{check, exit_now, pin_to_core};
+pub(crate) use fd::{check, exit_now, pin_to_core, unpin};
+pub(crate) use features::{DISABLE_VARIABLE, Feature, Features};
 pub use file::UringFile;
+pub(crate) use helper::COMPUTE;
 pub use net::{UringListener, UringNet, UringStream};
 pub use port::wait_for_port;
 pub use reactor::Sleep;
+pub(crate) use ring::has_required_features;
+pub(crate) use volume::Volume;
 
 use crate::buffer::BufferPool;
 use crate::effects::Effects;
@@ -77,7 +84,7 @@ impl UringEffects {
             enters,
             wakes: shard.reactor.wakes.get(),
             operations: shard.reactor.slots.borrow().in_flight(),
-            helper_queue: helper::queue_len(),
+            helper_queue: Volume::queued_jobs() + COMPUTE.queue_len(),
             buffers_used_bytes: shard.buffers.used_bytes(),
             buffers_budget_bytes: shard.buffers.budget_bytes(),
         }
@@ -130,7 +137,7 @@ impl Effects for UringEffects {
     }
 
     async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-        helper::run(helper::Lane::Compute, move || Ok(job())).await
+        COMPUTE.run_cancellable(move || Ok(job())).await
     }
 
     async fn send_file(
@@ -152,8 +159,8 @@ pub(crate) struct PreparedShard {
 
 impl PreparedShard {
     /// Set up the ring of the current thread.
-    pub(crate) fn new(options: &ShardOptions) -> io::Result<Self> {
-        let reactor = Reactor::new(options.ring_entries)?;
+    pub(crate) fn new(options: &ShardOptions, features: Features) -> io::Result<Self> {
+        let reactor = Reactor::new(options.ring_entries, features)?;
         let executor = Executor::new(reactor.unparker(), options.stall_threshold);
         let durable = Rc::new(DurableChooser::new(options.durable_write));
         let (pace, large_reads) = Default::default();

@@ -13,6 +13,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::address::{RawAddress, len_of};
 use super::fd::{Descriptor, check, own};
+use super::features::Feature;
+use super::file::is_transient;
 use super::payload::{Header, Parts, Payload};
 use super::reactor::Reactor;
 use crate::effects::{ListenOptions, Listener, Net, Stream};
@@ -82,10 +84,19 @@ impl Net for UringNet {
         let socket = socket(address)?;
         set_connection_options(&socket)?;
         let socket = Rc::new(Descriptor::new(socket));
-        let payload =
-            Payload::Connect { socket: Rc::clone(&socket), address: Box::new(RawAddress::new(address)) };
-        let outcome = self.reactor.submit(payload).await;
-        outcome.result?;
+        loop {
+            let payload =
+                Payload::Connect { socket: Rc::clone(&socket), address: Box::new(RawAddress::new(address)) };
+            let Err(error) = self.reactor.submit(payload).await.result else { break };
+            match error.raw_os_error() {
+                // The kernel did not wait. Connecting again once the socket is writable returns the result.
+                Some(libc::EINPROGRESS | libc::EALREADY) => {
+                    self.reactor.ready(&socket, libc::POLLOUT).await?
+                }
+                Some(libc::EISCONN) => break,
+                _ => return Err(error),
+            }
+        }
         let local = RawAddress::of_socket(socket.as_raw_fd())?;
         Ok(UringStream::new(&self.reactor, socket, local, address))
     }
@@ -103,9 +114,20 @@ impl Listener for UringListener {
     type Stream = UringStream;
 
     async fn accept(&self) -> io::Result<UringStream> {
-        let payload =
-            Payload::Accept { socket: Rc::clone(&self.socket), address: Box::new(RawAddress::empty()) };
-        let outcome = self.reactor.submit(payload).await;
+        // Kernels that lack POLL_FIRST may also fail with EAGAIN here instead of waiting for a connection.
+        let mut must_poll = !self.reactor.features.has(Feature::PollFirst);
+        let outcome = loop {
+            if must_poll {
+                self.reactor.ready(&self.socket, libc::POLLIN).await?;
+            }
+            let payload =
+                Payload::Accept { socket: Rc::clone(&self.socket), address: Box::new(RawAddress::empty()) };
+            let outcome = self.reactor.submit(payload).await;
+            if !outcome.result.as_ref().is_err_and(is_transient) {
+                break outcome;
+            }
+            must_poll = true;
+        };
         let fd = outcome.result?;
         let socket = own(i32::try_from(fd).expect("descriptors are ints"))?;
         let Payload::Accept { address, .. } = outcome.payload else {
@@ -145,9 +167,7 @@ impl UringStream {
 
     /// Wait until the socket is ready for one of `events`.
     pub(super) async fn ready(&self, events: libc::c_short) -> io::Result<()> {
-        let events = u32::try_from(events).expect("poll's flags are positive");
-        let payload = Payload::Poll { fd: Rc::clone(&self.connection.socket), events };
-        self.connection.reactor.submit(payload).await.result.map(drop)
+        self.connection.reactor.ready(&self.connection.socket, events).await
     }
 }
 
@@ -157,7 +177,7 @@ impl Stream for UringStream {
         if buffer.spare_capacity_mut().is_empty() {
             return (Err(Error::new(ErrorKind::InvalidInput, "no room to receive into")), buffer);
         }
-        let mut poll_first = connection.drained.get();
+        let poll_first = connection.drained.get() && connection.reactor.features.has(Feature::PollFirst);
         loop {
             let socket = Rc::clone(&connection.socket);
             let outcome = connection.reactor.submit(Payload::Recv { socket, buffer, poll_first }).await;
@@ -173,7 +193,11 @@ impl Stream for UringStream {
                     unsafe { buffer.set_len(len) };
                     return (Ok(count), buffer);
                 }
-                Err(error) if super::file::is_transient(&error) => poll_first = true,
+                Err(error) if is_transient(&error) => {
+                    if let Err(error) = self.ready(libc::POLLIN).await {
+                        return (Err(error), buffer);
+                    }
+                }
                 Err(error) => return (Err(error), buffer),
             }
         }
@@ -202,7 +226,7 @@ impl Stream for UringStream {
             payload = outcome.payload;
             match outcome.result {
                 Ok(count) => sent += count,
-                Err(error) if super::file::is_transient(&error) => {
+                Err(error) if is_transient(&error) => {
                     // A poll lends nothing to the kernel, so that giving it up says exactly what has been sent.
                     let (mut ready, mut over) = (pin!(self.ready(libc::POLLOUT)), pin!(patience()));
                     let first = poll_fn(|cx| match ready.as_mut().poll(cx) {

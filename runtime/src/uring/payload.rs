@@ -20,6 +20,9 @@ const IOV_MAX: usize = 1024;
 /// The most bytes in one call: below the kernel's own limit of 2 GiB less a page, and page-aligned.
 const BYTES_MAX: usize = 1 << 30;
 
+/// `IORING_RECVSEND_POLL_FIRST`: do not try to receive before something is there.
+pub(super) const POLL_FIRST: u16 = 1;
+
 /// One operation's resources.
 #[derive(Debug)]
 pub(crate) enum Payload {
@@ -136,8 +139,6 @@ impl Payload {
             Self::Recv { socket, buffer, poll_first } => {
                 let spare = buffer.spare_capacity_mut();
                 let len = u32::try_from(spare.len().min(BYTES_MAX)).expect("below the limit");
-                /// IORING_RECVSEND_POLL_FIRST: do not try to receive before something is there.
-                const POLL_FIRST: u16 = 1;
                 opcode::Recv::new(target(&**socket), spare.as_mut_ptr().cast(), len)
                     .ioprio(if *poll_first { POLL_FIRST } else { 0 })
                     .build()

@@ -19,6 +19,7 @@ use io_uring::{opcode, squeue};
 
 use super::clock;
 use super::fd::{Descriptor, own};
+use super::features::{Feature, Features};
 use super::payload::Payload;
 use super::ring::Ring;
 use super::slots::{Key, Slots};
@@ -35,6 +36,8 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// The machine behind the futures of one shard.
 pub(crate) struct Reactor {
     ring: RefCell<Ring>,
+    /// The optional kernel features that this shard uses.
+    pub(super) features: Features,
     pub(super) slots: RefCell<Slots>,
     pub(super) timers: RefCell<Timers>,
     eventfd: Arc<Descriptor>,
@@ -54,12 +57,13 @@ pub(crate) struct Outcome {
 
 impl Reactor {
     /// The reactor of the current thread.
-    pub(crate) fn new(ring_entries: u32) -> io::Result<Rc<Self>> {
-        let ring = Ring::new(ring_entries)?;
+    pub(crate) fn new(ring_entries: u32, features: Features) -> io::Result<Rc<Self>> {
+        let ring = Ring::new(ring_entries, features)?;
         // SAFETY: no memory is involved.
         let eventfd = own(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) })?;
         let reactor = Rc::new(Self {
             ring: RefCell::new(ring),
+            features,
             slots: RefCell::default(),
             timers: RefCell::default(),
             eventfd: Arc::new(Descriptor::new(eventfd)),
@@ -87,6 +91,11 @@ impl Reactor {
     }
 
     fn start_flagged(&self, payload: Payload, flags: squeue::Flags) -> Key {
+        debug_assert!(
+            self.features.has(Feature::PollFirst)
+                || !matches!(payload, Payload::Recv { poll_first: true, .. }),
+            "a kernel without POLL_FIRST rejects this receive"
+        );
         let (key, entry) = self.slots.borrow_mut().insert(payload);
         // SAFETY: the entry names only what its slot owns, and the slot keeps it until the last completion.
         unsafe { self.ring.borrow_mut().push(entry.flags(flags)) };
@@ -97,6 +106,16 @@ impl Reactor {
     pub(crate) fn submit(self: &Rc<Self>, payload: Payload) -> Operation {
         let key = self.start(payload);
         Operation { reactor: Rc::clone(self), key: Some(key) }
+    }
+
+    /// Wait until `socket` is ready for one of `events`.
+    pub(super) async fn ready(
+        self: &Rc<Self>,
+        socket: &Rc<Descriptor>,
+        events: libc::c_short,
+    ) -> io::Result<()> {
+        let events = u32::try_from(events).expect("poll's flags are positive");
+        self.submit(Payload::Poll { fd: Rc::clone(socket), events }).await.result.map(drop)
     }
 
     /// Run an operation, and `then` right behind it if that has done all it was asked for. Yields how `then` has ended; `None` if it

@@ -10,6 +10,8 @@ use std::time::Duration;
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, squeue};
 
+use super::features::{Feature, Features};
+
 /// The queue pair and the entries that did not fit.
 pub(crate) struct Ring {
     ring: IoUring,
@@ -22,41 +24,38 @@ pub(crate) struct Ring {
     pub(crate) cuts: u64,
 }
 
-/// Create the ring; falls back flag by flag on kernels that do not know them.
-fn set_up(entries: u32) -> io::Result<(IoUring, bool)> {
-    let mut last = None;
-    for level in 0..4 {
-        let mut builder = IoUring::builder();
-        builder.dontfork().setup_clamp().setup_cqsize(entries.saturating_mul(4));
-        if level < 3 {
-            builder.setup_submit_all();
-        }
-        if level < 2 {
-            builder.setup_coop_taskrun().setup_taskrun_flag();
-        }
-        if level < 1 {
-            builder.setup_single_issuer().setup_defer_taskrun();
-            // `setup_coop_taskrun` stays: the kernel accepts both, and the weaker one is then implied.
-        }
-        match builder.build(entries) {
-            Ok(ring) => return Ok((ring, level < 2)),
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => last = Some(error),
-            Err(error) => return Err(error),
-        }
+/// Create a ring with the setup flags of these features.
+pub(super) fn build_ring(entries: u32, features: Features) -> io::Result<IoUring> {
+    let mut builder = IoUring::builder();
+    builder.dontfork().setup_clamp().setup_cqsize(entries.saturating_mul(4));
+    if features.has(Feature::SubmitAll) {
+        builder.setup_submit_all();
     }
-    Err(last.unwrap_or_else(|| io::Error::from_raw_os_error(libc::EINVAL)))
+    if features.has(Feature::CoopTaskrun) {
+        builder.setup_coop_taskrun().setup_taskrun_flag();
+    }
+    if features.has(Feature::DeferTaskrun) {
+        builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
+    }
+    builder.build(entries)
+}
+
+/// Whether the ring has the features for which there is no fallback.
+pub(crate) fn has_required_features(ring: &IoUring) -> bool {
+    ring.params().is_feature_ext_arg() && ring.params().is_feature_nodrop()
 }
 
 impl Ring {
     /// A ring of the current thread, which alone may use it.
-    pub(crate) fn new(entries: u32) -> io::Result<Self> {
-        let (ring, flags_taskrun) = set_up(entries.next_power_of_two())?;
-        if !ring.params().is_feature_ext_arg() || !ring.params().is_feature_nodrop() {
+    pub(crate) fn new(entries: u32, features: Features) -> io::Result<Self> {
+        let ring = build_ring(entries.next_power_of_two(), features)?;
+        if !has_required_features(&ring) {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
-                "io_uring of this kernel is older than 5.11",
+                "this kernel's io_uring is older than that of Linux 5.11",
             ));
         }
+        let flags_taskrun = features.has(Feature::CoopTaskrun) || features.has(Feature::DeferTaskrun);
         Ok(Self { ring, backlog: VecDeque::new(), flags_taskrun, sqes: 0, enters: 0, cuts: 0 })
     }
 

@@ -7,11 +7,12 @@ use std::io::{self, Error, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
-use super::fd::{Descriptor, check};
+use super::fd::Descriptor;
 use super::file::{UringFile, read_buffered};
-use super::helper::{self, Lane};
+use super::helper::Lane;
 use super::net::UringStream;
-use crate::buffer::{BufferPool, PAGE_SIZE};
+use super::page_cache::{fetch, is_resident};
+use crate::buffer::BufferPool;
 use crate::effects::Stream;
 
 /// Bytes per system call, so that one connection does not hold the shard for long.
@@ -30,10 +31,10 @@ pub(super) async fn send_file(
     let mut at = offset;
     while at < end {
         let piece = (end - at).min(PIECE);
-        at += if is_resident(&fd, at, piece) {
+        at += if is_resident(stream.connection.reactor.features, &fd, at, piece) {
             send_resident(stream, &fd, at, piece).await?
         } else {
-            send_cold(buffers, stream, &fd, at, piece).await?
+            send_cold(buffers, stream, file, &fd, at, piece).await?
         };
     }
     Ok(())
@@ -74,14 +75,15 @@ async fn send_resident(stream: &UringStream, fd: &Descriptor, at: u64, piece: u6
 async fn send_cold(
     buffers: &BufferPool,
     stream: &UringStream,
+    file: &UringFile,
     fd: &Arc<Descriptor>,
     at: u64,
     piece: u64,
 ) -> io::Result<u64> {
     let count = usize::try_from(piece).expect("a piece is small");
     let Ok(buffer) = buffers.buffer(count) else {
-        let file = Arc::clone(fd);
-        helper::run(Lane::Bulk, move || fetch(&file, at, count)).await?;
+        let shared = Arc::clone(fd);
+        file.helper(Lane::Bulk).run_cancellable(move || fetch(&shared, at, piece)).await?;
         return send_resident(stream, fd, at, piece).await;
     };
     let (read, buffer) = read_buffered(&stream.connection.reactor, fd, buffer, at, count).await;
@@ -95,48 +97,4 @@ async fn send_cold(
         stream.writable().await?;
     }
     Ok(sent as u64)
-}
-
-/// Bring pages into the cache by reading one byte of each.
-fn fetch(fd: &Descriptor, at: u64, count: usize) -> io::Result<()> {
-    for start in (0..count).step_by(PAGE_SIZE) {
-        read_byte(fd, at + start as u64, 0)?;
-    }
-    Ok(())
-}
-
-fn read_byte(fd: &Descriptor, at: u64, flags: libc::c_int) -> io::Result<()> {
-    let mut byte = 0_u8;
-    let part = libc::iovec { iov_base: (&raw mut byte).cast(), iov_len: 1 };
-    let at = i64::try_from(at).map_err(Error::other)?;
-    // SAFETY: the part is one byte that is valid for a write across the call.
-    let read = unsafe { libc::preadv2(fd.as_raw_fd(), &raw const part, 1, at, flags) };
-    check(i32::try_from(read).expect("one byte at most"))?;
-    Ok(())
-}
-
-/// The kernel's argument and answer of cachestat(2).
-#[repr(C)]
-#[derive(Default)]
-struct CacheStat {
-    cached: u64,
-    dirty: u64,
-    writeback: u64,
-    evicted: u64,
-    recently_evicted: u64,
-}
-
-/// Whether all pages of the range are in memory. By cachestat (Linux 6.5), else by a look at both ends.
-fn is_resident(fd: &Descriptor, at: u64, len: u64) -> bool {
-    const SYS_CACHESTAT: libc::c_long = 451;
-    let range = [at, len];
-    let mut stat = CacheStat::default();
-    let fd_number = fd.as_raw_fd();
-    // SAFETY: range and answer are the kernel's structures, valid for reading and writing across the call.
-    let result = unsafe { libc::syscall(SYS_CACHESTAT, fd_number, range.as_ptr(), &raw mut stat, 0) };
-    if result == 0 {
-        let page = PAGE_SIZE as u64;
-        return stat.cached >= (at + len).div_ceil(page) - at / page;
-    }
-    [at, at + len - 1].iter().all(|at| read_byte(fd, *at, libc::RWF_NOWAIT).is_ok())
 }

@@ -30,8 +30,53 @@ where
 {
     // A ring that is often full.
     let options = ShardOptions { ring_entries: 8, buffer_budget_bytes: 64 << 20, ..options };
-    let thread = std::thread::spawn(move || PreparedShard::new(&options).unwrap().run(main));
+    let features = Features::usable().unwrap().without(DISABLED.get());
+    let thread = std::thread::spawn(move || PreparedShard::new(&options, features).unwrap().run(main));
     thread.join().unwrap()
+}
+
+thread_local! {
+    /// The features that the shards of the current test must not use.
+    static DISABLED: Cell<Features> = Cell::default();
+}
+
+/// Sockets, files, timers and cancellation work without each optional feature, and without all of them as on Linux 5.15.
+#[test]
+fn every_optional_feature_has_a_fallback() {
+    let each =
+        Feature::ALL.into_iter().filter(|it| !it.is_per_directory()).map(|it| Features::from_iter([it]));
+    for disabled in each.chain([Features::from_iter(Feature::ALL)]) {
+        DISABLED.set(disabled);
+        a_direct_file_gives_back_what_was_written();
+        a_dropped_receive_is_cancelled();
+        a_file_is_sent();
+        a_refused_connection_is_an_error();
+        a_storm_of_dying_connections_is_survived();
+        timers_end_in_order();
+    }
+}
+
+#[test]
+fn a_refused_connection_is_an_error() {
+    on_shard(async |effects| {
+        // The port of a connected client is ours, and has no listener.
+        let (client, _server) = pair(&effects).await;
+        let error = effects.net().connect(client.local_addr()).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+    });
+}
+
+/// Opening with `O_DIRECT` can succeed where every write then fails, so the result of the probe has to decide.
+#[test]
+fn a_directory_that_failed_the_probe_refuses_direct_files() {
+    let scratch = Scratch::new();
+    let facts = crate::probe::directory_facts(&scratch.0).unwrap();
+    crate::probe::register_directory(&scratch.0, &crate::probe::DirectoryFacts { direct: false, ..facts });
+    let path = scratch.join("log");
+    on_shard(async move |effects| {
+        assert_eq!(effects.disk().open(&path, DIRECT).await.unwrap_err().kind(), io::ErrorKind::Unsupported);
+        effects.disk().open(&path, OpenOptions { direct: false, ..DIRECT }).await.unwrap();
+    });
 }
 
 /// A directory that is removed when dropped.
