@@ -51,7 +51,7 @@ pub trait Effects: Clone + 'static {
     /// The kernel refuses.
     fn hold_open(&self, files: &[Arc<fs::File>]) -> io::Result<()>;
     /// Run a job that computes longer than a shard may be held and does nothing else, on one of a few threads. Simulated:
-    /// at some time.
+    /// at some time. The job must not wait for anything. It is discarded if the future is dropped before the job has started.
     ///
     /// # Errors
     /// The job panicked.
@@ -113,7 +113,7 @@ pub struct OpenOptions {
     /// Create the file if it is not there. The directory entry is durable after [`Disk::sync_dir`].
     pub create: bool,
     /// Bypass the page cache: offsets, lengths and memory are multiples of [`crate::buffer::PAGE_SIZE`].
-    /// Where the file system refuses, opening fails: the caller decides.
+    /// Where the file system refuses, or failed the test of [`crate::probe::register_directory`], opening fails: the caller decides.
     pub direct: bool,
 }
 
@@ -349,6 +349,11 @@ pub trait Net: Clone + 'static {
     fn listen(&self, address: SocketAddr, options: ListenOptions) -> io::Result<Self::Listener>;
     /// Open a connection.
     fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>>;
+    /// All addresses of a host name, in the order in which to try them; never empty. A slow name delays only its own callers,
+    /// which set their own timeout by dropping the future.
+    fn resolve(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Vec<SocketAddr>>> {
+        crate::resolver::resolve(host, port)
+    }
 }
 
 /// A listening socket.

@@ -1,7 +1,7 @@
 //! The machine under a shard: pinned thread, executor, io_uring, timers, aligned buffers, the mesh
 //! between shards, the stall detector; the effect traits and their simulated forms.
 //!
-//! Invariants: all `unsafe` of the project is in this crate; only `uring`, `signal`, `probe`, `descriptors` and `new_files` call the kernel;
+//! Invariants: all `unsafe` of the project is in this crate; only `uring`, `signal`, `probe`, `resolver`, `buffer`, `descriptors` and `new_files` call the kernel;
 //! nothing above the effect traits knows which form of them it runs on.
 //!
 //! Two checks beside the tests. The lock-free parts on a model checker, and everything under AddressSanitizer:
@@ -23,6 +23,7 @@ pub mod injector;
 pub mod mesh;
 mod new_files;
 pub mod probe;
+mod resolver;
 pub mod shards;
 pub mod signal;
 #[cfg(feature = "sim")]

@@ -67,6 +67,16 @@ impl Net for SimNet {
             }
         }
     }
+
+    async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        let (addresses, takes) = self.shared.lock().net.hosts.get(host).cloned().unwrap_or_default();
+        SimClock::new(self.shared.clone(), Some(self.boot)).sleep(takes).await;
+        if addresses.is_empty() {
+            let message = format!("cannot resolve {host}: the name has no address");
+            return Err(io::Error::new(io::ErrorKind::NotFound, message));
+        }
+        Ok(addresses.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+    }
 }
 
 /// A listening socket.

@@ -22,6 +22,8 @@ pub(super) struct NetModel {
     pub(super) spikes: (f64, Latency),
     /// Pairs of nodes (from, to) between which nothing arrives.
     pub(super) blocked: BTreeSet<(usize, usize)>,
+    /// Host names, with their addresses and the time that a lookup takes.
+    pub(super) hosts: BTreeMap<String, (Vec<IpAddr>, Duration)>,
     listeners: Slab<ListenerModel>,
     /// Who listens on a port of a node, first come first.
     ports: BTreeMap<(u16, usize), Vec<Key>>,
@@ -44,6 +46,10 @@ impl Default for NetModel {
             delay: Latency { min: Duration::from_micros(10), max: Duration::from_micros(300) },
             spikes: (0.0, Latency::default()),
             blocked: BTreeSet::new(),
+            hosts: BTreeMap::from([(
+                "localhost".to_owned(),
+                (vec![Ipv4Addr::LOCALHOST.into()], Duration::ZERO),
+            )]),
             listeners: Slab::default(),
             ports: BTreeMap::new(),
             connections: Slab::default(),

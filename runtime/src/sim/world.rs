@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
@@ -185,6 +186,11 @@ impl SimWorld {
     /// Let a packet take as long as `delay` says with the chance `probability`, 0 to 1.
     pub fn set_net_spikes(&self, probability: f64, delay: Latency) {
         self.shared.lock().net.spikes = (probability, delay);
+    }
+
+    /// Let `host` resolve to these addresses, or fail if there are none, in a lookup that `takes` so long.
+    pub fn set_host(&self, host: &str, addresses: &[IpAddr], takes: Duration) {
+        self.shared.lock().net.hosts.insert(host.to_owned(), (addresses.to_vec(), takes));
     }
 
     /// How long a job that computes takes ([`crate::Effects::compute`]); up to 10 ms unless set.
