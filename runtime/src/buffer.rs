@@ -36,7 +36,7 @@ const FREE_BYTES_MAX: usize = 32 << 20;
 /// The pool's budget is spent. Wait until something is freed, or refuse the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the buffer budget of {budget_bytes} bytes is spent: {used_bytes} in use, {wanted_bytes} more wanted"
+    "buffer memory limit of {budget_bytes} bytes reached: {used_bytes} in use, {wanted_bytes} more requested"
 )]
 pub struct OverBudget {
     /// Bytes that were asked for.

@@ -86,11 +86,11 @@ where
             }
         };
         threads.push(Builder::new().name(format!("shard-{shard}")).spawn(work)?);
-        is_ready.recv().map_err(|_| io::Error::other("a shard ended while it was set up"))??;
+        is_ready.recv().map_err(|_| io::Error::other("a shard thread exited during setup"))??;
         starts.push(start);
     }
     for start in starts {
-        start.send(()).map_err(|_| io::Error::other("a shard ended before it was started"))?;
+        start.send(()).map_err(|_| io::Error::other("a shard thread exited before it was started"))?;
     }
     Ok(RunningShards { threads })
 }

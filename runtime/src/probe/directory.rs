@@ -114,17 +114,19 @@ pub(super) fn all(directory: &Path, reserve_bytes: u64) -> Vec<Finding> {
 fn cure(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
         Some(libc::EACCES | libc::EPERM) => {
-            "give this user the right to write there (`chown`, `chmod u+rwx`), or run as the user who has it"
+            "give this user write permission (`chown`, `chmod u+rwx`), or run as the owner of the directory"
         }
         Some(libc::EROFS) => {
-            "the file system is mounted read-only: `mount -o remount,rw`, a volume without `:ro`, or another directory"
+            "the file system is mounted read-only: run `mount -o remount,rw`, mount the volume without `:ro`, or choose another directory"
         }
         Some(libc::ENOSPC | libc::EDQUOT) => {
             "free some space or inodes (`df -h`, `df -i`), raise the quota, or move the data directory"
         }
-        Some(libc::ENOENT) => "create it, or choose another",
+        Some(libc::ENOENT) => "create the directory, or choose another one",
         Some(libc::EMFILE | libc::ENFILE) => "raise the limit of open files: `ulimit -n`",
-        Some(libc::EIO) => "the device fails: see the kernel's log (`dmesg`) before anything is stored there",
+        Some(libc::EIO) => {
+            "the device reports I/O errors: check the kernel log (`dmesg`) before storing data on it"
+        }
         _ => "choose another directory",
     }
 }
@@ -134,8 +136,10 @@ fn type_finding(facts: &DirectoryFacts) -> Finding {
     if facts.known_safe {
         return Finding::ok(NAME, &*facts.file_system);
     }
-    let detail =
-        format!("{}: direct writes beside buffered reads are not known to be safe here", facts.file_system);
+    let detail = format!(
+        "{}: mixing direct writes and buffered reads is not known to be safe on this file system",
+        facts.file_system
+    );
     Finding::warn(NAME, detail, "use ext4 or xfs for the data directory")
 }
 
@@ -158,7 +162,7 @@ fn direct_finding(facts: &DirectoryFacts, test: &DirectIo) -> Finding {
 
 fn space_finding(space: io::Result<DiskSpace>, reserve_bytes: u64) -> Finding {
     const NAME: &str = "free space";
-    let fix = "free some, or move the data directory";
+    let fix = "free some space, or move the data directory";
     let available = match space {
         Ok(space) => space.available,
         Err(error) => return Finding::fail(NAME, error.to_string(), fix),
@@ -167,7 +171,7 @@ fn space_finding(space: io::Result<DiskSpace>, reserve_bytes: u64) -> Finding {
     if available < reserve_bytes {
         let reserve = mib(reserve_bytes);
         let detail = format!(
-            "{}, less than millrace.disk.reserve.bytes ({reserve}): records are refused",
+            "{}, less than millrace.disk.reserve.bytes ({reserve}): writes are rejected",
             mib(available)
         );
         return Finding::warn(NAME, detail, fix);
@@ -238,7 +242,10 @@ fn round_trip(scratch: &Scratch) -> io::Result<()> {
     if written.as_ref() == read.as_ref() {
         Ok(())
     } else {
-        Err(io::Error::new(io::ErrorKind::InvalidData, "what was read is not what was written"))
+        Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "a test read returned different bytes than were written",
+        ))
     }
 }
 
@@ -350,7 +357,7 @@ mod tests {
             (
                 39 << 20,
                 Status::Warn,
-                "39 MiB, less than millrace.disk.reserve.bytes (64 MiB): records are refused",
+                "39 MiB, less than millrace.disk.reserve.bytes (64 MiB): writes are rejected",
             ),
         ] {
             let found = space_finding(Ok(DiskSpace { available, total: 2 * SPACE_MIN }), 64 << 20);

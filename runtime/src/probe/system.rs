@@ -68,7 +68,7 @@ fn refused(error: &io::Error) -> Finding {
     match (error.raw_os_error(), disabled) {
         (Some(libc::EPERM), 1 | 2) => Finding::fail(
             NAME,
-            format!("switched off: kernel.io_uring_disabled is {disabled}"),
+            format!("disabled: kernel.io_uring_disabled is {disabled}"),
             "run `sysctl -w kernel.io_uring_disabled=0` as root",
         ),
         (Some(libc::EPERM | libc::EACCES), _) => Finding::fail(
@@ -79,19 +79,19 @@ fn refused(error: &io::Error) -> Finding {
         ),
         (Some(libc::ENOSYS), _) => Finding::fail(
             NAME,
-            "this kernel has none, or a container's seccomp profile hides it",
+            "this kernel was built without it, or a container's seccomp profile hides it",
             "use Linux 5.11 or newer, built with CONFIG_IO_URING; in a container allow io_uring_setup, \
              io_uring_enter and io_uring_register",
         ),
         (Some(libc::ENOMEM), _) => Finding::fail(
             NAME,
             "not enough locked memory",
-            format!("raise the limit to {} KiB: `ulimit -l`, LimitMEMLOCK= of systemd", MEMLOCK_MIN >> 10),
+            format!("raise the limit to {} KiB: `ulimit -l`, or LimitMEMLOCK= in systemd", MEMLOCK_MIN >> 10),
         ),
         (Some(libc::EMFILE | libc::ENFILE), _) => {
-            Finding::fail(NAME, "no descriptor is left", "raise the limit of open files: `ulimit -n`")
+            Finding::fail(NAME, "out of file descriptors", "raise the limit of open files: `ulimit -n`")
         }
-        _ => Finding::fail(NAME, format!("cannot be set up: {error}"), "see the message of the kernel"),
+        _ => Finding::fail(NAME, format!("cannot be set up: {error}"), "check the kernel log (`dmesg`)"),
     }
 }
 
@@ -112,14 +112,14 @@ fn opcodes(ring: &IoUring) -> Finding {
     if let Err(error) = ring.submitter().register_probe(&mut probe) {
         return Finding::warn(
             NAME,
-            format!("cannot be asked for its operations: {error}"),
+            format!("cannot list the supported operations: {error}"),
             "use Linux 5.11 or newer",
         );
     }
     let missing: Vec<_> =
         needed.iter().filter(|(_, code)| !probe.is_supported(*code)).map(|(name, _)| *name).collect();
     if missing.is_empty() {
-        Finding::ok(NAME, format!("all {} operations are there", needed.len()))
+        Finding::ok(NAME, format!("all {} required operations are supported", needed.len()))
     } else {
         Finding::fail(NAME, format!("lacks {}", missing.join(", ")), "use Linux 5.11 or newer")
     }
@@ -143,12 +143,12 @@ fn check_limit(name: &'static str, value: u64, wanted: u64, unit: &str, fix: &st
 }
 
 fn memlock() -> Finding {
-    let fix = "raise it: `ulimit -l`, LimitMEMLOCK= of systemd, --ulimit memlock= of Docker";
+    let fix = "raise the limit: `ulimit -l`, LimitMEMLOCK= in systemd, or --ulimit memlock= in Docker";
     check_limit("locked memory", limit(libc::RLIMIT_MEMLOCK), MEMLOCK_MIN, "bytes", fix)
 }
 
 fn nofile() -> Finding {
-    let fix = "raise it: `ulimit -n`, LimitNOFILE= of systemd, --ulimit nofile= of Docker";
+    let fix = "raise the limit: `ulimit -n`, LimitNOFILE= in systemd, or --ulimit nofile= in Docker";
     check_limit("open files", limit(libc::RLIMIT_NOFILE), NOFILE_MIN, "descriptors", fix)
 }
 

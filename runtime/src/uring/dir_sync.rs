@@ -47,7 +47,10 @@ fn shared(path: &Path, sync: impl FnOnce(&Path) -> io::Result<()>) -> io::Result
                 all.remove(path);
             }
             return failed.map_or(Ok(()), |(_, code)| {
-                Err(code.map_or_else(|| io::Error::other("a sync failed"), io::Error::from_raw_os_error))
+                Err(code.map_or_else(
+                    || io::Error::other("syncing the directory failed"),
+                    io::Error::from_raw_os_error,
+                ))
             });
         }
         match sync.take_if(|_| !turns.running) {

@@ -378,7 +378,7 @@ impl Disk for UringDisk {
     }
 
     async fn sync_below(&self, path: &Path) -> io::Result<()> {
-        on_helper(Lane::Change, "sync what is below", path, sync_below).await
+        on_helper(Lane::Change, "sync the contents of", path, sync_below).await
     }
 
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

@@ -81,7 +81,7 @@ fn set_affinity(Affinity(set): &Affinity) -> io::Result<()> {
 pub(crate) fn pin_to_core(core: usize) -> io::Result<()> {
     let limit = libc::CPU_SETSIZE.unsigned_abs() as usize;
     if core >= limit {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("there is no core {core}")));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("core {core} does not exist")));
     }
     if let Ok(before) = affinity() {
         let _first = FREE.get_or_init(|| before);

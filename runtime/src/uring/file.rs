@@ -51,7 +51,7 @@ pub(super) fn set_context(context: Option<DiskContext>) {
 fn context() -> io::Result<DiskContext> {
     CONTEXT
         .with_borrow(Clone::clone)
-        .ok_or_else(|| Error::other("this thread is no shard: files cannot be used here"))
+        .ok_or_else(|| Error::other("file I/O is only possible on a shard thread"))
 }
 
 /// An open file.

@@ -172,7 +172,7 @@ impl<T> Reply<T> {
 impl<T> Drop for Reply<T> {
     fn drop(&mut self) {
         if matches!(*lock(&self.0.state), State::Waiting(_)) {
-            self.set(Err(io::Error::other("a job of a helper thread panicked")));
+            self.set(Err(io::Error::other("a job panicked on a helper thread")));
         }
     }
 }

@@ -175,7 +175,7 @@ impl Stream for UringStream {
     async fn recv(&self, mut buffer: BytesMut) -> (io::Result<usize>, BytesMut) {
         let connection = &self.connection;
         if buffer.spare_capacity_mut().is_empty() {
-            return (Err(Error::new(ErrorKind::InvalidInput, "no room to receive into")), buffer);
+            return (Err(Error::new(ErrorKind::InvalidInput, "the receive buffer is full")), buffer);
         }
         let poll_first = connection.drained.get() && connection.reactor.features.has(Feature::PollFirst);
         loop {

@@ -50,7 +50,10 @@ async fn send_resident(stream: &UringStream, fd: &Descriptor, at: u64, piece: u6
         let sent = unsafe { libc::sendfile(socket, fd.as_raw_fd(), &raw mut position, count) };
         match u64::try_from(sent) {
             Ok(0) => {
-                return Err(Error::new(ErrorKind::UnexpectedEof, "the file ends before what was to be sent"));
+                return Err(Error::new(
+                    ErrorKind::UnexpectedEof,
+                    "the file is shorter than the range to send",
+                ));
             }
             Ok(sent) => {
                 if sent == piece {
@@ -89,7 +92,7 @@ async fn send_cold(
     let (read, buffer) = read_buffered(&stream.connection.reactor, fd, buffer, at, count).await;
     let read = read?;
     if read == 0 {
-        return Err(Error::new(ErrorKind::UnexpectedEof, "the file ends before what was to be sent"));
+        return Err(Error::new(ErrorKind::UnexpectedEof, "the file is shorter than the range to send"));
     }
     // The pages are in memory now: what the socket does not take at once need not wait in the buffer.
     let sent = stream.send_while(vec![buffer.into_bytes(0..read)], || std::future::ready(())).await?;
