@@ -3,21 +3,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::pin::pin;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::NodeId;
 use net::{FrameDecoder, FrameError};
 use replication::link::{Identity, LinkError, Purpose, is_hello};
-use runtime::{Clock, Effects, Net};
+use runtime::{Clock, Effects};
 
 use crate::transport::{Plain, Transport};
 
+mod dial;
 mod request_line;
 
+pub use dial::dial;
 pub use request_line::RequestLine;
 
 /// A connection to another broker of the cluster. One task may receive while another sends.
@@ -52,52 +52,8 @@ const SMALL_FRAME_BYTES_MAX: usize = 64 << 10;
 /// How long a broker may take nothing of what it is sent.
 const SEND_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long a connection may take to be there.
-const DIAL_PATIENCE: Duration = Duration::from_secs(2);
-
-/// Connect to the broker at `host`, which has to be `expected` if that is known, whose name is looked up each time.
-///
-/// # Errors
-/// [`PeerError`]; also when it takes too long.
-pub async fn dial<E: Effects>(
-    effects: &E,
-    me: &Identity,
-    purpose: Purpose,
-    (host, port): (&str, u16),
-    expected: Option<NodeId>,
-) -> Result<PeerConnection<E, Plain<E>>, PeerError> {
-    let dialling = async {
-        let stream = effects.net().connect(resolve(effects, host, port).await?).await?;
-        let transport = Rc::new(Plain::new(effects.clone(), stream));
-        let decoder = RefCell::new(FrameDecoder::new(FRAME_BYTES_MAX, READ_BYTES));
-        let mut connection = PeerConnection {
-            effects: effects.clone(),
-            transport,
-            decoder,
-            peer: me.clone(),
-            receives: Cell::new(0),
-        };
-        connection.send(vec![me.hello(purpose)]).await?;
-        let hello = connection.recv().await?;
-        (connection.peer, _) = me.greeted(expected, hello)?;
-        Ok(connection)
-    };
-    let clock = effects.clock();
-    let dialled = clock.finish_by(clock.now() + DIAL_PATIENCE, pin!(dialling)).await;
-    dialled.ok_or_else(|| io::Error::from(io::ErrorKind::TimedOut))?
-}
-
 /// What one receive takes at most of small frames.
 const READ_BYTES: usize = 256 << 10;
-
-async fn resolve<E: Effects>(effects: &E, host: &str, port: u16) -> io::Result<SocketAddr> {
-    if let Ok(ip) = host.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, port));
-    }
-    let name = host.to_owned();
-    let mut found = effects.compute(move || (name, port).to_socket_addrs()).await??;
-    found.next().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address")))
-}
 
 impl<E: Effects> PeerConnection<E, Plain<E>> {
     /// Our end.
