@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use runtime::probe::{DirectoryFacts, directory_facts};
+use runtime::probe::{DirectoryFacts, directory_facts, register_directory};
 
 use super::allowed_cores::Cores;
 use super::doctor::nearest_directory;
@@ -28,7 +28,7 @@ pub enum IoMode {
 
 impl IoMode {
     /// Try what works in the data directory or, where it does not exist yet, in the nearest part of its path that does.
-    /// Block for a moment.
+    /// Storage then uses that mode for the directory. Blocks for a moment.
     pub fn probe(data_dir: &Path) -> Result<IoMode, String> {
         let place = nearest_directory(data_dir)?;
         let facts = directory_facts(&place).map_err(|error| format!("{}: {error}", place.display()))?;
@@ -36,6 +36,7 @@ impl IoMode {
             tracing::warn!(file_system = facts.file_system, place = %place.display(),
                 "this file system is not known to be safe for data; use ext4 or xfs, `millrace doctor` says more");
         }
+        register_directory(data_dir, &facts);
         Ok(IoMode::from(facts))
     }
 }
