@@ -31,6 +31,7 @@ use crate::clients::inbound_memory::{InTransit, InboundMemory, NextReceive};
 use crate::clients::outgoing::Outgoing;
 use crate::clients::peer;
 use crate::clients::response_sender::ResponseSender;
+use crate::clients::slots::Slot;
 use crate::clients::slow_arrivals::Arrival;
 use crate::peers::PeerConnection;
 use crate::transport::Transport;
@@ -61,6 +62,8 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     aborted: Cell<bool>,
     last_active: Cell<Monotonic>,
     memory: Rc<InboundMemory<E>>,
+    /// What it counts as toward the connection limits.
+    slot: RefCell<Option<Slot>>,
 }
 
 /// A Produce whose batches are appended, or on their way.
@@ -75,11 +78,12 @@ struct Unacknowledged<E: Effects> {
 
 impl<E: Effects, T: Transport<E>> Connection<E, T> {
     /// A new connection with the broker's limits.
-    pub(crate) fn new(
+    pub(super) fn new(
         shard: Rc<ShardServices<E>>,
         connections: Rc<Connections>,
         transport: T,
         session: Session,
+        slot: Slot,
     ) -> Rc<Self> {
         let limits = ExchangeLimits {
             request_bytes_max: shard.config().socket_request_bytes_max(),
@@ -105,7 +109,24 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             aborted: Cell::new(false),
             last_active: Cell::new(now),
             memory,
+            slot: RefCell::new(Some(slot)),
         })
+    }
+
+    /// Take the bytes that were received while the connection was admitted.
+    pub(super) fn preload(&self, received: &[u8]) {
+        if !received.is_empty() {
+            let mut exchange = self.exchange.borrow_mut();
+            let mut buffer = exchange.take_buffer(received.len());
+            buffer.extend_from_slice(received);
+            exchange.received(buffer);
+            self.shard.stats.received(received.len());
+        }
+    }
+
+    /// Stop counting toward the connection limits.
+    pub(super) fn release_slot(&self) {
+        self.slot.take();
     }
 
     /// Serve the connection until either side closes it.
@@ -233,6 +254,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             let accepted =
                 PeerConnection::accept(shard.effects.clone(), transport, decoder, &shard.identity, hello);
             let (connection, purpose) = accepted.await?;
+            if let Some(slot) = self.slot.borrow_mut().as_mut() {
+                slot.identify_as_broker();
+            }
             peer::serve(shard, &self.session, connection, purpose).await
         });
         if let Either::Left((Err(reason), _)) = select(serving, pin!(self.session.end_begun())).await {

@@ -1,7 +1,7 @@
 //! The client connections of one shard: how many there may be, which are ended, and their end when the broker stops.
 
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,10 @@ use runtime::{Clock, Effects, Monotonic};
 
 use crate::api::services::ShardServices;
 use crate::api::session::Session;
+use crate::clients::address_overrides::AddressOverrides;
 use crate::clients::connection::Connection;
 use crate::clients::connection_end::DISCARD_TIME_MAX;
+use crate::clients::slots::{Full, Kind, Limits, Slot, Slots};
 use crate::clients::slow_arrivals::{Arrival, too_slow};
 use crate::logging::LineLimit;
 use crate::mutant::{Mutant, planted};
@@ -44,8 +46,11 @@ pub struct Connections {
     descriptors: usize,
     next_id: Cell<u64>,
     open: RefCell<HashMap<u64, Rc<dyn OpenConnection>>>,
-    /// No more are accepted, and the log says so.
-    full: Cell<bool>,
+    /// The open connections, and those that are still being admitted.
+    pub(super) slots: Rc<Slots>,
+    pub(super) overrides: Rc<AddressOverrides>,
+    /// What is logged of connections that are over a limit.
+    limit_lines: LineLimit,
     /// What is logged of connections that are closed.
     pub(crate) closing_lines: LineLimit,
     /// No more are accepted, since the broker stops.
@@ -65,7 +70,9 @@ impl Connections {
             descriptors,
             next_id: Cell::new(1),
             open: RefCell::default(),
-            full: Cell::new(false),
+            slots: Rc::default(),
+            overrides: Rc::default(),
+            limit_lines: LineLimit::new(1, LIMIT_LINES_PERIOD),
             closing_lines: LineLimit::new(CLOSING_LINES_MAX, CLOSING_LINES_PERIOD),
             stopping: Notify::new(),
             answering: Cell::new(0),
@@ -145,28 +152,50 @@ impl Connections {
         }
     }
 
-    /// Whether there is room for no other connection on this shard. Says so in the log when that begins.
-    pub(crate) fn is_full<E: Effects>(&self, shard: &ShardServices<E>) -> bool {
-        let (configured, descriptors) = (shard.config().max_connections(), self.descriptors);
-        let shard_max = configured.min(descriptors).div_ceil(shard.placement.shards());
-        let open = self.count();
-        let is_full = open >= shard_max;
-        if is_full && !self.full.replace(true) {
-            if configured <= descriptors {
-                tracing::warn!(open, "max.connections is reached: further connections are closed at once");
-            } else {
-                tracing::warn!(
+    /// A slot for a connection of this kind, if the limits of the shard allow it. Logs the limit that refuses one.
+    pub(super) fn slot<E: Effects>(&self, shard: &ShardServices<E>, kind: Kind) -> Option<Slot> {
+        let (configured, shards) = (shard.config().max_connections(), shard.placement.shards());
+        let limits =
+            Limits { clients: configured.div_ceil(shards), descriptors: self.descriptors.div_ceil(shards) };
+        let full = match self.slots.try_take(kind, limits) {
+            Ok(slot) => return Some(slot),
+            Err(full) => full,
+        };
+        if kind != Kind::Unidentified
+            && let Some(left_out) = self.limit_lines.next(shard.effects.clock().now())
+        {
+            let open = self.count();
+            match full {
+                Full::Kind => tracing::warn!(
                     open,
-                    descriptors,
-                    "connections use half of the descriptors that the process may have, the other half is for logs: further connections are closed at once; raise `ulimit -n`"
-                );
+                    left_out,
+                    "max.connections is reached; closing new client connections"
+                ),
+                Full::Descriptors => tracing::warn!(
+                    open,
+                    descriptors = self.descriptors,
+                    left_out,
+                    "connections have used up their half of the file descriptors; closing new connections. Raise `ulimit -n`"
+                ),
             }
         }
-        // Not at every connection that takes the place of another.
-        if open < shard_max - shard_max / 10 {
-            self.full.set(false);
+        None
+    }
+
+    /// A slot for a client from `address`, if the limits of the shard and of the address allow it.
+    pub(super) fn client_slot<E: Effects>(&self, shard: &ShardServices<E>, address: IpAddr) -> Option<Slot> {
+        let (config, address) = (shard.config(), address.to_canonical());
+        let mut slot = self.slot(shard, Kind::Client)?;
+        self.overrides.refresh(&shard.effects, &config.address_limits);
+        let limit = self.overrides.limit(&config.address_limits, address);
+        slot.address = shard.quota_usage.connections.try_add(address, limit);
+        if slot.address.is_some() {
+            return Some(slot);
         }
-        is_full
+        if let Some(left_out) = self.limit_lines.next(shard.effects.clock().now()) {
+            tracing::warn!(%address, limit, left_out, "max.connections.per.ip is reached; closing new client connections from this address");
+        }
+        None
     }
 
     /// Serve a connection that a listener has accepted between two addresses, ours first.
@@ -175,20 +204,35 @@ impl Connections {
         shard: &Rc<ShardServices<E>>,
         transport: T,
         listener: &Arc<str>,
+        addresses: [SocketAddr; 2],
+    ) {
+        self.add_admitted(shard, transport, listener, addresses, self.slots.take(Kind::Client), &[]);
+    }
+
+    /// As [`Connections::add`], for a connection that has a slot, and from which some bytes may have been `received`.
+    pub(super) fn add_admitted<E: Effects, T: Transport<E>>(
+        self: &Rc<Self>,
+        shard: &Rc<ShardServices<E>>,
+        transport: T,
+        listener: &Arc<str>,
         [local_addr, peer_addr]: [SocketAddr; 2],
+        slot: Slot,
+        received: &[u8],
     ) {
         self.answering.set(self.answering.get() + 1);
         let id = self.next_id.get();
         self.next_id.set(id + 1);
         let session = Session::new(id, Arc::clone(listener), local_addr, peer_addr);
-        let connection = Connection::new(Rc::clone(shard), Rc::clone(self), transport, session);
+        let connection = Connection::new(Rc::clone(shard), Rc::clone(self), transport, session, slot);
+        connection.preload(received);
         self.open.borrow_mut().insert(id, Rc::clone(&connection) as Rc<dyn OpenConnection>);
         shard.stats.connected();
         let (shard, connections) = (Rc::clone(shard), Rc::clone(self));
         let place = Place { connections: Rc::clone(self), id };
         let effects = shard.effects.clone();
         effects.spawn(async move {
-            connection.serve().await;
+            Rc::clone(&connection).serve().await;
+            connection.release_slot();
             shard.replicas.fetch_waits.forget((shard.index, id));
             drop(place);
             connections.changed.notify_all();
@@ -233,6 +277,9 @@ pub async fn close_idle<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc
 /// Lines about connections that are closed.
 const CLOSING_LINES_MAX: u32 = 500;
 const CLOSING_LINES_PERIOD: Duration = Duration::from_secs(10);
+
+/// The time between two lines about connections that are over a limit.
+const LIMIT_LINES_PERIOD: Duration = Duration::from_secs(60);
 
 /// How long a shutdown waits for requests that are being worked on.
 const DRAIN: Duration = Duration::from_secs(2);

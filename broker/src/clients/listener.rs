@@ -6,13 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use runtime::sync::Semaphore;
-use runtime::{Clock, Effects, ListenOptions, Listener, Net, Stream};
+use runtime::{Clock, Effects, ListenOptions, Listener, Net};
 
 use crate::api::services::ShardServices;
-use crate::api::throttle::{pace_connection, refuse_connection};
+use crate::clients::admission::Admission;
 use crate::clients::connections::Connections;
-use crate::transport::Plain;
 
 /// Open this shard's socket of the listener `name`.
 ///
@@ -39,7 +37,7 @@ async fn accept<E: Effects>(
     socket: <E::Net as Net>::Listener,
     name: Arc<str>,
 ) {
-    let held = Semaphore::new(HELD_MAX);
+    let admission = Admission::new(Rc::clone(&shard), Rc::clone(&connections), name);
     while !shard.stopping() {
         let accepted = {
             let accept = std::pin::pin!(socket.accept());
@@ -50,21 +48,7 @@ async fn accept<E: Effects>(
             }
         };
         match accepted {
-            Ok(stream) => {
-                pace_connection(&shard).await;
-                if shard.stopping() {
-                    continue;
-                }
-                if connections.is_full(&shard) {
-                    shard.stats.refused_connection();
-                } else if let Some(time) = refuse_connection(&shard, stream.peer_addr().ip()) {
-                    shard.stats.refused_connection();
-                    hold(&shard, &held, stream, time);
-                } else {
-                    let addresses = [stream.local_addr(), stream.peer_addr()];
-                    connections.add(&shard, Plain::new(shard.effects.clone(), stream), &name, addresses);
-                }
-            }
+            Ok(stream) => admission.admit(stream).await,
             Err(error) => {
                 shard.stats.refused_connection();
                 tracing::warn!(%error, "cannot accept connections");
@@ -74,25 +58,6 @@ async fn accept<E: Effects>(
         }
     }
 }
-
-/// Close a connection after a while, so that its client does not come back at once. Those beyond `held` are closed now.
-fn hold<E: Effects>(
-    shard: &ShardServices<E>,
-    held: &Semaphore,
-    stream: <E::Net as Net>::Stream,
-    time: Duration,
-) {
-    if let Some(place) = held.try_acquire(1) {
-        let clock = shard.effects.clock().clone();
-        shard.effects.spawn(async move {
-            clock.sleep(time).await;
-            drop((stream, place));
-        });
-    }
-}
-
-/// Refused connections that each listener of a shard holds.
-const HELD_MAX: usize = 100;
 
 /// The pause after the system refused to accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

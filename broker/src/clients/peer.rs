@@ -1,6 +1,9 @@
 //! Connections that turn out to come from another broker: what they are for, and who takes what they bring.
 
+use std::io;
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_util::lock::Mutex;
 use net::protocol::ErrorCode;
@@ -53,6 +56,8 @@ pub(super) async fn serve<E: Effects, T: Transport<E>>(
 
 /// Requests of one broker that are being answered; more wait in the socket.
 const REQUESTS_MAX: usize = 1_024;
+/// How long a joining broker may take to send its request. Until then it is exempt from the connection limits.
+const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// By how many seconds the clock of a new broker may differ: less than a wrong time zone makes.
 const CLOCKS_APART_S_MAX: u64 = 25 * 60;
 
@@ -83,7 +88,11 @@ async fn let_in<E: Effects, T: Transport<E>>(
     session: &Session,
     connection: &PeerConnection<E, T>,
 ) -> Result<(), PeerError> {
-    let (request, _): (JoinRequest, _) = decode(connection.recv().await?).map_err(LinkError::from)?;
+    let clock = shard.effects.clock();
+    let frame = clock.finish_by(clock.now() + JOIN_REQUEST_TIMEOUT, pin!(connection.recv())).await;
+    let frame = frame
+        .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "no join request followed the hello"))??;
+    let (request, _): (JoinRequest, _) = decode(frame).map_err(LinkError::from)?;
     let JoinRequest { node_id, host, port, unix_ms } = request;
     let apart_s = unix_ms.abs_diff(shard.effects.clock().unix_ms()) / 1_000;
     if apart_s > CLOCKS_APART_S_MAX {

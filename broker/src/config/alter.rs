@@ -117,7 +117,9 @@ pub fn alter_broker(
             _ => {}
         }
     }
-    apply(Scope::Broker, &broker.layers, current, changes)
+    let altered = apply(Scope::Broker, &broker.layers, current, changes)?;
+    super::address_limits::check_change(broker, current, &altered)?;
+    Ok(altered)
 }
 
 fn apply(

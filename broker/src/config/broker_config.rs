@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use storage::SealedRead;
 
+use super::address_limits::AddressLimits;
 use super::definition::{Effect, Scope, UpdateMode};
 use super::definitions::Definitions;
 use super::error::{ConfigError, ConfigErrorKind};
@@ -126,6 +127,7 @@ pub struct BrokerConfig {
     rack: Option<String>,
     listeners: Arc<[Listener]>,
     advertised_listeners: Arc<[Listener]>,
+    pub(crate) address_limits: AddressLimits,
     admin_listen: Option<String>,
     cores: Vec<usize>,
     partition_shards: PartitionShards,
@@ -230,6 +232,7 @@ impl BrokerConfig {
         let listeners = kept(listeners::open(&reader), &mut mistakes);
         let advertised_listeners = kept(listeners::advertised(&reader, &listeners), &mut mistakes);
         let admin_listen = reader.optional_text("millrace.admin.listen").filter(|text| !text.is_empty());
+        let address_limits = kept(AddressLimits::read(&reader), &mut mistakes);
         let cores = reader.cores("millrace.cores");
         let partition_shards = reader.partition_shards("millrace.partition.shards");
         let log_dirs = kept(directories(&reader), &mut mistakes);
@@ -247,6 +250,7 @@ impl BrokerConfig {
             rack,
             listeners: listeners.into(),
             advertised_listeners: advertised_listeners.into(),
+            address_limits,
             admin_listen,
             cores,
             partition_shards,

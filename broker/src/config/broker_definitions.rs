@@ -114,8 +114,10 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(AtLeast(1_048_576)).cluster_wide().high(),
     Definition::broker("log.segment.delete.delay.ms", Long, "60000", "The file.delete.delay.ms of topics that do not set their own.")
         .rule(AtLeast(0)).cluster_wide().high(),
-    Definition::broker("max.connection.creation.rate", Int, "2147483647", "The connections that this broker accepts in a second, those of other brokers among them; more have to wait.").rule(AtLeast(0)).cluster_wide(),
-    Definition::broker("max.connections", Int, "2147483647", "The most connections of this broker, an equal part of them on each shard; more are closed at once.").rule(AtLeast(0)).cluster_wide(),
+    Definition::broker("max.connection.creation.rate", Int, "2147483647", "Maximum number of client connections accepted per second; further ones wait. Other brokers never wait, and a separate inter-broker listener is exempt.").rule(AtLeast(0)).cluster_wide(),
+    Definition::broker("max.connections", Int, "2147483647", "Maximum number of client connections, divided equally among the shards; further ones are closed. Other brokers and a separate inter-broker listener are exempt.").rule(AtLeast(0)).cluster_wide(),
+    Definition::broker("max.connections.per.ip", Int, "2147483647", "Maximum number of client connections from one IP address; further ones are closed. 0 admits only the addresses in max.connections.per.ip.overrides. Other brokers and a separate inter-broker listener are exempt.").rule(AtLeast(0)).cluster_wide(),
+    Definition::broker("max.connections.per.ip.overrides", String, "", "Limits that replace max.connections.per.ip for single addresses or host names, such as 10.0.0.7:200,gateway:1000.").cluster_wide(),
     Definition::broker("max.decompressed.message.bytes", Int, "2147483639", "The max.decompressed.message.bytes of topics that do not set their own.")
         .rule(AtLeast(1)).cluster_wide(),
     Definition::broker("max.incremental.fetch.session.cache.slots", Int, "1000", "The most incremental fetch sessions that are kept.").rule(AtLeast(0)),

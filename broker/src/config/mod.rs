@@ -4,6 +4,7 @@
 //! [`BrokerConfig`] and [`TopicConfig`] are immutable snapshots of typed values. Whoever changes a setting
 //! builds a new snapshot and publishes it; nothing here has state of its own.
 
+pub(crate) mod address_limits;
 mod alter;
 mod broker_config;
 mod broker_definitions;

@@ -4,7 +4,7 @@
 use super::definition::Definition;
 use super::definition::Reason::{
     AlwaysSynced, KafkaInternal, KernelBuffers, Lanes, MemoryBudget, NoController, NoJvm, NoTieredStorage,
-    OtherGroups, OtherLimits, OwnMetrics, ThreadPerCore, Transactions,
+    OtherGroups, OwnMetrics, ThreadPerCore, Transactions,
 };
 use super::definition::Rule::{AtLeast, Between, EachOf, OneOfIgnoringCase};
 use super::definition::ValueType::{Boolean, Class, Double, Int, List, Long, Short, String};
@@ -93,8 +93,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("log.preallocate", Boolean, "false", KafkaInternal).cluster_wide(),
     Definition::stored_broker("log.remote.copy.lag.bytes", Long, "-1", NoTieredStorage).rule(AtLeast(-1)).cluster_wide(),
     Definition::stored_broker("log.remote.copy.lag.ms", Long, "0", NoTieredStorage).rule(AtLeast(-1)).cluster_wide(),
-    Definition::stored_broker("max.connections.per.ip", Int, "2147483647", OtherLimits).rule(AtLeast(0)).cluster_wide(),
-    Definition::stored_broker("max.connections.per.ip.overrides", String, "", OtherLimits).cluster_wide(),
     Definition::stored_broker("metadata.max.idle.interval.ms", Int, "500", NoController).rule(AtLeast(0)).low(),
     Definition::stored_broker("metric.reporters", List, "org.apache.kafka.common.metrics.JmxReporter", NoJvm).cluster_wide().low(),
     Definition::stored_broker("metrics.num.samples", Int, "2", OwnMetrics).rule(AtLeast(1)).low(),

@@ -117,6 +117,9 @@ fn check_rule(definition: &Definition, text: &str, value: &Value) -> Result<(), 
             listener::parse_host_port(address).err()
         }
         (Rule::Cores, Value::Text(text)) => cores::parse(text).err(),
+        (Rule::Any, Value::Text(text)) if definition.name == super::address_limits::OVERRIDES => {
+            super::address_limits::parse_overrides(text).err()
+        }
         (Rule::PartitionShards, Value::List(items)) => partition_shards::parse(items).err(),
         _ => None,
     };

@@ -3,6 +3,7 @@
 //! Shards share what an entity has used ([`Usage`]), so a client has its quota once, on however many shards it is connected. They
 //! look for it when a client is new or the quotas change, under a lock; what is used is then noted without one.
 
+mod address_counts;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use runtime::Monotonic;
 
+pub(crate) use address_counts::{AddressCount, AddressCounts};
 pub use usage::{Rate, Usage};
 
 use crate::config::BrokerConfig;
@@ -19,7 +21,11 @@ use crate::metadata::client_quotas::{ClientQuotas, IP, QuotaEntity, QuotaKey};
 
 /// What has been used of quotas, by whom. One for all shards.
 #[derive(Debug, Default)]
-pub struct QuotaUsage(Mutex<UsageByEntity>);
+pub struct QuotaUsage {
+    entities: Mutex<UsageByEntity>,
+    /// For `max.connections.per.ip`.
+    pub(crate) connections: AddressCounts,
+}
 
 #[derive(Debug, Default)]
 struct UsageByEntity {
@@ -38,7 +44,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 impl QuotaUsage {
     /// What an entity has used of a quota of this value. Who has gone, and has nothing left to pay, is forgotten.
     fn of(&self, (key, value): (QuotaKey, f64), entity: QuotaEntity, now: Monotonic) -> Arc<Usage> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.entities.lock().unwrap_or_else(PoisonError::into_inner);
         if now >= known.next_look {
             known.next_look = now + LOOK_INTERVAL;
             known.usages.retain(|_, usage| Arc::strong_count(usage) > 1 || !usage.is_paid(now));
@@ -183,7 +189,7 @@ mod tests {
     #[test]
     fn few_are_remembered_and_those_who_owe_nothing_are_forgotten() {
         let usage = QuotaUsage::default();
-        let known = || usage.0.lock().unwrap().usages.len();
+        let known = || usage.entities.lock().unwrap().usages.len();
         let rate = Rate { per_second: 1.0, window: Duration::ZERO, delay_max: DELAY_MAX };
         let now = Monotonic(1);
         let connected = usage.of(QUOTA, entity("connected"), now);
