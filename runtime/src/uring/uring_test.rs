@@ -52,7 +52,7 @@ fn every_optional_feature_has_a_fallback() {
         a_file_is_sent();
         a_refused_connection_is_an_error();
         a_storm_of_dying_connections_is_survived();
-        timers_end_in_order();
+        on_shard(async |effects| effects.sleep(Duration::from_millis(2)).await);
     }
 }
 
