@@ -34,7 +34,7 @@ impl IoMode {
         let facts = directory_facts(&place).map_err(|error| format!("{}: {error}", place.display()))?;
         if !facts.known_safe {
             tracing::warn!(file_system = facts.file_system, place = %place.display(),
-                "this file system is not known to be safe for data; use ext4 or xfs, `millrace doctor` says more");
+                "this file system is not known to be safe for data; use ext4 or xfs. Run `millrace doctor` for details");
         }
         register_directory(data_dir, &facts);
         Ok(IoMode::from(facts))
@@ -56,7 +56,7 @@ impl fmt::Display for IoMode {
             }
             IoMode::Direct { file_system, alignment: None } => write!(formatter, "{file_system}, direct I/O"),
             IoMode::Buffered { file_system } => {
-                write!(formatter, "{file_system}, buffered: it has no direct I/O")
+                write!(formatter, "{file_system}, buffered: direct I/O is not available")
             }
         }
     }
@@ -165,7 +165,7 @@ mod tests {
         for part in [
             "1 core: 1 (of 2)\n",
             "64 MiB per core\n",
-            "  data       ./data (tmpfs, buffered: it has no direct I/O)\n  data       /b (offline: it cannot be used)\n",
+            "  data       ./data (tmpfs, buffered: direct I/O is not available)\n  data       /b (offline: it cannot be used)\n",
             "admin      off\n",
         ] {
             assert!(text.contains(part), "{part} is not in {text}");

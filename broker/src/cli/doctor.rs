@@ -32,9 +32,9 @@ impl fmt::Display for Report {
             writeln!(formatter, "{finding}")?;
         }
         formatter.write_str(match self.findings.iter().map(|finding| finding.status).max() {
-            Some(Status::Fail) => "Millrace does not run here as it is.\n",
-            Some(Status::Warn) => "Millrace runs here; the warnings say what could be better.\n",
-            Some(Status::Ok) | None => "Millrace runs well here.\n",
+            Some(Status::Fail) => "Millrace cannot run here until the failed checks are fixed.\n",
+            Some(Status::Warn) => "Millrace can run here. See the warnings above.\n",
+            Some(Status::Ok) | None => "All checks passed.\n",
         })
     }
 }
@@ -75,11 +75,11 @@ fn of_directory(data_dir: &Path, reserve_bytes: u64) -> Vec<Finding> {
             let detail = if place == data_dir {
                 shown(data_dir)
             } else {
-                format!("{} is not there yet, looked at {}", shown(data_dir), shown(&place))
+                format!("{} does not exist yet; checked {} instead", shown(data_dir), shown(&place))
             };
             [Finding::ok(NAME, detail)].into_iter().chain(probe::directory(&place, reserve_bytes)).collect()
         }
-        Err(problem) => vec![Finding::fail(NAME, problem, "name a directory with --data-dir")],
+        Err(problem) => vec![Finding::fail(NAME, problem, "choose a directory with --data-dir")],
     }
 }
 
@@ -109,10 +109,10 @@ mod tests {
     #[test]
     fn the_worst_finding_decides() {
         for (statuses, exit_code, conclusion) in [
-            (&[][..], 0, "runs well"),
-            (&[Status::Ok, Status::Ok], 0, "runs well"),
-            (&[Status::Ok, Status::Warn], 0, "could be better"),
-            (&[Status::Fail, Status::Warn], 1, "does not run"),
+            (&[][..], 0, "checks passed"),
+            (&[Status::Ok, Status::Ok], 0, "checks passed"),
+            (&[Status::Ok, Status::Warn], 0, "See the warnings"),
+            (&[Status::Fail, Status::Warn], 1, "cannot run"),
         ] {
             let report = Report { findings: statuses.iter().copied().map(finding).collect() };
             assert_eq!(report.exit_code(), exit_code, "{statuses:?}");

@@ -32,7 +32,7 @@ pub(super) fn plan(config: &BrokerConfig) -> Vec<Finding> {
             Finding::ok("processors", plan.cores.to_string()),
             Finding::ok("memory", plan.memory.to_string()),
         ],
-        Err(problem) => vec![Finding::fail("cores and memory", problem, "change the settings that it names")],
+        Err(problem) => vec![Finding::fail("cores and memory", problem, "change the settings named above")],
     }
 }
 
@@ -48,17 +48,17 @@ fn port(address: &str, is_running: bool) -> Finding {
     let resolved: Option<SocketAddr> = match address.to_socket_addrs() {
         Ok(mut found) => found.next(),
         Err(error) => {
-            let fix = "write an address of this machine, or a name that it can resolve";
+            let fix = "use an address of this machine, or a host name that resolves to one";
             return Finding::fail(NAME, format!("{address}: {error}"), fix);
         }
     };
     let Some(resolved) = resolved else {
-        return Finding::fail(NAME, format!("{address} has no address"), "write an address of this machine");
+        return Finding::fail(NAME, format!("{address} has no address"), "use an address of this machine");
     };
     match TcpListener::bind(resolved) {
         Ok(_) => Finding::ok(NAME, format!("{address} is free")),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_running => {
-            Finding::ok(NAME, format!("{address} is in use, as the broker runs"))
+            Finding::ok(NAME, format!("{address} is in use by the running broker"))
         }
         Err(error) => Finding::fail(NAME, format!("{address}: {error}"), port_cure(&error)),
     }
@@ -67,10 +67,10 @@ fn port(address: &str, is_running: bool) -> Finding {
 fn port_cure(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "stop what listens there (`ss -ltnp` names it), or choose another port with --listen or --admin-listen"
+            "stop the process that listens there (see `ss -ltnp`), or choose another port with --listen or --admin-listen"
         }
         io::ErrorKind::AddrNotAvailable => {
-            "no interface of this machine has this address; name one that `ip addr` shows"
+            "no interface of this machine has this address; use one that `ip addr` shows"
         }
         io::ErrorKind::PermissionDenied => "use a port above 1023, or give the process CAP_NET_BIND_SERVICE",
         _ => "choose another address with --listen or --admin-listen",
@@ -96,7 +96,7 @@ pub(super) fn is_locked(dir: &Path) -> bool {
 pub(super) fn existing(dir: &Path, config: &BrokerConfig, is_running: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if is_running {
-        findings.push(Finding::ok("lock", "a broker runs on this data directory"));
+        findings.push(Finding::ok("lock", "a running broker uses this data directory"));
     }
     findings.extend(owner(dir));
     findings.extend(identity(dir, config.node_id()));
@@ -121,11 +121,12 @@ pub(super) fn together(config: &BrokerConfig) -> Vec<Finding> {
             Finding::fail(
                 NAME,
                 format!("{path} is the same directory as {first}"),
-                "name it once in log.dirs",
+                "list it only once in log.dirs",
             )
         } else {
-            let detail =
-                format!("{path} is on the same file system as {first}: both fill it, and both fail with it");
+            let detail = format!(
+                "{path} is on the same file system as {first}: they share its free space and fail together"
+            );
             Finding::warn(NAME, detail, "give each log directory a disk of its own, or use one directory")
         });
     }
@@ -141,7 +142,7 @@ fn owner(dir: &Path) -> Option<Finding> {
         (uid != process).then_some((path, uid))
     });
     let Some((path, uid)) = foreign else { return Some(Finding::ok(NAME, format!("user {process}"))) };
-    let detail = format!("{} belongs to user {uid}, this process runs as user {process}", path.display());
+    let detail = format!("{} belongs to user {uid}, but this process runs as user {process}", path.display());
     let fix =
         format!("run the broker as the user that owns the data, or `chown -R {process} {}`", dir.display());
     // The superuser can write, but what it writes the former user cannot open.
@@ -154,8 +155,8 @@ fn identity(dir: &Path, node_id: i32) -> Option<Finding> {
         let entries = fs::read_dir(dir).ok()?.filter_map(Result::ok);
         let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
         let partition = names.find(|name| TopicPartition::from_dir_name(name).is_some())?;
-        let detail = format!("there is data ({partition}), but no meta.properties that can be read");
-        let fix = "restore it from a copy, or write it: version=1, node.id, cluster.id";
+        let detail = format!("the directory has data ({partition}) but no readable meta.properties");
+        let fix = "restore the file from a backup, or create it with version=1, node.id and cluster.id";
         return Some(Finding::fail(NAME, detail, fix));
     };
     let value = |key: &str| meta.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
@@ -166,7 +167,7 @@ fn identity(dir: &Path, node_id: i32) -> Option<Finding> {
             format!("node {node_id} of cluster {}", value("cluster.id").unwrap_or("?")),
         ));
     }
-    let detail = format!("the data is node {}'s, this is node {node_id}", found.unwrap_or("(none)"));
+    let detail = format!("the data belongs to node {}, but node.id is {node_id}", found.unwrap_or("(none)"));
     Some(Finding::fail(
         NAME,
         detail,
@@ -213,11 +214,11 @@ mod tests {
             lost,
             Some((
                 Status::Fail,
-                "there is data (orders-0), but no meta.properties that can be read".to_owned()
+                "the directory has data (orders-0) but no readable meta.properties".to_owned()
             ))
         );
         assert_eq!(ours, Some((Status::Ok, "node 3 of cluster c".to_owned())));
-        assert_eq!(others, Some((Status::Fail, "the data is node 3's, this is node 1".to_owned())));
+        assert_eq!(others, Some((Status::Fail, "the data belongs to node 3, but node.id is 1".to_owned())));
         assert_eq!(owned.map(|finding| finding.status), Some(Status::Ok));
         if process == 0 {
             let foreign = foreign.unwrap();

@@ -394,7 +394,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                         self.connections.closing_lines.next(self.shard.effects.clock().now())
                     {
                         let session = &self.session;
-                        tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "a client did not take a large answer while others wait for its memory");
+                        tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "closing connection: the client reads a large response too slowly while other clients wait for memory");
                     }
                     self.abort();
                     sending.await?;

@@ -146,7 +146,7 @@ impl Connections {
             let connection = &open[&id];
             let session = connection.session();
             if let Some(left_out) = self.closing_lines.next(now) {
-                tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "a large request arrived too slowly while others wait for its memory");
+                tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "closing connection: a large request arrives too slowly while other clients wait for memory");
             }
             connection.abort();
         }

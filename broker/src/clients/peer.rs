@@ -48,7 +48,7 @@ pub(super) async fn serve<E: Effects, T: Transport<E>>(
         }
         Purpose::Lane => {
             let (follower, ended) = (connection.peer().node_id, lead(shard, &connection).await);
-            tracing::debug!(%follower, reason = %ended, "the lane to a follower has ended");
+            tracing::debug!(%follower, reason = %ended, "the replication stream to a follower ended");
             Ok(())
         }
     }
@@ -97,7 +97,7 @@ async fn let_in<E: Effects, T: Transport<E>>(
     let apart_s = unix_ms.abs_diff(shard.effects.clock().unix_ms()) / 1_000;
     if apart_s > CLOCKS_APART_S_MAX {
         let reason = format!(
-            "Their clocks are {apart_s} s apart, and retention and timestamps go by them: set both right (NTP), and start it again."
+            "The clocks of the two brokers are {apart_s} s apart. Retention and timestamps depend on them. Synchronize them (NTP) and restart the new broker."
         );
         return Ok(connection.send(vec![encode(&JoinReply::Refused { reason })]).await?);
     }

@@ -104,7 +104,9 @@ impl<E: Effects, T: Transport<E>, F: Fn()> ResponseSender<'_, E, T, F> {
         while unsent.length > unsent.skip {
             self.transport.writable().await?;
             let read = read_again(self.shard, &unsent, AGAIN_BYTES).await;
-            let read = read.ok_or_else(|| io::Error::other("records of a response cannot be read again"))?;
+            let read = read.ok_or_else(|| {
+                io::Error::other("the records of a partly sent response are no longer available")
+            })?;
             let mut rest = read.clone();
             let mut skip = unsent.skip;
             for piece in &mut rest {
@@ -115,7 +117,7 @@ impl<E: Effects, T: Transport<E>, F: Fn()> ResponseSender<'_, E, T, F> {
             rest.retain(|piece| !piece.is_empty());
             let sent = self.send_pieces(rest, vec![unsent.source.memory.clone()]).await?;
             let advanced = unsent.advance(&read, unsent.skip + sent);
-            advanced.ok_or_else(|| io::Error::other("a response does not consist of batches"))?;
+            advanced.ok_or_else(|| io::Error::other("a response contains malformed record batches"))?;
         }
         Ok(())
     }

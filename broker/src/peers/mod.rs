@@ -130,7 +130,11 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
             self.decoder.borrow_mut().received(buffer);
             self.receives.set(self.receives.get() + 1);
             if received? == 0 {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+                return Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "the other broker closed the connection",
+                )
+                .into());
             }
         }
     }
@@ -166,7 +170,11 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         let clock = self.effects.clock();
         let patience = || clock.sleep(SEND_PATIENCE);
         let sent = self.transport.send_while(parts, patience).await?;
-        if sent == length { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
+        if sent == length {
+            Ok(())
+        } else {
+            Err(io::Error::new(io::ErrorKind::TimedOut, "sending timed out: the other broker is not reading"))
+        }
     }
 
     /// End both directions.
