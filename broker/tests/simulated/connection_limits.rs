@@ -82,8 +82,8 @@ async fn until_isr_has(world: &SimWorld, broker: &Broker, size: usize) {
 
 #[test]
 fn a_restarted_broker_rejoins_the_isr_while_clients_are_at_a_limit() {
-    let limits: [(&[(&str, &str)], usize, usize); 3] = [
-        (&[("max.connections", "8")], usize::MAX, 8),
+    let limits = [
+        (&[("max.connections", "8")][..], usize::MAX, 8),
         (&[("max.connections.per.ip", "2")], usize::MAX, 2),
         (&[], 512, 200),
     ];
