@@ -31,6 +31,7 @@ pub use config::{
 };
 pub use dir::LogDir;
 pub use error::{AppendError, ReadError, StorageError, TruncateError};
+pub use log::consumer_read::ConsumerRead;
 pub use log::events::{LogEvent, LogSubscriber};
 pub use log::origin::AppendOrigin;
 pub use log::producers::ActiveProducer;

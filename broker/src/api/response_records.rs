@@ -31,8 +31,12 @@ pub struct ResponseRecords {
 #[derive(Debug, Clone)]
 pub(crate) struct Unsent {
     pub(crate) source: RecordSource,
-    /// Where the first of them starts in the log.
+    /// Where the first of them starts in the log. If none of it has been sent, compacted offsets may precede it.
     pub(crate) offset: Offset,
+    /// The offset after the last of them. Compaction may shrink them, and later batches must not fill the space.
+    pub(crate) end: Offset,
+    /// The checksum of the first of them, if part of it has been sent.
+    crc: [u8; 4],
     /// Bytes of it that have been sent.
     pub(crate) skip: usize,
     /// Bytes of all, with those that have been sent.
@@ -49,10 +53,13 @@ impl ResponseRecords {
     /// Let go of the bytes, of which `sent` have been sent; `None` if that is all.
     pub(crate) fn let_go(self, sent: usize) -> Option<Unsent> {
         let length = self.length();
-        let Place { start, offset } = place_of(&self.pieces, sent)?;
+        let Place { start, offset, crc } = place_of(&self.pieces, sent)?;
+        let end = place_of(&self.pieces, length)?.offset;
         (sent < length).then(|| Unsent {
             source: self.source,
             offset,
+            end,
+            crc,
             skip: sent - start,
             length: length - start,
         })
@@ -60,10 +67,20 @@ impl ResponseRecords {
 }
 
 impl Unsent {
+    /// Whether `read`, which starts at [`Unsent::offset`] in the log, can follow the bytes that have been sent.
+    pub(crate) fn continues_with(&self, read: &[Bytes]) -> bool {
+        let length: usize = read.iter().map(Bytes::len).sum();
+        let follows = |first: Place| match self.skip {
+            0 => first.offset >= self.offset,
+            _ => first.offset == self.offset && first.crc == self.crc,
+        };
+        length > self.skip && length <= self.length && place_of(read, 0).is_some_and(follows)
+    }
+
     /// What is left when the first `read` bytes have been read again and sent up to `sent` of them.
     pub(crate) fn advance(&mut self, read: &[Bytes], sent: usize) -> Option<()> {
-        let Place { start, offset } = place_of(read, sent)?;
-        (self.offset, self.skip) = (offset, sent - start);
+        let Place { start, offset, crc } = place_of(read, sent)?;
+        (self.offset, self.crc, self.skip) = (offset, crc, sent - start);
         self.length = self.length.checked_sub(start)?;
         Some(())
     }
@@ -73,24 +90,25 @@ impl Unsent {
 struct Place {
     start: usize,
     offset: Offset,
+    crc: [u8; 4],
 }
 
 /// The batch that holds byte `at`, or the one that would follow. `None` if these are not whole batches.
 fn place_of(pieces: &[Bytes], at: usize) -> Option<Place> {
     let length: usize = pieces.iter().map(Bytes::len).sum();
-    let mut place = Place { start: 0, offset: Offset(0) };
+    let mut place = Place { start: 0, offset: Offset(0), crc: [0; 4] };
     while place.start < length {
         let mut header = [0; HEADER_BYTES];
         copy_from(pieces, place.start, &mut header)?;
         let base = i64::from_be_bytes(header[..8].try_into().ok()?);
         let size = usize::try_from(i32::from_be_bytes(header[8..12].try_into().ok()?)).ok()? + SIZE_END;
         let end = place.start.checked_add(size).filter(|end| *end <= length)?;
-        place.offset = Offset(base);
+        (place.offset, place.crc) = (Offset(base), header[17..21].try_into().ok()?);
         if at < end {
             return Some(place);
         }
         let delta = i32::from_be_bytes(header[23..27].try_into().ok()?);
-        place = Place { start: end, offset: Offset(base).plus(i64::from(delta) + 1) };
+        place = Place { start: end, offset: Offset(base).plus(i64::from(delta) + 1), crc: [0; 4] };
     }
     (at == length).then_some(place)
 }
@@ -135,6 +153,26 @@ mod tests {
         }
         starts.push(all.len());
         (all.chunks(size).map(Bytes::copy_from_slice).collect(), starts)
+    }
+
+    #[test]
+    fn a_reread_may_skip_offsets_but_not_change_a_partly_sent_batch() {
+        let batch =
+            |base, value: &[u8]| RecordBatchBuilder::new(Offset(base)).record(1, None, Some(value)).build();
+        let memory = runtime::budget::Budget::new(1).watch();
+        let source =
+            RecordSource { owner: 0, topic_id: model::Uuid([1; 16]), partition: PartitionId(0), memory };
+        let (first, second) = (batch(3, b"a"), batch(9, b"b"));
+        let records = ResponseRecords { pieces: vec![first.clone(), second.clone()], source };
+        let mut unsent = records.let_go(30).expect("some is left");
+        assert_eq!((unsent.offset, unsent.end), (Offset(3), Offset(10)));
+        assert!(!unsent.continues_with(&[batch(3, b"x")]), "it was rewritten");
+        assert!(!unsent.continues_with(&[batch(4, b"a")]), "it was removed");
+        let read = [first];
+        assert!(unsent.continues_with(&read));
+        unsent.advance(&read, read[0].len()).expect("a whole batch");
+        assert!(unsent.continues_with(&[second]), "the offsets 4 to 8 were compacted");
+        assert!(!unsent.continues_with(&read) && !unsent.continues_with(&[]));
     }
 
     #[test]

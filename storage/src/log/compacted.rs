@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use model::RecordBatch;
 use runtime::{DirEntry, Effects, Monotonic};
 
 use crate::StorageError;
@@ -22,6 +23,9 @@ pub(crate) struct Compacted {
     is_marked: Cell<bool>,
     /// Apache Kafka has compacted the log, says its checkpoint: it makes no such file.
     was_cleaned: Cell<bool>,
+    /// A batch without records was read or copied since the log was opened. A follower has such batches without ever having run
+    /// the cleaner if its topic was compacted earlier.
+    has_empty_batches: Cell<bool>,
     /// Segments were replaced so often since the log was opened.
     replacements: Cell<u64>,
     /// It could not be cleaned, and is not tried again before the next start.
@@ -54,6 +58,13 @@ impl Compacted {
         self.was_cleaned.set(was_cleaned);
     }
 
+    /// Remember it if `batch` has no records.
+    pub(crate) fn note_batch(&self, batch: &RecordBatch<'_>) {
+        if batch.record_count() == 0 {
+            self.has_empty_batches.set(true);
+        }
+    }
+
     pub(crate) fn note_replacement(&self) {
         self.replacements.set(self.replacements.get() + 1);
     }
@@ -81,6 +92,16 @@ impl<E: Effects> Log<E> {
     /// Whether offsets may be missing: the topic is compacted, perhaps by another broker, or was.
     pub fn has_gaps(&self) -> bool {
         self.compacted.is_marked.get() || self.compacted.was_cleaned.get() || self.config().compact
+    }
+
+    /// Whether the log may have batches from which a cleaner, here or on another replica, has removed records.
+    pub(crate) fn may_be_compacted(&self) -> bool {
+        self.compacted.has_empty_batches.get() || self.has_gaps()
+    }
+
+    /// Record on disk that the log has empty batches, if it does: a read by sendfile would not notice them after a restart.
+    pub(crate) async fn mark_if_compacted(&self) -> Result<(), StorageError> {
+        if self.compacted.has_empty_batches.get() { self.allow_gaps().await } else { Ok(()) }
     }
 
     /// Have the log take missing offsets for what compaction leaves, whatever its topic's policy is; durable when this returns.

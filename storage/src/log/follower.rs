@@ -65,6 +65,7 @@ impl<E: Effects> Log<E> {
         let mut segment = active.state.borrow_mut();
         let (header, interval) = (&batch.bytes()[..RecordBatch::HEADER_SIZE], config.index_interval_bytes);
         segment.append(batch, header, base, times, interval);
+        self.compacted.note_batch(batch);
         // An epoch in which this replica has led without writing: the batch may be of an earlier one.
         state.epochs_dirty |= state.epochs.truncate_from_end(state.log_end);
         state.log_end = segment.next_offset;

@@ -6,6 +6,7 @@
 mod aborted;
 pub(crate) mod append;
 pub(crate) mod compacted;
+pub(crate) mod consumer_read;
 pub(crate) mod cuts;
 pub(crate) mod events;
 pub(crate) mod follower;

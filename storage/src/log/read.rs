@@ -375,6 +375,7 @@ impl<E: Effects> Log<E> {
             if !wanted {
                 return Ok(if at == first { Selected::Nothing } else { Selected::Range(first, at) });
             }
+            self.compacted.note_batch(&batch);
             at += batch.size();
         }
     }

@@ -151,6 +151,7 @@ impl<E: Effects> Log<E> {
             self.sync_buffered().await?;
             self.write_epochs().await?;
             self.write_aborted(&segment).await?;
+            self.mark_if_compacted().await?;
             self.seal(&segment, &producers).await?;
             self.state.borrow_mut().to_seal.pop_front();
             self.move_recovery_point(end);
@@ -252,6 +253,7 @@ impl<E: Effects> Log<E> {
         self.sync_buffered().await?;
         self.write_index_entries(&active, counts).await?;
         self.write_aborted(&active).await?;
+        self.mark_if_compacted().await?;
         // Last of the files: it makes the names of all of them durable.
         self.write_snapshot(target, &producers).await?;
         self.move_recovery_point(target);
@@ -298,7 +300,11 @@ impl<E: Effects> Log<E> {
 
     /// Write the producers as of `offset`; durable when this returns. Kafka's file comes last, since it is the one that
     /// a recovery looks for.
-    async fn write_snapshot(&self, offset: Offset, producers: &ProducerState) -> Result<(), StorageError> {
+    async fn write_snapshot(
+        &self,
+        offset: Offset,
+        producers: &ProducerState,
+    ) -> Result<(), StorageError> {
         let SnapshotFiles { snapshot, batches } = encode(producers).await;
         if let Some(batches) = batches {
             self.shard.write_whole(&self.dir.join(file_name(offset, BATCHES_ENDING)), batches).await?;

@@ -125,9 +125,12 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
         read(up_to).await.map(|found| (found, Vec::new()))
     };
     match found {
-        Ok((Found { parts, bytes, more, starved }, aborted)) => {
+        Ok((Found { parts, bytes, more, starved, is_placeholder }, aborted)) => {
             (answer.bytes, answer.aborted) = (bytes, aborted);
-            answer.counted = if more { bytes.max(item.max_bytes) } else { bytes };
+            // Some clients do not advance past a placeholder; an immediate response would make them spin.
+            if !is_placeholder {
+                answer.counted = if more { bytes.max(item.max_bytes) } else { bytes };
+            }
             // Behind something that was read, what there is no memory for waits for the next request.
             answer.starved = starved && first;
             answer.parts = parts;
@@ -170,7 +173,7 @@ pub(in crate::api) async fn with_aborted<E: Effects>(
     loop {
         let (aborted, up_to) = log.aborted_transactions(from, beyond, stable).await?;
         let mut found = read(up_to).await?;
-        if found.bytes == 0 && up_to < stable && !found.more && !found.starved {
+        if (found.bytes == 0 || found.is_placeholder) && up_to < stable && !found.more && !found.starved {
             // The cleaner has left nothing up to there.
             beyond = up_to;
             continue;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::Offset;
 use runtime::{Clock, Disk, Effects};
-use storage::{Log, LogRead, ReadError, ReadLimits, ReadMemory, ReadPart, StorageError};
+use storage::{ConsumerRead, Log, LogRead, ReadError, ReadLimits, ReadMemory, ReadPart, StorageError};
 
 use crate::api::fetch::memory::Patience;
 use crate::api::response_records::Unsent;
@@ -28,11 +28,13 @@ pub(crate) struct Found<E: Effects> {
     pub(crate) more: bool,
     /// There was no memory for what there is.
     pub(crate) starved: bool,
+    /// The only batch has no record for the client, and there is none before the read's upper offset.
+    pub(crate) is_placeholder: bool,
 }
 
 impl<E: Effects> Found<E> {
     const fn starved() -> Self {
-        Self { parts: Vec::new(), bytes: 0, more: false, starved: true }
+        Self { parts: Vec::new(), bytes: 0, more: false, starved: true, is_placeholder: false }
     }
 }
 
@@ -49,17 +51,19 @@ pub(crate) async fn read_charged<E: Effects>(
     let memory = shard.fetch_memory.reservation(clock, patience);
     let mut limits = limits;
     loop {
-        let LogRead { parts, size_bytes, more } = match log.read_within(from, limits, ranges, &memory).await {
-            Err(ReadError::Storage(StorageError::OverBudget)) => {
-                // Granted, but the pool has none: what else is read there is given back soon.
-                if !memory.is_granted() || patience.is_over(clock.now()) {
-                    return Ok(Found::starved());
+        let ConsumerRead { read, is_placeholder, .. } =
+            match log.read_for_consumer(from, limits, ranges, &memory).await {
+                Err(ReadError::Storage(StorageError::OverBudget)) => {
+                    // Granted, but the pool has none: what else is read there is given back soon.
+                    if !memory.is_granted() || patience.is_over(clock.now()) {
+                        return Ok(Found::starved());
+                    }
+                    clock.sleep(POOL_PAUSE).await;
+                    continue;
                 }
-                clock.sleep(POOL_PAUSE).await;
-                continue;
-            }
-            read => read?,
-        };
+                read => read?,
+            };
+        let LogRead { parts, size_bytes, more } = read;
         let mut files = Vec::new();
         let mut in_memory = Vec::with_capacity(parts.len());
         for part in parts {
@@ -73,7 +77,7 @@ pub(crate) async fn read_charged<E: Effects>(
         let needed = match memory.charge(&in_memory) {
             Ok(charged) => {
                 let parts = charged.into_iter().map(Part::Memory).chain(files).collect();
-                return Ok(Found { parts, bytes: size_bytes, more, starved: false });
+                return Ok(Found { parts, bytes: size_bytes, more, starved: false, is_placeholder });
             }
             Err(needed) => needed,
         };
@@ -92,16 +96,16 @@ pub(crate) async fn read_again<E: Effects>(
     unsent: &Unsent,
     max_bytes: usize,
 ) -> Option<Vec<Bytes>> {
-    let (source, offset) = (&unsent.source, unsent.offset);
+    let (source, offset, end) = (&unsent.source, unsent.offset, unsent.end);
     let (topic_id, partition) = (source.topic_id, source.partition);
     let max_bytes = max_bytes.min(unsent.length);
     let call = shard.call(source.owner, move |shard| async move {
         let partition = shard.replicas.hosted(topic_id, partition)?;
-        let limits = ReadLimits { max_bytes, min_one: true, up_to: partition.high_watermark() };
+        let limits = ReadLimits { max_bytes, min_one: true, up_to: partition.high_watermark().min(end) };
         let patience = Patience::Until(shard.effects.clock().now() + AGAIN_WAIT_MAX);
         let read = read_charged(&shard, &partition.log, offset, limits, false, patience).await;
         if let Err(error) = &read {
-            tracing::info!(partition = %partition.name, %offset, %error, "records of a response cannot be read again");
+            tracing::info!(partition = %partition.name, %offset, %error, "cannot re-read the unsent records of a fetch response; closing the connection");
         }
         let parts = read.ok()?.parts.into_iter().map(|part| match part {
             Part::Memory(bytes) => Some(bytes),
@@ -110,10 +114,7 @@ pub(crate) async fn read_again<E: Effects>(
         parts.collect::<Option<Vec<Bytes>>>()
     });
     let read = call.await?;
-    let base = read.iter().flatten().copied().take(8).collect::<Vec<u8>>();
-    let found = i64::from_be_bytes(base.try_into().ok()?);
-    let length: usize = read.iter().map(Bytes::len).sum();
-    (found == offset.0 && length > unsent.skip && length <= unsent.length).then_some(read)
+    unsent.continues_with(&read).then_some(read)
 }
 
 /// How long a response that has been begun waits for memory to go on.
