@@ -4,6 +4,7 @@
 
 mod support;
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use fastrand::Rng;
@@ -320,6 +321,109 @@ fn few_aborts_are_told_at_a_time_also_behind_a_long_transaction() {
             (from, told) = (up_to, told + some.len() - 1);
         }
         assert_eq!(told, 1_500);
+    });
+    world.end();
+}
+
+/// The paths of the log's files whose names end with `ending`.
+async fn files(node: &SimEffects, log: &SimLog, ending: &str) -> Vec<PathBuf> {
+    let dir = log.log_dir().path().join(log.topic_partition().to_string());
+    let entries = node.disk().list_dir(&dir).await.unwrap();
+    entries.iter().filter(|it| it.name.ends_with(ending)).map(|it| dir.join(&it.name)).collect()
+}
+
+/// Write 60 transactions over several segments, abort the even ones, and stop.
+async fn write_aborts(world: &SimWorld) -> (SimEffects, SimLog) {
+    let (node, broker, log) = opened(world).await;
+    for id in 0..60 {
+        let transaction = [data(id, 0, 2 * id, 1), marker_of(id, id % 2 == 1, 0, 2 * id + 1)].concat();
+        follow(&log, &transaction, node.clock().unix_ms());
+    }
+    broker.stop().await;
+    (node, log)
+}
+
+#[test]
+fn no_lost_or_emptied_side_file_changes_an_answer() {
+    let endings = [".txnindex", ".aborts", ".index", ".timeindex", ".snapshot", ".batches", "-checkpoint"];
+    for (ending, is_emptied) in endings.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let world = SimWorld::new(1);
+        world.block_on(async {
+            let (node, log) = write_aborts(&world).await;
+            let (lost, indexes) = (files(&node, &log, ending).await, files(&node, &log, ".txnindex").await);
+            assert!(!lost.is_empty() && indexes.len() > 3, "{ending}");
+            for path in lost {
+                node.disk().remove_file(&path).await.unwrap();
+                if is_emptied {
+                    node.disk().write_file(&path, Vec::new()).await.unwrap();
+                }
+            }
+            for _ in 0..2 {
+                let (_, broker, log) = opened(&world).await;
+                assert_eq!(aborted(&log).await, Vec::from_iter((0..60).step_by(2)), "{ending}");
+                assert_eq!(log.active_producers(100).len(), 60, "{ending}");
+                assert_eq!(
+                    log.end_offset_for_epoch(LeaderEpoch(0)),
+                    (LeaderEpoch(0), Offset(120)),
+                    "{ending}"
+                );
+                let first = log.offset_for_timestamp(1_000, Offset(120)).await.unwrap();
+                assert_eq!(first.map(|it| it.offset), Some(Offset(0)), "{ending}");
+                broker.stop().await;
+                assert_eq!(files(&node, &log, ".txnindex").await, indexes, "rebuilt indexes are stored");
+                assert_eq!(files(&node, &log, ".aborts").await.len(), indexes.len(), "{ending}");
+            }
+        });
+        world.end();
+    }
+}
+
+#[test]
+fn the_loss_of_any_one_transaction_index_is_noticed() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let (node, log) = write_aborts(&world).await;
+        for path in files(&node, &log, ".txnindex").await {
+            let content = node.disk().read_file(&path, 1 << 20).await.unwrap();
+            node.disk().remove_file(&path).await.unwrap();
+            let (_, broker, log) = opened(&world).await;
+            assert_eq!(aborted(&log).await, Vec::from_iter((0..60).step_by(2)), "{}", path.display());
+            broker.stop().await;
+            assert_eq!(node.disk().read_file(&path, 1 << 20).await.unwrap(), content);
+        }
+    });
+    world.end();
+}
+
+#[test]
+fn a_lost_transaction_index_stays_known_while_the_log_grows() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let (node, log) = write_aborts(&world).await;
+        node.disk().remove_file(files(&node, &log, ".txnindex").await.last().unwrap()).await.unwrap();
+        let (_, broker, log) = opened(&world).await;
+        for id in 60..90 {
+            follow(&log, &[data(id, 0, 2 * id, 1), marker_of(id, id % 2 == 1, 0, 2 * id + 1)].concat(), 0);
+        }
+        broker.stop().await;
+        let (_, _broker, log) = opened(&world).await;
+        assert_eq!(aborted(&log).await, Vec::from_iter((0..90).step_by(2)));
+    });
+    world.end();
+}
+
+#[test]
+fn a_witness_file_goes_with_the_last_abort_of_its_segment() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let (node, broker, log) = opened(&world).await;
+        follow(&log, &[plain(0), data(1, 0, 1, 1), marker_of(1, false, 0, 2)].concat(), 0);
+        log.checkpoint().await.unwrap();
+        assert_eq!(files(&node, &log, ".aborts").await.len(), 1);
+        log.truncate_to(Offset(1), CutCommitted::Allow).await.unwrap();
+        follow(&log, &plain(1), 0);
+        broker.stop().await;
+        assert_eq!(files(&node, &log, ".aborts").await.len(), 0);
     });
     world.end();
 }

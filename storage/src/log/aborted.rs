@@ -1,9 +1,9 @@
-//! Which transactions of a log were aborted: read from the indexes of its segments when somebody asks, and from its batches where one is damaged.
+//! Which transactions of a log were aborted: read from the indexes of its segments when somebody asks, and from its batches where one is damaged or lost.
 
 use std::rc::Rc;
 
 use model::Offset;
-use runtime::Effects;
+use runtime::{Disk, Effects, OpenOptions};
 
 use crate::error::{ReadError, StorageError};
 use crate::log::Log;
@@ -69,35 +69,63 @@ impl<E: Effects> Log<E> {
         if segment.aborted.borrow().unread_below.is_none() {
             return Ok(());
         }
-        let path = segment.path(txn_index::ENDING);
-        let file = self.shard.read_whole(&path, FILE_BYTES_MAX).await.map_err(ReadError::Storage)?;
-        if !self.state.borrow().segments.iter().any(|own| Rc::ptr_eq(own, segment)) {
+        let is_lost = segment.aborted.borrow().is_lost();
+        let mut file = None;
+        if !is_lost {
+            let path = segment.path(txn_index::ENDING);
+            file = self.shard.read_whole(&path, FILE_BYTES_MAX).await.map_err(ReadError::Storage)?;
+        }
+        if !self.has_segment(segment) {
             return Ok(());
         }
-        let read = file.and_then(|file| txn_index::parse(&file));
-        let is_rebuilt = read.is_none();
-        let mut entries = read.unwrap_or_default();
-        if is_rebuilt {
-            tracing::warn!(path = %path.display(), "index missing or damaged, rebuilt from the data");
-            let mut producers = ChargedProducers::new(&self.shard.producers);
-            let own = segment.base..segment.next_offset();
-            let note = |batch: model::RecordBatch<'_>| {
-                entries.extend(
-                    producers
-                        .record(&batch, batch.base_offset(), -1, 0)
-                        .filter(|it| own.contains(&it.last_offset)),
-                )
-            };
-            self.replay(self.log_start_offset(), note).await?;
+        let is_stored = segment.aborted.borrow().is_stored;
+        match file.filter(|file| !(is_stored && file.is_empty())).and_then(|file| txn_index::parse(&file)) {
+            Some(entries) => self.complete_index(segment, entries, false),
+            None => self.rebuild_aborted(segment).await?,
         }
+        Ok(())
+    }
+
+    fn has_segment(&self, segment: &Rc<LogSegment<E>>) -> bool {
+        self.state.borrow().segments.iter().any(|own| Rc::ptr_eq(own, segment))
+    }
+
+    fn complete_index(&self, segment: &Rc<LogSegment<E>>, entries: Vec<AbortedTxn>, is_rebuilt: bool) {
         if segment.is_sealed() {
             self.shard.sealed_files.note(segment);
         }
-        let mut index = segment.aborted.borrow_mut();
-        if let Some(below) = index.unread_below.take() {
-            entries.retain(|it| it.last_offset < below || planted(Mutant::KeepsCutAborts));
-            index.entries.splice(..0, entries);
-            index.is_dirty |= is_rebuilt;
+        segment.aborted.borrow_mut().complete(entries, is_rebuilt);
+    }
+
+    /// Rebuild the index of `segment`, and all other lost ones, in one pass over the log.
+    async fn rebuild_aborted(self: &Rc<Self>, segment: &Rc<LogSegment<E>>) -> Result<(), ReadError> {
+        let _permit = self.txn_rebuild.acquire(1).await;
+        if segment.aborted.borrow().unread_below.is_none() || !self.has_segment(segment) {
+            return Ok(());
+        }
+        let mut rebuilt: Vec<(Rc<LogSegment<E>>, Vec<AbortedTxn>)> = {
+            let state = self.state.borrow();
+            let lost =
+                state.segments.iter().filter(|it| Rc::ptr_eq(it, segment) || it.aborted.borrow().is_lost());
+            lost.map(|it| (Rc::clone(it), Vec::new())).collect()
+        };
+        let path = segment.path(txn_index::ENDING);
+        tracing::warn!(path = %path.display(), indexes = rebuilt.len(), "transaction index is missing or damaged; rebuilding it from the log");
+        let mut producers = ChargedProducers::new(&self.shard.producers);
+        let note = |batch: model::RecordBatch<'_>| {
+            let Some(aborted) = producers.record(&batch, batch.base_offset(), -1, 0) else { return };
+            let at = rebuilt.partition_point(|(it, _)| it.next_offset() <= aborted.last_offset);
+            if let Some((_, entries)) = rebuilt.get_mut(at).filter(|(it, _)| it.base <= aborted.last_offset) {
+                entries.push(aborted);
+            }
+        };
+        self.replay(self.log_start_offset(), note).await?;
+        for (segment, entries) in rebuilt.into_iter().filter(|(it, _)| self.has_segment(it)) {
+            self.complete_index(&segment, entries, true);
+        }
+        if self.offline().is_none() {
+            // Store the result, so that the next start does not need another pass.
+            self.start_maintenance();
         }
         Ok(())
     }
@@ -116,13 +144,64 @@ impl<E: Effects> Log<E> {
         self: &Rc<Self>,
         segment: &Rc<LogSegment<E>>,
     ) -> Result<(), StorageError> {
-        if !segment.aborted.borrow().is_dirty || planted(Mutant::WritesNoTxnIndex) {
+        // A lost index is rebuilt when a reader needs it. Until then its witness file keeps the loss visible to every start.
+        if !segment.aborted.borrow().is_dirty
+            || segment.aborted.borrow().is_lost()
+            || planted(Mutant::WritesNoTxnIndex)
+        {
             return Ok(());
         }
         let entries = Box::pin(self.aborted_in(segment)).await?;
+        if entries.is_empty() {
+            self.remove_witness(segment).await?;
+        }
         self.shard.write_whole(&segment.path(txn_index::ENDING), txn_index::encode(&entries)).await?;
-        let mut index = segment.aborted.borrow_mut();
-        index.is_dirty = index.entries.len() > entries.len();
+        {
+            let mut index = segment.aborted.borrow_mut();
+            (index.is_dirty, index.is_stored) = (index.entries.len() > entries.len(), !entries.is_empty());
+        }
+        self.create_witness(segment).await;
+        Ok(())
+    }
+
+    /// Store rebuilt indexes, and create the witness files that Kafka and older releases did not write. The
+    /// caller holds the maintenance permit.
+    pub(crate) async fn repair_txn_indexes(self: &Rc<Self>) -> Result<(), StorageError> {
+        let is_rebuilt = |segment: &LogSegment<E>| {
+            let index = segment.aborted.borrow();
+            index.is_dirty && (segment.is_sealed() || (index.has_witness && !index.is_stored))
+        };
+        let due: Vec<Rc<LogSegment<E>>> = {
+            let state = self.state.borrow();
+            let due =
+                state.segments.iter().filter(|it| is_rebuilt(it) || it.aborted.borrow().needs_witness());
+            due.cloned().collect()
+        };
+        for segment in due {
+            if is_rebuilt(&segment) {
+                self.write_aborted(&segment).await?;
+            }
+            self.create_witness(&segment).await;
+        }
+        Ok(())
+    }
+
+    /// Create the witness file of a stored index. After a failure the next checkpoint tries again.
+    pub(crate) async fn create_witness(&self, segment: &LogSegment<E>) {
+        if segment.aborted.borrow().needs_witness() {
+            let options = OpenOptions { write: true, create: true, direct: false };
+            let path = segment.path(txn_index::WITNESS_ENDING);
+            let created = self.shard.effects.disk().open(&path, options).await;
+            segment.aborted.borrow_mut().has_witness = created.is_ok();
+        }
+    }
+
+    /// Remove the witness file of an index that is about to become empty.
+    pub(crate) async fn remove_witness(&self, segment: &LogSegment<E>) -> Result<(), StorageError> {
+        if segment.aborted.borrow().has_witness {
+            self.shard.remove_if_there(&segment.path(txn_index::WITNESS_ENDING)).await?;
+            segment.aborted.borrow_mut().has_witness = false;
+        }
         Ok(())
     }
 }

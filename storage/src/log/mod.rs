@@ -100,6 +100,8 @@ pub struct Log<E: Effects> {
     pub(crate) is_shutting: Cell<bool>,
     /// One pass of retention, one cut or one replacement at a time: only they remove segments.
     pub(crate) retention: Semaphore,
+    /// One rebuild of transaction indexes at a time: each reads the whole log.
+    txn_rebuild: Semaphore,
     /// Something became durable, or never will.
     pub(crate) progress: Notify,
 }
@@ -171,6 +173,7 @@ impl<E: Effects> Log<E> {
             maintenance: Semaphore::new(1),
             is_shutting: Cell::new(false),
             retention: Semaphore::new(1),
+            txn_rebuild: Semaphore::new(1),
             progress: Notify::new(),
         })
     }

@@ -40,7 +40,8 @@ use crate::shard::StorageShard;
 use crate::{CommitMode, LogConfig, StorageError};
 
 /// The files of a segment.
-pub(crate) const ENDINGS: [&str; 6] = ["log", "index", "timeindex", "txnindex", "snapshot", BATCHES_ENDING];
+pub(crate) const ENDINGS: [&str; 7] =
+    ["log", "index", "timeindex", txn_index::WITNESS_ENDING, "txnindex", "snapshot", BATCHES_ENDING];
 
 /// More offsets than a power cut takes.
 const LOST_MAX: i64 = 1 << 30;
@@ -531,12 +532,7 @@ impl<E: Effects> Recovery<'_, E> {
             last.state.borrow_mut().next_offset.0 -= 1;
         }
         let log_end = last.next_offset();
-        let indexed = with_ending(entries, txn_index::ENDING);
-        for segment in segments.iter().filter(|segment| indexed.binary_search(&segment.base).is_ok()) {
-            // Behind the snapshot the scan has found them; the file may have others there, which are gone.
-            let mut aborted = segment.aborted.borrow_mut();
-            (aborted.unread_below, aborted.is_dirty) = (Some(self.snapshot), !segment.is_sealed());
-        }
+        note_txn_indexes(&segments, entries, self.snapshot);
         let mut state = LogState::new(last, log_end, self.producers);
         state.segments = segments.into();
         let log_start = shard.dir.checkpoint(Checkpoint::LogStart, self.tp).unwrap_or(first);
@@ -566,6 +562,24 @@ impl<E: Effects> Recovery<'_, E> {
             remove_snapshot(shard.effects.disk(), &self.dir, offset).await?;
         }
         Ok(state)
+    }
+}
+
+/// Record which segments have a transaction index or have lost one. The files are read, or rebuilt, on first use.
+fn note_txn_indexes<E: Effects>(segments: &[Rc<LogSegment<E>>], entries: &[DirEntry], snapshot: Offset) {
+    for entry in entries {
+        let index = parse_file_name(&entry.name, txn_index::ENDING);
+        let Some(base) = index.or_else(|| parse_file_name(&entry.name, txn_index::WITNESS_ENDING)) else {
+            continue;
+        };
+        let Ok(at) = segments.binary_search_by_key(&base, |segment| segment.base) else { continue };
+        let mut aborted = segments[at].aborted.borrow_mut();
+        // Behind the snapshot the scan has found them; the file may have others there, which are gone.
+        (aborted.unread_below, aborted.is_dirty) = (Some(snapshot), !segments[at].is_sealed());
+        match index {
+            Some(_) => aborted.is_stored = entry.length > 0,
+            None => aborted.has_witness = true,
+        }
     }
 }
 

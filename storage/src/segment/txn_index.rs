@@ -7,9 +7,15 @@
 //!
 //! Our last entry has the CRC-32C of those before it for a producer and the largest offset for its first, so Kafka never finds it: one
 //! wrong bit would show consumers what was aborted. A file without such an entry is Kafka's, and is believed if it makes sense.
+//!
+//! Most segments have no such file, so its absence alone proves nothing. A segment whose index has entries therefore also gets an
+//! empty witness file, `BASE.aborts`. A witness without an index means that the index was lost. Recovery sees both in the directory
+//! listing. The witness is never synced: a missing one is created again, and a stale one costs one rebuild.
 
 use bytes::{Buf, BufMut};
 use model::{Offset, ProducerId};
+
+use crate::mutant::{Mutant, planted};
 
 /// A transaction whose records do not count (Kafka's `AbortedTxn`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,9 +39,14 @@ pub(crate) struct TxnIndex {
     pub(crate) unread_below: Option<Offset>,
     /// The file may say something else.
     pub(crate) is_dirty: bool,
+    /// The file exists and is not empty.
+    pub(crate) is_stored: bool,
+    /// The witness file exists.
+    pub(crate) has_witness: bool,
 }
 
 pub(crate) const ENDING: &str = "txnindex";
+pub(crate) const WITNESS_ENDING: &str = "aborts";
 /// A segment with so many is full: its index is written whole.
 pub(crate) const ENTRIES_MAX: usize = 32_768;
 const ENTRY_SIZE: usize = 34;
@@ -52,6 +63,25 @@ impl TxnIndex {
     /// Whether there is none, nor a file that may have some.
     pub(crate) const fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.unread_below.is_none()
+    }
+
+    /// Whether the file is known to be lost and its entries have not been rebuilt yet.
+    pub(crate) const fn is_lost(&self) -> bool {
+        self.has_witness && !self.is_stored && self.unread_below.is_some()
+    }
+
+    /// Whether the witness file still has to be created.
+    pub(crate) const fn needs_witness(&self) -> bool {
+        self.is_stored && !self.has_witness
+    }
+
+    /// Put the entries that were read or rebuilt before those in memory, unless that was done already.
+    pub(crate) fn complete(&mut self, mut entries: Vec<AbortedTxn>, is_rebuilt: bool) {
+        if let Some(below) = self.unread_below.take() {
+            entries.retain(|it| it.last_offset < below || planted(Mutant::KeepsCutAborts));
+            self.entries.splice(..0, entries);
+            self.is_dirty |= is_rebuilt;
+        }
     }
 
     /// Keep nothing in memory that the file has.

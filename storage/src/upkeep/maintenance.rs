@@ -244,6 +244,7 @@ impl<E: Effects> Log<E> {
         self.write_epochs().await?;
         let high_watermark = self.high_watermark();
         self.shard.dir.set_checkpoint(Checkpoint::HighWatermark, &self.tp, high_watermark);
+        self.repair_txn_indexes().await?;
         if target == known {
             return Ok(());
         }

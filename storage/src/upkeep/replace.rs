@@ -189,6 +189,7 @@ impl<E: Effects> Log<E> {
         self.rename_replaced(base, &bases).await?;
         fresh.naming.set(Naming::Own);
         self.shard.sealed_files.note(&fresh);
+        self.create_witness(&fresh).await;
         Ok(true)
     }
 
@@ -236,7 +237,13 @@ impl<E: Effects> Log<E> {
             new.aborts.binary_search(&it.last_offset).is_ok() || planted(Mutant::CarriesAllAborts)
         });
         self.shard.write_whole(&path, txn_index::encode(&entries)).await?;
-        new.segment.aborted.borrow_mut().entries = entries;
+        if entries.is_empty() {
+            self.remove_witness(&old[0]).await?;
+        }
+        let mut index = new.segment.aborted.borrow_mut();
+        // The new segment has the name of the first old one, and so its witness file.
+        (index.is_stored, index.has_witness) = (!entries.is_empty(), old[0].aborted.borrow().has_witness);
+        index.entries = entries;
         Ok(())
     }
 

@@ -36,7 +36,7 @@ use crate::recovery::side_files::SideFiles;
 use crate::recovery::{recover, segment_files};
 use crate::segment::scan::Scan;
 use crate::segment::tail::to_u64;
-use crate::segment::{LogSegment, file_name, parse_file_name};
+use crate::segment::{LogSegment, file_name, parse_file_name, txn_index};
 use crate::{StorageError, TruncateError};
 
 /// Whether a cut may take what is below the high watermark.
@@ -347,7 +347,7 @@ impl<E: Effects> Log<E> {
         cut_off.map_err(|error| StorageError::io("truncate", &path, &error))?;
         if cut.position == 0 {
             // A recovery takes an empty file as it is, without a look at what its indexes say.
-            for ending in ["index", "timeindex", "txnindex"] {
+            for ending in ["index", "timeindex", txn_index::WITNESS_ENDING, txn_index::ENDING] {
                 self.shard.remove_if_there(&self.dir.join(file_name(cut.base, ending))).await?;
             }
             self.shard.sync_dir(&self.dir).await?;
