@@ -427,3 +427,45 @@ fn a_witness_file_goes_with_the_last_abort_of_its_segment() {
     });
     world.end();
 }
+
+#[test]
+fn a_new_replica_imports_the_producers_of_deleted_batches() {
+    let world = SimWorld::new(1);
+    let append = |log: &SimLog, bytes: &[u8]| log.append(bytes, AppendOrigin::Client, LeaderEpoch(0), 1_000);
+    let (deleted, copied) = (support::idempotent(7, 0, 2), support::idempotent(7, 2, 1));
+    world.block_on(async {
+        let (node, broker, replica) = opened(&world).await;
+        let (leader, now_ms) = (broker.log(1, &LogConfig::default()).await, node.clock().unix_ms());
+        leader.append(&deleted, AppendOrigin::Client, LeaderEpoch(0), now_ms).unwrap();
+        // Producer 1 has an open transaction, 2 has only a marker, and 3 begins after the new start.
+        follow(&leader, &[data(1, 0, 2, 1), marker_of(2, false, 5, 3), data(3, 0, 4, 1)].concat(), now_ms);
+        leader.append(&copied, AppendOrigin::Client, LeaderEpoch(0), now_ms).unwrap();
+        let state = leader.export_producers(Offset(4)).await.unwrap();
+        replica.reset_to(Offset(4), CutCommitted::Allow).await.unwrap();
+        for length in [0, 3, 20] {
+            assert!(replica.import_producers(Offset(4), &state[..length]).await.is_err());
+        }
+        replica.import_producers(Offset(3), &state).await.unwrap();
+        assert_eq!(replica.active_producers(9), [], "its log starts elsewhere");
+        replica.import_producers(Offset(4), &state).await.unwrap();
+        assert_eq!(replica.active_producer(ProducerId(7)).unwrap().last_sequence, Sequence(1));
+        assert!(!replica.knows_producer(ProducerId(3)));
+        let rest = leader.read(Offset(4), 1 << 20, true, Offset(6)).await.unwrap();
+        follow(&replica, &rest.in_memory().collect::<Vec<_>>().concat(), now_ms);
+        assert_eq!(replica.active_producers(9), leader.active_producers(9));
+        replica.flush().await.unwrap();
+    });
+    world.crash("a");
+    world.block_on(async {
+        let (_, _broker, replica) = opened(&world).await;
+        for end in [6, 4] {
+            replica.truncate_to(Offset(end), CutCommitted::Allow).await.unwrap();
+            let retried = append(&replica, &deleted).unwrap();
+            assert_eq!((retried.duplicate, retried.first_offset), (true, Offset(0)), "log end {end}");
+            assert_eq!(replica.active_producer(ProducerId(1)).unwrap().transaction_start, Some(Offset(2)));
+            assert_eq!(replica.active_producer(ProducerId(2)).unwrap().coordinator_epoch, 5);
+        }
+        assert!(!append(&replica, &copied).unwrap().duplicate, "it was truncated");
+    });
+    world.end();
+}

@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{Either, join3, select};
+use futures_util::future::{Either, join4, select};
 use model::{LeaderEpoch, NodeId, Offset};
 use replication::lane::{
-    FollowerFrame, Greeting, PartitionKey, Received, Receiver, Watermarks, decode, encode,
+    FollowerFrame, Greeting, LeaderFrame, PartitionKey, Received, Receiver, Watermarks, decode, encode,
 };
 use replication::{Input, MalformedFrame};
 use runtime::sync::Notify;
@@ -20,6 +20,7 @@ use runtime::{Clock, Effects, Monotonic};
 use storage::AppendError;
 
 use super::connection::{PING_INTERVAL, receive};
+use super::producers::{FEATURES, PendingProducers};
 use super::{Dial, LaneEnd};
 use crate::peers::PeerConnection;
 use crate::replicas::{Changes, Partition, ReplicaManager, Throttle};
@@ -200,6 +201,7 @@ struct Follower<'a, E: Effects, D: Dial<E>> {
     deleted: RefCell<BTreeMap<PartitionKey, Offset>>,
     /// There is something in one of these two.
     upkeep: Notify,
+    producers: PendingProducers,
 }
 
 impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
@@ -218,6 +220,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             refused: RefCell::default(),
             deleted: RefCell::default(),
             upkeep: Notify::new(),
+            producers: PendingProducers::default(),
         };
         let greeting = Greeting {
             broker_epoch: lane.dial.broker_epoch(),
@@ -227,7 +230,8 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let all = lane.partitions.borrow().clone();
         all.into_keys().for_each(|key| lane.changes.note(key));
         let talk = select(Box::pin(follower.hear()), Box::pin(follower.speak(greeting)));
-        let upkeep = join3(follower.attach_again(), follower.delete(), follower.ping());
+        let upkeep =
+            join4(follower.attach_again(), follower.delete(), follower.ping(), follower.store_producers());
         let ended = select(talk, Box::pin(upkeep)).await;
         follower.connection.end();
         match ended {
@@ -238,7 +242,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
 
     /// Tell the leader what is new, for all partitions together.
     async fn speak(&self, greeting: Greeting) -> Result<(), LaneEnd> {
-        self.connection.send(vec![encode(&greeting)]).await?;
+        self.connection.send(vec![encode(&greeting), Bytes::from_static(FEATURES)]).await?;
         while !self.lane.partitions.borrow().is_empty() {
             let changed = self.lane.changes.next().await;
             if self.lane.changes.is_closed() {
@@ -256,16 +260,21 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
     fn look_at(&self, key: PartitionKey) -> Option<FollowerFrame> {
         let (mut receiver, mut attached) = (self.receiver.borrow_mut(), self.attached.borrow_mut());
         let Some((partition, stay)) = self.lane.followed(key) else {
+            self.producers.forget(key);
             attached.remove(&key)?;
             return receiver.detach(key);
         };
         let log_start = partition.log.log_start_offset();
         if let Some((_, told)) = attached.get_mut(&key).filter(|(attached, _)| *attached == stay) {
             let (log_end, durable_end) = partition.follower_progress()?;
+            if self.producers.withholds(key) {
+                return None;
+            }
             receiver.moved(key, log_end, durable_end);
             return (mem::replace(told, log_start) != log_start)
                 .then_some(FollowerFrame::Deleted { key, log_start });
         }
+        self.producers.forget(key);
         if partition.is_being_cut() {
             // For a former leader. The end of the cut is another change.
             attached.remove(&key)?;
@@ -282,12 +291,20 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
     /// Take in what the leader says.
     async fn hear(&self) -> Result<(), LaneEnd> {
         loop {
-            let (frame, batches) = decode(receive(self.lane.replicas.effects(), &self.connection).await?)?;
+            let (frame, mut batches) =
+                decode(receive(self.lane.replicas.effects(), &self.connection).await?)?;
+            let producers = match frame {
+                LeaderFrame::Attached { at, .. } => Some((at, mem::take(&mut batches))),
+                _ => None,
+            };
             if self.lane.route.is_throttled_here && !batches.is_empty() {
                 let replicas = &self.lane.replicas;
                 replicas.effects().clock().sleep(replicas.charge(Throttle::Follower, batches.len())).await;
             }
             let received = self.receiver.borrow_mut().receive(frame, batches)?;
+            if let (Some((at, state)), Some((key, _))) = (producers, received.first()) {
+                self.producers.receive(*key, at, state);
+            }
             let stays: Vec<_> = received
                 .iter()
                 .map(|(key, _)| self.attached.borrow().get(key).map(|(stay, _)| *stay))
@@ -434,6 +451,19 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             let now = clock.now();
             let over: Vec<_> = self.refused.borrow_mut().extract_if(.., |_, (_, due)| *due <= now).collect();
             over.into_iter().for_each(|(key, _)| self.lane.changes.note(key));
+        }
+    }
+
+    /// Store the producer state that the leader sent for empty logs, then let their progress be reported.
+    async fn store_producers(&self) {
+        loop {
+            let (key, start, state) = self.producers.next().await;
+            let Some((partition, _)) = self.lane.followed(key) else { continue };
+            if let Err(error) = partition.log.import_producers(start, &state).await {
+                tracing::warn!(partition = %partition.name, %error, "cannot store the leader's producer state; retrying");
+                self.attach_later(key, APPEND_PAUSE);
+            }
+            self.lane.changes.note(key);
         }
     }
 

@@ -15,8 +15,8 @@ use replication::{Input, MalformedFrame};
 use runtime::sync::Notify;
 use runtime::{Clock, Effects};
 
-use super::LaneEnd;
 use super::connection::{PING_INTERVAL, receive};
+use super::{LaneEnd, producers};
 use crate::mesh::calls::{Callee, Calls};
 use crate::mesh::placement::Placement;
 use crate::peers::PeerConnection;
@@ -49,7 +49,7 @@ pub async fn lead<T: Replicates, C: Transport<T::Effects>>(
     connection: &PeerConnection<T::Effects, C>,
 ) -> LaneEnd {
     match greeted(shard.replicas(), connection).await {
-        Ok(greeting) => lead_greeted(shard, connection, greeting).await,
+        Ok((greeting, features)) => lead_greeted(shard, connection, greeting, &features).await,
         Err(ended) => ended,
     }
 }
@@ -57,8 +57,8 @@ pub async fn lead<T: Replicates, C: Transport<T::Effects>>(
 async fn greeted<E: Effects, C: Transport<E>>(
     replicas: &ReplicaManager<E>,
     connection: &PeerConnection<E, C>,
-) -> Result<Greeting, LaneEnd> {
-    let greeting: Greeting = decode(receive(replicas.effects(), connection).await?)?.0;
+) -> Result<(Greeting, Bytes), LaneEnd> {
+    let (greeting, features) = decode::<Greeting>(receive(replicas.effects(), connection).await?)?;
     let (image, peer) = (replicas.image(), connection.peer());
     if !image
         .broker(peer.node_id)
@@ -69,13 +69,14 @@ async fn greeted<E: Effects, C: Transport<E>>(
     if greeting.room > ROOM_BYTES_MAX {
         return Err(MalformedFrame("more room than a follower has").into());
     }
-    Ok(greeting)
+    Ok((greeting, features))
 }
 
 async fn lead_greeted<T: Replicates, C: Transport<T::Effects>>(
     shard: &Rc<T>,
     connection: &PeerConnection<T::Effects, C>,
     Greeting { broker_epoch, room, is_throttled }: Greeting,
+    features: &[u8],
 ) -> LaneEnd {
     let lane = (shard.calls().index(), shard.replicas().next_lane());
     let lead = Lead {
@@ -84,6 +85,7 @@ async fn lead_greeted<T: Replicates, C: Transport<T::Effects>>(
         lane,
         sender: RefCell::new(Sender::new(connection.peer().node_id, broker_epoch, room)),
         is_throttled,
+        sends_producers: producers::is_accepted(features),
         answers: RefCell::default(),
         wake: Notify::new(),
         is_woken: Cell::new(false),
@@ -102,6 +104,10 @@ async fn lead_greeted<T: Replicates, C: Transport<T::Effects>>(
     }
 }
 
+fn without_body(frame: LeaderFrame) -> (LeaderFrame, Bytes) {
+    (frame, Bytes::new())
+}
+
 fn end_of(ended: Result<Infallible, LaneEnd>) -> LaneEnd {
     let Err(ended) = ended;
     ended
@@ -113,8 +119,9 @@ struct Lead<'a, T: Replicates, C> {
     lane: LaneId,
     sender: RefCell<Sender>,
     is_throttled: bool,
-    /// Frames that wait to be sent.
-    answers: RefCell<Vec<LeaderFrame>>,
+    sends_producers: bool,
+    /// Frames that wait to be sent, each with its body.
+    answers: RefCell<Vec<(LeaderFrame, Bytes)>>,
     wake: Notify,
     is_woken: Cell<bool>,
 }
@@ -133,7 +140,7 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                     self.tell(key, |replicas, lane| replicas.attach_follower(lane, attach)).await;
                 }
                 FollowerFrame::Ping => {
-                    self.answers.borrow_mut().push(LeaderFrame::Pong);
+                    self.answers.borrow_mut().push(without_body(LeaderFrame::Pong));
                     self.wake();
                 }
                 FollowerFrame::Progress { room, acked } => {
@@ -181,21 +188,31 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
 
     /// Keep up with the partitions of a shard.
     async fn learn(&self, owner: usize) {
-        let lane = self.lane;
+        let (lane, sends_producers) = (self.lane, self.sends_producers);
         loop {
-            let news = Calls::call(&self.shard, owner, move |shard: Rc<T>| {
-                Rc::clone(shard.replicas()).lane_news(lane)
+            let news = Calls::call(&self.shard, owner, move |shard: Rc<T>| async move {
+                let news = Rc::clone(shard.replicas()).lane_news(lane).await;
+                let mut with_state = Vec::with_capacity(news.len());
+                for news in news {
+                    let state = if sends_producers {
+                        producers::export(shard.replicas(), &news).await
+                    } else {
+                        Bytes::new()
+                    };
+                    with_state.push((news, state));
+                }
+                with_state
             });
             let news = news.await;
             if news.is_empty() {
                 return;
             }
-            news.into_iter().for_each(|news| self.take(news));
+            news.into_iter().for_each(|(news, state)| self.take(news, state));
             self.wake();
         }
     }
 
-    fn take(&self, news: News) {
+    fn take(&self, news: News, producer_state: Bytes) {
         let mut sender = self.sender.borrow_mut();
         let answer = match news {
             News::Attached(Attach { handle, key, epoch, log, .. }, led) => {
@@ -215,7 +232,10 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
             }
             News::Resigned(key, epoch) => sender.resign(key, epoch),
         };
-        self.answers.borrow_mut().extend(answer);
+        self.answers.borrow_mut().extend(answer.map(|frame| match frame {
+            LeaderFrame::Attached { .. } => (frame, producer_state),
+            _ => without_body(frame),
+        }));
     }
 
     /// Send what there is to send, for as long as there is something.
@@ -238,8 +258,10 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                 frames.push([vec![encode(&LeaderFrame::Records(pieces))], batches].concat());
             }
             // Behind the records: a follower believes no high watermark beyond the end of its log.
-            let words = self.answers.take().into_iter().chain(self.sender.borrow_mut().take_watermarks());
-            frames.extend(words.map(|frame| vec![encode(&frame)]));
+            let watermarks = self.sender.borrow_mut().take_watermarks().map(without_body);
+            frames.extend(self.answers.take().into_iter().chain(watermarks).map(|(frame, body)| {
+                if body.is_empty() { vec![encode(&frame)] } else { vec![encode(&frame), body] }
+            }));
             self.connection.send_all(frames).await?;
             let woken = pin!(async {
                 while !self.is_woken.get() {
@@ -287,7 +309,9 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                             batches.extend(parts);
                         }
                     }
-                    Batches::Refused(epoch) => self.answers.borrow_mut().extend(sender.refuse(read, epoch)),
+                    Batches::Refused(epoch) => {
+                        self.answers.borrow_mut().extend(sender.refuse(read, epoch).map(without_body))
+                    }
                     Batches::Postponed => postponed.push(read),
                 }
             }

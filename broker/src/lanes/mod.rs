@@ -7,6 +7,7 @@
 mod connection;
 mod follower;
 mod leader;
+mod producers;
 mod registered;
 
 pub use connection::{Dial, LaneEnd};

@@ -10,6 +10,7 @@ use net::protocol::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::share_fetch::{self, ShareFetchRequest};
@@ -19,7 +20,9 @@ use runtime::Clock;
 use runtime::sim::SimWorld;
 
 use crate::harness::{Broker, Client, in_world};
-use crate::quorum::pause;
+use crate::quorum::{cluster, pause};
+use crate::reassignment::{create_on, reassign, until_moved};
+use crate::records::{produced, send_produce};
 
 const WAIT: Duration = Duration::from_millis(500);
 const TRANSACTIONAL: i16 = 0x10;
@@ -222,4 +225,39 @@ fn a_share_consumer_gets_every_record_and_no_empty_batch() {
         }
         assert_eq!(batches, [(3, 1), (7, 1), (22, 1)]);
     });
+}
+
+#[test]
+fn a_new_replica_recognises_a_retry_of_a_deleted_batch() {
+    // With a log start of 3 the new replica has no record to copy.
+    for log_start in [2, 3] {
+        in_world(5, async |world| {
+            let brokers = cluster(&world).await;
+            let mut client = Client::connect(&world.node("client"), brokers[0].address).await;
+            create_on(&mut client, "t", &[1]).await;
+            pause(&world, 500).await;
+            let write = async |client: &mut Client, producer, sequence| {
+                let batch = builder(0).producer(ProducerId(producer), ProducerEpoch(0), Sequence(sequence));
+                send_produce(client, "t", &[0], -1, &batch.record(1, None, Some(b"v")).build())
+                    .await
+                    .unwrap();
+                produced(client).await.unwrap()
+            };
+            let writes = [(7, 0, 0), (8, 0, 1), (8, 1, 2)];
+            for (producer, sequence, offset) in writes {
+                assert_eq!(write(&mut client, producer, sequence).await, [(0, offset)]);
+            }
+            let partitions = [DeleteRecordsPartition { partition_index: 0, offset: log_start }];
+            let topics = [DeleteRecordsTopic { name: "t", partitions: partitions[..].into() }];
+            let delete = DeleteRecordsRequest { topics: topics[..].into(), timeout_ms: 5_000 };
+            assert_eq!(client.call(2, &delete).await.unwrap().topics[0].partitions[0].error_code, 0);
+            assert_eq!(reassign(&mut client, "t", Some(&[2])).await, Some(0));
+            until_moved(&world, &brokers[1], &[2]).await;
+            pause(&world, 500).await;
+            let mut client = Client::connect(&world.node("client"), brokers[1].address).await;
+            for (producer, sequence, offset) in writes.into_iter().chain([(7, 1, 3)]) {
+                assert_eq!(write(&mut client, producer, sequence).await, [(0, offset)], "start {log_start}");
+            }
+        });
+    }
 }

@@ -12,6 +12,7 @@ pub(crate) mod events;
 pub(crate) mod follower;
 pub(crate) mod leader_epoch_cache;
 pub(crate) mod origin;
+mod producer_transfer;
 pub(crate) mod producers;
 pub(crate) mod read;
 pub(crate) mod read_memory;

@@ -135,6 +135,24 @@ impl ProducerEntry {
         }
     }
 
+    /// The part of this entry that the batches at and after `offset` do not tell; `None` if they tell all that matters.
+    pub(crate) fn before(&self, offset: Offset) -> Option<Self> {
+        let all = self.batches.as_slice();
+        let earlier = &all[..all.partition_point(|batch| batch.last_offset < offset)];
+        // An entry without batches comes from a marker, and its epoch fences older producers.
+        if earlier.is_empty() && !all.is_empty() {
+            return None;
+        }
+        let mut entry = Self {
+            batches: RecentBatches::NONE,
+            last_timestamp: earlier.last().map_or(self.last_timestamp, |batch| batch.timestamp),
+            current_txn_first_offset: self.current_txn_first_offset.filter(|first| *first < offset),
+            ..*self
+        };
+        earlier.iter().for_each(|batch| entry.push(*batch));
+        Some(entry)
+    }
+
     /// Whether it has not written for so long, and has no transaction open. It is the broker's clock that counts, since
     /// what clients send may be of any time; Kafka goes by the records.
     pub(crate) fn is_expired(&self, now_ms: i64, expiration_ms: u64) -> bool {

@@ -301,7 +301,7 @@ impl<E: Effects> Log<E> {
 
     /// Write the producers as of `offset`; durable when this returns. Kafka's file comes last, since it is the one that
     /// a recovery looks for.
-    async fn write_snapshot(
+    pub(crate) async fn write_snapshot(
         &self,
         offset: Offset,
         producers: &ProducerState,
