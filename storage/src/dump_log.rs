@@ -102,7 +102,7 @@ impl<W: Write> Dump<'_, W> {
             return Ok(());
         }
         let Some((ending, base)) = kind(path) else {
-            self.problem(path, "not a segment's .log, .index, .timeindex, .snapshot or .batches, nor a .checkpoint of the metadata");
+            self.problem(path, "unsupported file type; expected .log, .index, .timeindex, .snapshot, .batches or a metadata .checkpoint");
             return Ok(());
         };
         self.summary.files += 1;
@@ -148,7 +148,7 @@ impl<W: Write> Dump<'_, W> {
                     }
                     None if only_zeros(&mut file, position, length)? => {
                         let message = format!(
-                            "{} bytes of zeros from byte {position} on: written ahead, or not cut to size after a kill",
+                            "{} bytes of zeros from byte {position} on: preallocated space, or padding left by a crash",
                             length - position
                         );
                         if !self.options.quiet {
@@ -199,7 +199,7 @@ impl<W: Write> Dump<'_, W> {
         let bytes = match records(batch, UNPACKED_BYTES_MAX) {
             Ok(bytes) => bytes,
             Err(error) => {
-                self.problem(path, format!("the batch at byte {position} cannot be unpacked: {error}"));
+                self.problem(path, format!("the batch at byte {position} cannot be decompressed: {error}"));
                 return Ok(());
             }
         };
@@ -245,7 +245,7 @@ impl<W: Write> Dump<'_, W> {
         let mut before = None;
         for (at, entry) in bytes.chunks(8).enumerate() {
             let Some((relative, position)) = split_u32(entry) else {
-                self.problem(path, format!("{} bytes behind the last whole entry", entry.len()));
+                self.problem(path, format!("{} bytes after the last complete entry", entry.len()));
                 break;
             };
             if relative == 0 && position == 0 && at > 0 {
@@ -258,7 +258,7 @@ impl<W: Write> Dump<'_, W> {
                 writeln!(self.out, "offset: {offset} position: {position}")?;
             }
             if before.is_some_and(|before| (relative, position) <= before) {
-                self.problem(path, format!("entry {at} does not rise"));
+                self.problem(path, format!("entry {at} is out of order"));
             }
             before = Some((relative, position));
             if let Some(log) = &log
@@ -266,7 +266,7 @@ impl<W: Write> Dump<'_, W> {
             {
                 self.problem(
                     path,
-                    format!("entry {at} (offset {offset}) does not lead to its batch at byte {position}"),
+                    format!("entry {at} (offset {offset}) does not point to its batch at byte {position}"),
                 );
             }
         }
@@ -279,7 +279,7 @@ impl<W: Write> Dump<'_, W> {
         for (at, entry) in bytes.chunks(12).enumerate() {
             let Some((timestamp, relative)) = entry.split_first_chunk::<8>().filter(|_| entry.len() == 12)
             else {
-                self.problem(path, format!("{} bytes behind the last whole entry", entry.len()));
+                self.problem(path, format!("{} bytes after the last complete entry", entry.len()));
                 break;
             };
             let timestamp = i64::from_be_bytes(*timestamp);
@@ -288,7 +288,7 @@ impl<W: Write> Dump<'_, W> {
                 writeln!(self.out, "timestamp: {timestamp} offset: {}", base.plus(i64::from(relative)))?;
             }
             if before.is_some_and(|(t, r)| timestamp <= t || relative < r) {
-                self.problem(path, format!("entry {at} does not rise"));
+                self.problem(path, format!("entry {at} is out of order"));
             }
             before = Some((timestamp, relative));
         }
@@ -311,7 +311,7 @@ impl<W: Write> Dump<'_, W> {
     /// The batches of producers before those in the snapshot.
     fn batches(&mut self, path: &Path) -> io::Result<()> {
         let Some(producers) = decode_batches(&fs::read(path)?) else {
-            self.problem(path, "not the batches of a snapshot's producers, or damaged");
+            self.problem(path, "not a .batches file, or damaged");
             return Ok(());
         };
         for (id, recent) in producers.into_iter().filter(|_| !self.options.quiet) {
@@ -366,7 +366,7 @@ fn read_batch(file: &mut File, position: u64, length: u64) -> io::Result<Result<
     };
     let left = length - position;
     if u64::try_from(size).unwrap_or(u64::MAX) > left {
-        return Ok(Err(format!("batch of {size} bytes is cut off after {left}")));
+        return Ok(Err(format!("batch of {size} bytes is truncated after {left} bytes")));
     }
     let bytes = read_at(file, position, size)?;
     let good = RecordBatch::parse(&bytes).and_then(|batch| batch.verify_crc());

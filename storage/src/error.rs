@@ -13,9 +13,7 @@ use crate::config::RecordRules;
 #[non_exhaustive]
 pub enum TruncateError {
     /// Committed records would go, and the partition's record does not allow that.
-    #[error(
-        "offset {requested} lies below the high watermark {high_watermark}: committed records are not cut off"
-    )]
+    #[error("cannot truncate to offset {requested}: it is below the high watermark {high_watermark}")]
     BelowHighWatermark {
         /// Where it was to be cut.
         requested: Offset,
@@ -23,7 +21,7 @@ pub enum TruncateError {
         high_watermark: Offset,
     },
     /// The log starts behind the offset: it is to be reset.
-    #[error("the log cannot end at offset {requested}, since it starts at {log_start}")]
+    #[error("cannot truncate to offset {requested}: the log starts at offset {log_start}")]
     BelowLogStart {
         /// Where it was to be cut.
         requested: Offset,
@@ -52,7 +50,7 @@ pub enum StorageError {
         message: String,
     },
     /// Another broker uses the directory.
-    #[error("{path} is in use by another broker (its lock is taken)")]
+    #[error("{path} is in use by another broker (its lock file is held)")]
     Locked {
         /// The directory.
         path: PathBuf,
@@ -67,7 +65,7 @@ pub enum StorageError {
     },
     /// The directory of a partition is that of another topic of the same name, which was not deleted to the end.
     #[error(
-        "{path} belongs to the topic with the id {found}, not to the one with the id {expected}, unless its partition.metadata is damaged; correct that, or move the directory away"
+        "{path} has topic id {found} in its partition.metadata, but {expected} is expected; correct the file if it is damaged, or move the directory away"
     )]
     OtherTopic {
         /// The directory.
@@ -79,7 +77,7 @@ pub enum StorageError {
     },
     /// Files of a partition are gone. Nothing was created in their place.
     #[error(
-        "{path} is missing, but the checkpoints know of records below offset {below}; restore it, or delete the topic"
+        "{path} is missing, but the checkpoints show that it had records below offset {below}; restore it, or delete the topic"
     )]
     Missing {
         /// The file or directory.
@@ -103,7 +101,7 @@ pub enum StorageError {
     #[error("the data directory has failed: {0}")]
     DirectoryFailed(String),
     /// The log directory of a partition is not open, so that nothing can be said of its log. None is created elsewhere.
-    #[error("its log directory, {directory}, {message}")]
+    #[error("log directory {directory} {message}")]
     NoDirectory {
         /// Where the metadata has it.
         directory: DirectoryId,
@@ -172,7 +170,7 @@ impl StorageError {
 #[non_exhaustive]
 pub enum AppendError {
     /// The batch is not of the transaction that its producer has open.
-    #[error("producer {producer_id} has a transaction open, and this batch is not of it")]
+    #[error("producer {producer_id} has an open transaction, and this batch is not part of it")]
     InTransaction {
         /// The producer.
         producer_id: ProducerId,
@@ -194,7 +192,7 @@ pub enum AppendError {
     UnsupportedCompression(i16),
     /// Records break a rule of the topic: [`crate::RecordChecker::offenders`] names them (INVALID_TIMESTAMP or
     /// INVALID_RECORD).
-    #[error("records break a rule of the topic")]
+    #[error("the records violate the topic's configuration")]
     RecordsRefused(RecordRules),
     /// Larger than `max.message.bytes` (MESSAGE_TOO_LARGE).
     #[error("the record batch has {size} bytes, more than the configured maximum of {max}")]
@@ -205,7 +203,7 @@ pub enum AppendError {
         max: usize,
     },
     /// Larger than a segment may be (RECORD_LIST_TOO_LARGE).
-    #[error("the record batch has {size} bytes, more than a segment of {max} holds")]
+    #[error("the record batch has {size} bytes, more than the segment size of {max}")]
     LargerThanSegment {
         /// Bytes of the batch.
         size: usize,
@@ -227,7 +225,7 @@ pub enum AppendError {
         offset: Offset,
     },
     /// A newer instance of the producer has written (INVALID_PRODUCER_EPOCH).
-    #[error("epoch {incoming} of producer {producer_id} is older than {current}, the last seen")]
+    #[error("epoch {incoming} of producer {producer_id} is older than the current epoch {current}")]
     InvalidProducerEpoch {
         /// The producer.
         producer_id: ProducerId,
@@ -238,7 +236,7 @@ pub enum AppendError {
     },
     /// A newer coordinator has ended a transaction of the producer (TRANSACTION_COORDINATOR_FENCED).
     #[error(
-        "epoch {incoming} of the coordinator of producer {producer_id} is older than {current}, the last seen"
+        "coordinator epoch {incoming} for producer {producer_id} is older than the current epoch {current}"
     )]
     CoordinatorFenced {
         /// The producer.
@@ -250,7 +248,7 @@ pub enum AppendError {
     },
     /// A leader's batch does not go on where the follower's log ends. The caller may know why: the leader's log starts within
     /// the batch, or the batch came twice.
-    #[error("a batch of offsets {first} to {last}, where the log goes on at {expected}")]
+    #[error("the batch has offsets {first} to {last}, but the log's next offset is {expected}")]
     UnexpectedOffset {
         /// The batch's first offset.
         first: Offset,
@@ -280,7 +278,7 @@ pub enum AppendError {
 #[non_exhaustive]
 pub enum ReadError {
     /// The offset is not in the log (OFFSET_OUT_OF_RANGE).
-    #[error("offset {requested} is not in the log, which goes from {log_start} to {log_end}")]
+    #[error("offset {requested} is out of range: the log starts at {log_start} and ends at {log_end}")]
     OffsetOutOfRange {
         /// What was asked for.
         requested: Offset,

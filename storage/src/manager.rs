@@ -107,7 +107,7 @@ impl<E: Effects> LogManager<E> {
                 // Others close their files soon.
                 Err(error) if error.is_busy() && tries < OPEN_TRIES => {
                     tries += 1;
-                    tracing::debug!(partition = %tp, %error, "waits for descriptors");
+                    tracing::debug!(partition = %tp, %error, "waiting for free file descriptors");
                     let clock = self.shard.effects.clock();
                     clock.sleep_until(clock.now() + OPEN_PAUSE).await;
                 }
@@ -302,7 +302,7 @@ impl<E: Effects> LogManager<E> {
             let outcome = Rc::clone(&outcome);
             self.shard.spawn(async move {
                 if let Err(error) = log.shut().await {
-                    tracing::warn!(partition = %log.topic_partition(), %error, "could not be closed cleanly");
+                    tracing::warn!(partition = %log.topic_partition(), %error, "the log could not be closed cleanly");
                     *outcome.borrow_mut() = Err(error);
                 }
                 drop(slot);
@@ -351,7 +351,7 @@ pub(crate) fn hold_locks<E: Effects>(effects: &E, dirs: &[Arc<LogDir>]) -> Resul
         return Ok(());
     }
     let held = effects.hold_open(&locks);
-    held.map_err(|error| StorageError::io("hold the lock of", dirs[0].path(), &error))
+    held.map_err(|error| StorageError::io("lock", dirs[0].path(), &error))
 }
 
 /// Where batches that are sent together wait for their turn to be appended.

@@ -125,7 +125,7 @@ fn another_nodes_directory_is_refused() {
     world.block_on(async {
         let refused = start_in(node.clone(), Path::new("/data"), LogManagerOptions::default(), None).await;
         let message = refused.err().map(|error| error.to_string()).unwrap_or_default();
-        assert!(message.contains("belongs to node 2, this is node 1"), "{message}");
+        assert!(message.contains("belongs to node 2, but this is node 1"), "{message}");
     });
     world.end();
 }

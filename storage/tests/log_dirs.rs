@@ -105,7 +105,7 @@ fn a_new_directory_is_taken_in_and_a_foreign_one_refused() {
             (
                 &["/a", "/other"][..],
                 "/a",
-                &["/other/meta.properties", "belongs to cluster", "out of log.dirs"][..],
+                &["/other/meta.properties", "belongs to cluster", "from log.dirs"][..],
             ),
             (&["/a", "/b", "/copy"], "/a", &["/copy", "directory.id of /b", "a copy"]),
             (&["/b", "/a"], "/b", &["/a/metadata-0", "look for it in /b", "metadata.log.dir=/a"]),

@@ -128,7 +128,7 @@ fn several_directories_are_locked_and_one_under_two_names_is_refused() {
     };
     let refused = open(&["a", "link"]).unwrap_err().to_string();
     assert!(
-        refused.contains("link: this is the same directory as") && refused.contains("name it once"),
+        refused.contains("link: this is the same directory as") && refused.contains("list it only once"),
         "{refused}"
     );
     open(&["a", "b"]).unwrap();

@@ -55,13 +55,13 @@ pub(super) async fn receive<E: Effects, T: Transport<E>>(
 #[non_exhaustive]
 pub enum LaneEnd {
     /// Nobody wants it any more.
-    #[error("it is not needed any more")]
+    #[error("the connection is no longer needed")]
     Done,
     /// The metadata has another epoch or directory for the follower, at least so far.
-    #[error("it is not registered with this broker epoch and directory")]
+    #[error("the follower is not registered with this broker epoch and directory")]
     NotOnRecord,
     /// Nothing is heard of the other side.
-    #[error("nothing is heard of the other side")]
+    #[error("the other broker stopped responding")]
     Silent,
     /// There is no connection, or there is none any more.
     #[error(transparent)]

@@ -161,9 +161,9 @@ impl<E: Effects, D: Dial<E>> Lane<E, D> {
                 continue;
             }
             if pause == REDIAL_PAUSE_MIN {
-                tracing::info!(leader = %self.route.leader, reason = %ended, "the lane from a leader has ended, which is dialled again");
+                tracing::info!(leader = %self.route.leader, reason = %ended, "the replication connection to a leader ended; reconnecting");
             } else {
-                tracing::debug!(leader = %self.route.leader, reason = %ended, "the leader cannot be followed yet");
+                tracing::debug!(leader = %self.route.leader, reason = %ended, "cannot replicate from the leader yet; retrying");
             }
             if clock.now() >= began + REDIAL_PAUSE_MAX {
                 pause = REDIAL_PAUSE_MIN;
@@ -322,7 +322,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 match partition.hear(input) {
                     Ok(()) => self.take_watermarks(&partition, watermarks),
                     Err(error) => {
-                        tracing::debug!(partition = %partition.name, %error, "does not follow yet");
+                        tracing::debug!(partition = %partition.name, %error, "the replica is not ready to follow; retrying");
                         self.attach_later(key, ATTACH_PAUSE);
                     }
                 }
@@ -343,7 +343,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 }
             }
             Received::Refused(epoch) => {
-                tracing::debug!(?key, %epoch, "the leader does not lead in this epoch");
+                tracing::debug!(?key, %epoch, "the broker is not the leader in this epoch; retrying");
                 self.attach_later(key, ATTACH_PAUSE);
             }
         }
@@ -361,7 +361,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let sizes: Vec<usize> =
             model::batches(&batches).map_while(Result::ok).map(|batch| batch.size()).collect();
         if sizes.iter().sum::<usize>() != batches.len() {
-            return Err(MalformedFrame("batches that are cut off").into());
+            return Err(MalformedFrame("a record batch is truncated").into());
         }
         let Some(manager) =
             self.lane.followed(key).and_then(|(partition, _)| replicas.manager_of(&partition))
@@ -393,7 +393,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                     return Err(LaneEnd::Records(format!("{}: {error}", partition.name)));
                 }
                 Err(error) => {
-                    tracing::warn!(partition = %partition.name, %error, "records of the leader could not be appended, which is tried again");
+                    tracing::warn!(partition = %partition.name, %error, "cannot append the leader's records; retrying");
                     self.attach_later(key, APPEND_PAUSE);
                     return Ok(None);
                 }
@@ -476,7 +476,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             };
             let Some((partition, _)) = self.lane.followed(key) else { continue };
             if let Err(error) = partition.log.advance_log_start(log_start).await {
-                tracing::debug!(partition = %partition.name, %error, "the beginning of the log stays");
+                tracing::debug!(partition = %partition.name, %error, "cannot advance the log start offset");
             }
         }
     }

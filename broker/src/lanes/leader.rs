@@ -67,7 +67,7 @@ async fn greeted<E: Effects, C: Transport<E>>(
         return Err(LaneEnd::NotOnRecord);
     }
     if greeting.room > ROOM_BYTES_MAX {
-        return Err(MalformedFrame("more room than a follower has").into());
+        return Err(MalformedFrame("the follower offers more credit than allowed").into());
     }
     Ok((greeting, features))
 }
@@ -132,7 +132,7 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
         loop {
             let (frame, rest) = decode(receive(self.shard.replicas().effects(), self.connection).await?)?;
             if !rest.is_empty() {
-                return Err(MalformedFrame("records from a follower").into());
+                return Err(MalformedFrame("a follower sent records").into());
             }
             match frame {
                 FollowerFrame::Attach { handle, key, epoch, log } => {
@@ -178,7 +178,7 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                 for (key, input) in inputs {
                     let Some(partition) = shard.replicas().hosted(key.topic, key.partition) else { continue };
                     if let Err(error) = partition.hear(input) {
-                        tracing::debug!(partition = %partition.name, %error, "a follower's progress does not count");
+                        tracing::debug!(partition = %partition.name, %error, "ignored a follower's progress report");
                     }
                 }
             };
@@ -219,7 +219,7 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                 match sender.attach(handle, key, epoch, &log, led.as_ref()) {
                     Ok(answer) => Some(answer),
                     Err(error) => {
-                        tracing::warn!(%error, "a follower is not understood");
+                        tracing::warn!(%error, "invalid request from a follower; closing its replication connection");
                         self.connection.end();
                         None
                     }

@@ -141,7 +141,7 @@ impl<E: Effects> ReplicaManager<E> {
                 partition.note_failed_read(&error);
                 let is_deleted = matches!(error, ReadError::OffsetOutOfRange { .. });
                 if !is_deleted && !error.is_passing() {
-                    tracing::error!(partition = %partition.name, %error, "a follower cannot be sent what cannot be read");
+                    tracing::error!(partition = %partition.name, %error, "cannot read the log for a follower");
                 }
                 Vec::new()
             }

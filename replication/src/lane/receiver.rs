@@ -100,15 +100,20 @@ impl Receiver {
             LeaderFrame::Records(pieces) => {
                 for piece in pieces {
                     if self.offered <= 0 {
-                        return Err(MalformedFrame("batches without room for them"));
+                        return Err(MalformedFrame(
+                            "the leader sent more records than the follower's credit allows",
+                        ));
                     }
                     self.offered -= i64::from(piece.bytes);
                     let bytes = usize::try_from(piece.bytes).ok().filter(|bytes| *bytes <= batches.len());
-                    let records =
-                        batches.split_to(bytes.ok_or(MalformedFrame("batches that are not there"))?);
+                    let records = batches.split_to(
+                        bytes.ok_or(MalformedFrame("the frame has fewer bytes than its header says"))?,
+                    );
                     match self.attached.get(&piece.handle) {
                         Some(attachment) if attachment.at.is_none() => {
-                            return Err(MalformedFrame("batches for a log that has not been cut"));
+                            return Err(MalformedFrame(
+                                "records arrived before the follower truncated its log",
+                            ));
                         }
                         Some(attachment) => {
                             received.push((attachment.key, Received::Records(records, piece.watermarks)));
@@ -134,7 +139,11 @@ impl Receiver {
                 }
             }
         }
-        if batches.is_empty() { Ok(received) } else { Err(MalformedFrame("batches of nobody")) }
+        if batches.is_empty() {
+            Ok(received)
+        } else {
+            Err(MalformedFrame("the frame has bytes that belong to no partition"))
+        }
     }
 
     /// Give back the room of batches that have been copied to their log, or are not wanted.

@@ -44,10 +44,10 @@ pub enum LaneError {
     #[error("handle {} names two partitions", .0.0)]
     HandleTwice(Handle),
     /// More room is given back than was taken.
-    #[error("a follower has room for more than it offered")]
+    #[error("a follower returned more credit than it offered")]
     TooMuchRoom,
     /// A log has records that were not sent, or has not been cut to where the logs agree.
-    #[error("a follower's log ends at {log_end}, and was sent up to {sent}")]
+    #[error("a follower reports log end offset {log_end}, but the leader expects {sent}")]
     BeyondSent {
         /// Where it ends.
         log_end: Offset,

@@ -123,7 +123,7 @@ fn stall_or_fail<E: Effects>(log: &Rc<Log<E>>, error: &StorageError) {
     if error.is_disk_full() {
         log.shard.note_disk_full();
     } else {
-        tracing::warn!(partition = %log.tp, %error, "could not be written now, is tried again");
+        tracing::warn!(partition = %log.tp, %error, "cannot write to the log; retrying");
         // Else only who has opened a file does that, and none can be opened.
         log.shard.close_surplus_files();
     }

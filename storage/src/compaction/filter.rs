@@ -115,7 +115,8 @@ impl Filter {
     fn fill(&self, end: Offset, out: &mut Vec<u8>) -> Result<(), String> {
         if self.written < end {
             let missing = i32::try_from(end.0 - self.written.0 - 1);
-            let delta = missing.map_err(|_| "more offsets are missing than a segment has".to_owned())?;
+            let delta =
+                missing.map_err(|_| "the gap in offsets is larger than a segment can span".to_owned())?;
             put_gap(self.written, delta, self.read.epoch, self.read.max_timestamp, out);
         }
         Ok(())

@@ -25,7 +25,7 @@ pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path, name: &str) -> Result<(O
     }
     let Some(copy_name) = copy_of(name) else {
         if bytes.is_some() {
-            tracing::warn!(file = %path.display(), "damaged checkpoint ignored, recovery takes longer");
+            tracing::warn!(file = %path.display(), "damaged checkpoint ignored; recovery will take longer");
         }
         return Ok((Offsets::new(), bytes.is_some()));
     };
@@ -34,22 +34,22 @@ pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path, name: &str) -> Result<(O
     let is_ours = name == VIEW_FILE || bytes.as_deref().is_none_or(has_checksum);
     match copy.as_deref().and_then(parse_offsets) {
         Some(offsets) if is_ours => {
-            tracing::warn!(file = %path.display(), "damaged or missing checkpoint, taken from its copy");
+            tracing::warn!(file = %path.display(), "damaged or missing checkpoint; using its backup copy");
             Ok((offsets, true))
         }
         _ if bytes.is_some() && is_ours => {
             let lost = if name == VIEW_FILE {
-                "which leaders the replicas here have followed is not known. Restore one of them, or remove both, which may \
+                "the leader epochs that these replicas have followed are unknown. Restore one file, or remove both, which may \
                  lose acknowledged records that no other broker has"
             } else {
-                "where logs begin is not known. Restore one of them, or remove both, which brings deleted records back"
+                "the log start offsets are unknown. Restore one file, or remove both, which brings deleted records back"
             };
             let message = format!("damaged, and so is {copy_name}: {lost}");
             Err(StorageError::Mismatch { path, message })
         }
         _ => {
             if bytes.is_some() {
-                tracing::warn!(file = %path.display(), "damaged checkpoint ignored, deleted records may be back");
+                tracing::warn!(file = %path.display(), "damaged checkpoint ignored; deleted records may reappear");
             }
             Ok((Offsets::new(), bytes.is_some()))
         }

@@ -20,7 +20,7 @@ impl MetaProperties {
             && sum != checksum(rest)
         {
             return Err(
-                "damaged: it does not have the checksum of its first line. Correct it and remove that line"
+                "damaged: the content does not match the checksum in the first line. Correct the file and remove that line"
                     .to_owned(),
             );
         }
@@ -33,11 +33,16 @@ impl MetaProperties {
         };
         match value("version") {
             Some("1") => {}
-            other => return Err(format!("version {} is not known, only 1", other.unwrap_or("(none)"))),
+            other => {
+                return Err(format!(
+                    "version {} is not supported, only version 1",
+                    other.unwrap_or("(none)")
+                ));
+            }
         }
         let cluster_id = value("cluster.id").ok_or("cluster.id is missing")?.to_owned();
         let node_id =
-            value("node.id").and_then(|id| id.parse().ok()).ok_or("node.id is missing or no number")?;
+            value("node.id").and_then(|id| id.parse().ok()).ok_or("node.id is missing or not a number")?;
         let directory_id = match value("directory.id") {
             Some(id) => id.parse().map_err(|error| format!("directory.id: {error}"))?,
             None => draw(),
@@ -49,13 +54,13 @@ impl MetaProperties {
     pub(crate) fn check(&self, options: &LogDirOptions) -> Result<(), String> {
         if self.node_id != options.node_id {
             return Err(format!(
-                "the directory belongs to node {}, this is node {}; set node.id to that one, or name another directory",
+                "the directory belongs to node {}, but this is node {}; set node.id to match, or use another directory",
                 self.node_id, options.node_id
             ));
         }
         match &options.cluster_id {
             Some(cluster_id) if *cluster_id != self.cluster_id => Err(format!(
-                "the directory belongs to cluster {}, this is cluster {cluster_id}; take one of them out of log.dirs",
+                "the directory belongs to cluster {}, but this is cluster {cluster_id}; remove one of the directories from log.dirs",
                 self.cluster_id
             )),
             _ => Ok(()),

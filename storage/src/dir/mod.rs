@@ -309,7 +309,7 @@ impl LogDir {
             (state.unrecovered.len(), state.registered)
         };
         if unrecovered > 0 {
-            tracing::info!(path = %self.path.display(), unrecovered, "logs were not recovered since the last unclean stop; the next start will do it");
+            tracing::info!(path = %self.path.display(), unrecovered, "some logs have not been recovered since the last unclean shutdown; the next start recovers them");
             return Ok(());
         }
         let marker = self.path.join(CLEAN_SHUTDOWN_FILE);
@@ -322,7 +322,7 @@ impl LogDir {
         let mut state = self.state();
         let is_first = state.failure.is_none();
         if is_first {
-            tracing::error!(path = %self.path.display(), %error, "the data directory has failed, nothing is written to it any more");
+            tracing::error!(path = %self.path.display(), %error, "the data directory has failed and accepts no more writes");
             state.failure = Some(error.clone());
         }
         self.failed.store(true, Ordering::Relaxed);
@@ -553,8 +553,8 @@ async fn open_meta<E: Effects>(
     }
     if let Some(partition) = any_partition(effects, path).await? {
         let message = format!(
-            "it is not there, but data is ({partition}), and a new cluster id would make it another cluster's; restore the file \
-             from a copy, or write it anew: version=1, node.id={}, cluster.id=(any name)",
+            "the file is missing, but the directory has data ({partition}) that must keep its cluster id; restore the file \
+             from a copy, or recreate it with: version=1, node.id={}, cluster.id=(any name)",
             options.node_id
         );
         return Err(StorageError::Mismatch { path: file, message });

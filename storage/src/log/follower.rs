@@ -103,14 +103,16 @@ fn check_replicated(
         batch.verify_crc().map_err(AppendError::Corrupt)?;
         let (first, last) = (batch.base_offset(), batch.last_offset());
         if batch.last_offset_delta() < 0 || last.0.checked_add(1).is_none() {
-            return Err(AppendError::Corrupt(BatchError::Inconsistent("its last offset")));
+            return Err(AppendError::Corrupt(BatchError::Inconsistent("the last offset is invalid")));
         }
         if first < expected || (first > expected && !gaps) {
             return Err(AppendError::UnexpectedOffset { first, last, expected });
         }
         if batch.leader_epoch() > leader_epoch {
             let epoch = batch.leader_epoch();
-            return Err(invalid(format!("a batch of epoch {epoch} from the leader of epoch {leader_epoch}")));
+            return Err(invalid(format!(
+                "the batch has leader epoch {epoch}, but its leader's epoch is {leader_epoch}"
+            )));
         }
         expected = batch.next_offset();
     }

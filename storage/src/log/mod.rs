@@ -353,7 +353,7 @@ impl<E: Effects> Log<E> {
     pub(crate) async fn written_soon_to(self: &Rc<Self>, end: Offset) -> Result<(), StorageError> {
         while self.state.borrow().written_end < end {
             if self.commit.turn() == Turn::Stalled {
-                let busy = io::Error::new(io::ErrorKind::ResourceBusy, "a write waits to be tried again");
+                let busy = io::Error::new(io::ErrorKind::ResourceBusy, "a write is waiting to be retried");
                 return Err(StorageError::io("write", &self.dir, &busy));
             }
             self.write_on().await?;

@@ -417,7 +417,7 @@ impl<E: Effects> Log<E> {
     ) -> ReadError {
         self.shard.stats.borrow_mut().reads_corrupt += 1;
         let path = segment.path("log");
-        tracing::error!(path = %path.display(), position, %offset, %error, "damaged batch met by a read");
+        tracing::error!(path = %path.display(), position, %offset, %error, "a read found a damaged batch");
         ReadError::Corrupt(StorageError::Corrupt { path, position, offset, message: error.to_string() })
     }
 
@@ -466,7 +466,7 @@ impl<E: Effects> Log<E> {
         let whole = end.problem.is_none() && in_line;
         segment.walked.set(!whole);
         if place.is_some() {
-            tracing::warn!(path = %segment.path("index").display(), "damaged index, the records are looked for without it");
+            tracing::warn!(path = %segment.path("index").display(), "offset index is damaged; scanning the segment instead");
         }
         if whole && segment.is_sealed() {
             let fresh = fresh.state.borrow_mut().indexes.take();

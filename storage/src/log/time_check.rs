@@ -112,6 +112,6 @@ impl<E: Effects> Log<E> {
     }
 
     fn warn_of_times(&self, segment: &LogSegment<E>) {
-        tracing::warn!(path = %segment.path("timeindex").display(), "damaged time index, the records are looked at instead");
+        tracing::warn!(path = %segment.path("timeindex").display(), "time index is damaged; scanning the records instead");
     }
 }

@@ -126,7 +126,7 @@ impl<E: Effects> Log<E> {
                 // Unpacking takes longer than the shard may be held.
                 let found = self.shard.effects.compute(move || first_in(&batch, timestamp, log_start)).await;
                 let found = found.map_err(|error| {
-                    ReadError::Storage(StorageError::io("unpack a batch of", &self.dir, &error))
+                    ReadError::Storage(StorageError::io("decompress a batch in", &self.dir, &error))
                 })?;
                 if let Some(found) = found {
                     return Ok((found.offset < end).then_some(found));

@@ -131,7 +131,7 @@ impl<E: Effects> RecordChecker<E> {
                 _ => {}
             }
         }
-        ClientBatch { facts: Err(invalid("the records cannot be unpacked")), ..sent }
+        ClientBatch { facts: Err(invalid("the records cannot be decompressed")), ..sent }
     }
 
     /// The records of a checked batch that break a rule, by their index; the first of them, if there are many. None where
@@ -291,7 +291,9 @@ impl<V: Visit> Reading<V> {
             self.unpacked += piece.len();
             self.walk.feed(piece).map_err(malformed)?;
             if self.unpacked > UNPACKED_BYTES_MAX {
-                return Err(invalid(format!("the records unpack to more than {UNPACKED_BYTES_MAX} bytes")));
+                return Err(invalid(format!(
+                    "the records decompress to more than {UNPACKED_BYTES_MAX} bytes"
+                )));
             }
             if self.unpacked >= until {
                 return Ok(false);
@@ -332,7 +334,7 @@ fn malformed(malformed: Malformed) -> AppendError {
 }
 
 fn packed(error: &std::io::Error) -> AppendError {
-    invalid(format!("the records cannot be unpacked: {error}"))
+    invalid(format!("the records cannot be decompressed: {error}"))
 }
 
 /// A rule about the batch as a whole.

@@ -160,9 +160,9 @@ fn claims_of_gigabytes_take_no_memory_and_bombs_end() {
     // A window of 2^41 bytes.
     let huge_window = [0x28, 0xb5, 0x2f, 0xfd, 0, 0xf8, 0x09, 0, 0, 0];
     let rows: [(Compression, &[u8], &str); 4] = [
-        (Compression::Zstd, &bomb.finish().unwrap(), "unpack to more than"),
+        (Compression::Zstd, &bomb.finish().unwrap(), "decompress to more than"),
         (Compression::Snappy, &[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 1], "claims more than it can hold"),
-        (Compression::Snappy, &huge_block, "cut off"),
+        (Compression::Snappy, &huge_block, "truncated"),
         (Compression::Zstd, &huge_window, "memory"),
     ];
     for (row, (codec, records, expect)) in rows.into_iter().enumerate() {

@@ -33,7 +33,7 @@ pub(crate) fn records(batch: &RecordBatch<'_>, max: usize) -> io::Result<Vec<u8>
             return Ok(out);
         }
         if out.len() + piece.len() > max {
-            return Err(bad("unpacks to more than the limit"));
+            return Err(bad("the decompressed size exceeds the limit"));
         }
         out.extend_from_slice(piece);
     }
@@ -56,7 +56,7 @@ pub(crate) fn each_record(
         let piece = unpack.next_piece(&mut scratch)?;
         unpacked += piece.len();
         if piece.is_empty() || unpacked > UNPACKED_BYTES_MAX {
-            return Err(bad("does not unpack to as many records as it says"));
+            return Err(bad("the decompressed data does not match the batch's record count"));
         }
         unread.extend_from_slice(piece);
         let mut read = 0;

@@ -126,7 +126,7 @@ impl Snappy {
         let framed = bytes.starts_with(SNAPPY_JAVA_MAGIC);
         if framed {
             if bytes.len() < SNAPPY_JAVA_HEADER {
-                return Err(bad("the snappy header is cut off"));
+                return Err(bad("the snappy header is truncated"));
             }
             drop(bytes.split_to(SNAPPY_JAVA_HEADER));
         } else if bytes.is_empty() {
@@ -158,11 +158,11 @@ impl Snappy {
     }
 
     fn next_block(&mut self) -> io::Result<Bytes> {
-        let length = self.rest.first_chunk::<4>().ok_or_else(|| bad("a snappy block is cut off"))?;
+        let length = self.rest.first_chunk::<4>().ok_or_else(|| bad("a snappy block is truncated"))?;
         let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
         drop(self.rest.split_to(4));
         if length > self.rest.len() {
-            return Err(bad("a snappy block is cut off"));
+            return Err(bad("a snappy block is truncated"));
         }
         Ok(self.rest.split_to(length))
     }

@@ -109,8 +109,11 @@ impl<V: Visit> Walk<V> {
         if between && self.index == self.count {
             return Ok(self.visit);
         }
-        let problem =
-            if between { "the batch has fewer records than its header says" } else { "it is cut off" };
+        let problem = if between {
+            "the batch has fewer records than its header says"
+        } else {
+            "the record is truncated"
+        };
         Err(Malformed { index: self.index, problem })
     }
 
@@ -124,7 +127,7 @@ impl<V: Visit> Walk<V> {
             }
             if self.field == Field::Length {
                 if self.index == self.count {
-                    return Err("bytes are left over behind the records that the header counts");
+                    return Err("the batch has extra bytes after its last record");
                 }
                 if self.partial.shift == 0
                     && let Some(rest) = self.whole_record(bytes)?
@@ -278,7 +281,7 @@ impl Partial {
             // The last byte may have so many bits as are left; nothing may follow it.
             let room = bits - self.shift;
             if room < 7 && u64::from(byte) >> room != 0 {
-                return Err("a number is too long");
+                return Err("a varint is too long");
             }
             self.value |= part << self.shift;
             self.shift += 7;
@@ -324,10 +327,10 @@ fn pass_nullable(body: &mut &[u8]) -> Walked<bool> {
 }
 
 const BEYOND: &str = "a field runs beyond the record's size";
-const LEFT_OVER: &str = "bytes are left over in it";
+const LEFT_OVER: &str = "the record has extra bytes after its last field";
 const NEGATIVE_LENGTH: &str = "a length is negative";
 const OFFSET: &str = "its offset does not follow the one before";
-const HEADER_COUNT: &str = "it cannot have so many headers";
+const HEADER_COUNT: &str = "the header count is invalid";
 const NULL_HEADER_KEY: &str = "a header has no key";
 
 #[cfg(test)]

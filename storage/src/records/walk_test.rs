@@ -68,15 +68,15 @@ fn each_broken_rule_is_noticed() {
     let rows: Vec<(i32, Vec<u8>, &str)> = vec![
         (count + 1, bytes.clone(), "the batch has fewer records than its header says"),
         (i32::MAX, two.clone(), "the batch has fewer records than its header says"),
-        (1, two.clone(), "bytes are left over behind the records that the header counts"),
-        (2, [&two[..], &[0]].concat(), "bytes are left over behind the records that the header counts"),
-        (2, two[..two.len() - 1].to_vec(), "it is cut off"),
+        (1, two.clone(), "the batch has extra bytes after its last record"),
+        (2, [&two[..], &[0]].concat(), "the batch has extra bytes after its last record"),
+        (2, two[..two.len() - 1].to_vec(), "the record is truncated"),
         (1, vec![], "the batch has fewer records than its header says"),
         (1, vec![0], BEYOND),
         (1, vec![9], NEGATIVE_LENGTH),
-        (1, vec![0xff; 20], "a number is too long"),
-        (1, [0xff, 0xff, 0xff, 0xff, 0x1f].to_vec(), "a number is too long"),
-        (1, [0x8c, 0x80, 0x80, 0x80, 0x80, 0x00].to_vec(), "a number is too long"),
+        (1, vec![0xff; 20], "a varint is too long"),
+        (1, [0xff, 0xff, 0xff, 0xff, 0x1f].to_vec(), "a varint is too long"),
+        (1, [0x8c, 0x80, 0x80, 0x80, 0x80, 0x00].to_vec(), "a varint is too long"),
         (1, record(&[0, 0, 2, 1, 1, 0]), OFFSET),
         (1, record(&[0, 0, 1, 1, 1, 0]), OFFSET),
         (2, [record(&[0, 0, 0, 1, 1, 0]), record(&[0, 0, 0, 1, 1, 0])].concat(), OFFSET),
@@ -110,7 +110,7 @@ fn a_timestamp_may_have_all_its_bits_and_wraps_as_for_consumers() {
     assert_eq!(check(1, &record(&minimum)).unwrap().0, [(0, 1_000i64.wrapping_add(i64::MIN), false)]);
     let longer =
         [&[0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x03][..], &[0, 1, 1, 0]].concat();
-    assert_eq!(check(1, &record(&longer)), Err("a number is too long"));
+    assert_eq!(check(1, &record(&longer)), Err("a varint is too long"));
 }
 
 #[test]

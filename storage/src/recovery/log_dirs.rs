@@ -203,7 +203,7 @@ impl LogDirs {
             Some((dir, tp)) if all().all(|(_, tp)| *tp != self.metadata_log) => {
                 let (name, data) = (self.metadata_log.dir_name(), dir.path().join(tp.dir_name()));
                 let message = format!(
-                    "there is no {name} here, but there are partitions ({}): without it they belong to no topic. Name the directory that \
+                    "there is no {name} here, but there are partitions ({}): without it they belong to no topic. Specify the directory that \
                      has it (metadata.log.dir, or the first of log.dirs), or restore it from a copy",
                     data.display()
                 );
@@ -217,7 +217,7 @@ impl LogDirs {
     pub fn refuse_doubled(&self, tp: &TopicPartition, topic_id: TopicId, [first, second]: [&LogDir; 2]) {
         let [path, other] = [first, second].map(|dir| dir.path().join(tp.dir_name()));
         let message = format!(
-            "the partition is in {}, too; move the directory that is not up to date out of there, and start again",
+            "the partition is also in {}; move the outdated directory away and restart",
             other.display()
         );
         let error = StorageError::Mismatch { path, message };
@@ -259,7 +259,7 @@ impl LogDirs {
     pub(crate) fn missing(&self, directory: DirectoryId) -> StorageError {
         let reasons: Vec<String> = self.unopened.iter().map(|dir| dir.error.to_string()).collect();
         let message = if reasons.is_empty() {
-            "is none of log.dirs; name it there again, or delete the topic".to_owned()
+            "is not in log.dirs; add it again, or delete the topic".to_owned()
         } else {
             format!("could not be opened at the start: {}", reasons.join("; "))
         };
@@ -282,7 +282,7 @@ async fn open_several<E: Effects>(
         if path == places.metadata {
             return Err(error);
         }
-        tracing::error!(path = %path.display(), %error, "a log directory cannot be used, its partitions are offline; the start goes on without it");
+        tracing::error!(path = %path.display(), %error, "a log directory cannot be used; starting without it, and its partitions are offline");
         unopened.push(UnopenedDir { path: path.to_owned(), error });
         Ok(())
     };
@@ -351,7 +351,7 @@ async fn check_contents<E: Effects>(
 
 fn misplaced(found: &Path, places: &LogDirPlaces) -> StorageError {
     let message = format!(
-        "the metadata log is here, but the settings look for it in {}: set metadata.log.dir={}, or name that directory first in log.dirs",
+        "the metadata log is here, but the settings look for it in {}: set metadata.log.dir={}, or list that directory first in log.dirs",
         places.metadata.display(),
         found.display()
     );
@@ -363,7 +363,7 @@ fn check_named_once(path: &Path, claimed: &[ClaimedDir]) -> Result<(), StorageEr
     let place = |path: &Path| fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
     let Some(here) = place(path) else { return Ok(()) };
     let Some(first) = claimed.iter().find(|dir| place(&dir.path) == Some(here)) else { return Ok(()) };
-    let message = format!("this is the same directory as {}; name it once", first.path.display());
+    let message = format!("this is the same directory as {}; list it only once", first.path.display());
     Err(StorageError::Mismatch { path: path.to_owned(), message })
 }
 
@@ -372,7 +372,7 @@ fn check_identity(dir: &ClaimedDir, claimed: &[ClaimedDir]) -> Result<(), Storag
     let is_same = |other: &&ClaimedDir| other.meta.directory_id == dir.meta.directory_id;
     let Some(first) = claimed.iter().find(is_same) else { return Ok(()) };
     let message = format!(
-        "it has the directory.id of {}, so one is a copy of the other; take the copy out of log.dirs",
+        "it has the directory.id of {}, so one is a copy of the other; remove the copy from log.dirs",
         first.path.display()
     );
     Err(StorageError::Mismatch { path: dir.path.clone(), message })

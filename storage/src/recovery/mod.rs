@@ -127,7 +127,7 @@ pub(crate) async fn recover<E: Effects>(
     // It is there before the recovery point first moves.
     let epochs_lost = epochs.is_none() && recovery_point > first;
     if epochs_lost {
-        tracing::warn!(partition = %tp, "leader epochs missing or damaged, recovery takes longer");
+        tracing::warn!(partition = %tp, "leader epoch checkpoint is missing or damaged; recovery will take longer");
     }
     let unsynced_here = side.entries.iter().any(|entry| entry.name == UNSYNCED_FILE);
     let in_file = epochs.unwrap_or_default();
@@ -166,7 +166,7 @@ pub(crate) async fn recover<E: Effects>(
         let lost_behind = problem.is_none() && recovery.ends_early(&segment, file);
         segments.push(segment);
         if let Some(problem) = problem {
-            tracing::error!(partition = %tp, error = %problem, "the log stays offline");
+            tracing::error!(partition = %tp, error = %problem, "recovery failed; the log stays offline");
             offline = Some(problem);
             break;
         }
@@ -199,7 +199,7 @@ impl<E: Effects> Recovery<'_, E> {
                 self.snapshot = offset.max(self.snapshot);
                 return Ok(());
             }
-            tracing::warn!(path = %path.display(), "damaged snapshot ignored, recovery takes longer");
+            tracing::warn!(path = %path.display(), "damaged snapshot ignored; recovery will take longer");
         }
         Ok(())
     }
@@ -286,7 +286,7 @@ impl<E: Effects> Recovery<'_, E> {
         match scanned.await {
             Err(error) if error.may_pass() => Err(error),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "leader epochs behind that are not known");
+                tracing::warn!(path = %path.display(), %error, "cannot read the rest of the segment; its leader epochs are unknown");
                 Ok(())
             }
             Ok(_) => Ok(()),
@@ -313,7 +313,7 @@ impl<E: Effects> Recovery<'_, E> {
     async fn remove_all(&self, files: &[SegmentFile]) -> Result<(), StorageError> {
         for file in files {
             let path = self.dir.join(file_name(file.base, "log"));
-            tracing::warn!(path = %path.display(), "removed: records before it were not on disk when the power was lost");
+            tracing::warn!(path = %path.display(), "segment removed: earlier records had not reached the disk when power was lost");
             for ending in ENDINGS {
                 let path = self.dir.join(file_name(file.base, ending));
                 self.shard.remove_if_there(&path).await?;
@@ -333,13 +333,13 @@ impl<E: Effects> Recovery<'_, E> {
         let offsets = OffsetIndex::parse(segment.base, &index, self.snapshot, scan.length);
         let Some((offset, position)) = offsets.last() else { return Ok(()) };
         if !leads_to_batch(scan, position, offset).await? {
-            tracing::warn!(path = %scan.path.display(), "damaged index ignored, recovery takes longer");
+            tracing::warn!(path = %scan.path.display(), "damaged index ignored; recovery will take longer");
             return Ok(());
         }
         let times = TimeIndex::parse(segment.base, &times, self.snapshot);
         let first = first_timestamp(scan).await?;
         if is_lost(&times, first) {
-            tracing::warn!(path = %scan.path.display(), "time index missing or damaged, recovery takes longer");
+            tracing::warn!(path = %scan.path.display(), "time index is missing or damaged; recovery will take longer");
             return Ok(());
         }
         let mut state = segment.state.borrow_mut();
@@ -382,7 +382,7 @@ impl<E: Effects> Recovery<'_, E> {
             return Ok(Some(corrupt(scan.path, end, next, message)));
         }
         tracing::debug!(partition = %self.tp, path = %scan.path.display(), position = end.position, offset = %next, reason = %why,
-            "unfinished write cut off; nothing in it was acknowledged");
+            "truncated an unfinished write; nothing in it was acknowledged");
         self.shard.dir.note_unfinished(self.tp);
         Ok(None)
     }
@@ -671,7 +671,7 @@ impl<E: Effects> Log<E> {
         let (timestamp, offset) = found.state.borrow().max_timestamp;
         let claim = (from > 0).then_some(TimesClaim { timestamp, offset, end: from });
         if from == 0 && size > 2 * interval {
-            tracing::warn!(path = %path.display(), "index missing or damaged, rebuilt from the data");
+            tracing::warn!(path = %path.display(), "index is missing or damaged; rebuilding it from the segment");
         }
         let noted = scan.batches(from, segment.base, |batch| {
             let mut found = found.state.borrow_mut();

@@ -83,7 +83,7 @@ fn check_new<E: Effects>(
         }
         _ if segment_files(entries).iter().any(|file| file.length > 0) => {
             let message =
-                "missing, but there are records beside it; restore it, or delete the topic".to_owned();
+                "missing, but the directory has records; restore it, or delete the topic".to_owned();
             Err(StorageError::Mismatch { path: identity, message })
         }
         _ => Ok(()),

@@ -79,7 +79,7 @@ pub(super) async fn finish<E: Effects>(
             ENDINGS.iter().flat_map(|ending| with_ending(entries, ending)).chain([base]).collect();
         let is_replaced = |old: &Offset| *old == base || (base..end).contains(old);
         let replaced: Vec<Offset> = known.into_iter().filter(is_replaced).collect();
-        tracing::info!(path = %path.display(), %end, "takes the place of the segments that it was made of");
+        tracing::info!(path = %path.display(), %end, "finishing an interrupted compaction: this segment replaces its source segments");
         take_place(shard, dir, base, &replaced, shard.effects.clock().now()).await?;
     }
     Ok(!whole.is_empty())

@@ -282,7 +282,7 @@ impl<E: Effects> StorageShard<E> {
             self.note_disk_full();
         } else if error.is_passing() {
             self.close_surplus_files();
-            tracing::warn!(%error, "work in the background is tried again later");
+            tracing::warn!(%error, "log maintenance failed; retrying later");
         } else {
             self.fail(error);
         }
@@ -296,7 +296,7 @@ impl<E: Effects> StorageShard<E> {
     pub(crate) fn note_short_of_room(&self, available: u64) {
         if self.disk_full.replace(Some(available)).is_none() && self.dir.note_short_of_room(true) {
             let reserve = self.options().disk_reserve_bytes;
-            tracing::warn!(path = %self.dir.path().display(), available, reserve, "little disk space left, appends are refused until there is more: delete topics or records or lower retention.ms or retention.bytes, or add space, or lower millrace.disk.reserve.bytes");
+            tracing::warn!(path = %self.dir.path().display(), available, reserve, "little disk space left; appends are refused until space is freed: delete topics or records, lower retention.ms or retention.bytes, add space, or lower millrace.disk.reserve.bytes");
         }
         self.retention_due.add_all(self.effects.clock().now());
     }

@@ -143,14 +143,14 @@ impl<E: Effects> Log<E> {
             error if error.is_disk_full() => {
                 let lacked = (room, self.shard.effects.clock().now());
                 if self.compacted.lacked_room.replace(Some(lacked)).is_none() {
-                    tracing::warn!(partition = %self.tp, %error, "too little disk space to compact the log, which grows until there is more");
+                    tracing::warn!(partition = %self.tp, %error, "too little disk space to compact the log; it will grow until space is freed");
                 }
             }
             error if error.may_pass() => {
-                tracing::debug!(partition = %self.tp, %error, "not compacted now, is tried again");
+                tracing::debug!(partition = %self.tp, %error, "compaction failed; retrying later");
             }
             StorageError::Corrupt { .. } | StorageError::Io { action: "read" | "compact", .. } => {
-                tracing::error!(partition = %self.tp, %error, "the log cannot be compacted and only grows until the next start");
+                tracing::error!(partition = %self.tp, %error, "the log cannot be compacted and will grow until the broker restarts");
                 self.compacted.set_uncleanable();
                 self.shard.stats.borrow_mut().logs_uncleanable += 1;
             }

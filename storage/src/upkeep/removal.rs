@@ -40,7 +40,7 @@ pub(crate) async fn set_aside<E: Effects>(
     tp: &TopicPartition,
 ) -> Result<(), StorageError> {
     if let Some(renamed) = rename_away(shard, tp, "stray").await? {
-        tracing::warn!(partition = %tp, renamed = %renamed.display(), "the directory belongs to no known topic and was set aside; remove it if it is not needed");
+        tracing::warn!(partition = %tp, renamed = %renamed.display(), "the directory belongs to no known topic and was renamed; remove it if it is not needed");
     }
     Ok(())
 }

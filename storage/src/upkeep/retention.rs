@@ -78,7 +78,7 @@ pub(crate) async fn unlink<E: Effects>(shard: Rc<StorageShard<E>>) {
         if let Err(error) = remove(&shard, &path).await
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %path.display(), %error, "could not be removed, left for the next start");
+            tracing::warn!(path = %path.display(), %error, "cannot remove the file; the next start tries again");
         }
     }
 }

@@ -66,7 +66,7 @@ pub(crate) async fn check<E: Effects>(shard: &Rc<StorageShard<E>>) -> Result<(),
     }
     if was_full {
         if shard.dir.note_short_of_room(false) {
-            tracing::info!(path = %path.display(), available = space.available, "the disk has room again");
+            tracing::info!(path = %path.display(), available = space.available, "the disk has enough free space again; appends are accepted");
         }
         shard.disk_full.set(None);
         shard.retention_due.forget_short();

@@ -194,7 +194,7 @@ impl<E: Effects> Log<E> {
                 self.cuts.take_unfinished();
                 self.finish_cutting(Some(state));
                 let (log_start, log_end) = (self.log_start_offset(), self.log_end_offset());
-                tracing::info!(partition = %self.tp, %log_start, %log_end, "the log was cut");
+                tracing::info!(partition = %self.tp, %log_start, %log_end, "log truncated");
                 self.state.borrow().offline.clone().map_or(Ok(()), Err)
             }
             Err(error) => {

@@ -29,8 +29,7 @@ const RUN_BYTES_MAX: usize = 256 << 10;
 /// Segments that are written at the same time: each waits for the disk.
 const SEGMENTS_MAX: usize = 16;
 
-const WHAT_TO_DO: &str =
-    "records that were acknowledged may be missing. To start all the same, move this file away";
+const WHAT_TO_DO: &str = "acknowledged records may be missing. To start anyway, move this file away";
 
 /// Bring the segments up to the journals and remove those; after a clean stop they have nothing to say. After another one all
 /// that the last broker has written is on stable storage when this returns: a killed process may have left it in the page cache
@@ -81,7 +80,7 @@ pub(crate) fn entries_in(bytes: &[u8]) -> Result<Vec<Entry<'_>>, String> {
     // The newer half was begun when all of the older one was durable.
     if let Some(first) = newer.first().filter(|first| to_u64(older.len()) != u64::from(first.history)) {
         return Err(format!(
-            "a half has {} good entries, but the other knows of {}: {WHAT_TO_DO}",
+            "one half of the journal has {} valid entries, but the other half expects {}: {WHAT_TO_DO}",
             older.len(),
             first.history
         ));
@@ -131,7 +130,7 @@ fn whole_entries(start: usize, half: &[u8]) -> Vec<(usize, Entry<'_>)> {
 }
 
 fn damaged(number: u64, good: usize) -> String {
-    format!("entry {number} of a half is damaged, but a later one, at byte {good}, is good: {WHAT_TO_DO}")
+    format!("journal entry {number} is damaged, but a later entry at byte {good} is valid: {WHAT_TO_DO}")
 }
 
 /// What the journal has for one place of a segment.
@@ -269,7 +268,7 @@ async fn is_behind<E: Effects>(effects: &E, base: Offset, path: &Path) -> Result
 }
 
 fn lost(path: &Path) -> StorageError {
-    let message = "what stood before the records that the journal has of it is missing. To start without this partition, \
+    let message = "the data that precedes this segment's records in the journal is missing. To start without this partition, \
                    move its directory away";
     StorageError::Mismatch { path: path.to_owned(), message: message.to_owned() }
 }
