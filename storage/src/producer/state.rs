@@ -258,6 +258,16 @@ impl ProducerState {
         TransactionChange::None
     }
 
+    /// Treat producers whose last append time is unknown as active at `now_ms`. That time is stored in the `.batches` file, which
+    /// may be lost; expiry by record timestamps alone would forget an active producer that sends old timestamps.
+    pub(crate) fn fill_append_times(&mut self, now_ms: i64) {
+        let unknown: Vec<_> =
+            self.producers.iter().filter(|(_, entry)| entry.last_append_ms < 0).copied().collect();
+        for (id, entry) in unknown {
+            self.producers.get_or_insert_with(id, || entry).last_append_ms = now_ms;
+        }
+    }
+
     /// Where the open transactions began.
     pub(crate) fn open_transactions(&self) -> impl Iterator<Item = Offset> + '_ {
         self.producers.iter().filter_map(|(_, entry)| entry.current_txn_first_offset)

@@ -191,7 +191,8 @@ impl<E: Effects> Recovery<'_, E> {
             let path = self.dir.join(file_name(offset, "snapshot"));
             let bytes = self.files.read(&file_name(offset, "snapshot")).await?;
             let batches = self.files.read(&file_name(offset, BATCHES_ENDING)).await?;
-            if let Some(producers) = bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) {
+            if let Some(mut producers) = bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) {
+                producers.fill_append_times(self.now_ms);
                 let expiration_ms = self.shard.options().producer_id_expiration_ms;
                 if !planted(Mutant::ForgetsSnapshot) {
                     self.producers.load(producers, self.now_ms, expiration_ms);
