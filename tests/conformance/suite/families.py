@@ -48,8 +48,9 @@ def need(program, *packages):
     return found
 
 
-def python(driver):
-    requirements, venv = DRIVERS / "requirements.txt", CACHE / "py"
+def python(driver, variant=""):
+    """`variant` is "-old" for the older releases of the clients."""
+    requirements, venv = DRIVERS / f"requirements{variant}.txt", CACHE / f"py{variant}"
 
     def install():
         need("python3", "python3")
@@ -98,13 +99,14 @@ def go_command():
     return str(venv / "bin" / "go")
 
 
-def go(name):
-    source, binary = DRIVERS / "go", CACHE / "go" / name
+def go(name, variant=""):
+    """`variant` is "-old" for the older releases of the clients."""
+    source, binary = DRIVERS / "go", CACHE / "go" / f"{name}{variant}"
 
     def install():
-        run([go_command(), "build", "-trimpath", "-o", binary, f"./{name}"], cwd=source)
-    inputs = [source / "go.sum", source / "wire" / "wire.go", source / name / "main.go"]
-    once(CACHE / "go" / f"{name}.installed", inputs, install)
+        run([go_command(), "build", f"-modfile=go{variant}.mod", "-trimpath", "-o", binary, f"./{name}"], cwd=source)
+    inputs = [source / f"go{variant}.sum", source / "wire" / "wire.go", source / name / "main.go"]
+    once(CACHE / "go" / f"{name}{variant}.installed", inputs, install)
     return [str(binary)]
 
 
@@ -158,9 +160,9 @@ def kafka_python_suite():
     return target / "bin" / "python", target / "source"
 
 
-def java_classpath(pom, driver):
+def java_classpath(pom, driver, variant=""):
     """The jars of a pom and the driver that needs them, compiled once."""
-    source, target = DRIVERS / "java", CACHE / driver
+    source, target = DRIVERS / "java", CACHE / f"{driver}{variant}"
 
     def install():
         need("javac", "default-jdk-headless")
@@ -172,9 +174,9 @@ def java_classpath(pom, driver):
     return f"{target / 'classes'}:{target / 'libs'}/*"
 
 
-def java_command(pom, driver):
+def java_command(pom, driver, variant=""):
     options = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
-    return ["java", *options, "-cp", java_classpath(pom, driver), driver]
+    return ["java", *options, "-cp", java_classpath(pom, driver, variant), driver]
 
 
 def java():
@@ -215,4 +217,16 @@ FAMILIES = {
     "sarama": lambda: go("sarama"),
     "franz-go": lambda: go("franz"),
     "java": java,
+}
+
+# Clients that only stored-shapes runs: kafka-go, and releases about two years old. The last release of KafkaJS is older than that.
+MORE_CONSUMERS = {
+    "kafka-go": lambda: go("kafka-go"),
+    "confluent-kafka-old": lambda: python("confluent_driver.py", "-old"),
+    "kafka-python-old": lambda: python("kafka_python_driver.py", "-old"),
+    "aiokafka-old": lambda: python("aiokafka_driver.py", "-old"),
+    "sarama-old": lambda: go("sarama", "-old"),
+    "franz-go-old": lambda: go("franz", "-old"),
+    "kafka-go-old": lambda: go("kafka-go", "-old"),
+    "java-old": lambda: java_command("old-pom.xml", "Driver", "-old"),
 }
