@@ -117,7 +117,7 @@ async fn find<E: Effects>(
     let at = |offset: Offset| TimestampOffset {
         offset,
         timestamp: -1,
-        leader_epoch: log.latest_epoch().unwrap_or(partition.leader_epoch()),
+        leader_epoch: epoch_at(&log.epochs(), offset).unwrap_or(partition.leader_epoch()),
     };
     let nothing = TimestampOffset { offset: Offset(-1), timestamp: -1, leader_epoch: LeaderEpoch(-1) };
     let since = |(_, version): (i64, i16)| question.version >= version;
@@ -147,5 +147,28 @@ async fn find<E: Effects>(
         timestamp if timestamp == EARLIEST_PENDING_UPLOAD.0 && since(EARLIEST_PENDING_UPLOAD) => Ok(nothing),
         timestamp if timestamp < 0 => Err(ErrorCode::UnsupportedVersion),
         timestamp => found(log.offset_for_timestamp(timestamp, end).await),
+    }
+}
+
+/// The epoch of the first record at or after `offset`; at the end of the log, the epoch of the next one. Clients commit it with
+/// the offset, and some do not commit past an offset whose epoch is newer than the records that they read.
+fn epoch_at(starts: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEpoch> {
+    let begun = starts.partition_point(|(_, start)| *start <= offset);
+    starts.get(begun.saturating_sub(1)).map(|(epoch, _)| *epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_has_the_epoch_of_its_record() {
+        // Epoch 2 has no records, and compaction has removed those before offset 5.
+        let starts =
+            [(1, 5), (2, 10), (3, 10), (7, 20)].map(|(epoch, start)| (LeaderEpoch(epoch), Offset(start)));
+        for (offset, epoch) in [(0, 1), (5, 1), (9, 1), (10, 3), (19, 3), (20, 7), (30, 7)] {
+            assert_eq!(epoch_at(&starts, Offset(offset)), Some(LeaderEpoch(epoch)), "offset {offset}");
+        }
+        assert_eq!(epoch_at(&[], Offset(0)), None);
     }
 }
