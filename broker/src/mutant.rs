@@ -81,4 +81,6 @@ model::mutants! {
     StoresAcquiredComplete,
     /// Deliver a record however often it was.
     IgnoresDeliveryLimit,
+    /// Answer reads as the leader or coordinator after the lease has ended.
+    AnswersWithoutLease,
 }

@@ -102,6 +102,7 @@ fn describe<E: Effects>(
         .take(limit)
         .map(|(id, partition)| {
             let state = PartitionState::of(shard, image, entrance, topic.id, id, partition);
+            let state = state.with_lease(shard.replicas.has_lease(), shard.identity.node_id, partition);
             DescribeTopicPartitionsResponsePartition {
                 error_code: state.error_code().code(),
                 partition_index: id.0,

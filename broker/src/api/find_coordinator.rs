@@ -24,12 +24,15 @@ const VERSION_BATCH: i16 = 4;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
+const NO_LEASE: &str = "This broker has lost contact with the controller; ask another broker.";
+
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     context: &RequestContext,
     request: FindCoordinatorRequest<'_>,
 ) -> FindCoordinatorResponse {
+    shard.replicas.await_lease().await;
     let there_is_one = topic_of(shard, request.key_type).await;
     let is_batch = context.api_version >= VERSION_BATCH;
     let entrance = Entrance::of(shard, context);
@@ -82,6 +85,10 @@ fn coordinator<E: Effects>(
     if let Some((topic_id, id)) = located {
         let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partition(id));
         leader = partition.map_or(here, |partition| partition.leader);
+        let is_replicated = partition.is_some_and(|partition| partition.replicas.len() > 1);
+        if leader == here && is_replicated && !shard.replicas.has_lease() {
+            return Err(refuse(NO_LEASE.to_owned()));
+        }
         if leader == here
             && let Some(offline) = shard.replicas.offline().find(topic_id, id)
         {
@@ -109,6 +116,9 @@ async fn topic_of<E: Effects>(
             ));
         }
     };
+    if !shard.replicas.has_lease() && shard.image().topic(topic).is_none() {
+        return Err(ControllerError::new(ErrorCode::CoordinatorNotAvailable, NO_LEASE.to_owned()));
+    }
     ensure(shard, topic).await.map(|()| topic).map_err(|error| {
         if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
             tracing::error!(%error, left_out, "{topic} could not be created");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all, ready};
 use model::{PartitionId, TopicId};
 use net::protocol::ErrorCode;
 use runtime::Effects;
@@ -26,7 +26,25 @@ pub(super) async fn ask<E: Effects>(
         return request.refused(GroupError::NotCoordinator);
     };
     let target = shard.owner(topic_id, partition);
-    shard.call(target, move |shard| shard.coordinators.groups.ask((topic_id, partition), request)).await
+    shard.call(target, move |shard| ask_here(&shard, (topic_id, partition), request)).await
+}
+
+/// Ask a coordinator of this shard, unless the lease has ended: the group may have moved on at another broker.
+fn ask_here<E: Effects>(
+    shard: &ShardServices<E>,
+    partition: (TopicId, PartitionId),
+    request: Request,
+) -> impl Future<Output = Response> + use<E> {
+    if shard.replicas.lacks_lease_for(partition.0, partition.1) {
+        return Either::Left(ready(request.refused(GroupError::NotCoordinator)));
+    }
+    Either::Right(shard.coordinators.groups.ask(partition, request))
+}
+
+/// Whether the lease has ended and an internal topic is replicated: the coordinators of this broker may have moved.
+pub(super) fn may_have_moved<E: Effects>(shard: &ShardServices<E>, topic: &str) -> bool {
+    !shard.replicas.has_lease()
+        && shard.image().topic(topic).is_some_and(|it| it.partitions.iter().any(|it| it.replicas.len() > 1))
 }
 
 /// Ask the coordinators of many groups, with one message for each shard. `request` makes the request for the
@@ -52,7 +70,7 @@ pub(super) async fn ask_about<E: Effects>(
             for (partition, group_id) in groups {
                 by_coordinator.entry(partition).or_default().push(group_id);
             }
-            let ask = |(partition, ids)| shard.coordinators.groups.ask(partition, request(ids));
+            let ask = |(partition, ids)| ask_here(&shard, partition, request(ids));
             join_all(by_coordinator.into_iter().map(ask).collect::<Vec<_>>())
         })
     });

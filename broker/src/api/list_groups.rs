@@ -7,10 +7,11 @@ use net::protocol::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGr
 use runtime::Effects;
 
 use super::answer_room::charge_unmeasured;
-use super::groups::group_error_code;
+use super::groups::{group_error_code, may_have_moved};
 use crate::api::request::RequestContext;
 use crate::api::services::ShardServices;
 use crate::coordination::groups::{self, GroupError, ListRequest, Request, Response};
+use crate::metadata::GROUP_TOPIC;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=5;
@@ -22,6 +23,10 @@ pub async fn handle<E: Effects>(
     request: ListGroupsRequest<'_>,
 ) -> ListGroupsResponse {
     charge_unmeasured(shard, context).await;
+    if may_have_moved(shard, GROUP_TOPIC) {
+        let error_code = group_error_code(GroupError::CoordinatorNotAvailable).code();
+        return ListGroupsResponse { error_code, ..ListGroupsResponse::default() };
+    }
     let list = Request::List(ListRequest {
         states: request.states_filter.iter().map(str::to_owned).collect(),
         types: request.types_filter.iter().map(str::to_owned).collect(),

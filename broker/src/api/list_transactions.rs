@@ -51,6 +51,9 @@ pub async fn handle<E: Effects>(
         older_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
     }));
     charge_unmeasured(shard, context).await;
+    if super::groups::may_have_moved(shard, crate::metadata::TRANSACTION_TOPIC) {
+        return refused(ErrorCode::CoordinatorNotAvailable);
+    }
     let mut transaction_states = Vec::new();
     for answer in shard
         .call_all(|shard| async move { shard.coordinators.transactions.ask_all(&list).await })

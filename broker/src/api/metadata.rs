@@ -55,6 +55,7 @@ pub(super) async fn handle<E: Effects>(
     request: MetadataRequest<'_>,
     granted: Option<Permit>,
 ) -> Result<Reply<E>, CloseReason> {
+    shard.replicas.await_lease().await;
     let asked = match request.topics {
         Some(topics) if context.api_version >= VERSION_NULLABLE || !topics.is_empty() => topics,
         _ => return all_topics(shard, context, &request).await,
@@ -71,12 +72,13 @@ pub(super) async fn handle<E: Effects>(
         names.filter(|name| image.topic(name).is_none()).map(str::to_owned).collect()
     };
     let mut refused_names = BTreeMap::new();
-    if !missing.is_empty() && may_create && shard.config().auto_create_topics() {
+    let has_lease = shard.replicas.has_lease();
+    if !missing.is_empty() && has_lease && may_create && shard.config().auto_create_topics() {
         refused_names = create_missing(shard, missing).await;
     }
     let image = shard.image();
     let variant = variant(shard, context, &request);
-    let topics_of = Describer { shard, image: &image, variant: &variant };
+    let topics_of = Describer { shard, image: &image, variant: &variant, has_lease };
     let memory = for_partitions(shard, &image, &asked, granted).await;
     let (mut named, mut topics, mut pace) = (BTreeSet::new(), Vec::new(), Pace::default());
     for topic in asked.iter().filter(|topic| named.insert((topic.topic_id, topic.name))) {
@@ -111,13 +113,14 @@ async fn all_topics<E: Effects>(
 ) -> Result<Reply<E>, CloseReason> {
     let source = || AnswerSource {
         image: shard.image(),
-        offline_changes: shard.replicas.offline().changes(),
+        // The lowest bit tells apart the answers with and without a lease.
+        offline_changes: shard.replicas.offline().changes() << 1 | u64::from(shard.replicas.has_lease()),
         is_read_only: shard.logs.dirs().are_failed(),
     };
     let variant = variant(shard, context, request);
     let make = async |image: &MetadataImage| {
         let (mut topics, mut pace) = (Vec::new(), Pace::default());
-        let topics_of = Describer { shard, image, variant: &variant };
+        let topics_of = Describer { shard, image, variant: &variant, has_lease: shard.replicas.has_lease() };
         for topic in image.topics() {
             pace.worked(1 + topic.partitions.len()).await;
             topics.push(topics_of.describe(topic));
@@ -147,12 +150,14 @@ struct Describer<'a, E: Effects> {
     shard: &'a ShardServices<E>,
     image: &'a MetadataImage,
     variant: &'a AnswerVariant,
+    /// Without a lease the image may be out of date, and clients are sent to other brokers.
+    has_lease: bool,
 }
 
 impl<E: Effects> Describer<'_, E> {
     /// The answer with these topics.
     fn response(&self, topics: Vec<MetadataResponseTopic>) -> MetadataResponse {
-        let Self { shard, image, variant } = self;
+        let Self { shard, image, variant, has_lease } = self;
         let serving = image.brokers().filter(|broker| !broker.is_fenced);
         let brokers = serving.filter_map(|broker| variant.entrance.reach(shard, broker));
         let told = |broker: ReachableBroker| MetadataResponseBroker {
@@ -161,7 +166,7 @@ impl<E: Effects> Describer<'_, E> {
             port: broker.port,
             rack: broker.rack,
         };
-        MetadataResponse {
+        let mut response = MetadataResponse {
             brokers: brokers.map(told).collect(),
             cluster_id: Some(shard.identity.cluster_id.clone()),
             controller_id: shard.identity.node_id.0,
@@ -172,7 +177,11 @@ impl<E: Effects> Describer<'_, E> {
                 OPERATIONS_NOT_ASKED
             },
             ..MetadataResponse::default()
+        };
+        if !has_lease {
+            leave_out(&mut response, shard.identity.node_id.0);
         }
+        response
     }
 
     fn asked(
@@ -200,6 +209,8 @@ impl<E: Effects> Describer<'_, E> {
         let code = match refused.get(name) {
             Some(code) => *code,
             None if validate_topic_name(name).is_err() => ErrorCode::InvalidTopicException,
+            // It may have been created since.
+            None if !self.has_lease => ErrorCode::LeaderNotAvailable,
             None => ErrorCode::UnknownTopicOrPartition,
         };
         unknown(Some(name.to_owned()), code)
@@ -209,6 +220,7 @@ impl<E: Effects> Describer<'_, E> {
         let describe = |(id, partition): (PartitionId, &PartitionImage)| {
             let entrance = &self.variant.entrance;
             let state = PartitionState::of(self.shard, self.image, entrance, topic.id, id, partition);
+            let state = state.with_lease(self.has_lease, self.shard.identity.node_id, partition);
             MetadataResponsePartition {
                 error_code: state.error_code().code(),
                 partition_index: id.0,
@@ -228,6 +240,27 @@ impl<E: Effects> Describer<'_, E> {
             topic_authorized_operations: if operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_ASKED },
             ..MetadataResponseTopic::default()
         }
+    }
+}
+
+/// Leave a broker without a lease out of its own response, as the rest of the cluster does once it is fenced: clients keep asking
+/// a broker that lists itself. It stays if there is no other, or if the client uses a single-replica partition here and has no
+/// leader to find elsewhere.
+fn leave_out(response: &mut MetadataResponse, here: i32) {
+    let Some(other) = response.brokers.iter().map(|broker| broker.node_id).find(|id| *id != here) else {
+        return;
+    };
+    let partitions = || response.topics.iter().flat_map(|topic| &topic.partitions);
+    let lacks_leader = partitions().any(|it| it.leader_id < 0 && it.replica_nodes.len() > 1);
+    if !lacks_leader && partitions().any(|it| it.leader_id == here) {
+        return;
+    }
+    response.brokers.retain(|broker| broker.node_id != here);
+    response.controller_id = other;
+    let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    for partition in partitions.filter(|it| it.leader_id == here) {
+        partition.leader_id = PartitionImage::NO_LEADER.0;
+        partition.error_code = ErrorCode::LeaderNotAvailable.code();
     }
 }
 

@@ -37,6 +37,7 @@ pub async fn handle<E: Effects>(
     });
     let find = async |partition: Rc<Partition<E>>, epoch| {
         partition.check_end_known().map_err(|error| partition_error_code(&error))?;
+        partition.check_record_epoch(epoch).map_err(|error| partition_error_code(&error))?;
         Ok(partition.log.end_offset_for_epoch(epoch))
     };
     let mut answers = ask_owners(shard, questions, find).await.into_iter();

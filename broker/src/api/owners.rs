@@ -68,7 +68,7 @@ where
 {
     let ask = &ask;
     join_all(asked.into_iter().map(|Placed { place, what: (topic_id, id, leader_epoch, question) }| {
-        let partition = shard.replicas.led(topic_id, id, leader_epoch);
+        let partition = shard.replicas.led_with_lease(topic_id, id, leader_epoch);
         async move {
             let what = match partition {
                 Ok(partition) => ask(partition, question).await,

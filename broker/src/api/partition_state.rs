@@ -62,6 +62,14 @@ impl PartitionState {
         }
     }
 
+    /// The state as a broker reports it that may have lost its lease: it then does not name itself as the leader of a replicated partition.
+    pub(super) fn with_lease(mut self, has_lease: bool, here: NodeId, partition: &PartitionImage) -> Self {
+        if !has_lease && partition.leader == here && partition.replicas.len() > 1 {
+            self.leader_id = NO_LEADER;
+        }
+        self
+    }
+
     /// What a client is told of it.
     pub(super) const fn error_code(&self) -> ErrorCode {
         if self.leader_id == NO_LEADER { ErrorCode::LeaderNotAvailable } else { ErrorCode::None }

@@ -573,6 +573,7 @@ fn respond<E: Effects>(
             let mut response = partition_response(context.api_version, index, outcome);
             if context.api_version >= VERSION_HINTS
                 && response.error_code == ErrorCode::NotLeaderOrFollower.code()
+                && shard.replicas.has_lease()
                 && let Some(partition) = known.and_then(|topic| topic.partition(PartitionId(index)))
             {
                 leaders.insert(partition.leader);

@@ -10,6 +10,7 @@
 mod brokers;
 mod departures;
 mod in_flight;
+mod leases;
 mod membership;
 mod metadata_log;
 mod observers;
@@ -113,6 +114,7 @@ pub struct Controller<E: Effects> {
     has_due_roles: Notify,
     heard: RefCell<Option<Heard>>,
     reports: RefCell<Reports>,
+    lost_leaderships: RefCell<leases::LostLeaderships>,
     /// When it is time to look whether a broker should lead again.
     settled: RefCell<BTreeMap<NodeId, Monotonic>>,
     /// This broker is about to stop.
@@ -196,6 +198,7 @@ impl<E: Effects> Controller<E> {
             has_due_roles: Notify::new(),
             heard: RefCell::default(),
             reports: RefCell::default(),
+            lost_leaderships: RefCell::default(),
             settled: RefCell::default(),
             is_leaving: Cell::new(false),
             published: Cell::new(Offset::ZERO),
@@ -557,6 +560,9 @@ impl<E: Effects> Controller<E> {
                 Some(Committed { before, image, delta, records: Vec::new(), waiting: None })
             }
         };
+        if let Some(change) = &committed {
+            self.lost_leaderships.borrow_mut().note(change, self.committed_offset());
+        }
         self.applied.notify_all();
         Ok(committed)
     }

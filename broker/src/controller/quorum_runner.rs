@@ -6,6 +6,8 @@
 //! While this node is the only member, the log needs no more than to be durable, and nobody asks for its entries later: the
 //! quorum forgets them once they are committed. Else they stay in memory until they are in a snapshot.
 
+mod contact;
+
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -29,6 +31,7 @@ use runtime::sync::Notify;
 use runtime::{Clock, Disk, Effects, Monotonic};
 use storage::{AppendError, AppendOrigin, CutCommitted, Log, LogEvent, LogSubscriber, StorageError};
 
+use self::contact::{Contact, Replies};
 use super::in_flight::Place;
 use super::outboxes::Outboxes;
 use super::quorum_state::QuorumState;
@@ -89,6 +92,7 @@ pub(super) struct QuorumRunner<E: Effects> {
     decided: RefCell<VecDeque<Decided>>,
     /// Another node that leads or has led, and when it was last heard.
     leader_heard: Cell<Option<(NodeId, Monotonic)>>,
+    replies: RefCell<Replies>,
     /// When the leader's word last came, from itself or passed on.
     led_at: Cell<Monotonic>,
     /// It was passed on: the leader does not know of this node, and is told nothing.
@@ -182,6 +186,7 @@ impl<E: Effects> QuorumRunner<E> {
             has_with_snapshot: Notify::new(),
             decided: RefCell::default(),
             leader_heard: Cell::default(),
+            replies: RefCell::default(),
             led_at: Cell::new(Monotonic(0)),
             is_relayed: Cell::new(false),
             has_failed: Cell::new(false),
@@ -215,6 +220,7 @@ impl<E: Effects> QuorumRunner<E> {
                 continue;
             }
             clock.sleep(TICK).await;
+            self.replies.borrow_mut().tick(clock.now());
             self.prepare_term();
             let [lot, ..] = self.effects.random().to_le_bytes().map(u32::from);
             self.quorum.borrow_mut().tick(lot);
@@ -250,8 +256,11 @@ impl<E: Effects> QuorumRunner<E> {
             let arrived = self.unpack(&checkpoint, body).await.map_err(LinkError::from)?;
             self.arrived.replace(Some(arrived));
         }
-        let sender = message.from();
+        let (sender, is_reply) = (message.from(), message.is_follower_reply());
         let stepped = self.quorum.borrow_mut().step(message);
+        if is_reply && stepped.is_ok() && self.standing().role == Role::Leader {
+            self.replies.borrow_mut().note(sender);
+        }
         if self.quorum.borrow().leader() == Some(sender) {
             self.led_at.set(self.effects.clock().now());
             self.leader_heard.set(from.map(|from| (from.node_id, self.led_at.get())));
@@ -374,6 +383,13 @@ impl<E: Effects> QuorumRunner<E> {
         let leader = self.quorum.borrow().leader()?;
         let [voters, learners] = self.voters.borrow().members().ok()?;
         voters.into_iter().chain(learners).find(|member| VoterId::of(member.directory) == Some(leader))
+    }
+
+    /// When the voters were last known to follow this node.
+    pub(super) fn contact(&self) -> Contact {
+        let (me, voters) = (VoterId::of(self.me.directory), self.quorum.borrow().members().voters);
+        let others = voters.into_iter().filter(|voter| Some(*voter) != me);
+        self.replies.borrow().contact(others, self.effects.clock().now())
     }
 
     /// Members whose processes are gone, as found since this was last asked.

@@ -113,9 +113,7 @@ impl<E: Effects> Controller<E> {
             LeaderRequest::Register { registration } => {
                 self.register(host, registration).await.map(|epoch| LeaderReply::Registered { epoch })
             }
-            LeaderRequest::Heartbeat { heartbeat } => {
-                self.hear(host, heartbeat).map(|role| LeaderReply::Heard { role })
-            }
+            LeaderRequest::Heartbeat { heartbeat } => self.answer_heartbeat(host, heartbeat),
             LeaderRequest::Alter { leader, epoch, alterations } => {
                 self.alter(host, leader, epoch, alterations).await.map(|()| LeaderReply::Decided)
             }

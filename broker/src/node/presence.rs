@@ -164,8 +164,9 @@ async fn send_heartbeat<E: Effects>(
 
         wants_shutdown: controller.is_leaving(),
     };
-    let until = services.effects.clock().now() + services.config().broker_session();
+    let sent = services.effects.clock().now();
     let reply = controller.have_done(services, LeaderRequest::Heartbeat { heartbeat }).await;
+    let until = controller.lease_end(sent, services.config().broker_session());
     // Who is fenced and does not know it yet believes that it leads what others do.
     let knows_fence = services.image().broker(heartbeat.node).is_none_or(|own| own.is_fenced);
     if matches!(reply, Some(LeaderReply::Heard { role }) if role != BrokerRole::Fenced || knows_fence) {

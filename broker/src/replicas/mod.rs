@@ -5,6 +5,7 @@ mod changes;
 mod error;
 mod feed;
 pub mod fetch_waits;
+mod lease;
 mod log_changes;
 mod moves;
 pub mod offline_partitions;

@@ -20,6 +20,7 @@ use storage::{
 
 use super::acks::{AckWait, AckWaiters};
 use super::fetch_waits::{FetchWait, FetchWaiters};
+use super::lease::NewerEpoch;
 use super::offline_partitions::{OfflinePartition, OfflinePartitions};
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
 use super::replica_tasks::{Cut, ReplicaTasks};
@@ -58,6 +59,7 @@ pub struct Partition<E: Effects> {
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// It does not step down again before this.
     stays_until: Cell<Monotonic>,
+    newer_epoch: RefCell<NewerEpoch>,
     pub(super) tickets: RefCell<Tickets>,
     /// While a replica is out of sync; on followers too, since it may catch up from any of them.
     tombstone_hold: Cell<Option<storage::TombstoneHold>>,
@@ -100,6 +102,7 @@ impl<E: Effects> Partition<E> {
             tasks,
             watchers: RefCell::default(),
             is_restless: Cell::new(false),
+            newer_epoch: RefCell::default(),
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),
             follower_starts: RefCell::default(),
@@ -447,6 +450,18 @@ impl<E: Effects> Partition<E> {
         self.state.borrow().check_leads(known)
     }
 
+    /// Check the epoch of a record that a client has. If it is newer than this replica's, another broker may lead by now.
+    ///
+    /// # Errors
+    /// [`PartitionError::UnknownEpoch`] while the metadata of that epoch may still arrive.
+    pub(crate) fn check_record_epoch(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
+        let own = self.leader_epoch();
+        let is_awaited = epoch > own
+            && self.has_other_replicas()
+            && self.newer_epoch.borrow_mut().is_awaited(own, self.effects.clock().now());
+        if is_awaited { Err(PartitionError::UnknownEpoch(self.current_leader())) } else { Ok(()) }
+    }
+
     /// Check that consumers may read here, whoever leads (KIP-392).
     ///
     /// # Errors
@@ -575,6 +590,11 @@ impl<E: Effects> Partition<E> {
     /// Wake `wait` when there may be more to read. It is forgotten when dropped.
     pub(super) fn register_fetch(&self, wait: &Rc<FetchWait>) {
         self.fetches.add(wait);
+    }
+
+    /// Have the fetches that wait read again.
+    pub(super) fn wake_fetches(&self) {
+        self.fetches.wake();
     }
 
     /// The topic is gone: tells everybody.

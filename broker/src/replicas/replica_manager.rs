@@ -84,7 +84,8 @@ pub struct ReplicaManager<E: Effects> {
     pub(super) replicated: RefCell<BTreeSet<PartitionKey>>,
     pub(super) throttles: Arc<Throttles>,
     /// Until when this broker is sure that no other leads in its place.
-    leads_until: Cell<Monotonic>,
+    pub(super) leads_until: Cell<Monotonic>,
+    pub(super) lease_renewed: Notify,
     /// What lanes to followers have to know of this shard.
     pub(super) feeds: RefCell<BTreeMap<LaneId, Rc<Feed>>>,
     /// Lanes that have begun on this shard.
@@ -137,6 +138,7 @@ impl<E: Effects> ReplicaManager<E> {
             replicated: RefCell::default(),
             throttles,
             leads_until: Cell::new(Monotonic(u64::MAX)),
+            lease_renewed: Notify::new(),
             feeds: RefCell::default(),
             lanes: Cell::new(0),
             effects,
@@ -184,6 +186,8 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Neither lead nor follow until an image has the registration with this number.
     pub fn await_registration(self: &Rc<Self>, epoch: BrokerEpoch) {
+        // A member of a cluster has no lease until a heartbeat of this registration is answered.
+        self.leads_until.set(self.effects.clock().now());
         if self.awaited_epoch.replace(Some(epoch)).is_none() {
             self.awaited_until.set(self.effects.clock().now() + NEWS_PATIENCE);
         }
@@ -229,6 +233,7 @@ impl<E: Effects> ReplicaManager<E> {
     /// Note that the controller has heard this broker.
     pub fn lead_until(&self, until: Monotonic) {
         self.leads_until.set(until);
+        self.lease_renewed.notify_all();
     }
 
     /// Whether another broker may lead a partition by now, without this one having heard of it: then it acknowledges nothing.
@@ -548,8 +553,13 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Answers, now and then, the requests whose time is up.
     async fn expire_acks(self: Rc<Self>) {
+        let mut had_lease = true;
         while !self.is_stopping() {
             self.note_failed_dirs().await;
+            if had_lease != self.has_lease() {
+                had_lease = !had_lease;
+                self.wake_replicated_fetches();
+            }
             let now = self.effects.clock().now();
             let mut awaited = self.awaited.take();
             awaited.retain(|partition| {

@@ -11,6 +11,7 @@ mod codes;
 mod committed_reads;
 mod compacted_groups;
 mod concurrent_changes;
+mod cut_off;
 mod damaged_groups;
 mod damaged_metadata;
 mod departures;

@@ -77,6 +77,12 @@ impl Message {
         VoterId::from_raw(self.0.to).expect("checked")
     }
 
+    /// Whether it is a follower's reply to its leader.
+    #[must_use]
+    pub fn is_follower_reply(&self) -> bool {
+        matches!(self.0.msg_type, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
+    }
+
     /// The checkpoint that the receiver has to have whole before it steps this message. The sender says by
     /// [`super::Quorum::checkpoint_sent`] how that went.
     #[must_use]

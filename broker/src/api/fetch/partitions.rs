@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use model::{Compression, Offset};
+use model::{Compression, LeaderEpoch, Offset};
 use net::protocol::ErrorCode;
 use runtime::{Clock, Effects};
 use storage::{AbortedTxn, Log, ReadError, ReadLimits};
@@ -16,7 +16,7 @@ use crate::api::fetch::read::{Found, read_charged};
 use crate::api::response_records::RecordSource;
 use crate::api::services::ShardServices;
 use crate::mutant::{Mutant, planted};
-use crate::replicas::Partition;
+use crate::replicas::{Partition, PartitionError};
 
 /// Read one after the other until one has given something, which may be larger than the limits; the rest together,
 /// as many at once as the limits allow, so that partitions on disk do not wait for each other.
@@ -66,9 +66,21 @@ fn count_within(items: &[Item], bytes: usize) -> usize {
 }
 
 async fn read_one<E: Effects>(shard: &ShardServices<E>, item: &Item, reading: Reading) -> Fetched<E> {
-    let answer = read_partition(shard, item, reading).await;
+    let mut answer = read_partition(shard, item, reading).await;
+    if shard.replicas.lacks_lease_for(item.topic_id, item.partition) {
+        answer = without_lease(answer);
+    }
     let trouble = answer.trouble();
     Fetched { urgent: answer.urgent || (trouble.is_some() && trouble != item.told), ..answer }
+}
+
+/// What remains of an answer when another broker may lead by now. Committed records never change and are still served. The end of
+/// the log, an offset out of range, a divergence, a leader or a preferred replica may all be out of date.
+fn without_lease<E: Effects>(answer: Fetched<E>) -> Fetched<E> {
+    if answer.bytes > 0 {
+        return Fetched { high_watermark: -1, last_stable_offset: -1, urgent: true, ..answer };
+    }
+    Fetched { not_led: answer.not_led, ..Fetched::failed(answer.slot, ErrorCode::NotLeaderOrFollower) }
 }
 
 async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, reading: Reading) -> Fetched<E> {
@@ -86,9 +98,7 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     }
     let mut answer = Fetched::failed(item.slot, ErrorCode::None);
     let log = &partition.log;
-    if item.fetch_offset >= log.log_end_offset()
-        && let Err(error) = partition.check_end_known()
-    {
+    if let Err(error) = check_position(&partition, item) {
         answer.error = partition_error_code(&error);
         return answer;
     }
@@ -141,6 +151,20 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
         Err(error) => return unreadable(shard, &partition, item, &error),
     }
     answer
+}
+
+/// Check that this replica can judge the client's position.
+fn check_position<E: Effects>(partition: &Partition<E>, item: &Item) -> Result<(), PartitionError> {
+    partition.check_record_epoch(item.last_fetched_epoch)?;
+    let log_end = partition.log.log_end_offset();
+    if item.fetch_offset >= log_end {
+        partition.check_end_known()?;
+    }
+    // A client that names no epoch may take a lagging follower for the leader, and would reset its position.
+    if item.fetch_offset > log_end && item.current_leader_epoch.0 < 0 {
+        partition.check_leads(LeaderEpoch::NONE)?;
+    }
+    Ok(())
 }
 
 fn unreadable<E: Effects>(

@@ -224,6 +224,6 @@ pub(super) fn led<E: Effects>(
 ) -> Result<Rc<Partition<E>>, ErrorCode> {
     shard
         .replicas
-        .led(key.topic, key.partition, LeaderEpoch::NONE)
+        .led_with_lease(key.topic, key.partition, LeaderEpoch::NONE)
         .map_err(|error| partition_error_code(&error))
 }

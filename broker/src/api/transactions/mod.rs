@@ -23,8 +23,11 @@ pub(super) async fn ask<E: Effects>(
 ) -> Result<Response, TransactionError> {
     let partition = locate(shard, TRANSACTION_TOPIC, id).ok_or(TransactionError::NotCoordinator)?;
     shard
-        .call(shard.owner(partition.0, partition.1), move |shard| {
-            shard.coordinators.transactions.ask(partition, request)
+        .call(shard.owner(partition.0, partition.1), move |shard| async move {
+            if shard.replicas.lacks_lease_for(partition.0, partition.1) {
+                return Err(TransactionError::NotCoordinator);
+            }
+            shard.coordinators.transactions.ask(partition, request).await
         })
         .await
 }
