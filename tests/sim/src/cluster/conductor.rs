@@ -1,5 +1,6 @@
 //! Carries out a plan: sets everything up, lets clients and faults loose, ends the faults, and has everything looked at.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::rc::Rc;
@@ -10,8 +11,9 @@ use runtime::sim::{Fault, FaultKind, Latency, OpKind, SimWorld};
 use runtime::{Clock, Effects};
 
 use super::clients::{
-    Admin, AdminStep, Client, Consumer, LEDGER, LEDGER_PARTITIONS, Member, Producer, Transactor, audit,
-    read_commits, read_everything, read_settings,
+    Admin, AdminStep, Client, Consumer, LEDGER, LEDGER_PARTITIONS, MODERN_GROUP, Member, ModernMember,
+    Producer, ShareMember, Transactor, audit, read_commits, read_everything, read_settings,
+    restart_repeatedly,
 };
 use super::faults::client_name;
 use super::inside;
@@ -19,7 +21,7 @@ use super::leftovers;
 use super::nodes::{self, Node};
 use super::operator;
 use super::oracle::Broken;
-use super::plan::{COMPACTED, GROUPS, Item, LASTING, Plan, TOPICS};
+use super::plan::{COMPACTED, Item, LASTING, Plan, TOPICS};
 use super::progress::AtWork;
 use super::replicas;
 use super::several::Aim;
@@ -162,14 +164,21 @@ async fn read_all(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Resul
     office.spawn(reads.clone().during("the last reader of settings".into(), async move {
         read_settings(&mut reader_of_settings).await;
     }));
-    let has_members =
-        |group: &str| plan.items.values().any(|item| matches!(item, Item::Member(it) if it.group == group));
-    for group in GROUPS.into_iter().filter(|group| has_members(group)) {
+    let group_of = |item: &Item| match item {
+        Item::Member(it) => Some(it.group),
+        Item::Restarter(it) => Some(it.group),
+        Item::ModernMember(_) => Some(MODERN_GROUP),
+        _ => None,
+    };
+    for group in plan.items.values().filter_map(group_of).collect::<BTreeSet<_>>() {
         let mut client = client();
         office.spawn(reads.clone().during(format!("the last reader of {group}"), async move {
             read_commits(&mut client, group, LASTING, &[0, 1, 2]).await;
         }));
     }
+    office.spawn(
+        reads.clone().during("the last member of the share group".into(), ShareMember::new(client()).drain()),
+    );
     reads.ended(stage, brokers).await
 }
 
@@ -190,6 +199,16 @@ fn start_clients(stage: &Rc<Stage>, plan: &Plan, at_work: &AtWork) {
             }
             Item::Member(what) => {
                 effects.spawn(at_work.during(format!("member {name}"), Member::new(client(), what).run()));
+            }
+            Item::ModernMember(what) => {
+                effects
+                    .spawn(at_work.during(format!("member {name}"), ModernMember::new(client(), what).run()));
+            }
+            Item::ShareMember(what) => {
+                effects.spawn(at_work.during(format!("member {name}"), ShareMember::new(client()).run(what)));
+            }
+            Item::Restarter(what) => {
+                effects.spawn(at_work.during(format!("consumer {name}"), restart_repeatedly(client(), what)));
             }
             Item::Transactor(what) => effects
                 .spawn(at_work.during(format!("transactor {name}"), Transactor::new(client(), what).run())),

@@ -10,6 +10,7 @@
 mod clients;
 mod conductor;
 mod faults;
+mod group_scenes;
 mod inside;
 mod leftovers;
 mod mutants;

@@ -22,6 +22,7 @@ pub fn mutants(brokers: usize) -> &'static [Mutant] {
 }
 
 const OF_SEVERAL: &[Mutant] = &[
+    Mutant::Broker(broker::Mutant::AnswersWithoutLease),
     Mutant::Storage(storage::Mutant::FollowsWithoutAborts),
     Mutant::Broker(broker::Mutant::MarksOnce),
     Mutant::Broker(broker::Mutant::TellsUnstableOffsets),
@@ -105,6 +106,8 @@ const OF_ONE: &[Mutant] = &[
     Mutant::Broker(broker::Mutant::TrimsBeforeSnapshot),
     Mutant::Broker(broker::Mutant::KeepsRequestMemory),
     Mutant::Broker(broker::Mutant::KeepsConnection),
+    Mutant::Broker(broker::Mutant::AssignsUnreleased),
+    Mutant::Broker(broker::Mutant::StoresAcquiredComplete),
 ];
 
 impl fmt::Display for Mutant {

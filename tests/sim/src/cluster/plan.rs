@@ -7,13 +7,14 @@ use model::Compression;
 use runtime::sim::OpKind;
 
 use super::clients::{
-    AdminStep, ConsumerPlan, FetchStyle, LEDGER, MemberPlan, ProducerPlan, TRANSACTIONAL_IDS, TransactorPlan,
+    AdminStep, ConsumerPlan, FetchStyle, LEDGER, MemberPlan, ModernPlan, ProducerPlan, RestarterPlan,
+    TRANSACTIONAL_IDS, TransactorPlan,
 };
 use super::faults::Trouble;
 use super::nodes::{DATA_DIR, MEMORY_KEY};
 use super::oracle::Promise;
-use super::scenes;
 use super::several::{Aim, Several};
+use super::{group_scenes, scenes};
 
 /// A topic that is never deleted, and whose records are never lost.
 pub(crate) const LASTING: &str = "orders";
@@ -74,6 +75,9 @@ pub(crate) enum Item {
     Producer(ProducerPlan),
     Consumer(ConsumerPlan),
     Member(MemberPlan),
+    ModernMember(ModernPlan),
+    ShareMember(ModernPlan),
+    Restarter(RestarterPlan),
     Transactor(TransactorPlan),
     Admin {
         at_ms: u64,
@@ -127,6 +131,8 @@ impl Plan {
             several.add_troubles(&mut draft);
         }
         add_moves(&mut draft, seed);
+        group_scenes::add(&mut draft, seed, brokers);
+        let trouble_ms = draft.trouble_ms;
         let settings = std::mem::take(&mut draft.settings);
         let mut items = draft.into_items(&mut several);
         if rng.bool() {

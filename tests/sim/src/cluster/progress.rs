@@ -56,4 +56,4 @@ impl AtWork {
 }
 
 /// How long clients may take once faults are over. Members of groups wait for those that are gone, more than once.
-const PATIENCE: Duration = Duration::from_secs(1_200);
+const PATIENCE: Duration = Duration::from_secs(120);

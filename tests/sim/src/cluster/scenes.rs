@@ -111,18 +111,18 @@ fn write_error(draft: &mut Draft, rng: &mut fastrand::Rng, at_ms: u64) {
     draft.troubles.extend([(at_ms, error), (at_ms + rng.u64(0..400), end(rng))]);
 }
 
-fn set(draft: &mut Draft, key: &str, value: &str) {
+pub(super) fn set(draft: &mut Draft, key: &str, value: &str) {
     draft.settings.insert(key.to_owned(), value.to_owned());
 }
 
 /// Yield its number.
-fn add_producer(draft: &mut Draft, plan: ProducerPlan) -> usize {
+pub(super) fn add_producer(draft: &mut Draft, plan: ProducerPlan) -> usize {
     draft.clients.push(Item::Producer(plan));
     draft.clients.len() - 1
 }
 
 /// A producer that always has something small under way.
-fn busy(topic: &'static str, partitions: &[i32]) -> ProducerPlan {
+pub(super) fn busy(topic: &'static str, partitions: &[i32]) -> ProducerPlan {
     ProducerPlan {
         topic,
         partitions: partitions.to_vec(),

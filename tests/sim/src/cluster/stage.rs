@@ -1,7 +1,7 @@
 //! What everybody in a run shares: the world, the brokers' addresses, the oracle, and whether faults are over.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -9,11 +9,14 @@ use std::rc::Weak;
 use std::time::Duration;
 
 use broker::api::services::ShardServices;
+use broker::coordination::groups::partition_for_key;
+use broker::metadata::GROUP_TOPIC;
+use model::{NodeId, PartitionId};
 use runtime::Clock;
 use runtime::sim::{SimEffects, SimWorld};
 
 use super::nodes::name_of;
-use super::oracle::{Oracle, TopicsAsked};
+use super::oracle::{Oracle, PartitionKey, TopicsAsked};
 use super::plan::Plan;
 use super::rule::Rule;
 
@@ -27,6 +30,8 @@ pub(crate) struct Stage {
     /// Where each broker listens.
     pub(crate) brokers: Vec<SocketAddr>,
     replicas: BTreeMap<&'static str, i16>,
+    /// Topics for which a move between log directories has been requested.
+    pub(crate) moved: RefCell<BTreeSet<&'static str>>,
     /// No disk is told to fail.
     pub(crate) has_good_disks: bool,
     /// Logs are damaged for a while, so that nobody knows where they end.
@@ -44,6 +49,7 @@ impl Stage {
             shards: RefCell::default(),
             brokers,
             replicas: plan.replicas.clone(),
+            moved: RefCell::default(),
             has_good_disks: plan.has_good_disks(),
             loses_ends: plan.has_rot(),
             healed_at: Cell::new(None),
@@ -87,6 +93,28 @@ impl Stage {
             _ => 0,
         };
         self.oracle.asking_topics(known_until)
+    }
+
+    /// Whether a broker may answer for a partition that it has lost: it is not fenced, but the leadership was moved away from it. It
+    /// keeps the lease that it has until it learns of that, for one session at most. A fenced broker has no such excuse.
+    pub(crate) fn may_lag(&self, broker: SocketAddr, key: PartitionKey) -> bool {
+        let image = self.rule.borrow().image();
+        let Some((node, _)) = (1..).map(NodeId).zip(&self.brokers).find(|(_, it)| **it == broker) else {
+            return false;
+        };
+        let partition =
+            image.topic_by_id(key.topic_id).and_then(|topic| topic.partition(PartitionId(key.partition)));
+        partition.is_some_and(|it| it.leader != node) && image.broker(node).is_some_and(|it| !it.is_fenced)
+    }
+
+    /// The same for the coordinator of a group.
+    pub(crate) fn coordinator_may_lag(&self, broker: SocketAddr, group: &str) -> bool {
+        let image = self.rule.borrow().image();
+        let key = image.topic(GROUP_TOPIC).and_then(|topic| {
+            let partition = partition_for_key(group, topic.partitions.len().try_into().ok()?)?;
+            Some(PartitionKey { topic_id: topic.id, partition })
+        });
+        key.is_some_and(|key| self.may_lag(broker, key))
     }
 
     /// How often a broker's disk has read something wrong that went out to a client unseen.

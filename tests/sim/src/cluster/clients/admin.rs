@@ -76,6 +76,7 @@ impl Admin {
                 self.client.call(broker, 2, &request).await.map(drop)
             }
             AdminStep::Move(name, path) => {
+                self.client.stage.moved.borrow_mut().insert(name);
                 let topics = [AlterReplicaLogDirTopic { name, partitions: [0, 1, 2][..].into() }];
                 let (dirs, broker) =
                     ([AlterReplicaLogDir { path, topics: topics[..].into() }], self.client.any_broker());

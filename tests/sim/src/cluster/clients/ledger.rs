@@ -44,7 +44,7 @@ fn committed_of(data: &PartitionData, from: i64) -> Piece {
     let mut piece =
         Piece { partition: data.partition_index, offsets: from..from, writes: BTreeMap::new(), newest: None };
     let (mut told, mut aborting) = (data.aborted_transactions.iter().flatten().peekable(), BTreeSet::new());
-    let bytes = super::reader::bytes_of(data);
+    let bytes = super::reader::bytes_of(data.records.as_ref());
     for batch in batches(&bytes).map_while(Result::ok) {
         piece.offsets.end = batch.next_offset().0;
         aborting.extend(

@@ -93,7 +93,8 @@ impl Member {
                 if self.plan.dawdles && !self.client.stage.is_healed() && self.client.rng.u8(..) < 40 {
                     self.client.pause(u64::from(self.plan.session_ms.unsigned_abs()) * 3).await;
                 }
-                has_committed |= self.commit(coordinator, &reader).await?;
+                let member = (self.plan.group, &*self.id, self.generation);
+                has_committed |= commit(&mut self.client, coordinator, member, &reader).await?;
             }
             self.client.pause(self.plan.pause_ms).await;
         }
@@ -205,55 +206,6 @@ impl Member {
         Some(found.into_iter().map(|(partition, offset)| (partition, offset.max(0))).collect())
     }
 
-    /// Commit how far the reader is. Yield whether that was taken.
-    async fn commit(&mut self, coordinator: SocketAddr, reader: &Reader) -> Option<bool> {
-        let id = self.id.clone();
-        let oracle = &self.client.stage.oracle;
-        let whose = |partition| (self.plan.group, self.plan.topic, partition);
-        let mut tokens = Vec::new();
-        let mut partitions = Vec::new();
-        for (partition, position) in &reader.positions {
-            tokens.push((*partition, oracle.committing(whose(*partition), position.offset, self.generation)));
-            partitions.push(OffsetCommitRequestPartition {
-                partition_index: *partition,
-                committed_offset: position.offset,
-                committed_leader_epoch: -1,
-                committed_metadata: None,
-            });
-        }
-        let topics = [OffsetCommitRequestTopic {
-            name: self.plan.topic,
-            partitions: partitions[..].into(),
-            ..OffsetCommitRequestTopic::default()
-        }];
-        let request = OffsetCommitRequest {
-            group_id: self.plan.group,
-            generation_id_or_member_epoch: self.generation,
-            member_id: &id,
-            topics: topics[..].into(),
-            ..OffsetCommitRequest::default()
-        };
-        let response = self.client.call(coordinator, 9, &request).await?;
-        let oracle = &self.client.stage.oracle;
-        let mut all = true;
-        for answer in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            let token = tokens.iter().find(|(partition, _)| *partition == answer.partition_index);
-            let Some((partition, token)) = token else { continue };
-            let happened = answer.error_code == 0;
-            // A write that failed, or took too long, may be there all the same.
-            if happened || REFUSED.iter().any(|code| code.code() == answer.error_code) {
-                oracle.committed(whose(*partition), *token, happened);
-            }
-            all &= happened;
-        }
-        oracle.tell(|| {
-            let offsets: Vec<i64> = partitions.iter().map(|it| it.committed_offset).collect();
-            let how = if all { "commits" } else { "cannot commit" };
-            format!("{} {how} {offsets:?} in generation {}", self.client.name, self.generation)
-        });
-        Some(all)
-    }
-
     async fn leave(&mut self, coordinator: SocketAddr) -> Option<()> {
         let id = std::mem::take(&mut self.id);
         let members = [MemberIdentity { member_id: &id, ..MemberIdentity::default() }];
@@ -264,6 +216,59 @@ impl Member {
         };
         self.client.call(coordinator, 5, &request).await.map(drop)
     }
+}
+
+/// Commit how far the reader is. Yield whether that was taken.
+pub(super) async fn commit(
+    client: &mut Client,
+    coordinator: SocketAddr,
+    (group, member_id, generation): (&str, &str, i32),
+    reader: &Reader,
+) -> Option<bool> {
+    let oracle = &client.stage.oracle;
+    let whose = |partition| (group, reader.topic_name, partition);
+    let mut tokens = Vec::new();
+    let mut partitions = Vec::new();
+    for (partition, position) in &reader.positions {
+        tokens.push((*partition, oracle.committing(whose(*partition), position.offset, generation)));
+        partitions.push(OffsetCommitRequestPartition {
+            partition_index: *partition,
+            committed_offset: position.offset,
+            committed_leader_epoch: -1,
+            committed_metadata: None,
+        });
+    }
+    let topics = [OffsetCommitRequestTopic {
+        name: reader.topic_name,
+        partitions: partitions[..].into(),
+        ..OffsetCommitRequestTopic::default()
+    }];
+    let request = OffsetCommitRequest {
+        group_id: group,
+        generation_id_or_member_epoch: generation,
+        member_id,
+        topics: topics[..].into(),
+        ..OffsetCommitRequest::default()
+    };
+    let response = client.call(coordinator, 9, &request).await?;
+    let oracle = &client.stage.oracle;
+    let mut all = true;
+    for answer in response.topics.iter().flat_map(|topic| &topic.partitions) {
+        let token = tokens.iter().find(|(partition, _)| *partition == answer.partition_index);
+        let Some((partition, token)) = token else { continue };
+        let happened = answer.error_code == 0;
+        // A write that failed, or took too long, may be there all the same.
+        if happened || REFUSED.iter().any(|code| code.code() == answer.error_code) {
+            oracle.committed(whose(*partition), *token, happened);
+        }
+        all &= happened;
+    }
+    oracle.tell(|| {
+        let offsets: Vec<i64> = partitions.iter().map(|it| it.committed_offset).collect();
+        let how = if all { "commits" } else { "cannot commit" };
+        format!("{} {how} {offsets:?} in generation {}", client.name, generation)
+    });
+    Some(all)
 }
 
 /// Ask where a group has got to, until that is told, and have the oracle see that no commit is missing.
@@ -279,14 +284,14 @@ pub(crate) async fn read_commits(client: &mut Client, group: &str, topic: &str, 
 }
 
 /// The committed offsets of a group, -1 for none, as the oracle agrees with.
-async fn committed(
+pub(super) async fn committed(
     client: &mut Client,
     coordinator: SocketAddr,
     group: &str,
     topic: &str,
     partitions: &[i32],
 ) -> Option<Vec<(i32, i64)>> {
-    let asked = client.now();
+    let asked = if !client.stage.coordinator_may_lag(coordinator, group) { client.now() } else { 0 };
     let topics = [OffsetFetchRequestTopics {
         name: topic,
         partition_indexes: partitions.into(),
@@ -311,7 +316,8 @@ async fn committed(
 }
 
 /// Commits that are refused with these have not happened.
-const REFUSED: [ErrorCode; 5] = [
+const REFUSED: [ErrorCode; 6] = [
+    ErrorCode::StaleMemberEpoch,
     ErrorCode::IllegalGeneration,
     ErrorCode::UnknownMemberId,
     ErrorCode::RebalanceInProgress,

@@ -6,8 +6,11 @@ mod connection;
 mod consumer;
 mod ledger;
 mod member;
+mod modern_member;
 mod producer;
 mod reader;
+mod restarter;
+mod share_member;
 mod transactor;
 
 use std::collections::BTreeMap;
@@ -26,8 +29,11 @@ pub(crate) use admin::{Admin, AdminStep, read_settings};
 pub(crate) use consumer::{Consumer, ConsumerPlan};
 pub(crate) use ledger::{LEDGER, LEDGER_PARTITIONS, TRANSACTIONAL_IDS, audit};
 pub(crate) use member::{Member, MemberPlan, read_commits};
+pub(crate) use modern_member::{MODERN_GROUP, ModernMember, ModernPlan, SESSION_MS};
 pub(crate) use producer::{Producer, ProducerPlan};
 pub(crate) use reader::{FetchStyle, read_everything};
+pub(crate) use restarter::{RestarterPlan, restart_repeatedly};
+pub(crate) use share_member::{LOCK_MS, ShareMember};
 pub(crate) use transactor::{Transactor, TransactorPlan};
 
 use self::connection::Connection;

@@ -9,7 +9,7 @@ use net::protocol::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, PartitionData,
 };
 use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use net::protocol::{ErrorCode, RecordsPart};
+use net::protocol::{ErrorCode, Records, RecordsPart};
 
 use super::{Client, Topic, is_retriable, name_of};
 use crate::cluster::oracle::{Asked, Floor, Watermarks};
@@ -115,6 +115,8 @@ impl Reader {
         let asked: BTreeMap<i32, Asked> =
             wanted.iter().map(|it| (*it, client.stage.oracle.asking(topic.key(*it)))).collect();
         let (began, sent_wrong) = (client.now(), client.stage.sent_wrong());
+        let lagging: Vec<i32> =
+            wanted.iter().copied().filter(|it| client.stage.may_lag(leader, topic.key(*it))).collect();
         let response = self.ask(client, leader, &topic, &wanted).await;
         // Only checksums tell a client what sendfile has read wrong, and not all is covered by them.
         let response = response.filter(|_| client.stage.sent_wrong() == sent_wrong);
@@ -139,7 +141,7 @@ impl Reader {
         }
         self.note_session(leader, response.session_id);
         self.check_delay(client, &topic, &wanted, began);
-        self.take_up(client, leader, &topic, &asked, &response).await
+        self.take_up(client, (leader, &lagging), &topic, &asked, &response).await
     }
 
     /// A fetch that waits for any record is answered when there is one.
@@ -151,18 +153,20 @@ impl Reader {
             let since =
                 client.stage.oracle.known_since(topic.key(*partition), self.positions[partition].offset);
             let waited = since.map_or(0, |since| client.now().saturating_sub(since.max(began)));
-            if waited > if self.positions[partition].was_refused { OPENING_NS_MAX } else { ANSWER_NS_MAX } {
+            let may_be_moving = self.positions[partition].was_refused
+                && client.stage.moved.borrow().contains(self.topic_name);
+            if waited > if may_be_moving { MOVE_NS_MAX } else { ANSWER_NS_MAX } {
                 let what = format!("{} has waited {waited} ns for what is in {partition}", client.name);
                 client.stage.oracle.broke("progress", what);
             }
         }
     }
 
-    /// Judge what came of each partition.
+    /// Judge what came of each partition. The broker may not know yet that it has lost those in `lagging`.
     async fn take_up(
         &mut self,
         client: &mut Client,
-        leader: SocketAddr,
+        (leader, lagging): (SocketAddr, &[i32]),
         topic: &Topic,
         asked: &BTreeMap<i32, Asked>,
         response: &FetchResponse,
@@ -177,6 +181,7 @@ impl Reader {
             match self.note(client, topic, *asked, data, &mut bytes) {
                 Next::GoOn => {}
                 Next::LookAgain => client.forget_topic(self.topic_name),
+                Next::FindStart if lagging.contains(&partition) => client.forget_topic(self.topic_name),
                 Next::FindStart => {
                     let start = log_start(client, leader, self.topic_name, partition).await?;
                     let position = self.positions.get_mut(&partition).expect("it was asked for");
@@ -235,7 +240,7 @@ impl Reader {
         }
         position.log_start = told.log_start;
         position.high = is_known.then_some(told.high);
-        let records = bytes_of(data);
+        let records = bytes_of(data.records.as_ref());
         let mut whole = Vec::new();
         for batch in batches(&records) {
             match batch {
@@ -334,7 +339,12 @@ impl Reader {
 }
 
 /// Where a partition's log starts.
-async fn log_start(client: &mut Client, leader: SocketAddr, topic: &str, partition: i32) -> Option<i64> {
+pub(super) async fn log_start(
+    client: &mut Client,
+    leader: SocketAddr,
+    topic: &str,
+    partition: i32,
+) -> Option<i64> {
     offset_at(client, leader, topic, partition, EARLIEST).await
 }
 
@@ -398,14 +408,15 @@ const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 /// How late a fetch may be answered behind the first record that it wants.
 const ANSWER_NS_MAX: u64 = 1_000_000_000;
-/// The same behind an error: the last step of a move to another directory takes dozens of writes. Less than the longest wait of a fetch.
-const OPENING_NS_MAX: u64 = 4_000_000_000;
+/// The same after an error while the topic moves between log directories: the last step of a move takes dozens of writes. Less than
+/// the longest wait of a fetch.
+const MOVE_NS_MAX: u64 = 4_000_000_000;
 /// The first version that names topics by their ids.
 const VERSION_TOPIC_IDS: i16 = 13;
 
 /// The batches of an answer, in one piece.
-pub(super) fn bytes_of(data: &PartitionData) -> Vec<u8> {
-    let parts = data.records.iter().flat_map(|records| records.parts()).map(|part| match part {
+pub(super) fn bytes_of(records: Option<&Records>) -> Vec<u8> {
+    let parts = records.into_iter().flat_map(|records| records.parts()).map(|part| match part {
         RecordsPart::Memory(bytes) => &bytes[..],
         _ => unreachable!("decoded from a frame"),
     });

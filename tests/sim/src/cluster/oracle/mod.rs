@@ -6,7 +6,9 @@
 mod acknowledged;
 mod batches;
 mod commits;
+mod deliveries;
 mod expiry;
+mod ownership;
 mod producers;
 mod promises;
 mod settings;
@@ -25,6 +27,7 @@ use runtime::sync::Notify;
 
 pub(crate) use batches::{BatchId, SentBatches};
 pub(crate) use commits::CommitToken;
+pub(crate) use deliveries::DELIVERY_LIMIT;
 pub(crate) use promises::{Promise, Promises};
 pub(crate) use topics::TopicsAsked;
 pub(crate) use watermarks::{Floor, Watermarks};
@@ -59,6 +62,8 @@ struct Known {
     expiry: expiry::Expiry,
     /// How far the partition was known to go, and from when on.
     ends: Vec<(i64, u64)>,
+    /// How far consumers have read it.
+    read_end: i64,
 }
 
 /// What was known of a partition when somebody asked for its records.
@@ -75,6 +80,8 @@ pub(crate) struct Oracle {
     pub(crate) promises: Promises,
     pub(crate) history: RefCell<transactions::History>,
     pub(crate) settings: settings::Settings,
+    pub(crate) ownership: RefCell<ownership::Ownership>,
+    pub(crate) deliveries: RefCell<BTreeMap<PartitionKey, deliveries::Deliveries>>,
     partitions: RefCell<BTreeMap<PartitionKey, Known>>,
     /// Topics of which a power cut may take what was acknowledged, and how many there were since.
     volatile: RefCell<BTreeMap<Uuid, u32>>,
@@ -96,6 +103,8 @@ impl Oracle {
             history: RefCell::default(),
             promises: Promises::default(),
             settings: settings::Settings::default(),
+            ownership: RefCell::default(),
+            deliveries: RefCell::default(),
             partitions: RefCell::default(),
             volatile: RefCell::default(),
             expiring: RefCell::default(),
@@ -232,7 +241,15 @@ impl Oracle {
             self.learn(key, asked, base, batch);
             next = last + 1;
         }
+        if let Some(known) = self.partitions.borrow_mut().get_mut(&key).filter(|_| next > position) {
+            known.read_end = known.read_end.max(next);
+        }
         next
+    }
+
+    /// How far consumers have read a partition.
+    pub(crate) fn read_end(&self, key: PartitionKey) -> i64 {
+        self.partitions.borrow().get(&key).map_or(0, |known| known.read_end)
     }
 
     fn learn(&self, key: PartitionKey, asked: Asked, base: i64, batch: &RecordBatch<'_>) {

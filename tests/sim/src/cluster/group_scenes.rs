@@ -1,0 +1,62 @@
+//! Consumer groups (KIP-848), share groups, and consumers that restart while a broker is cut off. Drawn apart from the rest of a run.
+
+use super::clients::{LOCK_MS, ModernPlan, ProducerPlan, RestarterPlan, SESSION_MS};
+use super::faults::Trouble;
+use super::oracle::DELIVERY_LIMIT;
+use super::plan::{Draft, Item, LASTING};
+use super::scenes::{add_producer, busy, set};
+
+/// Add each of the three to one run in four. A run without faults stays without them.
+pub(super) fn add(draft: &mut Draft, seed: u64, brokers: usize) {
+    let mut rng = fastrand::Rng::with_seed(seed.rotate_left(24) ^ 0x848);
+    let [has_consumers, has_shares, has_restarts] = [(); 3].map(|()| rng.u8(0..4) == 0);
+    if has_consumers {
+        add_members(draft, &mut rng, "consumer", Item::ModernMember);
+    }
+    if has_shares {
+        add_members(draft, &mut rng, "share", Item::ShareMember);
+        set(draft, "group.share.min.record.lock.duration.ms", "1000");
+        set(draft, "group.share.record.lock.duration.ms", &LOCK_MS.to_string());
+        set(draft, "group.share.delivery.count.limit", &DELIVERY_LIMIT.to_string());
+    }
+    if has_restarts {
+        add_restarts(draft, &mut rng, brokers);
+    }
+    if has_consumers || has_shares || has_restarts {
+        add_producer(draft, ProducerPlan { window: 1, pause_ms: 200, ..busy(LASTING, &[0, 1, 2]) });
+    }
+}
+
+fn add_members(draft: &mut Draft, rng: &mut fastrand::Rng, kind: &str, item: fn(ModernPlan) -> Item) {
+    for (key, ms) in [
+        ("min.session.timeout.ms", SESSION_MS),
+        ("session.timeout.ms", SESSION_MS),
+        ("min.heartbeat.interval.ms", 500),
+        ("heartbeat.interval.ms", 500),
+        ("assignment.interval.ms", [0, 1_000][rng.usize(0..2)]),
+    ] {
+        set(draft, &format!("group.{kind}.{key}"), &ms.to_string());
+    }
+    for _ in 0..rng.u8(2..4) {
+        let (turns, pause_ms) = (rng.u32(3..30), [100, 500][rng.usize(0..2)]);
+        draft.clients.push(item(ModernPlan { turns, dies: rng.bool(), dawdles: rng.bool(), pause_ms }));
+    }
+    if !draft.troubles.is_empty() {
+        let lost = Trouble::HalfOpen { client: draft.clients.len() - 1, to_broker: false, for_ms: 3_000 };
+        draft.troubles.push((rng.u64(0..draft.trouble_ms), lost));
+    }
+}
+
+/// A broker loses the others for long enough to be replaced, while clients still reach it.
+fn add_restarts(draft: &mut Draft, rng: &mut fastrand::Rng, brokers: usize) {
+    for (partition, group) in (0..).zip(["audit-0", "audit-1", "audit-2"]) {
+        draft.clients.push(Item::Restarter(RestarterPlan { group, partition, starts_at_end: rng.bool() }));
+    }
+    if brokers > 1 && !draft.troubles.is_empty() {
+        let at_ms = rng.u64(0..draft.trouble_ms.min(2_000));
+        draft.trouble_ms = draft.trouble_ms.max(at_ms + 3_000);
+        draft
+            .troubles
+            .push((at_ms, Trouble::Apart { others: (0..brokers).collect(), hears: false, for_ms: 6_000 }));
+    }
+}
