@@ -52,11 +52,25 @@ fn add_restarts(draft: &mut Draft, rng: &mut fastrand::Rng, brokers: usize) {
     for (partition, group) in (0..).zip(["audit-0", "audit-1", "audit-2"]) {
         draft.clients.push(Item::Restarter(RestarterPlan { group, partition, starts_at_end: rng.bool() }));
     }
-    if brokers > 1 && !draft.troubles.is_empty() {
-        let at_ms = rng.u64(0..draft.trouble_ms.min(2_000));
-        draft.trouble_ms = draft.trouble_ms.max(at_ms + 3_000);
-        draft
-            .troubles
-            .push((at_ms, Trouble::Apart { others: (0..brokers).collect(), hears: false, for_ms: 6_000 }));
+    if brokers == 1 || draft.troubles.is_empty() {
+        return;
     }
+    let mut at_ms = rng.u64(0..draft.trouble_ms);
+    // Half of the time it happens before everything else: only a healthy majority gets ahead of the broker.
+    if rng.bool() {
+        at_ms = 500;
+        let delay_ms = at_ms + CUT_OFF_MS;
+        draft.trouble_ms += delay_ms;
+        draft.troubles.iter_mut().for_each(|(at_ms, _)| *at_ms += delay_ms);
+        draft.steps.iter_mut().filter(|(at_ms, _)| *at_ms > 0).for_each(|(at_ms, _)| *at_ms += delay_ms);
+        // A producer for each partition, so that none waits for another's leader.
+        for partition in 0..3 {
+            add_producer(draft, ProducerPlan { window: 1, pause_ms: 200, ..busy(LASTING, &[partition]) });
+        }
+    }
+    let cut_off = Trouble::Apart { others: (0..brokers).collect(), hears: false, for_ms: CUT_OFF_MS };
+    draft.troubles.push((at_ms, cut_off));
 }
+
+/// Long enough for a failover, and for consumers to get ahead of the former leader.
+const CUT_OFF_MS: u64 = 6_000;

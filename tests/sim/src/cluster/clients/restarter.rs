@@ -6,10 +6,16 @@
 //!
 //! Source: `broker::replicas::lease`.
 
+use std::time::Duration;
+
 use super::member::{commit, committed};
 use super::reader::{FetchStyle, Position, Reader, log_end};
 use super::{Client, Target};
 use crate::cluster::plan::LASTING;
+use crate::cluster::stage::within;
+
+/// How long a process runs at most while a cluster has faults.
+const LIFETIME: Duration = Duration::from_secs(2);
 
 /// What such a consumer does.
 #[derive(Debug, Clone)]
@@ -26,7 +32,13 @@ pub(crate) async fn restart_repeatedly(mut supervisor: Client, plan: RestarterPl
     loop {
         let is_last = supervisor.stage.is_healed();
         let mut process = Client::new(&supervisor.stage, &supervisor.name, supervisor.rng.u64(..));
-        if consume(&mut process, &plan).await == Some(true) && is_last {
+        // A process that waits for a broker that is cut off is restarted too, so that the next one meets the new leader.
+        let consumed = if is_last || supervisor.stage.brokers.len() == 1 {
+            consume(&mut process, &plan).await
+        } else {
+            within(&supervisor.effects, LIFETIME, consume(&mut process, &plan)).await.flatten()
+        };
+        if consumed == Some(true) && is_last {
             return;
         }
         drop(process);
