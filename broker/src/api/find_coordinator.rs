@@ -97,7 +97,7 @@ fn coordinator<E: Effects>(
     }
     entrance.serving(shard, &image, leader).ok_or_else(|| {
         let partition = located.map(|(_, id)| id.to_string()).unwrap_or_default();
-        refuse(format!("Partition {partition} of {topic} is led by no broker that can be reached."))
+        refuse(format!("Partition {partition} of {topic} has no reachable leader."))
     })
 }
 

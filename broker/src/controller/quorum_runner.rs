@@ -464,7 +464,10 @@ impl<E: Effects> QuorumRunner<E> {
             let parsed = RecordBatch::parse(&batch).map_err(anyhow::Error::from);
             let known = parsed.and_then(|batch| self.voters.borrow_mut().apply_batch(&batch));
             if let Err(error) = known {
-                tracing::error!(error = format!("{error:#}"), "who takes part in the quorum is not known");
+                tracing::error!(
+                    error = format!("{error:#}"),
+                    "the quorum's membership record cannot be read"
+                );
             }
             self.know_members();
         }
@@ -624,10 +627,7 @@ impl<E: Effects> QuorumRunner<E> {
         if self.is_alone() || !matches!(self.log.offline(), None | Some(StorageError::Truncating)) {
             return Err(error);
         }
-        tracing::warn!(
-            error = format!("{error:#}"),
-            "the metadata could not be written, which is tried again"
-        );
+        tracing::warn!(error = format!("{error:#}"), "the metadata could not be written; retrying");
         self.effects.clock().sleep(ROOM_PAUSE).await;
         Ok(())
     }
@@ -692,7 +692,7 @@ impl<E: Effects> QuorumRunner<E> {
         let is_closed = matches!(self.log.offline(), Some(StorageError::Closed));
         if !self.has_failed.replace(true) && !is_closed {
             let partition = self.log.topic_partition();
-            tracing::error!(%partition, %error, "the log has failed, nothing more is acknowledged");
+            tracing::error!(%partition, %error, "the log has failed and accepts no more writes");
         }
         self.outboxes.close();
         self.has_writes.notify_one();

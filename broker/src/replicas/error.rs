@@ -17,25 +17,25 @@ pub struct CurrentLeader {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum PartitionError {
     /// No such partition is known, or it has just been deleted.
-    #[error("the partition is not known here")]
+    #[error("the partition is unknown to this broker")]
     Unknown,
     /// Another node leads, or this one in another epoch than when the wait began, or nobody.
-    #[error("this node does not lead in epoch {}", .0.epoch)]
+    #[error("this broker is not the leader in epoch {}", .0.epoch)]
     NotLeader(CurrentLeader),
     /// The client knows an older leader epoch (KIP-320).
-    #[error("the leader epoch is {} by now", .0.epoch)]
+    #[error("the request's leader epoch is older than the current epoch {}", .0.epoch)]
     FencedEpoch(CurrentLeader),
     /// The client knows a newer leader epoch (KIP-320).
-    #[error("the leader epoch is only {} here", .0.epoch)]
+    #[error("the request's leader epoch is newer than this broker's epoch {}", .0.epoch)]
     UnknownEpoch(CurrentLeader),
     /// Its log could not be opened, is damaged, or has failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// Its replica was told what cannot be.
-    #[error("the partition's state is contradictory: {0}")]
+    #[error("the partition's state is inconsistent: {0}")]
     Contradiction(#[from] ReplicationError),
     /// The wait has taken longer than the client allowed.
-    #[error("the acknowledgement took too long")]
+    #[error("timed out waiting for the acknowledgement")]
     TimedOut,
     /// The ISR has fallen below `min.insync.replicas` behind the append.
     #[error("too few replicas are in sync")]

@@ -303,7 +303,7 @@ impl<E: Effects> Partition<E> {
             Err(TruncateError::Storage(error)) => self.log_failed(&error),
             // The replica knows both, and asks for neither.
             Err(error) => {
-                tracing::error!(partition = %self.name, %error, "the log cannot be cut");
+                tracing::error!(partition = %self.name, %error, "the log cannot be truncated");
                 let log_end = self.log.log_end_offset();
                 let stepped =
                     self.state.borrow_mut().contradicted(ReplicationError::NotAskedToCut { log_end });
@@ -604,7 +604,7 @@ impl<E: Effects> Partition<E> {
     }
 
     fn log_failed(&self, error: &StorageError) {
-        tracing::error!(partition = %self.name, %error, "the log has failed, nothing more is acknowledged");
+        tracing::error!(partition = %self.name, %error, "the log has failed and accepts no more writes");
         let stepped = self.state.borrow_mut().log_failed(error.clone());
         self.follow_up(stepped);
     }
