@@ -26,7 +26,7 @@ const FORGOTTEN_AT_ONCE: usize = 10_000;
 pub(super) struct LogChanges {
     waiting: RefCell<VecDeque<Waiting>>,
     running: Cell<bool>,
-    /// Damaged logs that other replicas can do without.
+    /// Damaged or outdated logs that other replicas can do without.
     replaced: RefCell<BTreeSet<(TopicId, PartitionId)>>,
 }
 
@@ -36,6 +36,16 @@ type Waiting = (Vec<(TopicId, PartitionId)>, oneshot::Sender<()>);
 impl LogChanges {
     fn next(&self) -> Option<Waiting> {
         self.waiting.borrow_mut().pop_front()
+    }
+
+    /// Have the next change of a partition replace its log with an empty one; return whether that is new.
+    pub(super) fn mark_replaced(&self, key: PartitionKey) -> bool {
+        self.replaced.borrow_mut().insert((key.topic, key.partition))
+    }
+
+    /// Whether the log of a partition awaits its replacement.
+    pub(super) fn is_replaced(&self, key: PartitionKey) -> bool {
+        self.replaced.borrow().contains(&(key.topic, key.partition))
     }
 }
 
@@ -78,7 +88,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Have an empty log take the place of a damaged one, of which nothing acknowledged depends.
     pub(super) fn replace_log(self: &Rc<Self>, key: PartitionKey) {
-        if self.log_changes.replaced.borrow_mut().insert((key.topic, key.partition)) {
+        if self.log_changes.mark_replaced(key) {
             drop(self.add_log_changes(vec![(key.topic, key.partition)]));
         }
     }
@@ -178,13 +188,17 @@ impl<E: Effects> ReplicaManager<E> {
             LogChange::Delete { topic_id, partition } => {
                 // It may have been moved back while it has waited for its turn, and be counted on again.
                 if self.image().topic_by_id(topic_id).is_none_or(|topic| self.may_delete(topic, partition)) {
-                    self.delete_log(topic_id, partition).await;
+                    let _reported = self.delete_log(topic_id, partition).await;
                 }
             }
             LogChange::Replace { topic, partition } => {
-                tracing::warn!(topic = &*topic.name, %partition, "a damaged or superseded log is deleted; what the replica lacks then is copied from its leader");
-                self.delete_log(topic.id, partition).await;
-                self.open_partition(&topic, partition).await;
+                tracing::warn!(topic = &*topic.name, %partition, "deleting a damaged or outdated log; the replica copies the partition from its leader again");
+                if self.delete_log(topic.id, partition).await {
+                    self.open_partition(&topic, partition).await;
+                } else {
+                    // Opening the same log at once would only lead here again.
+                    self.open_again(topic.id, partition);
+                }
             }
             LogChange::Forget { topic_id, partition } => drop(self.forget(topic_id, partition)),
         }
@@ -197,7 +211,8 @@ impl<E: Effects> ReplicaManager<E> {
         self.set_hosted(topic_id, partition, None)
     }
 
-    async fn delete_log(self: &Rc<Self>, topic_id: TopicId, partition: PartitionId) {
+    /// Return whether the log is gone.
+    async fn delete_log(self: &Rc<Self>, topic_id: TopicId, partition: PartitionId) -> bool {
         let (name, deleted) = match self.forget(topic_id, partition) {
             Some(Hosted::Online(partition)) => {
                 self.close(&partition);
@@ -209,10 +224,10 @@ impl<E: Effects> ReplicaManager<E> {
                 let deleted = self.logs.delete_unopened(&name, topic_id, is_known).await;
                 (name, deleted)
             }
-            None => return,
+            None => return true,
         };
-        if let Err(error) = deleted {
-            tracing::error!(partition = %name, %error, "could not delete the log");
-        }
+        deleted
+            .inspect_err(|error| tracing::error!(partition = %name, %error, "could not delete the log"))
+            .is_ok()
     }
 }

@@ -11,6 +11,7 @@ pub mod offline_partitions;
 mod opening;
 mod partition;
 mod producer_starts;
+mod readded;
 mod reopening;
 mod replica_manager;
 mod replica_state;

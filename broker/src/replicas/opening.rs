@@ -53,7 +53,11 @@ impl<E: Effects> ReplicaManager<E> {
             tasks,
         );
         if !self.may_lag() && !self.is_misplaced(&partition) {
-            partition.begin(image.record(), config);
+            if self.discard_if_outdated(&partition, image) {
+                drop(self.add_log_changes(vec![(topic.id, id)]));
+            } else {
+                partition.begin(image.record(), config);
+            }
         }
         self.reopening.forget(topic.id, id);
         self.set_hosted(topic.id, id, Some(Hosted::Online(Rc::clone(&partition))));

@@ -302,7 +302,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Give an open partition its role.
     fn apply_partition(&self, partition: &Rc<Partition<E>>, image: &PartitionImage, config: &TopicConfig) {
-        if self.may_lag() || self.is_misplaced(partition) {
+        if self.may_lag() || self.is_misplaced(partition) || self.discard_if_outdated(partition, image) {
             return;
         }
         let config = config.of_replicas(image.factor());
