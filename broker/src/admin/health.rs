@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::cluster_stats::ReplicationStats;
 use super::shard_stats::ShardStats;
 
+/// The answer while the broker is not ready; its log has the reason.
+const NOT_READY: &str =
+    "starting or stopping, refused by the cluster, or waiting for a stalled disk; see the log\n";
+
 /// Whether clients should be sent here, as a status of HTTP, and what keeps the broker from being whole, a line each.
 pub(super) fn ready(serves: bool, shards: &[ShardStats]) -> (u16, String) {
     if !serves {
-        return (503, "starting or stopping\n".to_owned());
+        return (503, NOT_READY.to_owned());
     }
     if shards.iter().any(|stats| stats.storage.failed) {
         return (503, "the data directory has failed: nothing can be written, see the log\n".to_owned());
@@ -87,7 +91,7 @@ mod tests {
         assert_eq!(lines[2..], ["degraded: offline partitions: 12", "offline: t-3: gone really"]);
         shards[1].storage.failed = true;
         assert_eq!(ready(true, &shards).0, 503, "a start would have refused that directory");
-        assert_eq!(ready(false, &shards).1, "starting or stopping\n");
+        assert_eq!(ready(false, &shards).1, NOT_READY);
     }
 
     #[test]

@@ -86,7 +86,14 @@ async fn begin_move<E: Effects>(
         .id;
     let begun = shard.call(shard.owner(topic, partition), move |shard| async move {
         // Kafka's tool asks again for this code, until a reassignment has brought the replica.
-        let key = shard.replicas.hosted(topic, partition).ok_or(ErrorCode::ReplicaNotAvailable)?.key();
+        let hosted = shard.replicas.hosted(topic, partition).ok_or(ErrorCode::ReplicaNotAvailable)?;
+        let is_cordoned =
+            shard.image().broker(shard.identity.node_id).is_some_and(|own| own.is_cordoned(directory));
+        // Naming its present directory cancels a move.
+        if is_cordoned && hosted.log.log_dir().directory_id() != directory {
+            return Err(ErrorCode::InvalidReplicaAssignment);
+        }
+        let key = hosted.key();
         Rc::clone(&shard.replicas)
             .move_replica(key, directory, async move |alteration| ask(&shard, key, alteration).await);
         Ok(())

@@ -110,7 +110,10 @@ async fn describe<E: Effects>(
             .collect(),
         total_bytes: bytes(space.as_ref().ok().map(|space| space.total)),
         usable_bytes: bytes(space.as_ref().ok().map(|space| space.available)),
-        is_cordoned: false,
+        is_cordoned: shard
+            .image()
+            .broker(shard.identity.node_id)
+            .is_some_and(|own| own.is_cordoned(dir.directory_id())),
     }
 }
 

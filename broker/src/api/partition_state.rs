@@ -41,9 +41,13 @@ impl PartitionState {
             availability != Availability::Offline
         } else {
             entrance.serving(shard, image, partition.leader).is_some()
+                && !image.is_replica_lost(partition, partition.leader)
         };
         // Only its own broker knows more of a replica than the metadata.
-        let is_whole = |node: &NodeId| *node != here || availability == Availability::Online;
+        let is_whole = |node: &NodeId| match *node == here {
+            true => availability == Availability::Online,
+            false => !image.is_replica_lost(partition, *node),
+        };
         let is_up = |node: &NodeId| match image.broker(*node) {
             _ if *node == here => availability == Availability::Online,
             Some(broker) => !broker.is_fenced && broker.has(partition.directory(*node)),

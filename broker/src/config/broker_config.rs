@@ -62,6 +62,7 @@ typed_settings! {
     default_replication_factor: usize = "default.replication.factor" by usize;
     delete_topic_enable: bool = "delete.topic.enable" by boolean;
     disk_reserve_bytes: u64 = "millrace.disk.reserve.bytes" by u64;
+    disk_timeout: Option<Duration> = "millrace.disk.timeout.ms" by optional_milliseconds;
     fetch_bytes_max: usize = "fetch.max.bytes" by usize;
     fetch_sessions_max: usize = "max.incremental.fetch.session.cache.slots" by usize;
     follower_bytes_per_s: u64 = "follower.replication.throttled.rate" by u64;
@@ -302,6 +303,11 @@ impl BrokerConfig {
     #[must_use]
     pub fn log_dirs(&self) -> &[PathBuf] {
         &self.log_dirs
+    }
+
+    /// `cordoned.log.dirs`: entries of `log.dirs`, or `*`.
+    pub(crate) fn cordoned_log_dirs(&self) -> Vec<String> {
+        Reader { layers: &self.layers }.list("cordoned.log.dirs")
     }
 
     /// The directory of the metadata log: `metadata.log.dir`, or the first of `log.dirs`.

@@ -31,7 +31,8 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("controller.listener.names", List, "", "Listeners of these names in listeners are left out: there is no separate controller.").high(),
     Definition::broker("controller.quota.window.num", Int, "11", "As quota.window.num, for controller_mutation_rate.").rule(AtLeast(1)).low(),
     Definition::broker("controller.quota.window.size.seconds", Int, "1", "As quota.window.size.seconds, for controller_mutation_rate.").rule(AtLeast(1)).low(),
-    Definition::broker("default.replication.factor", Int, "1", "The replicas of topics created without a number, also of those that are created because a client names them.").rule(AtLeast(1)),
+    Definition::broker("cordoned.log.dirs", List, "", "Entries of log.dirs that take no new replicas, or * for all of them. A broker whose log directories are all cordoned gets no new partitions.").per_broker(),
+    Definition::broker("default.replication.factor", Int, "1", "The replication factor of topics that are created without one, including auto-created topics. Unless it is set, the factor is the number of brokers that accept new replicas, up to 3.").rule(AtLeast(1)).cluster_wide(),
     Definition::broker("delete.topic.enable", Boolean, "true", "Whether topics can be deleted.").high(),
     Definition::broker("durability", String, "quorum-fsync", "The durability of topics that do not set their own.")
         .rule(OneOf(DURABILITIES)).cluster_wide().high(),
@@ -130,11 +131,13 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("metadata.max.retention.ms", Long, "604800000", "Snapshots of the metadata but the newest two are deleted when they are older; negative keeps them.").high(),
     Definition::broker("millrace.admin.listen", String, "127.0.0.1:9644", "Where the admin HTTP server listens (/metrics, /health/live, /health/ready).")
         .rule(HostPortOrEmpty),
+    Definition::broker("millrace.broker.draining", Boolean, "false", "A draining broker gets no new replicas and hands its leaderships to other in-sync replicas. Applies only as a dynamic setting, which `millrace cluster drain` and `undrain` change.").per_broker().low(),
     Definition::broker("millrace.checkpoint.bytes", Long, "67108864", "A log's recovery point is written after this much new data.").rule(AtLeast(1_048_576)).low(),
     Definition::broker("millrace.checkpoint.ms", Long, "30000", "A changed log's recovery point is written at least this often.").rule(AtLeast(100)).low(),
     Definition::broker("millrace.cores", String, "", "The cores that run a shard each.").rule(Cores).high(),
     Definition::broker("millrace.disk.reserve.bytes", Long, "67108864", "With less free space than this, produce requests are refused with a retriable error; fetching and deleting go on.")
         .rule(AtLeast(0)).cluster_wide(),
+    Definition::broker("millrace.disk.timeout.ms", Long, "3000", "A broker hands its leaderships to other brokers when a log directory has pending writes and completes none of them for this long. -1 turns this off.").rule(BetweenOr(500, i64::MAX, -1)).cluster_wide(),
     Definition::broker("millrace.fetch.sealed", String, "direct", "How closed segments are sent to consumers: sendfile through the page cache, or direct reads with checksums verified.")
         .rule(OneOf(&["sendfile", "direct"])),
     Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "The file that acknowledges small appends to several logs by one write, made when it is first needed; 0 does without.")

@@ -86,6 +86,8 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             // Kafka opens and closes listeners while it runs; here that takes a restart.
             "listeners" | "listener.security.protocol.map" => UpdateMode::ReadOnly,
             "cordoned.log.dirs" | "millrace.quorum.votes" => UpdateMode::PerBroker,
+            "millrace.broker.draining" => UpdateMode::PerBroker,
+            "default.replication.factor" | "millrace.disk.timeout.ms" => UpdateMode::ClusterWide,
             "durability"
             | "millrace.quorum.voters"
             | "millrace.metrics.lags.max"
@@ -439,7 +441,7 @@ fn a_broker_key_shows_its_own_value() {
         ("auto.create.topics.enable", Some("true"), ConfigSource::Default, true),
         ("min.insync.replicas", Some("1"), ConfigSource::Default, false),
         ("delete.topic.enable", Some("true"), ConfigSource::Default, true),
-        ("default.replication.factor", Some("1"), ConfigSource::Default, true),
+        ("default.replication.factor", Some("1"), ConfigSource::Default, false),
     ] {
         let entry = describe_broker(&config, Some(&[key])).remove(0);
         assert_eq!(

@@ -36,7 +36,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("controller.quorum.retry.backoff.ms", Int, "20", NoController).rule(AtLeast(0)).low(),
     Definition::stored_broker("controller.quorum.voters", List, "", NoController).high(),
     Definition::stored_broker("controller.socket.timeout.ms", Int, "30000", NoController),
-    Definition::stored_broker("cordoned.log.dirs", List, "", KafkaInternal).per_broker(),
     Definition::stored_broker("create.topic.policy.class.name", Class, "", NoJvm).null().low(),
     Definition::stored_broker("delete.records.purgatory.purge.interval.requests", Int, "1", KafkaInternal),
     Definition::stored_broker("early.start.listeners", List, "", NoController).null().high(),

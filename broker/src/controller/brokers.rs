@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{BrokerEpoch, DirectoryId, NodeId};
@@ -17,8 +18,9 @@ use runtime::{Clock, Effects, Monotonic};
 use super::{Controller, ControllerHost};
 use crate::config::millis;
 use crate::metadata::decide::{
-    AlterPartitions, CHANGED_AT_ONCE, ChangeRoles, ElectLeaders, Election, FollowSettings, LeadPreferred,
-    RaiseInternalReplicas, RecoverPartitions, RegisterBroker, RoleChange, is_to_be_replaced,
+    AlterPartitions, CHANGED_AT_ONCE, ChangeRoles, DrainLeaderships, ElectLeaders, Election, FollowSettings,
+    LeadPreferred, RaiseInternalReplicas, RecoverPartitions, RegisterBroker, RoleChange, is_draining,
+    is_to_be_replaced,
 };
 use crate::metadata::{
     BrokerImage, ControllerError, Endpoint, MetadataImage, PartitionImage, SupportedFeature,
@@ -69,6 +71,7 @@ impl<E: Effects> Controller<E> {
             rack,
             ..BrokerImage::default()
         };
+        let broker = broker.with_reported_cordons();
         // A directory is locked by the process that uses it: who has the same ones is the successor, or, somewhere else, may have a copy of them.
         let image = self.image();
         let is_successor = image.broker(node).is_none_or(|before| {
@@ -244,11 +247,18 @@ impl<E: Effects> Controller<E> {
     /// See to what is not urgent about partitions, as long as this node leads: they follow the settings, are led by their first replicas, and
     /// those of internal topics have all their replicas.
     pub async fn tend_partitions<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
-        let mut configured_in = None;
+        let (mut configured_in, mut drained) = (None, Arc::default());
         while self.leading_others().await {
             let term = self.leads_in.get();
             if configured_in != term && self.change(&host, FollowSettings, false, None).await == Ok(true) {
                 configured_in = term;
+            }
+            let image = self.image();
+            if !Arc::ptr_eq(&image, &drained)
+                && image.brokers().any(|broker| is_draining(&image, broker.id))
+                && self.change(&host, DrainLeaderships, false, None).await == Ok(true)
+            {
+                drained = image;
             }
             self.use_settled(&host, &self.image()).await;
             host.effects().clock().sleep(LOOK * 5).await;

@@ -7,6 +7,7 @@
 //!
 //! Every broker of the quorum has a controller, which publishes what is committed. Only the one that leads the quorum decides.
 
+mod availability;
 mod brokers;
 mod departures;
 mod in_flight;
@@ -117,6 +118,7 @@ pub struct Controller<E: Effects> {
     settled: RefCell<BTreeMap<NodeId, Monotonic>>,
     /// This broker is about to stop.
     is_leaving: Cell<bool>,
+    availability: availability::Availability,
     /// Images up to there are on their way to all shards.
     published: Cell<Offset>,
     /// About changes for which there is no room.
@@ -198,6 +200,7 @@ impl<E: Effects> Controller<E> {
             reports: RefCell::default(),
             settled: RefCell::default(),
             is_leaving: Cell::new(false),
+            availability: availability::Availability::default(),
             published: Cell::new(Offset::ZERO),
             refusal_lines: LineLimit::new(1, REFUSAL_LINES_PERIOD),
         }))

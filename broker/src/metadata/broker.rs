@@ -18,7 +18,7 @@ pub struct BrokerImage {
     pub incarnation: Uuid,
     /// The log directories that take new replicas.
     pub directories: Vec<DirectoryId>,
-    /// Those of Apache Kafka's that take none (KIP-1066); `None` if it does not know of such.
+    /// Those that take none, because they are cordoned (KIP-1066); `None` if it has reported none.
     pub cordoned: Option<Vec<DirectoryId>>,
     /// Where clients reach it, at most once for each listener.
     pub endpoints: Vec<Endpoint>,
@@ -56,6 +56,10 @@ pub struct SupportedFeature {
     pub max: i16,
 }
 
+/// A registration request lists each cordoned directory as a feature with this prefix. The frame has no field for them, and an
+/// older controller ignores features that it does not know.
+const CORDONED_FEATURE_PREFIX: &str = "millrace.cordoned.";
+
 /// A broker in all collections of an image, without its lists.
 const BROKER_BYTES: usize = 300;
 
@@ -83,6 +87,24 @@ impl BrokerImage {
     #[must_use]
     pub fn has(&self, directory: DirectoryId) -> bool {
         directory.is_zero() || self.directories.is_empty() || self.directories.contains(&directory)
+    }
+
+    /// Whether a log directory takes no new replicas.
+    pub(crate) fn is_cordoned(&self, directory: DirectoryId) -> bool {
+        self.cordoned.as_ref().is_some_and(|cordoned| cordoned.contains(&directory))
+    }
+
+    /// The entry in the features of a registration request that reports a cordoned directory.
+    pub(crate) fn cordon_as_feature(directory: DirectoryId) -> (String, i16, i16) {
+        (format!("{CORDONED_FEATURE_PREFIX}{directory}"), 0, 0)
+    }
+
+    /// Move those entries from `features` to `cordoned`.
+    pub(crate) fn with_reported_cordons(mut self) -> Self {
+        let entries = self.features.extract_if(.., |it| it.name.starts_with(CORDONED_FEATURE_PREFIX));
+        let cordoned: Vec<DirectoryId> =
+            entries.filter_map(|it| it.name[CORDONED_FEATURE_PREFIX.len()..].parse().ok()).collect();
+        Self { cordoned: (!cordoned.is_empty()).then_some(cordoned), ..self }
     }
 
     /// Where clients reach a listener.

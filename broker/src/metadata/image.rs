@@ -175,6 +175,16 @@ impl MetadataImage {
         self.broker_configs.get(&node).map(|configs| BTreeMap::clone(configs)).unwrap_or_default()
     }
 
+    /// One of them.
+    pub(crate) fn broker_config(&self, node: Option<NodeId>, key: &str) -> Option<&str> {
+        self.broker_configs.get(&node)?.get(key).map(String::as_str)
+    }
+
+    /// Whether a broker has registered without the log directory that holds its replica of a partition.
+    pub(crate) fn is_replica_lost(&self, partition: &PartitionImage, node: NodeId) -> bool {
+        self.broker(node).is_some_and(|broker| !broker.has(partition.directory(node)))
+    }
+
     /// Brokers with dynamic configs, present or past; `None` means all.
     pub fn configured_brokers(&self) -> impl Iterator<Item = Option<NodeId>> {
         self.broker_configs.keys().copied()

@@ -34,6 +34,9 @@ pub(super) async fn make_known<E: Effects>(
             break;
         }
         let reached = select_ok(others.iter().map(|other| Box::pin(connect(services, other)))).await;
+        if matches!(reached, Err(PeerError::Link(LinkError::OtherCluster { .. }))) {
+            controller.set_refused(true);
+        }
         if let Ok((connection, _)) = reached {
             let address = own_address(services, &connection, port);
             connection.end();
@@ -54,6 +57,9 @@ pub(super) async fn make_known<E: Effects>(
                 })
             };
             let reply = clock.finish_by(clock.now() + PATIENCE, select_ok(others.iter().map(tell))).await;
+            if let Some(Ok((LeaderReply::Refused { code, .. }, _))) = &reply {
+                controller.note_refusal(*code);
+            }
             if let Some(Ok((LeaderReply::Refused { reason, .. }, _))) = reply
                 && !std::mem::replace(&mut is_refused, true)
             {

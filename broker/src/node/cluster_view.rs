@@ -53,7 +53,8 @@ async fn unserved_partitions(image: &MetadataImage, here: NodeId) -> u64 {
     let (mut unserved, mut looked_at) = (0, 0);
     for topic in image.topics() {
         for partition in topic.partition_ids().filter_map(|id| topic.partition(id)) {
-            unserved += u64::from(!serves(partition.leader));
+            let leader = partition.leader;
+            unserved += u64::from(!serves(leader) || image.is_replica_lost(partition, leader));
             looked_at += 1;
             if looked_at % LOOKED_AT_ONCE == 0 {
                 yield_now().await;

@@ -2,6 +2,8 @@
 
 mod address;
 mod cluster_view;
+mod cordon;
+mod disk_watch;
 mod founding;
 mod join;
 mod newcomer;

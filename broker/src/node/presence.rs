@@ -9,6 +9,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use model::{BrokerEpoch, Uuid};
 use net::protocol::ErrorCode;
 use replication::lane::PartitionKey;
@@ -20,9 +21,11 @@ use crate::api::services::ShardServices;
 use crate::config::millis;
 use crate::controller::Controller;
 use crate::lanes::{Registered, follow};
-use crate::metadata::FEATURES;
 use crate::metadata::decide::CHANGED_AT_ONCE;
+use crate::metadata::{BrokerImage, FEATURES};
 use crate::node::address::make_known;
+use crate::node::cordon;
+use crate::node::disk_watch::watch_disks;
 use crate::node::shard::Shard;
 use crate::replicas::ControllerRequests;
 
@@ -44,11 +47,12 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>, is_registered: bool) {
     let services = &shard.services;
     let Some(controller) = services.controller.clone() else { return };
-    if controller.others().await.is_err() {
+    if !wait_for_peers(services, &controller).await {
         return;
     }
     let Some(host) = make_known(services, &controller, ports[0]).await else { return };
     services.effects.spawn(report_unled(Rc::clone(services), Rc::clone(&controller)));
+    services.effects.spawn(watch_disks(Rc::clone(services), Rc::clone(&controller)));
     let own = services.image().broker(services.identity.node_id).map(|broker| broker.incarnation);
     let incarnation = own.filter(|_| is_registered).unwrap_or_else(|| random_id(&services.effects));
     let mut clean_stop = services.logs.dirs().clean_stop();
@@ -63,6 +67,15 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
         // Said of the life before this one.
         clean_stop = None;
         let is_first = !mem::replace(&mut copies, true);
+        if is_first {
+            let address = (host.clone(), ports.clone());
+            services.effects.spawn(report_cordons(
+                Rc::clone(services),
+                Rc::clone(&controller),
+                address,
+                incarnation,
+            ));
+        }
         let copy = move |shard: Rc<Shard<E>>| async move {
             let Shard { services, .. } = &*shard;
             let replicas = &services.replicas;
@@ -76,11 +89,33 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
             }
         };
         shard.call_all(copy).await;
-        while !services.stopping() && !is_unknown(send_heartbeat(services, &controller, epoch).await.as_ref())
+        while !services.stopping()
+            && (controller.is_disk_stalled()
+                || !is_unknown(send_heartbeat(services, &controller, epoch).await.as_ref()))
         {
             pause(services, HEARTBEAT).await;
         }
     }
+}
+
+/// Wait until the cluster has another member; return `false` if it never will.
+async fn wait_for_peers<E: Effects>(services: &Rc<ShardServices<E>>, controller: &Rc<Controller<E>>) -> bool {
+    let alone = cordon::report_changes(services, async || cordon::report_alone(services, controller).await);
+    matches!(select(pin!(controller.others()), Box::pin(alone)).await, Either::Left((Ok(()), _)))
+}
+
+/// Register again when the cordoned log directories change. The same incarnation keeps its epoch and its leaderships.
+async fn report_cordons<E: Effects>(
+    services: Rc<ShardServices<E>>,
+    controller: Rc<Controller<E>>,
+    (host, ports): (String, Vec<u16>),
+    incarnation: Uuid,
+) {
+    let report = async || {
+        !controller.is_leaving()
+            && register(&services, &controller, (&host, &ports), incarnation, None).await.is_some()
+    };
+    cordon::report_changes(&services, report).await;
 }
 
 /// Have others take over before this broker stops: its leaderships, and that of the quorum. Complete when they have, or take too long.
@@ -138,12 +173,17 @@ async fn register<E: Effects>(
         features: FEATURES
             .iter()
             .map(|it| (it.name.to_owned(), *it.supported.start(), *it.supported.end()))
+            .chain(cordon::cordoned_directories(services).into_iter().map(BrokerImage::cordon_as_feature))
             .collect(),
         clean_stop,
     };
     match controller.have_done(services, LeaderRequest::Register { registration }).await? {
-        LeaderReply::Registered { epoch } => Some(epoch),
-        LeaderReply::Refused { reason, .. } => {
+        LeaderReply::Registered { epoch } => {
+            controller.set_refused(false);
+            Some(epoch)
+        }
+        LeaderReply::Refused { code, reason } => {
+            controller.note_refusal(code);
             tracing::warn!(reason, "this broker is not registered; it tries again");
             None
         }

@@ -23,7 +23,7 @@ use crate::config::{BrokerConfig, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
 use crate::node::shard::Shard;
 use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first, start_other};
-use crate::node::stats_publisher::publish;
+use crate::node::stats_publisher::{announce_ready, publish};
 use crate::node::stop::take_down;
 
 /// Messages that one shard may have on their way to another; a full ring holds back the sender. Each takes some 90 bytes of the
@@ -283,7 +283,7 @@ async fn run_first(
                 LogFormat::Text => logging::say(&banner.to_string()),
                 LogFormat::Json => banner.log(),
             }
-            start.readiness.set(true);
+            announce_ready(&shard.services, &start.board, &start.readiness).await;
             let controller = shard.services.controller.as_ref().expect("shard 0 has the controller");
             match select(pin!(stop.recv()), pin!(controller.left_behind())).await {
                 Either::Left((signal, _)) => {

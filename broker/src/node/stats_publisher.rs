@@ -8,12 +8,12 @@ use std::time::Duration;
 use model::TopicId;
 use runtime::executor::ExecutorStats;
 use runtime::hash::HashMap;
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, yield_now};
 use storage::{LogDirStats, StorageStats};
 
 use crate::admin::{
-    ApiStats, ErrorStats, OfflineStats, PartitionStats, ReplicationStats, ShardStats, StatsBoard, TOPICS_MAX,
-    TopicStats,
+    ApiStats, ErrorStats, OfflineStats, PartitionStats, Readiness, ReplicationStats, ShardStats, StatsBoard,
+    StatsSource, TOPICS_MAX, TopicStats,
 };
 use crate::api::services::ShardServices;
 use crate::node::cluster_view::ClusterView;
@@ -24,6 +24,39 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Offline partitions that are named with their reason.
 const OFFLINE_NAMED_MAX: usize = 10;
+
+/// How often readiness follows the broker's standing in its cluster.
+const READINESS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Declare the broker ready, and withdraw that while its cluster refuses it or its disk is stalled; call on shard 0 when the logs
+/// are open. What the start has found is published first, so that the first answer of `/health/ready` includes it.
+pub async fn announce_ready<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    board: &StatsBoard,
+    readiness: &Readiness,
+) {
+    let cluster = ClusterView::default().look(shard).await;
+    let (storage, log_dirs) = shard.logs.stats_with_sizes().await;
+    let published = board.snapshot().swap_remove(shard.index);
+    let stats = ShardStats { offline: offline(shard), cluster, storage, log_dirs, ..published };
+    while !board.publish(stats.clone()) {
+        yield_now().await;
+    }
+    let Some(controller) = shard.controller.clone() else { return readiness.set(true) };
+    let mut was_available = controller.is_available();
+    readiness.set(was_available);
+    let (services, readiness) = (Rc::clone(shard), readiness.clone());
+    shard.effects.spawn(async move {
+        let has_peers = controller.others().await.is_ok();
+        while has_peers && !services.stopping() && !controller.is_leaving() {
+            if controller.is_available() != was_available {
+                was_available = !was_available;
+                readiness.set(was_available);
+            }
+            services.effects.clock().sleep(READINESS_INTERVAL).await;
+        }
+    });
+}
 
 /// Publish until the broker stops.
 pub async fn publish<E: Effects>(

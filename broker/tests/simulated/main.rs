@@ -43,6 +43,7 @@ mod metadata_snapshots;
 mod named_twice;
 mod observers;
 mod offline_partitions;
+mod operations;
 mod other_brokers;
 mod peers;
 mod power_cut;

@@ -140,7 +140,7 @@ impl<'a> TopicCreation<'a> {
         match assignment {
             TopicAssignment::Count { partitions, replication_factor } => {
                 let count = partition_count(self.facts, *partitions)?;
-                let factor = replica_count(self.facts, *replication_factor)?;
+                let factor = replica_count(*replication_factor, self.default_factor())?;
                 self.placer.check_factor(factor)?;
                 Ok((0..count).map(|index| self.placer.place(id, index, factor)).collect())
             }
@@ -163,6 +163,15 @@ impl<'a> TopicCreation<'a> {
                 Ok(replicas)
             }
         }
+    }
+
+    /// The replication factor of a topic that is created without one.
+    fn default_factor(&self) -> usize {
+        const KEY: &str = "default.replication.factor";
+        let is_dynamic = |node| self.image.broker_config(node, KEY).is_some();
+        let is_set =
+            self.facts.config.is_set(KEY) || is_dynamic(None) || is_dynamic(Some(self.facts.here.node));
+        if is_set { self.facts.config.default_replication_factor() } else { self.placer.default_factor() }
     }
 
     fn check_name(&self, name: &str) -> Result<(), ControllerError> {
@@ -197,8 +206,8 @@ fn partition_count(facts: &Facts, asked: i32) -> Result<usize, ControllerError> 
     })
 }
 
-fn replica_count(facts: &Facts, asked: i16) -> Result<usize, ControllerError> {
-    let default = (asked == -1).then(|| facts.config.default_replication_factor());
+fn replica_count(asked: i16, default: usize) -> Result<usize, ControllerError> {
+    let default = (asked == -1).then_some(default);
     let factor = default.or_else(|| usize::try_from(asked).ok().filter(|factor| *factor > 0));
     let Some(factor) = factor else {
         let message =
@@ -328,20 +337,28 @@ mod tests {
         let placed = creation.create(counted("placed", 5, 3), Uuid([1; 16]));
         assert_eq!(placed, Ok(CreatedTopic { id: Uuid([1; 16]), partitions: 5, replication_factor: 3 }));
         let defaults = creation.create(counted("defaults", -1, -1), Uuid([2; 16]));
-        assert_eq!(defaults, Ok(CreatedTopic { id: Uuid([2; 16]), partitions: 1, replication_factor: 1 }));
+        assert_eq!(defaults, Ok(CreatedTopic { id: Uuid([2; 16]), partitions: 1, replication_factor: 3 }));
         let named = creation.create(manual(&[(0, &[3, 1]), (1, &[2, 3])]), Uuid([3; 16]));
         assert_eq!(named, Ok(CreatedTopic { id: Uuid([3; 16]), partitions: 2, replication_factor: 2 }));
-        let settings = [("default.replication.factor".to_owned(), "3".to_owned())].into();
+        let settings = [("default.replication.factor".to_owned(), "1".to_owned())].into();
         let config = BrokerConfig::from_static(settings).expect("it is valid");
         let facts = Facts { config: Arc::new(config), ..facts_at(1_000) };
         let others = TopicCreation::new(&image, &facts).create(counted("others", 1, -1), Uuid([4; 16]));
-        assert_eq!(others.map(|topic| topic.replication_factor), Ok(3));
+        assert_eq!(others.map(|topic| topic.replication_factor), Ok(1));
         let image = image.with(&creation.into_records());
         image.check_invariants();
         let topic = image.topic("t").expect("created");
         let partition = topic.partition(PartitionId(1)).expect("two partitions");
         assert_eq!((&partition.replicas[..], partition.leader), (&[NodeId(2), NodeId(3)][..], NodeId(2)));
         assert_eq!(image.topic("placed").map(|topic| topic.partitions.len()), Some(5));
+    }
+
+    #[test]
+    fn the_default_factor_follows_the_number_of_brokers_up_to_three() {
+        for (brokers, factor) in [(1, 1), (2, 2), (3, 3), (5, 3)] {
+            let image = applied(&MetadataImage::default(), brokers, &[counted("t", 1, -1)]);
+            assert_eq!(image.topic("t").map(|topic| topic.partitions[0].replicas.len()), Some(factor));
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub fn internal_replicas(name: &str, image: &MetadataImage, config: &BrokerConfi
 }
 
 fn serving(image: &MetadataImage) -> usize {
-    image.brokers().filter(|broker| broker.is_active()).count()
+    Placer::new(image).active_count()
 }
 
 /// Gives partitions of internal topics the replicas that they lack, if enough brokers serve.
@@ -32,7 +32,7 @@ impl Command for RaiseInternalReplicas {
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
         let (placer, mut partitions) = (Placer::new(image), Vec::new());
         for (name, factor) in wanted(&facts.config) {
-            let Some(topic) = image.topic(name).filter(|_| serving(image) >= factor) else { continue };
+            let Some(topic) = image.topic(name).filter(|_| placer.active_count() >= factor) else { continue };
             for (id, (index, before)) in topic.partition_ids().zip(topic.partitions.iter().enumerate()) {
                 if before.moves.is_none() && before.replicas.len() < factor {
                     let replicas =

@@ -9,6 +9,7 @@ use super::super::image::{MetadataImage, TopicImage};
 use super::super::partition::PartitionImage;
 use super::super::records::MetadataRecord;
 use super::Facts;
+use super::draining::is_draining;
 use crate::config::{BrokerConfig, TopicConfig};
 
 /// Partitions that one batch changes: others go on between two. What is about a broker itself comes behind the last of its
@@ -96,7 +97,7 @@ impl<'a> PartitionChanges<'a> {
             }
         }
         if record.leader_epoch != before.leader_epoch && record.leader != Some(before.leader) {
-            prefer_first(&mut record, &before.replicas, &brokers);
+            prefer_first(self.image, &mut record, &before.replicas, &brokers);
         }
         let image = before.with_record(&record);
         self.records.push(MetadataRecord::Partition { topic_id: topic.id, partition: id, image });
@@ -207,13 +208,13 @@ pub(super) fn has_own(topic: &TopicImage) -> bool {
 }
 
 /// Have the first replica lead that may: of those in sync one is as good as the other, but clients and operators expect this one.
-/// The epoch is new, so nobody has led in it.
-fn prefer_first(record: &mut PartitionRecord, replicas: &[NodeId], brokers: &Brokers) {
+/// The epoch is new, so nobody has led in it. Draining brokers come last.
+fn prefer_first(image: &MetadataImage, record: &mut PartitionRecord, replicas: &[NodeId], brokers: &Brokers) {
     let may_lead = |node: &&NodeId| {
         record.isr.contains(node) && brokers.get(node).is_some_and(|broker| !broker.is_fenced)
     };
     if record.leader.is_some()
-        && let Some(first) = replicas.iter().find(may_lead)
+        && let Some(first) = replicas.iter().filter(may_lead).min_by_key(|node| is_draining(image, **node))
     {
         record.leader = Some(*first);
     }

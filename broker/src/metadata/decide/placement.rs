@@ -10,12 +10,16 @@ use super::super::error::ControllerError;
 use super::super::image::MetadataImage;
 use super::super::partition::PartitionImage;
 use super::super::records::MetadataRecord;
+use super::draining::accepts_new_replicas;
 use crate::config::{BrokerConfig, TopicConfig};
 
 /// How far behind a leader its first follower is at most, in the order in which brokers take turns. So a broker shares partitions with a few
 /// dozen others, however many there are: few connections, and few sets of brokers whose loss is the loss of a partition (copysets: Cidon and
 /// others, ATC 2013).
 const DISTANCE_MAX: usize = 16;
+
+/// The replication factor of a new topic where neither the request nor the settings name one, if there are enough brokers.
+const DEFAULT_FACTOR_MAX: usize = 3;
 
 /// Chooses the brokers of new partitions.
 pub(super) struct Placer<'a> {
@@ -30,9 +34,19 @@ impl<'a> Placer<'a> {
     /// One for the brokers of an image.
     #[must_use]
     pub(super) fn new(image: &'a MetadataImage) -> Self {
-        let (active, others): (Vec<_>, Vec<_>) =
-            image.brokers().map(|broker| &**broker).partition(|broker| broker.is_active());
+        let accepting = image.brokers().map(|broker| &**broker).filter(|it| accepts_new_replicas(image, it));
+        let (active, others): (Vec<_>, Vec<_>) = accepting.partition(|broker| broker.is_active());
         Self { image, active: in_turns(active), others: in_turns(others) }
+    }
+
+    /// How many active brokers accept new replicas.
+    pub(super) const fn active_count(&self) -> usize {
+        self.active.len()
+    }
+
+    /// The replication factor where none is configured. Fenced brokers count: a restart must not leave new topics with fewer copies.
+    pub(super) fn default_factor(&self) -> usize {
+        (self.active.len() + self.others.len()).clamp(1, DEFAULT_FACTOR_MAX)
     }
 
     /// Check that there are enough brokers for so many replicas.
@@ -41,7 +55,15 @@ impl<'a> Placer<'a> {
     /// There are not.
     pub(super) fn check_factor(&self, factor: usize) -> Result<(), ControllerError> {
         let registered = self.active.len() + self.others.len();
-        let problem = if self.active.is_empty() && self.others.iter().all(|broker| broker.is_fenced) {
+        let excluded = self.image.brokers().filter(|broker| !accepts_new_replicas(self.image, broker));
+        let excluded: Vec<String> = excluded.map(|broker| broker.id.to_string()).collect();
+        let problem = if !excluded.is_empty() && (self.active.is_empty() || factor > registered) {
+            format!(
+                "Only {} running broker(s) accept new replicas. These are draining or have all their log directories cordoned: {}.",
+                self.active.len(),
+                excluded.join(", ")
+            )
+        } else if self.active.is_empty() && self.others.iter().all(|broker| broker.is_fenced) {
             "All brokers are currently fenced.".to_owned()
         } else if self.active.is_empty() {
             "All brokers are currently fenced or in controlled shutdown.".to_owned()
@@ -86,6 +108,7 @@ impl<'a> Placer<'a> {
         factor: Option<usize>,
     ) -> Result<Vec<NodeId>, ControllerError> {
         let replicas = check_replicas(self.image, replicas, factor)?;
+        replicas.iter().try_for_each(|node| check_accepts(self.image, *node))?;
         if replicas.iter().any(|id| is_active(self.image, *id)) {
             return Ok(replicas);
         }
@@ -133,6 +156,20 @@ fn is_active(image: &MetadataImage, id: NodeId) -> bool {
     image.broker(id).is_some_and(|broker| broker.is_active())
 }
 
+/// Check that a broker which a client names may be given a new replica.
+///
+/// # Errors
+/// It may not.
+pub(super) fn check_accepts(image: &MetadataImage, node: NodeId) -> Result<(), ControllerError> {
+    if image.broker(node).is_none_or(|broker| accepts_new_replicas(image, broker)) {
+        return Ok(());
+    }
+    let message = format!(
+        "Broker {node} accepts no new replicas: it is draining, or all its log directories are cordoned."
+    );
+    Err(ControllerError::new(ErrorCode::InvalidReplicaAssignment, message))
+}
+
 /// Check the replicas that a client names for one partition. All partitions of a topic have equally many: `factor`, or
 /// whatever the first one has.
 ///
@@ -170,7 +207,7 @@ pub(super) fn check_replicas(
 }
 
 /// Chooses log directories for the new replicas of one change: of those of its broker a replica goes to the one that has
-/// fewest, as in Kafka.
+/// fewest, as in Kafka, and to a cordoned one only if there is no other.
 pub struct DirectoryChoice<'a> {
     image: &'a MetadataImage,
     here: &'a OwnDirectories,
@@ -196,8 +233,12 @@ impl<'a> DirectoryChoice<'a> {
 
     /// The directory for one more replica of a broker; [`DirectoryId::ZERO`] if none is known.
     pub fn next(&mut self, node: NodeId) -> DirectoryId {
-        let count = |directory: &&DirectoryId| {
-            self.image.replicas_in(**directory) + self.chosen.get(*directory).copied().unwrap_or(0)
+        let rank = |directory: &&DirectoryId| {
+            let is_cordoned = self.image.broker(node).is_some_and(|broker| broker.is_cordoned(**directory));
+            (
+                is_cordoned,
+                self.image.replicas_in(**directory) + self.chosen.get(*directory).copied().unwrap_or(0),
+            )
         };
         let registered = || self.image.broker(node).map(|broker| broker.directories.as_slice());
         let directories = match node == self.here.node {
@@ -206,7 +247,7 @@ impl<'a> DirectoryChoice<'a> {
         };
         let directory = match directories {
             [only] => *only,
-            _ => directories.iter().min_by_key(count).copied().unwrap_or_default(),
+            _ => directories.iter().min_by_key(rank).copied().unwrap_or_default(),
         };
         *self.chosen.entry(directory).or_default() += 1;
         directory

@@ -4,6 +4,7 @@ use model::NodeId;
 
 use super::super::error::ControllerError;
 use super::super::image::MetadataImage;
+use super::draining::is_draining;
 use super::partition_changes::PartitionChanges;
 use super::{Command, Decision, Facts};
 
@@ -18,6 +19,9 @@ impl Command for LeadPreferred {
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<bool>, ControllerError> {
         let Self(node) = self;
+        if is_draining(image, node) {
+            return Ok(Decision { records: Vec::new(), outcome: true });
+        }
         let mut changes = PartitionChanges::new(image, facts);
         for (topic, id, partition) in image.partitions_on(node) {
             if partition.replicas.first() == Some(&node) && partition.leader != node && !changes.is_full() {

@@ -7,7 +7,7 @@ use super::super::error::ControllerError;
 use super::super::image::MetadataImage;
 use super::super::partition::PartitionImage;
 use super::partition_changes::PartitionChanges;
-use super::placement::{DirectoryChoice, check_replicas};
+use super::placement::{DirectoryChoice, check_accepts, check_replicas};
 use super::{Command, Decision, Facts};
 
 /// What a client wants of one partition.
@@ -65,6 +65,8 @@ fn reassign(
         Some(replicas) => check_replicas(image, replicas, None)?,
         None => original(before, name, *index)?,
     };
+    let mut added = target.iter().filter(|node| !before.replicas.contains(node));
+    added.try_for_each(|node| check_accepts(image, *node))?;
     let removing = before.moves.as_ref().map(|moves| &moves.removing);
     let mut stay = before.replicas.clone();
     stay.retain(|node| removing.is_none_or(|removing| !removing.contains(node)));

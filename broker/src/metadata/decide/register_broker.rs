@@ -12,6 +12,7 @@ use super::super::error::ControllerError;
 use super::super::image::MetadataImage;
 use super::super::records::MetadataRecord;
 use super::broker_roles::{ChangeRoles, RoleChange};
+use super::draining::DRAINING;
 use super::partition_changes::PartitionChanges;
 use super::{Command, Decision, Facts};
 use crate::metadata::FEATURES;
@@ -157,7 +158,12 @@ impl Command for ServeAlone {
         let mut records = fence.records;
         let last = image.broker(id).map(|broker| broker.epoch);
         let clean_stop = last.filter(|_| self.was_clean);
-        let register = RegisterBroker { broker: self.broker, clean_stop, is_heard: false };
+        let mut broker = self.broker;
+        if let Some(own) = image.broker(id).filter(|own| own.incarnation == broker.incarnation) {
+            // The running broker may have reported them since the start.
+            broker.cordoned.clone_from(&own.cordoned);
+        }
+        let register = RegisterBroker { broker, clean_stop, is_heard: false };
         let registered = register.decide(&image.with(&records), facts)?;
         records.extend(registered.records);
         let Some(epoch) = registered.outcome else { return Ok(Decision { records, outcome: false }) };
@@ -190,7 +196,17 @@ impl Command for UnregisterBroker {
             );
             return Err(ControllerError::new(ErrorCode::InvalidRequest, message));
         }
-        let records = vec![MetadataRecord::RemoveBroker { id, epoch: broker.epoch }];
+        let mut records = vec![MetadataRecord::RemoveBroker { id, epoch: broker.epoch }];
+        // The id may be given to another broker.
+        for key in [DRAINING, "cordoned.log.dirs"] {
+            if image.broker_config(Some(id), key).is_some() {
+                records.push(MetadataRecord::BrokerConfig {
+                    node: Some(id),
+                    key: key.to_owned(),
+                    value: None,
+                });
+            }
+        }
         Ok(Decision { records, outcome: () })
     }
 }

@@ -1,0 +1,154 @@
+//! Detects a log directory that hangs without returning errors, and takes the broker out of service until it recovers.
+//!
+//! A directory is stalled when it has pending writes and completes none, on any shard, for `millrace.disk.timeout.ms`. A slow disk
+//! keeps completing writes and is never stalled.
+//!
+//! The broker then transfers the leadership of the quorum and stops sending heartbeats, so the controller fences it and its lease
+//! expires. Resigning partition by partition would not be enough: a broker that cannot write its metadata log never learns of the
+//! new leaders, and would keep directing clients to itself.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use model::{DirectoryId, NodeId};
+use runtime::{Clock, Effects};
+
+use crate::api::services::ShardServices;
+use crate::controller::Controller;
+use crate::metadata::MetadataImage;
+
+/// Time between two samples.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Samples between two attempts to transfer the quorum's leadership; an attempt lasts up to one election timeout.
+const SAMPLES_PER_TRANSFER: usize = 3;
+
+/// The writes of one log directory at one moment.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sample {
+    has_pending: bool,
+    /// Changes whenever a write completes.
+    progress: u64,
+}
+
+/// For how long each directory has made no progress. Counts samples instead of reading a clock, so that a pause of the whole
+/// process is not taken for a stalled disk.
+#[derive(Debug, Default)]
+struct Stalls(BTreeMap<DirectoryId, (Sample, Duration)>);
+
+impl Stalls {
+    /// Take in the samples of all shards; return the directories that have made no progress for `timeout`.
+    fn observe(&mut self, samples: &[(DirectoryId, Sample)], timeout: Option<Duration>) -> Vec<DirectoryId> {
+        let mut totals: BTreeMap<DirectoryId, Sample> = BTreeMap::new();
+        for (directory, sample) in samples {
+            let total = totals.entry(*directory).or_default();
+            total.has_pending |= sample.has_pending;
+            total.progress = total.progress.wrapping_add(sample.progress);
+        }
+        for (directory, now) in totals {
+            let (before, stalled_for) = self.0.entry(directory).or_default();
+            let is_stuck = before.has_pending && now.has_pending && before.progress == now.progress;
+            *stalled_for = if is_stuck { *stalled_for + INTERVAL } else { Duration::ZERO };
+            *before = now;
+        }
+        let stalled = self.0.iter().filter(|(_, (_, time))| timeout.is_some_and(|timeout| *time >= timeout));
+        stalled.map(|(directory, _)| *directory).collect()
+    }
+}
+
+/// Watch the log directories of a broker in a cluster until it stops; run on shard 0.
+pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc<Controller<E>>) {
+    let (mut stalls, mut stalled_samples) = (Stalls::default(), 0);
+    while !services.stopping() {
+        let samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
+        let stalled = stalls.observe(&samples, services.config().disk_timeout());
+        let was_out = controller.is_disk_stalled();
+        // Once fenced, the broker is in no ISR and has nothing to hand over, but it must stay out.
+        let is_out = !stalled.is_empty() && (was_out || can_hand_over(&services, &controller, &stalled));
+        controller.set_disk_stalled(is_out);
+        if is_out != was_out {
+            report(&services, &stalled);
+        }
+        let is_due = is_out && stalled_samples % SAMPLES_PER_TRANSFER == 0;
+        if is_due && controller.leads() && controller.has_quorum_without_self(&services) {
+            controller.transfer_quorum_leadership(stalled_samples / SAMPLES_PER_TRANSFER);
+        }
+        stalled_samples = if is_out { stalled_samples + 1 } else { 0 };
+        services.effects.clock().sleep(INTERVAL).await;
+    }
+}
+
+fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<(DirectoryId, Sample)> {
+    let samples = shard.logs.all().iter().map(|manager| {
+        let stats = manager.stats();
+        // Replicas in a full or failed directory resign by themselves.
+        let has_pending = stats.durable_lag_bytes > 0 && !stats.disk_full && !stats.failed;
+        let durable_bytes = stats.bytes_appended.wrapping_sub(stats.durable_lag_bytes);
+        let progress = durable_bytes.wrapping_add(stats.bytes_written + stats.bytes_prewritten);
+        (manager.dir().directory_id(), Sample { has_pending, progress })
+    });
+    samples.collect()
+}
+
+/// Whether the cluster is better off with this broker fenced.
+fn can_hand_over<E: Effects>(
+    services: &Rc<ShardServices<E>>,
+    controller: &Controller<E>,
+    stalled: &[DirectoryId],
+) -> bool {
+    let (image, here) = (services.image(), services.identity.node_id);
+    if !stalled.contains(&services.identity.directory) {
+        return shares_isr(&image, here, stalled);
+    }
+    let has_peer = image.brokers().any(|broker| broker.id != here && broker.is_active());
+    has_peer && (!controller.leads() || controller.has_quorum_without_self(services))
+}
+
+/// Whether a replica in one of these directories is in sync together with another broker's.
+fn shares_isr(image: &MetadataImage, here: NodeId, directories: &[DirectoryId]) -> bool {
+    image.partitions_on(here).any(|(_, _, partition)| {
+        partition.isr.len() > 1
+            && partition.isr.contains(&here)
+            && directories.contains(&partition.directory(here))
+    })
+}
+
+fn report<E: Effects>(services: &ShardServices<E>, stalled: &[DirectoryId]) {
+    match services.logs.dirs().all().iter().find(|dir| stalled.contains(&dir.directory_id())) {
+        Some(dir) => tracing::error!(
+            path = %dir.path().display(),
+            "no write to this log directory completed within millrace.disk.timeout.ms; handing leaderships to other brokers until it recovers"
+        ),
+        None => tracing::info!("the log directories complete writes again; resuming heartbeats"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Uuid;
+
+    use super::*;
+
+    /// The first sample at which a directory counts as stalled, if two shards report `of(sample, shard)`.
+    fn stalled_at(timeout: Option<Duration>, of: impl Fn(u64, usize) -> (bool, u64)) -> Option<u64> {
+        let mut stalls = Stalls::default();
+        (0..100).find(|at| {
+            let samples = [0, 1].map(|shard| {
+                let (has_pending, progress) = of(*at, shard);
+                (Uuid([1; 16]), Sample { has_pending, progress })
+            });
+            !stalls.observe(&samples, timeout).is_empty()
+        })
+    }
+
+    #[test]
+    fn only_pending_writes_without_any_progress_are_a_stall() {
+        let timeout = Some(INTERVAL * 12);
+        assert_eq!(stalled_at(timeout, |_, shard| (shard == 1, 5)), Some(12), "hung");
+        assert_eq!(stalled_at(timeout, |at, _| (at >= 50, 5)), Some(62), "idle time does not count");
+        assert_eq!(stalled_at(timeout, |at, _| (true, at / 12)), None, "slow");
+        assert_eq!(stalled_at(timeout, |at, shard| (true, at * shard as u64)), None, "one shard progresses");
+        assert_eq!(stalled_at(None, |_, _| (true, 5)), None, "turned off");
+    }
+}
