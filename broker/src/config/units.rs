@@ -11,6 +11,15 @@ pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Parse a command-line argument that is a number of bytes, with or without a unit.
+pub(crate) fn parse_byte_count(text: &str) -> Result<u64, &'static str> {
+    let (number, unit) = text.split_at(text.find(|one: char| !one.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = if unit.is_empty() { "B" } else { unit.trim() };
+    let factor = SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).map(|(_, factor)| *factor);
+    let bytes = || u64::try_from(number.parse::<i128>().ok()?.checked_mul(factor?)?).ok();
+    bytes().ok_or("expected a number of bytes, such as 500000 or 10MiB")
+}
+
 /// What a setting's number counts, as its name says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Counts {

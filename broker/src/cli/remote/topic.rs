@@ -48,6 +48,9 @@ enum Verb {
         /// Have a setting inherited again
         #[arg(long, value_name = "KEY")]
         unset: Vec<String>,
+        /// Change the replication factor, spread the leaders, and wait until the replicas are in sync
+        #[arg(long, visible_alias = "replication-factor", value_parser = clap::value_parser!(u16).range(1..))]
+        replicas: Option<u16>,
     },
     /// Delete a topic with all its records
     Delete { topic: String },
@@ -89,7 +92,16 @@ impl TopicArgs {
             Verb::List { all } => list(brokers, *all),
             Verb::Describe { topic } => describe(brokers, topic)?,
             Verb::Create { shape, replicas } => create(&mut brokers.any, shape, *replicas)?,
-            Verb::Alter { shape, unset } => alter(&mut brokers.any, shape, unset)?,
+            Verb::Alter { shape, unset, replicas } => {
+                use super::cluster::{check_replication_factor, set_replication_factor};
+                replicas.map(|n| check_replication_factor(&self.remote, &shape.topic, n)).transpose()?;
+                let mut changed = alter(&mut brokers.any, shape, unset)?;
+                if let Some(count) = *replicas {
+                    set_replication_factor(&self.remote, &shape.topic, count)?;
+                    changed.rows.push(vec![json!("replicas"), json!(count)]);
+                }
+                changed
+            }
             Verb::Delete { topic } => delete(&mut brokers.any, topic)?,
             Verb::Purge { topic, partition, before } => purge(brokers, topic, *partition, *before)?,
             Verb::Produce(args) => args.run(brokers)?,

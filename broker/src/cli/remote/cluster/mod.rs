@@ -1,74 +1,103 @@
-//! `millrace cluster`: how a running cluster is, and where its partitions are to be, asked of any of its brokers by Kafka's protocol.
+//! `millrace cluster`: inspects a running cluster and moves its partitions, over the Kafka protocol.
 
+/// Write a line to standard error. Unlike `eprintln!`, this does not panic when the reader has gone.
+macro_rules! note {
+    ($($argument:tt)*) => {{
+        use std::io::Write;
+        let _reader_gone = writeln!(std::io::stderr(), $($argument)*);
+    }};
+}
+
+mod drain;
+mod elections;
+mod factor;
 mod moves;
 mod plan;
+mod progress;
 mod seen;
+mod survey;
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::{Args, Subcommand};
 
 use super::Remote;
+pub(super) use factor::{check_replication_factor, set_replication_factor};
 use seen::Seen;
 
-/// What `cluster` takes.
+/// The arguments of `cluster`.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// Whom to ask
+    /// The brokers to connect to
     #[command(flatten)]
     pub remote: Remote,
-    /// What to tell; `status` where nothing is named
+    /// The subcommand; `status` by default
     #[command(subcommand)]
     pub question: Option<Question>,
 }
 
-/// What can be asked.
+/// The subcommands of `cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum Question {
-    /// Say whether the cluster is whole; the exit status is 1 if it is not
+    /// Show the cluster's health; exit with 1 if a broker is down or a partition is offline or under-replicated
     Status,
-    /// List the brokers, with what they lead and have
+    /// List the brokers with their state, leaderships and replicas
     Brokers,
-    /// List who agrees on the metadata
+    /// List the members of the metadata quorum
     Quorum,
     /// List partitions with their leaders and replicas
     Partitions(PartitionsArgs),
-    /// Move partitions to other brokers and wait until they are there; without options, list those on their way
+    /// Move partitions to other brokers and wait for completion; without options, list the moves in progress
     Reassign(moves::ReassignArgs),
-    /// Move all partitions off a broker; if it is stopped, take it out of the cluster then
-    Decommission(moves::DecommissionArgs),
-    /// Have partitions led by their first replicas
-    Elect(moves::ElectArgs),
+    /// Drain a broker and move all its replicas away; if it is stopped, also remove it from the cluster
+    Decommission(drain::DecommissionArgs),
+    /// Elect the preferred replicas as leaders
+    Elect(elections::ElectArgs),
+    /// Put a broker into maintenance: it keeps its replicas, but gets no new ones and hands over its leaderships
+    Drain(drain::BrokerArgs),
+    /// End a broker's maintenance, or call off its decommissioning
+    Undrain(drain::BrokerArgs),
+    /// Give up the records of a lost partition and restart it empty
+    ResetPartition(elections::ResetArgs),
 }
 
-/// What `partitions` takes.
+/// The arguments of `partitions`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct PartitionsArgs {
-    /// Only those without a leader, or of which not all replicas are in sync
+    /// Only partitions that have no leader, or a replica that is out of sync
     #[arg(long)]
     pub under_replicated: bool,
-    /// Only those of this topic
+    /// Only partitions of this topic
     #[arg(long, value_name = "NAME")]
     pub topic: Option<String>,
 }
 
-/// Ask the cluster and print its answer; fail if it is not as it should be, where that was asked.
+/// Run a subcommand and print its result. The exit code is a failure if `status` finds a problem or an election fails.
 ///
 /// # Errors
-/// No broker answers, or what it says cannot be read.
+/// No broker responds, or the cluster refuses the change.
 pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
     let mut client = args.remote.connect()?;
-    let seen = Seen::ask(&mut client).with_context(|| format!("{} gives no answer", client.address()))?;
-    let (table, is_good) = match args.question.as_ref().unwrap_or(&Question::Status) {
+    let seen = Seen::ask(&mut client)?;
+    let question = args.question.as_ref().unwrap_or(&Question::Status);
+    let (table, is_good) = match question {
         Question::Status => (seen.status(), seen.is_whole()),
         Question::Brokers => (seen.brokers(), true),
-        Question::Reassign(args) => (moves::reassign(&mut client, &seen, args)?, true),
-        Question::Decommission(args) => (moves::decommission(&mut client, &seen, args)?, true),
-        Question::Elect(args) => moves::elect(&mut client, &seen, args)?,
         Question::Quorum => (seen.quorum(), true),
         Question::Partitions(which) => (seen.partitions(which), true),
+        Question::Reassign(args) => (moves::reassign(&mut client, &seen, args)?, true),
+        Question::Decommission(args) => (drain::decommission(&mut client, &seen, args)?, true),
+        Question::Elect(args) => elections::elect(&mut client, &seen, args)?,
+        Question::Drain(args) => (drain::drain(&mut client, &seen, args)?, true),
+        Question::Undrain(args) => (drain::undrain(&mut client, &seen, args)?, true),
+        Question::ResetPartition(args) => (elections::reset(&mut client, &seen, args)?, true),
     };
     args.remote.print(&table)?;
+    match question {
+        Question::Status if !args.remote.json => seen.advice().iter().for_each(|line| note!("{line}")),
+        // After the empty list: scripts poll it until a new topic appears.
+        Question::Partitions(which) => drop(seen.assignment(which.topic.as_deref(), None)?),
+        _ => {}
+    }
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 
+/// A partition: its topic and its index.
+pub(super) type Key = (String, i32);
 /// The replicas of partitions, by topic and index.
-pub(super) type Assignment = BTreeMap<(String, i32), Vec<i32>>;
+pub(super) type Assignment = BTreeMap<Key, Vec<i32>>;
 /// The brokers that take replicas, each with its rack.
 pub(super) type Racks = BTreeMap<i32, Option<String>>;
 
@@ -18,7 +20,7 @@ pub(super) fn drain(mut all: Assignment, racks: &Racks, leaving: i32) -> anyhow:
     for ((topic, index), replicas) in &mut all {
         let Some(place) = replicas.iter().position(|replica| *replica == leaving) else { continue };
         replicas[place] = successor(replicas, place, racks, &loads).with_context(|| {
-            format!("{topic}-{index} has a replica on every broker that serves: add a broker, or give it fewer replicas")
+            format!("no broker can take over the replica of {topic}-{index}: the others have one already, or are down, draining or cordoned; add a broker, or lower the replication factor with `millrace topic alter {topic} --replicas N`")
         })?;
         *loads.entry(replicas[place]).or_default() += 1;
     }
@@ -32,6 +34,55 @@ pub(super) fn balance(mut all: Assignment, racks: &Racks) -> Assignment {
     partitions.chunk_by_mut(|a, b| a.0 == b.0).for_each(|topic| even_out(topic, racks));
     even_out(&mut partitions, racks);
     all
+}
+
+/// Give every partition `factor` replicas and spread who is first. Existing replicas stay as far as they are needed.
+///
+/// # Errors
+/// Too few brokers take replicas.
+pub(super) fn resize(mut all: Assignment, racks: &Racks, factor: usize) -> anyhow::Result<Assignment> {
+    let mut held = loads(racks, all.values().flatten());
+    for ((topic, index), replicas) in &mut all {
+        while replicas.len() > factor {
+            let surplus = |place: &usize| {
+                let load = held.get(&replicas[*place]);
+                (load.is_none(), neighbours(replicas, *place, racks, replicas[*place]), load.copied())
+            };
+            let Some(place) = (0..replicas.len()).max_by_key(surplus) else { break };
+            held.entry(replicas.remove(place)).and_modify(|load| *load -= 1);
+        }
+        while replicas.len() < factor {
+            add_replica(replicas, racks, &mut held).with_context(|| {
+                format!(
+                    "{topic}-{index} cannot have {factor} replicas: only {} running broker(s) accept new replicas",
+                    racks.len()
+                )
+            })?;
+        }
+    }
+    spread_leaders(
+        &mut Vec::from_iter(all.iter_mut().map(|((topic, _), replicas)| (topic, replicas))),
+        racks,
+    );
+    Ok(all)
+}
+
+/// Other brokers for a partition whose replicas are all `lost`: as many as it had, or as there are.
+pub(super) fn replacements(all: &Assignment, racks: &Racks, lost: &[i32]) -> Vec<i32> {
+    let mut racks = racks.clone();
+    racks.retain(|broker, _| !lost.contains(broker));
+    let (mut held, mut replicas) = (loads(&racks, all.values().flatten()), Vec::new());
+    while replicas.len() < lost.len() && add_replica(&mut replicas, &racks, &mut held).is_some() {}
+    replicas
+}
+
+/// Add the best broker that has no replica of the partition yet; `None` if there is none.
+fn add_replica(replicas: &mut Vec<i32>, racks: &Racks, held: &mut BTreeMap<i32, usize>) -> Option<()> {
+    const VACANT: i32 = -1;
+    let broker = successor(&[replicas, &[VACANT][..]].concat(), replicas.len(), racks, held)?;
+    *held.entry(broker).or_default() += 1;
+    replicas.push(broker);
+    Some(())
 }
 
 fn even_out(partitions: &mut [(&String, &mut Vec<i32>)], racks: &Racks) {
@@ -48,6 +99,10 @@ fn even_out(partitions: &mut [(&String, &mut Vec<i32>)], racks: &Racks) {
             }
         }
     }
+    spread_leaders(partitions, racks);
+}
+
+fn spread_leaders(partitions: &mut [(&String, &mut Vec<i32>)], racks: &Racks) {
     let mut led = loads(racks, partitions.iter().filter_map(|(_, replicas)| replicas.first()));
     for (_, replicas) in partitions {
         let least =
@@ -110,6 +165,36 @@ mod tests {
         assert_eq!(balance(balanced.clone(), &racks), balanced);
         let racks: Racks = (1..).zip(["a", "b", "c", "a"].map(|rack| Some(rack.to_owned()))).collect();
         assert_eq!(counts(&balance(on_three(), &racks), &racks), [6, 12, 12, 6]);
+    }
+
+    #[test]
+    fn another_replication_factor_spreads_replicas_and_leaders() {
+        let racks: Racks = (1..=3).map(|broker| (broker, None)).collect();
+        let on_one: Assignment = (0..12).map(|index| (("t".to_owned(), index), vec![1])).collect();
+        for (before, factor, held) in [
+            (on_one.clone(), 3, [12, 12, 12]),
+            (on_one.clone(), 2, [12, 6, 6]),
+            (on_three(), 2, [8, 8, 8]),
+            (on_three(), 1, [4, 4, 4]),
+        ] {
+            let after = resize(before, &racks, factor).unwrap();
+            assert!(after.values().all(|replicas| replicas.len() == factor), "{after:?}");
+            assert_eq!(counts(&after, &racks), held, "{after:?}");
+            let led = loads(&racks, after.values().map(|replicas| &replicas[0]));
+            assert_eq!(Vec::from_iter(led.into_values()), [4; 3], "{after:?}");
+        }
+        assert_eq!(resize(on_three(), &racks, 3).unwrap(), on_three());
+        assert!(resize(on_one, &racks, 4).is_err());
+    }
+
+    #[test]
+    fn fewer_replicas_leave_brokers_that_are_down_and_keep_racks_apart() {
+        let racks: Racks = (1..).zip(["a", "a", "b"].map(|rack| Some(rack.to_owned()))).collect();
+        let one = |replicas: &[i32]| Assignment::from([(("t".to_owned(), 0), replicas.to_vec())]);
+        assert_eq!(resize(one(&[9, 1, 2, 3]), &racks, 2).unwrap(), one(&[1, 3]));
+        assert_eq!(resize(one(&[1]), &racks, 2).unwrap(), one(&[1, 3]));
+        assert_eq!(replacements(&one(&[3, 9]), &racks, &[3, 9]), [1, 2]);
+        assert_eq!(replacements(&one(&[1, 2, 3]), &racks, &[1, 2, 3]), [0; 0]);
     }
 
     #[test]

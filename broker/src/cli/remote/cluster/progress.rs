@@ -1,0 +1,71 @@
+//! Waits for reassignments, with a progress bar on a terminal and plain lines elsewhere.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::moves::moving;
+use super::plan::{Assignment, Key};
+use super::seen::ask_topics;
+use crate::cli::remote::client::Client;
+
+/// Time between two polls.
+const POLL: Duration = Duration::from_millis(500);
+/// How long no move may finish before the command checks that the remaining partitions have leaders, and again between checks.
+const LEADER_CHECK: Duration = Duration::from_secs(5);
+/// Checks in a row that must find no leader; a broker may only be restarting.
+const LEADERLESS_CHECKS_MAX: u32 = 6;
+
+/// Wait until these partitions have finished moving.
+///
+/// # Errors
+/// The broker fails, or all the remaining partitions stay without a leader and so cannot move.
+pub(super) fn wait_for_moves(client: &mut Client, targets: &Assignment) -> anyhow::Result<()> {
+    let total = targets.len();
+    let bar = (total > 0 && std::io::stderr().is_terminal()).then(|| new_bar(total));
+    let (mut shown, mut checked_at, mut leaderless_checks) = (0, Instant::now(), 0);
+    loop {
+        let left: Vec<Key> = moving(client)?.into_keys().filter(|key| targets.contains_key(key)).collect();
+        let Some((topic, index)) = left.first() else { return Ok(()) };
+        let has_advanced = std::mem::replace(&mut shown, left.len()) != left.len();
+        if let Some(bar) = &bar {
+            bar.set_position((total - shown) as u64);
+            bar.set_message(format!("waiting for {topic}-{index}"));
+        } else if has_advanced {
+            note!(
+                "{shown} of {total} partitions are still moving, including {topic}-{index}; they continue if this command is interrupted"
+            );
+        }
+        if has_advanced {
+            (checked_at, leaderless_checks) = (Instant::now(), 0);
+        } else if checked_at.elapsed() >= LEADER_CHECK {
+            checked_at = Instant::now();
+            leaderless_checks = if any_has_leader(client, &left)? { 0 } else { leaderless_checks + 1 };
+            ensure!(
+                leaderless_checks < LEADERLESS_CHECKS_MAX,
+                "{shown} partition(s) have no leader to copy from, including {topic}-{index}; their moves resume when they have one"
+            );
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn new_bar(total: usize) -> ProgressBar {
+    note!("moving {total} partition(s); they continue if this command is interrupted");
+    let style = ProgressStyle::with_template("[{bar:30}] {pos}/{len} partitions, {elapsed}  {wide_msg}");
+    let style = style.expect("the template is valid").progress_chars("=> ");
+    ProgressBar::new(total as u64).with_style(style).with_finish(ProgressFinish::AndClear)
+}
+
+fn any_has_leader(client: &mut Client, partitions: &[Key]) -> anyhow::Result<bool> {
+    let names = partitions.iter().map(|(topic, _)| topic.clone()).collect();
+    let mut leaders = BTreeMap::new();
+    for topic in ask_topics(client, Some(&names))? {
+        let name = topic.name.unwrap_or_default();
+        leaders.extend(topic.partitions.iter().map(|it| ((name.clone(), it.partition_index), it.leader_id)));
+    }
+    Ok(partitions.iter().any(|key| leaders.get(key).is_some_and(|leader| *leader >= 0)))
+}
