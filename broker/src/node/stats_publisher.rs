@@ -30,11 +30,40 @@ const READINESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Declare the broker ready, and withdraw that while its cluster refuses it or its disk is stalled; call on shard 0 when the logs
 /// are open. What the start has found is published first, so that the first answer of `/health/ready` includes it.
+///
+/// A member of a cluster knows all its partitions only when it has caught up with the metadata. It becomes ready in the background,
+/// after waiting for that as long as its clients do.
 pub async fn announce_ready<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    board: &StatsBoard,
+    board: &Arc<StatsBoard>,
     readiness: &Readiness,
 ) {
+    let Some(controller) = shard.controller.clone() else { return };
+    let is_alone = controller.is_alone();
+    if is_alone {
+        publish_health(shard, board).await;
+        readiness.set(true);
+    }
+    let (services, board, readiness) = (Rc::clone(shard), Arc::clone(board), readiness.clone());
+    shard.effects.spawn(async move {
+        if !is_alone {
+            let caught_up = |shard: Rc<ShardServices<E>>| async move {
+                shard.replicas.up_to_date().await;
+                shard.replicas.log_changes_done().await;
+            };
+            services.call_all(caught_up).await;
+            publish_health(&services, &board).await;
+        }
+        let has_peers = controller.others().await.is_ok();
+        while has_peers && !services.stopping() && !controller.is_leaving() {
+            readiness.set(controller.is_available());
+            services.effects.clock().sleep(READINESS_INTERVAL).await;
+        }
+    });
+}
+
+/// Refresh what `/health/ready` reads, ahead of the next regular publication.
+async fn publish_health<E: Effects>(shard: &ShardServices<E>, board: &StatsBoard) {
     let cluster = ClusterView::default().look(shard).await;
     let (storage, log_dirs) = shard.logs.stats_with_sizes().await;
     let published = board.snapshot().swap_remove(shard.index);
@@ -42,20 +71,6 @@ pub async fn announce_ready<E: Effects>(
     while !board.publish(stats.clone()) {
         yield_now().await;
     }
-    let Some(controller) = shard.controller.clone() else { return readiness.set(true) };
-    let mut was_available = controller.is_available();
-    readiness.set(was_available);
-    let (services, readiness) = (Rc::clone(shard), readiness.clone());
-    shard.effects.spawn(async move {
-        let has_peers = controller.others().await.is_ok();
-        while has_peers && !services.stopping() && !controller.is_leaving() {
-            if controller.is_available() != was_available {
-                was_available = !was_available;
-                readiness.set(was_available);
-            }
-            services.effects.clock().sleep(READINESS_INTERVAL).await;
-        }
-    });
 }
 
 /// Publish until the broker stops.

@@ -86,6 +86,11 @@ impl<E: Effects> ReplicaManager<E> {
         receiver
     }
 
+    /// Complete when the changes of logs that are queued now have been made.
+    pub(crate) async fn log_changes_done(self: &Rc<Self>) {
+        let _stopping = self.add_log_changes(Vec::new()).await;
+    }
+
     /// Have an empty log take the place of a damaged one, of which nothing acknowledged depends.
     pub(super) fn replace_log(self: &Rc<Self>, key: PartitionKey) {
         if self.log_changes.mark_replaced(key) {

@@ -1,5 +1,6 @@
 //! What `/health/ready` is given: offline partitions from the first moment, and no readiness while the broker is of no use.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker::admin::{Readiness, StatsBoard, StatsSource};
@@ -11,8 +12,8 @@ use crate::harness::{Broker, in_world};
 use crate::quorum::{NAMES, cluster, pause};
 use crate::records::create_topic;
 
-async fn announced(broker: &Broker) -> (Readiness, StatsBoard) {
-    let (readiness, board) = (Readiness::default(), StatsBoard::new(1));
+async fn announced(broker: &Broker) -> (Readiness, Arc<StatsBoard>) {
+    let (readiness, board) = (Readiness::default(), Arc::new(StatsBoard::new(1)));
     announce_ready(&broker.shard, &board, &readiness).await;
     (readiness, board)
 }
@@ -30,6 +31,25 @@ fn offline_partitions_are_published_before_the_broker_is_ready() {
     });
 }
 
+/// The topic is newer than the broker's metadata snapshot.
+#[test]
+fn a_member_of_a_cluster_is_ready_when_it_knows_all_its_partitions() {
+    in_world(2353, async |world| {
+        let mut brokers = cluster_with(&world, &[3]).await;
+        brokers.remove(2).stop().await;
+        world.kill(NAMES[2]);
+        world.disk(NAMES[2]).set_content("/data/t-0/partition.metadata", b"damaged".to_vec());
+        let (readiness, board) = announced(&Broker::start(world.node(NAMES[2]), 2, &[]).await).await;
+        for _ in 0..500 {
+            if readiness.is_ready() {
+                break;
+            }
+            pause(&world, 10).await;
+        }
+        assert_eq!((readiness.is_ready(), board.snapshot()[0].offline.count), (true, 1));
+    });
+}
+
 #[test]
 fn a_broker_that_was_removed_from_its_cluster_is_not_ready() {
     in_world(2351, async |world| {
@@ -40,8 +60,10 @@ fn a_broker_that_was_removed_from_its_cluster_is_not_ready() {
         assert_eq!(client.call(0, &UnregisterBrokerRequest { broker_id: 3 }).await.unwrap().error_code, 0);
         let (removed, _) = announced(&Broker::start(world.node(NAMES[2]), 1, &[]).await).await;
         let (member, _) = announced(&brokers[1]).await;
-        pause(&world, 1_000).await;
-        assert_eq!((removed.is_ready(), member.is_ready()), (false, true));
+        for _ in 0..12 {
+            pause(&world, 1_000).await;
+            assert_eq!((removed.is_ready(), member.is_ready()), (false, true));
+        }
     });
 }
 
