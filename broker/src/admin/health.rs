@@ -27,14 +27,14 @@ pub(super) fn ready(serves: bool, shards: &[ShardStats]) -> (u16, String) {
     if are_several {
         for path in full {
             let path = path.display();
-            body.push_str(&format!("degraded: {path} has too little room, nothing can be produced there\n"));
+            body.push_str(&format!("degraded: {path} is low on free space; writes to it are refused\n"));
         }
         for (path, reason) in failed {
             let (path, reason) = (path.display(), reason.replace('\n', " "));
             body.push_str(&format!("degraded: the log directory {path} is offline: {reason}\n"));
         }
     } else if shards.iter().any(|stats| stats.storage.disk_full) {
-        body.push_str("degraded: the disk has too little room, nothing can be produced\n");
+        body.push_str("degraded: the disk is low on free space; writes are refused\n");
     }
     for stats in shards.iter().filter(|stats| stats.offline.count > 0) {
         body.push_str(&format!("degraded: offline partitions: {}\n", stats.offline.count));
@@ -50,18 +50,23 @@ pub(super) fn ready(serves: bool, shards: &[ShardStats]) -> (u16, String) {
 fn tell_cluster(body: &mut String, shards: &[ShardStats]) {
     let cluster = shards.iter().find_map(|stats| stats.cluster);
     if cluster.is_some_and(|cluster| !cluster.has_controller) {
-        body.push_str("degraded: no active controller is known, topics and settings cannot be changed\n");
+        body.push_str(
+            "degraded: the cluster has no active controller; topics and settings cannot be changed\n",
+        );
     }
     if cluster.is_some_and(|cluster| cluster.is_fenced) {
-        body.push_str("degraded: the active controller has not heard this broker, which leads nothing that others have\n");
+        body.push_str("degraded: this broker is fenced and leads no replicated partitions\n");
     }
     let sum = |value: fn(&ReplicationStats) -> u64| -> u64 {
         shards.iter().map(|stats| value(&stats.replication)).sum()
     };
     for (what, count) in [
-        ("replicas here that are not in sync", sum(|stats| stats.out_of_sync)),
-        ("partitions led here that lack replicas in sync", sum(|stats| stats.under_replicated)),
-        ("partitions led here that refuse acks=all", sum(|stats| stats.under_min_isr)),
+        ("out-of-sync replicas on this broker", sum(|stats| stats.out_of_sync)),
+        ("under-replicated partitions led by this broker", sum(|stats| stats.under_replicated)),
+        (
+            "partitions led by this broker that are below min.insync.replicas",
+            sum(|stats| stats.under_min_isr),
+        ),
     ] {
         if count > 0 {
             body.push_str(&format!("degraded: {what}: {count}\n"));
@@ -106,8 +111,8 @@ mod tests {
         let (status, body) = ready(true, &shards);
         assert_eq!(status, 200, "clients are served");
         let lines: Vec<&str> = body.lines().skip(1).collect();
-        assert!(lines[0].contains("no active controller") && lines[1].contains("not heard"), "{body}");
-        assert_eq!(lines[2..], ["degraded: replicas here that are not in sync: 3"]);
+        assert!(lines[0].contains("no active controller") && lines[1].contains("fenced"), "{body}");
+        assert_eq!(lines[2..], ["degraded: out-of-sync replicas on this broker: 3"]);
     }
 
     #[test]
@@ -119,7 +124,7 @@ mod tests {
         shards.iter_mut().for_each(|stats| stats.log_dirs[1].failure = Some("EIO".to_owned()));
         shards[1].log_dirs[2].is_full = true;
         shards[1].storage.disk_full = true;
-        let lines = "ready\ndegraded: /c has too little room, nothing can be produced there\n\
+        let lines = "ready\ndegraded: /c is low on free space; writes to it are refused\n\
                      degraded: the log directory /b is offline: EIO\n";
         assert_eq!(ready(true, &shards), (200, lines.to_owned()));
     }

@@ -234,7 +234,7 @@ impl<E: Effects> Controller<E> {
                 let (id, epoch) = (broker.id, broker.epoch);
                 due.remove(&id);
                 if !broker.is_fenced {
-                    tracing::warn!(node = %id, "a broker is not heard any more: others lead its partitions");
+                    tracing::warn!(node = %id, "a broker missed its heartbeats and is fenced; its partitions get new leaders");
                     due.insert(id, RoleChange { id, epoch, role: BrokerRole::Fenced });
                 }
             }

@@ -65,7 +65,8 @@ impl<E: Effects> Controller<E> {
                     .seat(host, QuorumMember { node_id: node, directory, endpoint: Some(endpoint) })
                     .await;
             }
-            let message = "It was taken out of the cluster: to join anew it takes empty directories.";
+            let message =
+                "This broker was removed from the cluster. To join again, start it with empty directories.";
             return Err(ControllerError::new(ErrorCode::VoterNotFound, message));
         };
         if member.endpoint.as_ref() == Some(&endpoint) {
@@ -73,11 +74,11 @@ impl<E: Effects> Controller<E> {
         }
         if member.endpoint.is_some() && self.is_heard(host, node) {
             let message = format!(
-                "Broker {node} is still heard at its former address. If this one runs on a copy of its disk, start it with empty directories."
+                "Broker {node} still sends heartbeats from its previous address. If this broker runs on a copy of its disk, start it with empty directories."
             );
             return Err(ControllerError::new(ErrorCode::DuplicateBrokerRegistration, message));
         }
-        tracing::info!(node = %member.node_id, host = endpoint.0, port = endpoint.1, "a broker is at another address now");
+        tracing::info!(node = %member.node_id, host = endpoint.0, port = endpoint.1, "a broker has a new address");
         member.endpoint = Some(endpoint);
         let [voters, learners] = &members;
         let place = self.change_members(host, MemberChange::Keep, voters, learners)?;

@@ -104,9 +104,9 @@ impl Snapshot {
         let (mut image, mut voters) = (ImageBuilder::default(), VoterRecords::default());
         let (mut said, mut is_whole) = (None, false);
         for batch in model::batches(file) {
-            let batch = batch.with_context(|| format!("behind record {next}"))?;
+            let batch = batch.with_context(|| format!("after record {next}"))?;
             batch.verify_crc().with_context(|| format!("record {next}"))?;
-            ensure!(batch.base_offset() == next && !is_whole, "record {next} is not where it should be");
+            ensure!(batch.base_offset() == next && !is_whole, "record {next} is out of order");
             next = batch.next_offset();
             if !batch.is_control() {
                 image.apply_batch(&batch)?;
@@ -125,8 +125,8 @@ impl Snapshot {
                 Ok(())
             })?;
         }
-        ensure!(is_whole, "it ends behind record {next}, without its footer");
-        let (last_timestamp, index) = said.context("it has no header")?;
+        ensure!(is_whole, "the snapshot ends after record {next}, without a footer");
+        let (last_timestamp, index) = said.context("the snapshot has no header")?;
         Ok(Self { image: image.build(), voters, last_timestamp, index: u64::try_from(index).unwrap_or(0) })
     }
 

@@ -137,7 +137,7 @@ pub(super) async fn leave<E: Effects>(services: &Rc<ShardServices<E>>) {
             Some(None) | None => break,
         }
     }
-    tracing::warn!("others have not taken over everything from this broker; it stops all the same");
+    tracing::warn!("controlled shutdown did not complete; stopping before all leaderships have moved");
 }
 
 async fn pause<E: Effects>(services: &ShardServices<E>, time: Duration) {
@@ -184,7 +184,7 @@ async fn register<E: Effects>(
         }
         LeaderReply::Refused { code, reason } => {
             controller.note_refusal(code);
-            tracing::warn!(reason, "this broker is not registered; it tries again");
+            tracing::warn!(reason, "the controller refused this broker's registration; retrying");
             None
         }
         _ => None,

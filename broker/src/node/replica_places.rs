@@ -89,9 +89,12 @@ pub(super) async fn settle<E: Effects>(
     if records.is_empty() {
         return Ok(());
     }
-    tracing::info!(partitions = records.len(), "the metadata now says in which log directories these are");
+    tracing::info!(
+        partitions = records.len(),
+        "recording the log directories in which these partitions were found"
+    );
     let recorded = controller.change_unpublished(&records, effects.clock().unix_ms()).await;
-    recorded.context("where partitions are could not be recorded")
+    recorded.context("cannot record the partitions' log directories in the metadata log")
 }
 
 /// What the look for replicas goes by.

@@ -88,7 +88,7 @@ impl<E: Effects> ReplicaManager<E> {
                 tracing::error!(partition = %name, %error, "partition is offline");
             }
         } else if self.open_again(topic, name.partition) {
-            tracing::warn!(partition = %name, %error, "partition is offline, its log is tried again until it opens");
+            tracing::warn!(partition = %name, %error, "partition is offline; retrying until its log opens");
         }
     }
 
@@ -139,7 +139,7 @@ impl<E: Effects> ReplicaManager<E> {
         let open = || self.logs.open_log(name.clone(), topic_id, directory, self.log_config(config));
         match open().await {
             Err(error @ StorageError::OtherTopic { found, .. }) if self.image().was_removed(found) => {
-                tracing::warn!(partition = %name, %error, "the directory of a topic that was removed is in the way");
+                tracing::warn!(partition = %name, %error, "setting aside the directory of a deleted topic with the same name");
                 self.logs.set_aside(name, directory).await?;
                 open().await
             }

@@ -19,7 +19,7 @@ impl<E: Effects> ReplicaManager<E> {
             let stored = match manager.dir().stored(&self.effects).await {
                 Ok(stored) => stored,
                 Err(error) => {
-                    tracing::warn!(%error, "this directory is not searched for partitions that have gone elsewhere");
+                    tracing::warn!(%error, "cannot list a log directory; logs of partitions that moved away stay in it");
                     continue;
                 }
             };

@@ -62,7 +62,7 @@ fn another_broker_takes_the_place_of_a_lost_one() {
 /// What is said of a broker that has replicas of "t" alone.
 fn running_or_used(id: i32) -> String {
     format!(
-        "Broker {id} still has replicas of 1 partition(s), t-0 among them: move them to other brokers first. What only this broker has can only be deleted, with its topic."
+        "Broker {id} still has replicas of 1 partition(s), including t-0. Move them to other brokers first, for example with `millrace cluster decommission {id}`."
     )
 }
 

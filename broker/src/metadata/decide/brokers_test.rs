@@ -275,7 +275,7 @@ fn a_new_controller_puts_on_record_that_its_settings_ask_for_less() {
 #[test]
 fn a_broker_is_taken_out_when_it_has_no_replicas_left() {
     let mut cluster = Cluster::new();
-    let message = "Broker 1 still has replicas of 4 partition(s), three-0 among them: move them to other brokers first. What only this broker has can only be deleted, with its topic.";
+    let message = "Broker 1 still has replicas of 4 partition(s), including three-0. Move them to other brokers first, for example with `millrace cluster decommission 1`.";
     let used = Err(ControllerError::new(ErrorCode::InvalidRequest, message));
     assert_eq!(cluster.ask(UnregisterBroker(NodeId(1))), used);
     cluster.image = with_brokers(&cluster.image, 4);

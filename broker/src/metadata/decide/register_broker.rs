@@ -190,7 +190,7 @@ impl Command for UnregisterBroker {
         let mut left = image.partitions_on(id);
         if let Some((topic, partition, _)) = left.next() {
             let message = format!(
-                "Broker {id} still has replicas of {} partition(s), {}-{partition} among them: move them to other brokers first. What only this broker has can only be deleted, with its topic.",
+                "Broker {id} still has replicas of {} partition(s), including {}-{partition}. Move them to other brokers first, for example with `millrace cluster decommission {id}`.",
                 left.count() + 1,
                 topic.name
             );
