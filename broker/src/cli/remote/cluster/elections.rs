@@ -92,7 +92,8 @@ pub(super) fn reset(client: &mut Client, seen: &Seen, args: &ResetArgs) -> anyho
         let target = Assignment::from([(key.clone(), replicas)]);
         start_moves(client, &target)?;
         let began = Instant::now();
-        while !elect(client)? && Seen::ask(client)?.leaderless().contains(&key) {
+        // The old replica may be named as the leader for a moment, and a topic that allows unclean elections needs no request.
+        while !elect(client)? && !Seen::ask(client)?.is_led_by(&key, &target[&key]) {
             ensure!(
                 began.elapsed() < RESET_TIMEOUT,
                 "no new replica of {topic}-{index} became its leader; see the brokers' logs"

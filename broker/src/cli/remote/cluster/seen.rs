@@ -148,6 +148,13 @@ impl Seen {
         leaderless.map(|(topic, partition)| (topic.to_owned(), partition.partition_index)).collect()
     }
 
+    /// Whether one of these brokers leads a partition.
+    pub(super) fn is_led_by(&self, (topic, index): &Key, brokers: &[i32]) -> bool {
+        self.all_partitions().any(|(name, it)| {
+            name == topic && it.partition_index == *index && brokers.contains(&it.leader_id)
+        })
+    }
+
     /// The brokers whose replica of a partition is online.
     pub(super) fn online_replicas(&self, (topic, index): &Key) -> Vec<i32> {
         let found = self.all_partitions().filter(|(name, it)| name == topic && it.partition_index == *index);
