@@ -106,6 +106,14 @@ fn end(
     if known.state.is_prepared() {
         return Err(Concurrent);
     }
+    // The coordinator has aborted in the epoch that no producer may use: this one continues under a new id.
+    if is_repeated && bumps {
+        if commits {
+            return Err(InvalidState);
+        }
+        let producer = Producer { id: spare.ok_or(NeedsProducerId)?, epoch: ProducerEpoch(0) };
+        return Ok(Ruling::Change(Transaction { producer, ..known.clone() }));
+    }
     known.check_producer(producer)?;
     // Who adds partitions by writing to them does not know whether it has.
     if known.state != Ongoing && (commits || !bumps) {

@@ -3,7 +3,7 @@
 
 use model::{PartitionId, Producer, ProducerId, TopicPartition};
 
-use super::TransactionError::{Fenced, InvalidMapping, NeedsProducerId};
+use super::TransactionError::{Concurrent, Fenced, InvalidMapping, InvalidState, NeedsProducerId};
 use super::rules::{Ruling, decide};
 use super::{Operation, Transaction, TransactionError};
 
@@ -58,12 +58,52 @@ fn who_has_used_up_its_epochs_gets_another_id_once() {
 #[test]
 fn nobody_writes_in_the_epoch_that_is_kept_for_fencing() {
     let mut known = open_by(LAST).fenced(Some(LAST)).completed();
-    assert_eq!(
-        operate(&mut known, &Operation::End { producer: LAST, commits: false, bumps: true }),
-        Err(Fenced)
-    );
-    assert_eq!(operate(&mut known, &add(Producer::new(1, i16::MAX))), Err(Fenced));
+    let reserved = Producer::new(1, i16::MAX);
+    for bumps in [false, true] {
+        assert_eq!(
+            operate(&mut known, &Operation::End { producer: reserved, commits: false, bumps }),
+            Err(Fenced)
+        );
+    }
+    assert_eq!(operate(&mut known, &add(reserved)), Err(Fenced));
     assert_eq!(operate(&mut known, &init(Some(LAST))), Ok(NEXT));
+}
+
+/// The state after the transaction of `producer` has timed out, as the next coordinator reads it.
+fn timed_out(producer: Producer) -> Transaction {
+    Transaction::of(open_by(producer).fenced(Some(producer)).completed().value()).unwrap()
+}
+
+#[test]
+fn a_producer_recovers_from_a_timeout_in_the_last_epoch_as_in_any_other() {
+    let [early, early_next, late] = [5, 6, i16::MAX - 2].map(|epoch| Producer::new(1, epoch));
+    for (producer, successor) in [(early, early_next), (late, LAST), (LAST, NEXT)] {
+        let end = |commits, bumps| Operation::End { producer, commits, bumps };
+        let recoveries = [end(false, true), init(Some(producer))];
+        for first in &recoveries {
+            let mut known = timed_out(producer);
+            assert_eq!(operate(&mut known, &add(producer)), Err(Fenced));
+            assert_eq!(operate(&mut known, &end(false, false)), Err(Fenced));
+            assert_eq!(operate(&mut known, &end(true, true)), Err(InvalidState));
+            // Responses may be lost, and a client may give up on its abort and initialize.
+            for operation in [first, first, &recoveries[1]] {
+                assert_eq!(operate(&mut known, operation), Ok(successor), "{producer:?}: {operation:?}");
+            }
+            assert_eq!(operate(&mut known, &add(successor)), Ok(successor));
+            assert!(operate(&mut known, &end(false, true)).is_err(), "a late abort ends nothing");
+        }
+    }
+}
+
+#[test]
+fn the_new_id_after_a_timeout_waits_for_the_markers_and_is_not_for_a_zombie() {
+    let abort = Operation::End { producer: LAST, commits: false, bumps: true };
+    assert_eq!(decide(Some(&open_by(LAST).fenced(Some(LAST))), &abort, Some(NEXT.id), 0), Err(Concurrent));
+    let mut known = timed_out(LAST);
+    assert_eq!(decide(Some(&known), &abort, None, 0), Err(NeedsProducerId));
+    assert_eq!(operate(&mut known, &init(None)), Ok(NEXT));
+    assert_eq!(operate(&mut known, &abort), Err(InvalidMapping));
+    assert_eq!(operate(&mut open_by(LAST).fenced(None).completed(), &abort), Err(Fenced));
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::mutant::{Mutant, planted};
 /// | `Ongoing` | EndTxn | `Prepare…` |
 /// | `Empty`, `Complete…` | EndTxn that aborts, with `transaction.version` 2 | `PrepareAbort`, in the next epoch |
 /// | `Ongoing` | InitProducerId, its timeout | `PrepareAbort`, in the next epoch |
+/// | `CompleteAbort`, by a timeout in the last epoch | EndTxn that aborts, with `transaction.version` 2 | `CompleteAbort`, with a new producer id |
 /// | `Prepare…` | all markers are committed | `Complete…` |
 /// | `Empty`, `Complete…` | `transactional.id.expiration.ms` | gone |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
