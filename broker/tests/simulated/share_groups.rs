@@ -183,3 +183,23 @@ fn a_reset_holds_against_a_session_that_has_outlived_its_member() {
         });
     }
 }
+
+#[test]
+fn an_acknowledgement_that_could_not_be_stored_can_be_sent_again_or_changed() {
+    for (retry, left) in [([ACCEPT, RELEASE, ACCEPT], (2, 2, 2)), ([RELEASE, ACCEPT, ACCEPT], (1, 1, 2))] {
+        in_world(3, async |world| {
+            let (_killed, mut a) = start(&world).await;
+            world.disk("broker").stall(Duration::from_secs(4));
+            for _ in 0..2 {
+                let code = a.acknowledge(1, 3, &[ACCEPT, RELEASE, ACCEPT]).await;
+                assert_eq!(code, ErrorCode::CoordinatorNotAvailable);
+            }
+            world.clock().sleep(Duration::from_secs(2)).await;
+            assert_eq!(a.acknowledge(1, 3, &retry).await, ErrorCode::None);
+            assert_eq!(a.acknowledge(1, 3, &retry).await, ErrorCode::InvalidRecordState);
+            world.kill("broker");
+            let broker = Broker::start(world.node("broker"), 2, SETTINGS).await;
+            assert_eq!(Member::join(&world, &broker, "b").await.fetch(1_000).await, [left]);
+        });
+    }
+}

@@ -111,7 +111,7 @@ impl Sharer {
         }
     }
 
-    /// Take acknowledgements and store them. Where that fails they may count all the same.
+    /// Take acknowledgements and store them. If that fails, the session has its records as before and may retry.
     pub(super) async fn acknowledge<E: Effects>(
         &self,
         shard: &Rc<ShardServices<E>>,
@@ -134,6 +134,7 @@ impl Sharer {
             return Err(ErrorCode::InvalidRecordState);
         }
         let stored = self.store(shard, key, &shared).await;
+        shared.with_window(|window| window.settle(said, stored.is_ok()));
         shared.waiters.wake();
         stored
     }

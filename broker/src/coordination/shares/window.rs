@@ -4,9 +4,11 @@
 //! |---|---|---|
 //! | available | a fetch | acquired, and has been delivered once more |
 //! | available | its absence from the log, or from what consumers may see | complete |
-//! | acquired | accept, reject, gap | complete |
+//! | acquired | accept, reject, gap, release | acknowledged |
 //! | acquired | renew | acquired for longer |
-//! | acquired | release, the end of its lock or of its session | available; complete at the delivery limit |
+//! | acquired | the end of its lock or of its session | available; complete at the delivery limit |
+//! | acknowledged | a write of the state that succeeds | complete; available if it was released below the delivery limit |
+//! | acknowledged | a write that fails | acquired as before, so that the member can acknowledge it again |
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -61,6 +63,12 @@ pub(crate) type Acquired = Vec<(Range<i64>, u8)>;
 enum Delivery {
     Available(u8),
     Acquired(u8, Lock),
+    /// The acknowledgement is being stored.
+    Acknowledged {
+        count: u8,
+        lock: Lock,
+        completes: bool,
+    },
     Complete,
 }
 
@@ -100,10 +108,13 @@ impl ShareWindow {
             .map(|record| match *record {
                 Delivery::Available(count) => digit(count),
                 Delivery::Acquired(count, _) if !planted(Mutant::StoresAcquiredComplete) => digit(count - 1),
+                Delivery::Acknowledged { count, completes: false, .. } => digit(count),
                 _ => ShareState::COMPLETE,
             })
             .collect();
-        ShareState { start: Offset(self.start), deliveries: signs.trim_end_matches('0').to_owned() }
+        let open = signs.trim_start_matches(ShareState::COMPLETE);
+        let start = Offset(self.offset_at(signs.len() - open.len()));
+        ShareState { start, deliveries: open.trim_end_matches('0').to_owned() }
     }
 
     pub(crate) const fn version(&self) -> u64 {
@@ -178,6 +189,7 @@ impl ShareWindow {
     }
 
     /// Take acknowledgements, which ascend, of who would renew its records to `lock`; or none, if one is of a record that it does not have.
+    /// Once taken, they must be [settled](ShareWindow::settle).
     pub(crate) fn acknowledge(
         &mut self,
         lock: Lock,
@@ -199,13 +211,38 @@ impl ShareWindow {
             for ((_, record), said) in self.among(offsets.clone()).zip(types.iter().cycle()) {
                 *record = match (said, *record) {
                     (AcknowledgeType::Renew, Delivery::Acquired(count, _)) => Delivery::Acquired(count, lock),
-                    (AcknowledgeType::Release, _) => record.released(limits),
-                    _ => Delivery::Complete,
+                    (_, Delivery::Acquired(count, lock)) => {
+                        let completes = *said == AcknowledgeType::Complete
+                            || record.released(limits) == Delivery::Complete;
+                        Delivery::Acknowledged { count, lock, completes }
+                    }
+                    (_, other) => other,
                 };
             }
         }
-        self.changed();
+        self.touch();
         true
+    }
+
+    /// Apply acknowledgements if the state with them `is_stored`, and otherwise undo them.
+    pub(crate) fn settle(&mut self, all: &[Acknowledgement], is_stored: bool) {
+        for Acknowledgement { offsets, .. } in all {
+            for (_, record) in self.among(offsets.clone()) {
+                *record = match *record {
+                    Delivery::Acknowledged { count, lock, .. } if !is_stored => {
+                        Delivery::Acquired(count, lock)
+                    }
+                    Delivery::Acknowledged { completes: true, .. } => Delivery::Complete,
+                    Delivery::Acknowledged { count, .. } => Delivery::Available(count),
+                    other => other,
+                };
+            }
+        }
+        self.drop_complete();
+        if !is_stored {
+            // The write may have taken effect all the same.
+            self.touch();
+        }
     }
 
     /// Release the records whose locks are over; say whether there were any.
@@ -224,17 +261,17 @@ impl ShareWindow {
             }
         }
         if has_changed {
-            self.changed();
+            self.drop_complete();
+            self.touch();
         }
         has_changed
     }
 
-    fn changed(&mut self) {
+    fn drop_complete(&mut self) {
         let complete = self.records.iter().take_while(|record| **record == Delivery::Complete).count();
         self.start = self.offset_at(complete);
         self.records.drain(..complete);
         self.records.shrink_to(2 * self.records.len());
-        self.touch();
     }
 
     fn end_max(&self, limits: DeliveryLimits) -> i64 {

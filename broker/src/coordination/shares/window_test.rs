@@ -1,4 +1,4 @@
-//! Seeded runs of members that fetch, acknowledge late or never, and of leaders that go, against a model of single records.
+//! Seeded runs of members that fetch, acknowledge late or never, of writes that fail and of leaders that go, against a model of single records.
 
 use std::collections::BTreeMap;
 
@@ -57,15 +57,21 @@ fn run(seed: u64) {
             let has = offsets
                 .clone()
                 .all(|offset| model.get(&offset).and_then(|it| it.1).is_some_and(|held| held.by == lock.by));
+            let is_stored = rng.u8(..4) > 0;
             for (offset, said) in offsets.clone().zip(&types).filter(|_| has) {
                 let count = if *said == Complete { LIMITS.count } else { model[&offset].0 };
-                model.insert(offset, (count, (*said == Renew).then_some(lock)));
+                if is_stored || *said == Renew {
+                    model.insert(offset, (count, (*said == Renew).then_some(lock)));
+                }
             }
-            assert_eq!(
-                window.acknowledge(lock, &[Acknowledgement { offsets, types }], LIMITS),
-                has,
-                "{seed}"
-            );
+            let said = [Acknowledgement { offsets: offsets.clone(), types }];
+            assert_eq!(window.acknowledge(lock, &said, LIMITS), has, "{seed}");
+            if has {
+                let written = (window.version(), window.state());
+                window.settle(&said, is_stored);
+                assert_eq!(written == (window.version(), window.state()), is_stored, "{seed}");
+                got.extend((!is_stored).then_some(offsets));
+            }
         }
         assert!(
             window.version() > before.0 || window.state() == before.1,
@@ -90,4 +96,20 @@ fn planted_bugs_are_noticed() {
         plant(Some(mutant));
         assert!(std::panic::catch_unwind(|| (0..10).for_each(run)).is_err(), "{mutant:?}");
     }
+}
+
+#[test]
+fn a_record_is_neither_delivered_nor_expired_while_its_acknowledgement_is_being_stored() {
+    let mut window = ShareWindow::from_state(&ShareState { start: Offset(0), deliveries: String::new() });
+    let [first, second] = [1, 2].map(|id| Lock { by: Acquirer(id), until_ms: 10 });
+    window.acquire(0..2, (first, 2), LIMITS, &mut Vec::new());
+    let said = [Acknowledgement { offsets: 0..2, types: vec![Complete, Release] }];
+    assert!(window.acknowledge(first, &said, LIMITS));
+    assert_eq!(window.state(), ShareState { start: Offset(1), deliveries: "1".into() });
+    assert!(!window.release(|_| true, LIMITS));
+    assert_eq!(window.acquire(0..2, (second, 2), LIMITS, &mut Vec::new()), 0);
+    window.settle(&said, false);
+    assert_eq!(window.state(), ShareState { start: Offset(0), deliveries: String::new() });
+    assert!(window.release(|lock| lock == first, LIMITS));
+    assert_eq!(window.acquire(0..2, (second, 2), LIMITS, &mut Vec::new()), 2);
 }
