@@ -1,5 +1,6 @@
 //! ListTransactions: the transactional ids that this broker coordinates (KIP-664).
 
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::rc::Rc;
@@ -9,13 +10,12 @@ use std::time::Duration;
 use model::ProducerId;
 use net::protocol::ErrorCode;
 use net::protocol::list_transactions::{ListTransactionsRequest, ListTransactionsResponse, TransactionState};
-use regex_lite::Regex;
 use runtime::{Clock, Effects};
 
 use super::answer_room::charge_unmeasured;
 use super::request::RequestContext;
 use super::services::ShardServices;
-use crate::config::whole_pattern;
+use crate::config::{Matcher, PatternError};
 use crate::coordination::transactions::{self, ListFilter, Request, Response, TransactionError};
 
 /// All stable versions of Kafka 4.4.
@@ -23,8 +23,6 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=2;
 /// States that Kafka knows by name, and that no id is ever found in.
 const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// Bytes of ids that are matched before others have their turn: each may be looked at once for each state of the pattern.
-const MATCHED_AT_ONCE: usize = 16 << 10;
 /// Other lists wait meanwhile: a pattern that takes longer is refused.
 const MATCHING_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -36,11 +34,12 @@ pub async fn handle<E: Effects>(
 ) -> ListTransactionsResponse {
     let refused =
         |code: ErrorCode| ListTransactionsResponse { error_code: code.code(), ..Default::default() };
-    let pattern =
-        match request.transactional_id_pattern.filter(|pattern| !pattern.is_empty()).map(whole_pattern) {
-            Some(None) => return refused(ErrorCode::InvalidRegularExpression),
-            pattern => pattern.flatten(),
-        };
+    let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
+    if let Some(pattern) = pattern
+        && shard.coordinators.patterns.check(pattern).await.is_err()
+    {
+        return refused(ErrorCode::InvalidRegularExpression);
+    }
     let state_of =
         |name: &str| transactions::TransactionState::ALL.into_iter().find(|state| state.name() == name);
     let list = Request::List(Arc::new(ListFilter {
@@ -72,7 +71,7 @@ pub async fn handle<E: Effects>(
     }
     if let Some(pattern) = pattern {
         let (clock, matching) = (shard.effects.clock(), pin!(matching(shard, pattern, transaction_states)));
-        let Some(Ok(matching)) = clock.finish_by(clock.now() + MATCHING_TIME_MAX, matching).await else {
+        let Some(Some(matching)) = clock.finish_by(clock.now() + MATCHING_TIME_MAX, matching).await else {
             return refused(ErrorCode::InvalidRegularExpression);
         };
         transaction_states = matching;
@@ -88,26 +87,35 @@ pub async fn handle<E: Effects>(
     }
 }
 
-/// Those whose ids match (KIP-1152), found off the shard.
+/// Those whose ids match (KIP-1152), found off the shard. `None` if the pattern is too large for ids beyond ASCII.
 async fn matching<E: Effects>(
     shard: &ShardServices<E>,
-    pattern: Regex,
+    pattern: &str,
     listed: Vec<TransactionState>,
-) -> std::io::Result<Vec<TransactionState>> {
-    let (pattern, mut left, mut found) = (Arc::new(pattern), listed.into_iter(), Vec::new());
-    while left.len() > 0 {
-        let (pattern, mut some, mut bytes) = (Arc::clone(&pattern), Vec::new(), 0);
-        while bytes < MATCHED_AT_ONCE
-            && let Some(one) = left.next()
-        {
-            bytes += one.transactional_id.len();
-            some.push(one);
-        }
-        let matched = shard.effects.compute(move || {
-            some.retain(|one| pattern.is_match(&one.transactional_id));
-            some
-        });
-        found.extend(matched.await?);
+) -> Option<Vec<TransactionState>> {
+    let mut filter =
+        Box::new(IdFilter { matcher: Matcher::new(pattern), left: listed.into(), found: Vec::new() });
+    while !filter.left.is_empty() {
+        filter = shard.effects.compute(move || filter.advance().map(|()| filter)).await.ok()?.ok()?;
     }
-    Ok(found)
+    Some(filter.found)
+}
+
+struct IdFilter {
+    matcher: Matcher,
+    left: VecDeque<TransactionState>,
+    found: Vec<TransactionState>,
+}
+
+impl IdFilter {
+    /// Do one slice of work.
+    fn advance(&mut self) -> Result<(), PatternError> {
+        let mut budget = Matcher::SLICE;
+        while let Some(next) = self.left.front()
+            && let Some(is_match) = self.matcher.advance(&next.transactional_id, &mut budget)?
+        {
+            self.found.extend(self.left.pop_front().filter(|_| is_match));
+        }
+        Ok(())
+    }
 }

@@ -13,7 +13,6 @@ use super::groups::{ask, explain, group_error_code, shortened};
 use super::join_group::client_host;
 use super::request::RequestContext;
 use super::services::ShardServices;
-use crate::config::whole_pattern;
 use crate::coordination::groups::{
     Assignment, GroupError, GroupKind, GroupSummary, MemberHeartbeat, MemberSummary, MemberUpdate, Request,
     by_topic,
@@ -33,6 +32,12 @@ pub(super) async fn heartbeat<E: Effects>(
     mut request: MemberHeartbeat,
 ) -> Result<MemberUpdate, Refusal> {
     check(&shard.image(), &request).map_err(|(code, why)| (code.code(), Some(why.to_owned())))?;
+    if let Some(pattern) = request.profile.pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
+        shard.coordinators.patterns.check(pattern).await.map_err(|error| {
+            let why = format!("The subscription pattern is not a valid RE2/J regular expression: {error}.");
+            (ErrorCode::InvalidRegularExpression.code(), Some(why))
+        })?;
+    }
     request.profile.client_id = context.client_id.as_deref().unwrap_or_default().to_owned();
     request.profile.client_host = client_host(context.session.peer_addr.ip());
     let (kind, id) = (request.kind, request.group_id.clone());
@@ -43,7 +48,7 @@ pub(super) async fn heartbeat<E: Effects>(
 }
 
 fn check(image: &MetadataImage, request: &MemberHeartbeat) -> Result<(), (ErrorCode, &'static str)> {
-    use ErrorCode::{InvalidRegularExpression, InvalidRequest, UnsupportedAssignor, UnsupportedVersion};
+    use ErrorCode::{InvalidRequest, UnsupportedAssignor, UnsupportedVersion};
     let (said, joins, is_consumer) =
         (&request.profile, request.epoch == MemberHeartbeat::JOIN, request.kind == GroupKind::Consumer);
     let feature = if is_consumer { "group.version" } else { "share.version" };
@@ -83,11 +88,6 @@ fn check(image: &MetadataImage, request: &MemberHeartbeat) -> Result<(), (ErrorC
             said.assignor.as_deref().is_some_and(is_unknown),
             UnsupportedAssignor,
             "group.remote.assignor is uniform or range.",
-        ),
-        (
-            said.pattern.as_ref().is_some_and(|it| whole_pattern(it).is_none()),
-            InvalidRegularExpression,
-            "The pattern is no regular expression, or too large.",
         ),
     ];
     faults.into_iter().find(|(is_there, ..)| *is_there).map_or(Ok(()), |(_, code, why)| Err((code, why)))

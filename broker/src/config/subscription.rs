@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regex_lite::Regex;
 
 use super::error::{ConfigError, ConfigErrorKind};
-use super::{Settings, value, whole_pattern};
+use super::{Matcher, Settings, check_pattern, value, whole_pattern};
 
 /// What `match` may name.
 const TRAITS: [&str; 6] = [
@@ -17,6 +17,8 @@ const TRAITS: [&str; 6] = [
     "client_source_port",
 ];
 const DEFAULT_INTERVAL_MS: i32 = 300_000;
+/// A pattern that needs more work than this for one client does not match it.
+const MATCH_WORK_MAX: usize = 16 * Matcher::SLICE;
 
 /// All subscriptions that match a client, together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,15 +70,39 @@ impl Subscription {
     }
 }
 
+/// The pattern for one trait of a client.
+pub(super) enum Selector {
+    /// Tried first, because stored subscriptions may use its syntax, and Kafka's (`java.util.regex`) also exceeds RE2/J's.
+    Lite(Regex),
+    Re2(String),
+}
+
+impl Selector {
+    fn parse(pattern: &str) -> Option<Self> {
+        // In Kafka `&&` intersects classes. RE2/J would silently read it as two characters.
+        let is_re2 = || !pattern.contains("&&") && check_pattern(pattern).is_ok();
+        whole_pattern(pattern).map(Self::Lite).or_else(|| is_re2().then(|| Self::Re2(pattern.to_owned())))
+    }
+
+    fn is_match(&self, text: &str) -> bool {
+        match self {
+            Self::Lite(regex) => regex.is_match(text),
+            Self::Re2(pattern) => {
+                Matcher::new(pattern).advance(text, &mut { MATCH_WORK_MAX }) == Ok(Some(true))
+            }
+        }
+    }
+}
+
 fn list(settings: &Settings, key: &str) -> Vec<String> {
     settings.get(key).map(|text| value::list(text)).unwrap_or_default()
 }
 
 /// The patterns of `match`, each with the place of what it is for.
-pub(super) fn selectors(settings: &Settings) -> Result<Vec<(usize, Regex)>, ConfigError> {
+pub(super) fn selectors(settings: &Settings) -> Result<Vec<(usize, Selector)>, ConfigError> {
     let parse = |text: &str| {
         let (name, pattern) = text.split_once('=')?;
-        Some((TRAITS.iter().position(|known| *known == name.trim())?, whole_pattern(pattern.trim())?))
+        Some((TRAITS.iter().position(|known| *known == name.trim())?, Selector::parse(pattern.trim())?))
     };
     let illegal = |text| {
         ConfigError::new(ConfigErrorKind::InvalidValue, format!("Illegal client matching pattern: {text}"))
@@ -107,5 +133,18 @@ mod tests {
         );
         assert_eq!(exact, Subscription { metrics: ["*".into()].into(), interval_ms: 100 });
         assert_ne!(longer.id(), exact.id());
+    }
+
+    #[test]
+    fn long_and_quoted_patterns_match_and_invalid_ones_are_refused() {
+        let names = (0..600).map(|number| format!("application-{number}")).collect::<Vec<_>>().join("|");
+        let quoted = r"\Qapplication-\E[\w-.]+";
+        for pattern in [&names, quoted, r"\p{L}+-\d{3}", "(?x) application - .*+"] {
+            let selector = Selector::parse(pattern).unwrap();
+            assert!(selector.is_match("application-599") && !selector.is_match("other"), "{pattern}");
+        }
+        for refused in ["(", "(a{1000}){1000}", "[a-z&&[^b]]"] {
+            assert!(Selector::parse(refused).is_none(), "{refused}");
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::Ticket;
 use runtime::Effects;
 
+use super::pattern_matching::PatternMatching;
 use super::shares::SharePartitions;
 use super::transactions::{TransactionConfig, TransactionCoordinator};
 use crate::config::{BrokerConfig, millis};
@@ -18,6 +19,7 @@ use crate::replicas::{Partition, ReplicaManager};
 
 /// All coordinators of one shard. Lives on every shard.
 pub struct Coordinators<E: Effects> {
+    effects: E,
     /// What all groups take.
     pub group_memory: GroupMemory,
     transaction_memory: GroupMemory,
@@ -25,6 +27,8 @@ pub struct Coordinators<E: Effects> {
     pub groups: Rc<ElectedCoordinators<E, Rc<Partition<E>>, GroupCoordinator>>,
     /// What share groups have in flight in the partitions that are led here.
     pub(crate) shares: SharePartitions,
+    /// Runs the regular expressions that clients send.
+    pub(crate) patterns: PatternMatching<E>,
     /// Of transactions.
     pub transactions: Rc<ElectedCoordinators<E, Rc<Partition<E>>, TransactionCoordinator>>,
 }
@@ -44,6 +48,8 @@ impl<E: Effects> Coordinators<E> {
             "transactional ids take the memory that there is for them: new ones are refused; lower transactional.id.expiration.ms",
         );
         Self {
+            effects: effects.clone(),
+            patterns: PatternMatching::new(effects.clone()),
             group_memory: GroupMemory::new(group_bytes_max),
             transaction_memory,
             groups,
@@ -62,7 +68,9 @@ impl<E: Effects> Coordinators<E> {
         if &*partition.name.topic == GROUP_TOPIC {
             let removed = GroupNotice::RemovedBefore(removed_topics(image));
             let config = group_config(config, image, &self.group_memory);
-            self.groups.elected(Rc::clone(partition), config, Some(removed));
+            if let Some(runner) = self.groups.start(Rc::clone(partition), config, Some(removed)) {
+                self.effects.spawn(self.patterns.clone().serve(runner));
+            }
         } else if &*partition.name.topic == TRANSACTION_TOPIC {
             let config = TransactionConfig {
                 expiration_ms: millis(config.transactional_id_expiration()),

@@ -63,11 +63,21 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
     /// This shard leads a partition from now on: its coordinator starts to load, and learns of `notice` first. One of an
     /// earlier epoch, or of the same on another opening of the log, resigns.
     pub fn elected(self: &Rc<Self>, log: L, config: M::Config, notice: Option<M::Notice>) {
+        self.start(log, config, notice);
+    }
+
+    /// Like [`ElectedCoordinators::elected`], and return the new coordinator unless the election came too late.
+    pub(super) fn start(
+        self: &Rc<Self>,
+        log: L,
+        config: M::Config,
+        notice: Option<M::Notice>,
+    ) -> Option<Rc<CoordinatorRunner<E, L, M>>> {
         let partition = (log.topic_id(), log.name().partition);
         let epoch = log.leader_epoch();
         let is_late = self.runners.borrow().get(&partition).is_some_and(|runner| runner.epoch() > epoch);
         if is_late || self.stopped.get() {
-            return;
+            return None;
         }
         let (all, name) = (Rc::clone(self), log.name().clone());
         let load_ended = move |loaded: Result<(), LoadError>| {
@@ -80,11 +90,12 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
             all.changed.notify_all();
         };
         let runner = CoordinatorRunner::start(self.effects.clone(), log, config, notice, load_ended);
-        let previous = self.runners.borrow_mut().insert(partition, runner);
+        let previous = self.runners.borrow_mut().insert(partition, Rc::clone(&runner));
         if let Some(previous) = previous {
             previous.resign();
         }
         self.changed.notify_all();
+        Some(runner)
     }
 
     /// This shard does not lead a partition any more.

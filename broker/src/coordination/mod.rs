@@ -3,6 +3,7 @@
 pub mod directory;
 pub mod elected;
 pub mod groups;
+mod pattern_matching;
 pub mod runner;
 pub(crate) mod shares;
 pub mod transactions;

@@ -61,6 +61,7 @@ mod request_errors;
 mod request_limits;
 mod scale;
 mod share_groups;
+mod subscriptions;
 mod telemetry;
 mod text_rules;
 mod throttles;

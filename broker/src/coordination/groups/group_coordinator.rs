@@ -115,7 +115,9 @@ impl CoordinatorMachine for GroupCoordinator {
             }
             Input::Notice(GroupNotice::Metadata { image, broker, has_other_partitions }) => {
                 (self.context.config.image, self.context.config.broker) = (image, broker);
-                self.context.topics_version += u64::from(has_other_partitions);
+                if has_other_partitions {
+                    self.on_topics_changed();
+                }
             }
             Input::Notice(notice) => self.topics_removed(notice),
             Input::LoadDone => self.on_load_done(),
@@ -126,6 +128,10 @@ impl CoordinatorMachine for GroupCoordinator {
 
     fn next_deadline(&self) -> Option<u64> {
         self.context.timers.next_deadline()
+    }
+
+    fn has_background_work(&self) -> bool {
+        !self.context.match_queue.is_empty()
     }
 
     fn count(&self) -> usize {
@@ -185,7 +191,7 @@ impl GroupCoordinator {
         let record = match key {
             TimerKey::OffsetExpiration => return self.on_expiration_timer(),
             TimerKey::RemovedTopics => return self.on_removed_topics_timer(),
-            TimerKey::Patterns(id) => return self.on_patterns_timer(id),
+            TimerKey::Patterns => return self.on_patterns_timer(),
             TimerKey::Revocation { group, member } => {
                 return self.fence(group, member, "it has not given up partitions in time");
             }

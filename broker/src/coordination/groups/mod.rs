@@ -47,4 +47,5 @@ pub use config::GroupConfig;
 pub use group_coordinator::GroupCoordinator;
 pub use group_memory::GroupMemory;
 pub(crate) use group_memory::MemoryShare;
+pub(crate) use modern::{MatchJob, MatchResult};
 pub use partitioner::partition_for_key;

@@ -7,6 +7,7 @@ use model::Producer;
 use super::api::{Action, GroupError, JoinResponse, Response};
 use super::completion::{Change, Completion};
 use super::config::GroupConfig;
+use super::modern::MatchQueue;
 use super::timers::{TimerKey, Timers};
 use crate::coordination::runner::{AppendToken, LogRecord, Now, RequestToken};
 use crate::mutant::{Mutant, planted};
@@ -19,6 +20,7 @@ pub(super) struct StepContext {
     pub(super) now: Now,
     /// Rises when topics or partitions come or go.
     pub(super) topics_version: u64,
+    pub(super) match_queue: MatchQueue,
     pub(super) timers: Timers,
     pub(super) under_way: BTreeMap<AppendToken, Completion>,
     appended: u64,
@@ -31,6 +33,7 @@ impl StepContext {
             config,
             now: Now::default(),
             topics_version: 0,
+            match_queue: MatchQueue::default(),
             timers: Timers::default(),
             under_way: BTreeMap::new(),
             appended: 0,

@@ -19,8 +19,8 @@ pub(super) enum TimerKey {
         /// The member.
         member: String,
     },
-    /// Time to match further topics with the patterns of a consumer group.
-    Patterns(String),
+    /// Time to match the patterns of consumer groups against topics that have changed.
+    Patterns,
     /// Members had long enough to join.
     Join(String),
     /// Members had long enough to ask for their assignment.

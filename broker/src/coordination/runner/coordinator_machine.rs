@@ -67,6 +67,11 @@ pub trait CoordinatorMachine: Sized + 'static {
     /// When the next [`Input::Tick`] is due, on the monotonic clock.
     fn next_deadline(&self) -> Option<u64>;
 
+    /// Whether it has work to hand out that is too slow for the shard. Most machines have none.
+    fn has_background_work(&self) -> bool {
+        false
+    }
+
     /// How many things it coordinates.
     fn count(&self) -> usize;
 

@@ -39,6 +39,8 @@ pub struct CoordinatorRunner<E: Effects, L: CoordinatorLog, M: CoordinatorMachin
     /// The deadline that the timer task sleeps for.
     timer: Cell<Option<u64>>,
     timer_changed: Notify,
+    /// The machine has background work, or will never have any.
+    work_changed: Notify,
 }
 
 impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, L, M> {
@@ -63,11 +65,13 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
             completing: Cell::new(false),
             timer: Cell::new(None),
             timer_changed: Notify::new(),
+            work_changed: Notify::new(),
         });
         let running = Rc::clone(&runner);
         runner.effects.spawn(async move {
             load_ended(running.load(config).await);
             running.run_timers().await;
+            running.work_changed.notify_one();
         });
         runner
     }
@@ -110,6 +114,39 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
         } else {
             self.step(Input::Notice(notice));
         }
+    }
+
+    /// Wait until the machine has background work. Returns `false` once it has resigned or failed to load. For one task.
+    pub(crate) async fn background_work(&self) -> bool {
+        loop {
+            match &*self.state.borrow() {
+                CoordinatorState::Active(machine) if machine.has_background_work() => return true,
+                CoordinatorState::Active(_) | CoordinatorState::Loading => {}
+                CoordinatorState::Failed | CoordinatorState::Resigned => return false,
+            }
+            self.work_changed.notified().await;
+        }
+    }
+
+    /// Call the machine directly, if it serves, and carry out the actions that it returns.
+    pub(crate) fn act<T>(
+        self: &Rc<Self>,
+        call: impl FnOnce(&mut M, Now) -> (T, Vec<ActionOf<M>>),
+    ) -> Option<T> {
+        let (outcome, actions) = call(self.state.borrow_mut().active_mut()?, self.now());
+        let mut steps = VecDeque::from([actions]);
+        while let Some(actions) = steps.pop_front() {
+            self.carry_out(actions, &mut steps);
+        }
+        self.complete_appends();
+        let deadline = self.state.borrow().active().and_then(M::next_deadline);
+        if deadline.is_some_and(|deadline| self.timer.get().is_none_or(|timer| deadline < timer)) {
+            self.timer_changed.notify_one();
+        }
+        if self.state.borrow().active().is_some_and(M::has_background_work) {
+            self.work_changed.notify_one();
+        }
+        Some(outcome)
     }
 
     /// Answer everyone who waits and end.
@@ -175,16 +212,7 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
 
     /// Give the machine an input, if it serves, and carry out what follows.
     fn step(self: &Rc<Self>, input: InputOf<M>) {
-        let Some(actions) = self.decide(input) else { return };
-        let mut steps = VecDeque::from([actions]);
-        while let Some(actions) = steps.pop_front() {
-            self.carry_out(actions, &mut steps);
-        }
-        self.complete_appends();
-        let deadline = self.state.borrow().active().and_then(M::next_deadline);
-        if deadline.is_some_and(|deadline| self.timer.get().is_none_or(|timer| deadline < timer)) {
-            self.timer_changed.notify_one();
-        }
+        self.act(|machine, now| ((), machine.step(input, now)));
     }
 
     fn decide(&self, input: InputOf<M>) -> Option<Vec<ActionOf<M>>> {

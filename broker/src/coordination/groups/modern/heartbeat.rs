@@ -1,6 +1,7 @@
 //! A member joins, stays or leaves.
 
 use super::group::{Current, Entry, Member, ModernGroup};
+use super::patterns::FIRST_PASS_HEARTBEAT_MS;
 use crate::coordination::groups::api::{
     GroupError, GroupKind, LeavingMember, MemberHeartbeat, MemberProfile, MemberUpdate,
 };
@@ -44,9 +45,13 @@ impl ModernGroup {
         }
         self.restart_session(&id, context);
         let current = &self.members[&id].current;
+        let mut interval_ms = self.setting("heartbeat.interval.ms", &context.config);
+        if self.awaits_patterns(context.now) {
+            interval_ms = interval_ms.min(FIRST_PASS_HEARTBEAT_MS);
+        }
         Ok(MemberUpdate {
             epoch: current.epoch,
-            interval_ms: self.setting("heartbeat.interval.ms", &context.config).cast_signed(),
+            interval_ms: interval_ms.cast_signed(),
             assignment: is_told.then(|| current.assigned.keys().copied().collect()),
         })
     }

@@ -117,17 +117,10 @@ impl GroupCoordinator {
         self.write_modern(id);
     }
 
-    pub(in crate::coordination::groups) fn on_patterns_timer(&mut self, id: &str) {
-        if let Some(group) = self.modern.get_mut(id) {
-            group.refresh(false, &mut self.context);
-        }
-        self.write_modern(id);
-    }
-
     /// Go on with the groups that the log has.
     pub(in crate::coordination::groups) fn resume_modern_groups(&mut self) {
         for (id, mut group) in std::mem::take(&mut self.modern) {
-            group.gather_patterns();
+            group.gather_patterns(self.context.now);
             group.count_memory();
             for member in group.members.keys() {
                 group.restart_session(member, &mut self.context);

@@ -16,3 +16,5 @@ mod records;
 mod targets;
 
 pub(super) use group::{Entry, ModernGroup};
+pub(super) use patterns::MatchQueue;
+pub(crate) use patterns::{MatchJob, MatchResult};

@@ -7,11 +7,8 @@ use replication::lane::PartitionKey;
 
 use super::assignors::Wanted;
 use super::group::{Current, Entry, Member, ModernGroup, PARTITION_BYTES};
-use super::patterns::STEP_BYTES_MAX;
 use crate::coordination::groups::api::{Assignment, GroupKind};
-use crate::coordination::groups::offset_cursor::PASS_PAUSE_MS;
 use crate::coordination::groups::step_context::StepContext;
-use crate::coordination::groups::timers::TimerKey;
 use crate::metadata::MetadataImage;
 use crate::mutant::{Mutant, planted};
 
@@ -19,10 +16,12 @@ impl ModernGroup {
     /// Begin a new epoch if members `have_changed` what they want, or those topics have changed.
     pub(super) fn refresh(&mut self, have_changed: bool, context: &mut StepContext) {
         if have_changed || self.topics_version.is_none() {
-            self.gather_patterns();
+            self.gather_patterns(context.now);
         }
-        let is_other = self.match_patterns(context) || have_changed;
-        if self.topics_version.replace(context.topics_version) == Some(context.topics_version) && !is_other {
+        self.queue_patterns(context);
+        if self.topics_version.replace(context.topics_version) == Some(context.topics_version)
+            && !have_changed
+        {
             return;
         }
         let names: BTreeSet<&String> =
@@ -31,38 +30,16 @@ impl ModernGroup {
         let hash = topics.fold(0, |hash, it| {
             crc32c::crc32c_append(hash, format!("{}{}", it.id, it.partitions.len()).as_bytes())
         });
-        if is_other || self.topics_hash != i64::from(hash) {
+        if have_changed || self.topics_hash != i64::from(hash) {
             (self.epoch, self.topics_hash) = (self.epoch.saturating_add(1), hash.into());
             self.unwritten.insert(Entry::Epoch);
         }
     }
 
-    /// Keep the patterns that members have, and no others.
-    pub(super) fn gather_patterns(&mut self) {
-        let used: BTreeSet<&str> = self.members.values().filter_map(Member::pattern).collect();
-        let mut unused = std::mem::take(&mut self.patterns);
-        self.patterns =
-            used.into_iter().map(|text| (text.to_owned(), unused.remove(text).unwrap_or_default())).collect();
-        self.unwritten.extend(unused.into_keys().map(Entry::Pattern));
-    }
-
-    /// Take one step with a pattern that is due; say whether it matches other topics now.
-    fn match_patterns(&mut self, context: &mut StepContext) -> bool {
-        let due = self.patterns.iter_mut().filter(|(_, it)| it.is_due(context.topics_version));
-        let next =
-            due.min_by_key(|(_, it)| it.turn()).filter(|_| context.config.memory.has_room(0, STEP_BYTES_MAX));
-        let Some((text, pattern)) = next else { return false };
-        let others_bytes = self.memory.bytes().saturating_sub(pattern.bytes());
-        context.schedule(TimerKey::Patterns(self.id.clone()), PASS_PAUSE_MS);
-        let has_changed = pattern.step(text, &context.config.image, context.topics_version);
-        self.memory.set(others_bytes + pattern.bytes());
-        self.unwritten.extend(has_changed.then(|| Entry::Pattern(text.clone())));
-        has_changed
-    }
-
-    /// Compute the targets of the present epoch, unless the last ones are too recent or there is no memory for them.
+    /// Compute the targets of the present epoch, unless the last ones are too recent, a new pattern has no result yet, or there is no memory for them.
     pub(super) fn assign(&mut self, StepContext { config, now, .. }: &StepContext) {
         if self.assignment_epoch == self.epoch
+            || self.awaits_patterns(*now)
             || now.wall_ms.abs_diff(self.assigned_ms) < self.setting("assignment.interval.ms", config).into()
         {
             return;

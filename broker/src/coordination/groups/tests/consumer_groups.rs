@@ -20,7 +20,7 @@ pub(super) fn topic_id(number: u8) -> Uuid {
 
 impl World {
     /// Create `tNUMBER` with three partitions.
-    fn create_topic(&mut self, number: u8) {
+    pub(super) fn create_topic(&mut self, number: u8) {
         let mut records = vec![MetadataRecord::Topic { name: format!("t{number}"), id: topic_id(number) }];
         records.extend((0..3).map(|id| MetadataRecord::Partition {
             topic_id: topic_id(number),
@@ -81,9 +81,14 @@ impl Consumer {
         self.owned.extend(&self.told);
     }
 
-    /// Yield how many partitions it is to have.
+    /// Yield how many partitions it is to have. Sends a second heartbeat if the first had to wait for its pattern.
     fn beat(&mut self, world: &mut World) -> Result<usize, GroupError> {
-        self.hear(world.ask(self.request()).into_member()?);
+        let update = world.ask(self.request()).into_member()?;
+        let is_early = (1..1_000).contains(&update.interval_ms);
+        self.hear(update);
+        if is_early {
+            self.hear(world.ask(self.request()).into_member()?);
+        }
         Ok(self.told.len())
     }
 

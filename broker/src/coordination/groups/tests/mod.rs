@@ -3,6 +3,7 @@
 mod admin;
 mod consumer_groups;
 mod offsets;
+mod patterns;
 mod properties;
 mod rebalances;
 mod recovery;

@@ -9,9 +9,10 @@ use model::Uuid;
 use crate::coordination::groups::{
     Action, CommitPartition, CommitRequest, CommitResponse, CommitTopic, DeletedTopics, FetchOffsetsRequest,
     FetchTopic, GroupConfig, GroupCoordinator, GroupError, GroupNotice, HeartbeatRequest, Input, JoinRequest,
-    JoinResponse, LeaveRequest, LeaveResponse, LeavingMember, Protocol, Request, Response, SyncRequest,
-    SyncResponse,
+    JoinResponse, LeaveRequest, LeaveResponse, LeavingMember, MatchJob, Protocol, Request, Response,
+    SyncRequest, SyncResponse,
 };
+use crate::coordination::pattern_matching::{Slice, TopicScan};
 use crate::coordination::runner::{
     AppendToken, CoordinatorMachine, LogRecord, Now, RequestToken, WriteError,
 };
@@ -32,6 +33,8 @@ pub(super) struct World {
     pub(super) log: Vec<LogRecord>,
     pub(super) held: Vec<(AppendToken, Vec<LogRecord>)>,
     holds: bool,
+    /// Patterns are not matched unless the test does it.
+    pub(super) holds_patterns: bool,
     tokens: u64,
     open: BTreeSet<RequestToken>,
     replies: BTreeMap<RequestToken, Response>,
@@ -58,6 +61,7 @@ impl World {
             log,
             held: Vec::new(),
             holds: false,
+            holds_patterns: false,
             tokens: 0,
             open: BTreeSet::new(),
             replies: BTreeMap::new(),
@@ -73,6 +77,24 @@ impl World {
     pub(super) fn input(&mut self, input: Input) {
         let now = self.now();
         let actions = self.coordinator.step(input, now);
+        self.carry_out(actions);
+        while !self.holds_patterns
+            && let Some(job) = self.coordinator.take_match_job()
+        {
+            self.run_match_job(job);
+        }
+    }
+
+    pub(super) fn run_match_job(&mut self, job: MatchJob) {
+        let mut scan = Box::new(TopicScan::new(&job));
+        let result = loop {
+            match scan.advance() {
+                Ok(Slice::Paused(paused)) => scan = paused,
+                Ok(Slice::Done(result)) => break Some(result),
+                Err(_) => break None,
+            }
+        };
+        let actions = self.coordinator.finish_match_job(job, result, self.now());
         self.carry_out(actions);
     }
 
