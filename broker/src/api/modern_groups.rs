@@ -51,7 +51,14 @@ fn check(image: &MetadataImage, request: &MemberHeartbeat) -> Result<(), (ErrorC
     use ErrorCode::{InvalidRequest, UnsupportedAssignor, UnsupportedVersion};
     let (said, joins, is_consumer) =
         (&request.profile, request.epoch == MemberHeartbeat::JOIN, request.kind == GroupKind::Consumer);
-    let feature = if is_consumer { "group.version" } else { "share.version" };
+    let (feature, disabled) = if is_consumer {
+        (
+            "group.version",
+            "The consumer group protocol is disabled. Enable group.version with kafka-features.sh.",
+        )
+    } else {
+        ("share.version", "Share groups are disabled. Enable share.version with kafka-features.sh.")
+    };
     let is_off = FEATURES.iter().any(|it| it.name == feature && image.level_of(it) == 0);
     let mut ids =
         [&request.group_id, &request.member_id].into_iter().chain(&said.instance_id).chain(&said.rack_id);
@@ -62,32 +69,36 @@ fn check(image: &MetadataImage, request: &MemberHeartbeat) -> Result<(), (ErrorC
     let subscription_bytes: usize = said.topics.iter().flatten().map(String::len).sum();
     let is_unknown = |name: &str| !["uniform", "range"].contains(&name);
     let faults = [
-        (is_off, UnsupportedVersion, "Such groups are switched off: see kafka-features.sh."),
+        (is_off, UnsupportedVersion, disabled),
         (
             ids.any(|id| id.trim().is_empty()),
             InvalidRequest,
-            "The ids of group, member, instance and rack cannot be empty.",
+            "The group id, member id, instance id and rack id must not be empty.",
         ),
         (
             request.epoch < epoch_min,
             InvalidRequest,
-            "A member leaves with epoch -1, a static one also with -2.",
+            "Invalid member epoch. To leave the group, send -1; a static member may also send -2.",
         ),
         (
             joins && said.topics.is_none() && said.pattern.is_none(),
             InvalidRequest,
-            "A member joins with a subscription.",
+            "A joining member must send topic names or a pattern to subscribe to.",
         ),
         (
             joins && is_consumer && !is_fresh,
             InvalidRequest,
-            "A member joins with a rebalance timeout and an empty list of partitions.",
+            "A joining member must send a rebalance timeout and an empty list of partitions.",
         ),
-        (subscription_bytes > SUBSCRIPTION_BYTES_MAX, InvalidRequest, "Subscribe to fewer topics."),
+        (
+            subscription_bytes > SUBSCRIPTION_BYTES_MAX,
+            InvalidRequest,
+            "The subscribed topic names exceed 512 KiB. Subscribe to fewer topics, or use a pattern.",
+        ),
         (
             said.assignor.as_deref().is_some_and(is_unknown),
             UnsupportedAssignor,
-            "group.remote.assignor is uniform or range.",
+            "Unknown assignor. Set group.remote.assignor to uniform or range.",
         ),
     ];
     faults.into_iter().find(|(is_there, ..)| *is_there).map_or(Ok(()), |(_, code, why)| Err((code, why)))

@@ -45,7 +45,7 @@ impl<E: Effects> Coordinators<E> {
         let groups = ElectedCoordinators::new(effects.clone(), offline, Box::new(may_lead));
         let transaction_memory = GroupMemory::with_warning(
             group_bytes_max,
-            "transactional ids take the memory that there is for them: new ones are refused; lower transactional.id.expiration.ms",
+            "memory limit for transactional ids reached: new ids are refused; lower transactional.id.expiration.ms",
         );
         Self {
             effects: effects.clone(),

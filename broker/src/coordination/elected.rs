@@ -83,7 +83,7 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
         let load_ended = move |loaded: Result<(), LoadError>| {
             if let Err(error) = loaded {
                 let what = M::COORDINATES;
-                tracing::error!(partition = %name, %error, "the {what} of this partition cannot be loaded: they have no coordinator");
+                tracing::error!(partition = %name, %error, "failed to load the {what} of this partition; they have no coordinator");
                 let reason = format!("its {what} cannot be loaded: {error}");
                 all.offline.note(partition.0, OfflinePartition { name, is_readable: true, reason });
             }

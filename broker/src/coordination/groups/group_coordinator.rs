@@ -193,10 +193,14 @@ impl GroupCoordinator {
             TimerKey::RemovedTopics => return self.on_removed_topics_timer(),
             TimerKey::Patterns => return self.on_patterns_timer(),
             TimerKey::Revocation { group, member } => {
-                return self.fence(group, member, "it has not given up partitions in time");
+                return self.fence(
+                    group,
+                    member,
+                    "it did not revoke its partitions within the rebalance timeout",
+                );
             }
             TimerKey::Session { group, member } if self.modern.contains_key(group) => {
-                return self.fence(group, member, "its session has expired");
+                return self.fence(group, member, "its session timed out");
             }
             TimerKey::Join(id) => groups.get_mut(id).and_then(|group| group.on_join_timer(context)),
             TimerKey::Sync(id) => groups.get_mut(id).and_then(|group| group.on_sync_timer(context)),

@@ -26,7 +26,7 @@ impl GroupMemory {
     pub fn new(bytes_max: usize) -> Self {
         Self::with_warning(
             bytes_max,
-            "groups and their offsets take the memory that there is for them: more members, and offsets in more partitions, are refused; delete groups that nobody uses or lower offsets.retention.minutes",
+            "memory limit for groups and offsets reached: new members and offsets for new partitions are refused; delete unused groups, lower offsets.retention.minutes",
         )
     }
 

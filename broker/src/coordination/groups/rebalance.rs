@@ -86,7 +86,7 @@ impl ClassicGroup {
             return None;
         }
         for member_id in std::mem::take(&mut self.pending_sync) {
-            self.remove_member(&member_id, "it did not ask for its assignment in time", context);
+            self.remove_member(&member_id, "it sent no SyncGroup within the rebalance timeout", context);
         }
         self.prepare_rebalance(context)
     }
@@ -177,7 +177,7 @@ impl ClassicGroup {
         let gone: Vec<String> =
             self.members().filter(|(_, member)| is_gone(member)).map(|(id, _)| id.clone()).collect();
         for member_id in gone {
-            self.remove_member(&member_id, "it did not join the rebalance in time", context);
+            self.remove_member(&member_id, "it did not rejoin within the rebalance timeout", context);
         }
         if self.member_count() > 0 && !self.elect_joined_leader() {
             // Static members only, none of which has joined: nobody could compute an assignment. Their sessions

@@ -85,7 +85,7 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
             .fold(first, |batch, record| batch.record(now_ms, Some(&record.key), record.value.as_deref()));
         let appended = Partition::append(self, &batch.build(), AppendOrigin::Coordinator, epoch, now_ms);
         appended.map_err(|error| {
-            tracing::warn!(partition = %self.name, %error, "records of a coordinator could not be appended");
+            tracing::warn!(partition = %self.name, %error, "coordinator failed to append to its log");
             write_error(&error)
         })
     }

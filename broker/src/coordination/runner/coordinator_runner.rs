@@ -258,7 +258,7 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
         let now = self.log.leader_epoch();
         if now != self.epoch {
             let (partition, elected) = (self.log.name(), self.epoch);
-            tracing::warn!(%partition, %elected, %now, "the leader epoch has changed: a coordinator appends nothing more");
+            tracing::warn!(%partition, %elected, %now, "coordinator write refused: the partition has a new leader epoch");
             return Err(WriteError::StaleEpoch);
         }
         self.log.append(records, transaction, self.epoch, self.now().wall_ms)

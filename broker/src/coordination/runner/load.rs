@@ -17,7 +17,7 @@ pub enum LoadError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// What was read makes no sense.
-    #[error("the batch at offset {0} cannot be understood: {1}")]
+    #[error("cannot decode the batch at offset {0}: {1}")]
     Record(Offset, String),
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn load<E: Effects, L: CoordinatorLog, M: CoordinatorMachine>(
         match load_once(log, config, &is_wanted).await {
             Err(LoadError::Read(error)) if error.is_passing() && is_wanted() => {
                 let (partition, what) = (log.name(), M::COORDINATES);
-                tracing::warn!(%partition, %error, "{what} cannot be loaded now, tried again soon");
+                tracing::warn!(%partition, %error, "failed to load {what}; retrying");
                 let clock = effects.clock();
                 clock.sleep(LOAD_PAUSE).await;
             }

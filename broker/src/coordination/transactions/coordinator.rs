@@ -262,7 +262,7 @@ impl TransactionCoordinator {
                     tracing::info!(
                         transactional_id = &*id,
                         timeout_ms = known.timeout_ms,
-                        "a transaction has timed out, and is aborted"
+                        "aborting a transaction that has timed out"
                     );
                     if planted(Mutant::CommitsOnTimeout) {
                         aborted.state = TransactionState::PrepareCommit;

@@ -118,7 +118,7 @@ impl ModernGroup {
 
     fn leave(&mut self, id: &str, epoch: i32, context: &mut StepContext) {
         if epoch == MemberHeartbeat::LEAVE {
-            return self.remove(id, "it has left", context);
+            return self.remove(id, "it left the group", context);
         }
         self.change_current(id, context, |current| {
             current.epoch = epoch;
@@ -140,7 +140,7 @@ impl ModernGroup {
         if !named.member_id.is_empty() && named.member_id != id {
             return Err(GroupError::FencedInstanceId);
         }
-        self.remove(&id, named.reason.as_deref().unwrap_or("it was sent away"), context);
+        self.remove(&id, named.reason.as_deref().unwrap_or("an administrator removed it"), context);
         Ok(())
     }
 

@@ -87,9 +87,7 @@ fn a_log_that_cannot_be_read_has_no_coordinator() {
         let unreadable = FakeLog::new();
         unreadable.write(number(0, 4));
         unreadable.fail_reads([damage()]);
-        for (log, why) in
-            [(broken, "the batch at offset 0 cannot be understood: not a number"), (unreadable, "")]
-        {
+        for (log, why) in [(broken, "cannot decode the batch at offset 0: not a number"), (unreadable, "")] {
             let (runner, ended) = start(&world, &log);
             pause(&world, 1_000).await;
             let failed = ended.borrow().clone().expect("the load has ended").unwrap_err();
