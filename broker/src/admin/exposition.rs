@@ -82,6 +82,19 @@ impl Exposition {
     }
 }
 
+/// The format has an escape for the line feed only. Other control characters appear in the value as they do in the log.
 fn escape(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+    crate::logging::escape_lines(text).replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_has_no_raw_control_characters() {
+        let mut exposition = Exposition::default();
+        exposition.sample("lag", &[("group", &"a\x1b[31m\r\n\"\\\u{202e}")], 1);
+        assert_eq!(exposition.finish(), concat!(r#"lag{group="a\\x1b[31m\\r\n\"\\\\u{202e}"} 1"#, "\n"));
+    }
 }

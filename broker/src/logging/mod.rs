@@ -1,5 +1,6 @@
 //! The log: what is logged, how lines look, and how they get to standard error without anyone waiting for it.
 
+mod escape;
 mod filter;
 mod line_limit;
 mod line_queue;
@@ -10,14 +11,18 @@ use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tracing::Subscriber;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{fmt, reload};
+use tracing_subscriber::{Layer, fmt, reload};
 
+use escape::EscapedFields;
+pub(crate) use escape::{Escaped, escape_json, escape_lines};
 use filter::LogFilter;
 pub use line_limit::LineLimit;
 use line_queue::LineQueue;
@@ -52,12 +57,9 @@ pub fn init(
     let queue = Arc::<LineQueue>::default();
     let (targets, reloading) = reload::Layer::<Targets, _>::new(filter.to_targets());
     let registry = tracing_subscriber::registry().with(targets);
-    let lines = fmt::layer().with_writer(Lines(Arc::clone(&queue))).log_internal_errors(false);
-    let installed = match format {
-        LogFormat::Text => registry.with(lines.with_ansi(colours())).try_init(),
-        LogFormat::Json => registry.with(lines.json().flatten_event(true)).try_init(),
-    };
-    installed.map_err(|error| error.to_string())?;
+    let lines = Arc::clone(&queue);
+    let layer = layer(format, move |line| lines.add(line));
+    registry.with(layer).try_init().map_err(|error| error.to_string())?;
     let writer = Arc::clone(&queue);
     let write = move || writer.write_to(io::stderr(), |dropped| notice(format, dropped));
     std::thread::Builder::new()
@@ -73,10 +75,40 @@ pub fn init(
     Ok(Arc::new(Loggers::new(filter, Box::new(apply))))
 }
 
+/// Formats each event as one line and passes it to `sink`.
+fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
+    format: LogFormat,
+    sink: impl Fn(&[u8]) + Send + Sync + 'static,
+) -> Box<dyn Layer<S> + Send + Sync> {
+    let lines = fmt::layer().log_internal_errors(false);
+    match format {
+        LogFormat::Text => {
+            lines.with_writer(Lines(sink)).with_ansi(colours()).fmt_fields(EscapedFields).boxed()
+        }
+        LogFormat::Json => {
+            let sink = move |line: &[u8]| sink(escape_json(&String::from_utf8_lossy(line)).as_bytes());
+            lines.with_writer(Lines(sink)).json().flatten_event(true).boxed()
+        }
+    }
+}
+
+/// Print the result of a command to standard output, with control characters other than line feeds escaped. A reader that
+/// has closed the pipe, as `head` does, is no error, so the command keeps its exit status.
+///
+/// # Errors
+/// Standard output cannot be written for another reason.
+pub fn print(text: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    match out.write_all(escape_lines(text).as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        outcome => outcome,
+    }
+}
+
 /// Tell a person something that no level hides, in order with the log's lines. Never fails, and once logging has been
 /// set up, never waits.
 pub fn say(text: &str) {
-    let text = if text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") };
+    let text = format!("{}\n", escape_lines(text.strip_suffix('\n').unwrap_or(text)));
     match LINES.get() {
         Some(lines) => lines.add(text.as_bytes()),
         // Whoever was to read it is not there.
@@ -123,7 +155,8 @@ fn colours() -> bool {
 /// Tell why the process ends, whatever is logged, in the format of the log.
 pub fn tell(format: LogFormat, problem: &str) {
     match format {
-        LogFormat::Text => say(&format!("millrace: {problem}")),
+        // Further lines are indented, so that none of them can pass for a line of the log.
+        LogFormat::Text => say(&format!("millrace: {}", problem.trim_end().replace('\n', "\n          "))),
         LogFormat::Json => say(&json_line("ERROR", "the broker ends", ("error", &quoted(problem)))),
     }
 }
@@ -153,17 +186,7 @@ fn now() -> String {
 
 /// Text as JSON writes it.
 fn quoted(text: &str) -> String {
-    let mut quoted = String::from('"');
-    for character in text.chars() {
-        match character {
-            '"' | '\\' => quoted.extend(['\\', character]),
-            '\n' => quoted.push_str("\\n"),
-            control if control.is_control() => quoted.push_str(&format!("\\u{:04x}", u32::from(control))),
-            other => quoted.push(other),
-        }
-    }
-    quoted.push('"');
-    quoted
+    escape_json(&serde_json::Value::from(text).to_string()).into_owned()
 }
 
 /// The last words of a process whose state is not to be trusted any more: behind all lines before, and not for long.
@@ -175,22 +198,22 @@ fn tell_panic(panic: &PanicHookInfo<'_>) {
 }
 
 /// Gives each log line to the queue.
-struct Lines(Arc<LineQueue>);
+struct Lines<F>(F);
 
-impl<'a> MakeWriter<'a> for Lines {
-    type Writer = Line<'a>;
+impl<'a, F: Fn(&[u8]) + 'a> MakeWriter<'a> for Lines<F> {
+    type Writer = Line<'a, F>;
 
-    fn make_writer(&'a self) -> Line<'a> {
+    fn make_writer(&'a self) -> Line<'a, F> {
         Line(&self.0)
     }
 }
 
 /// One event is written at once.
-struct Line<'a>(&'a LineQueue);
+struct Line<'a, F>(&'a F);
 
-impl Write for Line<'_> {
+impl<F: Fn(&[u8])> Write for Line<'_, F> {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        self.0.add(text);
+        self.0(text);
         Ok(text.len())
     }
 
@@ -239,6 +262,28 @@ mod tests {
         );
         let json = notice(LogFormat::Json, 3);
         assert!(json.starts_with("{\"timestamp\":\"2") && json.contains("\"dropped\":3,"), "{json}");
+    }
+
+    #[test]
+    fn an_event_is_one_line_whatever_its_message_and_fields_contain() {
+        const NAME: &str = "a\x1b[31mb\nERROR\r\u{9b}\u{202e}";
+        let logged = |format| {
+            let (sender, lines) = std::sync::mpsc::channel();
+            let layer = layer(format, move |line| sender.send(line.to_vec()).unwrap());
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+                tracing::warn!(shown = %NAME, quoted = NAME, "group {NAME} is empty");
+            });
+            let line = String::from_utf8(lines.try_recv().unwrap()).unwrap();
+            assert_eq!(line.find(['\n', '\r', '\u{9b}', '\u{202e}']), Some(line.len() - 1), "{line:?}");
+            line
+        };
+        let (text, escaped) = (logged(LogFormat::Text), Escaped(NAME));
+        assert!(
+            text.ends_with(&format!("group {escaped} is empty shown={escaped} quoted={NAME:?}\n")),
+            "{text:?}"
+        );
+        let json: serde_json::Value = serde_json::from_str(&logged(LogFormat::Json)).unwrap();
+        assert_eq!([&json["shown"], &json["quoted"]], [NAME; 2]);
     }
 
     #[test]

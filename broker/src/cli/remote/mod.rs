@@ -11,13 +11,13 @@ pub(super) mod settings;
 mod table;
 pub(super) mod topic;
 
-use std::io::{self, Write};
 use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
 
 use crate::config::parse_properties;
+use crate::logging::{self, escape_json};
 use client::Client;
 use table::Table;
 
@@ -45,8 +45,11 @@ impl Remote {
     }
 
     fn print(&self, table: &Table) -> anyhow::Result<()> {
-        let text = if self.json { format!("{:#}\n", table.to_json()) } else { table.to_string() };
-        Ok(io::stdout().write_all(text.as_bytes())?)
+        let text = match self.json {
+            true => escape_json(&format!("{:#}\n", table.to_json())).into_owned(),
+            false => table.to_string(),
+        };
+        logging::print(&text).context("cannot write to standard output")
     }
 }
 

@@ -4,6 +4,11 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
+use crate::logging::Escaped;
+
+/// A longer cell does not widen its column, so one long name does not pad every row.
+const WIDTH_MAX: usize = 120;
+
 /// Rows with a value for each column.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Table {
@@ -42,7 +47,14 @@ impl fmt::Display for Table {
         let head: Vec<String> = names.map(|name| name.to_uppercase()).collect();
         let rows = self.rows.iter().map(|row| row.iter().map(text_of).collect());
         let lines: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
-        let width = |at: usize| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0);
+        let width = |at: usize| {
+            lines
+                .iter()
+                .map(|line| line[at].chars().count())
+                .filter(|width| *width <= WIDTH_MAX)
+                .max()
+                .unwrap_or(0)
+        };
         let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
         for line in &lines {
             let cells = line.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
@@ -56,10 +68,10 @@ fn text_of(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::Bool(value) => if *value { "yes" } else { "no" }.to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => Escaped(text).to_string(),
         Value::Array(some) if some.is_empty() => "-".to_owned(),
         Value::Array(some) => some.iter().map(text_of).collect::<Vec<_>>().join(","),
-        other => other.to_string(),
+        other => Escaped(other).to_string(),
     }
 }
 
@@ -68,6 +80,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_cell_stays_on_its_line_and_in_its_column() {
+        let long = "\x1b".repeat(30_000);
+        let rows = [json!("a\x1b[31m\nb"), json!(["\u{202e}"]), json!(long)].map(|name| vec![name, json!(1)]);
+        let expected = format!(
+            "GROUP         N\na\\x1b[31m\\nb  1\n\\u{{202e}}      1\n{}  1\n",
+            r"\x1b".repeat(30_000)
+        );
+        assert_eq!(Table::list(&["group", "n"], rows).to_string(), expected);
+    }
 
     #[test]
     fn people_and_scripts_are_told_the_same() {
