@@ -2,8 +2,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "a command has no shard")]
 
-mod brokers;
-mod client;
 pub(super) mod cluster;
 pub(super) mod group;
 mod records;
@@ -13,12 +11,12 @@ pub(super) mod topic;
 
 use std::path::PathBuf;
 
+use ::client::{self, Bootstrap, Client, brokers};
 use anyhow::Context;
 use clap::Args;
 
 use crate::config::parse_properties;
 use crate::logging::{self, escape_json};
-use client::Client;
 use table::Table;
 
 /// Whom to ask, and how to tell the answer.
@@ -50,6 +48,12 @@ impl Remote {
             false => table.to_string(),
         };
         logging::print(&text).context("cannot write to standard output")
+    }
+}
+
+impl Bootstrap for Remote {
+    fn connect(&self) -> anyhow::Result<Client> {
+        Self::connect(self)
     }
 }
 

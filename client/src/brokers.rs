@@ -10,38 +10,38 @@ use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use net::protocol::metadata::{MetadataRequest, MetadataResponse, MetadataResponsePartition};
 
-use super::Remote;
-use super::client::{Client, Refused, check};
+use crate::Bootstrap;
+use crate::client::{Client, Refused, check};
 
 /// The special times of ListOffsets.
-pub(super) const LATEST: i64 = -1;
-pub(super) const EARLIEST: i64 = -2;
+pub const LATEST: i64 = -1;
+pub const EARLIEST: i64 = -2;
 /// The isolation levels of Fetch.
-pub(super) const READ_UNCOMMITTED: i8 = 0;
-pub(super) const READ_COMMITTED: i8 = 1;
+pub const READ_UNCOMMITTED: i8 = 0;
+pub const READ_COMMITTED: i8 = 1;
 /// How long a broker may take for a change.
-pub(super) const TIMEOUT_MS: i32 = 20_000;
+pub const TIMEOUT_MS: i32 = 20_000;
 /// How long a leader or a coordinator is waited for.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Which broker is to be asked.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Target<'a> {
+pub enum Target<'a> {
     Broker(i32),
     Leader(&'a str, i32),
     Coordinator(&'a str),
 }
 
-pub(super) struct Brokers<'a> {
-    remote: &'a Remote,
+pub struct Brokers<'a> {
+    remote: &'a dyn Bootstrap,
     /// The first that has answered.
-    pub(super) any: Client,
-    pub(super) metadata: MetadataResponse,
+    pub any: Client,
+    pub metadata: MetadataResponse,
     connections: BTreeMap<i32, Client>,
 }
 
 impl<'a> Brokers<'a> {
-    pub(super) fn connect(remote: &'a Remote) -> anyhow::Result<Self> {
+    pub fn connect(remote: &'a dyn Bootstrap) -> anyhow::Result<Self> {
         let mut any = remote.connect()?;
         let mut metadata = any.call(
             12,
@@ -52,7 +52,7 @@ impl<'a> Brokers<'a> {
         Ok(Self { remote, any, metadata, connections: BTreeMap::new() })
     }
 
-    pub(super) fn partitions(&self, topic: &str) -> anyhow::Result<&[MetadataResponsePartition]> {
+    pub fn partitions(&self, topic: &str) -> anyhow::Result<&[MetadataResponsePartition]> {
         let found = self.metadata.topics.iter().find(|it| it.name.as_deref() == Some(topic));
         Ok(&found
             .with_context(|| format!("there is no topic {topic}: `millrace topic list` names all"))?
@@ -60,7 +60,7 @@ impl<'a> Brokers<'a> {
     }
 
     /// The numbers of a topic's partitions, or `only` that one.
-    pub(super) fn chosen(&self, topic: &str, only: Option<i32>) -> anyhow::Result<Vec<i32>> {
+    pub fn chosen(&self, topic: &str, only: Option<i32>) -> anyhow::Result<Vec<i32>> {
         let all = self.partitions(topic)?.iter().map(|it| it.partition_index);
         let chosen: Vec<_> = all.filter(|it| only.is_none_or(|only| only == *it)).collect();
         anyhow::ensure!(!chosen.is_empty(), "{topic} has no such partition");
@@ -68,13 +68,13 @@ impl<'a> Brokers<'a> {
     }
 
     /// Whether a partition is there and has a leader.
-    pub(super) fn is_led(&self, topic: &str, partition: i32) -> bool {
+    pub fn is_led(&self, topic: &str, partition: i32) -> bool {
         self.partitions(topic)
             .is_ok_and(|all| all.iter().any(|it| it.partition_index == partition && it.leader_id >= 0))
     }
 
     /// Have a talk with a broker, and again while it fails for reasons that pass.
-    pub(super) fn ask<T>(
+    pub fn ask<T>(
         &mut self,
         target: Target<'_>,
         talk: impl Fn(&mut Client) -> anyhow::Result<T>,
@@ -121,12 +121,7 @@ impl<'a> Brokers<'a> {
     }
 
     /// The first offset at or behind a time; the end if there is none.
-    pub(super) fn offset_at(
-        &mut self,
-        name: &str,
-        partition_index: i32,
-        timestamp: i64,
-    ) -> anyhow::Result<i64> {
+    pub fn offset_at(&mut self, name: &str, partition_index: i32, timestamp: i64) -> anyhow::Result<i64> {
         let partitions = [ListOffsetsPartition { partition_index, timestamp, ..Default::default() }];
         let topics = [ListOffsetsTopic { name, partitions: partitions[..].into() }];
         let request = ListOffsetsRequest { replica_id: -1, topics: topics[..].into(), ..Default::default() };
@@ -142,7 +137,7 @@ impl<'a> Brokers<'a> {
     }
 
     /// Read from an offset on, without waiting.
-    pub(super) fn fetch(
+    pub fn fetch(
         &mut self,
         topic: &str,
         partition: i32,
@@ -161,7 +156,7 @@ impl<'a> Brokers<'a> {
     }
 
     /// Where a position is in a partition, within what that has.
-    pub(super) fn resolve(&mut self, topic: &str, partition: i32, position: Position) -> anyhow::Result<i64> {
+    pub fn resolve(&mut self, topic: &str, partition: i32, position: Position) -> anyhow::Result<i64> {
         match position {
             Position::Time(time) => self.offset_at(topic, partition, time),
             Position::Offset(offset) => Ok(offset
@@ -173,7 +168,7 @@ impl<'a> Brokers<'a> {
 
 /// A place in a partition, as it is typed.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Position {
+pub enum Position {
     Time(i64),
     Offset(i64),
 }
@@ -192,12 +187,12 @@ impl std::str::FromStr for Position {
     }
 }
 
-pub(super) fn unix_ms(time: SystemTime) -> i64 {
+pub fn unix_ms(time: SystemTime) -> i64 {
     time.duration_since(SystemTime::UNIX_EPOCH)
         .map_or(0, |since| since.as_millis().try_into().unwrap_or(i64::MAX))
 }
 
 /// The answer to the one thing that was asked.
-pub(super) fn only<T>(mut answers: Vec<T>) -> anyhow::Result<T> {
+pub fn only<T>(mut answers: Vec<T>) -> anyhow::Result<T> {
     answers.pop().context("the broker's answer is empty")
 }

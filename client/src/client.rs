@@ -22,7 +22,7 @@ const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
 const FRAME_BYTES_MAX: usize = 1 << 30;
 
 /// A connection to one broker.
-pub(super) struct Client {
+pub struct Client {
     stream: TcpStream,
     address: String,
     correlation_id: i32,
@@ -33,7 +33,7 @@ impl Client {
     ///
     /// # Errors
     /// None does; each is named with the reason.
-    pub(super) fn connect(bootstrap: &str) -> anyhow::Result<Self> {
+    pub fn connect(bootstrap: &str) -> anyhow::Result<Self> {
         let mut reasons = Vec::new();
         for address in bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()) {
             match connect(address) {
@@ -46,7 +46,7 @@ impl Client {
     }
 
     /// The broker that is asked.
-    pub(super) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.address
     }
 
@@ -54,7 +54,7 @@ impl Client {
     ///
     /// # Errors
     /// The broker refuses.
-    pub(super) fn alter_configs(
+    pub fn alter_configs(
         &mut self,
         resource_type: i8,
         resource_name: &str,
@@ -78,7 +78,7 @@ impl Client {
     ///
     /// # Errors
     /// The connection ends, or the answer is not one.
-    pub(super) fn call<'a, R>(&mut self, version: i16, request: &R) -> anyhow::Result<R::Response>
+    pub fn call<'a, R>(&mut self, version: i16, request: &R) -> anyhow::Result<R::Response>
     where
         R: Request<'a> + Encode,
         R::Response: Response + for<'b> Decode<'b>,
@@ -118,12 +118,12 @@ fn connect(address: &str) -> anyhow::Result<TcpStream> {
 }
 
 /// Kafka's name of an error.
-pub(super) fn name_of(code: i16) -> String {
+pub fn name_of(code: i16) -> String {
     ErrorCode::try_from(code).map_or_else(|_| code.to_string(), |code| code.name().to_owned())
 }
 
 /// Make an error of what a broker refuses, with its words if it has any.
-pub(super) fn check(code: i16, message: Option<&str>) -> anyhow::Result<()> {
+pub fn check(code: i16, message: Option<&str>) -> anyhow::Result<()> {
     let words = message.filter(|words| !words.is_empty()).map(|words| format!(": {words}"));
     ensure!(code == 0, Refused(code, words.unwrap_or_default()));
     Ok(())
@@ -132,10 +132,10 @@ pub(super) fn check(code: i16, message: Option<&str>) -> anyhow::Result<()> {
 /// A broker's error code, and its words.
 #[derive(Debug, thiserror::Error)]
 #[error("the broker refuses with {name}{words}", name = name_of(*.0), words = .1)]
-pub(super) struct Refused(i16, String);
+pub struct Refused(i16, String);
 
 impl Refused {
-    pub(super) fn passes(&self) -> bool {
+    pub fn passes(&self) -> bool {
         ErrorCode::try_from(self.0).is_ok_and(ErrorCode::is_retriable)
     }
 }
