@@ -13,10 +13,11 @@ use runtime::signal::Signals;
 fn main() -> ExitCode {
     let command = Cli::parse().into_command();
     let format = if let Command::Serve(args) = &command { args.log_format } else { LogFormat::Text };
+    let is_serving = matches!(command, Command::Serve(_));
     let code = match run(command) {
         Ok(code) => code,
-        // Whoever reads the output has seen enough, as `head` does.
-        Err(error) if is_broken_pipe(&error) => ExitCode::FAILURE,
+        // The reader of the output has seen enough, as `head` does.
+        Err(error) if is_broken_pipe(&error) && !is_serving => ExitCode::SUCCESS,
         Err(error) => {
             logging::tell(format, &format!("{error:#}"));
             ExitCode::FAILURE
@@ -34,7 +35,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Doctor(args) => {
             let report = diagnose(&args);
-            write!(io::stdout(), "{report}")?;
+            logging::print(&report.to_string())?;
             Ok(ExitCode::from(report.exit_code()))
         }
         Command::Completions(args) => {
@@ -47,7 +48,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Check(args) => {
             let checked = check(&args);
-            write!(io::stdout(), "{}", checked.text)?;
+            logging::print(&checked.text)?;
             Ok(if checked.is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Command::Cluster(args) => ask_cluster(&args),

@@ -41,6 +41,7 @@ pub fn check(args: &CheckArgs) -> Checked {
         Ok(plan) => plan,
         Err(mistakes) => {
             for mistake in mistakes {
+                let mistake = logging::Escaped(mistake);
                 let _ = writeln!(text, "mistake  {mistake}");
             }
             text.push_str("A start with these settings would be refused.\n");
@@ -60,7 +61,8 @@ pub fn check(args: &CheckArgs) -> Checked {
         if args.all { "Every setting" } else { "Settings that are not defaults (--all shows every one)" };
     let _ = writeln!(text, "{what}:");
     for setting in shown {
-        let _ = writeln!(text, "  {} = {}   [{}]", setting.name, setting.value, setting.origin);
+        let (value, origin) = (logging::Escaped(&setting.value), logging::Escaped(&setting.origin));
+        let _ = writeln!(text, "  {} = {value}   [{origin}]", setting.name);
     }
     Checked { text, is_good: true }
 }
