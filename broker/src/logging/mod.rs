@@ -31,7 +31,7 @@ pub use loggers::{LoggerChange, LoggerError, Loggers, ROOT};
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text, one line per event.
     #[default]
     Text,
     /// One JSON object per line.
@@ -157,7 +157,7 @@ pub fn tell(format: LogFormat, problem: &str) {
     match format {
         // Further lines are indented, so that none of them can pass for a line of the log.
         LogFormat::Text => say(&format!("millrace: {}", problem.trim_end().replace('\n', "\n          "))),
-        LogFormat::Json => say(&json_line("ERROR", "the broker ends", ("error", &quoted(problem)))),
+        LogFormat::Json => say(&json_line("ERROR", "the broker is exiting", ("error", &quoted(problem)))),
     }
 }
 
