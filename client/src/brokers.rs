@@ -1,48 +1,86 @@
 //! All brokers of a cluster, for commands that have to ask leaders and coordinators.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::time::{Duration, Instant, SystemTime};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use net::protocol::metadata::{MetadataRequest, MetadataResponse, MetadataResponsePartition};
+use net::protocol::metadata::{
+    MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
+};
 
-use crate::Bootstrap;
-use crate::client::{Client, Refused, check};
+use crate::client::CONNECT_PATIENCE;
+pub use crate::position::{EARLIEST, LATEST, Position, unix_ms};
+use crate::{Bootstrap, Client, Error, Result, address, check};
 
-/// The special times of ListOffsets.
-pub const LATEST: i64 = -1;
-pub const EARLIEST: i64 = -2;
-/// The isolation levels of Fetch.
+/// The isolation level of Fetch that reads up to the high watermark.
 pub const READ_UNCOMMITTED: i8 = 0;
+/// The isolation level of Fetch that reads up to the last stable offset.
 pub const READ_COMMITTED: i8 = 1;
 /// How long a broker may take for a change.
 pub const TIMEOUT_MS: i32 = 20_000;
 /// How long a leader or a coordinator is waited for.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// How long an error is retried that only stale metadata could explain away.
+pub(crate) const STALE_METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a request fails before [`Bootstrap::on_delay`] reports the cause.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
+/// The pause before a retry.
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Which broker is to be asked.
 #[derive(Debug, Clone, Copy)]
 pub enum Target<'a> {
+    /// The broker with this id.
     Broker(i32),
+    /// The leader of this topic's partition.
     Leader(&'a str, i32),
+    /// The coordinator of this group.
     Coordinator(&'a str),
 }
 
+impl Target<'_> {
+    /// Add the target to an error that does not name it.
+    pub(crate) fn unavailable(self, cause: Error) -> Error {
+        let target = match self {
+            _ if cause.needs_operator() || matches!(cause, Error::NoLeader { .. }) => return cause,
+            Self::Broker(id) => format!("broker {id}"),
+            Self::Leader(topic, partition) => format!("partition {topic}-{partition}"),
+            Self::Coordinator(group) => format!("the coordinator of group {group}"),
+        };
+        Error::Unavailable { target, cause: Box::new(cause) }
+    }
+}
+
+/// A cluster's metadata, and connections to its brokers.
 pub struct Brokers<'a> {
     remote: &'a dyn Bootstrap,
     /// The first that has answered.
     pub any: Client,
+    /// The running brokers and all topics; topics and partitions are sorted.
     pub metadata: MetadataResponse,
     connections: BTreeMap<i32, Client>,
 }
 
+impl fmt::Debug for Brokers<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Brokers({})", self.any.address())
+    }
+}
+
 impl<'a> Brokers<'a> {
-    pub fn connect(remote: &'a dyn Bootstrap) -> anyhow::Result<Self> {
-        let mut any = remote.connect()?;
+    /// Connect to a cluster and load its metadata.
+    ///
+    /// # Errors
+    /// No broker responds.
+    pub fn connect(remote: &'a dyn Bootstrap) -> Result<Self> {
+        Self::load(remote, remote.connect()?)
+    }
+
+    fn load(remote: &'a dyn Bootstrap, mut any: Client) -> Result<Self> {
         let mut metadata = any.call(
             12,
             &MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() },
@@ -52,76 +90,193 @@ impl<'a> Brokers<'a> {
         Ok(Self { remote, any, metadata, connections: BTreeMap::new() })
     }
 
-    pub fn partitions(&self, topic: &str) -> anyhow::Result<&[MetadataResponsePartition]> {
-        let found = self.metadata.topics.iter().find(|it| it.name.as_deref() == Some(topic));
-        Ok(&found
-            .with_context(|| format!("there is no topic {topic}: `millrace topic list` names all"))?
-            .partitions)
+    /// Drop all connections and reload the metadata, from another known broker if the bootstrap brokers are down.
+    /// The old metadata stays if no broker responds.
+    pub fn refresh(&mut self) {
+        self.reload(None);
     }
 
-    /// The numbers of a topic's partitions, or `only` that one.
-    pub fn chosen(&self, topic: &str, only: Option<i32>) -> anyhow::Result<Vec<i32>> {
-        let all = self.partitions(topic)?.iter().map(|it| it.partition_index);
-        let chosen: Vec<_> = all.filter(|it| only.is_none_or(|only| only == *it)).collect();
-        anyhow::ensure!(!chosen.is_empty(), "{topic} has no such partition");
-        Ok(chosen)
+    /// Pause, and refresh after `error`. A broker that is cut off from its cluster reports no leaders, so in that case
+    /// the other brokers are asked in turn.
+    pub(crate) fn prepare_retry(&mut self, error: &Error, attempt: usize) {
+        std::thread::sleep(RETRY_BACKOFF);
+        let known = &self.metadata.brokers;
+        let other = known.get(attempt % known.len().max(1)).map(|it| it.node_id);
+        self.reload(other.filter(|_| matches!(error, Error::NoLeader { has_candidate: true, .. })));
     }
 
-    /// Whether a partition is there and has a leader.
-    pub fn is_led(&self, topic: &str, partition: i32) -> bool {
-        self.partitions(topic)
-            .is_ok_and(|all| all.iter().any(|it| it.partition_index == partition && it.leader_id >= 0))
-    }
-
-    /// Have a talk with a broker, and again while it fails for reasons that pass.
-    pub fn ask<T>(
-        &mut self,
-        target: Target<'_>,
-        talk: impl Fn(&mut Client) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        let began = Instant::now();
-        loop {
-            match self.find(target).and_then(&talk) {
-                Err(error)
-                    if began.elapsed() < PATIENCE && error.downcast_ref().is_none_or(Refused::passes) =>
-                {
-                    std::thread::sleep(Duration::from_millis(100));
-                    *self = Self::connect(self.remote)?;
-                }
-                outcome => return outcome,
-            }
+    fn reload(&mut self, preferred: Option<i32>) {
+        self.connections.clear();
+        let known = self.metadata.brokers.iter().map(|it| Some(it.node_id));
+        let fresh = preferred.map(Some).into_iter().chain([None]).chain(known).find_map(|id| {
+            let client = id.map_or_else(|| self.remote.connect(), |id| self.open(id));
+            Self::load(self.remote, client.ok()?).ok()
+        });
+        if let Some(fresh) = fresh {
+            *self = fresh;
         }
     }
 
-    fn find(&mut self, target: Target<'_>) -> anyhow::Result<&mut Client> {
+    /// A topic's metadata.
+    ///
+    /// # Errors
+    /// There is no such topic.
+    pub fn topic(&self, topic: &str) -> Result<&MetadataResponseTopic> {
+        let found = self.metadata.topics.binary_search_by(|it| it.name.as_deref().cmp(&Some(topic)));
+        found.map(|at| &self.metadata.topics[at]).map_err(|_| Error::UnknownTopic(topic.to_owned()))
+    }
+
+    /// A topic's partitions; there is at least one.
+    ///
+    /// # Errors
+    /// There is no such topic, or the broker reports an error in place of its partitions.
+    pub fn partitions(&self, topic: &str) -> Result<&[MetadataResponsePartition]> {
+        let found = self.topic(topic)?;
+        if found.partitions.is_empty() {
+            check(found.error_code, None)?;
+            return Err(Error::UnknownTopic(topic.to_owned()));
+        }
+        Ok(&found.partitions)
+    }
+
+    fn partition(&self, topic: &str, partition: i32) -> Result<&MetadataResponsePartition> {
+        let all = self.partitions(topic)?;
+        all.binary_search_by_key(&partition, |it| it.partition_index).map(|at| &all[at]).map_err(|_| {
+            let last = all.last().map_or(0, |it| it.partition_index);
+            Error::UnknownPartition { topic: topic.to_owned(), partition, last }
+        })
+    }
+
+    /// The numbers of a topic's partitions, or `only` that one.
+    ///
+    /// # Errors
+    /// There is no such topic or partition.
+    pub fn chosen(&self, topic: &str, only: Option<i32>) -> Result<Vec<i32>> {
+        match only {
+            Some(partition) => self.partition(topic, partition).map(|_| vec![partition]),
+            None => Ok(self.partitions(topic)?.iter().map(|it| it.partition_index).collect()),
+        }
+    }
+
+    /// Whether a partition is there and has a leader.
+    #[must_use]
+    pub fn is_led(&self, topic: &str, partition: i32) -> bool {
+        self.leader(topic, partition).is_ok()
+    }
+
+    /// The running broker that leads a partition.
+    ///
+    /// # Errors
+    /// There is no such partition, or it has no leader.
+    pub fn leader(&self, topic: &str, partition: i32) -> Result<i32> {
+        let found = self.partition(topic, partition)?;
+        if self.is_running(found.leader_id) {
+            return Ok(found.leader_id);
+        }
+        let (running, down): (Vec<i32>, Vec<i32>) =
+            found.replica_nodes.iter().partition(|id| self.is_running(**id));
+        let (offline, left): (Vec<i32>, Vec<i32>) =
+            running.iter().partition(|id| found.offline_replicas.contains(id));
+        Err(Error::NoLeader {
+            topic: topic.to_owned(),
+            partition,
+            down,
+            offline,
+            has_candidate: !left.is_empty() && found.replica_nodes.len() > 1,
+        })
+    }
+
+    /// Whether the metadata lists this broker.
+    #[must_use]
+    pub fn is_running(&self, id: i32) -> bool {
+        self.metadata.brokers.iter().any(|it| it.node_id == id)
+    }
+
+    /// Have a talk with a broker, and again while it fails for reasons that pass.
+    ///
+    /// # Errors
+    /// One that is not retriable, or has lasted for 15 s. A partition without any live replica fails after 2 s.
+    pub fn ask<T>(
+        &mut self,
+        target: Target<'_>,
+        mut talk: impl FnMut(&mut Client) -> Result<T>,
+    ) -> Result<T> {
+        let (began, mut hopeless_since, mut is_reported, mut attempt) = (Instant::now(), None, false, 0);
+        loop {
+            let error = match self.find(target).and_then(&mut talk) {
+                Err(error) if error.is_retriable() => error,
+                outcome => return outcome,
+            };
+            hopeless_since = error.needs_operator().then(|| hopeless_since.unwrap_or_else(Instant::now));
+            let error = target.unavailable(error);
+            match hopeless_since {
+                Some(since) if since.elapsed() >= STALE_METADATA_TIMEOUT => return Err(error),
+                _ if began.elapsed() >= PATIENCE => return Err(error),
+                None if !is_reported && began.elapsed() >= REPORT_DELAY => {
+                    self.remote.on_delay(&error);
+                    is_reported = true;
+                }
+                _ => {}
+            }
+            self.prepare_retry(&error, attempt);
+            attempt += 1;
+        }
+    }
+
+    /// Ask several brokers at the same time, each once and with a timeout of 5 s: for reports that are useful even if
+    /// some brokers do not respond.
+    pub fn survey<T: Send>(
+        &self,
+        ids: &BTreeSet<i32>,
+        talk: impl Fn(i32, &mut Client) -> Result<T> + Sync,
+    ) -> BTreeMap<i32, Result<T>> {
+        let (metadata, talk) = (&self.metadata, &talk);
+        let ask = move |id| {
+            let mut client = open(metadata, id)?;
+            client.set_timeout(CONNECT_PATIENCE);
+            talk(id, &mut client)
+        };
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = ids.iter().map(|&id| (id, scope.spawn(move || ask(id)))).collect();
+            let results = threads.into_iter().map(|(id, thread)| (id, thread.join()));
+            results
+                .map(|(id, joined)| (id, joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))))
+                .collect()
+        })
+    }
+
+    /// A new connection to the broker with this id.
+    ///
+    /// # Errors
+    /// It is down or cannot be reached.
+    pub fn open(&self, id: i32) -> Result<Client> {
+        open(&self.metadata, id)
+    }
+
+    fn find(&mut self, target: Target<'_>) -> Result<&mut Client> {
         let id = match target {
             Target::Broker(id) => id,
-            Target::Leader(topic, partition) => self
-                .partitions(topic)?
-                .iter()
-                .find(|it| it.partition_index == partition)
-                .map_or(-1, |it| it.leader_id),
+            Target::Leader(topic, partition) => self.leader(topic, partition)?,
             Target::Coordinator(key) => {
                 let found = self.any.call(3, &FindCoordinatorRequest { key, ..Default::default() })?;
-                check(found.error_code, found.error_message.as_deref()).map(|()| found.node_id)?
+                check(found.error_code, None)?;
+                if !self.is_running(found.node_id) {
+                    return Err(Error::Unreachable(format!("broker {}, which is down", found.node_id)));
+                }
+                found.node_id
             }
         };
-        let broker = self
-            .metadata
-            .brokers
-            .iter()
-            .find(|it| it.node_id == id)
-            .with_context(|| format!("no running broker is {target:?}"))?;
         Ok(match self.connections.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
-                place.insert(Client::connect(&format!("{}:{}", broker.host, broker.port))?)
-            }
+            Entry::Vacant(place) => place.insert(open(&self.metadata, id)?),
         })
     }
 
     /// The first offset at or behind a time; the end if there is none.
-    pub fn offset_at(&mut self, name: &str, partition_index: i32, timestamp: i64) -> anyhow::Result<i64> {
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn offset_at(&mut self, name: &str, partition_index: i32, timestamp: i64) -> Result<i64> {
         let partitions = [ListOffsetsPartition { partition_index, timestamp, ..Default::default() }];
         let topics = [ListOffsetsTopic { name, partitions: partitions[..].into() }];
         let request = ListOffsetsRequest { replica_id: -1, topics: topics[..].into(), ..Default::default() };
@@ -137,6 +292,9 @@ impl<'a> Brokers<'a> {
     }
 
     /// Read from an offset on, without waiting.
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
     pub fn fetch(
         &mut self,
         topic: &str,
@@ -144,19 +302,33 @@ impl<'a> Brokers<'a> {
         fetch_offset: i64,
         isolation_level: i8,
         partition_max_bytes: i32,
-    ) -> anyhow::Result<PartitionData> {
+    ) -> Result<PartitionData> {
         let partitions =
             [FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() }];
         let topics = [FetchTopic { topic, partitions: partitions[..].into(), ..Default::default() }];
         let request = FetchRequest { isolation_level, topics: topics[..].into(), ..Default::default() };
         self.ask(Target::Leader(topic, partition), |client| {
-            let told = only(only(client.call(12, &request)?.responses)?.partitions)?;
+            let response = client.call(12, &request)?;
+            check(response.error_code, None)?;
+            if response.responses.is_empty() && response.throttle_time_ms > 0 {
+                // A client over its quota gets a response without partitions.
+                let last_stable_offset = i64::MAX;
+                return Ok(PartitionData {
+                    partition_index: partition,
+                    last_stable_offset,
+                    ..Default::default()
+                });
+            }
+            let told = only(only(response.responses)?.partitions)?;
             check(told.error_code, None).map(|()| told)
         })
     }
 
     /// Where a position is in a partition, within what that has.
-    pub fn resolve(&mut self, topic: &str, partition: i32, position: Position) -> anyhow::Result<i64> {
+    ///
+    /// # Errors
+    /// As [`Self::ask`].
+    pub fn resolve(&mut self, topic: &str, partition: i32, position: Position) -> Result<i64> {
         match position {
             Position::Time(time) => self.offset_at(topic, partition, time),
             Position::Offset(offset) => Ok(offset
@@ -166,33 +338,85 @@ impl<'a> Brokers<'a> {
     }
 }
 
-/// A place in a partition, as it is typed.
-#[derive(Debug, Clone, Copy)]
-pub enum Position {
-    Time(i64),
-    Offset(i64),
-}
-
-impl std::str::FromStr for Position {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let ago = || SystemTime::now().checked_sub(humantime::parse_duration(text).ok()?);
-        match (text, text.parse()) {
-            ("earliest", _) => Ok(Self::Time(EARLIEST)),
-            ("latest", _) => Ok(Self::Time(LATEST)),
-            (_, Ok(offset @ 0..)) => Ok(Self::Offset(offset)),
-            _ => humantime::parse_rfc3339_weak(text).ok().or_else(ago).map(|time| Self::Time(unix_ms(time))).ok_or("write earliest, latest, an offset, an age such as 2h, or a time such as 2026-01-31T12:00:00Z"),
+/// Connect to a broker at the address that it advertises.
+fn open(metadata: &MetadataResponse, id: i32) -> Result<Client> {
+    let broker = metadata.brokers.iter().find(|it| it.node_id == id).ok_or(Error::BrokerDown(id))?;
+    Client::connect(&address::join(&broker.host, broker.port)).map_err(|error| match error {
+        Error::Unreachable(reason) => {
+            Error::Unreachable(format!("broker {id} at its advertised address {reason}"))
         }
-    }
-}
-
-pub fn unix_ms(time: SystemTime) -> i64 {
-    time.duration_since(SystemTime::UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis().try_into().unwrap_or(i64::MAX))
+        other => other,
+    })
 }
 
 /// The answer to the one thing that was asked.
-pub fn only<T>(mut answers: Vec<T>) -> anyhow::Result<T> {
-    answers.pop().context("the broker's answer is empty")
+///
+/// # Errors
+/// There is none.
+pub fn only<T>(mut answers: Vec<T>) -> Result<T> {
+    answers.pop().ok_or_else(|| Error::Protocol("the broker's response is empty".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mock_broker;
+
+    fn partition(
+        partition_index: i32,
+        leader_id: i32,
+        replicas: &[i32],
+        offline: &[i32],
+    ) -> MetadataResponsePartition {
+        let (replica_nodes, offline_replicas) = (replicas.to_vec(), offline.to_vec());
+        MetadataResponsePartition {
+            partition_index,
+            leader_id,
+            replica_nodes,
+            offline_replicas,
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_partition_without_a_leader_names_its_brokers() {
+        let address = mock_broker::start(|request| {
+            let partitions = vec![
+                partition(0, 3, &[3], &[]),
+                partition(1, -1, &[2, 3, 1], &[1, 2]),
+                partition(2, -1, &[2, 1], &[]),
+            ];
+            Some(mock_broker::metadata(request, partitions))
+        });
+        let brokers = Brokers::connect(&address).unwrap();
+        for (partition, expected, needs_operator) in [
+            (0, "partition t-0 has no leader: broker 3 is down", true),
+            (
+                1,
+                "partition t-1 has no leader: brokers 2, 3 are down, and its replica on broker 1 is offline or lost",
+                true,
+            ),
+            (2, "partition t-2 has no leader: broker 2 is down", false),
+            (3, "topic t has no partition 3: its partitions are 0 to 2", true),
+        ] {
+            let error = brokers.leader("t", partition).unwrap_err();
+            assert_eq!((&*error.to_string(), error.needs_operator()), (expected, needs_operator));
+        }
+    }
+
+    #[test]
+    fn a_request_follows_an_election() {
+        let mut leaders = [-1, -1].into_iter();
+        let address = mock_broker::start(move |request| {
+            Some(mock_broker::metadata(
+                request,
+                vec![partition(0, leaders.next().unwrap_or(1), &[2, 1], &[])],
+            ))
+        });
+        let mut brokers = Brokers::connect(&address).unwrap();
+        assert_eq!(
+            brokers.ask(Target::Leader("t", 0), |client| Ok(client.address().to_owned())).as_ref(),
+            Ok(&address)
+        );
+    }
 }

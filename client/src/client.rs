@@ -1,53 +1,101 @@
 //! A connection to a broker for a command that waits for each answer.
 
-use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use net::protocol::api_versions::{ApiVersion, ApiVersionsRequest};
+use net::protocol::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+};
 use net::protocol::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use net::protocol::{
-    Decode, Encode, ErrorCode, Request, Response, Segment, decode_response_frame, encode_request,
+    ApiKey, Decode, Encode, Request, Response, Segment, decode_response_frame, encode_request,
 };
 
-/// How long a broker may take to accept a connection.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+use crate::brokers::only;
+use crate::{Error, Result, address, check};
+
+/// How long a broker may take to accept a connection, and to respond to a request that it need not wait for.
+pub(crate) const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long it may take to answer; it may itself wait for a controller.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Longer than any answer about a cluster.
-const FRAME_BYTES_MAX: usize = 1 << 30;
+const FRAME_BYTES_MAX: u32 = 1 << 30;
 
 /// A connection to one broker.
+#[derive(Debug)]
 pub struct Client {
     stream: TcpStream,
     address: String,
     correlation_id: i32,
+    timeout: Duration,
+    versions: Vec<ApiVersion>,
 }
 
 impl Client {
-    /// Connect to the first broker of a list that accepts.
+    /// Connect to the first broker of a comma-separated list that responds. The port defaults to 9092.
     ///
     /// # Errors
     /// None does; each is named with the reason.
-    pub fn connect(bootstrap: &str) -> anyhow::Result<Self> {
+    pub fn connect(bootstrap: &str) -> Result<Self> {
+        let addresses = bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty());
         let mut reasons = Vec::new();
-        for address in bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()) {
-            match connect(address) {
-                Ok(stream) => return Ok(Self { stream, address: address.to_owned(), correlation_id: 0 }),
-                Err(error) => reasons.push(format!("{address}: {error:#}")),
+        for address in addresses.map(address::parse).collect::<Result<Vec<_>>>()? {
+            match Self::open(&address) {
+                Ok(client) => return Ok(client),
+                Err(reason) => reasons.push(format!("{address}: {reason}")),
             }
         }
-        ensure!(!reasons.is_empty(), "--bootstrap: write HOST:PORT");
-        bail!("no broker can be reached: {}", reasons.join("; "))
+        if reasons.is_empty() {
+            return Err(Error::Invalid("the list of brokers is empty: write HOST:PORT".to_owned()));
+        }
+        Err(Error::Unreachable(reasons.join("; ")))
+    }
+
+    /// Connect, and make sure that the other side is a broker that responds.
+    fn open(address: &str) -> Result<Self, String> {
+        let (stream, address) = (connect(address)?, address.to_owned());
+        let mut client =
+            Self { stream, address, correlation_id: 0, timeout: CONNECT_PATIENCE, versions: Vec::new() };
+        let response = client.call(0, &ApiVersionsRequest::default()).map_err(|error| match error {
+            Error::Connection { problem, .. } => format!("it {problem}"),
+            other => other.to_string(),
+        })?;
+        (client.versions, client.timeout) = (response.api_keys, ANSWER_PATIENCE);
+        Ok(client)
     }
 
     /// The broker that is asked.
+    #[must_use]
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Set how long the broker may stay silent during each further request. The default is 30 s.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    /// The settings of a resource, sorted by name.
+    ///
+    /// # Errors
+    /// The broker refuses.
+    pub fn describe_configs(
+        &mut self,
+        resource_type: i8,
+        resource_name: &str,
+    ) -> Result<Vec<DescribeConfigsResourceResult>> {
+        let resources = [DescribeConfigsResource { resource_type, resource_name, configuration_keys: None }];
+        let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
+        let mut result = only(self.call(4, &request)?.results)?;
+        check(result.error_code, result.error_message.as_deref())?;
+        result.configs.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(result.configs)
     }
 
     /// Change settings of a resource; those without a value go back to their defaults.
@@ -59,7 +107,7 @@ impl Client {
         resource_type: i8,
         resource_name: &str,
         changes: &[(&str, Option<&str>)],
-    ) -> anyhow::Result<()> {
+    ) -> Result<()> {
         let configs = changes.iter().map(|&(name, value)| AlterableConfig {
             name,
             config_operation: value.is_none().into(),
@@ -78,66 +126,111 @@ impl Client {
     ///
     /// # Errors
     /// The connection ends, or the answer is not one.
-    pub fn call<'a, R>(&mut self, version: i16, request: &R) -> anyhow::Result<R::Response>
+    pub fn call<'a, R>(&mut self, version: i16, request: &R) -> Result<R::Response>
     where
         R: Request<'a> + Encode,
         R::Response: Response + for<'b> Decode<'b>,
     {
-        self.correlation_id += 1;
-        let frame = encode_request(version, self.correlation_id, Some("millrace"), request)?;
-        for segment in &frame {
+        let api = R::API_KEY.name();
+        let is_offered = |it: &ApiVersion| {
+            it.api_key == R::API_KEY.code() && (it.min_version..=it.max_version).contains(&version)
+        };
+        if R::API_KEY != ApiKey::ApiVersions && !self.versions.iter().any(is_offered) {
+            return Err(Error::Protocol(format!(
+                "{} does not support {api} version {version}: it is an older broker or a controller",
+                self.address
+            )));
+        }
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let frame = encode_request(version, self.correlation_id, Some("millrace"), request)
+            .map_err(|error| Error::Invalid(format!("cannot encode the {api} request: {error}")))?;
+        let answer = self.exchange(&frame).map_err(|error| {
+            // A late response must not be taken for the response to the next request.
+            let _already_closed = self.stream.shutdown(Shutdown::Both);
+            self.failure(api, &error)
+        })?;
+        let problem = match decode_response_frame(version, &answer) {
+            Ok((correlation_id, response)) if correlation_id == self.correlation_id => return Ok(response),
+            Ok(_) => "it belongs to another request".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(Error::Protocol(format!("cannot read the {api} response of {}: {problem}", self.address)))
+    }
+
+    fn exchange(&mut self, frame: &[Segment]) -> io::Result<Vec<u8>> {
+        self.stream.set_read_timeout(Some(self.timeout))?;
+        self.stream.set_write_timeout(Some(self.timeout))?;
+        for segment in frame {
             if let Segment::Bytes(bytes) = segment {
                 self.stream.write_all(bytes)?;
             }
         }
         let mut size = [0; 4];
-        self.stream.read_exact(&mut size).context("the broker has closed the connection")?;
-        let size = usize::try_from(i32::from_be_bytes(size)).ok().filter(|size| *size <= FRAME_BYTES_MAX);
-        let mut answer = vec![0; size.context("this is not Kafka's protocol")?];
-        self.stream.read_exact(&mut answer)?;
-        let (correlation_id, response) = decode_response_frame(version, &answer)?;
-        ensure!(correlation_id == self.correlation_id, "the answer is to another request");
-        Ok(response)
-    }
-}
-
-fn connect(address: &str) -> anyhow::Result<TcpStream> {
-    let mut last = None;
-    for resolved in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&resolved, CONNECT_PATIENCE) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(ANSWER_PATIENCE))?;
-                stream.set_write_timeout(Some(ANSWER_PATIENCE))?;
-                return Ok(stream);
+        self.stream.read_exact(&mut size)?;
+        let foreign = |problem: &str| Err(io::Error::new(io::ErrorKind::InvalidData, problem));
+        let size = match size {
+            [b'H', b'T', b'T', b'P'] => {
+                return foreign("speaks HTTP: use the broker's Kafka port, by default 9092");
             }
-            Err(error) => last = Some(error),
+            [0x15 | 0x16, 3, ..] if self.versions.is_empty() => {
+                return foreign("requires TLS, and only PLAINTEXT connections are supported");
+            }
+            _ => u32::from_be_bytes(size),
+        };
+        if size > FRAME_BYTES_MAX {
+            return foreign("does not speak the Kafka protocol");
+        }
+        // The buffer grows with the bytes that arrive, not with the size that is announced.
+        let mut answer = Vec::new();
+        let received = (&self.stream).take(size.into()).read_to_end(&mut answer)?;
+        if u32::try_from(received) == Ok(size) {
+            Ok(answer)
+        } else {
+            Err(io::ErrorKind::UnexpectedEof.into())
         }
     }
-    Err(last.context("the name has no address")?.into())
-}
 
-/// Kafka's name of an error.
-pub fn name_of(code: i16) -> String {
-    ErrorCode::try_from(code).map_or_else(|_| code.to_string(), |code| code.name().to_owned())
-}
-
-/// Make an error of what a broker refuses, with its words if it has any.
-pub fn check(code: i16, message: Option<&str>) -> anyhow::Result<()> {
-    let words = message.filter(|words| !words.is_empty()).map(|words| format!(": {words}"));
-    ensure!(code == 0, Refused(code, words.unwrap_or_default()));
-    Ok(())
-}
-
-/// A broker's error code, and its words.
-#[derive(Debug, thiserror::Error)]
-#[error("the broker refuses with {name}{words}", name = name_of(*.0), words = .1)]
-pub struct Refused(i16, String);
-
-impl Refused {
-    pub fn passes(&self) -> bool {
-        ErrorCode::try_from(self.0).is_ok_and(ErrorCode::is_retriable)
+    fn failure(&self, api: &str, error: &io::Error) -> Error {
+        use io::ErrorKind as Kind;
+        let problem = match error.kind() {
+            Kind::InvalidData => error.to_string(),
+            Kind::WouldBlock | Kind::TimedOut => {
+                format!(
+                    "did not respond to the {api} request within {}",
+                    humantime::format_duration(self.timeout)
+                )
+            }
+            // A listener with SASL responds to ApiVersions, and closes the connection on the next request.
+            Kind::UnexpectedEof | Kind::ConnectionReset | Kind::BrokenPipe if self.correlation_id <= 2 => {
+                format!(
+                    "closed the connection during the {api} request; it may not be a Kafka port, be at its connection limit, or \
+                 require TLS or SASL"
+                )
+            }
+            Kind::UnexpectedEof | Kind::ConnectionReset | Kind::BrokenPipe => {
+                format!("closed the connection during the {api} request; see the broker's log")
+            }
+            _ => format!("was lost during the {api} request: {error}"),
+        };
+        Error::Connection { address: self.address.clone(), problem }
     }
+}
+
+fn connect(address: &str) -> Result<TcpStream, String> {
+    let mut reason = "the host name has no address".to_owned();
+    for resolved in
+        address.to_socket_addrs().map_err(|error| format!("cannot resolve the host name ({error})"))?
+    {
+        let connected = TcpStream::connect_timeout(&resolved, CONNECT_PATIENCE);
+        reason = match connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream)) {
+            Ok(stream) => return Ok(stream),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                "connection refused (no broker is listening there)".to_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+    }
+    Err(reason)
 }
 
 #[cfg(test)]
@@ -145,33 +238,57 @@ mod tests {
     use std::net::TcpListener;
 
     use net::protocol::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
-    use net::protocol::encode_response;
+    use net::protocol::elect_leaders::ElectLeadersRequest;
 
     use super::*;
+    use crate::mock_broker::{self, frame};
 
     #[test]
     fn the_first_broker_that_is_there_is_asked() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let gone = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let address = listener.local_addr().unwrap();
-        let broker = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            let mut size = [0; 4];
-            stream.read_exact(&mut size).unwrap();
-            let mut request = vec![0; usize::try_from(i32::from_be_bytes(size)).unwrap()];
-            stream.read_exact(&mut request).unwrap();
-            let response = DescribeClusterResponse { cluster_id: "c".into(), ..Default::default() };
-            for segment in encode_response(2, 1, &response).unwrap().segments {
-                let Segment::Bytes(bytes) = segment else { panic!("no records") };
-                stream.write_all(&bytes).unwrap();
-            }
-        });
+        let mut cluster = Some(DescribeClusterResponse { cluster_id: "c".into(), ..Default::default() });
+        let address =
+            mock_broker::start(move |request| cluster.take().map(|response| frame(request, &response)));
         let mut client = Client::connect(&format!("{gone}, {address}")).unwrap();
         assert_eq!(client.call(2, &DescribeClusterRequest::default()).unwrap().cluster_id, "c");
-        broker.join().unwrap();
-        let error = client.call(2, &DescribeClusterRequest::default()).unwrap_err();
-        assert!(!error.to_string().is_empty());
-        let error = Client::connect(&gone.to_string()).err().unwrap().to_string();
-        assert!(error.contains("no broker can be reached") && error.contains(&gone.to_string()), "{error}");
+        let error = client.call(2, &ElectLeadersRequest::default()).unwrap_err().to_string();
+        assert!(error.contains("does not support ElectLeaders version 2"), "{error}");
+        let error = client.call(2, &DescribeClusterRequest::default()).unwrap_err().to_string();
+        assert!(
+            error.starts_with(&format!("{address} closed the connection during the DescribeCluster")),
+            "{error}"
+        );
+        let error = Client::connect(&gone.to_string()).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("cannot connect to {gone}: connection refused")), "{error}");
+    }
+
+    #[test]
+    fn a_silent_broker_times_out() {
+        let mut client = Client::connect(&mock_broker::start(|_| Some(Vec::new()))).unwrap();
+        client.set_timeout(Duration::from_millis(10));
+        let error = client.call(2, &DescribeClusterRequest::default()).unwrap_err().to_string();
+        assert!(error.ends_with("did not respond to the DescribeCluster request within 10ms"), "{error}");
+    }
+
+    #[test]
+    fn a_port_of_another_protocol_is_named() {
+        for (reply, expected) in [
+            (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], "speaks HTTP"),
+            (b"\x15\x03\x03\x00\x02\x02\x50", "requires TLS"),
+            (b"SSH-2.0-OpenSSH\r\n", "does not speak the Kafka protocol"),
+            (b"\x3f\0\0\0cut off", "closed the connection"),
+            (b"", "closed the connection"),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let server = std::thread::spawn(move || {
+                let (mut stream, _) = listener.accept().unwrap();
+                mock_broker::read_request(&mut stream).unwrap();
+                stream.write_all(reply).unwrap();
+            });
+            let error = Client::connect(&address).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+            server.join().unwrap();
+        }
     }
 }

@@ -1,11 +1,23 @@
 //! A blocking Kafka-protocol client and its queries, for the command line and the console.
+//!
+//! [`Client`] is one connection. [`brokers::Brokers`] finds leaders and coordinators and retries while they change; the
+//! other modules build on it. They work with Millrace and with Apache Kafka.
+//!
+//! The crate prints nothing and escapes nothing: names in results and errors are exactly as the broker sent them.
 #![forbid(unsafe_code)]
-#![expect(missing_docs, reason = "these items were private to the command line")]
 
+mod address;
 pub mod brokers;
 mod client;
+pub mod consumer;
+mod error;
+pub mod groups;
+mod position;
+pub mod producer;
+pub mod topics;
 
-pub use client::{Client, Refused, check, name_of};
+pub use client::Client;
+pub use error::{Error, Result, check, name_of};
 
 /// Where the first connection to a cluster goes.
 pub trait Bootstrap {
@@ -13,5 +25,18 @@ pub trait Bootstrap {
     ///
     /// # Errors
     /// No broker can be reached.
-    fn connect(&self) -> anyhow::Result<Client>;
+    fn connect(&self) -> Result<Client>;
+
+    /// Called once for a request that has been failing for two seconds and is still being retried.
+    fn on_delay(&self, _cause: &Error) {}
 }
+
+/// Addresses as [`Client::connect`] takes them.
+impl Bootstrap for String {
+    fn connect(&self) -> Result<Client> {
+        Client::connect(self)
+    }
+}
+
+#[cfg(test)]
+mod mock_broker;

@@ -56,6 +56,7 @@ pub use sources::StaticSettings;
 pub use subscription::Subscription;
 pub use topic_config::{TopicConfig, validate_topic_config, validate_topic_configs};
 pub use units::millis;
+pub(crate) use {nearest::nearest, units::plain as without_unit};
 
 #[cfg(test)]
 mod config_test;

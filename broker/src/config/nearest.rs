@@ -1,7 +1,7 @@
 //! Finds the known key that a mistyped one most likely meant.
 
 /// The known name with the smallest edit distance, if it is near enough to be a plausible slip.
-pub(super) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     // A key out of a hostile request may be long, and the distance costs the product of both lengths.
     if name.len() > NAME_LENGTH_MAX {
         return None;

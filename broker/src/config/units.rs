@@ -44,7 +44,7 @@ const SIZES: &[(&str, i128)] = &[
 ///
 /// # Errors
 /// The unit is not one for this setting, or there is no such number.
-pub(super) fn plain(definition: &Definition, text: &str) -> Result<Option<String>, String> {
+pub(crate) fn plain(definition: &Definition, text: &str) -> Result<Option<String>, String> {
     let text = text.trim();
     let Some(end) = text.find(|one: char| !one.is_ascii_digit()) else { return Ok(None) };
     let (number, unit) = (&text[..end], text[end..].trim_start());

@@ -1,44 +1,66 @@
-//! The commands that ask a running cluster, Millrace's or Apache Kafka's, by Kafka's protocol.
+//! The commands that ask a running cluster, Millrace's or Apache Kafka's, by Kafka's protocol. The requests themselves
+//! are in the crate `client`; here are the options, the tables and the messages.
 
 #![expect(clippy::disallowed_methods, reason = "a command has no shard")]
 
 pub(super) mod cluster;
+mod consume;
 pub(super) mod group;
-mod records;
+mod lines;
+mod produce;
+mod profile;
 pub(super) mod settings;
 mod table;
 pub(super) mod topic;
 
-use std::path::PathBuf;
+use std::fmt::Display;
 
 use ::client::{self, Bootstrap, Client, brokers};
 use anyhow::Context;
 use clap::Args;
 
-use crate::config::parse_properties;
-use crate::logging::{self, escape_json};
+use crate::config::nearest;
+use crate::logging::{self, Escaped, escape_json};
+use brokers::Brokers;
+use profile::Profile;
 use table::Table;
 
-/// Whom to ask, and how to tell the answer.
+const HEADING: &str = "Connection and output";
+const DEFAULT_BROKER: &str = "127.0.0.1:9092";
+
+/// The cluster to connect to, and the output format.
 #[derive(Debug, Args)]
 pub struct Remote {
-    /// Brokers to ask, the first that answers, separated by commas [default: the profile's, or 127.0.0.1:9092]
-    #[arg(long, value_name = "HOST:PORT", global = true)]
+    /// Brokers to connect to, separated by commas [default: the profile's, or 127.0.0.1:9092]
+    #[arg(long, short, value_name = "HOST:PORT", global = true, help_heading = HEADING)]
+    #[arg(visible_alias = "bootstrap-server", alias = "bootstrap-servers")]
     pub bootstrap: Option<String>,
-    /// Take bootstrap.servers from ~/.config/millrace/NAME.properties
-    #[arg(long, value_name = "NAME", env = "MILLRACE_PROFILE", global = true)]
+    /// Read bootstrap.servers from ~/.config/millrace/NAME.properties
+    #[arg(long, value_name = "NAME", env = "MILLRACE_PROFILE", global = true, help_heading = HEADING)]
     pub profile: Option<String>,
-    /// Print JSON instead of a table
-    #[arg(long, global = true)]
+    /// Print JSON instead of text
+    #[arg(long, global = true, help_heading = HEADING)]
     pub json: bool,
 }
 
 impl Remote {
-    fn connect(&self) -> anyhow::Result<Client> {
-        match (&self.bootstrap, &self.profile) {
-            (Some(bootstrap), _) => Client::connect(bootstrap),
-            (None, Some(profile)) => Client::connect(&servers_of(profile)?),
-            (None, None) => Client::connect("127.0.0.1:9092"),
+    fn connect(&self) -> client::Result<Client> {
+        let servers = self.servers().map_err(|error| client::Error::Invalid(format!("{error:#}")))?;
+        match Client::connect(servers.as_deref().unwrap_or(DEFAULT_BROKER)) {
+            Err(client::Error::Unreachable(reason)) if servers.is_none() => Err(client::Error::Unreachable(
+                format!("{reason}; start a broker with `millrace serve`, or name one with -b HOST:PORT"),
+            )),
+            outcome => outcome,
+        }
+    }
+
+    fn servers(&self) -> anyhow::Result<Option<String>> {
+        // The profile's security settings apply even if --bootstrap replaces its brokers.
+        let profile =
+            self.profile.as_deref().filter(|name| !name.is_empty()).map(Profile::load).transpose()?;
+        match &self.bootstrap {
+            Some(bootstrap) => Ok(Some(bootstrap.clone())),
+            None => profile.map(Profile::servers).transpose(),
         }
     }
 
@@ -52,17 +74,36 @@ impl Remote {
 }
 
 impl Bootstrap for Remote {
-    fn connect(&self) -> anyhow::Result<Client> {
+    fn connect(&self) -> client::Result<Client> {
         Self::connect(self)
+    }
+
+    fn on_delay(&self, cause: &client::Error) {
+        note(format_args!("{cause}; retrying"));
     }
 }
 
-fn servers_of(profile: &str) -> anyhow::Result<String> {
-    let home = std::env::var_os("XDG_CONFIG_HOME")
-        .map(PathBuf::from)
-        .or_else(|| Some(std::env::home_dir()?.join(".config")));
-    let path = home.unwrap_or_default().join(format!("millrace/{profile}.properties"));
-    let advice = || format!("write bootstrap.servers=HOST:PORT into {}", path.display());
-    let properties = parse_properties(profile, &std::fs::read_to_string(&path).with_context(advice)?)?;
-    Ok(properties.into_iter().rfind(|it| it.key == "bootstrap.servers").with_context(advice)?.value)
+/// Write one line to standard error, where it does not mix with the result.
+fn note(text: impl Display) {
+    logging::say(&format!("millrace: {}", Escaped(text)));
+}
+
+/// Flatten an error to one line, whatever the names in it contain.
+fn one_line(error: anyhow::Error) -> anyhow::Error {
+    anyhow::anyhow!("{}", Escaped(format_args!("{error:#}")))
+}
+
+/// Fail unless the topic exists.
+fn require_topic(brokers: &Brokers<'_>, topic: &str) -> anyhow::Result<()> {
+    let names = brokers.metadata.topics.iter().filter_map(|it| it.name.as_deref());
+    let found = brokers.topic(topic).map(drop);
+    found.map_err(|error| anyhow::anyhow!("{error}{}", suggestion(topic, names, "millrace topic list")))
+}
+
+/// The end of a message about an unknown name: the most similar known name, or the command that lists them.
+fn suggestion<'a>(name: &str, known: impl Iterator<Item = &'a str>, list_command: &str) -> String {
+    match nearest(name, known) {
+        Some(similar) => format!("; did you mean {similar}?"),
+        None => format!("; see `{list_command}`"),
+    }
 }

@@ -1,187 +1,204 @@
-//! `millrace topic produce` and `consume`: records as lines.
+//! `millrace topic produce`: lines of standard input as records.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, BufReader, BufWriter, Write};
-use std::time::{Duration, SystemTime};
+use std::io::{self, IsTerminal, Read};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::Args;
-use model::{
-    EndMarker, Offset, Producer, Record, RecordBatch, RecordBatchBuilder, RecordIter, Sequence, TimestampType,
-};
-use net::protocol::fetch::PartitionData;
-use net::protocol::init_producer_id::InitProducerIdRequest;
-use net::protocol::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use client::brokers::Brokers;
+use client::producer::{NewRecord, Producer};
 use serde_json::json;
 
-use super::Table;
-use super::brokers::{Brokers, Position, READ_COMMITTED, TIMEOUT_MS, Target, only, unix_ms};
-use super::client::check;
+use super::lines::{Framing, Lines};
+use super::settings::setting;
+use super::{Table, note, require_topic};
+
+/// How much input is read, and then sent, at a time.
+const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Args)]
 pub(super) struct ProduceArgs {
+    /// The topic's name
     topic: String,
-    /// To this partition; else by the key as Java's producer does, or to each in turn
-    #[arg(long)]
+    /// Write to this partition [default: by key, as the Java client does; without a key, to each in turn]
+    #[arg(long, short)]
     partition: Option<i32>,
-    /// What stands before this in a line is the key
-    #[arg(long, value_name = "TEXT")]
+    /// Split each line into key and value at the first occurrence of this text (\t is a tab)
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
+    /// Give every record this key
+    #[arg(long, short, conflicts_with = "key_separator")]
+    key: Option<String>,
+    /// Add this header to every record; can be repeated
+    #[arg(long, short = 'H', value_name = "KEY=VALUE", value_parser = setting)]
+    header: Vec<(String, String)>,
+    /// Write empty values as tombstones (null values), which delete their keys in a compacted topic
+    #[arg(long, conflicts_with = "null_marker")]
+    tombstones: bool,
+    /// Write keys and values that equal this text as null
+    #[arg(long, value_name = "TEXT")]
+    null_marker: Option<String>,
+    /// Keep the exact bytes between line feeds [default: CR and CRLF also end a line, byte order marks are dropped, and
+    /// UTF-16 is converted to UTF-8]
+    #[arg(long)]
+    raw: bool,
+    /// Write all of the input, byte for byte, as one record
+    #[arg(long)]
+    whole: bool,
 }
+
+/// A line of the input and its number, from 1.
+type Line = (u64, Vec<u8>);
 
 impl ProduceArgs {
     /// Send what has come so far, idempotently, until the input ends.
     pub(super) fn run(&self, brokers: &mut Brokers<'_>) -> anyhow::Result<Table> {
-        let partitions = brokers.chosen(&self.topic, self.partition)?;
-        let producer = brokers.ask(Target::Leader(&self.topic, partitions[0]), |client| {
-            let told =
-                client.call(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() })?;
-            check(told.error_code, None).map(|()| Producer::new(told.producer_id, told.producer_epoch))
-        })?;
-        let (mut input, mut line, mut lines) =
-            (BufReader::with_capacity(64 << 10, io::stdin()), Vec::new(), 0);
-        let (mut batches, mut sent) = (BTreeMap::new(), BTreeMap::<i32, i32>::new());
-        while input.read_until(b'\n', &mut line).context("standard input")? > 0 {
-            let text = line.strip_suffix(b"\n").unwrap_or(&line);
-            let (key, value) = self
-                .key_separator
-                .as_deref()
-                .and_then(|between| split_once(text, between.as_bytes()))
-                .unzip();
-            let lot =
-                key.map_or(lines, |key| (murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize);
-            let partition = partitions[lot % partitions.len()];
-            let count = sent.entry(partition).or_default();
-            let batch = batches.remove(&partition).unwrap_or_else(|| {
-                RecordBatchBuilder::new(Offset::ZERO).producer(producer.id, producer.epoch, Sequence(*count))
-            });
-            batches.insert(
-                partition,
-                batch.record(unix_ms(SystemTime::now()), key, Some(value.unwrap_or(text))),
-            );
-            (*count, lines) = (*count + 1, lines + 1);
-            line.clear();
-            if !input.buffer().contains(&b'\n') {
-                std::mem::take(&mut batches)
-                    .into_iter()
-                    .try_for_each(|(partition, batch)| self.send(brokers, partition, &batch.build()))?;
+        require_topic(brokers, &self.topic)?;
+        let mut producer = Producer::new(brokers, &self.topic, self.partition)?;
+        if io::stdin().is_terminal() && !self.whole {
+            note("type one record per line, and press Ctrl-D to finish");
+        }
+        let (mut lines, mut buffer) = (Lines::new(self.framing()), vec![0; READ_BYTES]);
+        let (mut number, mut warnings) = (0, Warnings::default());
+        loop {
+            let read = io::stdin().read(&mut buffer).with_context(|| {
+                format!("cannot read standard input ({})", progress(&producer, number + 1, true))
+            })?;
+            lines.push(&buffer[..read]);
+            let mut ready = Vec::new();
+            let unreadable = loop {
+                match lines.next_line() {
+                    Ok(Some(line)) => {
+                        number += 1;
+                        if !self.is_skipped(&line) {
+                            warnings.inspect(self, number, &line);
+                            ready.push((number, line));
+                        }
+                    }
+                    outcome => break outcome.err(),
+                }
+            };
+            self.send(brokers, &mut producer, &ready)?;
+            if let Some(error) = unreadable {
+                return Err(anyhow!(
+                    "line {}: {error}. {}",
+                    number + 1,
+                    progress(&producer, number + 1, true)
+                ));
+            }
+            if read == 0 {
+                break;
             }
         }
-        Ok(Table::list(
-            &["partition", "records"],
-            sent.iter().map(|(partition, count)| vec![json!(partition), json!(count)]),
-        ))
+        if warnings.without_key > 1 {
+            note(format_args!("warning: {} lines were written without a key", warnings.without_key));
+        }
+        let rows = producer.written().iter().map(|(partition, count)| vec![json!(partition), json!(count)]);
+        Ok(Table::list(&["partition", "records"], rows))
     }
 
-    fn send(&self, brokers: &mut Brokers<'_>, index: i32, batch: &[u8]) -> anyhow::Result<()> {
-        let data = [PartitionProduceData { index, records: Some(batch) }];
-        let topics =
-            [TopicProduceData { name: &self.topic, partition_data: data[..].into(), ..Default::default() }];
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: -1,
-            timeout_ms: TIMEOUT_MS,
-            topic_data: topics[..].into(),
-        };
-        brokers.ask(Target::Leader(&self.topic, index), |client| {
-            let told = only(only(client.call(9, &request)?.responses)?.partition_responses)?;
-            check(told.error_code, told.error_message.as_deref())
+    fn framing(&self) -> Framing {
+        match (self.whole, self.raw) {
+            (true, _) => Framing::Whole,
+            (false, true) => Framing::Raw,
+            (false, false) => Framing::Text,
+        }
+    }
+
+    fn send(
+        &self,
+        brokers: &mut Brokers<'_>,
+        producer: &mut Producer<'_>,
+        lines: &[Line],
+    ) -> anyhow::Result<()> {
+        let headers: Vec<_> =
+            self.header.iter().map(|(name, value)| (&**name, Some(value.as_bytes()))).collect();
+        let is_set =
+            |bytes: &&[u8]| self.null_marker.as_ref().is_none_or(|marker| marker.as_bytes() != *bytes);
+        let records = lines.iter().map(|(_, line)| {
+            let (key, value) = self.split(line);
+            let value = Some(value).filter(is_set).filter(|value| !(self.tombstones && value.is_empty()));
+            NewRecord { key: key.filter(is_set), value, headers: &headers }
+        });
+        let records: Vec<_> = records.collect();
+        let before = total(producer);
+        producer.send(brokers, &records).map_err(|stopped| {
+            let is_prefix = total(producer) - before == stopped.first_unwritten as u64;
+            let progress = progress(producer, lines[stopped.first_unwritten].0, is_prefix);
+            let doubt = match stopped.cause {
+                client::Error::Unavailable { .. } => {
+                    "; the batch that was being sent may have been written too"
+                }
+                _ => "",
+            };
+            anyhow!("line {}: {}. {progress}{doubt}", lines[stopped.failed].0, stopped.cause)
         })
+    }
+
+    /// Where keys are expected, a blank line is no record.
+    fn is_skipped(&self, line: &[u8]) -> bool {
+        self.key_separator.is_some() && line.trim_ascii().is_empty() && self.split(line).0.is_none()
+    }
+
+    /// The key and the value of a line.
+    fn split<'a>(&'a self, line: &'a [u8]) -> (Option<&'a [u8]>, &'a [u8]) {
+        match self.key_separator.as_deref().and_then(|between| split_once(line, between.as_bytes())) {
+            Some((key, value)) => (Some(key), value),
+            None => (self.key.as_deref().map(str::as_bytes), line),
+        }
+    }
+}
+
+/// Reports the first line of each kind that is probably not what the user meant.
+#[derive(Debug, Default)]
+struct Warnings {
+    without_key: u64,
+    has_other_encoding: bool,
+}
+
+impl Warnings {
+    fn inspect(&mut self, args: &ProduceArgs, number: u64, line: &[u8]) {
+        if let Some(separator) = args.key_separator.as_ref().filter(|_| args.split(line).0.is_none()) {
+            self.without_key += 1;
+            if self.without_key == 1 {
+                note(format_args!(
+                    "warning: line {number} has no key separator '{separator}', so its record has no key"
+                ));
+            }
+        }
+        if !self.has_other_encoding && args.framing() == Framing::Text && str::from_utf8(line).is_err() {
+            self.has_other_encoding = true;
+            note(format_args!(
+                "warning: line {number} is not UTF-8, and its bytes are written unconverted; use --raw for binary data"
+            ));
+        }
+    }
+}
+
+fn total(producer: &Producer<'_>) -> u64 {
+    producer.written().values().sum()
+}
+
+/// What was written before a failure. `is_prefix` says that nothing from line `first_unwritten` on was.
+fn progress(producer: &Producer<'_>, first_unwritten: u64, is_prefix: bool) -> String {
+    let later = if is_prefix { "" } else { ", and some later lines in other partitions" };
+    match total(producer) {
+        0 => "No records were written".to_owned(),
+        1 => format!("1 record was written: everything before line {first_unwritten}{later}"),
+        count => format!("{count} records were written: everything before line {first_unwritten}{later}"),
+    }
+}
+
+/// A separator as it is typed; shells make a real tab hard to enter.
+pub(super) fn separator(text: &str) -> Result<String, &'static str> {
+    match text {
+        // This is what the option parser makes of `-K=`.
+        "" => Err("the separator is empty; for an equals sign write -K '='"),
+        r"\t" => Ok("\t".to_owned()),
+        _ => Ok(text.to_owned()),
     }
 }
 
 /// What stands before the first `between`, and behind it.
 fn split_once<'a>(line: &'a [u8], between: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     (0..=line.len()).find_map(|at| Some((&line[..at], line[at..].strip_prefix(between)?)))
-}
-
-#[derive(Debug, Args)]
-pub(super) struct ConsumeArgs {
-    topic: String,
-    /// Only this partition
-    #[arg(long)]
-    partition: Option<i32>,
-    /// earliest, latest, an offset, an age (2h) or a time (2026-01-31T12:00:00Z)
-    #[arg(long, default_value = "earliest")]
-    from: Position,
-    /// End behind so many
-    #[arg(long, short = 'n')]
-    count: Option<usize>,
-    /// Wait for more at the end
-    #[arg(long, short)]
-    follow: bool,
-}
-
-impl ConsumeArgs {
-    pub(super) fn run(&self, brokers: &mut Brokers<'_>, as_json: bool) -> anyhow::Result<()> {
-        let (mut out, mut left, mut places) =
-            (BufWriter::new(io::stdout().lock()), self.count.unwrap_or(usize::MAX), Vec::new());
-        for partition in brokers.chosen(&self.topic, self.partition)? {
-            places.push((partition, brokers.resolve(&self.topic, partition, self.from)?, i64::MAX));
-        }
-        while left > 0 && !places.is_empty() {
-            let before = places.clone();
-            for (partition, next, end) in &mut places {
-                let data = brokers.fetch(&self.topic, *partition, *next, READ_COMMITTED, 1 << 20)?;
-                *end = data.last_stable_offset.min(*end);
-                for (batch, counts) in judged(&data) {
-                    batch.verify_crc()?;
-                    let plain = storage::unpacked_records(&batch)?;
-                    for record in RecordIter::new(
-                        &plain,
-                        batch.record_count(),
-                        batch.base_offset(),
-                        batch.base_timestamp(),
-                    ) {
-                        let record = record?;
-                        if counts && left > 0 && record.offset.0 >= *next {
-                            left -= 1;
-                            match as_json {
-                                true => write!(out, "{}", to_json(*partition, &batch, &record))?,
-                                false => out.write_all(record.value.unwrap_or_default())?,
-                            }
-                            writeln!(out)?;
-                        }
-                    }
-                    *next = batch.next_offset().0;
-                }
-            }
-            out.flush()?;
-            places.retain(|(_, next, end)| self.follow || next < end);
-            if places == before {
-                std::thread::sleep(Duration::from_millis(100));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// The batches of an answer, each with whether a `read_committed` consumer gets its records.
-pub(super) fn judged(data: &PartitionData) -> impl Iterator<Item = (RecordBatch<'_>, bool)> {
-    let mut aborted: BTreeSet<_> =
-        data.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset)).collect();
-    let parts = data.records.iter().flat_map(|records| records.parts()).filter_map(|part| match part {
-        net::protocol::RecordsPart::Memory(bytes) => Some(bytes),
-        _ => None,
-    });
-    parts.flat_map(|bytes| model::batches(bytes).map_while(Result::ok)).map(move |batch| {
-        let producer = batch.producer_id().0;
-        let begun = aborted.range((producer, i64::MIN)..=(producer, batch.last_offset().0)).next().copied();
-        if let (Some(begun), Some(_)) = (begun, EndMarker::of(&batch)) {
-            aborted.remove(&begun);
-        }
-        (batch, begun.is_none() && !batch.is_control())
-    })
-}
-
-fn to_json(partition: i32, batch: &RecordBatch<'_>, record: &Record<'_>) -> serde_json::Value {
-    let text = |bytes: Option<&[u8]>| json!(bytes.map(String::from_utf8_lossy));
-    let timestamp = if batch.timestamp_type() == TimestampType::LogAppendTime {
-        batch.max_timestamp()
-    } else {
-        record.timestamp
-    };
-    let headers: Vec<_> =
-        record.headers.iter().map(|it| [text(Some(it.key.as_bytes())), text(it.value)]).collect();
-    json!({"partition": partition, "offset": record.offset.0, "timestamp": timestamp, "key": text(record.key), "value": text(record.value), "headers": headers})
 }

@@ -6,6 +6,9 @@ use serde_json::{Map, Value};
 
 use crate::logging::Escaped;
 
+/// The column whose bytes people see with a unit, under the heading SIZE.
+pub(super) const SIZE: &str = "size_bytes";
+
 /// A longer cell does not widen its column, so one long name does not pad every row.
 const WIDTH_MAX: usize = 120;
 
@@ -38,14 +41,19 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = self.columns.iter().map(|column| column.replace('_', " "));
+        let names =
+            self.columns.iter().map(|&column| if column == SIZE { "size" } else { column }.replace('_', " "));
         if self.is_single {
             let width = self.columns.iter().map(|column| column.len()).max().unwrap_or(0);
             let values = self.rows.iter().flatten().map(text_of);
             return names.zip(values).try_for_each(|(name, value)| writeln!(f, "{name:width$}  {value}"));
         }
         let head: Vec<String> = names.map(|name| name.to_uppercase()).collect();
-        let rows = self.rows.iter().map(|row| row.iter().map(text_of).collect());
+        let cell = |(value, column): (&Value, &&str)| match value.as_u64() {
+            Some(bytes) if *column == SIZE => with_unit(bytes),
+            _ => text_of(value),
+        };
+        let rows = self.rows.iter().map(|row| row.iter().zip(self.columns).map(cell).collect());
         let lines: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
         let width = |at: usize| {
             lines
@@ -75,6 +83,16 @@ fn text_of(value: &Value) -> String {
     }
 }
 
+/// A size in the units that settings take, without a space, so that it stays one field for `awk`.
+fn with_unit(bytes: u64) -> String {
+    let mut units =
+        ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..5).map(|(unit, power)| (unit, 1u64 << (10 * power)));
+    match units.rfind(|(_, size)| bytes >= *size) {
+        Some((unit, size)) => format!("{:.1}{unit}", bytes as f64 / size as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -90,6 +108,16 @@ mod tests {
             r"\x1b".repeat(30_000)
         );
         assert_eq!(Table::list(&["group", "n"], rows).to_string(), expected);
+    }
+
+    #[test]
+    fn sizes_have_units_for_people_only() {
+        let table = Table::list(
+            &[SIZE],
+            [json!(1023), json!(1536), json!(5u64 << 30), json!(null)].map(|size| vec![size]),
+        );
+        assert_eq!(table.to_string(), "SIZE\n1023B\n1.5KiB\n5.0GiB\n-\n");
+        assert_eq!(table.to_json()[1], json!({"size_bytes": 1536}));
     }
 
     #[test]

@@ -1,18 +1,23 @@
 //! `millrace topic`.
 
+use std::io::{self, IsTerminal};
+
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use net::protocol::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
-use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
-use net::protocol::delete_topics::DeleteTopicsRequest;
+use client::brokers::{Brokers, Position};
+use client::{Client, topics};
+use net::protocol::ErrorCode;
 use serde_json::json;
 
-use super::brokers::{Brokers, EARLIEST, LATEST, Position, TIMEOUT_MS, Target, only};
-use super::client::{Client, check};
-use super::records::{ConsumeArgs, ProduceArgs};
+use super::consume::ConsumeArgs;
+use super::produce::ProduceArgs;
 use super::settings::{self, setting};
-use super::{Remote, Table};
+use super::table::SIZE;
+use super::{Remote, Table, note, one_line, require_topic};
 use crate::config::Scope;
+
+/// `describe` names the causes of at most this many unavailable partitions.
+const WARNINGS_MAX: usize = 5;
 
 /// What `topic` takes.
 #[derive(Debug, Args)]
@@ -25,56 +30,80 @@ pub struct TopicArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List the topics
+    /// List the topics, with the size of one copy of each
     List {
-        /// Internal ones, too
+        /// Include internal topics
         #[arg(long)]
         all: bool,
     },
-    /// List a topic's partitions with their replicas and offsets
-    Describe { topic: String },
+    /// List a topic's partitions with their replicas, offsets and sizes
+    Describe {
+        /// The topic's name
+        topic: String,
+    },
     /// Create a topic
     Create {
         #[command(flatten)]
         shape: Shape,
-        /// Copies of each partition
-        #[arg(long)]
+        /// The number of copies of each partition [default: the cluster's default.replication.factor]
+        #[arg(long, short, value_name = "N", visible_alias = "replication-factor")]
         replicas: Option<i16>,
+        /// Succeed without a change if the topic already exists
+        #[arg(long)]
+        if_not_exists: bool,
     },
-    /// Give a topic more partitions, or other settings
+    /// Add partitions to a topic, or change its settings
     Alter {
         #[command(flatten)]
         shape: Shape,
-        /// Have a setting inherited again
+        /// Reset a setting to the cluster's default; can be repeated
         #[arg(long, value_name = "KEY")]
         unset: Vec<String>,
     },
     /// Delete a topic with all its records
-    Delete { topic: String },
+    Delete {
+        /// The topic's name
+        topic: String,
+        /// Succeed if the topic does not exist
+        #[arg(long)]
+        if_exists: bool,
+        /// Do not ask before deleting an internal topic
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Delete a topic's records, and keep the topic
     Purge {
+        /// The topic's name
         topic: String,
-        /// Only those of this partition
-        #[arg(long)]
+        /// Delete only the records of this partition
+        #[arg(long, short)]
         partition: Option<i32>,
-        /// Only those before an offset, an age (2h) or a time (2026-01-31T12:00:00Z)
-        #[arg(long, default_value = "latest")]
+        /// Delete only the records before an offset, an age (2h, 7d), a date (2026-01-31) or a time (2026-01-31T12:00,
+        /// in UTC unless a zone such as +01:00 follows)
+        #[arg(long, default_value = "latest", value_name = "POSITION")]
         before: Position,
+        /// Do not ask before purging an internal topic
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Write each line of standard input as a record
     Produce(ProduceArgs),
-    /// Print committed records, one a line
+    /// Print committed records, one per line
+    ///
+    /// A terminal shows control characters and invalid UTF-8 as escapes; a pipe or a file gets the exact bytes. With
+    /// --json, each line is an object, in which key_base64, value_base64 and headers_base64 hold what is not UTF-8.
     Consume(ConsumeArgs),
 }
 
 #[derive(Debug, Args)]
 struct Shape {
+    /// The topic's name
     topic: String,
-    /// How many partitions it is to have
-    #[arg(long)]
+    /// The total number of partitions
+    #[arg(long, value_name = "N")]
     partitions: Option<i32>,
-    /// A setting of its own
-    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    /// Set a topic setting, such as retention.ms=7d or segment.bytes=1GiB; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = setting, alias = "config")]
     set: Vec<(String, String)>,
 }
 
@@ -84,14 +113,30 @@ impl TopicArgs {
     /// # Errors
     /// No broker answers, or it refuses.
     pub fn run(&self) -> anyhow::Result<()> {
+        self.execute().map_err(one_line)
+    }
+
+    fn execute(&self) -> anyhow::Result<()> {
         let brokers = &mut Brokers::connect(&self.remote)?;
         self.remote.print(&match &self.verb {
             Verb::List { all } => list(brokers, *all),
             Verb::Describe { topic } => describe(brokers, topic)?,
-            Verb::Create { shape, replicas } => create(&mut brokers.any, shape, *replicas)?,
-            Verb::Alter { shape, unset } => alter(&mut brokers.any, shape, unset)?,
-            Verb::Delete { topic } => delete(&mut brokers.any, topic)?,
-            Verb::Purge { topic, partition, before } => purge(brokers, topic, *partition, *before)?,
+            Verb::Create { shape, replicas, if_not_exists } => {
+                create(brokers, shape, *replicas, *if_not_exists)?
+            }
+            Verb::Alter { shape, unset } => {
+                require_topic(brokers, &shape.topic)?;
+                let changed = alter(&mut brokers.any, shape, unset)
+                    .with_context(|| format!("cannot alter topic {}", shape.topic))?;
+                ensure!(!changed.rows.is_empty(), "no change was given: see `millrace topic alter --help`");
+                changed
+            }
+            Verb::Delete { topic, if_exists, yes } => delete(brokers, topic, *if_exists, *yes)?,
+            Verb::Purge { topic, partition, before, yes } => {
+                require_topic(brokers, topic)?;
+                confirm(brokers, "Purge", topic, *yes)?;
+                purge(brokers, topic, *partition, *before)?
+            }
             Verb::Produce(args) => args.run(brokers)?,
             Verb::Consume(args) => return args.run(brokers, self.remote.json),
         })
@@ -101,100 +146,113 @@ impl TopicArgs {
 const SHAPE: &[&str] = &["topic", "partitions", "replicas"];
 
 fn list(brokers: &Brokers<'_>, all: bool) -> Table {
-    let topics = brokers.metadata.topics.iter().filter(|it| all || !it.is_internal);
-    Table::list(
-        SHAPE,
-        topics.map(|it| {
-            vec![
-                json!(it.name),
-                json!(it.partitions.len()),
-                json!(it.partitions.first().map(|it| it.replica_nodes.len())),
-            ]
-        }),
-    )
+    let sizes = topics::sizes(brokers, None);
+    let rows = brokers.metadata.topics.iter().filter(|it| all || !it.is_internal).map(|it| {
+        let sizes = it.name.as_ref().and_then(|name| sizes.get(name));
+        let size: Option<i64> =
+            it.partitions.iter().map(|partition| sizes?.get(&partition.partition_index)).sum();
+        vec![
+            json!(it.name),
+            json!(it.partitions.len()),
+            json!(it.partitions.first().map(|it| it.replica_nodes.len())),
+            json!(size),
+        ]
+    });
+    Table::list(&["topic", "partitions", "replicas", SIZE], rows)
 }
 
 fn describe(brokers: &mut Brokers<'_>, topic: &str) -> anyhow::Result<Table> {
-    let partitions = brokers.partitions(topic)?.to_vec();
-    let rows = partitions.iter().map(|it| {
-        let leader = Some(it.leader_id).filter(|id| *id >= 0);
-        let [start, end] = [EARLIEST, LATEST]
-            .map(|time| json!(leader.and_then(|_| brokers.offset_at(topic, it.partition_index, time).ok())));
+    require_topic(brokers, topic)?;
+    let ranges = topics::ranges(brokers, topic)?;
+    let causes: Vec<_> = ranges.values().filter_map(|range| range.as_ref().err()).collect();
+    causes.iter().take(WARNINGS_MAX).for_each(|cause| note(format_args!("warning: {cause}")));
+    if causes.len() > WARNINGS_MAX {
+        note(format_args!("warning: {} partitions are unavailable in all", causes.len()));
+    }
+    let sizes = topics::sizes(brokers, Some(topic)).remove(topic).unwrap_or_default();
+    let rows = brokers.partitions(topic)?.iter().map(|it| {
+        let (start, end) = ranges.get(&it.partition_index).and_then(|range| range.clone().ok()).unzip();
         vec![
             json!(it.partition_index),
-            json!(leader),
+            json!(brokers.leader(topic, it.partition_index).ok()),
             json!(it.replica_nodes),
             json!(it.isr_nodes),
-            start,
-            end,
+            json!(start),
+            json!(end),
+            json!(sizes.get(&it.partition_index)),
         ]
     });
-    Ok(Table::list(&["partition", "leader", "replicas", "in_sync", "start", "end"], rows))
+    Ok(Table::list(&["partition", "leader", "replicas", "in_sync", "start", "end", SIZE], rows))
 }
 
-fn create(client: &mut Client, shape: &Shape, replicas: Option<i16>) -> anyhow::Result<Table> {
-    let configs: Vec<_> =
-        shape.set.iter().map(|(name, value)| CreatableTopicConfig { name, value: Some(value) }).collect();
-    let topics = [CreatableTopic {
-        name: &shape.topic,
-        num_partitions: shape.partitions.unwrap_or(-1),
-        replication_factor: replicas.unwrap_or(-1),
-        configs: configs[..].into(),
-        ..Default::default()
-    }];
-    let told = only(
-        client
-            .call(
-                7,
-                &CreateTopicsRequest {
-                    topics: topics[..].into(),
-                    timeout_ms: TIMEOUT_MS,
-                    validate_only: false,
-                },
-            )?
-            .topics,
-    )?;
-    check(told.error_code, told.error_message.as_deref())?;
-    Ok(Table::list(
-        SHAPE,
-        [vec![json!(told.name), json!(told.num_partitions), json!(told.replication_factor)]],
-    ))
+fn create(
+    brokers: &mut Brokers<'_>,
+    shape: &Shape,
+    replicas: Option<i16>,
+    if_not_exists: bool,
+) -> anyhow::Result<Table> {
+    let (topic, settings) = (&shape.topic, settings::without_units(Scope::Topic, &shape.set)?);
+    let row = match topics::create(&mut brokers.any, topic, shape.partitions, replicas, &settings) {
+        Err(error) if if_not_exists && error.is(ErrorCode::TopicAlreadyExists) => {
+            note(format_args!("topic {topic} already exists, and was not changed"));
+            if brokers.topic(topic).is_err() {
+                brokers.refresh();
+            }
+            let partitions = brokers.partitions(topic).ok();
+            let replicas = partitions.and_then(<[_]>::first).map(|it| it.replica_nodes.len());
+            vec![json!(topic), json!(partitions.map(<[_]>::len)), json!(replicas)]
+        }
+        created => {
+            let created = created.with_context(|| format!("cannot create topic {topic}"))?;
+            vec![json!(created.name), json!(created.num_partitions), json!(created.replication_factor)]
+        }
+    };
+    Ok(Table::list(SHAPE, [row]))
 }
 
 fn alter(client: &mut Client, shape: &Shape, unset: &[String]) -> anyhow::Result<Table> {
     // Settings are refused as a whole, and not made if the partitions would be.
-    shape.partitions.map(|count| grow(client, &shape.topic, count, true)).transpose()?;
+    shape.partitions.map(|count| topics::grow(client, &shape.topic, count, true)).transpose()?;
     let mut changed = settings::alter(client, Scope::Topic, &shape.topic, &shape.set, unset)?;
     if let Some(count) = shape.partitions {
-        grow(client, &shape.topic, count, false)?;
+        topics::grow(client, &shape.topic, count, false)?;
         changed.rows.push(vec![json!("partitions"), json!(count)]);
     }
     Ok(changed)
 }
 
-fn grow(client: &mut Client, name: &str, count: i32, validate_only: bool) -> anyhow::Result<()> {
-    let topics = [CreatePartitionsTopic { name, count, assignments: None }];
-    let request =
-        CreatePartitionsRequest { topics: topics[..].into(), timeout_ms: TIMEOUT_MS, validate_only };
-    let told = only(client.call(3, &request)?.results)?;
-    check(told.error_code, told.error_message.as_deref())
+fn delete(brokers: &mut Brokers<'_>, topic: &str, if_exists: bool, yes: bool) -> anyhow::Result<Table> {
+    confirm(brokers, "Delete", topic, yes)?;
+    // The controller decides whether the topic exists; this broker's metadata may lag.
+    let deleted = match topics::delete(&mut brokers.any, topic) {
+        Err(error) if error.is(ErrorCode::UnknownTopicOrPartition) && if_exists => None,
+        Err(error) => {
+            if error.is(ErrorCode::UnknownTopicOrPartition) {
+                require_topic(brokers, topic)?;
+            }
+            return Err(error).with_context(|| format!("cannot delete topic {topic}"));
+        }
+        Ok(()) => Some(vec![json!(topic)]),
+    };
+    Ok(Table::list(&["deleted"], deleted))
 }
 
-fn delete(client: &mut Client, topic: &str) -> anyhow::Result<Table> {
-    let told = only(
-        client
-            .call(
-                5,
-                &DeleteTopicsRequest {
-                    topic_names: [topic][..].into(),
-                    timeout_ms: TIMEOUT_MS,
-                    ..Default::default()
-                },
-            )?
-            .responses,
-    )?;
-    check(told.error_code, told.error_message.as_deref())?;
-    Ok(Table::list(&["deleted"], [vec![json!(topic)]]))
+/// On a terminal, ask before destroying the records of an internal topic. Scripts are not asked.
+fn confirm(brokers: &Brokers<'_>, verb: &str, topic: &str, yes: bool) -> anyhow::Result<()> {
+    let is_internal = brokers.topic(topic).is_ok_and(|it| it.is_internal || topic.starts_with("__"));
+    if yes || !is_internal || !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let content = match topic {
+        crate::metadata::GROUP_TOPIC => "the committed offsets of all consumer groups",
+        crate::metadata::TRANSACTION_TOPIC => "the state of all transactions",
+        _ => "state that the cluster relies on",
+    };
+    note(format_args!("{topic} is an internal topic that holds {content}. {verb} it? [y/N]"));
+    let mut reply = String::new();
+    io::stdin().read_line(&mut reply).context("cannot read the reply")?;
+    ensure!(matches!(&*reply.trim().to_lowercase(), "y" | "yes"), "cancelled: topic {topic} was not changed");
+    Ok(())
 }
 
 fn purge(
@@ -208,21 +266,17 @@ fn purge(
         let start = brokers.resolve(name, index, before)?;
         if let Position::Offset(offset) = before {
             // It may be a time in milliseconds, and would take everything.
-            anyhow::ensure!(
+            ensure!(
                 offset <= start,
                 "{name}-{index} ends at offset {start}, before {offset}, so nothing is deleted: write `latest` for all records, or a time as 2026-01-31T12:00:00Z"
             );
         }
         starts.push((index, start));
     }
-    for (partition_index, offset) in starts {
-        let partitions = [DeleteRecordsPartition { partition_index, offset }];
-        let topics = [DeleteRecordsTopic { name, partitions: partitions[..].into() }];
-        let request = DeleteRecordsRequest { topics: topics[..].into(), timeout_ms: TIMEOUT_MS };
-        rows.push(brokers.ask(Target::Leader(name, partition_index), |client| {
-            let told = only(only(client.call(2, &request)?.topics)?.partitions)?;
-            check(told.error_code, None).map(|()| vec![json!(partition_index), json!(told.low_watermark)])
-        })?);
+    for (index, offset) in starts {
+        let start = topics::delete_records(brokers, name, index, offset)
+            .with_context(|| format!("cannot delete the records of {name}-{index}"))?;
+        rows.push(vec![json!(index), json!(start)]);
     }
     Ok(Table::list(&["partition", "start"], rows))
 }

@@ -229,9 +229,10 @@ fn throttle(client: &mut Client, topics: &BTreeSet<&str>, rate: Option<u64>) -> 
     let rates = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
     let replicas = ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
     client.alter_configs(TYPE_BROKER, "", &rates.map(|key| (key, rate.as_deref())))?;
-    topics.iter().try_for_each(|topic| {
-        client.alter_configs(TYPE_TOPIC, topic, &replicas.map(|key| (key, rate.as_ref().map(|_| "*"))))
-    })
+    for topic in topics {
+        client.alter_configs(TYPE_TOPIC, topic, &replicas.map(|key| (key, rate.as_ref().map(|_| "*"))))?;
+    }
+    Ok(())
 }
 
 type Moving = ((String, i32), OngoingPartitionReassignment);

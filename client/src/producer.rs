@@ -1,0 +1,286 @@
+//! Writes records to one topic, idempotently and with `acks=all`.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use model::{Offset, RecordBatch, RecordBatchBuilder, Sequence};
+use net::protocol::ErrorCode;
+use net::protocol::init_producer_id::InitProducerIdRequest;
+use net::protocol::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+
+use crate::brokers::{Brokers, TIMEOUT_MS, Target, only, unix_ms};
+use crate::{Error, Result, check};
+
+/// The largest batch of several records, unless the topic allows less.
+const BATCH_BYTES_MAX: usize = 1_000_000;
+/// The resource type of topics in DescribeConfigs.
+const RESOURCE_TOPIC: i8 = 2;
+
+/// A record to write.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NewRecord<'a> {
+    /// The key, which chooses the partition.
+    pub key: Option<&'a [u8]>,
+    /// The value; `None` is a tombstone.
+    pub value: Option<&'a [u8]>,
+    /// Names and values of the headers.
+    pub headers: &'a [(&'a str, Option<&'a [u8]>)],
+}
+
+impl NewRecord<'_> {
+    /// An upper bound of the bytes that the record adds to a batch: a length or a delta takes at most five.
+    fn size_max(&self) -> usize {
+        let length = |bytes: Option<&[u8]>| 5 + bytes.map_or(0, <[u8]>::len);
+        let headers: usize = self.headers.iter().map(|(name, value)| 5 + name.len() + length(*value)).sum();
+        17 + length(self.key) + length(self.value) + headers
+    }
+
+    fn add_to(&self, batch: RecordBatchBuilder, timestamp: i64) -> RecordBatchBuilder {
+        batch.record_with_headers(timestamp, self.key, self.value, self.headers)
+    }
+}
+
+/// Where [`Producer::send`] stopped. Records are named by their index in its argument.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stopped {
+    /// The record that failed, or the first of the batch that failed.
+    pub failed: usize,
+    /// All records before this one are written. Later ones may be written too, in other partitions.
+    pub first_unwritten: usize,
+    /// Why.
+    pub cause: Error,
+}
+
+/// A producer for one topic.
+#[derive(Debug)]
+pub struct Producer<'a> {
+    topic: &'a str,
+    partitions: Vec<i32>,
+    identity: model::Producer,
+    /// The topic's `max.message.bytes`, if its settings can be read.
+    message_bytes_max: Option<usize>,
+    is_compacted: bool,
+    batch_bytes_max: usize,
+    /// Records that were assigned to a partition so far.
+    assigned: usize,
+    written: BTreeMap<i32, u64>,
+}
+
+impl<'a> Producer<'a> {
+    /// A producer for all partitions of a topic, or for `only` one.
+    ///
+    /// # Errors
+    /// There is no such topic or partition, or as [`Brokers::ask`].
+    pub fn new(brokers: &mut Brokers<'_>, topic: &'a str, only: Option<i32>) -> Result<Self> {
+        let partitions = brokers.chosen(topic, only)?;
+        let led =
+            partitions.iter().find(|partition| brokers.is_led(topic, **partition)).unwrap_or(&partitions[0]);
+        let (identity, settings) = brokers.ask(Target::Leader(topic, *led), |client| {
+            let told =
+                client.call(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() })?;
+            check(told.error_code, None)?;
+            // ACLs may allow writing but not reading settings; then the broker's refusals take their place.
+            let settings = match client.describe_configs(RESOURCE_TOPIC, topic) {
+                Err(Error::Refused { .. }) => Vec::new(),
+                settings => settings?,
+            };
+            Ok((model::Producer::new(told.producer_id, told.producer_epoch), settings))
+        })?;
+        let setting = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();
+        let message_bytes_max = setting("max.message.bytes").and_then(|value| value.parse().ok());
+        Ok(Self {
+            topic,
+            partitions,
+            identity,
+            message_bytes_max,
+            is_compacted: setting("cleanup.policy").is_some_and(|policy| policy.contains("compact")),
+            batch_bytes_max: message_bytes_max.unwrap_or(usize::MAX).min(BATCH_BYTES_MAX),
+            assigned: 0,
+            written: BTreeMap::new(),
+        })
+    }
+
+    /// How many records each partition has acknowledged.
+    #[must_use]
+    pub fn written(&self) -> &BTreeMap<i32, u64> {
+        &self.written
+    }
+
+    /// Write records and wait until they are acknowledged. Keys choose partitions as in the Java client; records without
+    /// a key go to each partition in turn.
+    ///
+    /// # Errors
+    /// A record cannot be written; do not use the producer after that. If the topic's settings forbid the record, exactly
+    /// the records before it are written.
+    pub fn send(&mut self, brokers: &mut Brokers<'_>, records: &[NewRecord<'_>]) -> Result<(), Box<Stopped>> {
+        let invalid =
+            records.iter().enumerate().find_map(|(at, record)| Some((at, self.validate(record).err()?)));
+        let valid = invalid.as_ref().map_or(records.len(), |(at, _)| *at);
+        let mut queues = BTreeMap::<i32, Vec<usize>>::new();
+        for (at, record) in records[..valid].iter().enumerate() {
+            let hash = |key| (murmur2::murmur2(key, murmur2::KAFKA_SEED) & 0x7fff_ffff) as usize;
+            let lot = record.key.map_or(self.assigned, hash);
+            queues.entry(self.partitions[lot % self.partitions.len()]).or_default().push(at);
+            self.assigned = self.assigned.wrapping_add(1);
+        }
+        // One timestamp for all, so that the order in which partitions are written does not show in it.
+        let now = unix_ms(SystemTime::now());
+        while let Some((partition, queue)) = queues.pop_first() {
+            if let Err((failed, cause)) = self.send_queue(brokers, partition, records, &queue, now) {
+                let first_unwritten = queues.values().map(|queue| queue[0]).fold(failed, usize::min);
+                return Err(Box::new(Stopped { failed, first_unwritten, cause }));
+            }
+        }
+        invalid.map_or(Ok(()), |(failed, cause)| {
+            Err(Box::new(Stopped { failed, first_unwritten: failed, cause }))
+        })
+    }
+
+    fn validate(&self, record: &NewRecord<'_>) -> Result<()> {
+        let topic = self.topic;
+        if self.is_compacted && record.key.is_none() {
+            return Err(Error::Invalid(format!(
+                "the record has no key, which the compacted topic {topic} requires"
+            )));
+        }
+        if let Some(max) =
+            self.message_bytes_max.filter(|max| RecordBatch::HEADER_SIZE + record.size_max() > *max)
+            && let size = record.add_to(RecordBatchBuilder::new(Offset::ZERO), 0).size()
+            && size > max
+        {
+            return Err(Error::Invalid(format!(
+                "the record takes {size} bytes with its batch header, and max.message.bytes of topic {topic} is {max}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Write the records with these indexes to a partition. A batch that is refused for its size or content is halved
+    /// until it passes, or until the one record that fails is found.
+    fn send_queue(
+        &mut self,
+        brokers: &mut Brokers<'_>,
+        partition: i32,
+        records: &[NewRecord<'_>],
+        mut queue: &[usize],
+        now: i64,
+    ) -> Result<(), (usize, Error)> {
+        use ErrorCode::{InvalidRecord, MessageTooLarge, RecordListTooLarge};
+        while let Some(&first) = queue.first() {
+            let written = self.written.get(&partition).copied().unwrap_or(0);
+            // Sequence numbers wrap to 0 after the largest 32-bit integer.
+            let sequence = Sequence(i32::try_from(written % (1 << 31)).unwrap_or(0));
+            let mut count = 0;
+            let mut batch = RecordBatchBuilder::new(Offset::ZERO).producer(
+                self.identity.id,
+                self.identity.epoch,
+                sequence,
+            );
+            for record in queue.iter().map(|at| &records[*at]) {
+                if count > 0 && batch.size() + record.size_max() > self.batch_bytes_max {
+                    break;
+                }
+                (batch, count) = (record.add_to(batch, now), count + 1);
+            }
+            let batch = batch.build();
+            match self.produce(brokers, partition, &batch) {
+                Ok(()) => {
+                    self.written.insert(partition, written + count as u64);
+                    queue = &queue[count..];
+                }
+                Err(error)
+                    if count > 1
+                        && [MessageTooLarge, RecordListTooLarge, InvalidRecord]
+                            .into_iter()
+                            .any(|code| error.is(code)) =>
+                {
+                    self.batch_bytes_max = batch.len() / 2;
+                }
+                Err(error) => return Err((first, error)),
+            }
+        }
+        Ok(())
+    }
+
+    fn produce(&self, brokers: &mut Brokers<'_>, index: i32, batch: &[u8]) -> Result<()> {
+        let data = [PartitionProduceData { index, records: Some(batch) }];
+        let topics =
+            [TopicProduceData { name: self.topic, partition_data: data[..].into(), ..Default::default() }];
+        let request = ProduceRequest {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: TIMEOUT_MS,
+            topic_data: topics[..].into(),
+        };
+        brokers.ask(Target::Leader(self.topic, index), |client| {
+            let told = only(only(client.call(9, &request)?.responses)?.partition_responses)?;
+            let of_record = told.record_errors.iter().find_map(|it| it.batch_index_error_message.as_deref());
+            check(told.error_code, of_record.or(told.error_message.as_deref()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use net::protocol::describe_configs::{DescribeConfigsResponse, DescribeConfigsResult};
+    use net::protocol::init_producer_id::InitProducerIdResponse;
+    use net::protocol::metadata::MetadataResponsePartition;
+    use net::protocol::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
+    use net::protocol::{ApiKey, Request};
+
+    use super::*;
+    use crate::mock_broker::{self, frame};
+
+    /// A broker that hides the topic's settings and refuses batches of more than 200 bytes. It reports the sequence
+    /// number and the value of each record that it accepts.
+    fn strict_broker(accepted: mpsc::Sender<(i32, Vec<u8>)>) -> String {
+        mock_broker::start(move |request| {
+            Some(match request.api {
+                ApiKey::Metadata => mock_broker::metadata(
+                    request,
+                    vec![MetadataResponsePartition { leader_id: 1, ..Default::default() }],
+                ),
+                ApiKey::InitProducerId => frame(request, &InitProducerIdResponse::default()),
+                ApiKey::DescribeConfigs => {
+                    let error_code = ErrorCode::TopicAuthorizationFailed.code();
+                    let results = vec![DescribeConfigsResult { error_code, ..Default::default() }];
+                    frame(request, &DescribeConfigsResponse { results, ..Default::default() })
+                }
+                _ => {
+                    let produce =
+                        <ProduceRequest<'_> as Request<'_>>::decode(request.version, &request.body).unwrap();
+                    let bytes = produce.topic_data.iter().next()?.partition_data.iter().next()?.records?;
+                    let batch = RecordBatch::parse(bytes).unwrap();
+                    let code = if bytes.len() > 200 { ErrorCode::MessageTooLarge } else { ErrorCode::None };
+                    for (sequence, record) in
+                        (batch.base_sequence().0..).zip(batch.iter()).filter(|_| bytes.len() <= 200)
+                    {
+                        accepted.send((sequence, record.unwrap().value?.to_vec())).unwrap();
+                    }
+                    let partition_responses =
+                        vec![PartitionProduceResponse { error_code: code.code(), ..Default::default() }];
+                    let responses = vec![TopicProduceResponse { partition_responses, ..Default::default() }];
+                    frame(request, &ProduceResponse { responses, ..Default::default() })
+                }
+            })
+        })
+    }
+
+    #[test]
+    fn refused_batches_are_split_until_the_record_that_fails_is_found() {
+        let (sender, accepted) = mpsc::channel();
+        let address = strict_broker(sender);
+        let brokers = &mut Brokers::connect(&address).unwrap();
+        let mut producer = Producer::new(brokers, "t", None).unwrap();
+        let values: Vec<Vec<u8>> = (0..60).map(|at| vec![at; if at == 41 { 500 } else { 10 }]).collect();
+        let records: Vec<_> =
+            values.iter().map(|value| NewRecord { value: Some(value), ..Default::default() }).collect();
+        let stopped = producer.send(brokers, &records).unwrap_err();
+        assert_eq!((stopped.failed, stopped.first_unwritten, producer.written()[&0]), (41, 41, 41));
+        assert!(stopped.cause.is(ErrorCode::MessageTooLarge), "{stopped:?}");
+        assert_eq!(Vec::from_iter(accepted.try_iter()), Vec::from_iter((0..41).zip(values)));
+    }
+}
