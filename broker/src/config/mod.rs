@@ -50,6 +50,7 @@ pub use listener::Listener;
 pub(crate) use listeners::protocol as listener_protocol;
 pub use partition_shards::PartitionShards;
 pub use pattern::whole_pattern;
+pub(crate) use properties::decode_properties;
 pub use properties::{Property, parse_properties};
 pub use reference::{explain, reference_page};
 pub use sources::StaticSettings;

@@ -13,12 +13,36 @@ pub struct Property {
     pub line: usize,
 }
 
+/// Decode the bytes of a properties file: UTF-16 if a byte order mark or the zero byte of an ASCII character says so, UTF-8 if it is
+/// valid, and otherwise ISO 8859-1, which is what Java assumes. A byte order mark is removed.
+pub(crate) fn decode_properties(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        String::from_utf16_lossy(&units)
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [1..=0xff, 0, ..] => utf16(bytes, u16::from_le_bytes),
+        [0, 1..=0xff, ..] => utf16(bytes, u16::from_be_bytes),
+        _ => {
+            let bytes = bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(bytes);
+            let latin1 = |_| bytes.iter().copied().map(char::from).collect();
+            str::from_utf8(bytes).map_or_else(latin1, str::to_owned)
+        }
+    }
+}
+
+const BYTE_ORDER_MARK: &str = "\u{feff}";
+
 /// Parse a whole file. `name` is what errors call it.
 pub fn parse_properties(name: &str, text: &str) -> Result<Vec<Property>, ConfigError> {
     let mut properties = Vec::new();
-    let mut lines = text.lines().enumerate();
+    // As in Java, a line ends with LF, CR or both.
+    let mut lines = text.lines().flat_map(|line| line.split('\r')).enumerate();
     while let Some((index, first)) = lines.next() {
-        let mut entry = first.trim_start().to_owned();
+        // Files that were concatenated have a byte order mark at the start of each part.
+        let mut entry = first.trim_start_matches(BYTE_ORDER_MARK).trim_start().to_owned();
         if entry.is_empty() || entry.starts_with(['#', '!']) {
             continue;
         }
@@ -88,9 +112,20 @@ fn unescape(text: &str) -> Result<String, String> {
 
 fn unicode(characters: &mut std::str::Chars<'_>) -> Result<char, String> {
     let digits: String = characters.by_ref().take(4).collect();
+    let invalid = || format!("'\\u{digits}' is not a character");
+    let first = code_unit(&digits).ok_or_else(invalid)?;
+    if let Some(character) = char::from_u32(first.into()) {
+        return Ok(character);
+    }
+    // Java writes a character above U+FFFF as a surrogate pair.
+    let next: String = characters.by_ref().take(6).collect();
+    let second = next.strip_prefix("\\u").and_then(code_unit).ok_or_else(invalid)?;
+    char::decode_utf16([first, second]).next().and_then(Result::ok).ok_or_else(invalid)
+}
+
+fn code_unit(digits: &str) -> Option<u16> {
     let all_hex = digits.len() == 4 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let code = all_hex.then(|| u32::from_str_radix(&digits, 16).ok()).flatten();
-    code.and_then(char::from_u32).ok_or_else(|| format!("'\\u{digits}' is not a character"))
+    u16::from_str_radix(digits, 16).ok().filter(|_| all_hex)
 }
 
 #[cfg(test)]
@@ -113,6 +148,9 @@ mod tests {
             ("a\\ b\\:c=d\\te\\u00e9\\q", &[("a b:c", "d\teéq", 1)]),
             ("l=PLAINTEXT://h:1", &[("l", "PLAINTEXT://h:1", 1)]),
             ("# a \\\nb=c", &[("b", "c", 2)]),
+            ("# CR alone\ra=b,\\\r c\r\rd=e\r", &[("a", "b,c", 2), ("d", "e", 5)]),
+            ("a=rack-\\ud83d\\ude00!", &[("a", "rack-😀!", 1)]),
+            ("a=b\n\u{feff}c=d", &[("a", "b", 1), ("c", "d", 2)]),
         ] {
             let parsed = parse_properties("f", text).unwrap();
             let parsed: Vec<_> = parsed.iter().map(|p| (p.key.as_str(), p.value.as_str(), p.line)).collect();
@@ -121,10 +159,31 @@ mod tests {
     }
 
     #[test]
+    fn every_common_encoding_gives_the_same_text() {
+        let text = "# Größe\r\nbroker.rack=zürich\r\n";
+        let marked = format!("\u{feff}{text}");
+        let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        let files: [Vec<u8>; 7] = [
+            text.into(),
+            marked.clone().into(),
+            b"# Gr\xf6\xdfe\r\nbroker.rack=z\xfcrich\r\n".into(),
+            utf16(&marked, u16::to_le_bytes),
+            utf16(&marked, u16::to_be_bytes),
+            utf16(text, u16::to_le_bytes),
+            utf16(text, u16::to_be_bytes),
+        ];
+        for bytes in files {
+            assert_eq!(decode_properties(&bytes), text, "{bytes:?}");
+        }
+        assert_eq!(decode_properties(b""), "");
+    }
+
+    #[test]
     fn errors_name_file_and_line() {
         for (text, expected) in [
             ("a=b\n\nc=\\u12", "f:3: '\\u12' is not a character"),
             ("\\ud800=1", "f:1: '\\ud800' is not a character"),
+            ("a=\\ud83d\\u0041", "f:1: '\\ud83d' is not a character"),
             ("a=\\u+123", "f:1: '\\u+123' is not a character"),
             ("=b", "f:1: there is no key in front of the value"),
         ] {

@@ -1,6 +1,8 @@
 //! Collects what was set at start: the file first, then `--set`, then the flags that stand for a key.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use super::broker_config::BrokerConfig;
@@ -9,7 +11,7 @@ use super::definitions::Definitions;
 use super::error::{ConfigError, ConfigErrorKind};
 use super::layers::Settings;
 use super::properties::parse_properties;
-use super::{units, value};
+use super::{decode_properties, units, value};
 
 /// Settings of the command line and the file. Each is checked as it comes, so that a mistake says where it stands; a later
 /// one replaces an earlier one of the same key.
@@ -30,8 +32,10 @@ impl StaticSettings {
     /// Read a properties file.
     pub fn add_file(&mut self, path: &Path) {
         let name = path.display().to_string();
-        match std::fs::read_to_string(path) {
-            Ok(text) => self.add_text(&name, &text),
+        let mut bytes = Vec::new();
+        match File::open(path).and_then(|file| file.take(FILE_SIZE_MAX as u64 + 1).read_to_end(&mut bytes)) {
+            Ok(size) if size > FILE_SIZE_MAX => self.mistake(too_large(&name)),
+            Ok(_) => self.add_text(&name, &decode_properties(&bytes)),
             Err(error) => self.mistake(ConfigError::new(ConfigErrorKind::File, error.to_string()).at(&name)),
         }
     }
@@ -39,8 +43,7 @@ impl StaticSettings {
     /// Take the text of a properties file called `name`.
     pub fn add_text(&mut self, name: &str, text: &str) {
         if text.len() > FILE_SIZE_MAX {
-            let why = format!("larger than {FILE_SIZE_MAX} bytes, which is not a configuration file");
-            return self.mistake(ConfigError::new(ConfigErrorKind::File, why).at(name));
+            return self.mistake(too_large(name));
         }
         match parse_properties(name, text) {
             Ok(properties) => {
@@ -109,6 +112,11 @@ impl StaticSettings {
             self.mistakes.push(mistake);
         }
     }
+}
+
+fn too_large(name: &str) -> ConfigError {
+    let why = format!("larger than {FILE_SIZE_MAX} bytes, which is not a configuration file");
+    ConfigError::new(ConfigErrorKind::File, why).at(name)
 }
 
 /// The text of a value without a unit, if it is one.
