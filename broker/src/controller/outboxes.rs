@@ -24,6 +24,10 @@ const WAITING_MAX: usize = 256;
 /// The pause after a member could not be reached; it doubles up to the second one.
 const REDIAL_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
 
+/// How long a member that was never reached may take to start before that is worth a warning. A node opens its listeners only after it
+/// has been admitted and has loaded its logs.
+const STARTUP_GRACE: Duration = Duration::from_secs(10);
+
 /// One for each member that has an endpoint. Lives on shard 0.
 pub(super) struct Outboxes<E: Effects> {
     effects: E,
@@ -143,13 +147,14 @@ async fn deliver<E: Effects>(
     let (host, port) = &outbox.endpoint;
     let [pause_min, pause_max] = REDIAL_PAUSES;
     let mut pause = pause_min;
+    let (mut quiet_until, mut has_warned) = (Some(effects.clock().now() + STARTUP_GRACE), false);
     while let Some(first) = outbox.next().await {
         match dial(&effects, &me, Purpose::Quorum, (host, *port), Some(node)).await {
             Ok(connection) => {
-                if pause > pause_min {
-                    tracing::info!(%node, host, port, "another broker of the quorum is reached again");
+                if has_warned {
+                    tracing::info!(%node, host, port, "quorum member is reachable again");
                 }
-                pause = pause_min;
+                (pause, quiet_until, has_warned) = (pause_min, None, false);
                 let mut next = Some(first);
                 while let Some(message) = next {
                     if connection.send(vec![message]).await.is_err() {
@@ -163,8 +168,9 @@ async fn deliver<E: Effects>(
                 if matches!(&error, PeerError::Io(error) if error.kind() == ErrorKind::ConnectionRefused) {
                     refused.borrow_mut().insert(node);
                 }
-                if pause == pause_min {
-                    tracing::warn!(%node, host, port, %error, "another broker of the quorum cannot be reached");
+                if !has_warned && quiet_until.is_none_or(|until| effects.clock().now() >= until) {
+                    has_warned = true;
+                    tracing::warn!(%node, host, port, %error, "quorum member is unreachable");
                 }
                 pause = (pause * 2).min(pause_max);
                 effects.clock().sleep(pause).await;
