@@ -26,6 +26,7 @@ const TIMES: &[(&str, i128)] = &[
     ("min", 60_000_000),
     ("h", 3_600_000_000),
     ("d", 86_400_000_000),
+    ("w", 604_800_000_000),
 ];
 
 const SIZES: &[(&str, i128)] = &[
@@ -40,16 +41,41 @@ const SIZES: &[(&str, i128)] = &[
     ("TiB", 1 << 40),
 ];
 
+/// Other spellings of units. `K`, `M` and `G` are not among them: they mean powers of 1,024 to Java and of 1,000 to Kubernetes.
+const SPELLINGS: &[(&str, &[&str])] = &[
+    ("s", &["sec", "secs", "second", "seconds"]),
+    ("min", &["m", "mins", "minute", "minutes"]),
+    ("h", &["hr", "hrs", "hour", "hours"]),
+    ("d", &["day", "days"]),
+    ("w", &["week", "weeks"]),
+    ("B", &["byte", "bytes"]),
+    ("KiB", &["Ki"]),
+    ("MiB", &["Mi"]),
+    ("GiB", &["Gi"]),
+    ("TiB", &["Ti"]),
+];
+
+/// Settings that count bytes, or bytes per second, without saying so in their names.
+const BYTE_SUFFIXES: [&str; 2] = [".buffer.size", ".throttled.rate"];
+
 /// The plain number for a number with a unit; `None` where there is no unit, or where none can be.
 ///
 /// # Errors
 /// The unit is not one for this setting, or there is no such number.
 pub(super) fn plain(definition: &Definition, text: &str) -> Result<Option<String>, String> {
     let text = text.trim();
-    let Some(end) = text.find(|one: char| !one.is_ascii_digit()) else { return Ok(None) };
+    let Some(end) = text.find(|one: char| !one.is_ascii_digit() && one != '.') else { return Ok(None) };
     let (number, unit) = (&text[..end], text[end..].trim_start());
-    let is_number = matches!(definition.value_type, ValueType::Int | ValueType::Long | ValueType::Short);
-    if !is_number || number.is_empty() || !unit.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+    let is_number = matches!(
+        definition.value_type,
+        ValueType::Int | ValueType::Long | ValueType::Short | ValueType::Double
+    );
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    if !is_number
+        || whole.is_empty()
+        || fraction.contains('.')
+        || !unit.bytes().all(|byte| byte.is_ascii_alphabetic())
+    {
         return Ok(None);
     }
     let Some(counts) = counts(definition.name) else { return Ok(None) };
@@ -57,13 +83,23 @@ pub(super) fn plain(definition: &Definition, text: &str) -> Result<Option<String
         Counts::Bytes => (SIZES, 1),
         Counts::Micros(one) => (TIMES, one),
     };
-    let Some((_, factor)) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)) else {
+    let is_unit = |spelling: &&str| spelling.eq_ignore_ascii_case(unit);
+    let spelled =
+        SPELLINGS.iter().find(|(_, others)| others.iter().any(is_unit)).map_or(unit, |(name, _)| name);
+    let Some((_, factor)) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(spelled)) else {
         let names: Vec<&str> = units.iter().map(|(name, _)| *name).collect();
         return Err(format!("'{unit}' is not a unit for it; units are {}", names.join(", ")));
     };
-    let total = number.parse::<i128>().ok().and_then(|number| number.checked_mul(*factor));
-    match total {
-        Some(total) if total % one == 0 => Ok(Some((total / one).to_string())),
+    if fraction.len() == 3 && whole != "0" {
+        return Err(format!(
+            "In '{number}' the point may separate thousands or decimals; write the number without it"
+        ));
+    }
+    let total =
+        format!("{whole}{fraction}").parse::<i128>().ok().and_then(|number| number.checked_mul(*factor));
+    let one = fraction.bytes().try_fold(one, |one, _| one.checked_mul(10));
+    match total.zip(one) {
+        Some((total, one)) if total % one == 0 => Ok(Some((total / one).to_string())),
         Some(_) => Err("Not a whole number of what the setting counts".to_owned()),
         None => Err("Too large".to_owned()),
     }
@@ -78,6 +114,7 @@ fn counts(name: &str) -> Option<Counts> {
         "minutes" => 60_000_000,
         "hours" => 3_600_000_000,
         _ if name.split('.').any(|part| part == "bytes") => return Some(Counts::Bytes),
+        _ if BYTE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) => return Some(Counts::Bytes),
         _ => return None,
     };
     Some(Counts::Micros(micros))
@@ -107,7 +144,17 @@ mod tests {
             ("log.segment.bytes", "1024", Ok(None)),
             ("log.retention.ms", "-1", Ok(None)),
             ("log.retention.ms", "h", Ok(None)),
-            ("log.retention.ms", "1.5h", Ok(None)),
+            ("log.retention.ms", "1.5h", Ok(Some("5400000"))),
+            ("log.retention.ms", "1.500s", Err("thousands or decimals")),
+            ("log.retention.ms", "1.5", Ok(None)),
+            ("log.retention.ms", "30m", Ok(Some("1800000"))),
+            ("log.retention.hours", "2 weeks", Ok(Some("336"))),
+            ("log.segment.bytes", "512Mi", Ok(Some("536870912"))),
+            ("log.segment.bytes", "512M", Err("'M' is not a unit")),
+            ("log.cleaner.dedupe.buffer.size", "1MiB", Ok(Some("1048576"))),
+            ("log.cleaner.io.max.bytes.per.second", "1MB", Ok(Some("1000000"))),
+            ("log.cleaner.io.max.bytes.per.second", "1.5E9", Ok(None)),
+            ("leader.replication.throttled.rate", "10MB", Ok(Some("10000000"))),
             ("num.partitions", "1k", Ok(None)),
             ("broker.rack", "1h", Ok(None)),
         ] {
