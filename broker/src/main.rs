@@ -5,13 +5,23 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use broker::cli::{Cli, Command, ServeArgs, ask_cluster, check, complete, describe_record, diagnose, manual};
+use broker::cli::{
+    CheckArgs, Cli, Command, ServeArgs, ask_cluster, check, complete, describe_record, diagnose, manual,
+};
 use broker::logging::{self, LogFormat};
 use clap::Parser;
 use runtime::signal::Signals;
 
 fn main() -> ExitCode {
-    let command = Cli::parse().into_command();
+    let mut command = Cli::parse().into_command();
+    if let Command::Serve(args) | Command::Doctor(args) | Command::Check(CheckArgs { serve: args, .. }) =
+        &mut command
+        && let Err(problem) = args.read_variables()
+    {
+        logging::tell(args.log_format, &problem);
+        logging::flush();
+        return ExitCode::FAILURE;
+    }
     let format = if let Command::Serve(args) = &command { args.log_format } else { LogFormat::Text };
     let code = match run(command) {
         Ok(code) => code,
@@ -81,13 +91,14 @@ fn serve(args: &ServeArgs) -> anyhow::Result<()> {
     let environment = std::env::var("RUST_LOG").ok();
     let loggers = logging::init(args.log_format, args.log_level.as_deref(), environment.as_deref());
     let loggers = loggers.map_err(anyhow::Error::msg)?;
-    let config = args.settings().check().map_err(|mistakes| {
+    let settings = args.settings();
+    for warning in settings.warnings() {
+        tracing::warn!("{warning}");
+    }
+    let config = settings.check().map_err(|mistakes| {
         let mistakes: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
         anyhow::Error::msg(mistakes.join("\n"))
     })?;
-    for warning in config.warnings() {
-        tracing::warn!("{warning}");
-    }
     broker::node::process::serve(config, signals, loggers, args.log_format, args.join.clone())
 }
 

@@ -66,6 +66,9 @@ pub enum CloseReason {
         /// The version.
         version: i16,
     },
+    /// A client has connected to a controller listener.
+    #[error("a controller listener does not serve clients; connect to a broker listener")]
+    ControllerListener,
     /// A request without a reply failed; closing is the only way to tell.
     #[error("a produce request with acks=0 failed with {0}")]
     FailedWithoutReply(ErrorCode),

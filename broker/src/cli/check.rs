@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use runtime::probe::Resources;
 
 use super::{CheckArgs, allowed_cores};
-use crate::cli::start_plan::StartPlan;
-use crate::config::effective_settings;
+use crate::cli::start_plan::{StartPlan, has_metadata_log};
+use crate::config::{BrokerConfig, NodeRole, effective_settings};
 use crate::logging;
 
 /// What to print, and whether a start would get past its settings.
@@ -27,6 +27,7 @@ pub fn check(args: &CheckArgs) -> Checked {
     let log_level = logging::check(args.serve.log_level.as_deref(), environment.as_deref()).err();
     let planned = settings.clone().check();
     let planned = planned.map_err(|mistakes| mistakes.iter().map(ToString::to_string).collect());
+    let planned = planned.and_then(|config| with_cluster(config, args).map_err(|problem| vec![problem]));
     let planned = planned.and_then(|config| {
         let plan = allowed_cores().and_then(|allowed| StartPlan::new(config, &allowed, &Resources::read()));
         plan.map_err(|problem| vec![problem])
@@ -37,6 +38,9 @@ pub fn check(args: &CheckArgs) -> Checked {
         (planned, None) => planned,
     };
     let mut text = String::new();
+    for warning in settings.warnings() {
+        let _ = writeln!(text, "warning  {warning}");
+    }
     let plan = match planned {
         Ok(plan) => plan,
         Err(mistakes) => {
@@ -47,8 +51,11 @@ pub fn check(args: &CheckArgs) -> Checked {
             return Checked { text, is_good: false };
         }
     };
-    for warning in plan.config.warnings() {
+    for warning in plan.config.warnings().iter().chain(&plan.config.quorum().problem) {
         let _ = writeln!(text, "warning  {warning}");
+    }
+    if let Some(cluster) = describe_cluster(&plan.config, args) {
+        let _ = writeln!(text, "cluster  {cluster}");
     }
     let _ = writeln!(text, "cores    {}", plan.cores);
     let _ = writeln!(text, "memory   {}", plan.memory);
@@ -63,4 +70,29 @@ pub fn check(args: &CheckArgs) -> Checked {
         let _ = writeln!(text, "  {} = {}   [{}]", setting.name, setting.value, setting.origin);
     }
     Checked { text, is_good: true }
+}
+
+/// The settings as they apply with `--join`, or why a new node could not join the cluster that they describe.
+fn with_cluster(config: BrokerConfig, args: &CheckArgs) -> Result<BrokerConfig, String> {
+    if !args.serve.join.is_empty() {
+        return config.ignoring_quorum().map_err(|error| error.to_string());
+    }
+    match &config.quorum().problem {
+        Some(problem) if !has_metadata_log(&config) => Err(problem.clone()),
+        _ => Ok(config),
+    }
+}
+
+/// The node's role, and the nodes that it contacts on its first start.
+fn describe_cluster(config: &BrokerConfig, args: &CheckArgs) -> Option<String> {
+    let quorum = config.quorum();
+    let controllers = quorum.controllers.iter().map(|it| (&it.host, it.port));
+    let contacts = args.serve.join.iter().map(|(host, port)| (host, *port)).chain(controllers);
+    let contacts: Vec<String> = contacts.map(|(host, port)| format!("{host}:{port}")).collect();
+    let role = match quorum.role {
+        NodeRole::Combined => "broker and controller; a first start forms or joins",
+        NodeRole::Controller => "controller only; a first start forms or joins",
+        NodeRole::Broker => "broker only; a first start joins",
+    };
+    (!contacts.is_empty()).then(|| format!("{role} the cluster of {}", contacts.join(", ")))
 }

@@ -1,6 +1,5 @@
 //! What `--listen` and `--advertise` mean as settings.
 
-use super::serve_args::ServeArgs;
 use crate::config::{StaticSettings, listener_protocol};
 
 const MAP: &str = "listener.security.protocol.map";
@@ -8,14 +7,18 @@ const MAP: &str = "listener.security.protocol.map";
 /// The name of a listener that has none.
 const UNNAMED: &str = "PLAINTEXT";
 
-/// Add the settings.
-pub(super) fn add(args: &ServeArgs, settings: &mut StaticSettings) {
-    if !args.listen.is_empty() {
-        let listeners: Vec<String> = args.listen.iter().map(|text| named(text, UNNAMED)).collect();
-        settings.add("listeners", &listeners.join(","), "--listen");
-        add_protocols(&listeners, settings, "--listen");
+/// Set `listeners`, unless there are no addresses. `place` is the flag or variable that has them.
+pub(super) fn add_listeners(addresses: &[String], place: &str, settings: &mut StaticSettings) {
+    if !addresses.is_empty() {
+        let listeners: Vec<String> = addresses.iter().map(|text| named(text, UNNAMED)).collect();
+        settings.add("listeners", &listeners.join(","), place);
+        add_protocols(&listeners, settings, place);
     }
-    if !args.advertise.is_empty() {
+}
+
+/// The same for `advertised.listeners`.
+pub(super) fn add_advertised(addresses: &[String], place: &str, settings: &mut StaticSettings) {
+    if !addresses.is_empty() {
         let listeners = settings.text("listeners").to_owned();
         let mut listening = listeners.split(',').filter_map(|text| text.split_once("://"));
         // With one listener it is clear which one is meant.
@@ -23,9 +26,9 @@ pub(super) fn add(args: &ServeArgs, settings: &mut StaticSettings) {
             (Some((name, _)), None) => name.trim(),
             _ => UNNAMED,
         };
-        let advertised: Vec<String> = args.advertise.iter().map(|text| named(text, name)).collect();
-        settings.add("advertised.listeners", &advertised.join(","), "--advertise");
-        add_protocols(&advertised, settings, "--advertise");
+        let advertised: Vec<String> = addresses.iter().map(|text| named(text, name)).collect();
+        settings.add("advertised.listeners", &advertised.join(","), place);
+        add_protocols(&advertised, settings, place);
     }
 }
 

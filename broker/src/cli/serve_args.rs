@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::listen_flags;
-use crate::config::{BrokerConfig, ConfigError, StaticSettings};
+use crate::config::{BrokerConfig, ConfigError, Environment, StaticSettings};
 use crate::logging::LogFormat;
 
-/// What `serve` takes. The flags that stand for a key win over `--set`, which wins over `--config`.
+/// What `serve` takes. The flags that stand for a key win over `--set`, which wins over environment variables, which win over `--config`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServeArgs {
     /// Where the data is kept [default: ./millrace-data]
@@ -45,6 +45,7 @@ pub struct ServeArgs {
 
 /// Where a broker is: a host, or an IPv6 address in brackets, and perhaps a port.
 fn member_address(text: &str) -> Result<(String, u16), String> {
+    let text = text.trim();
     let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if is_port(port) && (!host.contains(':') || host.ends_with(']')) => (host, port),
@@ -56,7 +57,33 @@ fn member_address(text: &str) -> Result<(String, u16), String> {
 }
 
 impl ServeArgs {
-    /// The settings of the file, of `--set` and of the flags, checked.
+    /// Take the flags that are not settings from their variables, unless they are given: `MILLRACE_CONFIG`, `MILLRACE_JOIN`,
+    /// `MILLRACE_LOG_LEVEL` and `MILLRACE_LOG_FORMAT`.
+    ///
+    /// # Errors
+    /// A variable has an invalid value.
+    pub fn read_variables(&mut self) -> Result<(), String> {
+        self.read_variables_of(&Environment::of_process())
+    }
+
+    fn read_variables_of(&mut self, environment: &Environment) -> Result<(), String> {
+        let variable = |name| environment.get(name).map(str::trim).filter(|text| !text.is_empty());
+        self.config = self.config.take().or(variable("MILLRACE_CONFIG").map(PathBuf::from));
+        self.log_level = self.log_level.take().or(variable("MILLRACE_LOG_LEVEL").map(str::to_owned));
+        if let Some(text) =
+            variable("MILLRACE_LOG_FORMAT").filter(|_| self.log_format == LogFormat::default())
+        {
+            let invalid = |_| format!("variable MILLRACE_LOG_FORMAT: '{text}' is neither text nor json");
+            self.log_format = LogFormat::from_str(text, true).map_err(invalid)?;
+        }
+        if let Some(list) = variable("MILLRACE_JOIN").filter(|_| self.join.is_empty()) {
+            let parsed: Result<_, _> = list.split(',').map(member_address).collect();
+            self.join = parsed.map_err(|problem| format!("variable MILLRACE_JOIN: {problem}"))?;
+        }
+        Ok(())
+    }
+
+    /// The settings of the file, of the environment, of `--set` and of the flags, checked.
     ///
     /// # Errors
     /// The first mistake.
@@ -64,20 +91,44 @@ impl ServeArgs {
         self.settings().build()
     }
 
-    /// The settings of the file, of `--set` and of the flags, with the mistakes in them.
+    /// The settings of the file, of the environment, of `--set` and of the flags, with the mistakes in them.
     #[must_use]
     pub fn settings(&self) -> StaticSettings {
-        let mut settings = StaticSettings::default();
+        self.settings_in(&Environment::of_process())
+    }
+
+    fn settings_in(&self, environment: &Environment) -> StaticSettings {
+        let mut settings = StaticSettings::in_environment(environment.clone());
         if let Some(path) = &self.config {
             settings.add_file(path);
         }
+        settings.add_variables();
+        let variable = |name| environment.get(name).filter(|text| !text.trim().is_empty());
+        if let Some(directory) = variable("MILLRACE_DATA_DIR") {
+            settings.add("log.dirs", directory, "variable MILLRACE_DATA_DIR");
+        }
+        let list = |name| {
+            Vec::from_iter(
+                variable(name)
+                    .into_iter()
+                    .flat_map(|text| text.split(','))
+                    .map(|item| item.trim().to_owned()),
+            )
+        };
+        listen_flags::add_listeners(&list("MILLRACE_LISTEN"), "variable MILLRACE_LISTEN", &mut settings);
+        listen_flags::add_advertised(
+            &list("MILLRACE_ADVERTISE"),
+            "variable MILLRACE_ADVERTISE",
+            &mut settings,
+        );
         for assignment in &self.set {
             settings.add_assignment(assignment);
         }
         if let Some(directory) = &self.data_dir {
             settings.add("log.dirs", &directory.to_string_lossy(), "--data-dir");
         }
-        listen_flags::add(self, &mut settings);
+        listen_flags::add_listeners(&self.listen, "--listen", &mut settings);
+        listen_flags::add_advertised(&self.advertise, "--advertise", &mut settings);
         if let Some(address) = &self.admin_listen {
             settings.add("millrace.admin.listen", address, "--admin-listen");
         }
@@ -91,6 +142,31 @@ impl ServeArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flags_have_variables_and_win_over_them() {
+        let environment = Environment::of(&[
+            ("MILLRACE_DATA_DIR", "/variable"),
+            ("MILLRACE_LISTEN", "IN://:1, OUT://:2"),
+            ("MILLRACE_JOIN", "a, b:1"),
+            ("MILLRACE_LOG_FORMAT", "json"),
+            ("KAFKA_NUM_PARTITIONS", "3"),
+        ]);
+        let mut args = ServeArgs::default();
+        args.read_variables_of(&environment).unwrap();
+        assert_eq!(args.join, [("a".to_owned(), 9092), ("b".to_owned(), 1)]);
+        assert_eq!(args.log_format, LogFormat::Json);
+        let shown = |args: &ServeArgs| {
+            let settings = args.settings_in(&environment);
+            assert_eq!(settings.warnings(), [""; 0]);
+            ["log.dirs", "listeners", "num.partitions"].map(|key| settings.text(key).to_owned())
+        };
+        assert_eq!(shown(&args), ["/variable", "IN://:1,OUT://:2", "3"]);
+        (args.data_dir, args.set) = (Some("/flag".into()), vec!["num.partitions=4".to_owned()]);
+        assert_eq!(shown(&args), ["/flag", "IN://:1,OUT://:2", "4"]);
+        let invalid = ServeArgs::default().read_variables_of(&Environment::of(&[("MILLRACE_JOIN", "a:0")]));
+        assert!(invalid.unwrap_err().starts_with("variable MILLRACE_JOIN: "));
+    }
 
     #[test]
     fn members_have_hosts_and_perhaps_ports() {

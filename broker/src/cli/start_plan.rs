@@ -6,6 +6,7 @@ use runtime::probe::Resources;
 use crate::cli::Cores;
 use crate::config::BrokerConfig;
 use crate::config::memory_plan::MemoryPlan;
+use crate::metadata::CLUSTER_METADATA;
 
 /// Cores and memory of a broker.
 #[derive(Debug, Clone)]
@@ -31,6 +32,11 @@ impl StartPlan {
         let config = config.with_computed(computed).map_err(|error| error.to_string())?;
         Ok(Self { config, cores, memory })
     }
+}
+
+/// Whether a node has run in the directory of the metadata log.
+pub(crate) fn has_metadata_log(config: &BrokerConfig) -> bool {
+    config.metadata_log_dir().join(format!("{CLUSTER_METADATA}-0")).is_dir()
 }
 
 #[cfg(test)]

@@ -41,6 +41,8 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     connections: Rc<Connections>,
     transport: Rc<T>,
     session: Rc<Session>,
+    /// It came through a controller listener, which serves no clients.
+    is_for_nodes_only: bool,
     exchange: RefCell<net::Exchange>,
     /// Records and file parts of responses that have not been sent, by the token in their segments.
     external: RefCell<HashMap<u64, ExternalPart<E>>>,
@@ -89,6 +91,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let session = Rc::new(session);
         let memory = InboundMemory::new(Rc::clone(&shard), Rc::clone(&connections), Rc::clone(&session));
         Rc::new(Self {
+            is_for_nodes_only: shard.config().is_controller_listener(&session.listener),
             shard,
             connections,
             transport: Rc::new(transport),
@@ -181,8 +184,12 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let grant = self.memory.arrived(bytes);
         let started = self.shard.effects.clock().now();
         let (context, body) = match RequestHeader::decode(&frame) {
+            Ok(_) if self.is_for_nodes_only => {
+                self.exchange.borrow_mut().complete(turn, Vec::new());
+                return Err(CloseReason::ControllerListener);
+            }
             Ok((header, body)) => (RequestContext::new(&self.session, &header), frame.slice_ref(body)),
-            Err(_) if is_hello(&frame) && self.is_for_brokers() => {
+            Err(_) if is_hello(&frame) && (self.is_for_nodes_only || self.is_for_brokers()) => {
                 self.serve_peer(turn, frame).await;
                 return Ok(());
             }

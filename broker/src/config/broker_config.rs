@@ -9,11 +9,13 @@ use storage::SealedRead;
 
 use super::definition::{Effect, Scope, UpdateMode};
 use super::definitions::Definitions;
+use super::environment::CLUSTER_ID;
 use super::error::{ConfigError, ConfigErrorKind};
 use super::layers::{Layers, Settings};
 use super::listener::Listener;
 use super::listeners;
 use super::partition_shards::PartitionShards;
+use super::quorum::{self, NodeRole, QuorumSettings};
 use super::read::Reader;
 use super::value;
 
@@ -131,6 +133,10 @@ pub struct BrokerConfig {
     partition_shards: PartitionShards,
     log_dirs: Vec<PathBuf>,
     metadata_log_dir: PathBuf,
+    quorum: Arc<QuorumSettings>,
+    /// Addresses that are advertised though `advertised.listeners` does not have them.
+    implied_addresses: Arc<[Listener]>,
+    cluster_id: Option<String>,
 }
 
 impl Default for BrokerConfig {
@@ -179,6 +185,15 @@ impl BrokerConfig {
         built.map_err(|mut mistakes| mistakes.swap_remove(0))
     }
 
+    /// The snapshot in which Kafka's quorum settings have no effect.
+    ///
+    /// # Errors
+    /// The node has no listener for clients.
+    pub(crate) fn ignoring_quorum(self) -> Result<BrokerConfig, ConfigError> {
+        let built = BrokerConfig::build(Layers { ignores_quorum: true, ..self.layers });
+        built.map_err(|mut mistakes| mistakes.swap_remove(0))
+    }
+
     /// Whether a setting was given at start.
     #[must_use]
     pub fn is_set(&self, key: &str) -> bool {
@@ -208,6 +223,7 @@ impl BrokerConfig {
             computed: Arc::clone(&current.layers.computed),
             dynamic_default: usable(all_brokers, |mode| mode == UpdateMode::ClusterWide),
             dynamic_broker: usable(this_broker, |mode| mode != UpdateMode::ReadOnly),
+            ignores_quorum: current.layers.ignores_quorum,
         };
         if layers == current.layers {
             return None;
@@ -227,14 +243,18 @@ impl BrokerConfig {
         let typed = Typed::read(&reader);
         let rack = reader.optional_text("broker.rack").filter(|rack| !rack.is_empty());
         let mut mistakes = Vec::new();
-        let listeners = kept(listeners::open(&reader), &mut mistakes);
-        let advertised_listeners = kept(listeners::advertised(&reader, &listeners), &mut mistakes);
+        let quorum =
+            if layers.ignores_quorum { QuorumSettings::default() } else { QuorumSettings::read(&reader) };
+        let listeners = kept(listeners::open(&reader, &quorum), &mut mistakes);
+        let advertised_listeners = kept(listeners::advertised(&reader, &listeners, &quorum), &mut mistakes);
         let admin_listen = reader.optional_text("millrace.admin.listen").filter(|text| !text.is_empty());
         let cores = reader.cores("millrace.cores");
         let partition_shards = reader.partition_shards("millrace.partition.shards");
         let log_dirs = kept(directories(&reader), &mut mistakes);
         let metadata_log_dir = reader.optional_text("metadata.log.dir").filter(|text| !text.is_empty());
         let metadata_log_dir = metadata_log_dir.map(PathBuf::from).or_else(|| log_dirs.first().cloned());
+        let implied_addresses = quorum.implied_addresses(&reader, &listeners, &advertised_listeners);
+        let cluster_id = kept(cluster_id(&reader), &mut mistakes);
         if typed.group_session_timeout_min > typed.group_session_timeout_max {
             let message = "group.min.session.timeout.ms must not be above group.max.session.timeout.ms";
             mistakes.push(ConfigError::new(ConfigErrorKind::InvalidValue, message));
@@ -252,6 +272,9 @@ impl BrokerConfig {
             partition_shards,
             log_dirs,
             metadata_log_dir: metadata_log_dir.unwrap_or_default(),
+            quorum: Arc::new(quorum),
+            implied_addresses: implied_addresses.into(),
+            cluster_id,
             layers,
         })
     }
@@ -262,10 +285,42 @@ impl BrokerConfig {
         self.rack.as_deref()
     }
 
-    /// `listeners`, without those of a Kafka controller. Never empty.
+    /// `listeners` without the controller listeners, the inter-broker listener first. A controller-only node has just its controller
+    /// listener here. Never empty.
     #[must_use]
     pub fn listeners(&self) -> &[Listener] {
         &self.listeners
+    }
+
+    /// Every listener that the node opens: [`BrokerConfig::listeners`], then the controller listener of a combined node.
+    pub(crate) fn opened_listeners(&self) -> impl Iterator<Item = &Listener> {
+        let controller = self.quorum.listener.iter().filter(|_| self.quorum.role == NodeRole::Combined);
+        self.listeners.iter().chain(controller)
+    }
+
+    /// Whether this is the name of the node's controller listener, which accepts other nodes and no clients.
+    pub(crate) fn is_controller_listener(&self, name: &str) -> bool {
+        self.quorum.listener.as_ref().is_some_and(|listener| listener.name == name)
+    }
+
+    /// The node's role, and the controllers that its settings name.
+    pub(crate) fn quorum(&self) -> &QuorumSettings {
+        &self.quorum
+    }
+
+    /// `millrace.quorum.voters`. Unless it is set, a longer list of controllers raises it.
+    pub(crate) fn wanted_voters(&self) -> usize {
+        let Layers { fixed, dynamic_default, dynamic_broker, .. } = &self.layers;
+        let is_set = |layer: &Settings| layer.contains_key("millrace.quorum.voters");
+        if is_set(fixed) || is_set(dynamic_default) || is_set(dynamic_broker) {
+            return self.quorum_voters();
+        }
+        self.quorum_voters().max(self.quorum.controllers.len().min(VOTERS_MAX))
+    }
+
+    /// `millrace.cluster.id`.
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        self.cluster_id.as_deref()
     }
 
     /// `advertised.listeners`.
@@ -277,7 +332,7 @@ impl BrokerConfig {
     /// What clients of a listener are told to connect to; `None` is the address that they have connected to.
     #[must_use]
     pub fn advertised_for(&self, listener: &str) -> Option<&Listener> {
-        self.advertised_listeners.iter().find(|told| told.name == listener)
+        self.advertised_listeners.iter().chain(&*self.implied_addresses).find(|told| told.name == listener)
     }
 
     /// `millrace.admin.listen`; `None` is off.
@@ -329,14 +384,29 @@ impl BrokerConfig {
             })
             .map(String::as_str)
             .collect();
-        if without_effect.is_empty() {
-            return Vec::new();
-        }
-        vec![format!(
-            "accepted without effect (`millrace config KEY` says why): {}",
-            without_effect.join(", ")
-        )]
+        let is_ignored = |key: &&str| self.layers.ignores_quorum && self.is_set(key);
+        let ignored: Vec<&str> = quorum::KEYS.into_iter().filter(is_ignored).collect();
+        let lists = [
+            ("accepted without effect (`millrace config KEY` says why)", without_effect),
+            ("ignored because --join is given", ignored),
+        ];
+        let lists = lists.into_iter().filter(|(_, keys)| !keys.is_empty());
+        let lists = lists.map(|(what, keys)| format!("{what}: {}", keys.join(", ")));
+        lists.chain(self.quorum.warning.clone()).collect()
     }
+}
+
+/// The upper bound of `millrace.quorum.voters`.
+const VOTERS_MAX: usize = 5;
+
+/// The id goes into `meta.properties` and into every hello between nodes.
+fn cluster_id(reader: &Reader<'_>) -> Result<Option<String>, ConfigError> {
+    let Some(id) = reader.optional_text(CLUSTER_ID).filter(|id| !id.is_empty()) else { return Ok(None) };
+    if id.len() > 100 || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.+/=".contains(&byte)) {
+        let allowed = "Use at most 100 letters, digits and the characters - _ . + / =";
+        return Err(ConfigError::invalid_value(CLUSTER_ID, &id, allowed));
+    }
+    Ok(Some(id))
 }
 
 /// The value, or nothing and one more mistake.

@@ -34,7 +34,7 @@ fn kafkas_own_file_is_accepted_with_one_warning() {
     let warnings = config.warnings();
     assert_eq!(warnings.len(), 1);
     for (key, warned) in [
-        ("process.roles", true),
+        ("process.roles", false),
         ("num.io.threads", true),
         ("socket.send.buffer.bytes", true),
         ("num.partitions", false),

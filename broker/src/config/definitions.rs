@@ -4,6 +4,7 @@ use super::broker_definitions::BROKER;
 use super::definition::{Definition, Scope};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::nearest::nearest;
+use super::obsolete;
 use super::resource_definitions::{CLIENT_METRICS, GROUP};
 use super::stored_broker_definitions::STORED_BROKER;
 use super::topic_definitions::TOPIC;
@@ -68,6 +69,7 @@ impl Definitions {
         }
         if scope == Scope::Broker {
             refuse_security(name)?;
+            refuse_obsolete(name)?;
         }
         Err(unknown(&format!("{} config", scope.name()), name, Definitions::of(scope)))
     }
@@ -80,14 +82,25 @@ impl Definitions {
         let rows: Vec<_> = found.collect();
         if rows.is_empty() {
             refuse_security(name)?;
+            refuse_obsolete(name)?;
             return Err(unknown("config", name, Definitions::topic().chain(Definitions::broker())));
         }
         Ok(rows)
     }
 }
 
+/// Whether a key configures encryption, authentication or authorization.
+pub(super) fn is_security(name: &str) -> bool {
+    SECURITY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn refuse_obsolete(name: &str) -> Result<(), ConfigError> {
+    let refusal = |reason| ConfigError::new(ConfigErrorKind::UnknownKey, format!("{name} {reason}"));
+    obsolete::reason(name).map(refusal).map_or(Ok(()), Err)
+}
+
 fn refuse_security(name: &str) -> Result<(), ConfigError> {
-    if !SECURITY_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+    if !is_security(name) {
         return Ok(());
     }
     let message = format!(

@@ -32,7 +32,8 @@ pub fn effective_settings(config: &BrokerConfig, places: &StaticSettings) -> Vec
                 _ if computed => "what the machine or the control group has".to_owned(),
                 Some(found) if found.source == ConfigSource::Default => "default".to_owned(),
                 Some(found) => {
-                    let place = places.place(found.name).unwrap_or("set at start");
+                    let old_name = || places.place("broker.id").filter(|_| found.name == "node.id");
+                    let place = places.place(found.name).or_else(old_name).unwrap_or("set at start");
                     if found.name == row.name {
                         place.to_owned()
                     } else {

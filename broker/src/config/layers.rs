@@ -51,6 +51,8 @@ pub(super) struct Layers {
     pub(super) computed: Arc<Settings>,
     pub(super) dynamic_default: Settings,
     pub(super) dynamic_broker: Settings,
+    /// Whether Kafka's quorum settings have no effect, because `--join` names the cluster.
+    pub(super) ignores_quorum: bool,
 }
 
 /// A value found in the layers, in the words it was set with.

@@ -4,21 +4,27 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::error::{ConfigError, ConfigErrorKind};
 use super::listener::{self, Listener};
+use super::quorum::{NodeRole, QuorumSettings};
 use super::read::Reader;
 
 const INTER_BROKER: &str = "inter.broker.listener.name";
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 
-/// The listeners for clients. Never empty.
-pub(super) fn open(reader: &Reader<'_>) -> Result<Vec<Listener>, ConfigError> {
+/// The listeners for clients; on a controller-only node, its controller listener. Never empty.
+pub(super) fn open(reader: &Reader<'_>, quorum: &QuorumSettings) -> Result<Vec<Listener>, ConfigError> {
     let all = parse(reader, LISTENERS)?;
     distinct_names(&all, LISTENERS)?;
     distinct_ports(&all)?;
+    if let (NodeRole::Controller, Some(listener)) = (quorum.role, &quorum.listener) {
+        return Ok(vec![listener.clone()]);
+    }
     let mut listeners = for_clients(reader, LISTENERS, all)?;
     if listeners.is_empty() {
         let text = reader.list(LISTENERS).join(",");
-        let problem = "At least one listener for clients is needed";
+        let reason = quorum.problem.as_ref().or(quorum.warning.as_ref());
+        let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
+        let problem = format!("At least one listener for clients is needed{reason}");
         return Err(ConfigError::invalid_value(LISTENERS, &text, problem));
     }
     // Brokers reach each other at the first one.
@@ -29,15 +35,32 @@ pub(super) fn open(reader: &Reader<'_>) -> Result<Vec<Listener>, ConfigError> {
         };
         let place = place.ok_or_else(unknown)?;
         listeners[..=place].rotate_right(1);
+    } else if let Some(place) = listeners.iter().position(|listener| listener.name == "PLAINTEXT")
+        && quorum.names_other_nodes()
+    {
+        // Kafka's default, which a file for a Kafka cluster relies on.
+        listeners[..=place].rotate_right(1);
     }
     Ok(listeners)
 }
 
 /// What clients are told instead of the addresses that they have connected to; each is of one of `listeners`.
-pub(super) fn advertised(reader: &Reader<'_>, listeners: &[Listener]) -> Result<Vec<Listener>, ConfigError> {
+pub(super) fn advertised(
+    reader: &Reader<'_>,
+    listeners: &[Listener],
+    quorum: &QuorumSettings,
+) -> Result<Vec<Listener>, ConfigError> {
+    if quorum.role == NodeRole::Controller {
+        return Ok(Vec::new());
+    }
     let all = parse(reader, ADVERTISED)?;
     distinct_names(&all, ADVERTISED)?;
-    let advertised = for_clients(reader, ADVERTISED, all)?;
+    let mut advertised = for_clients(reader, ADVERTISED, all)?;
+    if !quorum.controllers.is_empty() {
+        // Kafka puts the machine's name in place of an empty host. The address that the client connected to serves the same purpose.
+        let is_bound = |it: &Listener| listeners.iter().any(|own| own.name == it.name && own.port == it.port);
+        advertised.retain(|it| !(it.host.is_empty() && is_bound(it)));
+    }
     for told in &advertised {
         // Without any there is another mistake already.
         if !listeners.is_empty() && !listeners.iter().any(|listener| listener.name == told.name) {

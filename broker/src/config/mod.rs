@@ -12,6 +12,7 @@ mod definition;
 mod definitions;
 mod describe;
 mod effective;
+mod environment;
 mod error;
 mod group_settings;
 mod layers;
@@ -20,9 +21,11 @@ mod listeners;
 mod log_config;
 pub mod memory_plan;
 mod nearest;
+mod obsolete;
 mod partition_shards;
 mod pattern;
 mod properties;
+mod quorum;
 mod read;
 mod reference;
 mod resource_definitions;
@@ -31,6 +34,7 @@ mod stored_broker_definitions;
 mod subscription;
 mod topic_config;
 mod topic_definitions;
+mod typed_value;
 mod units;
 mod value;
 
@@ -43,6 +47,7 @@ pub use describe::{
     ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
 pub use effective::{EffectiveSetting, effective_settings};
+pub(crate) use environment::Environment;
 pub use error::{ConfigError, ConfigErrorKind};
 pub use group_settings::{GroupSettings, OffsetReset};
 pub use layers::{ConfigSource, Settings};
@@ -52,6 +57,7 @@ pub use partition_shards::PartitionShards;
 pub use pattern::whole_pattern;
 pub(crate) use properties::decode_properties;
 pub use properties::{Property, parse_properties};
+pub(crate) use quorum::NodeRole;
 pub use reference::{explain, reference_page};
 pub use sources::StaticSettings;
 pub use subscription::Subscription;
@@ -60,3 +66,5 @@ pub use units::millis;
 
 #[cfg(test)]
 mod config_test;
+#[cfg(test)]
+mod saved_files_test;

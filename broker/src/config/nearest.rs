@@ -10,6 +10,11 @@ pub(super) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> O
     (distance <= name.len().max(best.len()) / 3).then_some(best)
 }
 
+/// Whether one name becomes the other by at most two edits.
+pub(super) fn is_typo(name: &str, known: &str) -> bool {
+    name.len() <= NAME_LENGTH_MAX && edit_distance(name, known) <= 2
+}
+
 /// Longer names get no suggestion; Kafka's longest key has 62 characters.
 const NAME_LENGTH_MAX: usize = 100;
 

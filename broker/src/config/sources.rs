@@ -1,4 +1,4 @@
-//! Collects what was set at start: the file first, then `--set`, then the flags that stand for a key.
+//! Collects what was set at start: the file first, then environment variables, then `--set`, then the flags that stand for a key.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,11 +7,12 @@ use std::path::Path;
 
 use super::broker_config::BrokerConfig;
 use super::definition::Scope;
-use super::definitions::Definitions;
+use super::definitions::{Definitions, is_security};
+use super::environment::{CLUSTER_ID, Environment, Meaning};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::layers::Settings;
 use super::properties::parse_properties;
-use super::{decode_properties, units, value};
+use super::{decode_properties, listener, typed_value, units, value};
 
 /// Settings of the command line and the file. Each is checked as it comes, so that a mistake says where it stands; a later
 /// one replaces an earlier one of the same key.
@@ -20,6 +21,11 @@ pub struct StaticSettings {
     settings: Settings,
     places: BTreeMap<String, String>,
     mistakes: Vec<ConfigError>,
+    environment: Environment,
+    /// Names that the settings give to Kafka's provider of environment variables.
+    providers: Vec<String>,
+    /// By key, or by the name of a variable that was ignored.
+    warnings: BTreeMap<String, String>,
 }
 
 /// A file larger than this is not a configuration.
@@ -28,7 +34,15 @@ const FILE_SIZE_MAX: usize = 1 << 20;
 /// Mistakes beyond this many are not looked for.
 const MISTAKES_MAX: usize = 100;
 
+/// Settings whose values are directories.
+const PATH_KEYS: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
+
 impl StaticSettings {
+    /// No settings yet, with these variables for [`StaticSettings::add_variables`] and for `${env:NAME}`.
+    pub(crate) fn in_environment(environment: Environment) -> Self {
+        Self { environment, ..Self::default() }
+    }
+
     /// Read a properties file.
     pub fn add_file(&mut self, path: &Path) {
         let name = path.display().to_string();
@@ -47,12 +61,77 @@ impl StaticSettings {
         }
         match parse_properties(name, text) {
             Ok(properties) => {
-                for property in properties {
-                    self.add(&property.key, &property.value, &format!("{name}:{}", property.line));
-                }
+                let place = |line| format!("{name}:{line}");
+                self.add_all(properties.into_iter().map(|it| (it.key, it.value, place(it.line))).collect());
             }
             Err(error) => self.mistake(error),
         }
+    }
+
+    /// Take the `KAFKA_*`, `KAFKA_CFG_*` and `MILLRACE_*` variables that name settings.
+    pub(crate) fn add_variables(&mut self) {
+        let mut entries = Vec::new();
+        for (name, text, meaning) in self.environment.prefixed() {
+            match meaning {
+                Meaning::Setting(key) => entries.push((key, text.to_owned(), format!("variable {name}"))),
+                Meaning::Doubtful(reason) => {
+                    self.warnings.insert(name.to_owned(), format!("variable {name} is ignored: {reason}"));
+                }
+                Meaning::Unrelated => {}
+            }
+        }
+        // The name is too general to be trusted outside an environment that is written for a Kafka image.
+        let is_for_image = entries.iter().any(|(.., place)| place.starts_with("variable KAFKA_"));
+        if let Some(id) = self.environment.get("CLUSTER_ID").filter(|id| is_for_image && !id.is_empty()) {
+            entries.insert(0, (CLUSTER_ID.to_owned(), id.to_owned(), "variable CLUSTER_ID".to_owned()));
+        }
+        self.add_all(entries);
+        self.listen_where_advertised();
+    }
+
+    /// Without `listeners`, the Apache and Confluent images listen on all interfaces at the advertised ports.
+    fn listen_where_advertised(&mut self) {
+        const SOURCE: &str = "variable KAFKA_ADVERTISED_LISTENERS";
+        if self.place("advertised.listeners") != Some(SOURCE) || self.place("listeners").is_some() {
+            return;
+        }
+        let advertised = listener::parse_all(&value::list(self.text("advertised.listeners")));
+        let listeners = advertised.unwrap_or_default().into_iter();
+        let listeners: Vec<String> = listeners.map(|it| format!("{}://:{}", it.name, it.port)).collect();
+        self.add("listeners", &listeners.join(","), &format!("derived from {SOURCE}"));
+    }
+
+    /// Take keys, values and places in which `${env:NAME}` is to be replaced.
+    fn add_all(&mut self, entries: Vec<(String, String, String)>) {
+        let (providers, entries): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|(key, ..)| key.starts_with("config.providers."));
+        for (key, class, _) in providers {
+            let name = key.strip_prefix("config.providers.").and_then(|key| key.strip_suffix(".class"));
+            let name = name.filter(|_| class.ends_with(".EnvVarConfigProvider"));
+            self.providers.extend(name.map(str::to_owned));
+        }
+        for (key, text, place) in entries {
+            // Earlier versions took a reference literally, and may have stored data under that name.
+            let is_in_use = |path: &String| path.contains("${") && Path::new(path).is_dir();
+            if PATH_KEYS.contains(&key.as_str()) && value::list(&text).iter().any(is_in_use) {
+                self.add(&key, &text, &place);
+                let warning = format!(
+                    "{place}: {key}: a directory with this literal name exists, so it is used and the variable is not replaced"
+                );
+                self.warnings.insert(key, warning);
+                continue;
+            }
+            match typed_value::expand(&text, &self.environment, &self.providers) {
+                Ok(expanded) => self.add(&key, &expanded, &place),
+                Err(problem) => self.mistake(ConfigError::invalid_value(&key, &text, problem).at(place)),
+            }
+        }
+    }
+
+    /// Values that are valid but probably not what was meant, and variables that were ignored.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.values().cloned().collect()
     }
 
     /// Take the `KEY=VALUE` of a `--set`.
@@ -66,12 +145,28 @@ impl StaticSettings {
 
     /// Take one setting; `place` is where it was found. A number may have a unit.
     pub fn add(&mut self, key: &str, text: &str, place: &str) {
+        if is_security(key) && text.trim().is_empty() {
+            // An empty value asks for no security.
+            return;
+        }
+        let pitfall = typed_value::pitfall(text, PATH_KEYS.contains(&key));
         match checked(key, text) {
             Ok(text) => {
+                match pitfall {
+                    Some(pitfall) => {
+                        self.warnings.insert(key.to_owned(), format!("{place}: {key}: {pitfall}"))
+                    }
+                    None => self.warnings.remove(key),
+                };
                 self.settings.insert(key.to_owned(), text);
                 self.places.insert(key.to_owned(), place.to_owned());
             }
-            Err(error) => self.mistake(error.at(place)),
+            Err(error) => match pitfall.filter(|_| error.kind() == ConfigErrorKind::InvalidValue) {
+                Some(pitfall) => {
+                    self.mistake(ConfigError::new(error.kind(), format!("{error} ({pitfall})")).at(place))
+                }
+                None => self.mistake(error.at(place)),
+            },
         }
     }
 

@@ -1,4 +1,4 @@
-//! Who takes part in the quorum: brokers that join. The first [`MEMBERS_MAX`] are members, the others observers.
+//! Who takes part in the quorum: brokers that join. The first [`replication::quorum::MEMBERS_MAX`] are members, the others observers.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use model::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use net::protocol::ErrorCode;
-use replication::quorum::{MEMBERS_MAX, MemberChange, VoterId};
+use replication::quorum::{MemberChange, VoterId};
 use runtime::{Clock, Effects};
 
 use super::in_flight::Place;
 use super::observers::as_observer;
+use super::roles::has_place;
 use super::{Controller, ControllerHost, metadata_log};
 use crate::metadata::decide::RegisterBroker;
 use crate::metadata::{BrokerImage, ControllerError, Endpoint, QuorumMember, VoterRecords};
@@ -79,7 +80,7 @@ impl<E: Effects> Controller<E> {
                     .await?;
             }
             let Admission { directory, endpoint, .. } = admission;
-            if members.iter().flatten().filter(|member| member.node_id != node_id).count() < MEMBERS_MAX {
+            if has_place(&host.config(), &members.concat(), node_id) {
                 self.seat(host, QuorumMember { node_id, directory, endpoint: Some(endpoint) }).await?;
             } else if image.broker(node_id).is_none() {
                 // That keeps its id for it.
@@ -161,8 +162,11 @@ impl<E: Effects> Controller<E> {
         host: &H,
         member: QuorumMember,
     ) -> Result<(), ControllerError> {
-        if let Some(former) = self.members()?.iter().flatten().find(|former| former.node_id == member.node_id)
-        {
+        let members = self.members()?.concat();
+        if !has_place(&host.config(), &members, member.node_id) {
+            return Err(invalid("The metadata quorum has no place for another member."));
+        }
+        if let Some(former) = members.iter().find(|former| former.node_id == member.node_id) {
             tracing::warn!(node = %member.node_id, "a broker is back with another disk: it copies anew what others have, too");
             self.change_member(host, MemberChange::Remove, former).await?;
         }

@@ -20,6 +20,7 @@ mod quorum_state;
 mod report;
 mod requests;
 mod reused_names;
+pub(crate) mod roles;
 mod snapshots;
 mod voters;
 

@@ -109,6 +109,11 @@ impl<E: Effects> Controller<E> {
         if !self.leads() {
             return LeaderReply::NotController;
         }
+        if let LeaderRequest::Heartbeat { heartbeat } = &request
+            && heartbeat.epoch == super::roles::NO_BROKER_EPOCH
+        {
+            return self.hear_controller(host, heartbeat.node);
+        }
         let answered = match request {
             LeaderRequest::Register { registration } => {
                 self.register(host, registration).await.map(|epoch| LeaderReply::Registered { epoch })

@@ -8,6 +8,7 @@ use net::protocol::ErrorCode;
 use replication::quorum::{MEMBERS_MAX, MemberChange};
 use runtime::{Clock, Effects};
 
+use super::roles::is_broker_only;
 use super::{Controller, ControllerHost};
 use crate::metadata::decide::{Command, Decision, Facts};
 use crate::metadata::{ControllerError, MetadataImage, MetadataRecord, QuorumMember};
@@ -34,14 +35,17 @@ impl<E: Effects> Controller<E> {
         let _admitting = self.admitting.lock().await;
         let ([voters, learners], image) = (self.members()?, self.image());
         let may_vote = |member: &&QuorumMember| may_vote(&image, member.node_id);
-        let is_ready =
-            |member: &&QuorumMember| self.log.has_all(member) && self.is_heard(host, member.node_id);
+        let is_ready = |member: &&QuorumMember| {
+            !is_broker_only(&image, member.node_id)
+                && self.log.has_all(member)
+                && self.is_heard(host, member.node_id)
+        };
         let ready: Vec<_> = learners.iter().filter(may_vote).filter(is_ready).collect();
         let is_lost = |member: &QuorumMember| {
             let heard = self.with_sessions(host, |sessions, now| sessions.last_heard(member.node_id, now));
             !ready.is_empty() && heard.is_some_and(|(silent_ms, _)| silent_ms > SILENT_MS_MAX)
         };
-        if lacks_voter(voters.len(), ready.len(), host.config().quorum_voters()) {
+        if lacks_voter(voters.len(), ready.len(), host.config().wanted_voters()) {
             return self.change_member(host, MemberChange::Promote, ready[0]).await;
         }
         if let Some(voter) = voters.iter().find(|voter| !may_vote(voter) || is_lost(voter)) {
@@ -111,6 +115,10 @@ impl<E: Effects> Controller<E> {
                 ErrorCode::InvalidRequest,
                 format!("Node {node} does not run: start it first."),
             ));
+        }
+        if is_broker_only(&self.image(), node) {
+            let message = format!("Node {node} cannot vote: its process.roles does not include controller.");
+            return Err(ControllerError::new(ErrorCode::InvalidRequest, message));
         }
         self.change(host, AllowVote(node, true), false, None).await?;
         self.change_member(host, MemberChange::Promote, &member).await

@@ -10,6 +10,7 @@ use replication::link::{LeaderReply, LeaderRequest, LinkError, Purpose, decode, 
 use runtime::{Clock, Effects};
 
 use crate::api::services::ShardServices;
+use crate::config::Listener;
 use crate::controller::Controller;
 use crate::peers::{PeerConnection, PeerError, dial};
 use crate::transport::Plain;
@@ -35,7 +36,7 @@ pub(super) async fn make_known<E: Effects>(
         }
         let reached = select_ok(others.iter().map(|other| Box::pin(connect(services, other)))).await;
         if let Ok((connection, _)) = reached {
-            let address = own_address(services, &connection, port);
+            let address = own_address(services, controller.endpoint_of(node), &connection, port);
             connection.end();
             // An observer tells it with its registration. A member that hears no leader may have been replaced.
             let is_known =
@@ -75,12 +76,21 @@ async fn connect<E: Effects>(
 /// Where others reach this broker, as far as its settings say; else by which way it reaches them.
 fn own_address<E: Effects>(
     services: &ShardServices<E>,
+    recorded: Option<(String, u16)>,
     connection: &PeerConnection<E, Plain<E>>,
     port: u16,
 ) -> (String, u16) {
     let config = services.config();
-    let first = config.listeners().first().and_then(|listener| config.advertised_for(&listener.name));
-    match first {
+    let is_recorded = |listener: &Listener| {
+        let port = config.advertised_for(&listener.name).unwrap_or(listener).port;
+        recorded.as_ref().is_some_and(|(_, recorded)| *recorded == port)
+    };
+    // A member that joined through its inter-broker listener stays there: its controller listener was never put to the test.
+    let controller =
+        config.quorum().listener.as_ref().filter(|_| !config.listeners().iter().any(is_recorded));
+    let port = controller.map_or(port, |listener| listener.port);
+    match controller.or(config.listeners().first()).and_then(|listener| config.advertised_for(&listener.name))
+    {
         Some(told) => (told.host.clone(), told.port),
         None => (connection.local_addr().ip().to_canonical().to_string(), port),
     }

@@ -7,6 +7,7 @@ use runtime::{Effects, yield_now};
 
 use crate::admin::ClusterStats;
 use crate::api::services::ShardServices;
+use crate::config::NodeRole;
 use crate::metadata::MetadataImage;
 
 /// Partitions that are looked at between two yields.
@@ -27,6 +28,7 @@ impl ClusterView {
         let (progress, image) = (controller.log_progress(), shard.image());
         let is_controller = controller.leads();
         let here = shard.identity.node_id;
+        let is_broker = shard.config().quorum().role != NodeRole::Controller;
         if !is_controller {
             self.unserved = None;
         } else if self.unserved.as_ref().is_none_or(|(seen, _)| !Arc::ptr_eq(seen, &image)) {
@@ -36,7 +38,9 @@ impl ClusterView {
         Some(ClusterStats {
             is_controller,
             has_controller: is_controller || progress.leader.is_some(),
-            is_fenced: !controller.is_alone() && image.broker(here).is_none_or(|broker| broker.is_fenced),
+            is_fenced: is_broker
+                && !controller.is_alone()
+                && image.broker(here).is_none_or(|broker| broker.is_fenced),
             term: count(progress.leader_epoch.0.into()),
             committed: count(progress.high_watermark.0),
             log_end: count(progress.log_end.0),

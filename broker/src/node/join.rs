@@ -7,12 +7,13 @@
 //! | a member of the cluster has taken the directory into the quorum, and sent a snapshot | asks again |
 //! | the directory says whose it is | asks again, and is known by the directory: it keeps its id |
 //! | the snapshot is beside the metadata log | the same |
+//! | `joining` is removed | leaves it there, where it has no more effect |
 
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
@@ -22,9 +23,10 @@ use replication::link::{Identity, JoinReply, JoinRequest, LinkError, Purpose, de
 use runtime::{Clock, Disk, Effects};
 use storage::DirIdentity;
 
-use crate::config::Listener;
+use crate::config::BrokerConfig;
 use crate::controller::Admitted;
 use crate::metadata::CLUSTER_METADATA;
+use crate::node::contacts::Contacts;
 use crate::node::founding::{Address, Next, Seen, decide};
 use crate::node::newcomer::say_new;
 use crate::node::start::StartOptions;
@@ -49,59 +51,102 @@ pub(super) struct Origin {
     pub(super) node_id: NodeId,
     /// What it was told when it was let in just now.
     pub(super) admitted: Option<Admitted>,
+    /// Whether it neither created nor joined a cluster of several nodes in this start.
+    pub(super) is_restart: bool,
+    /// The id that the settings give to the cluster, if its directories have none.
+    pub(super) new_cluster_id: Option<String>,
 }
 
-/// Find out who this node is; if it is to join a cluster and has not done so, do that.
+/// The node was told to stop while it was waiting to join a cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("stopped while waiting to join a cluster")]
+pub(super) struct Interrupted;
+
+/// Find out who this node is; if it is to join a cluster and has not done so, do that, unless `stop` completes first. The caller calls
+/// [`forget_joining`] when the snapshot of an admitted node is stored.
 ///
 /// # Errors
-/// It is refused, or a directory cannot be written.
-pub(super) async fn find_origin<E: Effects>(effects: &E, options: &StartOptions) -> anyhow::Result<Origin> {
+/// It is refused or [`Interrupted`], or a directory cannot be written.
+pub(super) async fn find_origin<E: Effects>(
+    effects: &E,
+    options: &StartOptions,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<Origin> {
     let config = &options.config;
     let dir = config.metadata_log_dir();
     let known = DirIdentity::read(effects, dir).await;
-    let fixed = config.is_set("node.id").then_some(NodeId(config.node_id()));
-    if let Some(known) = &known {
-        check_cluster(effects, options, known).await?;
+    let contacts = Contacts::of(options);
+    if let (Some(known), Some(contacts)) = (&known, &contacts) {
+        check_cluster(effects, options, contacts, known).await?;
     }
-    if options.join.is_empty() || has_metadata(effects, dir).await {
-        let node_id = fixed.or(known.map(|known| known.node_id)).unwrap_or(NodeId(config.node_id()));
-        return Ok(Origin { node_id, admitted: None });
-    }
-    let directory = match &known {
-        Some(known) => known.directory,
-        None => joining_directory(effects, dir).await?,
+    // In controller.quorum.voters the default id counts as any other.
+    let is_listed = config.quorum().controllers.iter().any(|it| it.id == Some(config.node_id()));
+    let fixed = (config.is_set("node.id") || is_listed).then_some(NodeId(config.node_id()));
+    let stored = known.as_ref().map(|known| known.node_id);
+    let set = fixed.filter(|_| config.is_set("node.id"));
+    let alone = Origin {
+        node_id: set.or(stored).unwrap_or(NodeId(config.node_id())),
+        admitted: None,
+        is_restart: true,
+        new_cluster_id: config.cluster_id().filter(|_| known.is_none()).map(str::to_owned),
     };
-    let Some((cluster_id, admitted)) = ask_until_admitted(effects, options, directory, fixed).await? else {
-        tracing::info!("there is no cluster yet: this broker begins one, and lets others in");
+    let is_checked = contacts.is_some() || config.quorum().problem.is_some();
+    if !is_checked || has_metadata(effects, dir, options.join.is_empty()).await {
+        return Ok(alone);
+    }
+    let (Some(contacts), None) = (contacts, &config.quorum().problem) else {
+        bail!("{}", config.quorum().problem.as_deref().unwrap_or_default());
+    };
+    let directory = joining_directory(effects, dir, known.as_ref().map(|known| known.directory)).await?;
+    let cluster_id = known.as_ref().map(|known| &*known.cluster_id).or(config.cluster_id());
+    let newcomer = Newcomer { me: Identity::new_in(directory), node_id: fixed, cluster_id, contacts };
+    let asked = match select(pin!(stop), pin!(ask_until_admitted(effects, options, &newcomer))).await {
+        Either::Left(_) => return Err(Interrupted.into()),
+        Either::Right((asked, _)) => asked?,
+    };
+    let Some((cluster_id, admitted)) = asked else {
+        tracing::info!("no cluster exists yet: this node creates one");
         forget_joining(effects, dir).await;
-        return Ok(Origin { node_id: fixed.unwrap_or(NodeId(config.node_id())), admitted: None });
+        return Ok(Origin { is_restart: false, ..alone });
     };
     let node_id = admitted.node_id;
-    tracing::info!(node = %node_id, cluster = cluster_id, "this broker has joined a cluster");
-    if let Some(known) = known {
-        ensure!(
-            known.cluster_id == cluster_id,
-            "{} is of cluster {}, and --join names cluster {cluster_id}: join that one with an empty directory",
-            dir.display(),
-            known.cluster_id
-        );
-    } else {
+    tracing::info!(node = %node_id, cluster = cluster_id, "joined a cluster");
+    if known.is_none() {
         DirIdentity { cluster_id, node_id, directory }.write(effects, dir).await?;
-        forget_joining(effects, dir).await;
     }
-    Ok(Origin { node_id, admitted: Some(admitted) })
+    Ok(Origin { node_id, admitted: Some(admitted), is_restart: false, new_cluster_id: None })
+}
+
+/// Warn if existing metadata keeps a node from following its settings for the cluster.
+pub(super) fn warn_of_unused_settings(config: &BrokerConfig, cluster_id: &str, is_alone: bool) {
+    let quorum = config.quorum();
+    if let Some(problem) = &quorum.problem {
+        tracing::warn!("{problem}; the node starts anyway because it already has metadata");
+    }
+    if is_alone && quorum.names_other_nodes() {
+        tracing::warn!(
+            "{} names other nodes, but this directory holds a cluster of one node and keeps running alone. To form one cluster, keep the data of one controller, and start the other nodes with empty directories",
+            quorum.key
+        );
+    }
+    if let Some(wanted) = config.cluster_id().filter(|wanted| *wanted != cluster_id) {
+        tracing::warn!(
+            "millrace.cluster.id is {wanted}, but this directory belongs to cluster {cluster_id} and keeps that id"
+        );
+    }
 }
 
 /// Check that `--join` names the cluster that the directories are of, as far as anybody answers at once.
 async fn check_cluster<E: Effects>(
     effects: &E,
     options: &StartOptions,
+    contacts: &Contacts<'_>,
     known: &DirIdentity,
 ) -> anyhow::Result<()> {
     let (clock, me) = (effects.clock(), &Identity::new_in(known.directory));
-    let others = options.join.iter().filter(|address| !is_here(options, address));
+    let others = options.join.iter().zip(&contacts.is_here).filter(|(_, is_here)| !**is_here);
     let mut answers: FuturesUnordered<_> = others
-        .map(|(host, port)| async move {
+        .map(|((host, port), _)| async move {
             let connection = dial(effects, me, Purpose::Join, (host, *port), None).await.ok()?;
             connection.end();
             Some((connection.peer().cluster_id.clone(), host, port))
@@ -116,28 +161,35 @@ async fn check_cluster<E: Effects>(
     }
     let Some((cluster, host, port)) = other else { return Ok(()) };
     bail!(
-        "{} is of cluster {}, and {host}:{port} of cluster {cluster}: name brokers of its own cluster in --join, or join that one with an empty directory",
+        "{} belongs to cluster {}, but {host}:{port} belongs to cluster {cluster}: name brokers of its own cluster in --join, or use an empty directory to join the other one",
         options.config.metadata_log_dir().display(),
         known.cluster_id
     )
 }
 
-/// Whether there is a metadata log with a snapshot: then this node is in a cluster.
-async fn has_metadata<E: Effects>(effects: &E, dir: &Path) -> bool {
-    let log = dir.join(format!("{CLUSTER_METADATA}-0"));
-    let entries = effects.disk().list_dir(&log).await.unwrap_or_default();
+/// Whether this node is in a cluster: its metadata log has a snapshot. With `counts_bare_log` a log without one counts too, as old
+/// versions and Apache Kafka leave it, unless it is from a join that was cut off.
+async fn has_metadata<E: Effects>(effects: &E, dir: &Path, counts_bare_log: bool) -> bool {
+    let (disk, log) = (effects.disk(), dir.join(format!("{CLUSTER_METADATA}-0")));
+    let Ok(entries) = disk.list_dir(&log).await else { return false };
     entries.iter().any(|entry| entry.name.ends_with(".checkpoint"))
+        || (counts_bare_log && disk.read_file(&dir.join(JOINING_FILE), JOINING_BYTES_MAX).await.is_err())
 }
 
 /// The directory to ask with, the same at each start until this broker is let in: it may be in the quorum already, with its node id.
-async fn joining_directory<E: Effects>(effects: &E, dir: &Path) -> anyhow::Result<Uuid> {
+/// `formatted` is the id that the directory has already.
+async fn joining_directory<E: Effects>(
+    effects: &E,
+    dir: &Path,
+    formatted: Option<Uuid>,
+) -> anyhow::Result<Uuid> {
     let (disk, file) = (effects.disk(), dir.join(JOINING_FILE));
     let known = disk.read_file(&file, JOINING_BYTES_MAX).await.ok();
     let known = known.and_then(|content| str::from_utf8(&content).ok()?.trim_end().parse().ok());
     if let Some(known) = known {
-        return Ok(known);
+        return Ok(formatted.unwrap_or(known));
     }
-    let directory = Uuid::random(|| effects.random());
+    let directory = formatted.unwrap_or_else(|| Uuid::random(|| effects.random()));
     disk.create_dir_all(dir).await.with_context(|| format!("{} cannot be created", dir.display()))?;
     let written = disk.write_file(&file, format!("{directory}\n").into_bytes()).await;
     written.with_context(|| format!("{} cannot be written", file.display()))?;
@@ -145,20 +197,18 @@ async fn joining_directory<E: Effects>(effects: &E, dir: &Path) -> anyhow::Resul
 }
 
 /// Remove what only a broker needs that asks. If it stays, nobody reads it any more.
-async fn forget_joining<E: Effects>(effects: &E, dir: &Path) {
+pub(super) async fn forget_joining<E: Effects>(effects: &E, dir: &Path) {
     let _gone = effects.disk().remove_file(&dir.join(JOINING_FILE)).await;
 }
 
-/// What clients of the first listener are told, if the settings say so.
-fn told_to_clients(options: &StartOptions) -> Option<&Listener> {
-    options.config.advertised_for(&options.config.listeners().first()?.name)
-}
-
-/// Whether this broker is the one at an address, as far as the settings say.
-fn is_here(options: &StartOptions, (host, port): &Address) -> bool {
-    let Some(told) = told_to_clients(options).or(options.config.listeners().first()) else { return false };
-    let is_same = |own: &str| own.eq_ignore_ascii_case(host);
-    *port == told.port && (is_same(&told.host) || is_same(&options.listen[0].ip().to_string()))
+/// A node that asks to join.
+struct Newcomer<'a> {
+    me: Identity,
+    /// The id that it must have.
+    node_id: Option<NodeId>,
+    /// The only cluster that it may join.
+    cluster_id: Option<&'a str>,
+    contacts: Contacts<'a>,
 }
 
 /// What came of a question.
@@ -173,15 +223,14 @@ enum Answer {
 async fn ask_until_admitted<E: Effects>(
     effects: &E,
     options: &StartOptions,
-    directory: Uuid,
-    node_id: Option<NodeId>,
+    newcomer: &Newcomer<'_>,
 ) -> anyhow::Result<Option<(String, Admitted)>> {
-    if options.listen[0].port() == 0 && told_to_clients(options).is_none() {
-        bail!("a broker that joins others needs a port that they can know: give the first listener one");
+    let Contacts { bootstrap, socket, advertised, .. } = &newcomer.contacts;
+    if socket.port() == 0 && advertised.is_none() {
+        bail!("a broker that joins a cluster needs a fixed port: give the inter-broker listener one");
     }
-    let me = Identity::new_in(directory);
-    let saying = pin!(say_new(effects, options.listen[0], me.clone(), &options.join[0]));
-    let asking = pin!(ask_all(effects, options, &me, node_id));
+    let saying = pin!(say_new(effects, *socket, newcomer.me.clone(), &bootstrap.first));
+    let asking = pin!(ask_all(effects, options, newcomer));
     match select(saying, asking).await {
         Either::Left((Err(error), _)) => Err(error),
         Either::Right((asked, _)) => asked,
@@ -191,31 +240,40 @@ async fn ask_until_admitted<E: Effects>(
 async fn ask_all<E: Effects>(
     effects: &E,
     options: &StartOptions,
-    me: &Identity,
-    node_id: Option<NodeId>,
+    newcomer: &Newcomer<'_>,
 ) -> anyhow::Result<Option<(String, Admitted)>> {
-    let mut told = None;
+    let (Contacts { bootstrap, is_here, .. }, mut told) = (&newcomer.contacts, None);
     let deadline = effects.clock().now() + options.config.join_patience();
     loop {
-        let mut seen = Vec::with_capacity(options.join.len());
-        for member in &options.join {
-            if is_here(options, member) {
+        let mut seen = Vec::with_capacity(bootstrap.list.len());
+        for (index, member) in bootstrap.list.iter().enumerate() {
+            if is_here[index] {
                 seen.push(Seen::Here);
                 continue;
             }
-            match ask_at(effects, options, me, node_id, member).await? {
-                Answer::Admitted(cluster_id, admitted) => return Ok(Some((cluster_id, admitted))),
-                Answer::Other(other) => seen.push(other),
+            let answer = ask_at(effects, newcomer, member).await?;
+            let voter = options.config.quorum().controllers.get(index).and_then(|listed| listed.id);
+            match (answer, voter) {
+                (Answer::Admitted(cluster_id, admitted), _) => return Ok(Some((cluster_id, admitted))),
+                (Answer::Other(Seen::Here), Some(voter)) => bail!(
+                    "node.id is {}, but this node listens on {}:{}, which {} gives to node {voter}",
+                    options.config.node_id(),
+                    member.0,
+                    member.1,
+                    bootstrap.source
+                ),
+                (Answer::Other(other), _) => seen.push(other),
             }
         }
-        let next = decide(&options.join, &seen);
+        let next = decide(bootstrap, &seen);
         match &next {
             Next::Begin => return Ok(None),
             Next::Wait { reason, brokers } if effects.clock().now() >= deadline => bail!(
-                "nobody has let this broker join within initial.broker.registration.timeout.ms: {reason} ({brokers}). See that the brokers of --join run and can be reached from here, and start it again"
+                "could not join a cluster within initial.broker.registration.timeout.ms: {reason} ({brokers}). Check that the nodes in {} are running and reachable, then start this node again",
+                bootstrap.source
             ),
             Next::Wait { reason, brokers } if told.as_ref() != Some(&next) => {
-                tracing::info!(brokers, "this broker is in no cluster yet, and asks on: {reason}");
+                tracing::info!(brokers, "waiting to join a cluster: {reason}; retrying");
             }
             Next::Wait { .. } => {}
         }
@@ -228,22 +286,16 @@ async fn ask_all<E: Effects>(
 ///
 /// # Errors
 /// This one is refused.
-async fn ask_at<E: Effects>(
-    effects: &E,
-    options: &StartOptions,
-    me: &Identity,
-    node_id: Option<NodeId>,
-    first: &Address,
-) -> anyhow::Result<Answer> {
+async fn ask_at<E: Effects>(effects: &E, newcomer: &Newcomer<'_>, first: &Address) -> anyhow::Result<Answer> {
     let mut at = first.clone();
     for hint in 0..HINTS_MAX {
-        match ask(effects, options, me, node_id, &at).await {
+        match ask(effects, newcomer, &at).await {
             Ok((JoinReply::Admitted { node_id, end, epoch }, cluster_id, snapshot)) => {
                 let admitted = Admitted { node_id, end: (end, epoch), snapshot: snapshot.into() };
                 return Ok(Answer::Admitted(cluster_id, admitted));
             }
             Ok((JoinReply::Refused { reason }, ..)) => {
-                bail!("{}:{} does not let this broker join: {reason}", at.0, at.1)
+                bail!("{}:{} does not let this node join: {reason}", at.0, at.1)
             }
             Ok((JoinReply::Elsewhere { host, port }, ..)) => at = (host, port),
             Ok((JoinReply::New { first }, ..)) => return Ok(Answer::Other(Seen::New { first })),
@@ -261,15 +313,23 @@ async fn ask_at<E: Effects>(
 /// Ask one broker; yield its answer, its cluster's id and the snapshot behind the answer.
 async fn ask<E: Effects>(
     effects: &E,
-    options: &StartOptions,
-    me: &Identity,
-    node_id: Option<NodeId>,
+    newcomer: &Newcomer<'_>,
     (host, port): &Address,
 ) -> Result<(JoinReply, String, Bytes), PeerError> {
-    let connection = dial(effects, me, Purpose::Join, (host, *port), None).await?;
-    let (host, port) = match told_to_clients(options) {
+    let connection = dial(effects, &newcomer.me, Purpose::Join, (host, *port), None).await?;
+    let cluster_id = connection.peer().cluster_id.clone();
+    // Before the request, which would leave a member in the other cluster's quorum.
+    if let Some(own) = newcomer.cluster_id.filter(|own| !cluster_id.is_empty() && *own != cluster_id) {
+        connection.end();
+        let reason = format!(
+            "it belongs to cluster {cluster_id}, but this node's directory or millrace.cluster.id names cluster {own}"
+        );
+        return Ok((JoinReply::Refused { reason }, cluster_id, Bytes::new()));
+    }
+    let (Contacts { advertised, socket, .. }, node_id) = (&newcomer.contacts, newcomer.node_id);
+    let (host, port) = match advertised {
         Some(advertised) => (advertised.host.clone(), advertised.port),
-        None => (connection.local_addr().ip().to_canonical().to_string(), options.listen[0].port()),
+        None => (connection.local_addr().ip().to_canonical().to_string(), socket.port()),
     };
     connection
         .send(vec![encode(&JoinRequest { node_id, host, port, unix_ms: effects.clock().unix_ms() })])
@@ -278,7 +338,6 @@ async fn ask<E: Effects>(
         effects.clock().finish_by(effects.clock().now() + ANSWER_PATIENCE, pin!(connection.recv())).await;
     let answer = answer.ok_or_else(|| std::io::Error::from(std::io::ErrorKind::TimedOut))?;
     let (reply, snapshot) = decode(answer?).map_err(LinkError::from)?;
-    let cluster_id = connection.peer().cluster_id.clone();
     connection.end();
     Ok((reply, cluster_id, snapshot))
 }

@@ -2,6 +2,8 @@
 
 mod address;
 mod cluster_view;
+mod contacts;
+mod dedicated_controller;
 mod founding;
 mod join;
 mod newcomer;

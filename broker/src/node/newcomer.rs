@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause after the system refused to accept a connection.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Answer whoever asks, until this is dropped. `first` is the first broker of the own list.
+/// Answer whoever asks, until this is dropped. `first` identifies the first node of this node's list.
 ///
 /// # Errors
 /// The address cannot be listened on.

@@ -141,6 +141,7 @@ async fn register<E: Effects>(
             .collect(),
         clean_stop,
     };
+    let registration = crate::controller::roles::with_role(registration, &config);
     match controller.have_done(services, LeaderRequest::Register { registration }).await? {
         LeaderReply::Registered { epoch } => Some(epoch),
         LeaderReply::Refused { reason, .. } => {

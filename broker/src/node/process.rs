@@ -17,12 +17,13 @@ use runtime::{
 };
 
 use crate::admin::{AdminServer, Readiness, StatsBoard};
-use crate::cli::start_plan::StartPlan;
+use crate::cli::start_plan::{StartPlan, has_metadata_log};
 use crate::cli::{Banner, DataPlace, IoMode, allowed_cores};
-use crate::config::{BrokerConfig, StaticSettings, effective_settings};
+use crate::config::{BrokerConfig, Listener, NodeRole, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
+use crate::node::join::Interrupted;
 use crate::node::shard::Shard;
-use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first, start_other};
+use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first_unless, start_other};
 use crate::node::stats_publisher::publish;
 use crate::node::stop::take_down;
 
@@ -67,6 +68,7 @@ pub fn serve(
     join: Vec<(String, u16)>,
 ) -> anyhow::Result<()> {
     let descriptors = descriptors();
+    let config = settle_quorum(config, &join)?;
     let allowed = allowed_cores().map_err(anyhow::Error::msg)?;
     let plan = StartPlan::new(config, &allowed, &Resources::read()).map_err(anyhow::Error::msg)?;
     let StartPlan { config, cores, memory, .. } = &plan;
@@ -128,6 +130,21 @@ pub fn serve(
     running.join();
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)
+}
+
+/// Ignore Kafka's quorum settings if `join` replaces them, or if the controller listener cannot be opened on a node that has run before:
+/// earlier versions did not open it, so its port may be taken. Log the warnings about the settings that result.
+fn settle_quorum(config: BrokerConfig, join: &[(String, u16)]) -> anyhow::Result<BrokerConfig> {
+    let config = if join.is_empty() { config } else { config.ignoring_quorum()? };
+    for warning in config.warnings() {
+        tracing::warn!("{warning}");
+    }
+    let quorum = config.quorum();
+    let optional =
+        quorum.listener.as_ref().filter(|_| quorum.role == NodeRole::Combined && has_metadata_log(&config));
+    let Some(Err(error)) = optional.map(free_address) else { return Ok(config) };
+    tracing::warn!("the controller listener stays closed, and {} is ignored: {error:#}", quorum.key);
+    Ok(config.ignoring_quorum()?)
 }
 
 /// Try how the log directories can be written and read. Without the one of the metadata log there is no start.
@@ -197,20 +214,21 @@ fn shard_options(config: &BrokerConfig, read_cache_bytes: u64, core: Option<usiz
 }
 
 fn addresses(config: &BrokerConfig) -> anyhow::Result<Vec<SocketAddr>> {
-    let mut addresses = Vec::new();
-    for listener in config.listeners() {
-        let text = listener.address();
-        let address = if listener.host.is_empty() {
-            all_interfaces(listener.port)
-        } else {
-            let resolved = text.to_socket_addrs().with_context(|| format!("cannot resolve {text}"))?;
-            let Some(address) = resolved.into_iter().next() else { bail!("{text} has no address") };
-            address
-        };
-        wait_for_port(address, PORT_PATIENCE)?;
-        addresses.push(address);
-    }
-    Ok(addresses)
+    config.opened_listeners().map(free_address).collect()
+}
+
+/// Resolve the address of a listener, and check that no other process listens there.
+fn free_address(listener: &Listener) -> anyhow::Result<SocketAddr> {
+    let text = listener.address();
+    let address = if listener.host.is_empty() {
+        all_interfaces(listener.port)
+    } else {
+        let resolved = text.to_socket_addrs().with_context(|| format!("cannot resolve {text}"))?;
+        let Some(address) = resolved.into_iter().next() else { bail!("{text} has no address") };
+        address
+    };
+    wait_for_port(address, PORT_PATIENCE)?;
+    Ok(address)
 }
 
 /// The address that takes IPv6 and IPv4 clients, where there is IPv6.
@@ -271,7 +289,14 @@ async fn run_first(
 ) -> anyhow::Result<()> {
     let stop = start.stop.lock().unwrap_or_else(PoisonError::into_inner).take();
     let stop = stop.expect("the first shard starts once");
-    let shard = start_first(effects, &start.options, ports, start.shards).await?;
+    let stopped = async {
+        let signal = stop.recv().await;
+        tracing::info!(signal = signal.map(Signal::name), "shutting down");
+    };
+    let shard = match start_first_unless(stopped, effects, &start.options, ports, start.shards).await {
+        Err(error) if error.is::<Interrupted>() => return Ok(()),
+        started => started?,
+    };
     spawn_publisher(&shard, start);
     let outcome = match bring_up(&shard, &start.options).await {
         Ok(bound) => {

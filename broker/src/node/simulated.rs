@@ -26,7 +26,8 @@ pub async fn start<E: Effects>(
     join: Vec<(String, u16)>,
     fail: impl Fn(anyhow::Error) + Clone + 'static,
 ) -> anyhow::Result<(Rc<Shard<E>>, Vec<SocketAddr>)> {
-    let listen = config.listeners().iter().map(|listener| SocketAddr::new(ip, listener.port)).collect();
+    let config = if join.is_empty() { config } else { config.ignoring_quorum()? };
+    let listen = config.opened_listeners().map(|listener| SocketAddr::new(ip, listener.port)).collect();
     let options = StartOptions {
         config: Arc::new(config),
         listen,

@@ -18,22 +18,22 @@ use storage::{
 use crate::clients::connections::close_idle;
 use crate::clients::listener::listen;
 use crate::config::memory_plan::BESIDE_SHARE;
-use crate::config::{BrokerConfig, PartitionShards, millis};
+use crate::config::{BrokerConfig, NodeRole, PartitionShards, millis};
 use crate::controller::Controller;
 use crate::logging::Loggers;
 use crate::mesh::placement::Placement;
 use crate::metadata::{CLUSTER_METADATA, MetadataDelta, MetadataImage};
-use crate::node::join::{Origin, find_origin};
+use crate::node::join::{Origin, find_origin, forget_joining, warn_of_unused_settings};
 use crate::node::presence::be_present;
 use crate::node::shard::{CallPorts, Shard, Shared};
-use crate::node::{registration, replica_places};
+use crate::node::{dedicated_controller, registration, replica_places};
 
 /// What every shard is started with.
 #[derive(Clone)]
 pub struct StartOptions {
     /// The broker's static settings.
     pub config: Arc<BrokerConfig>,
-    /// The addresses to listen on, one for each of the configured listeners.
+    /// The addresses to listen on, one for each of the configured listeners, then that of the controller listener of a combined node.
     pub listen: Vec<SocketAddr>,
     /// Whether the data directory is locked; off under simulation.
     pub lock: bool,
@@ -79,7 +79,21 @@ pub async fn start_first<E: Effects>(
     ports: ShardPorts<E>,
     shards: usize,
 ) -> anyhow::Result<Rc<Shard<E>>> {
-    let opened = open_first(&effects, options, shards).await;
+    start_first_unless(std::future::pending(), effects, options, ports, shards).await
+}
+
+/// As [`start_first`], but give up waiting to join a cluster when `stop` completes.
+pub(super) async fn start_first_unless<E: Effects>(
+    stop: impl Future<Output = ()>,
+    effects: E,
+    options: &StartOptions,
+    ports: ShardPorts<E>,
+    shards: usize,
+) -> anyhow::Result<Rc<Shard<E>>> {
+    let opened = match find_origin(&effects, options, stop).await {
+        Ok(origin) => open_first(&effects, options, origin, shards).await,
+        Err(error) => Err(error),
+    };
     let (shared, logs, controller) = match opened {
         Ok(opened) => opened,
         Err(error) => {
@@ -100,12 +114,12 @@ type Opened<E> = (Shared, Rc<LogManagers<E>>, Rc<Controller<E>>);
 async fn open_first<E: Effects>(
     effects: &E,
     options: &StartOptions,
+    origin: Origin,
     shards: usize,
 ) -> anyhow::Result<Opened<E>> {
     let config = &options.config;
-    let Origin { node_id, admitted } = find_origin(effects, options).await?;
-    let dir_options =
-        LogDirOptions { node_id, cluster_id: None, lock: options.lock.then_some(LOCK_PATIENCE) };
+    let Origin { node_id, admitted, is_restart, new_cluster_id: cluster_id } = origin;
+    let dir_options = LogDirOptions { node_id, cluster_id, lock: options.lock.then_some(LOCK_PATIENCE) };
     let name = TopicPartition::new(CLUSTER_METADATA, PartitionId(0));
     let places = LogDirPlaces {
         partitions: config.log_dirs().to_vec(),
@@ -142,8 +156,15 @@ async fn open_first<E: Effects>(
     if let Some(error) = log.offline() {
         return Err(error).context("the metadata log is damaged, so this broker must not vote; restore the directory from a copy, or, if it is one of several, start it with an empty one");
     }
+    let has_joined = admitted.is_some();
     let controller = Controller::load(effects.clone(), Arc::clone(&shared.identity), log, admitted).await?;
-    if controller.is_alone() {
+    if has_joined {
+        forget_joining(effects, config.metadata_log_dir()).await;
+    }
+    warn_of_unused_settings(config, &shared.identity.cluster_id, is_restart && controller.is_alone());
+    if config.quorum().role == NodeRole::Controller {
+        dedicated_controller::check_no_replicas(&controller.image(), node_id)?;
+    } else if controller.is_alone() {
         // What this node finds to be so, with nobody to ask.
         registration::serve_alone(effects, config, node_id, &log_dirs, &controller).await?;
         replica_places::settle(effects, node_id, &log_dirs, &found, &controller).await?;
@@ -294,7 +315,7 @@ pub async fn bring_up<E: Effects>(
     }
     tell_of_unfinished(services.logs.dirs().all().iter().flat_map(|dir| dir.take_unfinished()));
     let mut bound = Vec::new();
-    for (listener, address) in options.config.listeners().iter().zip(&options.listen) {
+    for (listener, address) in options.config.opened_listeners().zip(&options.listen) {
         let (name, mut address) = (Arc::<str>::from(&*listener.name), *address);
         // Else clients of an IPv4 listener on the same port could end up with this one.
         let shares = |other: &SocketAddr| other.is_ipv4() && other.port() == address.port();
@@ -315,14 +336,23 @@ pub async fn bring_up<E: Effects>(
     services.effects.spawn(Rc::clone(controller).tend_brokers(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).tend_partitions(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).observe());
-    let ports = bound.iter().map(SocketAddr::port).collect();
-    services.effects.spawn(be_present(Rc::clone(shard), ports, controller.is_alone()));
+    let ports: Vec<u16> = bound.iter().map(SocketAddr::port).collect();
+    let is_broker = options.config.quorum().role != NodeRole::Controller;
+    if is_broker {
+        services.effects.spawn(be_present(Rc::clone(shard), ports, controller.is_alone()));
+    } else {
+        services.effects.spawn(dedicated_controller::run(
+            Rc::clone(services),
+            Rc::clone(controller),
+            ports[0],
+        ));
+    }
     let close_idle = |shard: Rc<Shard<E>>| async move {
         let (services, connections) = (Rc::clone(&shard.services), Rc::clone(&shard.connections));
         shard.services.effects.spawn(close_idle(services, connections));
     };
     shard.call_all(close_idle).await;
-    if controller.is_alone() {
+    if is_broker && controller.is_alone() {
         registration::record(services, controller);
     }
     Ok(bound)

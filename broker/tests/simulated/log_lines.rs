@@ -30,7 +30,7 @@ impl io::Write for Logged {
 }
 
 /// Keep the lines of this thread from here on.
-fn listen() {
+pub(crate) fn listen() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Logged).init());
     // What other tests came by in the midst of that may have been taken for lines that nobody wants.
@@ -39,7 +39,7 @@ fn listen() {
 }
 
 /// The lines since the last call in which `words` are.
-fn logged(words: &str) -> Vec<String> {
+pub(crate) fn logged(words: &str) -> Vec<String> {
     let text = String::from_utf8(LOGGED.replace(Some(Vec::new())).expect("it listens")).expect("it is text");
     text.lines().filter(|line| line.contains(words)).map(str::to_owned).collect()
 }

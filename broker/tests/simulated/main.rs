@@ -28,6 +28,7 @@ mod founding;
 mod groups;
 mod harness;
 mod kafka_directory;
+mod kafka_settings;
 mod killed;
 mod large_requests;
 mod leadership;
