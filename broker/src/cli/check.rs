@@ -45,7 +45,7 @@ pub fn check(args: &CheckArgs) -> Checked {
         Ok(plan) => plan,
         Err(mistakes) => {
             for mistake in mistakes {
-                let _ = writeln!(text, "mistake  {mistake}");
+                let _ = writeln!(text, "error    {mistake}");
             }
             text.push_str("A start with these settings would be refused.\n");
             return Checked { text, is_good: false };

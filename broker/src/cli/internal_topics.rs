@@ -14,7 +14,7 @@ pub fn describe(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Option
         CLUSTER_METADATA => MetadataRecord::decode(value?).map(|record| format!("{record:?}")),
         _ => return None,
     };
-    Some(told.unwrap_or_else(|error| format!("not understood: {error}")))
+    Some(told.unwrap_or_else(|error| format!("cannot decode: {error}")))
 }
 
 #[cfg(test)]
@@ -37,7 +37,7 @@ mod tests {
         let told = describe(CLUSTER_METADATA, None, Some(&encode_metadata(&topic, 0).unwrap())).unwrap();
         assert!(told.contains("Topic") && told.contains("orders"), "{told}");
         let told = describe(GROUP_TOPIC, Some(b"\xff\xff"), None).unwrap();
-        assert!(told.starts_with("not understood"), "{told}");
+        assert!(told.starts_with("cannot decode"), "{told}");
         assert_eq!(describe("orders", Some(b"k"), Some(b"v")), None);
     }
 }

@@ -36,7 +36,7 @@ pub const VERSION: &str = env!("MILLRACE_VERSION");
     name = "millrace",
     version = VERSION,
     about = "A Kafka-protocol broker: every acknowledged record is on stable storage",
-    after_help = "Without a command, millrace serves with its defaults.",
+    after_help = "Without a command, millrace runs the broker, like `millrace serve`.",
     args_conflicts_with_subcommands = true
 )]
 pub struct Cli {
@@ -61,21 +61,21 @@ impl Cli {
 pub enum Command {
     /// Run the broker
     Serve(ServeArgs),
-    /// Check this machine and data directory, and say what to fix
+    /// Check this machine and the data directory, and suggest fixes
     Doctor(ServeArgs),
-    /// Check the settings of a start, and say what counts and where it comes from
+    /// Validate the settings, and show each value with its source
     Check(CheckArgs),
-    /// Say how a running cluster is
+    /// Show the state of a running cluster, and manage its brokers and replicas
     Cluster(ClusterArgs),
-    /// List, create, change, write to and read topics
+    /// Manage topics, and produce or consume records
     Topic(TopicArgs),
-    /// List consumer groups, say how far they are behind, move their offsets
+    /// List consumer groups, show their lag and reset their offsets
     Group(GroupArgs),
-    /// Print what is in log segments; reads only, and survives damage
+    /// Print the contents of log segments, even damaged ones, without changing them
     DumpLog(DumpLogArgs),
-    /// Explain a setting, print the reference page of all of them, or get and set those of a running cluster
+    /// Explain a setting, list all settings, or get and set those of a running cluster
     Config(ConfigArgs),
-    /// Print what makes a shell complete our command lines
+    /// Print a shell completion script
     Completions(CompletionsArgs),
     /// Print the manual page, for man -l
     Man,
@@ -87,7 +87,7 @@ pub struct CheckArgs {
     /// The options of `serve`
     #[command(flatten)]
     pub serve: ServeArgs,
-    /// Show every setting, not only what is not a default
+    /// Also show the settings that have their default values
     #[arg(long)]
     pub all: bool,
 }
@@ -95,7 +95,7 @@ pub struct CheckArgs {
 /// What `completions` takes.
 #[derive(Debug, Args)]
 pub struct CompletionsArgs {
-    /// The shell
+    /// The shell to print the script for
     pub shell: clap_complete::Shell,
 }
 
@@ -146,7 +146,7 @@ pub struct ConfigArgs {
     /// The key to explain
     #[arg(value_name = "KEY")]
     pub key: Option<String>,
-    /// Whom to ask
+    /// The cluster to connect to
     #[command(flatten)]
     pub remote: Remote,
     /// What to do in a running cluster

@@ -11,34 +11,34 @@ use crate::logging::LogFormat;
 /// What `serve` takes. The flags that stand for a key win over `--set`, which wins over environment variables, which win over `--config`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServeArgs {
-    /// Where the data is kept [default: ./millrace-data]
+    /// Directory for the data [default: ./millrace-data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Where clients connect; may be repeated, with names [default: 127.0.0.1:9092]
+    /// Address to listen on; repeat it with names for several listeners [default: 127.0.0.1:9092]
     #[arg(long, value_name = "[NAME://]HOST:PORT")]
     pub listen: Vec<String>,
-    /// What clients of a listener are told to connect to [default: the address they connected to]
+    /// Address that clients use to reach a listener [default: the address they connected to]
     #[arg(long, value_name = "[NAME://]HOST:PORT")]
     pub advertise: Vec<String>,
-    /// Brokers of the cluster to join; the same list for all, who begin one when all are there [default port: 9092]
+    /// Brokers of the cluster to join. New brokers with the same list form a cluster once all are running [default port: 9092]
     #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',', value_parser = member_address)]
     pub join: Vec<(String, u16)>,
-    /// Where metrics and health are served; empty is off [default: 127.0.0.1:9644]
+    /// Address for metrics and health checks over HTTP; empty disables it [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     pub admin_listen: Option<String>,
-    /// The cores that run a shard each, such as 0,2-5 [default: all]
+    /// CPU cores to use, one shard on each, such as 0,2-5 [default: all]
     #[arg(long, value_name = "LIST")]
     pub cores: Option<String>,
-    /// Settings in the format of Kafka's server.properties
+    /// Settings file in the format of Kafka's server.properties. KAFKA_*, KAFKA_CFG_* and MILLRACE_* variables override it
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// One setting; may be repeated, and `millrace config` lists them
+    /// Override one setting; can be repeated. `millrace config` lists all settings
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// How log lines look
+    /// Log format
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,
-    /// What is logged: a level, or levels of targets such as warn,millrace=debug
+    /// Log level, or levels per target such as warn,millrace=debug
     #[arg(long, value_name = "FILTER")]
     pub log_level: Option<String>,
 }
@@ -51,7 +51,8 @@ fn member_address(text: &str) -> Result<(String, u16), String> {
         Some((host, port)) if is_port(port) && (!host.contains(':') || host.ends_with(']')) => (host, port),
         _ => (text, "9092"),
     };
-    let port = port.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("{port} is no port"))?;
+    let port =
+        port.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("{port} is not a valid port"))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     if host.is_empty() { Err("a host is missing".to_owned()) } else { Ok((host.to_owned(), port)) }
 }

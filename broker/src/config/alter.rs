@@ -110,9 +110,9 @@ pub fn alter_broker(
             Err(ConfigError::new(ConfigErrorKind::ReadOnly, message))
         };
         match (definition.mode, scope) {
-            (UpdateMode::ReadOnly, _) => return refuse("it is set at start (--set, --config)"),
+            (UpdateMode::ReadOnly, _) => return refuse("it can be set only at startup (--set, --config)"),
             (UpdateMode::PerBroker, BrokerScope::AllBrokers) => {
-                return refuse("it is set for each broker by itself");
+                return refuse("it can be set only per broker");
             }
             _ => {}
         }

@@ -55,7 +55,7 @@ fn topics_are_altered() {
         (
             vec![("remote.storage.enable", Set, Some("true"))],
             Err(
-                "Invalid value true for configuration remote.storage.enable: Tiered storage is not there yet",
+                "Invalid value true for configuration remote.storage.enable: Tiered storage is not supported",
             ),
         ),
         (
@@ -94,14 +94,14 @@ fn brokers_are_altered_within_their_modes() {
             ThisBroker,
             "num.partitions",
             "5",
-            Err("Cannot update num.partitions dynamically: it is set at start (--set, --config)"),
+            Err("Cannot update num.partitions dynamically: it can be set only at startup (--set, --config)"),
         ),
         (ThisBroker, "cordoned.log.dirs", "x", Ok(())),
         (
             AllBrokers,
             "cordoned.log.dirs",
             "x",
-            Err("Cannot update cordoned.log.dirs dynamically: it is set for each broker by itself"),
+            Err("Cannot update cordoned.log.dirs dynamically: it can be set only per broker"),
         ),
         (
             ThisBroker,

@@ -232,7 +232,7 @@ impl BrokerConfig {
             Ok(config) => Some(config),
             Err(mistakes) => {
                 let error = &mistakes[0];
-                tracing::warn!(%error, "the dynamic broker settings do not fit together and are not applied");
+                tracing::warn!(%error, "the dynamic broker settings conflict and are not applied");
                 None
             }
         }
@@ -442,9 +442,9 @@ fn usable(settings: &BTreeMap<String, String>, allowed: impl Fn(UpdateMode) -> b
                 usable.insert(key.clone(), text.clone());
             }
             Ok(_) => {
-                tracing::warn!(%key, "a stored dynamic setting can be set at start only and is left out")
+                tracing::warn!(%key, "ignoring a stored dynamic setting that can be set only at startup")
             }
-            Err(error) => tracing::warn!(%error, "a stored dynamic setting is left out"),
+            Err(error) => tracing::warn!(%error, "ignoring an invalid stored dynamic setting"),
         }
     }
     usable

@@ -249,26 +249,24 @@ impl Reason {
             Reason::AlwaysSynced => {
                 "records are on stable storage before they are acknowledged (see durability)"
             }
-            Reason::ThreadPerCore => {
-                "there are no thread pools to size: one thread per core does all the work"
-            }
+            Reason::ThreadPerCore => "Millrace runs one thread per core and has no such thread pool",
             Reason::MemoryBudget => "memory is bounded by millrace.memory.per.shard.bytes",
-            Reason::Lanes => "replication works otherwise here: leaders send, with room that followers offer",
-            Reason::NoController => "there is no separate controller",
-            Reason::NoJvm => "there is no JVM that could load a class",
-            Reason::NoTieredStorage => "tiered storage is not there yet",
+            Reason::Lanes => "replication is push-based, with credit flow control",
+            Reason::NoController => "the metadata quorum has its own protocol and fixed timing",
+            Reason::NoJvm => "Java classes cannot be loaded",
+            Reason::NoTieredStorage => "tiered storage is not supported",
             Reason::Transactions => {
-                "transactions are always verified, each ends at its own time, and none has two phases"
+                "transactions are always verified and have individual timers, and two-phase commit is not supported"
             }
             Reason::OtherGroups => {
-                "groups have fixed assignors, change their protocol only when empty and keep all state in __consumer_offsets; streams groups and dead letters are not there yet"
+                "groups have fixed assignors, change their protocol only when empty and keep all state in __consumer_offsets; streams groups and dead-letter queues are not supported"
             }
             Reason::OtherLimits => {
                 "connections are limited by max.connections, max.connection.creation.rate and the client quota connection_creation_rate"
             }
             Reason::OwnMetrics => "metrics are at /metrics of the admin listener",
-            Reason::KernelBuffers => "the kernel fits the buffers of a connection to its traffic",
-            Reason::KafkaInternal => "it tunes a part of Kafka's implementation that does not exist here",
+            Reason::KernelBuffers => "the kernel sizes socket buffers automatically",
+            Reason::KafkaInternal => "it tunes a part of Kafka's implementation that Millrace does not have",
         }
     }
 }
@@ -383,7 +381,7 @@ impl Definition {
             Rule::EachOf(words) => format!("a list of {}", words.join(", ")),
             Rule::ThrottledReplicas => "* or a list of partition:broker".to_owned(),
             Rule::Listeners => "a list of NAME://host:port".to_owned(),
-            Rule::HostPortOrEmpty => "host:port, or empty for off".to_owned(),
+            Rule::HostPortOrEmpty => "host:port, or empty to disable".to_owned(),
             Rule::Cores => "core numbers such as 0,2-5, or empty for all".to_owned(),
             Rule::PartitionShards => "a list of TOPIC-PARTITION:SHARD such as orders-3:0".to_owned(),
         }

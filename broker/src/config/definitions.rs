@@ -104,8 +104,8 @@ fn refuse_security(name: &str) -> Result<(), ConfigError> {
         return Ok(());
     }
     let message = format!(
-        "{name} cannot be set: there is no encryption, authentication or authorization yet, and the broker does not \
-         start as if there were"
+        "{name} cannot be set: Millrace has no encryption, authentication or authorization, and refuses to \
+         ignore a security setting"
     );
     Err(ConfigError::new(ConfigErrorKind::UnknownKey, message))
 }

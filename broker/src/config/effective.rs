@@ -29,11 +29,11 @@ pub fn effective_settings(config: &BrokerConfig, places: &StaticSettings) -> Vec
             let computed =
                 config.layers.computed.contains_key(row.name) && !config.layers.fixed.contains_key(row.name);
             let origin = match &found {
-                _ if computed => "what the machine or the control group has".to_owned(),
+                _ if computed => "computed from the available memory".to_owned(),
                 Some(found) if found.source == ConfigSource::Default => "default".to_owned(),
                 Some(found) => {
                     let old_name = || places.place("broker.id").filter(|_| found.name == "node.id");
-                    let place = places.place(found.name).or_else(old_name).unwrap_or("set at start");
+                    let place = places.place(found.name).or_else(old_name).unwrap_or("set at startup");
                     if found.name == row.name {
                         place.to_owned()
                     } else {

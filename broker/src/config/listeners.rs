@@ -31,7 +31,7 @@ pub(super) fn open(reader: &Reader<'_>, quorum: &QuorumSettings) -> Result<Vec<L
     if let Some(name) = reader.optional_text(INTER_BROKER).filter(|name| !name.is_empty()) {
         let place = listeners.iter().position(|listener| listener.name.eq_ignore_ascii_case(&name));
         let unknown = || {
-            refused(format!("{INTER_BROKER} is {name}, which is none of {LISTENERS}: {}", names(&listeners)))
+            refused(format!("{INTER_BROKER} is {name}, which is not in {LISTENERS}: {}", names(&listeners)))
         };
         let place = place.ok_or_else(unknown)?;
         listeners[..=place].rotate_right(1);
@@ -110,7 +110,7 @@ fn for_clients(
         let problem = match protocol(&protocols, name) {
             Some(protocol) if protocol.eq_ignore_ascii_case("PLAINTEXT") => continue,
             Some(protocol) => {
-                format!("Listener {name} has the protocol {protocol}, but only PLAINTEXT is there yet")
+                format!("Listener {name} has the protocol {protocol}, but only PLAINTEXT is supported")
             }
             None => format!(
                 "No security protocol defined for listener {name}; add {name}:PLAINTEXT to listener.security.protocol.map"

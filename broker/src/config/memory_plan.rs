@@ -112,8 +112,8 @@ impl MemoryPlan {
             "Lower these settings".to_owned()
         };
         format!(
-            "{shards} shard(s) with {} of {PER_SHARD} and {} of {READ_CACHE} each, {} for groups, transactions, producers, compaction and metadata, and {} for \
-             the rest, are {}; {} allows {}. {remedy}, or lower the number of --cores, or raise the limit",
+            "Not enough memory: {shards} shard(s) with {} of {PER_SHARD} and {} of {READ_CACHE} each, {} for groups, transactions, producers, compaction and metadata, and {} for \
+             the rest, need {}, but {} allows {}. {remedy}, or lower the number of --cores, or raise the limit",
             Bytes(*shard_bytes),
             Bytes(*read_cache_bytes),
             Bytes(beside_bytes(*shards, *shard_bytes)),

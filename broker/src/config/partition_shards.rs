@@ -18,7 +18,7 @@ pub(super) fn parse(items: &[String]) -> Result<PartitionShards, String> {
             return Err(format!("'{item}' is not TOPIC-PARTITION:SHARD, such as orders-3:0"));
         };
         if shards.insert(partition, shard).is_some() {
-            return Err(format!("'{item}' names a partition for the second time"));
+            return Err(format!("'{item}' names a partition that is already listed"));
         }
     }
     Ok(shards)
@@ -43,7 +43,7 @@ mod tests {
             (&["a-0:-1"], Err(format!("'a-0:-1' {wrong}"))),
             (&["a-00:1"], Err(format!("'a-00:1' {wrong}"))),
             (&["a-0:1", ""], Err(format!("'' {wrong}"))),
-            (&["a-0:1", "a-0:1"], Err("'a-0:1' names a partition for the second time".to_owned())),
+            (&["a-0:1", "a-0:1"], Err("'a-0:1' names a partition that is already listed".to_owned())),
         ] {
             let items: Vec<String> = items.iter().map(|item| (*item).to_owned()).collect();
             assert_eq!(parse(&items), expected.map(PartitionShards::from_iter), "{items:?}");

@@ -6,28 +6,28 @@ use super::definition::{Definition, Reason, Scope, same};
 
 #[rustfmt::skip]
 pub(super) const CLIENT_METRICS: &[Definition] = &[
-    subscription("interval.ms", Int, "300000", "How often clients push.").rule(Between(100, 3_600_000)),
-    subscription("match", List, "", "Which clients push: those that match each NAME=PATTERN."),
-    subscription("metrics", List, "", "How the names of the wanted metrics begin; * for all."),
+    subscription("interval.ms", Int, "300000", "How often clients push their metrics.").rule(Between(100, 3_600_000)),
+    subscription("match", List, "", "The clients that this subscription applies to: those that match every NAME=PATTERN."),
+    subscription("metrics", List, "", "Prefixes of the metric names to collect, or * for all metrics."),
 ];
 
 /// None of them is about classic groups, in Kafka neither.
 #[rustfmt::skip]
 pub(super) const GROUP: &[Definition] = &[
-    group("consumer.assignment.interval.ms", Int, "1000", "Consumer groups: the least time between two assignments.").rule(AtLeast(0)).from(&[same("group.consumer.assignment.interval.ms")]),
+    group("consumer.assignment.interval.ms", Int, "1000", "Consumer groups: minimum time between two assignments.").rule(AtLeast(0)).from(&[same("group.consumer.assignment.interval.ms")]),
     group("consumer.heartbeat.interval.ms", Int, "5000", "Consumer groups: how often members send a heartbeat.").rule(AtLeast(1)).from(&[same("group.consumer.heartbeat.interval.ms")]),
-    group("consumer.session.timeout.ms", Int, "45000", "Consumer groups: how long a member may be silent.").rule(AtLeast(1)).from(&[same("group.consumer.session.timeout.ms")]),
+    group("consumer.session.timeout.ms", Int, "45000", "Consumer groups: time without a heartbeat after which a member is removed.").rule(AtLeast(1)).from(&[same("group.consumer.session.timeout.ms")]),
     group("errors.deadletterqueue.copy.record.enable", Boolean, "false", "").stored(Reason::OtherGroups),
     group("errors.deadletterqueue.topic.name", String, "", "").stored(Reason::OtherGroups),
-    group("share.assignment.interval.ms", Int, "1000", "Share groups: the least time between two assignments.").rule(AtLeast(0)).from(&[same("group.share.assignment.interval.ms")]),
-    group("share.auto.offset.reset", String, "latest", "Share groups: where it begins in a partition, earliest, latest or by_duration:PnDTnHnMn.nS."),
-    group("share.delivery.count.limit", Int, "5", "Share groups: how often a record is delivered before it is given up.").rule(AtLeast(2)).from(&[same("group.share.delivery.count.limit")]),
+    group("share.assignment.interval.ms", Int, "1000", "Share groups: minimum time between two assignments.").rule(AtLeast(0)).from(&[same("group.share.assignment.interval.ms")]),
+    group("share.auto.offset.reset", String, "latest", "Share groups: where a group starts in a partition that it has not read: earliest, latest or by_duration:PnDTnHnMn.nS."),
+    group("share.delivery.count.limit", Int, "5", "Share groups: maximum number of delivery attempts before a record is archived.").rule(AtLeast(2)).from(&[same("group.share.delivery.count.limit")]),
     group("share.heartbeat.interval.ms", Int, "5000", "Share groups: how often members send a heartbeat.").rule(AtLeast(1)).from(&[same("group.share.heartbeat.interval.ms")]),
     group("share.isolation.level", String, "read_uncommitted", "Share groups: whether records of open and aborted transactions are delivered.").rule(OneOf(&["read_committed", "read_uncommitted"])),
-    group("share.partition.max.record.locks", Int, "2000", "Share groups: how many offsets of a partition may be in flight.").rule(AtLeast(100)).from(&[same("group.share.partition.max.record.locks")]),
+    group("share.partition.max.record.locks", Int, "2000", "Share groups: maximum number of in-flight records per partition.").rule(AtLeast(100)).from(&[same("group.share.partition.max.record.locks")]),
     group("share.record.lock.duration.ms", Int, "30000", "Share groups: how long a member has to acknowledge a record.").rule(AtLeast(1000)).from(&[same("group.share.record.lock.duration.ms")]),
     group("share.renew.acknowledge.enable", Boolean, "true", "Share groups: whether members may renew their locks."),
-    group("share.session.timeout.ms", Int, "45000", "Share groups: how long a member may be silent.").rule(AtLeast(1)).from(&[same("group.share.session.timeout.ms")]),
+    group("share.session.timeout.ms", Int, "45000", "Share groups: time without a heartbeat after which a member is removed.").rule(AtLeast(1)).from(&[same("group.share.session.timeout.ms")]),
     group("streams.assignment.interval.ms", Int, "1000", "").stored(Reason::OtherGroups).rule(AtLeast(0)).from(&[same("group.streams.assignment.interval.ms")]),
     group("streams.assignor.name", String, "sticky", "").stored(Reason::OtherGroups),
     group("streams.heartbeat.interval.ms", Int, "5000", "").stored(Reason::OtherGroups).rule(AtLeast(1)).from(&[same("group.streams.heartbeat.interval.ms")]),

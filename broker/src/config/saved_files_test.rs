@@ -48,6 +48,7 @@ fn text_that_is_taken_literally_gets_a_warning() {
         assert!(settings.build().is_ok(), "{text}");
     }
     assert_eq!(read(b"log.dirs='/a'\nlog.dirs=/a").warnings(), [""; 0]);
+    assert_eq!(read(b"").warnings(), ["f contains no settings"]);
 }
 
 #[test]

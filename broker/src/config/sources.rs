@@ -24,7 +24,7 @@ pub struct StaticSettings {
     environment: Environment,
     /// Names that the settings give to Kafka's provider of environment variables.
     providers: Vec<String>,
-    /// By key, or by the name of a variable that was ignored.
+    /// By key, or by the name of the file or variable that had no effect.
     warnings: BTreeMap<String, String>,
 }
 
@@ -60,6 +60,9 @@ impl StaticSettings {
             return self.mistake(too_large(name));
         }
         match parse_properties(name, text) {
+            Ok(properties) if properties.is_empty() => {
+                self.warnings.insert(name.to_owned(), format!("{name} contains no settings"));
+            }
             Ok(properties) => {
                 let place = |line| format!("{name}:{line}");
                 self.add_all(properties.into_iter().map(|it| (it.key, it.value, place(it.line))).collect());

@@ -183,7 +183,7 @@ impl Reader<'_> {
         match value::parse(definition, text) {
             Ok(value) => Some(value),
             Err(error) => {
-                tracing::warn!(%error, "a stored topic setting is left out");
+                tracing::warn!(%error, "ignoring an invalid stored topic setting");
                 None
             }
         }

@@ -88,7 +88,7 @@ pub(super) fn plain(definition: &Definition, text: &str) -> Result<Option<String
         SPELLINGS.iter().find(|(_, others)| others.iter().any(is_unit)).map_or(unit, |(name, _)| name);
     let Some((_, factor)) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(spelled)) else {
         let names: Vec<&str> = units.iter().map(|(name, _)| *name).collect();
-        return Err(format!("'{unit}' is not a unit for it; units are {}", names.join(", ")));
+        return Err(format!("'{unit}' is not a unit for this setting; units are {}", names.join(", ")));
     };
     if fraction.len() == 3 && whole != "0" {
         return Err(format!(
@@ -100,7 +100,7 @@ pub(super) fn plain(definition: &Definition, text: &str) -> Result<Option<String
     let one = fraction.bytes().try_fold(one, |one, _| one.checked_mul(10));
     match total.zip(one) {
         Some((total, one)) if total % one == 0 => Ok(Some((total / one).to_string())),
-        Some(_) => Err("Not a whole number of what the setting counts".to_owned()),
+        Some(_) => Err("Not a whole number in the unit of this setting".to_owned()),
         None => Err("Too large".to_owned()),
     }
 }
@@ -138,7 +138,7 @@ mod tests {
             ("log.segment.bytes", "1GiB", Ok(Some("1073741824"))),
             ("log.segment.bytes", "1gb", Ok(Some("1000000000"))),
             ("millrace.memory.per.shard.bytes", "64MiB", Ok(Some("67108864"))),
-            ("log.segment.bytes", "1h", Err("'h' is not a unit for it; units are B, kB")),
+            ("log.segment.bytes", "1h", Err("'h' is not a unit for this setting; units are B, kB")),
             ("log.retention.ms", "1GiB", Err("units are us, ms, s, min, h, d")),
             ("log.retention.bytes", "99999999999999999999999999999TiB", Err("Too large")),
             ("log.segment.bytes", "1024", Ok(None)),

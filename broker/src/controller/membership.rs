@@ -94,11 +94,11 @@ impl<E: Effects> Controller<E> {
                 self.change(host, RegisterBroker { broker, clean_stop: None, is_heard: false }, false, None)
                     .await?;
             }
-            tracing::info!(node = %node_id, "a broker has joined the cluster");
+            tracing::info!(node = %node_id, "node joined the cluster");
         }
         let taken = self.log.snapshot_for_joining(self.taken(), &host.config()).await;
         let (id, snapshot) = taken.map_err(|error| {
-            let message = format!("no snapshot of the metadata could be taken: {error:#}");
+            let message = format!("cannot take a metadata snapshot: {error:#}");
             ControllerError::new(ErrorCode::KafkaStorageError, message)
         })?;
         Ok(Admitted { node_id, end: (id.end, id.epoch), snapshot })
@@ -167,7 +167,7 @@ impl<E: Effects> Controller<E> {
             return Err(invalid("The metadata quorum has no place for another member."));
         }
         if let Some(former) = members.iter().find(|former| former.node_id == member.node_id) {
-            tracing::warn!(node = %member.node_id, "a broker is back with another disk: it copies anew what others have, too");
+            tracing::warn!(node = %member.node_id, "node rejoined with a different disk; it copies its data from the other replicas");
             self.change_member(host, MemberChange::Remove, former).await?;
         }
         self.change_member(host, MemberChange::AddLearner, &member).await
@@ -198,7 +198,7 @@ impl<E: Effects> Controller<E> {
         };
         voters.sort_by_key(|voter| voter.node_id);
         self.committed(self.change_members(host, change, &voters, &learners)?).await?;
-        tracing::info!(node = %member.node_id, role, voters = voters.len(), "a broker has another role in the quorum");
+        tracing::info!(node = %member.node_id, role, voters = voters.len(), "node's role in the metadata quorum changed");
         Ok(())
     }
 
@@ -239,7 +239,7 @@ fn id_for(admission: &Admission, known: &[QuorumMember]) -> Result<NodeId, Contr
     };
     if known.iter().any(|known| known.node_id == wanted && !is_there(known)) {
         let message = format!(
-            "Node {wanted} is in the cluster already, with another directory and at another address: give this one a node.id of its own, or none. To replace that one's disk, start it at that one's address."
+            "Node {wanted} is in the cluster already, with a different directory and address. Give this node a node.id of its own, or leave it unset. To replace the disk of node {wanted}, start the replacement at the same address."
         );
         return Err(ControllerError::new(ErrorCode::DuplicateBrokerRegistration, message));
     }

@@ -117,10 +117,7 @@ impl<E: Effects> MetadataLog<E> {
             match snapshots.write(id, snapshot.clone(), SnapshotRetention::ALL).await {
                 Err(error) if is_disk_full(&error) => {
                     // Only others would ask for it, and deleting topics must remain possible.
-                    tracing::warn!(
-                        error = format!("{error:#}"),
-                        "no first snapshot of the metadata was taken"
-                    );
+                    tracing::warn!(error = format!("{error:#}"), "cannot write the first metadata snapshot");
                 }
                 written => written?,
             }
@@ -137,11 +134,11 @@ impl<E: Effects> MetadataLog<E> {
             }
             KnownBallot::Damaged if is_alone(&members, &me) => {
                 // It has promised nothing to others, and the log has all epochs that count.
-                tracing::warn!(path = %file.display(), "damaged, and so written anew");
+                tracing::warn!(path = %file.display(), "the quorum state file is damaged; rewriting it");
                 Ballot::default()
             }
             KnownBallot::Damaged => anyhow::bail!(
-                "{} is damaged: this node does not know for whom it has voted, and must not vote again. Remove its log directories and have it join anew",
+                "{} is damaged: this node has lost the record of its vote, and must not vote again. Remove its log directories and let it rejoin the cluster",
                 file.display()
             ),
         };
@@ -222,7 +219,7 @@ impl<E: Effects> MetadataLog<E> {
     pub(super) fn not_controller(&self) -> ControllerError {
         let message = match self.quorum.leader() {
             Some(leader) => format!("The active controller is node {}.", leader.node_id),
-            None => "There is no active controller at present.".to_owned(),
+            None => "There is no active controller.".to_owned(),
         };
         ControllerError::new(ErrorCode::NotController, message)
     }
@@ -338,7 +335,7 @@ impl<E: Effects> MetadataLog<E> {
             let error = format!("{error:#}");
             // The next one comes earlier: until then all changes are in memory.
             self.bytes_since_snapshot.set(snapshot_bytes(config) / 4 * 3);
-            tracing::warn!(%end, error, "no snapshot of the metadata was taken; its log goes on to grow, and a start takes longer");
+            tracing::warn!(%end, error, "cannot write a metadata snapshot; the metadata log keeps growing, and the next start takes longer");
         }
         self.is_taking_snapshot.set(false);
     }

@@ -540,7 +540,7 @@ impl<E: Effects> Controller<E> {
                 if let Some(former) =
                     self.leads_in.replace(leads_in).filter(|former| Some(*former) != leads_in)
                 {
-                    tracing::info!(epoch = former, "this node is not the active controller any more");
+                    tracing::info!(epoch = former, "this node is no longer the active controller");
                     self.discard(&self.log.not_controller());
                 }
                 None
@@ -632,7 +632,7 @@ impl<E: Effects> Controller<E> {
                 bytes,
                 bytes_max,
                 left_out,
-                "a change of the metadata was refused, since topics and settings take the memory that there is for them: delete topics that nobody uses, or raise millrace.memory.per.shard.bytes"
+                "metadata memory limit reached, so a change was refused: delete unused topics, or raise millrace.memory.per.shard.bytes"
             );
         }
         let message = "There is no memory for more topics, partitions or settings; see the broker's log.";

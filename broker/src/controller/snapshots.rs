@@ -91,7 +91,7 @@ impl<E: Effects> Snapshots<E> {
             match content.map_err(anyhow::Error::from).and_then(|content| Snapshot::decode(&content)) {
                 Ok(snapshot) if file.id.end > log_end && !self.is_of_others(&snapshot)? => {
                     anyhow::bail!(
-                        "the metadata log ends at {log_end}, but {} stands for more of it: records are missing. Restore {} from a copy",
+                        "the metadata log ends at {log_end}, but {} covers later offsets: records are missing. Restore {} from a backup",
                         path.display(),
                         self.dir().display()
                     );
@@ -103,7 +103,7 @@ impl<E: Effects> Snapshots<E> {
                     return Ok(Some((file.id, snapshot)));
                 }
                 Err(error) => {
-                    tracing::warn!(path = %path.display(), error = format!("{error:#}"), "a snapshot of the metadata is damaged; the start goes back to the one before");
+                    tracing::warn!(path = %path.display(), error = format!("{error:#}"), "a metadata snapshot is damaged; falling back to the previous one");
                     damaged.get_or_insert(path);
                     // The next one of this name takes its place.
                     self.files.borrow_mut().pop();
@@ -117,7 +117,7 @@ impl<E: Effects> Snapshots<E> {
         let missing = damaged
             .map_or_else(|| "it is missing".to_owned(), |path| format!("{} is damaged", path.display()));
         anyhow::bail!(
-            "the metadata log begins at {log_start} and needs the snapshot of what was before, but {missing}. Restore {} from a copy",
+            "the metadata log begins at {log_start} and needs a snapshot of the earlier records, but {missing}. Restore {} from a backup",
             dir.display()
         )
     }
@@ -143,7 +143,7 @@ impl<E: Effects> Snapshots<E> {
         for former in before.iter().filter(|former| former.id != id) {
             self.remove(former.id).await?;
         }
-        tracing::info!(end = %id.end, bytes, "snapshot of the metadata taken over from the leader");
+        tracing::info!(end = %id.end, bytes, "installed a metadata snapshot from the leader");
         Ok(())
     }
 
@@ -193,13 +193,10 @@ impl<E: Effects> Snapshots<E> {
         self.files.borrow_mut().push(SnapshotFile { id, bytes, index });
         // One for somebody who joins may overtake another.
         self.files.borrow_mut().sort_by_key(|file| file.id.end);
-        tracing::info!(end = %id.end, bytes, "snapshot of the metadata written");
+        tracing::info!(end = %id.end, bytes, "metadata snapshot written");
         if let Err(error) = self.retain(retention, now_ms).await {
             let error = format!("{error:#}");
-            tracing::warn!(
-                error,
-                "old snapshots of the metadata could not be deleted; the next one tries again"
-            );
+            tracing::warn!(error, "cannot delete old metadata snapshots; retrying after the next snapshot");
         }
         Ok(())
     }

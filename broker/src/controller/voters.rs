@@ -75,7 +75,7 @@ impl<E: Effects> Controller<E> {
         if !voters.contains(&member) && may_vote(&self.image(), node) {
             return Err(ControllerError::new(
                 ErrorCode::VoterNotFound,
-                format!("Node {node} does not vote."),
+                format!("Node {node} is not a voter."),
             ));
         }
         self.check_rest_decides(host, &voters, &member)?;
@@ -107,13 +107,13 @@ impl<E: Effects> Controller<E> {
         if self.members()?[0].contains(&member) {
             return Err(ControllerError::new(
                 ErrorCode::DuplicateVoter,
-                format!("Node {node} votes already."),
+                format!("Node {node} is already a voter."),
             ));
         }
         if !self.is_heard(host, node) {
             return Err(ControllerError::new(
                 ErrorCode::InvalidRequest,
-                format!("Node {node} does not run: start it first."),
+                format!("Node {node} is not running: start it first."),
             ));
         }
         if is_broker_only(&self.image(), node) {
@@ -136,7 +136,7 @@ impl<E: Effects> Controller<E> {
             return Ok(());
         }
         let message = format!(
-            "Without node {} too few voters run to decide: add another, or start those that are down.",
+            "Without node {} the running voters would have no majority: add a voter, or start those that are down.",
             without.node_id
         );
         Err(ControllerError::new(ErrorCode::InvalidRequest, message))
@@ -150,7 +150,7 @@ impl<E: Effects> Controller<E> {
     fn member(&self, node: NodeId, directory: DirectoryId) -> Result<QuorumMember, ControllerError> {
         let is_it = |member: &QuorumMember| member.node_id == node && member.directory == directory;
         self.members()?.into_iter().flatten().find(is_it).ok_or_else(|| {
-            let message = format!("No broker {node} with the directory {directory} is in the quorum: the first {MEMBERS_MAX} that are started with --join get there by themselves.");
+            let message = format!("Node {node} with directory {directory} is not a member of the metadata quorum. The first {MEMBERS_MAX} nodes that join the cluster become members automatically.");
             ControllerError::new(ErrorCode::VoterNotFound, message)
         })
     }

@@ -58,7 +58,7 @@ pub(super) async fn make_known<E: Effects>(
             if let Some(Ok((LeaderReply::Refused { reason, .. }, _))) = reply
                 && !std::mem::replace(&mut is_refused, true)
             {
-                tracing::error!(reason, "the others do not take this broker back");
+                tracing::error!(reason, "the cluster refuses to take this node back");
             }
         }
         clock.sleep(PAUSE).await;

@@ -94,7 +94,8 @@ pub(super) fn decide(bootstrap: &Bootstrap, seen: &[Seen]) -> Next {
         return Next::Wait { reason, brokers: astray };
     }
     if seen.first() != Some(&Seen::Here) {
-        let reason = "the first node of the list creates the cluster once all listed nodes are running";
+        let reason =
+            "no cluster found; the first node of the list creates one when all listed nodes are running";
         let brokers = if silent.is_empty() { shown(&bootstrap.list[0]) } else { silent };
         return Next::Wait { reason, brokers };
     }

@@ -269,7 +269,7 @@ async fn ask_all<E: Effects>(
         match &next {
             Next::Begin => return Ok(None),
             Next::Wait { reason, brokers } if effects.clock().now() >= deadline => bail!(
-                "could not join a cluster within initial.broker.registration.timeout.ms: {reason} ({brokers}). Check that the nodes in {} are running and reachable, then start this node again",
+                "could not join a cluster within initial.broker.registration.timeout.ms: {reason} ({brokers}). Check that the nodes in {} are running and can be reached from here, then start this node again",
                 bootstrap.source
             ),
             Next::Wait { reason, brokers } if told.as_ref() != Some(&next) => {

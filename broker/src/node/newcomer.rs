@@ -54,7 +54,7 @@ pub(super) async fn say_new<E: Effects>(
             let (clock, transport) = (effects.clock().clone(), Rc::new(Plain::new(effects.clone(), stream)));
             let answered = pin!(answer(effects, transport, &me, &first));
             if let Some(Err(error)) = clock.finish_by(clock.now() + PATIENCE, answered).await {
-                tracing::debug!(%error, "somebody has connected who cannot be served yet");
+                tracing::debug!(%error, "closed a connection because this node has not joined a cluster yet");
             }
             drop(place);
         });

@@ -126,7 +126,7 @@ pub fn serve(
     *start.stop.lock().unwrap_or_else(PoisonError::into_inner) = Some(stopped);
     std::thread::Builder::new().name("signals".into()).spawn(move || pass_on(&signals, &stop))?;
     let running = run_shards(options, move |index, effects| run_shard(index, effects, start.clone()))
-        .context("a shard could not be set up; `millrace doctor` says what the system lacks")?;
+        .context("cannot start a shard; run `millrace doctor` to check this machine")?;
     running.join();
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)
@@ -162,7 +162,7 @@ fn descriptors() -> usize {
     match raise_descriptor_limit() {
         Ok(descriptors) => usize::try_from(descriptors).unwrap_or(usize::MAX),
         Err(error) => {
-            tracing::warn!(%error, "the limit of open files cannot be raised");
+            tracing::warn!(%error, "cannot raise the open file limit");
             usize::MAX
         }
     }
@@ -179,7 +179,7 @@ fn enough_descriptors(descriptors: usize, shards: usize) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "only {descriptors} files may be open at a time, at least {needed} are needed on {shards} cores: raise the limit (`ulimit -n`, LimitNOFILE, --ulimit nofile), or use fewer cores"
+        "the open file limit is {descriptors}, but {shards} core(s) need at least {needed}: raise the limit (`ulimit -n`, LimitNOFILE, --ulimit nofile), or use fewer cores"
     ))
 }
 
@@ -190,7 +190,7 @@ fn pass_on(signals: &Signals, stop: &Injector<Signal>) {
         if told {
             tracing::warn!(
                 signal = signal.name(),
-                "already shutting down; SIGKILL would end the broker at once, and the next start recover its logs"
+                "already shutting down; SIGKILL stops the broker immediately, and the next start then recovers its logs"
             );
         } else {
             // Nobody takes it if the broker ends of itself.
@@ -245,8 +245,8 @@ fn warn_of_exposure(listen: &[SocketAddr]) {
     if !open.is_empty() {
         tracing::warn!(
             listening = open.join(","),
-            "other machines can connect, and there is no authentication and no encryption: whoever reaches this port can \
-             read, write and delete everything; keep it within a trusted network"
+            "other machines can connect, and there is no authentication and no encryption: any client that reaches this port can \
+             read, write and delete all data; use it only in a trusted network"
         );
     }
 }
@@ -316,7 +316,7 @@ async fn run_first(
                     Ok(())
                 }
                 Either::Right(_) => Err(anyhow::anyhow!(
-                    "the metadata log has failed, so this broker cannot vote or follow its cluster: mend the disk or give it an empty one, and start it again"
+                    "the metadata log has failed, so this node cannot vote or follow its cluster: repair the disk or replace it with an empty one, then restart the node"
                 )),
             }
         }

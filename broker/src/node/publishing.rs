@@ -92,7 +92,7 @@ impl<E: Effects> ShardServices<E> {
         let before = self.config();
         let known = before.overridden();
         for [key, counts, given] in config.overridden().into_iter().filter(|row| !known.contains(row)) {
-            tracing::warn!(%key, %counts, %given, "a setting given at start does not count: a client has set it, and that is kept");
+            tracing::warn!(%key, effective = %counts, %given, "a dynamic setting overrides the value given at startup");
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn record<E: Effects>(services: &Rc<ShardServices<E>>, controller: &R
         if let Err(error) = recorded
             && !services.stopping()
         {
-            tracing::warn!(%error, "this broker's registration is not on record");
+            tracing::warn!(%error, "cannot write this broker's registration to the metadata log");
         }
     });
 }

@@ -154,7 +154,7 @@ async fn open_first<E: Effects>(
     let opened = logs.open_log(name, METADATA_TOPIC_ID, directory, log_config).await;
     let log = opened.context("the metadata log")?;
     if let Some(error) = log.offline() {
-        return Err(error).context("the metadata log is damaged, so this broker must not vote; restore the directory from a copy, or, if it is one of several, start it with an empty one");
+        return Err(error).context("the metadata log is damaged, so this node must not vote; restore the directory from a backup or, if the cluster has other nodes, start with an empty directory");
     }
     let has_joined = admitted.is_some();
     let controller = Controller::load(effects.clone(), Arc::clone(&shared.identity), log, admitted).await?;
@@ -188,10 +188,10 @@ fn place_chosen(chosen: &PartitionShards, image: &MetadataImage, shards: usize) 
                 placed.insert((topic.id, partition.partition), *shard);
             }
             Some(_) => tracing::warn!(
-                %partition, shard, shards, "millrace.partition.shards names a shard that is not there"
+                %partition, shard, shards, "millrace.partition.shards names a shard that does not exist"
             ),
             None => tracing::warn!(
-                %partition, "millrace.partition.shards names a partition that is not there; once it is, it takes a restart"
+                %partition, "millrace.partition.shards names a partition that does not exist; restart the broker after creating it"
             ),
         }
     }
@@ -222,7 +222,7 @@ fn tell_of_unfinished(partitions: impl Iterator<Item = TopicPartition>) {
         tracing::info!(
             partitions = unfinished.len(),
             first = first_of(&unfinished),
-            "unfinished writes cut off; nothing in them was acknowledged"
+            "truncated incomplete writes; none of them was acknowledged"
         );
     }
 }

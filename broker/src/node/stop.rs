@@ -24,7 +24,7 @@ pub async fn take_down<E: Effects>(shard: &Rc<Shard<E>>) {
     let mut unclean = BTreeSet::new();
     for (directory, outcome) in closed.into_iter().flatten() {
         if let Err(error) = outcome {
-            tracing::error!(%error, "the logs could not be closed in order; the next start will recover them");
+            tracing::error!(%error, "the logs could not be closed cleanly; the next start will recover them");
             unclean.insert(directory);
         }
     }

@@ -247,17 +247,17 @@ fn a_join_that_is_cut_off_starts_no_second_cluster() {
         let world = SimWorld::new(at);
         let quorum = static_voters(&world, &[1]);
         let first = world.block_on(try_start(&world, (1, "controller"), &quorum, &[])).unwrap();
+        let node = world.node(&name(2));
         world.disk(&name(2)).crash_on("__cluster_metadata", OpKind::Any, at);
-        let (copy, list) = (world.clone(), quorum.clone());
-        let joining = async move { try_start(&copy, (2, "broker"), &list, &[]).await };
-        if world.run_on(&world.node(&name(2)), joining).is_some() {
+        let joining = try_start(&world, (2, "broker"), &quorum, &[]);
+        if world.run_on(&node, joining).is_some() {
             assert!(at > 1, "the metadata log is written");
             return world.end();
         }
         world.block_on(async {
-            let second = start_all(&world, &[(2, "broker")], &quorum).await;
-            assert_eq!(second[0].shard.identity.cluster_id, first.shard.identity.cluster_id);
-            assert_eq!(voters(&second[0]), BTreeSet::from([1]), "cut at {at}");
+            let second = try_start(&world, (2, "broker"), &quorum, &[]).await.unwrap();
+            assert_eq!(second.shard.identity.cluster_id, first.shard.identity.cluster_id);
+            assert_eq!(voters(&second), BTreeSet::from([1]), "cut at {at}");
         });
         world.end();
     }

@@ -189,7 +189,7 @@ class StandardError:
         lines = path.read_text().splitlines()
         for words in (
             ["settings that are not defaults", "log.retention.ms=7200000"],
-            ["a setting given at start does not count", "log.retention.ms", "3600000", "7200000"],
+            ["a dynamic setting overrides the value given at startup", "log.retention.ms", "3600000", "7200000"],
             ["segments removed", "old-0"],
             ["member removed from its group", "readers", member, "why="],
         ):
