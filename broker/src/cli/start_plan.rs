@@ -34,9 +34,13 @@ impl StartPlan {
     }
 }
 
+/// The only file in the metadata log of a directory that `kafka-storage.sh format` has prepared.
+pub(crate) const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
+
 /// Whether a node has run in the directory of the metadata log.
 pub(crate) fn has_metadata_log(config: &BrokerConfig) -> bool {
-    config.metadata_log_dir().join(format!("{CLUSTER_METADATA}-0")).is_dir()
+    let entries = std::fs::read_dir(config.metadata_log_dir().join(format!("{CLUSTER_METADATA}-0")));
+    entries.into_iter().flatten().flatten().any(|entry| entry.file_name() != BOOTSTRAP_SNAPSHOT)
 }
 
 #[cfg(test)]

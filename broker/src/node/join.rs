@@ -27,6 +27,7 @@ use crate::config::BrokerConfig;
 use crate::controller::Admitted;
 use crate::metadata::CLUSTER_METADATA;
 use crate::node::contacts::Contacts;
+use crate::node::formatted::Formatted;
 use crate::node::founding::{Address, Next, Seen, decide};
 use crate::node::newcomer::say_new;
 use crate::node::start::StartOptions;
@@ -91,16 +92,28 @@ pub(super) async fn find_origin<E: Effects>(
         new_cluster_id: config.cluster_id().filter(|_| known.is_none()).map(str::to_owned),
     };
     let is_checked = contacts.is_some() || config.quorum().problem.is_some();
-    if !is_checked || has_metadata(effects, dir, options.join.is_empty()).await {
+    if !is_checked {
+        return Ok(alone);
+    }
+    let formatted = Formatted::find(effects, dir).await;
+    if formatted.is_none() && has_metadata(effects, dir, options.join.is_empty()).await {
         return Ok(alone);
     }
     let (Some(contacts), None) = (contacts, &config.quorum().problem) else {
         bail!("{}", config.quorum().problem.as_deref().unwrap_or_default());
     };
     let directory = joining_directory(effects, dir, known.as_ref().map(|known| known.directory)).await?;
+    let mut is_standalone = false;
+    if let Some(formatted) = formatted {
+        is_standalone = options.join.is_empty() && formatted.is_standalone(effects, directory).await;
+        formatted.set_aside(effects).await?;
+    }
     let cluster_id = known.as_ref().map(|known| &*known.cluster_id).or(config.cluster_id());
     let newcomer = Newcomer { me: Identity::new_in(directory), node_id: fixed, cluster_id, contacts };
-    let asked = match select(pin!(stop), pin!(ask_until_admitted(effects, options, &newcomer))).await {
+    let asking = async {
+        if is_standalone { Ok(None) } else { ask_until_admitted(effects, options, &newcomer).await }
+    };
+    let asked = match select(pin!(stop), pin!(asking)).await {
         Either::Left(_) => return Err(Interrupted.into()),
         Either::Right((asked, _)) => asked?,
     };

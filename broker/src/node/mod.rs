@@ -4,6 +4,7 @@ mod address;
 mod cluster_view;
 mod contacts;
 mod dedicated_controller;
+mod formatted;
 mod founding;
 mod join;
 mod newcomer;

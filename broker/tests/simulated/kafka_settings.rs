@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use broker::metadata::{QuorumMember, Snapshot, VoterRecords};
 use futures_util::future::join_all;
+use model::{LeaderEpoch, NodeId, Uuid};
 use net::protocol::ErrorCode;
 use net::protocol::add_raft_voter::AddRaftVoterRequest;
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -186,6 +188,40 @@ fn a_broker_only_node_never_votes() {
             world.kill(&name(9));
             start_all(&world, &all[2..], &quorum).await;
             assert_eq!(create_replicated(&mut client, "t", 2).await, 0);
+        });
+    }
+}
+
+/// Write what `kafka-storage.sh format` writes, with these initial voters.
+fn format(world: &SimWorld, id: i32, initial_voters: &[i32]) {
+    let directory = |id: i32| Uuid([u8::try_from(id).unwrap(); 16]);
+    let member = |id: &i32| QuorumMember { node_id: NodeId(*id), directory: directory(*id), endpoint: None };
+    let mut snapshot = Snapshot::default();
+    if !initial_voters.is_empty() {
+        snapshot.voters = VoterRecords::of(&Vec::from_iter(initial_voters.iter().map(member)), &[]).unwrap();
+    }
+    let meta = format!("cluster.id=formatted\ndirectory.id={}\nnode.id={id}\nversion=1\n", directory(id));
+    let disk = world.disk(&name(id));
+    disk.set_content("/data/meta.properties", meta.into_bytes());
+    let path = "/data/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
+    disk.set_content(path, snapshot.encode(LeaderEpoch(0), 0).unwrap());
+}
+
+#[test]
+fn directories_that_kafka_has_formatted_form_one_cluster() {
+    for initial_voters in [&[][..], &[1, 2, 3], &[2]] {
+        in_world(2360, async |world| {
+            let quorum = bootstrap_servers(&world, &[1, 2, 3]);
+            for id in 1..=3 {
+                format(&world, id, if initial_voters.contains(&id) { initial_voters } else { &[] });
+            }
+            // A standalone controller does not wait for the others.
+            let (first, rest): (Vec<_>, Vec<_>) =
+                [1, 2, 3].map(|id| (id, COMBINED)).into_iter().partition(|(id, _)| initial_voters == [*id]);
+            let mut nodes = start_all(&world, &first, &quorum).await;
+            nodes.extend(start_all(&world, &rest, &quorum).await);
+            assert_eq!(nodes[0].shard.identity.cluster_id, "formatted");
+            assert_eq!(voters(&nodes[0]), BTreeSet::from([1, 2, 3]), "{initial_voters:?}");
         });
     }
 }
