@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. What to do about each stands in its annotation.
+# Prometheus alert rules. docs/operations/troubleshooting.md explains each alert.
 groups:
   - name: millrace
     rules:
@@ -7,95 +7,95 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not serve clients"
-          description: "It starts, stops, or recovers its logs; its log says which."
+          summary: "{{ $labels.instance }} is not serving clients"
+          description: "The broker is starting, stopping or recovering its logs, its disk is stalled, or the cluster refuses it. Read its log and /health/ready."
       - alert: MillraceRestarts
         expr: changes(process_start_time_seconds[30m]) > 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} was started {{ $value }} times within 30 minutes"
-          description: "Look for the last lines before each start, and for kills for lack of memory."
+          summary: "{{ $labels.instance }} started {{ $value }} times in 30 minutes"
+          description: "Read the last log lines before each start, and check for out-of-memory kills."
       - alert: MillraceDataDirectoryFailed
         expr: millrace_log_dir_offline > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not write to {{ $labels.directory }} any more"
-          description: "A write or a sync has failed, or the start could not open the directory. Its partitions are offline; others go on, unless the metadata log is there. Replace the disk or mend the file system, then start the broker again."
+          summary: "log directory {{ $labels.directory }} on {{ $labels.instance }} is offline"
+          description: "A write or sync failed, or the directory could not be opened. Other directories keep working, unless this one has the metadata log. Replace the disk or repair the file system, then restart."
       - alert: MillraceOfflinePartitions
         expr: millrace_offline_partitions > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.instance }} are offline"
-          description: "The body of /health/ready names them with the reason. Restore their files from a copy, or delete the topic."
+          summary: "{{ $value }} partitions on {{ $labels.instance }} are offline"
+          description: "/health/ready lists them with the reason. Restore their files from a backup, or delete the topic."
       - alert: MillraceNoController
         expr: max by (job) (millrace_active_controller) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "no broker of {{ $labels.job }} is the active controller"
-          description: "Most voters of the metadata quorum are down or cannot reach each other. Topics and settings cannot be changed, and nobody takes over from a leader that is lost. Start the brokers that are missing."
+          summary: "{{ $labels.job }} has no active controller"
+          description: "A majority of the voters is down or unreachable. Replicated partitions are unavailable, and topics and settings cannot change. Start the missing brokers."
       - alert: MillraceUnservedPartitions
         expr: max by (job) (millrace_unserved_partitions) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} are served by no broker"
-          description: "All brokers that have everything of them are down. millrace_fenced_brokers says how many are missing: start them."
+          summary: "{{ $value }} partitions in {{ $labels.job }} have no leader"
+          description: "All brokers with a complete copy are down, or the only copy is lost. millrace_fenced_brokers counts the missing brokers; start them."
       - alert: MillraceUnderReplicated
         expr: sum by (job) (millrace_under_replicated_partitions) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} lack replicas in sync"
-          description: "A broker is down, or does not keep up: millrace_follower_lag_seconds says which. Do not stop another one before that is over."
+          summary: "{{ $value }} partitions in {{ $labels.job }} are under-replicated"
+          description: "A broker is down or lagging; millrace_follower_lag_seconds names it. Do not stop another broker until it has caught up."
       - alert: MillraceDiskFull
         expr: max by (instance) (millrace_disk_full) > 0
         labels: {severity: critical}
         annotations:
-          summary: "a disk of {{ $labels.instance }} is full: what is produced to its partitions is refused"
-          description: "The body of /health/ready names the directory, if there are several. Lower retention, delete topics or records, or make the disk larger."
+          summary: "a disk on {{ $labels.instance }} is full and refuses produce requests"
+          description: "With several log directories, /health/ready names the full one. Lower retention, delete topics or records, or grow the disk."
       - alert: MillraceDiskFillsUp
         expr: predict_linear(millrace_disk_available_bytes[6h], 24 * 3600) < millrace_disk_reserve_bytes
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "at this rate a disk of {{ $labels.instance }} will be full within a day"
-          description: "Lower retention, delete topics or records, or make the disk larger."
+          summary: "at this rate, a disk on {{ $labels.instance }} will be full within a day"
+          description: "Lower retention, delete topics or records, or grow the disk."
       - alert: MillraceDamagedRecords
         expr: increase(millrace_reads_corrupt_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has read damaged records"
-          description: "The log names file and position. Check the disk; restore the partition from a copy."
+          description: "The log names the file and position. Check the disk, and restore the partition from a backup."
       - alert: MillraceServerErrors
         expr: sum by (instance, api, error) (increase(millrace_request_errors_total{error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers {{ $labels.api }} with {{ $labels.error }}"
-          description: "The broker is at fault, not its clients: its log says what has failed; /health/ready names partitions that are offline."
+          summary: "{{ $labels.instance }} returns {{ $labels.error }} for {{ $labels.api }}"
+          description: "This is a broker fault. The log says what failed, and /health/ready lists offline partitions."
       - alert: MillraceConnectionsRefused
         expr: increase(millrace_connections_refused_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses connections"
-          description: "max.connections is reached, or descriptors have run out (ulimit -n)."
+          summary: "{{ $labels.instance }} is refusing connections"
+          description: "max.connections, max.connections.per.ip or the file descriptor limit (ulimit -n) is reached."
       - alert: MillraceProduceSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(millrace_request_seconds_bucket{api="Produce"}[10m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "1 % of the Produce requests to {{ $labels.instance }} take longer than a second"
-          description: "Compare with the duration of its writes (millrace_commit_write_seconds): the disk may be slow."
+          summary: "1% of Produce requests to {{ $labels.instance }} take more than a second"
+          description: "The disk may be slow. Compare with millrace_commit_write_seconds."
       - alert: MillraceStalls
         expr: rate(millrace_stalls_total[10m]) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "a shard of {{ $labels.instance }} is held up again and again"
-          description: "Something takes long on a core that serves clients; the log names it at level debug."
+          summary: "a shard on {{ $labels.instance }} stalls repeatedly"
+          description: "A task or another process is occupying a core that serves clients. The log has details at debug level."
       - alert: MillraceLogLinesDropped
         expr: increase(millrace_log_lines_dropped_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot write its log"
-          description: "Whoever reads its standard error is slow or gone."
+          summary: "{{ $labels.instance }} is dropping log lines"
+          description: "The reader of its standard error is slow or has exited."
