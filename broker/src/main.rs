@@ -5,18 +5,29 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use broker::cli::{Cli, Command, ServeArgs, ask_cluster, check, complete, describe_record, diagnose, manual};
+use broker::cli::{
+    CheckArgs, Cli, Command, ServeArgs, ask_cluster, check, complete, describe_record, diagnose, manual,
+};
 use broker::logging::{self, LogFormat};
 use clap::Parser;
 use runtime::signal::Signals;
 
 fn main() -> ExitCode {
-    let command = Cli::parse().into_command();
+    let mut command = Cli::parse().into_command();
+    if let Command::Serve(args) | Command::Doctor(args) | Command::Check(CheckArgs { serve: args, .. }) =
+        &mut command
+        && let Err(problem) = args.read_variables()
+    {
+        logging::tell(args.log_format, &problem);
+        logging::flush();
+        return ExitCode::FAILURE;
+    }
     let format = if let Command::Serve(args) = &command { args.log_format } else { LogFormat::Text };
+    let is_serving = matches!(command, Command::Serve(_));
     let code = match run(command) {
         Ok(code) => code,
-        // Whoever reads the output has seen enough, as `head` does.
-        Err(error) if is_broken_pipe(&error) => ExitCode::FAILURE,
+        // The reader of the output has seen enough, as `head` does.
+        Err(error) if is_broken_pipe(&error) && !is_serving => ExitCode::SUCCESS,
         Err(error) => {
             logging::tell(format, &format!("{error:#}"));
             ExitCode::FAILURE
@@ -34,7 +45,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Doctor(args) => {
             let report = diagnose(&args);
-            write!(io::stdout(), "{report}")?;
+            logging::print(&report.to_string())?;
             Ok(ExitCode::from(report.exit_code()))
         }
         Command::Completions(args) => {
@@ -47,7 +58,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Check(args) => {
             let checked = check(&args);
-            write!(io::stdout(), "{}", checked.text)?;
+            logging::print(&checked.text)?;
             Ok(if checked.is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Command::Cluster(args) => ask_cluster(&args),
@@ -81,13 +92,14 @@ fn serve(args: &ServeArgs) -> anyhow::Result<()> {
     let environment = std::env::var("RUST_LOG").ok();
     let loggers = logging::init(args.log_format, args.log_level.as_deref(), environment.as_deref());
     let loggers = loggers.map_err(anyhow::Error::msg)?;
-    let config = args.settings().check().map_err(|mistakes| {
+    let settings = args.settings();
+    for warning in settings.warnings() {
+        tracing::warn!("{warning}");
+    }
+    let config = settings.check().map_err(|mistakes| {
         let mistakes: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
         anyhow::Error::msg(mistakes.join("\n"))
     })?;
-    for warning in config.warnings() {
-        tracing::warn!("{warning}");
-    }
     broker::node::process::serve(config, signals, loggers, args.log_format, args.join.clone())
 }
 

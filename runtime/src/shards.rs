@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use crate::uring::{DurableWrite, PreparedShard, UringEffects};
+use crate::uring::{DurableWrite, Features, PreparedShard, UringEffects};
 
 /// The process's exit code after a panic on a shard, where panics unwind: its siblings must not serve on without it. In a
 /// release build a panic aborts the process at once.
@@ -86,11 +86,11 @@ where
             }
         };
         threads.push(Builder::new().name(format!("shard-{shard}")).spawn(work)?);
-        is_ready.recv().map_err(|_| io::Error::other("a shard ended while it was set up"))??;
+        is_ready.recv().map_err(|_| io::Error::other("a shard thread exited during setup"))??;
         starts.push(start);
     }
     for start in starts {
-        start.send(()).map_err(|_| io::Error::other("a shard ended before it was started"))?;
+        start.send(()).map_err(|_| io::Error::other("a shard thread exited before it was started"))?;
     }
     Ok(RunningShards { threads })
 }
@@ -99,7 +99,7 @@ fn prepare(options: &ShardOptions) -> io::Result<PreparedShard> {
     if let Some(core) = options.core {
         crate::uring::pin_to_core(core)?;
     }
-    PreparedShard::new(options).map_err(|error| explain(&error))
+    PreparedShard::new(options, Features::usable()?).map_err(|error| explain(&error))
 }
 
 /// Add what the checks of the machine have to say.

@@ -133,7 +133,7 @@ fn whole_process() -> ProcessStats {
     }
 }
 
-/// Every family that can be there, as a line of the table in docs/METRICS.md.
+/// Every family that can be there, as a line of the table in docs/reference/metrics.md.
 fn families() -> Vec<String> {
     let text = render_metrics("0.1.0", true, whole_process(), &[shard(0)]);
     let mut rows = Vec::new();
@@ -156,7 +156,7 @@ fn families() -> Vec<String> {
 
 #[test]
 fn the_page_lists_every_metric() {
-    let page = include_str!("../../../docs/METRICS.md");
+    let page = include_str!("../../../docs/reference/metrics.md");
     let listed: Vec<&str> = page.lines().filter(|line| line.starts_with("| `")).collect();
     let families = families();
     assert_eq!(listed, families, "the table should be:\n{}\n", families.join("\n"));
@@ -185,7 +185,7 @@ fn alerts_and_dashboard_name_only_what_there_is() {
 #[test]
 fn every_alert_is_explained() {
     let alerts = include_str!("../../../docs/monitoring/alerts.yml");
-    let operations = include_str!("../../../docs/OPERATIONS.md");
+    let operations = include_str!("../../../docs/operations/troubleshooting.md");
     let names: Vec<&str> = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(names.len() > 8, "{names:?}");
     for name in names {

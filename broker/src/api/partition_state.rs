@@ -41,9 +41,13 @@ impl PartitionState {
             availability != Availability::Offline
         } else {
             entrance.serving(shard, image, partition.leader).is_some()
+                && !image.is_replica_lost(partition, partition.leader)
         };
         // Only its own broker knows more of a replica than the metadata.
-        let is_whole = |node: &NodeId| *node != here || availability == Availability::Online;
+        let is_whole = |node: &NodeId| match *node == here {
+            true => availability == Availability::Online,
+            false => !image.is_replica_lost(partition, *node),
+        };
         let is_up = |node: &NodeId| match image.broker(*node) {
             _ if *node == here => availability == Availability::Online,
             Some(broker) => !broker.is_fenced && broker.has(partition.directory(*node)),
@@ -60,6 +64,14 @@ impl PartitionState {
             eligible,
             offline: ids(&partition.replicas, &|node| !is_up(node)),
         }
+    }
+
+    /// The state as a broker reports it that may have lost its lease: it then does not name itself as the leader of a replicated partition.
+    pub(super) fn with_lease(mut self, has_lease: bool, here: NodeId, partition: &PartitionImage) -> Self {
+        if !has_lease && partition.leader == here && partition.replicas.len() > 1 {
+            self.leader_id = NO_LEADER;
+        }
+        self
     }
 
     /// What a client is told of it.

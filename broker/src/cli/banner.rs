@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use runtime::probe::{DirectoryFacts, directory_facts};
+use runtime::probe::{DirectoryFacts, directory_facts, register_directory};
 
 use super::allowed_cores::Cores;
 use super::doctor::nearest_directory;
@@ -28,14 +28,15 @@ pub enum IoMode {
 
 impl IoMode {
     /// Try what works in the data directory or, where it does not exist yet, in the nearest part of its path that does.
-    /// Block for a moment.
+    /// Storage then uses that mode for the directory. Blocks for a moment.
     pub fn probe(data_dir: &Path) -> Result<IoMode, String> {
         let place = nearest_directory(data_dir)?;
         let facts = directory_facts(&place).map_err(|error| format!("{}: {error}", place.display()))?;
         if !facts.known_safe {
             tracing::warn!(file_system = facts.file_system, place = %place.display(),
-                "this file system is not known to be safe for data; use ext4 or xfs, `millrace doctor` says more");
+                "this file system is not known to be safe for data; use ext4 or xfs. Run `millrace doctor` for details");
         }
+        register_directory(data_dir, &facts);
         Ok(IoMode::from(facts))
     }
 }
@@ -55,7 +56,7 @@ impl fmt::Display for IoMode {
             }
             IoMode::Direct { file_system, alignment: None } => write!(formatter, "{file_system}, direct I/O"),
             IoMode::Buffered { file_system } => {
-                write!(formatter, "{file_system}, buffered: it has no direct I/O")
+                write!(formatter, "{file_system}, buffered: direct I/O is not available")
             }
         }
     }
@@ -164,7 +165,7 @@ mod tests {
         for part in [
             "1 core: 1 (of 2)\n",
             "64 MiB per core\n",
-            "  data       ./data (tmpfs, buffered: it has no direct I/O)\n  data       /b (offline: it cannot be used)\n",
+            "  data       ./data (tmpfs, buffered: direct I/O is not available)\n  data       /b (offline: it cannot be used)\n",
             "admin      off\n",
         ] {
             assert!(text.contains(part), "{part} is not in {text}");

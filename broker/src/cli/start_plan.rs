@@ -6,6 +6,7 @@ use runtime::probe::Resources;
 use crate::cli::Cores;
 use crate::config::BrokerConfig;
 use crate::config::memory_plan::MemoryPlan;
+use crate::metadata::CLUSTER_METADATA;
 
 /// Cores and memory of a broker.
 #[derive(Debug, Clone)]
@@ -31,6 +32,15 @@ impl StartPlan {
         let config = config.with_computed(computed).map_err(|error| error.to_string())?;
         Ok(Self { config, cores, memory })
     }
+}
+
+/// The only file in the metadata log of a directory that `kafka-storage.sh format` has prepared.
+pub(crate) const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
+
+/// Whether a node has run in the directory of the metadata log.
+pub(crate) fn has_metadata_log(config: &BrokerConfig) -> bool {
+    let entries = std::fs::read_dir(config.metadata_log_dir().join(format!("{CLUSTER_METADATA}-0")));
+    entries.into_iter().flatten().flatten().any(|entry| entry.file_name() != BOOTSTRAP_SNAPSHOT)
 }
 
 #[cfg(test)]

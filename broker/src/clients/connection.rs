@@ -31,6 +31,7 @@ use crate::clients::inbound_memory::{InTransit, InboundMemory, NextReceive};
 use crate::clients::outgoing::Outgoing;
 use crate::clients::peer;
 use crate::clients::response_sender::ResponseSender;
+use crate::clients::slots::Slot;
 use crate::clients::slow_arrivals::Arrival;
 use crate::peers::PeerConnection;
 use crate::transport::Transport;
@@ -41,6 +42,8 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     connections: Rc<Connections>,
     transport: Rc<T>,
     session: Rc<Session>,
+    /// It came through a controller listener, which serves no clients.
+    is_for_nodes_only: bool,
     exchange: RefCell<net::Exchange>,
     /// Records and file parts of responses that have not been sent, by the token in their segments.
     external: RefCell<HashMap<u64, ExternalPart<E>>>,
@@ -61,6 +64,8 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     aborted: Cell<bool>,
     last_active: Cell<Monotonic>,
     memory: Rc<InboundMemory<E>>,
+    /// What it counts as toward the connection limits.
+    slot: RefCell<Option<Slot>>,
 }
 
 /// A Produce whose batches are appended, or on their way.
@@ -75,11 +80,12 @@ struct Unacknowledged<E: Effects> {
 
 impl<E: Effects, T: Transport<E>> Connection<E, T> {
     /// A new connection with the broker's limits.
-    pub(crate) fn new(
+    pub(super) fn new(
         shard: Rc<ShardServices<E>>,
         connections: Rc<Connections>,
         transport: T,
         session: Session,
+        slot: Slot,
     ) -> Rc<Self> {
         let limits = ExchangeLimits {
             request_bytes_max: shard.config().socket_request_bytes_max(),
@@ -89,6 +95,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let session = Rc::new(session);
         let memory = InboundMemory::new(Rc::clone(&shard), Rc::clone(&connections), Rc::clone(&session));
         Rc::new(Self {
+            is_for_nodes_only: shard.config().is_controller_listener(&session.listener),
             shard,
             connections,
             transport: Rc::new(transport),
@@ -105,7 +112,24 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             aborted: Cell::new(false),
             last_active: Cell::new(now),
             memory,
+            slot: RefCell::new(Some(slot)),
         })
+    }
+
+    /// Take the bytes that were received while the connection was admitted.
+    pub(super) fn preload(&self, received: &[u8]) {
+        if !received.is_empty() {
+            let mut exchange = self.exchange.borrow_mut();
+            let mut buffer = exchange.take_buffer(received.len());
+            buffer.extend_from_slice(received);
+            exchange.received(buffer);
+            self.shard.stats.received(received.len());
+        }
+    }
+
+    /// Stop counting toward the connection limits.
+    pub(super) fn release_slot(&self) {
+        self.slot.take();
     }
 
     /// Serve the connection until either side closes it.
@@ -181,8 +205,12 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let grant = self.memory.arrived(bytes);
         let started = self.shard.effects.clock().now();
         let (context, body) = match RequestHeader::decode(&frame) {
+            Ok(_) if self.is_for_nodes_only => {
+                self.exchange.borrow_mut().complete(turn, Vec::new());
+                return Err(CloseReason::ControllerListener);
+            }
             Ok((header, body)) => (RequestContext::new(&self.session, &header), frame.slice_ref(body)),
-            Err(_) if is_hello(&frame) && self.is_for_brokers() => {
+            Err(_) if is_hello(&frame) && (self.is_for_nodes_only || self.is_for_brokers()) => {
                 self.serve_peer(turn, frame).await;
                 return Ok(());
             }
@@ -233,6 +261,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             let accepted =
                 PeerConnection::accept(shard.effects.clone(), transport, decoder, &shard.identity, hello);
             let (connection, purpose) = accepted.await?;
+            if let Some(slot) = self.slot.borrow_mut().as_mut() {
+                slot.identify_as_broker();
+            }
             peer::serve(shard, &self.session, connection, purpose).await
         });
         if let Either::Left((Err(reason), _)) = select(serving, pin!(self.session.end_begun())).await {
@@ -370,7 +401,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                         self.connections.closing_lines.next(self.shard.effects.clock().now())
                     {
                         let session = &self.session;
-                        tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "a client did not take a large answer while others wait for its memory");
+                        tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "closing connection: the client reads a large response too slowly while other clients wait for memory");
                     }
                     self.abort();
                     sending.await?;

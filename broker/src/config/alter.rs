@@ -110,14 +110,16 @@ pub fn alter_broker(
             Err(ConfigError::new(ConfigErrorKind::ReadOnly, message))
         };
         match (definition.mode, scope) {
-            (UpdateMode::ReadOnly, _) => return refuse("it is set at start (--set, --config)"),
+            (UpdateMode::ReadOnly, _) => return refuse("it can be set only at startup (--set, --config)"),
             (UpdateMode::PerBroker, BrokerScope::AllBrokers) => {
-                return refuse("it is set for each broker by itself");
+                return refuse("it can be set only per broker");
             }
             _ => {}
         }
     }
-    apply(Scope::Broker, &broker.layers, current, changes)
+    let altered = apply(Scope::Broker, &broker.layers, current, changes)?;
+    super::address_limits::check_change(broker, current, &altered)?;
+    Ok(altered)
 }
 
 fn apply(

@@ -1,5 +1,5 @@
 //! Proves that the table is sound, that values are judged as Kafka judges them, that inheritance, DescribeConfigs and
-//! IncrementalAlterConfigs follow from it, and that docs/CONFIG.md is what the table says.
+//! IncrementalAlterConfigs follow from it, and that docs/reference/configuration.md is what the table says.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ fn broker(pairs: &[(&str, &str)]) -> BrokerConfig {
 
 #[test]
 fn the_page_is_what_the_table_says() {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/CONFIG.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md");
     let committed = std::fs::read_to_string(path).unwrap();
-    assert!(committed == reference_page(), "docs/CONFIG.md is out of date: millrace config > docs/CONFIG.md");
+    assert!(committed == reference_page(), "docs/reference/configuration.md is out of date: millrace config > docs/reference/configuration.md");
 }
 
 #[test]
@@ -86,6 +86,8 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             // Kafka opens and closes listeners while it runs; here that takes a restart.
             "listeners" | "listener.security.protocol.map" => UpdateMode::ReadOnly,
             "cordoned.log.dirs" | "millrace.quorum.votes" => UpdateMode::PerBroker,
+            "millrace.broker.draining" => UpdateMode::PerBroker,
+            "default.replication.factor" | "millrace.disk.timeout.ms" => UpdateMode::ClusterWide,
             "durability"
             | "millrace.quorum.voters"
             | "millrace.metrics.lags.max"
@@ -439,7 +441,7 @@ fn a_broker_key_shows_its_own_value() {
         ("auto.create.topics.enable", Some("true"), ConfigSource::Default, true),
         ("min.insync.replicas", Some("1"), ConfigSource::Default, false),
         ("delete.topic.enable", Some("true"), ConfigSource::Default, true),
-        ("default.replication.factor", Some("1"), ConfigSource::Default, true),
+        ("default.replication.factor", Some("1"), ConfigSource::Default, false),
     ] {
         let entry = describe_broker(&config, Some(&[key])).remove(0);
         assert_eq!(

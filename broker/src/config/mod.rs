@@ -4,6 +4,7 @@
 //! [`BrokerConfig`] and [`TopicConfig`] are immutable snapshots of typed values. Whoever changes a setting
 //! builds a new snapshot and publishes it; nothing here has state of its own.
 
+pub(crate) mod address_limits;
 mod alter;
 mod broker_config;
 mod broker_definitions;
@@ -12,6 +13,7 @@ mod definition;
 mod definitions;
 mod describe;
 mod effective;
+mod environment;
 mod error;
 mod group_settings;
 mod layers;
@@ -20,9 +22,11 @@ mod listeners;
 mod log_config;
 pub mod memory_plan;
 mod nearest;
+mod obsolete;
 mod partition_shards;
 mod pattern;
 mod properties;
+mod quorum;
 mod read;
 mod reference;
 mod resource_definitions;
@@ -31,6 +35,7 @@ mod stored_broker_definitions;
 mod subscription;
 mod topic_config;
 mod topic_definitions;
+mod typed_value;
 mod units;
 mod value;
 
@@ -43,6 +48,7 @@ pub use describe::{
     ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
 pub use effective::{EffectiveSetting, effective_settings};
+pub(crate) use environment::Environment;
 pub use error::{ConfigError, ConfigErrorKind};
 pub use group_settings::{GroupSettings, OffsetReset};
 pub use layers::{ConfigSource, Settings};
@@ -50,12 +56,19 @@ pub use listener::Listener;
 pub(crate) use listeners::protocol as listener_protocol;
 pub use partition_shards::PartitionShards;
 pub use pattern::whole_pattern;
+pub(crate) use pattern::{Matcher, PatternError, check_pattern};
+pub(crate) use properties::decode_properties;
 pub use properties::{Property, parse_properties};
+pub(crate) use quorum::NodeRole;
 pub use reference::{explain, reference_page};
 pub use sources::StaticSettings;
 pub use subscription::Subscription;
 pub use topic_config::{TopicConfig, validate_topic_config, validate_topic_configs};
 pub use units::millis;
+pub(crate) use units::parse_byte_count;
+pub(crate) use {nearest::nearest, units::plain as without_unit};
 
 #[cfg(test)]
 mod config_test;
+#[cfg(test)]
+mod saved_files_test;

@@ -1,13 +1,18 @@
 //! Finds the known key that a mistyped one most likely meant.
 
 /// The known name with the smallest edit distance, if it is near enough to be a plausible slip.
-pub(super) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     // A key out of a hostile request may be long, and the distance costs the product of both lengths.
     if name.len() > NAME_LENGTH_MAX {
         return None;
     }
     let (distance, best) = known.map(|candidate| (edit_distance(name, candidate), candidate)).min()?;
     (distance <= name.len().max(best.len()) / 3).then_some(best)
+}
+
+/// Whether one name becomes the other by at most two edits.
+pub(super) fn is_typo(name: &str, known: &str) -> bool {
+    name.len() <= NAME_LENGTH_MAX && edit_distance(name, known) <= 2
 }
 
 /// Longer names get no suggestion; Kafka's longest key has 62 characters.

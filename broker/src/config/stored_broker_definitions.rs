@@ -4,7 +4,7 @@
 use super::definition::Definition;
 use super::definition::Reason::{
     AlwaysSynced, KafkaInternal, KernelBuffers, Lanes, MemoryBudget, NoController, NoJvm, NoTieredStorage,
-    OtherGroups, OtherLimits, OwnMetrics, ThreadPerCore, Transactions,
+    OtherGroups, OwnMetrics, ThreadPerCore, Transactions,
 };
 use super::definition::Rule::{AtLeast, Between, EachOf, OneOfIgnoringCase};
 use super::definition::ValueType::{Boolean, Class, Double, Int, List, Long, Short, String};
@@ -20,13 +20,11 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("background.threads", Int, "10", ThreadPerCore).rule(AtLeast(1)).cluster_wide().high(),
     Definition::stored_broker("broker.heartbeat.interval.ms", Int, "2000", NoController),
     Definition::stored_broker("client.quota.callback.class", Class, "", NoJvm).null().low(),
-    Definition::stored_broker("config.providers", List, "", NoJvm).cluster_wide().low(),
     Definition::stored_broker("controlled.shutdown.enable", Boolean, "true", Lanes),
     Definition::stored_broker("controller.performance.always.log.threshold.ms", Long, "2000", NoController).rule(AtLeast(0)),
     Definition::stored_broker("controller.performance.sample.period.ms", Long, "60000", NoController).rule(AtLeast(100)),
     Definition::stored_broker("controller.quorum.append.linger.ms", Int, "25", NoController).rule(AtLeast(0)),
     Definition::stored_broker("controller.quorum.auto.join.enable", Boolean, "false", NoController).low(),
-    Definition::stored_broker("controller.quorum.bootstrap.servers", List, "", NoController).high(),
     Definition::stored_broker("controller.quorum.election.backoff.max.ms", Int, "1000", NoController).rule(AtLeast(0)).high(),
     Definition::stored_broker("controller.quorum.election.timeout.ms", Int, "1000", NoController).rule(AtLeast(0)).high(),
     Definition::stored_broker("controller.quorum.fetch.max.bytes", Int, "1048576", NoController).rule(AtLeast(1)).low(),
@@ -34,9 +32,7 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("controller.quorum.fetch.timeout.ms", Int, "2000", NoController).rule(AtLeast(0)).high(),
     Definition::stored_broker("controller.quorum.request.timeout.ms", Int, "2000", NoController).rule(AtLeast(0)),
     Definition::stored_broker("controller.quorum.retry.backoff.ms", Int, "20", NoController).rule(AtLeast(0)).low(),
-    Definition::stored_broker("controller.quorum.voters", List, "", NoController).high(),
     Definition::stored_broker("controller.socket.timeout.ms", Int, "30000", NoController),
-    Definition::stored_broker("cordoned.log.dirs", List, "", KafkaInternal).per_broker(),
     Definition::stored_broker("create.topic.policy.class.name", Class, "", NoJvm).null().low(),
     Definition::stored_broker("delete.records.purgatory.purge.interval.requests", Int, "1", KafkaInternal),
     Definition::stored_broker("early.start.listeners", List, "", NoController).null().high(),
@@ -93,8 +89,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("log.preallocate", Boolean, "false", KafkaInternal).cluster_wide(),
     Definition::stored_broker("log.remote.copy.lag.bytes", Long, "-1", NoTieredStorage).rule(AtLeast(-1)).cluster_wide(),
     Definition::stored_broker("log.remote.copy.lag.ms", Long, "0", NoTieredStorage).rule(AtLeast(-1)).cluster_wide(),
-    Definition::stored_broker("max.connections.per.ip", Int, "2147483647", OtherLimits).rule(AtLeast(0)).cluster_wide(),
-    Definition::stored_broker("max.connections.per.ip.overrides", String, "", OtherLimits).cluster_wide(),
     Definition::stored_broker("metadata.max.idle.interval.ms", Int, "500", NoController).rule(AtLeast(0)).low(),
     Definition::stored_broker("metric.reporters", List, "org.apache.kafka.common.metrics.JmxReporter", NoJvm).cluster_wide().low(),
     Definition::stored_broker("metrics.num.samples", Int, "2", OwnMetrics).rule(AtLeast(1)).low(),
@@ -108,7 +102,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("offsets.commit.timeout.ms", Int, "5000", KafkaInternal).rule(AtLeast(1)).high(),
     Definition::stored_broker("offsets.load.buffer.size", Int, "5242880", KafkaInternal).rule(AtLeast(1)).high(),
     Definition::stored_broker("offsets.topic.compression.codec", Int, "0", KafkaInternal).high(),
-    Definition::stored_broker("process.roles", List, "", NoController).rule(EachOf(&["broker", "controller"])).high(),
     Definition::stored_broker("producer.purgatory.purge.interval.requests", Int, "1000", KafkaInternal),
     Definition::stored_broker("queued.max.request.bytes", Long, "-1", MemoryBudget),
     Definition::stored_broker("queued.max.requests", Int, "500", MemoryBudget).rule(AtLeast(1)).high(),

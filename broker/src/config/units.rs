@@ -11,6 +11,15 @@ pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Parse a command-line argument that is a number of bytes, with or without a unit.
+pub(crate) fn parse_byte_count(text: &str) -> Result<u64, &'static str> {
+    let (number, unit) = text.split_at(text.find(|one: char| !one.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = if unit.is_empty() { "B" } else { unit.trim() };
+    let factor = SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).map(|(_, factor)| *factor);
+    let bytes = || u64::try_from(number.parse::<i128>().ok()?.checked_mul(factor?)?).ok();
+    bytes().ok_or("expected a number of bytes, such as 500000 or 10MiB")
+}
+
 /// What a setting's number counts, as its name says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Counts {
@@ -26,6 +35,7 @@ const TIMES: &[(&str, i128)] = &[
     ("min", 60_000_000),
     ("h", 3_600_000_000),
     ("d", 86_400_000_000),
+    ("w", 604_800_000_000),
 ];
 
 const SIZES: &[(&str, i128)] = &[
@@ -40,16 +50,41 @@ const SIZES: &[(&str, i128)] = &[
     ("TiB", 1 << 40),
 ];
 
+/// Other spellings of units. `K`, `M` and `G` are not among them: they mean powers of 1,024 to Java and of 1,000 to Kubernetes.
+const SPELLINGS: &[(&str, &[&str])] = &[
+    ("s", &["sec", "secs", "second", "seconds"]),
+    ("min", &["m", "mins", "minute", "minutes"]),
+    ("h", &["hr", "hrs", "hour", "hours"]),
+    ("d", &["day", "days"]),
+    ("w", &["week", "weeks"]),
+    ("B", &["byte", "bytes"]),
+    ("KiB", &["Ki"]),
+    ("MiB", &["Mi"]),
+    ("GiB", &["Gi"]),
+    ("TiB", &["Ti"]),
+];
+
+/// Settings that count bytes, or bytes per second, without saying so in their names.
+const BYTE_SUFFIXES: [&str; 2] = [".buffer.size", ".throttled.rate"];
+
 /// The plain number for a number with a unit; `None` where there is no unit, or where none can be.
 ///
 /// # Errors
 /// The unit is not one for this setting, or there is no such number.
-pub(super) fn plain(definition: &Definition, text: &str) -> Result<Option<String>, String> {
+pub(crate) fn plain(definition: &Definition, text: &str) -> Result<Option<String>, String> {
     let text = text.trim();
-    let Some(end) = text.find(|one: char| !one.is_ascii_digit()) else { return Ok(None) };
+    let Some(end) = text.find(|one: char| !one.is_ascii_digit() && one != '.') else { return Ok(None) };
     let (number, unit) = (&text[..end], text[end..].trim_start());
-    let is_number = matches!(definition.value_type, ValueType::Int | ValueType::Long | ValueType::Short);
-    if !is_number || number.is_empty() || !unit.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+    let is_number = matches!(
+        definition.value_type,
+        ValueType::Int | ValueType::Long | ValueType::Short | ValueType::Double
+    );
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    if !is_number
+        || whole.is_empty()
+        || fraction.contains('.')
+        || !unit.bytes().all(|byte| byte.is_ascii_alphabetic())
+    {
         return Ok(None);
     }
     let Some(counts) = counts(definition.name) else { return Ok(None) };
@@ -57,14 +92,24 @@ pub(super) fn plain(definition: &Definition, text: &str) -> Result<Option<String
         Counts::Bytes => (SIZES, 1),
         Counts::Micros(one) => (TIMES, one),
     };
-    let Some((_, factor)) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)) else {
+    let is_unit = |spelling: &&str| spelling.eq_ignore_ascii_case(unit);
+    let spelled =
+        SPELLINGS.iter().find(|(_, others)| others.iter().any(is_unit)).map_or(unit, |(name, _)| name);
+    let Some((_, factor)) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(spelled)) else {
         let names: Vec<&str> = units.iter().map(|(name, _)| *name).collect();
-        return Err(format!("'{unit}' is not a unit for it; units are {}", names.join(", ")));
+        return Err(format!("'{unit}' is not a unit for this setting; units are {}", names.join(", ")));
     };
-    let total = number.parse::<i128>().ok().and_then(|number| number.checked_mul(*factor));
-    match total {
-        Some(total) if total % one == 0 => Ok(Some((total / one).to_string())),
-        Some(_) => Err("Not a whole number of what the setting counts".to_owned()),
+    if fraction.len() == 3 && whole != "0" {
+        return Err(format!(
+            "In '{number}' the point may separate thousands or decimals; write the number without it"
+        ));
+    }
+    let total =
+        format!("{whole}{fraction}").parse::<i128>().ok().and_then(|number| number.checked_mul(*factor));
+    let one = fraction.bytes().try_fold(one, |one, _| one.checked_mul(10));
+    match total.zip(one) {
+        Some((total, one)) if total % one == 0 => Ok(Some((total / one).to_string())),
+        Some(_) => Err("Not a whole number in the unit of this setting".to_owned()),
         None => Err("Too large".to_owned()),
     }
 }
@@ -78,6 +123,7 @@ fn counts(name: &str) -> Option<Counts> {
         "minutes" => 60_000_000,
         "hours" => 3_600_000_000,
         _ if name.split('.').any(|part| part == "bytes") => return Some(Counts::Bytes),
+        _ if BYTE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) => return Some(Counts::Bytes),
         _ => return None,
     };
     Some(Counts::Micros(micros))
@@ -101,13 +147,23 @@ mod tests {
             ("log.segment.bytes", "1GiB", Ok(Some("1073741824"))),
             ("log.segment.bytes", "1gb", Ok(Some("1000000000"))),
             ("millrace.memory.per.shard.bytes", "64MiB", Ok(Some("67108864"))),
-            ("log.segment.bytes", "1h", Err("'h' is not a unit for it; units are B, kB")),
+            ("log.segment.bytes", "1h", Err("'h' is not a unit for this setting; units are B, kB")),
             ("log.retention.ms", "1GiB", Err("units are us, ms, s, min, h, d")),
             ("log.retention.bytes", "99999999999999999999999999999TiB", Err("Too large")),
             ("log.segment.bytes", "1024", Ok(None)),
             ("log.retention.ms", "-1", Ok(None)),
             ("log.retention.ms", "h", Ok(None)),
-            ("log.retention.ms", "1.5h", Ok(None)),
+            ("log.retention.ms", "1.5h", Ok(Some("5400000"))),
+            ("log.retention.ms", "1.500s", Err("thousands or decimals")),
+            ("log.retention.ms", "1.5", Ok(None)),
+            ("log.retention.ms", "30m", Ok(Some("1800000"))),
+            ("log.retention.hours", "2 weeks", Ok(Some("336"))),
+            ("log.segment.bytes", "512Mi", Ok(Some("536870912"))),
+            ("log.segment.bytes", "512M", Err("'M' is not a unit")),
+            ("log.cleaner.dedupe.buffer.size", "1MiB", Ok(Some("1048576"))),
+            ("log.cleaner.io.max.bytes.per.second", "1MB", Ok(Some("1000000"))),
+            ("log.cleaner.io.max.bytes.per.second", "1.5E9", Ok(None)),
+            ("leader.replication.throttled.rate", "10MB", Ok(Some("10000000"))),
             ("num.partitions", "1k", Ok(None)),
             ("broker.rack", "1h", Ok(None)),
         ] {

@@ -1,4 +1,4 @@
-//! Who takes part in the quorum: brokers that join. The first [`MEMBERS_MAX`] are members, the others observers.
+//! Who takes part in the quorum: brokers that join. The first [`replication::quorum::MEMBERS_MAX`] are members, the others observers.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use model::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use net::protocol::ErrorCode;
-use replication::quorum::{MEMBERS_MAX, MemberChange, VoterId};
+use replication::quorum::{MemberChange, VoterId};
 use runtime::{Clock, Effects};
 
 use super::in_flight::Place;
 use super::observers::as_observer;
+use super::roles::has_place;
 use super::{Controller, ControllerHost, metadata_log};
 use crate::metadata::decide::RegisterBroker;
 use crate::metadata::{BrokerImage, ControllerError, Endpoint, QuorumMember, VoterRecords};
@@ -79,7 +80,7 @@ impl<E: Effects> Controller<E> {
                     .await?;
             }
             let Admission { directory, endpoint, .. } = admission;
-            if members.iter().flatten().filter(|member| member.node_id != node_id).count() < MEMBERS_MAX {
+            if has_place(&host.config(), &members.concat(), node_id) {
                 self.seat(host, QuorumMember { node_id, directory, endpoint: Some(endpoint) }).await?;
             } else if image.broker(node_id).is_none() {
                 // That keeps its id for it.
@@ -93,11 +94,11 @@ impl<E: Effects> Controller<E> {
                 self.change(host, RegisterBroker { broker, clean_stop: None, is_heard: false }, false, None)
                     .await?;
             }
-            tracing::info!(node = %node_id, "a broker has joined the cluster");
+            tracing::info!(node = %node_id, "node joined the cluster");
         }
         let taken = self.log.snapshot_for_joining(self.taken(), &host.config()).await;
         let (id, snapshot) = taken.map_err(|error| {
-            let message = format!("no snapshot of the metadata could be taken: {error:#}");
+            let message = format!("cannot take a metadata snapshot: {error:#}");
             ControllerError::new(ErrorCode::KafkaStorageError, message)
         })?;
         Ok(Admitted { node_id, end: (id.end, id.epoch), snapshot })
@@ -161,9 +162,12 @@ impl<E: Effects> Controller<E> {
         host: &H,
         member: QuorumMember,
     ) -> Result<(), ControllerError> {
-        if let Some(former) = self.members()?.iter().flatten().find(|former| former.node_id == member.node_id)
-        {
-            tracing::warn!(node = %member.node_id, "a broker is back with another disk: it copies anew what others have, too");
+        let members = self.members()?.concat();
+        if !has_place(&host.config(), &members, member.node_id) {
+            return Err(invalid("The metadata quorum has no place for another member."));
+        }
+        if let Some(former) = members.iter().find(|former| former.node_id == member.node_id) {
+            tracing::warn!(node = %member.node_id, "node rejoined with a different disk; it copies its data from the other replicas");
             self.change_member(host, MemberChange::Remove, former).await?;
         }
         self.change_member(host, MemberChange::AddLearner, &member).await
@@ -194,7 +198,7 @@ impl<E: Effects> Controller<E> {
         };
         voters.sort_by_key(|voter| voter.node_id);
         self.committed(self.change_members(host, change, &voters, &learners)?).await?;
-        tracing::info!(node = %member.node_id, role, voters = voters.len(), "a broker has another role in the quorum");
+        tracing::info!(node = %member.node_id, role, voters = voters.len(), "node's role in the metadata quorum changed");
         Ok(())
     }
 
@@ -235,7 +239,7 @@ fn id_for(admission: &Admission, known: &[QuorumMember]) -> Result<NodeId, Contr
     };
     if known.iter().any(|known| known.node_id == wanted && !is_there(known)) {
         let message = format!(
-            "Node {wanted} is in the cluster already, with another directory and at another address: give this one a node.id of its own, or none. To replace that one's disk, start it at that one's address."
+            "Node {wanted} is in the cluster already, with a different directory and address. Give this node a node.id of its own, or leave it unset. To replace the disk of node {wanted}, start the replacement at the same address."
         );
         return Err(ControllerError::new(ErrorCode::DuplicateBrokerRegistration, message));
     }

@@ -7,9 +7,11 @@
 //!
 //! Every broker of the quorum has a controller, which publishes what is committed. Only the one that leads the quorum decides.
 
+mod availability;
 mod brokers;
 mod departures;
 mod in_flight;
+mod leases;
 mod membership;
 mod metadata_log;
 mod observers;
@@ -20,6 +22,7 @@ mod quorum_state;
 mod report;
 mod requests;
 mod reused_names;
+pub(crate) mod roles;
 mod snapshots;
 mod voters;
 
@@ -113,10 +116,12 @@ pub struct Controller<E: Effects> {
     has_due_roles: Notify,
     heard: RefCell<Option<Heard>>,
     reports: RefCell<Reports>,
+    lost_leaderships: RefCell<leases::LostLeaderships>,
     /// When it is time to look whether a broker should lead again.
     settled: RefCell<BTreeMap<NodeId, Monotonic>>,
     /// This broker is about to stop.
     is_leaving: Cell<bool>,
+    availability: availability::Availability,
     /// Images up to there are on their way to all shards.
     published: Cell<Offset>,
     /// About changes for which there is no room.
@@ -196,8 +201,10 @@ impl<E: Effects> Controller<E> {
             has_due_roles: Notify::new(),
             heard: RefCell::default(),
             reports: RefCell::default(),
+            lost_leaderships: RefCell::default(),
             settled: RefCell::default(),
             is_leaving: Cell::new(false),
+            availability: availability::Availability::default(),
             published: Cell::new(Offset::ZERO),
             refusal_lines: LineLimit::new(1, REFUSAL_LINES_PERIOD),
         }))
@@ -539,7 +546,7 @@ impl<E: Effects> Controller<E> {
                 if let Some(former) =
                     self.leads_in.replace(leads_in).filter(|former| Some(*former) != leads_in)
                 {
-                    tracing::info!(epoch = former, "this node is not the active controller any more");
+                    tracing::info!(epoch = former, "this node is no longer the active controller");
                     self.discard(&self.log.not_controller());
                 }
                 None
@@ -557,6 +564,9 @@ impl<E: Effects> Controller<E> {
                 Some(Committed { before, image, delta, records: Vec::new(), waiting: None })
             }
         };
+        if let Some(change) = &committed {
+            self.lost_leaderships.borrow_mut().note(change, self.committed_offset());
+        }
         self.applied.notify_all();
         Ok(committed)
     }
@@ -631,7 +641,7 @@ impl<E: Effects> Controller<E> {
                 bytes,
                 bytes_max,
                 left_out,
-                "a change of the metadata was refused, since topics and settings take the memory that there is for them: delete topics that nobody uses, or raise millrace.memory.per.shard.bytes"
+                "metadata memory limit reached, so a change was refused: delete unused topics, or raise millrace.memory.per.shard.bytes"
             );
         }
         let message = "There is no memory for more topics, partitions or settings; see the broker's log.";

@@ -109,13 +109,16 @@ impl<E: Effects> Controller<E> {
         if !self.leads() {
             return LeaderReply::NotController;
         }
+        if let LeaderRequest::Heartbeat { heartbeat } = &request
+            && heartbeat.epoch == super::roles::NO_BROKER_EPOCH
+        {
+            return self.hear_controller(host, heartbeat.node);
+        }
         let answered = match request {
             LeaderRequest::Register { registration } => {
                 self.register(host, registration).await.map(|epoch| LeaderReply::Registered { epoch })
             }
-            LeaderRequest::Heartbeat { heartbeat } => {
-                self.hear(host, heartbeat).map(|role| LeaderReply::Heard { role })
-            }
+            LeaderRequest::Heartbeat { heartbeat } => self.answer_heartbeat(host, heartbeat),
             LeaderRequest::Alter { leader, epoch, alterations } => {
                 self.alter(host, leader, epoch, alterations).await.map(|()| LeaderReply::Decided)
             }

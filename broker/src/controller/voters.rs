@@ -8,6 +8,7 @@ use net::protocol::ErrorCode;
 use replication::quorum::{MEMBERS_MAX, MemberChange};
 use runtime::{Clock, Effects};
 
+use super::roles::is_broker_only;
 use super::{Controller, ControllerHost};
 use crate::metadata::decide::{Command, Decision, Facts};
 use crate::metadata::{ControllerError, MetadataImage, MetadataRecord, QuorumMember};
@@ -34,14 +35,17 @@ impl<E: Effects> Controller<E> {
         let _admitting = self.admitting.lock().await;
         let ([voters, learners], image) = (self.members()?, self.image());
         let may_vote = |member: &&QuorumMember| may_vote(&image, member.node_id);
-        let is_ready =
-            |member: &&QuorumMember| self.log.has_all(member) && self.is_heard(host, member.node_id);
+        let is_ready = |member: &&QuorumMember| {
+            !is_broker_only(&image, member.node_id)
+                && self.log.has_all(member)
+                && self.is_heard(host, member.node_id)
+        };
         let ready: Vec<_> = learners.iter().filter(may_vote).filter(is_ready).collect();
         let is_lost = |member: &QuorumMember| {
             let heard = self.with_sessions(host, |sessions, now| sessions.last_heard(member.node_id, now));
             !ready.is_empty() && heard.is_some_and(|(silent_ms, _)| silent_ms > SILENT_MS_MAX)
         };
-        if lacks_voter(voters.len(), ready.len(), host.config().quorum_voters()) {
+        if lacks_voter(voters.len(), ready.len(), host.config().wanted_voters()) {
             return self.change_member(host, MemberChange::Promote, ready[0]).await;
         }
         if let Some(voter) = voters.iter().find(|voter| !may_vote(voter) || is_lost(voter)) {
@@ -71,7 +75,7 @@ impl<E: Effects> Controller<E> {
         if !voters.contains(&member) && may_vote(&self.image(), node) {
             return Err(ControllerError::new(
                 ErrorCode::VoterNotFound,
-                format!("Node {node} does not vote."),
+                format!("Node {node} is not a voter."),
             ));
         }
         self.check_rest_decides(host, &voters, &member)?;
@@ -103,14 +107,18 @@ impl<E: Effects> Controller<E> {
         if self.members()?[0].contains(&member) {
             return Err(ControllerError::new(
                 ErrorCode::DuplicateVoter,
-                format!("Node {node} votes already."),
+                format!("Node {node} is already a voter."),
             ));
         }
         if !self.is_heard(host, node) {
             return Err(ControllerError::new(
                 ErrorCode::InvalidRequest,
-                format!("Node {node} does not run: start it first."),
+                format!("Node {node} is not running: start it first."),
             ));
+        }
+        if is_broker_only(&self.image(), node) {
+            let message = format!("Node {node} cannot vote: its process.roles does not include controller.");
+            return Err(ControllerError::new(ErrorCode::InvalidRequest, message));
         }
         self.change(host, AllowVote(node, true), false, None).await?;
         self.change_member(host, MemberChange::Promote, &member).await
@@ -128,7 +136,7 @@ impl<E: Effects> Controller<E> {
             return Ok(());
         }
         let message = format!(
-            "Without node {} too few voters run to decide: add another, or start those that are down.",
+            "Without node {} the running voters would have no majority: add a voter, or start those that are down.",
             without.node_id
         );
         Err(ControllerError::new(ErrorCode::InvalidRequest, message))
@@ -142,7 +150,7 @@ impl<E: Effects> Controller<E> {
     fn member(&self, node: NodeId, directory: DirectoryId) -> Result<QuorumMember, ControllerError> {
         let is_it = |member: &QuorumMember| member.node_id == node && member.directory == directory;
         self.members()?.into_iter().flatten().find(is_it).ok_or_else(|| {
-            let message = format!("No broker {node} with the directory {directory} is in the quorum: the first {MEMBERS_MAX} that are started with --join get there by themselves.");
+            let message = format!("Node {node} with directory {directory} is not a member of the metadata quorum. The first {MEMBERS_MAX} nodes that join the cluster become members automatically.");
             ControllerError::new(ErrorCode::VoterNotFound, message)
         })
     }

@@ -2,6 +2,11 @@
 
 mod address;
 mod cluster_view;
+mod cordon;
+mod disk_watch;
+mod contacts;
+mod dedicated_controller;
+mod formatted;
 mod founding;
 mod join;
 mod newcomer;

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause after the system refused to accept a connection.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Answer whoever asks, until this is dropped. `first` is the first broker of the own list.
+/// Answer whoever asks, until this is dropped. `first` identifies the first node of this node's list.
 ///
 /// # Errors
 /// The address cannot be listened on.
@@ -54,7 +54,7 @@ pub(super) async fn say_new<E: Effects>(
             let (clock, transport) = (effects.clock().clone(), Rc::new(Plain::new(effects.clone(), stream)));
             let answered = pin!(answer(effects, transport, &me, &first));
             if let Some(Err(error)) = clock.finish_by(clock.now() + PATIENCE, answered).await {
-                tracing::debug!(%error, "somebody has connected who cannot be served yet");
+                tracing::debug!(%error, "closed a connection because this node has not joined a cluster yet");
             }
             drop(place);
         });

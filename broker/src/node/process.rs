@@ -17,13 +17,14 @@ use runtime::{
 };
 
 use crate::admin::{AdminServer, Readiness, StatsBoard};
-use crate::cli::start_plan::StartPlan;
+use crate::cli::start_plan::{StartPlan, has_metadata_log};
 use crate::cli::{Banner, DataPlace, IoMode, allowed_cores};
-use crate::config::{BrokerConfig, StaticSettings, effective_settings};
+use crate::config::{BrokerConfig, Listener, NodeRole, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
+use crate::node::join::Interrupted;
 use crate::node::shard::Shard;
-use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first, start_other};
-use crate::node::stats_publisher::publish;
+use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first_unless, start_other};
+use crate::node::stats_publisher::{announce_ready, publish};
 use crate::node::stop::take_down;
 
 /// Messages that one shard may have on their way to another; a full ring holds back the sender. Each takes some 90 bytes of the
@@ -67,6 +68,7 @@ pub fn serve(
     join: Vec<(String, u16)>,
 ) -> anyhow::Result<()> {
     let descriptors = descriptors();
+    let config = settle_quorum(config, &join)?;
     let allowed = allowed_cores().map_err(anyhow::Error::msg)?;
     let plan = StartPlan::new(config, &allowed, &Resources::read()).map_err(anyhow::Error::msg)?;
     let StartPlan { config, cores, memory, .. } = &plan;
@@ -124,10 +126,25 @@ pub fn serve(
     *start.stop.lock().unwrap_or_else(PoisonError::into_inner) = Some(stopped);
     std::thread::Builder::new().name("signals".into()).spawn(move || pass_on(&signals, &stop))?;
     let running = run_shards(options, move |index, effects| run_shard(index, effects, start.clone()))
-        .context("a shard could not be set up; `millrace doctor` says what the system lacks")?;
+        .context("cannot start a shard; run `millrace doctor` to check this machine")?;
     running.join();
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)
+}
+
+/// Ignore Kafka's quorum settings if `join` replaces them, or if the controller listener cannot be opened on a node that has run before:
+/// earlier versions did not open it, so its port may be taken. Log the warnings about the settings that result.
+fn settle_quorum(config: BrokerConfig, join: &[(String, u16)]) -> anyhow::Result<BrokerConfig> {
+    let config = if join.is_empty() { config } else { config.ignoring_quorum()? };
+    for warning in config.warnings() {
+        tracing::warn!("{warning}");
+    }
+    let quorum = config.quorum();
+    let optional =
+        quorum.listener.as_ref().filter(|_| quorum.role == NodeRole::Combined && has_metadata_log(&config));
+    let Some(Err(error)) = optional.map(free_address) else { return Ok(config) };
+    tracing::warn!("the controller listener stays closed, and {} is ignored: {error:#}", quorum.key);
+    Ok(config.ignoring_quorum()?)
 }
 
 /// Try how the log directories can be written and read. Without the one of the metadata log there is no start.
@@ -145,7 +162,7 @@ fn descriptors() -> usize {
     match raise_descriptor_limit() {
         Ok(descriptors) => usize::try_from(descriptors).unwrap_or(usize::MAX),
         Err(error) => {
-            tracing::warn!(%error, "the limit of open files cannot be raised");
+            tracing::warn!(%error, "cannot raise the open file limit");
             usize::MAX
         }
     }
@@ -162,7 +179,7 @@ fn enough_descriptors(descriptors: usize, shards: usize) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "only {descriptors} files may be open at a time, at least {needed} are needed on {shards} cores: raise the limit (`ulimit -n`, LimitNOFILE, --ulimit nofile), or use fewer cores"
+        "the open file limit is {descriptors}, but {shards} core(s) need at least {needed}: raise the limit (`ulimit -n`, LimitNOFILE, --ulimit nofile), or use fewer cores"
     ))
 }
 
@@ -173,7 +190,7 @@ fn pass_on(signals: &Signals, stop: &Injector<Signal>) {
         if told {
             tracing::warn!(
                 signal = signal.name(),
-                "already shutting down; SIGKILL would end the broker at once, and the next start recover its logs"
+                "already shutting down; SIGKILL stops the broker immediately, and the next start then recovers its logs"
             );
         } else {
             // Nobody takes it if the broker ends of itself.
@@ -197,20 +214,21 @@ fn shard_options(config: &BrokerConfig, read_cache_bytes: u64, core: Option<usiz
 }
 
 fn addresses(config: &BrokerConfig) -> anyhow::Result<Vec<SocketAddr>> {
-    let mut addresses = Vec::new();
-    for listener in config.listeners() {
-        let text = listener.address();
-        let address = if listener.host.is_empty() {
-            all_interfaces(listener.port)
-        } else {
-            let resolved = text.to_socket_addrs().with_context(|| format!("cannot resolve {text}"))?;
-            let Some(address) = resolved.into_iter().next() else { bail!("{text} has no address") };
-            address
-        };
-        wait_for_port(address, PORT_PATIENCE)?;
-        addresses.push(address);
-    }
-    Ok(addresses)
+    config.opened_listeners().map(free_address).collect()
+}
+
+/// Resolve the address of a listener, and check that no other process listens there.
+fn free_address(listener: &Listener) -> anyhow::Result<SocketAddr> {
+    let text = listener.address();
+    let address = if listener.host.is_empty() {
+        all_interfaces(listener.port)
+    } else {
+        let resolved = text.to_socket_addrs().with_context(|| format!("cannot resolve {text}"))?;
+        let Some(address) = resolved.into_iter().next() else { bail!("{text} has no address") };
+        address
+    };
+    wait_for_port(address, PORT_PATIENCE)?;
+    Ok(address)
 }
 
 /// The address that takes IPv6 and IPv4 clients, where there is IPv6.
@@ -227,8 +245,8 @@ fn warn_of_exposure(listen: &[SocketAddr]) {
     if !open.is_empty() {
         tracing::warn!(
             listening = open.join(","),
-            "other machines can connect, and there is no authentication and no encryption: whoever reaches this port can \
-             read, write and delete everything; keep it within a trusted network"
+            "other machines can connect, and there is no authentication and no encryption: any client that reaches this port can \
+             read, write and delete all data; use it only in a trusted network"
         );
     }
 }
@@ -271,7 +289,14 @@ async fn run_first(
 ) -> anyhow::Result<()> {
     let stop = start.stop.lock().unwrap_or_else(PoisonError::into_inner).take();
     let stop = stop.expect("the first shard starts once");
-    let shard = start_first(effects, &start.options, ports, start.shards).await?;
+    let stopped = async {
+        let signal = stop.recv().await;
+        tracing::info!(signal = signal.map(Signal::name), "shutting down");
+    };
+    let shard = match start_first_unless(stopped, effects, &start.options, ports, start.shards).await {
+        Err(error) if error.is::<Interrupted>() => return Ok(()),
+        started => started?,
+    };
     spawn_publisher(&shard, start);
     let outcome = match bring_up(&shard, &start.options).await {
         Ok(bound) => {
@@ -283,7 +308,7 @@ async fn run_first(
                 LogFormat::Text => logging::say(&banner.to_string()),
                 LogFormat::Json => banner.log(),
             }
-            start.readiness.set(true);
+            announce_ready(&shard.services, &start.board, &start.readiness).await;
             let controller = shard.services.controller.as_ref().expect("shard 0 has the controller");
             match select(pin!(stop.recv()), pin!(controller.left_behind())).await {
                 Either::Left((signal, _)) => {
@@ -291,7 +316,7 @@ async fn run_first(
                     Ok(())
                 }
                 Either::Right(_) => Err(anyhow::anyhow!(
-                    "the metadata log has failed, so this broker cannot vote or follow its cluster: mend the disk or give it an empty one, and start it again"
+                    "the metadata log has failed, so this node cannot vote or follow its cluster: repair the disk or replace it with an empty one, then restart the node"
                 )),
             }
         }

@@ -53,7 +53,11 @@ impl<E: Effects> ReplicaManager<E> {
             tasks,
         );
         if !self.may_lag() && !self.is_misplaced(&partition) {
-            partition.begin(image.record(), config);
+            if self.discard_if_outdated(&partition, image) {
+                drop(self.add_log_changes(vec![(topic.id, id)]));
+            } else {
+                partition.begin(image.record(), config);
+            }
         }
         self.reopening.forget(topic.id, id);
         self.set_hosted(topic.id, id, Some(Hosted::Online(Rc::clone(&partition))));
@@ -84,7 +88,7 @@ impl<E: Effects> ReplicaManager<E> {
                 tracing::error!(partition = %name, %error, "partition is offline");
             }
         } else if self.open_again(topic, name.partition) {
-            tracing::warn!(partition = %name, %error, "partition is offline, its log is tried again until it opens");
+            tracing::warn!(partition = %name, %error, "partition is offline; retrying until its log opens");
         }
     }
 
@@ -135,7 +139,7 @@ impl<E: Effects> ReplicaManager<E> {
         let open = || self.logs.open_log(name.clone(), topic_id, directory, self.log_config(config));
         match open().await {
             Err(error @ StorageError::OtherTopic { found, .. }) if self.image().was_removed(found) => {
-                tracing::warn!(partition = %name, %error, "the directory of a topic that was removed is in the way");
+                tracing::warn!(partition = %name, %error, "setting aside the directory of a deleted topic with the same name");
                 self.logs.set_aside(name, directory).await?;
                 open().await
             }

@@ -20,6 +20,7 @@ use storage::{
 
 use super::acks::{AckWait, AckWaiters};
 use super::fetch_waits::{FetchWait, FetchWaiters};
+use super::lease::NewerEpoch;
 use super::offline_partitions::{OfflinePartition, OfflinePartitions};
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
 use super::replica_tasks::{Cut, ReplicaTasks};
@@ -58,6 +59,7 @@ pub struct Partition<E: Effects> {
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// It does not step down again before this.
     stays_until: Cell<Monotonic>,
+    newer_epoch: RefCell<NewerEpoch>,
     pub(super) tickets: RefCell<Tickets>,
     /// While a replica is out of sync; on followers too, since it may catch up from any of them.
     tombstone_hold: Cell<Option<storage::TombstoneHold>>,
@@ -100,6 +102,7 @@ impl<E: Effects> Partition<E> {
             tasks,
             watchers: RefCell::default(),
             is_restless: Cell::new(false),
+            newer_epoch: RefCell::default(),
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),
             follower_starts: RefCell::default(),
@@ -300,7 +303,7 @@ impl<E: Effects> Partition<E> {
             Err(TruncateError::Storage(error)) => self.log_failed(&error),
             // The replica knows both, and asks for neither.
             Err(error) => {
-                tracing::error!(partition = %self.name, %error, "the log cannot be cut");
+                tracing::error!(partition = %self.name, %error, "the log cannot be truncated");
                 let log_end = self.log.log_end_offset();
                 let stepped =
                     self.state.borrow_mut().contradicted(ReplicationError::NotAskedToCut { log_end });
@@ -447,6 +450,18 @@ impl<E: Effects> Partition<E> {
         self.state.borrow().check_leads(known)
     }
 
+    /// Check the epoch of a record that a client has. If it is newer than this replica's, another broker may lead by now.
+    ///
+    /// # Errors
+    /// [`PartitionError::UnknownEpoch`] while the metadata of that epoch may still arrive.
+    pub(crate) fn check_record_epoch(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
+        let own = self.leader_epoch();
+        let is_awaited = epoch > own
+            && self.has_other_replicas()
+            && self.newer_epoch.borrow_mut().is_awaited(own, self.effects.clock().now());
+        if is_awaited { Err(PartitionError::UnknownEpoch(self.current_leader())) } else { Ok(()) }
+    }
+
     /// Check that consumers may read here, whoever leads (KIP-392).
     ///
     /// # Errors
@@ -577,6 +592,11 @@ impl<E: Effects> Partition<E> {
         self.fetches.add(wait);
     }
 
+    /// Have the fetches that wait read again.
+    pub(super) fn wake_fetches(&self) {
+        self.fetches.wake();
+    }
+
     /// The topic is gone: tells everybody.
     pub(super) fn close(&self) {
         let stepped = self.state.borrow_mut().gone();
@@ -584,7 +604,7 @@ impl<E: Effects> Partition<E> {
     }
 
     fn log_failed(&self, error: &StorageError) {
-        tracing::error!(partition = %self.name, %error, "the log has failed, nothing more is acknowledged");
+        tracing::error!(partition = %self.name, %error, "the log has failed and accepts no more writes");
         let stepped = self.state.borrow_mut().log_failed(error.clone());
         self.follow_up(stepped);
     }

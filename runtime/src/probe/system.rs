@@ -5,6 +5,8 @@ use std::io;
 use io_uring::{IoUring, opcode};
 
 use super::Finding;
+use crate::buffer::system_page_size;
+use crate::uring::{DISABLE_VARIABLE, Feature, Features, has_required_features};
 
 /// Locked memory that a shard's ring may need on kernels that charge it.
 const MEMLOCK_MIN: u64 = 8 << 20;
@@ -12,35 +14,47 @@ const MEMLOCK_MIN: u64 = 8 << 20;
 /// Descriptors that a small broker needs: connections and log segments.
 const NOFILE_MIN: u64 = 10_000;
 
-/// The oldest kernel on which everything is used that matters for latency: deferred task work.
-const KERNEL_GOOD: (u32, u32) = (6, 1);
-
-/// The oldest kernel that works at all.
-const KERNEL_MIN: (u32, u32) = (5, 11);
-
 pub(super) fn all() -> Vec<Finding> {
-    vec![kernel(), ring(), memlock(), nofile()]
+    let ring = ring();
+    // Without a ring, every probe fails for that one reason.
+    let optional = (ring.status != super::Status::Fail).then(|| match Features::disabled() {
+        Ok(disabled) => optional_features(Features::supported(), disabled),
+        Err(error) => Finding::fail(OPTIONAL, error.to_string(), "correct or unset the variable"),
+    });
+    [kernel(), ring].into_iter().chain(optional).chain([memlock(), nofile()]).collect()
 }
 
+/// The version decides nothing, because distributions backport features. The probes do.
 fn kernel() -> Finding {
-    const NAME: &str = "kernel";
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let release = release.trim();
-    let mut numbers = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    let fix = format!("use Linux {}.{} or newer", KERNEL_GOOD.0, KERNEL_GOOD.1);
-    if version >= KERNEL_GOOD {
-        Finding::ok(NAME, release)
-    } else if version >= KERNEL_MIN {
-        Finding::warn(NAME, format!("{release} works, but without deferred task work"), fix)
+    Finding::ok("kernel", format!("{}, {} KiB pages", release.trim(), system_page_size() >> 10))
+}
+
+const OPTIONAL: &str = "optional kernel features";
+
+fn optional_features(supported: Features, disabled: Features) -> Finding {
+    let probed = || Feature::ALL.into_iter().filter(|feature| !feature.is_per_directory());
+    let missing: Vec<_> = probed().filter(|feature| !supported.has(*feature)).collect();
+    let absent = missing.iter().map(|feature| format!("{} (Linux {})", feature.name(), feature.since()));
+    let off = Feature::ALL.into_iter().filter(|feature| disabled.has(*feature) && !missing.contains(feature));
+    let unused: Vec<_> = absent.chain(off.map(|feature| format!("{} (disabled)", feature.name()))).collect();
+    if unused.is_empty() {
+        return Finding::ok(OPTIONAL, probed().map(Feature::name).collect::<Vec<_>>().join(", "));
+    }
+    let detail = format!("fallbacks are used for {}", unused.join(", "));
+    if disabled != Features::default() {
+        Finding::warn(OPTIONAL, detail, format!("unset {DISABLE_VARIABLE}"))
+    } else if missing == [Feature::Cachestat] {
+        Finding::ok(OPTIONAL, detail)
     } else {
-        Finding::fail(NAME, format!("{release} is too old"), fix)
+        Finding::warn(OPTIONAL, detail, "use Linux 6.1 or newer for the lowest latency")
     }
 }
 
 fn ring() -> Finding {
     match IoUring::new(64) {
-        Ok(ring) => opcodes(&ring),
+        Ok(ring) if has_required_features(&ring) => opcodes(&ring),
+        Ok(_) => Finding::fail("io_uring", "too old: it lacks EXT_ARG or NODROP", "use Linux 5.11 or newer"),
         Err(error) => refused(&error),
     }
 }
@@ -54,7 +68,7 @@ fn refused(error: &io::Error) -> Finding {
     match (error.raw_os_error(), disabled) {
         (Some(libc::EPERM), 1 | 2) => Finding::fail(
             NAME,
-            format!("switched off: kernel.io_uring_disabled is {disabled}"),
+            format!("disabled: kernel.io_uring_disabled is {disabled}"),
             "run `sysctl -w kernel.io_uring_disabled=0` as root",
         ),
         (Some(libc::EPERM | libc::EACCES), _) => Finding::fail(
@@ -65,19 +79,19 @@ fn refused(error: &io::Error) -> Finding {
         ),
         (Some(libc::ENOSYS), _) => Finding::fail(
             NAME,
-            "this kernel has none, or a container's seccomp profile hides it",
+            "this kernel was built without it, or a container's seccomp profile hides it",
             "use Linux 5.11 or newer, built with CONFIG_IO_URING; in a container allow io_uring_setup, \
              io_uring_enter and io_uring_register",
         ),
         (Some(libc::ENOMEM), _) => Finding::fail(
             NAME,
             "not enough locked memory",
-            format!("raise the limit to {} KiB: `ulimit -l`, LimitMEMLOCK= of systemd", MEMLOCK_MIN >> 10),
+            format!("raise the limit to {} KiB: `ulimit -l`, or LimitMEMLOCK= in systemd", MEMLOCK_MIN >> 10),
         ),
         (Some(libc::EMFILE | libc::ENFILE), _) => {
-            Finding::fail(NAME, "no descriptor is left", "raise the limit of open files: `ulimit -n`")
+            Finding::fail(NAME, "out of file descriptors", "raise the limit of open files: `ulimit -n`")
         }
-        _ => Finding::fail(NAME, format!("cannot be set up: {error}"), "see the message of the kernel"),
+        _ => Finding::fail(NAME, format!("cannot be set up: {error}"), "check the kernel log (`dmesg`)"),
     }
 }
 
@@ -98,14 +112,14 @@ fn opcodes(ring: &IoUring) -> Finding {
     if let Err(error) = ring.submitter().register_probe(&mut probe) {
         return Finding::warn(
             NAME,
-            format!("cannot be asked for its operations: {error}"),
+            format!("cannot list the supported operations: {error}"),
             "use Linux 5.11 or newer",
         );
     }
     let missing: Vec<_> =
         needed.iter().filter(|(_, code)| !probe.is_supported(*code)).map(|(name, _)| *name).collect();
     if missing.is_empty() {
-        Finding::ok(NAME, format!("all {} operations are there", needed.len()))
+        Finding::ok(NAME, format!("all {} required operations are supported", needed.len()))
     } else {
         Finding::fail(NAME, format!("lacks {}", missing.join(", ")), "use Linux 5.11 or newer")
     }
@@ -129,12 +143,12 @@ fn check_limit(name: &'static str, value: u64, wanted: u64, unit: &str, fix: &st
 }
 
 fn memlock() -> Finding {
-    let fix = "raise it: `ulimit -l`, LimitMEMLOCK= of systemd, --ulimit memlock= of Docker";
+    let fix = "raise the limit: `ulimit -l`, LimitMEMLOCK= in systemd, or --ulimit memlock= in Docker";
     check_limit("locked memory", limit(libc::RLIMIT_MEMLOCK), MEMLOCK_MIN, "bytes", fix)
 }
 
 fn nofile() -> Finding {
-    let fix = "raise it: `ulimit -n`, LimitNOFILE= of systemd, --ulimit nofile= of Docker";
+    let fix = "raise the limit: `ulimit -n`, LimitNOFILE= in systemd, or --ulimit nofile= in Docker";
     check_limit("open files", limit(libc::RLIMIT_NOFILE), NOFILE_MIN, "descriptors", fix)
 }
 
@@ -142,6 +156,21 @@ fn nofile() -> Finding {
 mod tests {
     use super::*;
     use crate::probe::Status;
+
+    #[test]
+    fn missing_and_disabled_features_are_named() {
+        let (all, none) = (Features::from_iter(Feature::ALL), Features::default());
+        let only = |feature| Features::from_iter([feature]);
+        for (supported, disabled, status, words) in [
+            (all, none, Status::Ok, "poll-first"),
+            (all.without(only(Feature::Cachestat)), none, Status::Ok, "used for cachestat (Linux 6.5)"),
+            (none, none, Status::Warn, "poll-first (Linux 5.19)"),
+            (all, only(Feature::PollFirst), Status::Warn, "used for poll-first (disabled)"),
+        ] {
+            let finding = optional_features(supported, disabled);
+            assert!(finding.status == status && finding.detail.contains(words), "{finding}");
+        }
+    }
 
     #[test]
     fn a_refused_ring_is_explained() {

@@ -65,6 +65,7 @@ impl<E: Effects> Log<E> {
         let mut segment = active.state.borrow_mut();
         let (header, interval) = (&batch.bytes()[..RecordBatch::HEADER_SIZE], config.index_interval_bytes);
         segment.append(batch, header, base, times, interval);
+        self.compacted.note_batch(batch);
         // An epoch in which this replica has led without writing: the batch may be of an earlier one.
         state.epochs_dirty |= state.epochs.truncate_from_end(state.log_end);
         state.log_end = segment.next_offset;
@@ -102,14 +103,16 @@ fn check_replicated(
         batch.verify_crc().map_err(AppendError::Corrupt)?;
         let (first, last) = (batch.base_offset(), batch.last_offset());
         if batch.last_offset_delta() < 0 || last.0.checked_add(1).is_none() {
-            return Err(AppendError::Corrupt(BatchError::Inconsistent("its last offset")));
+            return Err(AppendError::Corrupt(BatchError::Inconsistent("the last offset is invalid")));
         }
         if first < expected || (first > expected && !gaps) {
             return Err(AppendError::UnexpectedOffset { first, last, expected });
         }
         if batch.leader_epoch() > leader_epoch {
             let epoch = batch.leader_epoch();
-            return Err(invalid(format!("a batch of epoch {epoch} from the leader of epoch {leader_epoch}")));
+            return Err(invalid(format!(
+                "the batch has leader epoch {epoch}, but its leader's epoch is {leader_epoch}"
+            )));
         }
         expected = batch.next_offset();
     }

@@ -6,11 +6,13 @@
 mod aborted;
 pub(crate) mod append;
 pub(crate) mod compacted;
+pub(crate) mod consumer_read;
 pub(crate) mod cuts;
 pub(crate) mod events;
 pub(crate) mod follower;
 pub(crate) mod leader_epoch_cache;
 pub(crate) mod origin;
+mod producer_transfer;
 pub(crate) mod producers;
 pub(crate) mod read;
 pub(crate) mod read_memory;
@@ -99,6 +101,8 @@ pub struct Log<E: Effects> {
     pub(crate) is_shutting: Cell<bool>,
     /// One pass of retention, one cut or one replacement at a time: only they remove segments.
     pub(crate) retention: Semaphore,
+    /// One rebuild of transaction indexes at a time: each reads the whole log.
+    txn_rebuild: Semaphore,
     /// Something became durable, or never will.
     pub(crate) progress: Notify,
 }
@@ -170,6 +174,7 @@ impl<E: Effects> Log<E> {
             maintenance: Semaphore::new(1),
             is_shutting: Cell::new(false),
             retention: Semaphore::new(1),
+            txn_rebuild: Semaphore::new(1),
             progress: Notify::new(),
         })
     }
@@ -348,7 +353,7 @@ impl<E: Effects> Log<E> {
     pub(crate) async fn written_soon_to(self: &Rc<Self>, end: Offset) -> Result<(), StorageError> {
         while self.state.borrow().written_end < end {
             if self.commit.turn() == Turn::Stalled {
-                let busy = io::Error::new(io::ErrorKind::ResourceBusy, "a write waits to be tried again");
+                let busy = io::Error::new(io::ErrorKind::ResourceBusy, "a write is waiting to be retried");
                 return Err(StorageError::io("write", &self.dir, &busy));
             }
             self.write_on().await?;

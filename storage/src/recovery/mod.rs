@@ -40,7 +40,8 @@ use crate::shard::StorageShard;
 use crate::{CommitMode, LogConfig, StorageError};
 
 /// The files of a segment.
-pub(crate) const ENDINGS: [&str; 6] = ["log", "index", "timeindex", "txnindex", "snapshot", BATCHES_ENDING];
+pub(crate) const ENDINGS: [&str; 7] =
+    ["log", "index", "timeindex", txn_index::WITNESS_ENDING, "txnindex", "snapshot", BATCHES_ENDING];
 
 /// More offsets than a power cut takes.
 const LOST_MAX: i64 = 1 << 30;
@@ -126,7 +127,7 @@ pub(crate) async fn recover<E: Effects>(
     // It is there before the recovery point first moves.
     let epochs_lost = epochs.is_none() && recovery_point > first;
     if epochs_lost {
-        tracing::warn!(partition = %tp, "leader epochs missing or damaged, recovery takes longer");
+        tracing::warn!(partition = %tp, "leader epoch checkpoint is missing or damaged; recovery will take longer");
     }
     let unsynced_here = side.entries.iter().any(|entry| entry.name == UNSYNCED_FILE);
     let in_file = epochs.unwrap_or_default();
@@ -165,7 +166,7 @@ pub(crate) async fn recover<E: Effects>(
         let lost_behind = problem.is_none() && recovery.ends_early(&segment, file);
         segments.push(segment);
         if let Some(problem) = problem {
-            tracing::error!(partition = %tp, error = %problem, "the log stays offline");
+            tracing::error!(partition = %tp, error = %problem, "recovery failed; the log stays offline");
             offline = Some(problem);
             break;
         }
@@ -190,7 +191,8 @@ impl<E: Effects> Recovery<'_, E> {
             let path = self.dir.join(file_name(offset, "snapshot"));
             let bytes = self.files.read(&file_name(offset, "snapshot")).await?;
             let batches = self.files.read(&file_name(offset, BATCHES_ENDING)).await?;
-            if let Some(producers) = bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) {
+            if let Some(mut producers) = bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) {
+                producers.fill_append_times(self.now_ms);
                 let expiration_ms = self.shard.options().producer_id_expiration_ms;
                 if !planted(Mutant::ForgetsSnapshot) {
                     self.producers.load(producers, self.now_ms, expiration_ms);
@@ -198,7 +200,7 @@ impl<E: Effects> Recovery<'_, E> {
                 self.snapshot = offset.max(self.snapshot);
                 return Ok(());
             }
-            tracing::warn!(path = %path.display(), "damaged snapshot ignored, recovery takes longer");
+            tracing::warn!(path = %path.display(), "damaged snapshot ignored; recovery will take longer");
         }
         Ok(())
     }
@@ -285,7 +287,7 @@ impl<E: Effects> Recovery<'_, E> {
         match scanned.await {
             Err(error) if error.may_pass() => Err(error),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "leader epochs behind that are not known");
+                tracing::warn!(path = %path.display(), %error, "cannot read the rest of the segment; its leader epochs are unknown");
                 Ok(())
             }
             Ok(_) => Ok(()),
@@ -312,7 +314,7 @@ impl<E: Effects> Recovery<'_, E> {
     async fn remove_all(&self, files: &[SegmentFile]) -> Result<(), StorageError> {
         for file in files {
             let path = self.dir.join(file_name(file.base, "log"));
-            tracing::warn!(path = %path.display(), "removed: records before it were not on disk when the power was lost");
+            tracing::warn!(path = %path.display(), "segment removed: earlier records had not reached the disk when power was lost");
             for ending in ENDINGS {
                 let path = self.dir.join(file_name(file.base, ending));
                 self.shard.remove_if_there(&path).await?;
@@ -332,13 +334,13 @@ impl<E: Effects> Recovery<'_, E> {
         let offsets = OffsetIndex::parse(segment.base, &index, self.snapshot, scan.length);
         let Some((offset, position)) = offsets.last() else { return Ok(()) };
         if !leads_to_batch(scan, position, offset).await? {
-            tracing::warn!(path = %scan.path.display(), "damaged index ignored, recovery takes longer");
+            tracing::warn!(path = %scan.path.display(), "damaged index ignored; recovery will take longer");
             return Ok(());
         }
         let times = TimeIndex::parse(segment.base, &times, self.snapshot);
         let first = first_timestamp(scan).await?;
         if is_lost(&times, first) {
-            tracing::warn!(path = %scan.path.display(), "time index missing or damaged, recovery takes longer");
+            tracing::warn!(path = %scan.path.display(), "time index is missing or damaged; recovery will take longer");
             return Ok(());
         }
         let mut state = segment.state.borrow_mut();
@@ -381,7 +383,7 @@ impl<E: Effects> Recovery<'_, E> {
             return Ok(Some(corrupt(scan.path, end, next, message)));
         }
         tracing::debug!(partition = %self.tp, path = %scan.path.display(), position = end.position, offset = %next, reason = %why,
-            "unfinished write cut off; nothing in it was acknowledged");
+            "truncated an unfinished write; nothing in it was acknowledged");
         self.shard.dir.note_unfinished(self.tp);
         Ok(None)
     }
@@ -531,12 +533,7 @@ impl<E: Effects> Recovery<'_, E> {
             last.state.borrow_mut().next_offset.0 -= 1;
         }
         let log_end = last.next_offset();
-        let indexed = with_ending(entries, txn_index::ENDING);
-        for segment in segments.iter().filter(|segment| indexed.binary_search(&segment.base).is_ok()) {
-            // Behind the snapshot the scan has found them; the file may have others there, which are gone.
-            let mut aborted = segment.aborted.borrow_mut();
-            (aborted.unread_below, aborted.is_dirty) = (Some(self.snapshot), !segment.is_sealed());
-        }
+        note_txn_indexes(&segments, entries, self.snapshot);
         let mut state = LogState::new(last, log_end, self.producers);
         state.segments = segments.into();
         let log_start = shard.dir.checkpoint(Checkpoint::LogStart, self.tp).unwrap_or(first);
@@ -566,6 +563,24 @@ impl<E: Effects> Recovery<'_, E> {
             remove_snapshot(shard.effects.disk(), &self.dir, offset).await?;
         }
         Ok(state)
+    }
+}
+
+/// Record which segments have a transaction index or have lost one. The files are read, or rebuilt, on first use.
+fn note_txn_indexes<E: Effects>(segments: &[Rc<LogSegment<E>>], entries: &[DirEntry], snapshot: Offset) {
+    for entry in entries {
+        let index = parse_file_name(&entry.name, txn_index::ENDING);
+        let Some(base) = index.or_else(|| parse_file_name(&entry.name, txn_index::WITNESS_ENDING)) else {
+            continue;
+        };
+        let Ok(at) = segments.binary_search_by_key(&base, |segment| segment.base) else { continue };
+        let mut aborted = segments[at].aborted.borrow_mut();
+        // Behind the snapshot the scan has found them; the file may have others there, which are gone.
+        (aborted.unread_below, aborted.is_dirty) = (Some(snapshot), !segments[at].is_sealed());
+        match index {
+            Some(_) => aborted.is_stored = entry.length > 0,
+            None => aborted.has_witness = true,
+        }
     }
 }
 
@@ -657,7 +672,7 @@ impl<E: Effects> Log<E> {
         let (timestamp, offset) = found.state.borrow().max_timestamp;
         let claim = (from > 0).then_some(TimesClaim { timestamp, offset, end: from });
         if from == 0 && size > 2 * interval {
-            tracing::warn!(path = %path.display(), "index missing or damaged, rebuilt from the data");
+            tracing::warn!(path = %path.display(), "index is missing or damaged; rebuilding it from the segment");
         }
         let noted = scan.batches(from, segment.base, |batch| {
             let mut found = found.state.borrow_mut();

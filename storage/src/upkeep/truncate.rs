@@ -36,7 +36,7 @@ use crate::recovery::side_files::SideFiles;
 use crate::recovery::{recover, segment_files};
 use crate::segment::scan::Scan;
 use crate::segment::tail::to_u64;
-use crate::segment::{LogSegment, file_name, parse_file_name};
+use crate::segment::{LogSegment, file_name, parse_file_name, txn_index};
 use crate::{StorageError, TruncateError};
 
 /// Whether a cut may take what is below the high watermark.
@@ -194,7 +194,7 @@ impl<E: Effects> Log<E> {
                 self.cuts.take_unfinished();
                 self.finish_cutting(Some(state));
                 let (log_start, log_end) = (self.log_start_offset(), self.log_end_offset());
-                tracing::info!(partition = %self.tp, %log_start, %log_end, "the log was cut");
+                tracing::info!(partition = %self.tp, %log_start, %log_end, "log truncated");
                 self.state.borrow().offline.clone().map_or(Ok(()), Err)
             }
             Err(error) => {
@@ -347,7 +347,7 @@ impl<E: Effects> Log<E> {
         cut_off.map_err(|error| StorageError::io("truncate", &path, &error))?;
         if cut.position == 0 {
             // A recovery takes an empty file as it is, without a look at what its indexes say.
-            for ending in ["index", "timeindex", "txnindex"] {
+            for ending in ["index", "timeindex", txn_index::WITNESS_ENDING, txn_index::ENDING] {
                 self.shard.remove_if_there(&self.dir.join(file_name(cut.base, ending))).await?;
             }
             self.shard.sync_dir(&self.dir).await?;

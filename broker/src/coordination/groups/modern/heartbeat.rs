@@ -1,6 +1,7 @@
 //! A member joins, stays or leaves.
 
 use super::group::{Current, Entry, Member, ModernGroup};
+use super::patterns::FIRST_PASS_HEARTBEAT_MS;
 use crate::coordination::groups::api::{
     GroupError, GroupKind, LeavingMember, MemberHeartbeat, MemberProfile, MemberUpdate,
 };
@@ -44,9 +45,13 @@ impl ModernGroup {
         }
         self.restart_session(&id, context);
         let current = &self.members[&id].current;
+        let mut interval_ms = self.setting("heartbeat.interval.ms", &context.config);
+        if self.awaits_patterns(context.now) {
+            interval_ms = interval_ms.min(FIRST_PASS_HEARTBEAT_MS);
+        }
         Ok(MemberUpdate {
             epoch: current.epoch,
-            interval_ms: self.setting("heartbeat.interval.ms", &context.config).cast_signed(),
+            interval_ms: interval_ms.cast_signed(),
             assignment: is_told.then(|| current.assigned.keys().copied().collect()),
         })
     }
@@ -113,7 +118,7 @@ impl ModernGroup {
 
     fn leave(&mut self, id: &str, epoch: i32, context: &mut StepContext) {
         if epoch == MemberHeartbeat::LEAVE {
-            return self.remove(id, "it has left", context);
+            return self.remove(id, "it left the group", context);
         }
         self.change_current(id, context, |current| {
             current.epoch = epoch;
@@ -135,7 +140,7 @@ impl ModernGroup {
         if !named.member_id.is_empty() && named.member_id != id {
             return Err(GroupError::FencedInstanceId);
         }
-        self.remove(&id, named.reason.as_deref().unwrap_or("it was sent away"), context);
+        self.remove(&id, named.reason.as_deref().unwrap_or("an administrator removed it"), context);
         Ok(())
     }
 
