@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::pending;
+use std::marker::PhantomData;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,16 +20,18 @@ use runtime::sync::{Semaphore, oneshot};
 use runtime::{Clock, Effects, Net, Stream};
 
 use crate::api::services::ShardServices;
-use crate::api::throttle::{pace_connection, refuse_connection};
 use crate::clients::connections::Connections;
 use crate::clients::first_bytes::{self, FirstBytes};
+use crate::clients::protocol::Protocol;
+use crate::clients::rates::{pace_connection, refuse_connection};
 use crate::clients::slots::{Kind, Slot};
 use crate::transport::Plain;
 
 type Socket<E> = <<E as Effects>::Net as Net>::Stream;
 
 /// The admission of one listener. Lives on every shard.
-pub(super) struct Admission<E: Effects> {
+pub(super) struct Admission<P, E: Effects> {
+    protocol: PhantomData<P>,
     shard: Rc<ShardServices<E>>,
     connections: Rc<Connections>,
     listener: Arc<str>,
@@ -48,7 +51,7 @@ enum Serves {
     Both,
 }
 
-impl<E: Effects> Admission<E> {
+impl<P: Protocol, E: Effects> Admission<P, E> {
     pub(super) fn new(
         shard: Rc<ShardServices<E>>,
         connections: Rc<Connections>,
@@ -64,6 +67,7 @@ impl<E: Effects> Admission<E> {
         connections.overrides.refresh(&shard.effects, &config.address_limits);
         let (rate_turn, held) = (Semaphore::new(1), Semaphore::new(HELD_MAX));
         Rc::new(Self {
+            protocol: PhantomData,
             shard,
             connections,
             listener,
@@ -198,7 +202,14 @@ impl<E: Effects> Admission<E> {
         if !self.shard.stopping() {
             let addresses = [socket.local_addr(), socket.peer_addr()];
             let transport = Plain::new(self.shard.effects.clone(), socket);
-            self.connections.add_admitted(&self.shard, transport, &self.listener, addresses, slot, received);
+            self.connections.add_admitted::<P, E, _>(
+                &self.shard,
+                transport,
+                &self.listener,
+                addresses,
+                slot,
+                received,
+            );
         }
     }
 

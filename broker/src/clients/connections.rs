@@ -14,8 +14,8 @@ use runtime::{Clock, Effects, Monotonic};
 use crate::api::services::ShardServices;
 use crate::api::session::Session;
 use crate::clients::address_overrides::AddressOverrides;
-use crate::clients::connection::Connection;
 use crate::clients::connection_end::DISCARD_TIME_MAX;
+use crate::clients::protocol::{Admitted, Protocol};
 use crate::clients::slots::{Full, Kind, Limits, Slot, Slots};
 use crate::clients::slow_arrivals::{Arrival, too_slow};
 use crate::logging::LineLimit;
@@ -198,19 +198,8 @@ impl Connections {
         None
     }
 
-    /// Serve a connection that a listener has accepted between two addresses, ours first.
-    pub fn add<E: Effects, T: Transport<E>>(
-        self: &Rc<Self>,
-        shard: &Rc<ShardServices<E>>,
-        transport: T,
-        listener: &Arc<str>,
-        addresses: [SocketAddr; 2],
-    ) {
-        self.add_admitted(shard, transport, listener, addresses, self.slots.take(Kind::Client), &[]);
-    }
-
-    /// As [`Connections::add`], for a connection that has a slot, and from which some bytes may have been `received`.
-    pub(super) fn add_admitted<E: Effects, T: Transport<E>>(
+    /// Serve a connection between two addresses, ours first, that has a slot and from which some bytes may have been `received`.
+    pub(super) fn add_admitted<P: Protocol, E: Effects, T: Transport<E>>(
         self: &Rc<Self>,
         shard: &Rc<ShardServices<E>>,
         transport: T,
@@ -223,16 +212,15 @@ impl Connections {
         let id = self.next_id.get();
         self.next_id.set(id + 1);
         let session = Session::new(id, Arc::clone(listener), local_addr, peer_addr);
-        let connection = Connection::new(Rc::clone(shard), Rc::clone(self), transport, session, slot);
-        connection.preload(received);
-        self.open.borrow_mut().insert(id, Rc::clone(&connection) as Rc<dyn OpenConnection>);
+        let (connection, serving) = P::open(shard, self, Admitted { transport, session, slot, received });
+        let serving = Box::pin(serving);
+        self.open.borrow_mut().insert(id, connection);
         shard.stats.connected();
         let (shard, connections) = (Rc::clone(shard), Rc::clone(self));
         let place = Place { connections: Rc::clone(self), id };
         let effects = shard.effects.clone();
         effects.spawn(async move {
-            Rc::clone(&connection).serve().await;
-            connection.release_slot();
+            serving.await;
             shard.replicas.fetch_waits.forget((shard.index, id));
             drop(place);
             connections.changed.notify_all();

@@ -11,12 +11,13 @@ use runtime::{Clock, Effects, ListenOptions, Listener, Net};
 use crate::api::services::ShardServices;
 use crate::clients::admission::Admission;
 use crate::clients::connections::Connections;
+use crate::clients::protocol::Protocol;
 
-/// Open this shard's socket of the listener `name`.
+/// Open this shard's socket of the listener `name`, which serves the protocol `P`.
 ///
 /// # Errors
 /// The address cannot be listened on.
-pub fn listen<E: Effects>(
+pub(crate) fn listen_for<P: Protocol, E: Effects>(
     shard: &Rc<ShardServices<E>>,
     connections: &Rc<Connections>,
     name: Arc<str>,
@@ -27,17 +28,17 @@ pub fn listen<E: Effects>(
     let options = ListenOptions { reuse_port: true, backlog, v6_only };
     let socket = shard.effects.net().listen(address, options).map_err(|error| error.to_string())?;
     let bound = socket.local_addr();
-    shard.effects.spawn(accept(Rc::clone(shard), Rc::clone(connections), socket, name));
+    shard.effects.spawn(accept::<P, E>(Rc::clone(shard), Rc::clone(connections), socket, name));
     Ok(bound)
 }
 
-async fn accept<E: Effects>(
+async fn accept<P: Protocol, E: Effects>(
     shard: Rc<ShardServices<E>>,
     connections: Rc<Connections>,
     socket: <E::Net as Net>::Listener,
     name: Arc<str>,
 ) {
-    let admission = Admission::new(Rc::clone(&shard), Rc::clone(&connections), name);
+    let admission = Admission::<P, E>::new(Rc::clone(&shard), Rc::clone(&connections), name);
     while !shard.stopping() {
         let accepted = {
             let accept = std::pin::pin!(socket.accept());

@@ -17,7 +17,10 @@ fn broker(pairs: &[(&str, &str)]) -> BrokerConfig {
 fn the_page_is_what_the_table_says() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md");
     let committed = std::fs::read_to_string(path).unwrap();
-    assert!(committed == reference_page(), "docs/reference/configuration.md is out of date: millrace config > docs/reference/configuration.md");
+    assert!(
+        committed == reference_page(),
+        "docs/reference/configuration.md is out of date: millrace config > docs/reference/configuration.md"
+    );
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 mod address;
 mod cluster_view;
-mod cordon;
-mod disk_watch;
 mod contacts;
+mod cordon;
 mod dedicated_controller;
+mod disk_watch;
 mod formatted;
 mod founding;
 mod join;

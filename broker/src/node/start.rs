@@ -16,7 +16,7 @@ use storage::{
 };
 
 use crate::clients::connections::close_idle;
-use crate::clients::listener::listen;
+use crate::clients::listening::listen;
 use crate::config::memory_plan::BESIDE_SHARE;
 use crate::config::{BrokerConfig, NodeRole, PartitionShards, millis};
 use crate::controller::Controller;

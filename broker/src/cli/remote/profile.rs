@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 
-use super::lines::{Framing, LineError, Lines};
-use crate::config::parse_properties;
+use crate::config::{decode_properties, parse_properties};
 
 /// What a profile says about connecting.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,7 +34,7 @@ impl Profile {
     }
 
     fn parse(path: String, bytes: &[u8]) -> anyhow::Result<Self> {
-        let text = decode(bytes).with_context(|| format!("cannot read {path}"))?;
+        let text = decode_properties(bytes);
         let properties = parse_properties(&path, &text)?;
         // Keys are compared loosely, so that a slip in one does not lead to an unencrypted connection.
         let normal = |key: &str| key.to_lowercase().replace(['_', '-'], ".");
@@ -64,15 +63,6 @@ impl Profile {
         self.servers
             .with_context(|| format!("{} names no brokers: add bootstrap.servers=HOST:PORT", self.path))
     }
-}
-
-fn decode(bytes: &[u8]) -> Result<String, LineError> {
-    let (mut lines, mut text) = (Lines::new(Framing::Text), String::new());
-    [bytes, &[]].into_iter().for_each(|piece| lines.push(piece));
-    while let Some(line) = lines.next_line()? {
-        text.extend([&*String::from_utf8_lossy(&line), "\n"]);
-    }
-    Ok(text)
 }
 
 #[cfg(test)]
