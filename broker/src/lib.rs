@@ -2,25 +2,29 @@
 //! admin HTTP. Wire types stop at the handlers' door; inside, `model` nouns.
 #![forbid(unsafe_code)]
 
-pub mod admin;
-pub mod api;
 pub mod cli;
-pub mod clients;
 pub mod config;
 pub mod controller;
 pub mod coordination;
+pub mod kafka;
 pub mod lanes;
 mod legacy;
+pub mod listeners;
 pub mod logging;
 pub mod mesh;
 pub mod metadata;
+pub mod metrics;
 mod mutant;
 pub mod node;
+pub mod partitions;
 pub mod peers;
+mod queues;
 pub mod quotas;
 pub mod replicas;
-pub mod stats;
+pub mod shard;
 pub mod transport;
 
+#[doc(hidden)]
+pub use legacy::{admin, api, clients, stats};
 #[cfg(any(test, feature = "mutants"))]
 pub use mutant::{Mutant, plant};

@@ -9,10 +9,10 @@ use futures_util::future::select_ok;
 use replication::link::{LeaderReply, LeaderRequest, LinkError, Purpose, decode, encode};
 use runtime::{Clock, Effects};
 
-use crate::api::services::ShardServices;
 use crate::config::Listener;
 use crate::controller::Controller;
 use crate::peers::{PeerConnection, PeerError, dial};
+use crate::shard::services::ShardServices;
 use crate::transport::Plain;
 
 /// The pause before the others are told again.

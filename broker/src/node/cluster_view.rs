@@ -5,10 +5,10 @@ use std::sync::Arc;
 use model::NodeId;
 use runtime::{Effects, yield_now};
 
-use crate::admin::ClusterStats;
-use crate::api::services::ShardServices;
 use crate::config::NodeRole;
 use crate::metadata::MetadataImage;
+use crate::metrics::ClusterStats;
+use crate::shard::services::ShardServices;
 
 /// Partitions that are looked at between two yields.
 const LOOKED_AT_ONCE: usize = 1_000;

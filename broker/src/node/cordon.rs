@@ -9,10 +9,10 @@ use model::DirectoryId;
 use runtime::{Clock, Disk, Effects};
 use storage::LogDir;
 
-use crate::api::services::ShardServices;
 use crate::controller::Controller;
 use crate::metadata::BrokerImage;
 use crate::metadata::decide::RegisterBroker;
+use crate::shard::services::ShardServices;
 
 /// The pause after a report that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

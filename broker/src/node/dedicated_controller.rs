@@ -8,10 +8,10 @@ use anyhow::bail;
 use model::NodeId;
 use runtime::{Clock, Effects};
 
-use crate::api::services::ShardServices;
 use crate::controller::Controller;
 use crate::metadata::MetadataImage;
 use crate::node::address::make_known;
+use crate::shard::services::ShardServices;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -14,9 +14,9 @@ use std::time::Duration;
 use model::{DirectoryId, NodeId};
 use runtime::{Clock, Effects};
 
-use crate::api::services::ShardServices;
 use crate::controller::Controller;
 use crate::metadata::MetadataImage;
+use crate::shard::services::ShardServices;
 
 /// Time between two samples.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -17,7 +17,6 @@ use replication::link::{Alteration, LeaderReply, LeaderRequest, Registration};
 use replication::{BrokerRole, Heartbeat, LagLimits};
 use runtime::{Clock, Effects};
 
-use crate::api::services::ShardServices;
 use crate::config::millis;
 use crate::controller::Controller;
 use crate::lanes::{Registered, follow};
@@ -28,6 +27,7 @@ use crate::node::cordon;
 use crate::node::disk_watch::watch_disks;
 use crate::node::shard::Shard;
 use crate::replicas::ControllerRequests;
+use crate::shard::services::ShardServices;
 
 /// How often a broker says that it is there.
 const HEARTBEAT: Duration = Duration::from_millis(250);

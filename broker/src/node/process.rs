@@ -16,11 +16,11 @@ use runtime::{
     Clock, Effects, ShardOptions, UringEffects, raise_descriptor_limit, run_shards, wait_for_port,
 };
 
-use crate::admin::{AdminServer, Readiness, StatsBoard};
 use crate::cli::start_plan::{StartPlan, has_metadata_log};
 use crate::cli::{Banner, DataPlace, IoMode, allowed_cores};
 use crate::config::{BrokerConfig, Listener, NodeRole, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
+use crate::metrics::{AdminServer, Readiness, StatsBoard};
 use crate::node::join::Interrupted;
 use crate::node::shard::Shard;
 use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first_unless, start_other};
@@ -81,7 +81,7 @@ pub fn serve(
     let board = Arc::new(StatsBoard::new(cores.list.len()));
     let admin = match config.admin_listen() {
         Some(address) => {
-            let source = Arc::clone(&board) as Arc<dyn crate::admin::StatsSource>;
+            let source = Arc::clone(&board) as Arc<dyn crate::metrics::StatsSource>;
             let started = AdminServer::start(address, source, readiness.clone());
             Some(started.with_context(|| format!("cannot listen on {address} for admin HTTP"))?)
         }

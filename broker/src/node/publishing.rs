@@ -9,11 +9,11 @@ use model::{DirectoryId, NodeId};
 use replication::lane::PartitionKey;
 use runtime::Effects;
 
-use crate::api::services::ShardServices;
 use crate::config::BrokerConfig;
 use crate::controller::ControllerHost;
 use crate::coordination::groups::GroupNotice;
 use crate::metadata::{MetadataDelta, MetadataImage};
+use crate::shard::services::ShardServices;
 
 impl<E: Effects> ControllerHost<E> for Rc<ShardServices<E>> {
     fn effects(&self) -> &E {

@@ -8,11 +8,11 @@ use model::{NodeId, Uuid};
 use runtime::{Clock, Effects};
 use storage::LogDirs;
 
-use crate::api::services::ShardServices;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::metadata::decide::{OwnDirectories, ServeAlone};
 use crate::metadata::{BrokerImage, Endpoint};
+use crate::shard::services::ShardServices;
 
 /// Register this node, which has no other beside it, and have it lead what is its to lead.
 ///

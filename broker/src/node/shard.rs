@@ -10,26 +10,26 @@ use runtime::Effects;
 use runtime::mesh::MeshPort;
 use storage::{LogDirs, LogManagers, RecordChecker};
 
-use crate::api::fetch::memory::FetchMemory;
-use crate::api::kafka_state::KafkaState;
-use crate::api::request_memory::RequestMemory;
-use crate::api::services::{Current, ShardServices};
-use crate::api::shard_message::ShardMessage;
-use crate::api::transactions::markers;
-use crate::clients::connections::Connections;
 use crate::config::memory_plan::BESIDE_SHARE;
 use crate::controller::Controller;
 use crate::controller::producer_ids::ProducerIds;
 use crate::coordination::directory::Coordinators;
+use crate::kafka::kafka_state::KafkaState;
+use crate::listeners::connections::Connections;
 use crate::logging::LineLimit;
 use crate::mesh::calls::{Callee, Calls, Job};
 use crate::mesh::placement::Placement;
 use crate::metadata::TRANSACTION_TOPIC;
+use crate::metrics::stats::Stats;
 use crate::node::start::StartOptions;
+use crate::partitions::transactions::markers;
 use crate::quotas::QuotaUsage;
 use crate::replicas::offline_partitions::OfflinePartitions;
 use crate::replicas::{LeadershipSubscriber, Partition, ReplicaManager, Throttles};
-use crate::stats::Stats;
+use crate::shard::memory::FetchMemory;
+use crate::shard::services::{Current, ShardServices};
+use crate::shard::shard_message::ShardMessage;
+use crate::transport::request_memory::RequestMemory;
 
 /// What shard 0 has found when it starts, and all shards share.
 #[derive(Clone)]

@@ -15,11 +15,11 @@ use storage::{
     PRODUCER_BYTES,
 };
 
-use crate::clients::connections::close_idle;
-use crate::clients::listening::listen;
 use crate::config::memory_plan::BESIDE_SHARE;
 use crate::config::{BrokerConfig, NodeRole, PartitionShards, millis};
 use crate::controller::Controller;
+use crate::kafka::listening::listen;
+use crate::listeners::connections::close_idle;
 use crate::logging::Loggers;
 use crate::mesh::placement::Placement;
 use crate::metadata::{CLUSTER_METADATA, MetadataDelta, MetadataImage};

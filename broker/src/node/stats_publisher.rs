@@ -11,14 +11,14 @@ use runtime::hash::HashMap;
 use runtime::{Clock, Effects, yield_now};
 use storage::{LogDirStats, StorageStats};
 
-use crate::admin::{
+use crate::kafka::kafka_state::kafka;
+use crate::metrics::{
     ApiStats, ErrorStats, OfflineStats, PartitionStats, Readiness, ReplicationStats, ShardStats, StatsBoard,
     StatsSource, TOPICS_MAX, TopicStats,
 };
-use crate::api::kafka_state::kafka;
-use crate::api::services::ShardServices;
 use crate::node::cluster_view::ClusterView;
 use crate::replicas::Partition;
+use crate::shard::services::ShardServices;
 
 /// How old published statistics may get.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ pub async fn publish<E: Effects>(
     executor: impl Fn() -> ExecutorStats,
 ) {
     let (mut traffic, mut cluster) = (TrafficTotals::default(), ClusterView::default());
-    shard.effects.spawn(crate::api::lag::watch(Rc::clone(&shard)));
+    shard.effects.spawn(crate::partitions::lag::watch(Rc::clone(&shard)));
     while !shard.stopping() {
         let told = traffic.gather(&shard).await;
         let cluster = cluster.look(&shard).await;

@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use runtime::Effects;
 
-use crate::api::services::ShardServices;
 use crate::node::presence::leave;
 use crate::node::shard::Shard;
+use crate::shard::services::ShardServices;
 
 /// End the broker in order; run on shard 0.
 pub async fn take_down<E: Effects>(shard: &Rc<Shard<E>>) {

@@ -10,7 +10,7 @@ use runtime::Effects;
 
 use super::partition::Partition;
 use super::replica_state::Transition;
-use crate::admin::{FollowerStats, ReplicationStats};
+use crate::metrics::{FollowerStats, ReplicationStats};
 
 /// Counters of one shard.
 #[derive(Default)]

@@ -8,9 +8,8 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use broker::api::appender::{AppendFailure, Appender, append};
-use broker::api::reader::{ReadFrom, read};
-use broker::api::services::ShardServices;
+use broker::partitions::{AppendFailure, Appender, ReadFrom, append, read};
+use broker::shard::services::ShardServices;
 use broker::{Mutant, plant};
 use model::{ErrorCode, Offset, PartitionId, RecordBatchBuilder};
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};

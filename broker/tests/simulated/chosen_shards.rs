@@ -25,7 +25,7 @@ fn chosen(start: usize, partition: i32) -> usize {
 /// Whether each shard hosts a partition.
 async fn hosts(broker: &Broker, partition: PartitionId) -> (Vec<bool>, usize) {
     let topic_id = broker.shard.image().topic("t").expect("it was created").id;
-    let is_here = move |shard: Rc<broker::api::services::ShardServices<_>>| {
+    let is_here = move |shard: Rc<broker::shard::services::ShardServices<_>>| {
         std::future::ready(shard.replicas.hosted(topic_id, partition).is_some())
     };
     (broker.shard.call_all(is_here).await, Placement::new(SHARDS).owner(topic_id, partition))

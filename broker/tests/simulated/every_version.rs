@@ -22,7 +22,7 @@ use net::protocol::offset_for_leader_epoch::{
 use net::protocol::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use net::protocol::{ApiKey, Decode, Encode, Request, Response};
 
-use broker::api::offered;
+use broker::kafka::handlers::offered;
 use model::{Offset, RecordBatchBuilder, Uuid};
 
 use crate::codes::{

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::api::services::ShardServices;
+use broker::shard::services::ShardServices;
 use futures_util::future::join_all;
 use model::{Offset, RecordBatchBuilder};
 use net::protocol::fetch::FetchResponse;

@@ -5,11 +5,11 @@ use std::iter;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use broker::api::services::ShardServices;
 use broker::config::BrokerConfig;
 use broker::node::shard::Shard;
 use broker::node::simulated;
 use broker::node::stop::take_down;
+use broker::shard::services::ShardServices;
 use bytes::{BufMut, Bytes, BytesMut};
 use net::FrameDecoder;
 use net::protocol::{Decode, Encode, Request, Response, Segment, decode_response_frame, encode_request};

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::admin::{ShardStats, StatsBoard, StatsSource};
 use broker::metadata::{MetadataDelta, MetadataRecord};
+use broker::metrics::{ShardStats, StatsBoard, StatsSource};
 use broker::node::stats_publisher::publish;
 use futures_util::future::{Either, select};
 use model::{Offset, RecordBatchBuilder, Uuid};

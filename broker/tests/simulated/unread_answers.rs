@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::api::dispatch::dispatch;
-use broker::api::request::RequestContext;
-use broker::api::session::Session;
+use broker::kafka::dispatch::dispatch;
+use broker::kafka::request::RequestContext;
+use broker::listeners::session::Session;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::admin::{Readiness, StatsBoard, StatsSource};
+use broker::metrics::{Readiness, StatsBoard, StatsSource};
 use broker::node::stats_publisher::announce_ready;
 use net::protocol::unregister_broker::UnregisterBrokerRequest;
 

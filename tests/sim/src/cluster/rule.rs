@@ -15,9 +15,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::api::services::ShardServices;
 use broker::metadata::MetadataImage;
 use broker::replicas::{Changes, Partition};
+use broker::shard::services::ShardServices;
 use futures_util::future::select;
 use model::{DirectoryId, LeaderEpoch, NodeId, Offset};
 use replication::PartitionReplica;

@@ -8,9 +8,9 @@ use std::pin::pin;
 use std::rc::Weak;
 use std::time::Duration;
 
-use broker::api::services::ShardServices;
 use broker::coordination::groups::partition_for_key;
 use broker::metadata::GROUP_TOPIC;
+use broker::shard::services::ShardServices;
 use model::{NodeId, PartitionId};
 use runtime::Clock;
 use runtime::sim::{SimEffects, SimWorld};

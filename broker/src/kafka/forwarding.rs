@@ -1,0 +1,163 @@
+//! Requests that only the active controller can answer: a broker that is not hands them on, and its client notices nothing
+//! (KIP-590). The client is answered when this broker knows of the change, so it finds here what it has just made.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use net::protocol::alter_configs::AlterConfigsRequest;
+use net::protocol::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use net::protocol::{ApiKey, ErrorCode, RequestHeader, Segment, decode_message};
+use replication::link::{LeaderReply, LeaderRequest, RECORDS_API_KEY, RECORDS_API_VERSION, encode};
+use runtime::{Clock, Effects};
+
+use super::dispatch::{Handled, dispatch_here};
+use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
+use crate::kafka::reply::{ExternalPart, Reply};
+use crate::kafka::request::RequestContext;
+use crate::listeners::session::Session;
+use crate::partitions::leader_calls::answer_broker;
+use crate::shard::controller_requests::{FRAME_SIZE_BYTES, response_to};
+use crate::shard::services::ShardServices;
+
+/// Have the active controller answer a request if that is another broker. `None` if it is to be answered here, with a refusal where
+/// nobody could be asked.
+pub(super) async fn forward<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    body: &Bytes,
+) -> Option<Reply<E>> {
+    let request = LeaderRequest::Client {
+        api_key: context.api_key.code(),
+        api_version: context.api_version,
+        correlation_id: context.correlation_id,
+        client_id: context.client_id.as_deref().map(str::to_owned),
+        is_of_broker: false,
+    };
+    let response = response_to(shard, request, body.clone()).await?;
+    if let Some(time) = throttle_time(context, &response) {
+        context.session.mute_until(shard.effects.clock().now() + time);
+    }
+    Some(Reply::forwarded(response))
+}
+
+/// For how long the controller throttles a client. In the responses to changes of topics that stands first, behind the header.
+fn throttle_time(context: &RequestContext, frame: &[u8]) -> Option<Duration> {
+    let RequestContext { api_key, api_version, .. } = *context;
+    if !matches!(api_key, ApiKey::CreatePartitions | ApiKey::CreateTopics | ApiKey::DeleteTopics) {
+        return None;
+    }
+    // A correlation id, and no tagged fields.
+    let header_bytes = size_of::<i32>() + usize::from(api_key.is_flexible(api_version));
+    let milliseconds = u32::from_be_bytes(*frame.get(FRAME_SIZE_BYTES + header_bytes..)?.first_chunk()?);
+    (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
+}
+
+/// Whether only the active controller can answer a request.
+pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool {
+    let version = context.api_version;
+    // The levels of its log each broker changes itself.
+    let is_shared = |kind: i8| kind != TYPE_BROKER_LOGGER;
+    match context.api_key {
+        ApiKey::AddRaftVoter
+        | ApiKey::AlterClientQuotas
+        | ApiKey::AlterPartitionReassignments
+        | ApiKey::CreatePartitions
+        | ApiKey::CreateTopics
+        | ApiKey::DeleteTopics
+        | ApiKey::DescribeQuorum
+        | ApiKey::ElectLeaders
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::RemoveRaftVoter
+        | ApiKey::UnregisterBroker
+        | ApiKey::UpdateFeatures => true,
+        ApiKey::AlterConfigs => decode_message::<AlterConfigsRequest<'_>>(version, body)
+            .is_ok_and(|request| request.resources.iter().all(|it| is_shared(it.resource_type))),
+        ApiKey::IncrementalAlterConfigs => {
+            decode_message::<IncrementalAlterConfigsRequest<'_>>(version, body)
+                .is_ok_and(|request| request.resources.iter().all(|it| is_shared(it.resource_type)))
+        }
+        _ => false,
+    }
+}
+
+/// Answer what another broker has asked the active controller; yield the frame, and what has to be kept until it is sent.
+pub(crate) async fn answer<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    session: &Session,
+    (id, request): (u64, LeaderRequest),
+    body: Bytes,
+) -> (Vec<Bytes>, Vec<ExternalPart<E>>) {
+    let (reply, response) = match request {
+        LeaderRequest::Client { api_key: RECORDS_API_KEY, api_version: RECORDS_API_VERSION, .. } => {
+            let mut frame = vec![encode(&(id, LeaderReply::Response { metadata_end: model::Offset::ZERO }))];
+            frame.extend(Box::pin(answer_broker(shard, body)).await);
+            return (frame, Vec::new());
+        }
+        LeaderRequest::Client { api_key, api_version, correlation_id, client_id, is_of_broker } => {
+            let client_id = client_id.map(Into::into);
+            match ApiKey::try_from(api_key) {
+                Ok(api_key) => {
+                    let header = RequestHeader { api_key, api_version, correlation_id, client_id };
+                    answer_client(shard, session, (&header, is_of_broker), body).await
+                }
+                Err(_) => (malformed(), None),
+            }
+        }
+        LeaderRequest::Verify { .. }
+        | LeaderRequest::Mark { .. }
+        | LeaderRequest::Share { .. }
+        | LeaderRequest::Backlogs { .. } => (
+            crate::partitions::brokers::serve(shard, request).await.unwrap_or(LeaderReply::NotController),
+            None,
+        ),
+        LeaderRequest::Observe { directory, index } => {
+            let relayed = shard
+                .call_controller(move |_, controller| async move { controller.relay(directory, index).await })
+                .await;
+            let reply = if relayed.is_some() { LeaderReply::Relayed } else { LeaderReply::NotController };
+            return (
+                std::iter::once(encode(&(id, reply))).chain(relayed.into_iter().flatten()).collect(),
+                Vec::new(),
+            );
+        }
+        request => {
+            let answered = shard
+                .call_controller(|shard, controller| async move { controller.serve(&shard, request).await });
+            (answered.await, None)
+        }
+    };
+    let (segments, kept) = response.map_or_else(Default::default, Reply::into_parts);
+    let response = segments.into_iter().filter_map(|segment| match segment {
+        Segment::Bytes(bytes) => Some(bytes),
+        // Memory; no such answer has records.
+        Segment::External { .. } => None,
+    });
+    (std::iter::once(encode(&(id, reply))).chain(response).collect(), kept)
+}
+
+async fn answer_client<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    session: &Session,
+    (header, is_of_broker): (&RequestHeader<'_>, bool),
+    body: Bytes,
+) -> (LeaderReply, Option<Reply<E>>) {
+    if !shard.call_controller(|_, controller| async move { controller.leads() }).await {
+        return (LeaderReply::NotController, None);
+    }
+    let context = RequestContext::new(&Rc::new(session.for_one_request()), header);
+    let context = RequestContext { is_of_broker, ..context };
+    match dispatch_here(shard, &context, body).await {
+        Ok(Handled::Replied(reply)) => {
+            let end = shard.call_controller(|_, controller| async move { controller.committed_offset() });
+            (LeaderReply::Response { metadata_end: end.await }, Some(reply))
+        }
+        Ok(Handled::Started(_)) | Err(_) => (malformed(), None),
+    }
+}
+
+/// What the broker finds out itself then, and tells its client.
+fn malformed() -> LeaderReply {
+    let (code, reason) = (ErrorCode::InvalidRequest.code(), "the request cannot be read".to_owned());
+    LeaderReply::Refused { code, reason }
+}

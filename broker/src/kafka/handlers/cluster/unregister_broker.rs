@@ -1,0 +1,33 @@
+//! UnregisterBroker: a broker that does not come back leaves the cluster, the quorum included (KIP-500).
+
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+
+use model::NodeId;
+use net::protocol::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use runtime::Effects;
+
+use crate::kafka::request::RequestContext;
+use crate::metadata::ControllerError;
+use crate::shard::services::ShardServices;
+
+/// All stable versions of Kafka 4.4.
+pub const VERSIONS: RangeInclusive<i16> = 0..=0;
+
+/// Answer one request.
+pub async fn handle<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    _context: &RequestContext,
+    request: UnregisterBrokerRequest,
+) -> UnregisterBrokerResponse {
+    let node = NodeId(request.broker_id);
+    let outcome = shard
+        .call_controller(move |shard, controller| async move { controller.unregister(&shard, node).await })
+        .await;
+    let error = outcome.err();
+    UnregisterBrokerResponse {
+        throttle_time_ms: 0,
+        error_code: error.as_ref().map_or(0, |error| error.code.code()),
+        error_message: error.and_then(ControllerError::into_message),
+    }
+}

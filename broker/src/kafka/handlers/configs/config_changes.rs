@@ -1,0 +1,79 @@
+//! How IncrementalAlterConfigs and AlterConfigs change the settings of a resource.
+
+use std::rc::Rc;
+
+use model::NodeId;
+use net::protocol::ErrorCode;
+use runtime::Effects;
+
+use super::config_resources::{Resource, TYPE_BROKER, TYPE_TOPIC, resource};
+use super::loggers;
+use crate::metadata::ControllerError;
+use crate::metadata::decide::{
+    AlterBrokerConfigs, AlterNamedConfigs, AlterTopicConfigs, Command, ConfigChange,
+};
+use crate::shard::services::ShardServices;
+
+/// Change the settings of one resource, which the request names `times` times.
+///
+/// # Errors
+/// What is wrong with the resource or the values.
+pub(crate) async fn alter<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    (kind, name): (i8, &str),
+    times: usize,
+    change: ConfigChange,
+    validate_only: bool,
+) -> Result<(), ControllerError> {
+    let invalid = |message: &str| Err(ControllerError::new(ErrorCode::InvalidRequest, message));
+    if times > 1 {
+        return invalid("Each resource must appear at most once.");
+    }
+    let node = shard.identity.node_id;
+    // Each broker is asked about itself, and has the active controller change it.
+    let named = name.parse().ok().map(NodeId).filter(|id| shard.image().broker(*id).is_some());
+    let of = match (kind, name) {
+        (TYPE_TOPIC, "") => return invalid("Default topic resources are not allowed."),
+        (TYPE_BROKER, _) if named.is_some() => named,
+        _ => match resource(kind, name, node)? {
+            Resource::Topic(name) => return alter_topic_configs(shard, name, change, validate_only).await,
+            Resource::ThisBroker => Some(node),
+            Resource::AllBrokers => None,
+            Resource::Loggers => {
+                return match change {
+                    ConfigChange::Incremental(changes) => {
+                        loggers::alter(&shard.loggers, &changes, validate_only)
+                    }
+                    ConfigChange::Replace(_) => invalid(&format!("Unknown resource type {kind}")),
+                };
+            }
+            Resource::Named(resource) => {
+                return change_metadata(shard, AlterNamedConfigs { resource, change }, validate_only).await;
+            }
+        },
+    };
+    let command = AlterBrokerConfigs { node: of, change };
+    change_metadata(shard, command, validate_only).await
+}
+
+async fn alter_topic_configs<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    name: String,
+    change: ConfigChange,
+    validate_only: bool,
+) -> Result<(), ControllerError> {
+    let command = AlterTopicConfigs { name, change };
+    change_metadata(shard, command, validate_only).await
+}
+
+async fn change_metadata<E: Effects, C: Command<Outcome = ()> + Send + 'static>(
+    shard: &Rc<ShardServices<E>>,
+    command: C,
+    validate_only: bool,
+) -> Result<(), ControllerError> {
+    shard
+        .call_controller(move |shard, controller| async move {
+            controller.change(&shard, command, validate_only, None).await
+        })
+        .await
+}

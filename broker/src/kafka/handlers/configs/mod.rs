@@ -1,0 +1,11 @@
+//! The APIs for settings and quotas.
+
+pub mod alter_client_quotas;
+pub mod alter_configs;
+pub(crate) mod config_changes;
+pub(crate) mod config_resources;
+pub mod describe_client_quotas;
+pub mod describe_configs;
+pub mod incremental_alter_configs;
+pub mod list_config_resources;
+pub(crate) mod loggers;

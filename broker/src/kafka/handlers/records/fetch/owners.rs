@@ -1,0 +1,92 @@
+//! Which shard owns what a fetch asks for, and what is said about the partitions that no shard has.
+
+use std::sync::Arc;
+
+use model::{LeaderEpoch, NodeId, Offset, TopicId};
+use net::protocol::ErrorCode;
+use runtime::Effects;
+
+use crate::kafka::handlers::records::fetch::session::{FetchWish, Trouble};
+use crate::mesh::fan_out::ByShard;
+use crate::metadata::MetadataImage;
+pub use crate::partitions::read::item::Item;
+use crate::shard::services::ShardServices;
+
+/// What one request asks for.
+#[derive(Debug, Clone, Copy)]
+pub struct Asked<'a> {
+    /// Every partition once.
+    pub wishes: &'a [FetchWish],
+    /// Whether topics are named by id.
+    pub by_id: bool,
+    /// The request goes on in a session: what was told in it is known.
+    pub again: bool,
+    /// Brokers that are nearer to the client than this one.
+    pub near: Option<&'a Arc<[NodeId]>>,
+}
+
+/// Who owns the partitions of a request.
+#[derive(Debug, Default)]
+pub struct Owners {
+    /// Partitions, by the shard that owns them.
+    pub by_shard: ByShard<Item>,
+    /// Places of those that no shard has, and why.
+    pub none: Vec<(usize, ErrorCode)>,
+}
+
+impl Asked<'_> {
+    /// Find the owner of every partition.
+    pub fn find_owners<E: Effects>(&self, shard: &ShardServices<E>) -> Owners {
+        let image = shard.image();
+        let mut owners = Owners::default();
+        for (slot, wish) in self.wishes.iter().enumerate() {
+            let topic_id = match self.topic(&image, wish) {
+                Ok(topic_id) => topic_id,
+                Err(code) => {
+                    owners.none.push((slot, code));
+                    continue;
+                }
+            };
+            let item = Item {
+                slot,
+                topic_id,
+                partition: wish.partition,
+                fetch_offset: Offset(wish.fetch_offset),
+                max_bytes: usize::try_from(wish.max_bytes).unwrap_or(0),
+                current_leader_epoch: LeaderEpoch(wish.current_leader_epoch),
+                last_fetched_epoch: LeaderEpoch(wish.last_fetched_epoch),
+                told: wish.told,
+                near: self.near.cloned(),
+            };
+            owners.by_shard.push(shard.owner(topic_id, wish.partition), item);
+        }
+        owners
+    }
+
+    /// The topic that has the partition. A session remembers the name of a topic that is gone: whoever has the name now is
+    /// another topic.
+    fn topic(&self, image: &MetadataImage, wish: &FetchWish) -> Result<TopicId, ErrorCode> {
+        let (topic, otherwise) = if self.by_id {
+            match image.topic_by_id(wish.topic_id) {
+                Some(topic) => (Some(topic), ErrorCode::None),
+                None if wish.topic.is_empty() => return Err(ErrorCode::UnknownTopicId),
+                None => (image.topic(&wish.topic), ErrorCode::InconsistentTopicId),
+            }
+        } else {
+            (image.topic(&wish.topic), ErrorCode::None)
+        };
+        let topic = topic.filter(|topic| topic.has_partition(wish.partition));
+        match (topic, otherwise) {
+            (None, _) => Err(ErrorCode::UnknownTopicOrPartition),
+            (Some(topic), ErrorCode::None) => Ok(topic.id),
+            (Some(_), other) => Err(other),
+        }
+    }
+
+    /// Whether the client has to hear at once that nobody has the partition of `slot`, since it does not know. Outside of
+    /// a session the broker cannot tell what it knows: such a partition then waits with the others, if there are any, lest
+    /// the client asks for it as fast as it can.
+    pub fn is_news(&self, slot: usize, code: ErrorCode, is_alone: bool) -> bool {
+        if self.again { self.wishes[slot].told != Some(Trouble::Error(code)) } else { is_alone }
+    }
+}

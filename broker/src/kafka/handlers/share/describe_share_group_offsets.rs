@@ -1,0 +1,121 @@
+//! DescribeShareGroupOffsets: where share groups stand, and how many records they have yet to complete (KIP-1226).
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+
+use model::{NodeId, Offset, PartitionId};
+use net::protocol::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as AskedGroup,
+    DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup as ToldGroup,
+    DescribeShareGroupOffsetsResponsePartition as ToldPartition,
+    DescribeShareGroupOffsetsResponseTopic as ToldTopic,
+};
+use replication::lane::PartitionKey;
+use replication::link::{LeaderReply, LeaderRequest, ShareState};
+use runtime::Effects;
+
+use crate::coordination::groups::{FetchTopic, GroupKind, keys_of};
+use crate::kafka::answer_room::AnswerRoom;
+use crate::kafka::handlers::groups::modern_groups::{Refusal, refusal, summary};
+use crate::kafka::handlers::groups::offset_fetch::{current_topics, fetch, id_of};
+use crate::kafka::request::RequestContext;
+use crate::partitions::brokers::ask_broker;
+use crate::shard::services::ShardServices;
+
+/// All stable versions of Kafka 4.4.
+pub const VERSIONS: RangeInclusive<i16> = 0..=1;
+
+/// Answer one request.
+pub async fn handle<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    request: DescribeShareGroupOffsetsRequest<'_>,
+) -> DescribeShareGroupOffsetsResponse {
+    let (mut room, mut groups) = (AnswerRoom::new(shard, context, request.groups.len()).await, Vec::new());
+    for asked in request.groups.iter() {
+        let group_id = asked.group_id.to_owned();
+        groups.push(match describe(shard, &mut room, &asked).await {
+            Ok(topics) => ToldGroup { group_id, topics, ..Default::default() },
+            Err((error_code, error_message)) => {
+                ToldGroup { group_id, topics: Vec::new(), error_code, error_message }
+            }
+        });
+    }
+    DescribeShareGroupOffsetsResponse { throttle_time_ms: 0, groups }
+}
+
+async fn describe<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    room: &mut AnswerRoom,
+    asked: &AskedGroup<'_>,
+) -> Result<Vec<ToldTopic>, Refusal> {
+    let (image, id) = (shard.image(), asked.group_id);
+    let is_shared = match summary(shard, room, GroupKind::Share, id).await {
+        Err((code, _)) if code == net::protocol::ErrorCode::GroupIdNotFound.code() => false,
+        found => found.map(|_| true)?,
+    };
+    let named = asked.topics.map(|topics| {
+        topics
+            .iter()
+            .map(|it| FetchTopic {
+                name: it.topic_name.to_owned(),
+                topic_id: id_of(&image, it.topic_name),
+                partitions: it.partitions.iter().collect(),
+            })
+            .collect()
+    });
+    let fetched = fetch(shard, id, None, false, named.or((!is_shared).then(Vec::new))).await;
+    if let Some(error) = fetched.error {
+        return Err(refusal(error, GroupKind::Share, id));
+    }
+    let topics = current_topics(&image, fetched.topics, false);
+    room.take(topics.iter().map(|topic| 512 + 128 * topic.partitions.len()).sum());
+    let ends = ends(
+        shard,
+        topics
+            .iter()
+            .flat_map(|topic| keys_of(topic.topic_id, topic.partitions.iter().map(|it| it.partition))),
+    )
+    .await;
+    let told = topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|it| {
+            let start_offset = if is_shared { it.offset } else { -1 };
+            let end = ends
+                .get(&PartitionKey { topic: topic.topic_id, partition: PartitionId(it.partition) })
+                .filter(|_| start_offset >= 0);
+            let complete = it.metadata.matches(ShareState::COMPLETE).count() as u64;
+            let lag = end.map_or(-1, |end| (end.0 - start_offset).saturating_sub_unsigned(complete).max(0));
+            ToldPartition {
+                partition_index: it.partition,
+                start_offset,
+                leader_epoch: it.leader_epoch,
+                lag,
+                ..Default::default()
+            }
+        });
+        ToldTopic { partitions: partitions.collect(), topic_name: topic.name, topic_id: topic.topic_id }
+    });
+    Ok(told.collect())
+}
+
+/// The high watermarks of partitions, as far as their leaders tell them.
+async fn ends<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    keys: impl Iterator<Item = PartitionKey>,
+) -> BTreeMap<PartitionKey, Offset> {
+    let (image, mut by_leader, mut ends) =
+        (shard.image(), BTreeMap::<NodeId, Vec<_>>::new(), BTreeMap::new());
+    for (key, partition) in keys.filter_map(|key| Some((key, image.partition(key)?))) {
+        by_leader.entry(partition.leader).or_default().push(key);
+    }
+    for (leader, keys) in by_leader {
+        let positions = keys.iter().map(|key| (*key, None)).collect();
+        if let Some(LeaderReply::Backlogs { backlogs }) =
+            ask_broker(shard, leader, LeaderRequest::Backlogs { positions }).await
+        {
+            ends.extend(keys.into_iter().zip(backlogs).filter_map(|(key, backlog)| Some((key, backlog?.0))));
+        }
+    }
+    ends
+}

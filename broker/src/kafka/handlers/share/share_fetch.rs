@@ -1,0 +1,196 @@
+//! ShareFetch: a member of a share group acknowledges records and acquires more (KIP-932). It is answered as soon as it has any, whatever its `min_bytes`.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::Duration;
+
+use model::{PartitionId, TopicId};
+use net::protocol::ErrorCode;
+use net::protocol::share_fetch::{
+    AcquiredRecords, LeaderIdAndEpoch, PartitionData, ShareFetchRequest, ShareFetchResponse,
+    ShareFetchableTopicResponse,
+};
+use replication::lane::PartitionKey;
+use runtime::sync::Permit;
+use runtime::{Clock, Effects};
+
+use super::shares::{
+    Acknowledgements, CLOSE, NO_LEADER, OPEN, acknowledge, add, check_exists, keep_session, leave,
+    read_batches, take_session,
+};
+use crate::coordination::groups::keys_of;
+use crate::kafka::handlers::records::fetch::{external_records, positive};
+use crate::kafka::reply::Reply;
+use crate::kafka::request::{CloseReason, RequestContext};
+use crate::kafka::throttle::fetch_bytes_max;
+use crate::listeners::share_session::ShareSession;
+use crate::partitions::read::Part;
+use crate::queues::acquire::{Acquisition, Delivered};
+use crate::queues::sharer::Sharer;
+use crate::shard::services::ShardServices;
+
+/// All stable versions of Kafka 4.4.
+pub const VERSIONS: RangeInclusive<i16> = 1..=2;
+
+/// `share.acquire.mode=record_limit`.
+const RECORD_LIMIT: i8 = 1;
+
+type Found = Vec<(PartitionKey, Result<Delivered, ErrorCode>)>;
+
+/// Answer one request; what was `granted` for its acknowledgements is given back before it waits for records.
+pub(crate) async fn handle<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    request: ShareFetchRequest<'_>,
+    granted: Vec<Permit>,
+) -> Result<Reply<E>, CloseReason> {
+    let named = || {
+        request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(move |it| {
+                (
+                    PartitionKey { topic: topic.topic_id, partition: PartitionId(it.partition_index) },
+                    it.acknowledgement_batches,
+                )
+            })
+        })
+    };
+    let (epoch, mut said) =
+        (request.share_session_epoch, named().filter(|(_, batches)| !batches.is_empty()).peekable());
+    let session = if epoch == OPEN && said.peek().is_some() {
+        Err(ErrorCode::InvalidRequest)
+    } else {
+        take_session(shard, context, (request.group_id, request.member_id), epoch)
+    };
+    let mut session = match session {
+        Ok(session) => session,
+        Err(code) => {
+            return Reply::encode(
+                context,
+                &ShareFetchResponse { error_code: code.code(), ..ShareFetchResponse::default() },
+            );
+        }
+    };
+    let sharer = Sharer::new(shard, session.id, &session.group_id);
+    let said: Acknowledgements = said
+        .map(|(key, batches)| {
+            (
+                key,
+                read_batches(
+                    batches.iter().map(|it| (it.first_offset, it.last_offset, it.acknowledge_types)),
+                    request.is_renew_ack && sharer.may_renew,
+                ),
+            )
+        })
+        .collect();
+    let mut codes = acknowledge(shard, &sharer, said).await;
+    drop(granted);
+    let mut added = Vec::new();
+    for (key, _) in named() {
+        added.extend((session.fetched.insert(key) && epoch != CLOSE).then_some(key));
+        codes.entry(key).or_insert(ErrorCode::None);
+    }
+    for key in request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| keys_of(topic.topic_id, topic.partitions.iter()))
+    {
+        session.fetched.remove(&key);
+    }
+    session.entered.extend(&added);
+    add(shard, &sharer, added).await;
+    let found = Box::pin(fetch(shard, context, &request, &mut session, &sharer)).await;
+    keep_session(context, session);
+    respond(shard, context, &sharer, codes, found)
+}
+
+/// Partitions that a session keeps although they do not exist: this broker may be yet to hear of them.
+const UNKNOWN_MAX: usize = 1_000;
+
+async fn fetch<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    request: &ShareFetchRequest<'_>,
+    session: &mut ShareSession,
+    sharer: &Sharer,
+) -> Found {
+    let image = shard.image();
+    let (mut keys, mut unknown) = (Vec::new(), Found::new());
+    session.fetched.retain(|key| {
+        let exists = check_exists(&image, *key);
+        exists.map_or_else(|code| unknown.push((*key, Err(code))), |()| keys.push(*key));
+        exists.is_ok() || unknown.len() <= UNKNOWN_MAX
+    });
+    leave(shard, sharer, session.entered.extract_if(.., |key| image.partition(*key).is_none()).collect())
+        .await;
+    let wants_records = session.epoch != CLOSE && !request.is_renew_ack && request.max_records > 0;
+    let Some(quota) = fetch_bytes_max(shard, context).filter(|_| wants_records) else { return unknown };
+    session.entered.extend(&keys);
+    // The first may take all.
+    let turn = (shard.effects.random() >> 32) as usize % keys.len().max(1);
+    keys.rotate_left(turn);
+    let acquisition = Acquisition {
+        sharer: sharer.clone(),
+        records_left: positive(request.max_records),
+        bytes_left: positive(request.max_bytes)
+            .min(quota)
+            .min(shard.config().fetch_bytes_max())
+            .clamp(1, shard.fetch_memory.allowance_bytes()),
+        whole_batches: request.share_acquire_mode != RECORD_LIMIT,
+        wake_at: shard.effects.clock().now()
+            + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0)),
+        found: Vec::new(),
+    };
+    unknown.extend(acquisition.run(shard, &context.session, &keys).await.found);
+    unknown
+}
+
+fn respond<E: Effects>(
+    shard: &ShardServices<E>,
+    context: &RequestContext,
+    sharer: &Sharer,
+    codes: BTreeMap<PartitionKey, ErrorCode>,
+    found: Found,
+) -> Result<Reply<E>, CloseReason> {
+    let blank = |key: &PartitionKey| PartitionData {
+        partition_index: key.partition.0,
+        current_leader: LeaderIdAndEpoch { leader_id: NO_LEADER.0, leader_epoch: NO_LEADER.1 },
+        ..PartitionData::default()
+    };
+    let mut told: BTreeMap<_, _> = codes
+        .into_iter()
+        .map(|(key, code)| (key, PartitionData { acknowledge_error_code: code.code(), ..blank(&key) }))
+        .collect();
+    let mut external = Vec::new();
+    for (key, delivered) in BTreeMap::from_iter(found) {
+        let data = told.entry(key).or_insert_with_key(blank);
+        match delivered {
+            Ok((records, acquired)) => {
+                shard.stats.fetched(key.topic, records.length());
+                data.records = external_records(
+                    records.pieces.into_iter().map(Part::Memory).collect(),
+                    Some(records.source),
+                    &mut external,
+                );
+                data.acquired_records.extend(acquired.into_iter().map(|(offsets, count)| AcquiredRecords {
+                    first_offset: offsets.start,
+                    last_offset: offsets.end - 1,
+                    delivery_count: count.into(),
+                }));
+            }
+            Err(code) => data.error_code = code.code(),
+        }
+    }
+    let mut topics: BTreeMap<TopicId, Vec<_>> = BTreeMap::new();
+    told.into_iter().for_each(|(key, data)| topics.entry(key.topic).or_default().push(data));
+    let responses = topics
+        .into_iter()
+        .map(|(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions })
+        .collect();
+    let response = ShareFetchResponse {
+        acquisition_lock_timeout_ms: sharer.lock_ms.cast_signed(),
+        responses,
+        ..ShareFetchResponse::default()
+    };
+    Reply::encode_with_external(context, &response, external)
+}

@@ -1,0 +1,276 @@
+//! The client connections of one shard: how many there may be, which are ended, and their end when the broker stops.
+
+use std::cell::{Cell, RefCell};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use runtime::hash::HashMap;
+use runtime::sync::Notify;
+use runtime::{Clock, Effects, Monotonic};
+
+use crate::listeners::address_overrides::AddressOverrides;
+use crate::listeners::protocol::{Admitted, Protocol};
+use crate::listeners::session::Session;
+use crate::listeners::slots::{Full, Kind, Limits, Slot, Slots};
+use crate::logging::LineLimit;
+use crate::mutant::{Mutant, planted};
+use crate::shard::services::ShardServices;
+use crate::transport::Transport;
+use crate::transport::connection_end::DISCARD_TIME_MAX;
+use crate::transport::slow_arrivals::{Arrival, too_slow};
+
+/// What the connections of a shard have in common, whatever their transport. For what is seldom done.
+pub(crate) trait OpenConnection {
+    /// What is known of the client.
+    fn session(&self) -> &Session;
+    /// When it last received or sent something.
+    fn last_active(&self) -> Monotonic;
+    /// Whether no request is being worked on, and has not been for so long that its client has its answer.
+    fn is_idle(&self, now: Monotonic) -> bool;
+    /// The large request that holds memory while it arrives.
+    fn arrival(&self, now: Monotonic) -> Option<Arrival>;
+    /// Take no more requests, answer those that were taken, then end the connection; what still arrives is discarded.
+    fn drain(&self);
+    /// Whether it sends no more.
+    fn is_drained(&self) -> bool;
+    /// End the connection at once.
+    fn abort(&self);
+}
+
+/// The connections of one shard.
+pub struct Connections {
+    /// What all shards' connections may have.
+    descriptors: usize,
+    next_id: Cell<u64>,
+    open: RefCell<HashMap<u64, Rc<dyn OpenConnection>>>,
+    /// The open connections, and those that are still being admitted.
+    pub(crate) slots: Rc<Slots>,
+    pub(crate) overrides: Rc<AddressOverrides>,
+    /// What is logged of connections that are over a limit.
+    limit_lines: LineLimit,
+    /// What is logged of connections that are closed.
+    pub(crate) closing_lines: LineLimit,
+    /// No more are accepted, since the broker stops.
+    pub(crate) stopping: Notify,
+    /// Open connections that may still send an answer.
+    answering: Cell<usize>,
+    changed: Notify,
+    /// The broker has been taken down; shards may end.
+    pub ended: Notify,
+}
+
+impl Connections {
+    /// No connections yet; they may have so many descriptors on all shards together.
+    #[must_use]
+    pub fn new(descriptors: usize) -> Self {
+        Self {
+            descriptors,
+            next_id: Cell::new(1),
+            open: RefCell::default(),
+            slots: Rc::default(),
+            overrides: Rc::default(),
+            limit_lines: LineLimit::new(1, LIMIT_LINES_PERIOD),
+            closing_lines: LineLimit::new(CLOSING_LINES_MAX, CLOSING_LINES_PERIOD),
+            stopping: Notify::new(),
+            answering: Cell::new(0),
+            changed: Notify::new(),
+            ended: Notify::new(),
+        }
+    }
+
+    /// Stop accepting and taking requests, on a shard that is stopping; wait a while until those that were taken are
+    /// answered.
+    pub(crate) async fn drain<E: Effects>(&self, shard: &ShardServices<E>) {
+        self.stopping.notify_all();
+        let now = shard.effects.clock().now();
+        for connection in self.all() {
+            if connection.is_idle(now) {
+                connection.abort();
+            } else {
+                connection.drain();
+            }
+        }
+        self.wait_until(shard, DRAIN, || self.answering.get() == 0).await;
+        for connection in self.all() {
+            if !connection.is_drained() {
+                connection.abort();
+            }
+        }
+    }
+
+    /// Wait until the clients have closed their side, those that do so soon.
+    pub(crate) async fn wait_until_closed<E: Effects>(&self, shard: &ShardServices<E>) {
+        self.wait_until(shard, DISCARD_TIME_MAX, || self.open.borrow().is_empty()).await;
+    }
+
+    async fn wait_until<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        time_max: Duration,
+        is_reached: impl Fn() -> bool,
+    ) {
+        let deadline = shard.effects.clock().now() + time_max;
+        while !is_reached() {
+            let sleep = std::pin::pin!(shard.effects.clock().sleep_until(deadline));
+            let changed = std::pin::pin!(self.changed.notified());
+            if let Either::Left(_) = select(sleep, changed).await {
+                break;
+            }
+        }
+    }
+
+    fn all(&self) -> Vec<Rc<dyn OpenConnection>> {
+        self.open.borrow().values().map(Rc::clone).collect()
+    }
+
+    /// A connection has sent its last answer.
+    pub fn note_answered(&self) {
+        self.answering.set(self.answering.get() - 1);
+        self.changed.notify_all();
+    }
+
+    /// Open connections of this shard.
+    pub fn count(&self) -> usize {
+        self.open.borrow().len()
+    }
+
+    /// End connections whose large request arrives too slowly, for the one that has been waiting for memory for `waited`.
+    pub fn make_way(&self, waiting: u64, now: Monotonic, waited: Duration, wanted_bytes: usize) {
+        let open = self.open.borrow();
+        let arrivals = open.iter().filter(|(id, _)| **id != waiting);
+        let arrivals = arrivals.filter_map(|(_, connection)| connection.arrival(now)).collect();
+        for id in too_slow(arrivals, waited, wanted_bytes) {
+            let connection = &open[&id];
+            let session = connection.session();
+            if let Some(left_out) = self.closing_lines.next(now) {
+                tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "closing connection: a large request arrives too slowly while other clients wait for memory");
+            }
+            connection.abort();
+        }
+    }
+
+    /// A slot for a connection of this kind, if the limits of the shard allow it. Logs the limit that refuses one.
+    pub(crate) fn slot<E: Effects>(&self, shard: &ShardServices<E>, kind: Kind) -> Option<Slot> {
+        let (configured, shards) = (shard.config().max_connections(), shard.placement.shards());
+        let limits =
+            Limits { clients: configured.div_ceil(shards), descriptors: self.descriptors.div_ceil(shards) };
+        let full = match self.slots.try_take(kind, limits) {
+            Ok(slot) => return Some(slot),
+            Err(full) => full,
+        };
+        if kind != Kind::Unidentified
+            && let Some(left_out) = self.limit_lines.next(shard.effects.clock().now())
+        {
+            let open = self.count();
+            match full {
+                Full::Kind => tracing::warn!(
+                    open,
+                    left_out,
+                    "max.connections is reached; closing new client connections"
+                ),
+                Full::Descriptors => tracing::warn!(
+                    open,
+                    descriptors = self.descriptors,
+                    left_out,
+                    "connections have used up their half of the file descriptors; closing new connections. Raise `ulimit -n`"
+                ),
+            }
+        }
+        None
+    }
+
+    /// A slot for a client from `address`, if the limits of the shard and of the address allow it.
+    pub(crate) fn client_slot<E: Effects>(&self, shard: &ShardServices<E>, address: IpAddr) -> Option<Slot> {
+        let (config, address) = (shard.config(), address.to_canonical());
+        let mut slot = self.slot(shard, Kind::Client)?;
+        self.overrides.refresh(&shard.effects, &config.address_limits);
+        let limit = self.overrides.limit(&config.address_limits, address);
+        slot.address = shard.quota_usage.connections.try_add(address, limit);
+        if slot.address.is_some() {
+            return Some(slot);
+        }
+        if let Some(left_out) = self.limit_lines.next(shard.effects.clock().now()) {
+            tracing::warn!(%address, limit, left_out, "max.connections.per.ip is reached; closing new client connections from this address");
+        }
+        None
+    }
+
+    /// Serve a connection between two addresses, ours first, that has a slot and from which some bytes may have been `received`.
+    pub(crate) fn add_admitted<P: Protocol, E: Effects, T: Transport<E>>(
+        self: &Rc<Self>,
+        shard: &Rc<ShardServices<E>>,
+        transport: T,
+        listener: &Arc<str>,
+        [local_addr, peer_addr]: [SocketAddr; 2],
+        slot: Slot,
+        received: &[u8],
+    ) {
+        self.answering.set(self.answering.get() + 1);
+        let id = self.next_id.get();
+        self.next_id.set(id + 1);
+        let session = Session::new(id, Arc::clone(listener), local_addr, peer_addr);
+        let (connection, serving) = P::open(shard, self, Admitted { transport, session, slot, received });
+        let serving = Box::pin(serving);
+        self.open.borrow_mut().insert(id, connection);
+        shard.stats.connected();
+        let (shard, connections) = (Rc::clone(shard), Rc::clone(self));
+        let place = Place { connections: Rc::clone(self), id };
+        let effects = shard.effects.clone();
+        effects.spawn(async move {
+            serving.await;
+            shard.replicas.fetch_waits.forget((shard.index, id));
+            drop(place);
+            connections.changed.notify_all();
+            shard.stats.disconnected();
+        });
+    }
+}
+
+/// The place of a connection on the list, which it leaves when its task ends. In a simulation a task may end with its node, and the
+/// two would hold each other for ever.
+struct Place {
+    connections: Rc<Connections>,
+    id: u64,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if !planted(Mutant::KeepsConnection) {
+            let gone = self.connections.open.borrow_mut().remove(&self.id);
+            // Outside of the borrow: it may be the last to hold the connection.
+            drop(gone);
+        }
+    }
+}
+
+/// End connections without traffic, until the broker stops.
+pub async fn close_idle<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc<Connections>) {
+    while !shard.stopping() {
+        let now = shard.effects.clock().now();
+        if let Some(idle_max) = shard.config().connection_idle_max() {
+            for connection in connections.all() {
+                // Whatever it waits for: a client that is gone, or does not read, must not keep what it holds.
+                if now.since(connection.last_active()) > idle_max {
+                    connection.abort();
+                }
+            }
+        }
+        shard.effects.clock().sleep_until(now + IDLE_CHECK).await;
+    }
+}
+
+/// Lines about connections that are closed.
+const CLOSING_LINES_MAX: u32 = 500;
+const CLOSING_LINES_PERIOD: Duration = Duration::from_secs(10);
+
+/// The time between two lines about connections that are over a limit.
+const LIMIT_LINES_PERIOD: Duration = Duration::from_secs(60);
+
+/// How long a shutdown waits for requests that are being worked on.
+const DRAIN: Duration = Duration::from_secs(2);
+
+/// How often idle connections are looked for.
+const IDLE_CHECK: Duration = Duration::from_secs(10);

@@ -1,0 +1,12 @@
+//! Listeners and the connections that they have accepted, whatever their protocol.
+
+pub(crate) mod address_overrides;
+pub(crate) mod admission;
+pub mod connections;
+pub(crate) mod first_bytes;
+pub mod listener;
+pub(crate) mod protocol;
+pub mod rates;
+pub mod session;
+pub(crate) mod share_session;
+pub(crate) mod slots;

@@ -1,0 +1,144 @@
+//! The pages of the admin listener. The crate `admin` serves them.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use admin::{Page, Server, Site};
+
+use super::health;
+use super::process::ProcessStats;
+use super::render::render_metrics;
+use super::shard_stats::StatsSource;
+
+/// Whether the broker serves clients; shared by the broker, which sets it, and the admin listener, which tells.
+#[derive(Debug, Clone, Default)]
+pub struct Readiness(Arc<AtomicBool>);
+
+impl Readiness {
+    /// The broker begins or ends to serve clients.
+    pub fn set(&self, ready: bool) {
+        self.0.store(ready, Ordering::Release);
+    }
+
+    /// Whether it does.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// The running admin listener. Dropping it stops its threads.
+#[derive(Debug)]
+pub struct AdminServer(Server);
+
+impl AdminServer {
+    /// Listen on `listen` (`host:port`) and serve until dropped.
+    pub fn start(listen: &str, stats: Arc<dyn StatsSource>, readiness: Readiness) -> io::Result<AdminServer> {
+        Server::start(listen, Arc::new(Pages { stats, readiness })).map(Self)
+    }
+
+    /// The address it listens on, with the port that the kernel chose if it was 0.
+    #[must_use]
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.local_addr()
+    }
+}
+
+struct Pages {
+    stats: Arc<dyn StatsSource>,
+    readiness: Readiness,
+}
+
+impl Site for Pages {
+    fn page(&self, path: &str) -> Page {
+        let ready = self.readiness.is_ready();
+        match path {
+            "/" => Page::text(200, INDEX),
+            "/metrics" => {
+                let version = env!("CARGO_PKG_VERSION");
+                let body = render_metrics(version, ready, ProcessStats::read(), &self.stats.snapshot());
+                Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
+            }
+            "/health/live" => Page::text(200, "live\n"),
+            "/health/ready" => {
+                let (status, body) = health::ready(ready, &self.stats.snapshot());
+                Page::text(status, body)
+            }
+            _ => Page::text(404, "Not found; / lists what is here.\n"),
+        }
+    }
+}
+
+const INDEX: &str = "Millrace admin\n\n\
+    /metrics       statistics in Prometheus' text format\n\
+    /health/live   200 while the process runs\n\
+    /health/ready  200 while clients are served, with what is degraded, else 503\n";
+
+#[cfg(test)]
+mod tests {
+    use std::io::{ErrorKind, Read, Write};
+    use std::net::TcpStream;
+
+    use super::*;
+    use crate::metrics::StatsBoard;
+
+    fn ask(server: &AdminServer, request: &[u8]) -> String {
+        let mut stream = TcpStream::connect(server.local_addr()).unwrap();
+        stream.write_all(request).unwrap();
+        let mut answer = Vec::new();
+        // The rest of a refused request may be met by a reset after the answer.
+        let _ = stream.read_to_end(&mut answer);
+        String::from_utf8(answer).unwrap()
+    }
+
+    #[test]
+    fn every_path_has_its_answer() {
+        let readiness = Readiness::default();
+        let board = Arc::new(StatsBoard::new(1));
+        let server = AdminServer::start("127.0.0.1:0", board, readiness.clone()).unwrap();
+        for (ready, request, status, part) in [
+            (false, "GET / HTTP/1.1\r\n\r\n", "200 OK", "/health/ready"),
+            (false, "GET /health/live HTTP/1.1\r\n\r\n", "200 OK", "live"),
+            (false, "GET /health/ready HTTP/1.1\r\n\r\n", "503 Service Unavailable", "starting"),
+            (true, "GET /health/ready HTTP/1.1\r\n\r\n", "200 OK", "ready"),
+            (true, "GET /metrics HTTP/1.1\r\n\r\n", "200 OK", "millrace_ready 1"),
+            (true, "GET /nothing HTTP/1.1\r\n\r\n", "404 Not Found", "Not found"),
+            (true, "POST /metrics HTTP/1.1\r\n\r\n", "405 Method Not Allowed", "Only GET"),
+            (true, "nonsense\r\n\r\n", "400 Bad Request", ""),
+        ] {
+            readiness.set(ready);
+            let answer = ask(&server, request.as_bytes());
+            assert!(answer.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{request}: {answer}");
+            let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+            assert!(body.contains(part), "{request}: {answer}");
+            assert!(head.contains(&format!("Content-Length: {}", body.len())), "{request}: {answer}");
+        }
+    }
+
+    #[test]
+    fn head_has_no_body() {
+        let board = Arc::new(StatsBoard::new(1));
+        let server = AdminServer::start("127.0.0.1:0", board, Readiness::default()).unwrap();
+        let answer = ask(&server, b"HEAD /metrics HTTP/1.1\r\n\r\n");
+        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("\r\n\r\n"), "{answer}");
+    }
+
+    #[test]
+    fn a_head_without_end_is_refused() {
+        let board = Arc::new(StatsBoard::new(1));
+        let server = AdminServer::start("127.0.0.1:0", board, Readiness::default()).unwrap();
+        let answer = ask(&server, &vec![b'a'; 8 * 1024]);
+        assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
+    }
+
+    #[test]
+    fn a_taken_address_is_an_error() {
+        let board = Arc::new(StatsBoard::new(1));
+        let server = AdminServer::start("127.0.0.1:0", board.clone(), Readiness::default()).unwrap();
+        let taken = server.local_addr().to_string();
+        let second = AdminServer::start(&taken, board, Readiness::default());
+        assert_eq!(second.unwrap_err().kind(), ErrorKind::AddrInUse);
+    }
+}

@@ -1,0 +1,83 @@
+//! What a shard asks of any broker, its own included: coordinators and leaders of each other.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::NodeId;
+use replication::link::{LeaderReply, LeaderRequest};
+use runtime::{Clock, Effects};
+
+use super::groups::{self, group_error_code};
+use crate::coordination::groups::Request;
+use crate::partitions::transactions::{markers, verification};
+use crate::peers::RequestLine;
+use crate::shard::services::{Lines, ShardServices};
+
+/// How long another broker may take. It answers within the half of that, whatever it waits for.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Ask a broker, which may be this one. `None` if it is not known what has become of that.
+pub(crate) async fn ask_broker<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    node: NodeId,
+    request: LeaderRequest,
+) -> Option<LeaderReply> {
+    if node == shard.identity.node_id {
+        return serve(shard, request).await;
+    }
+    ask_on(shard, &shard.lines, node, request, Vec::new()).await.map(|(reply, _)| reply)
+}
+
+/// Send another broker a request with a body, over its connection among `lines`. `None` if the outcome is unknown.
+pub(crate) async fn ask_on<E: Effects>(
+    shard: &ShardServices<E>,
+    lines: &Lines<E>,
+    node: NodeId,
+    request: LeaderRequest,
+    body: Vec<Bytes>,
+) -> Option<(LeaderReply, Bytes)> {
+    let endpoint = shard.image().broker(node)?.endpoints.first().map(|it| (it.host.clone(), it.port));
+    let new = || Rc::new(RequestLine::new(shard.effects.clone(), shard.identity.clone()));
+    let (line, clock) =
+        (Rc::clone(lines.borrow_mut().entry(node).or_insert_with(new)), shard.effects.clock());
+    let answer = clock
+        .finish_by(clock.now() + PATIENCE, pin!(line.ask_in_parts((node, endpoint), request, body)))
+        .await;
+    if answer.is_none() {
+        line.end();
+    }
+    answer?.ok()
+}
+
+/// Do that for a broker; `None` if it takes too long, or something else is asked.
+pub(crate) async fn serve<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    request: LeaderRequest,
+) -> Option<LeaderReply> {
+    match request {
+        LeaderRequest::Verify { transactional_id, producer, partitions, adds } => {
+            let (clock, asked) = (
+                shard.effects.clock(),
+                Box::pin(verification::answer(shard, &transactional_id, producer, &partitions, adds)),
+            );
+            Some(LeaderReply::Verified {
+                tickets: clock.finish_by(clock.now() + PATIENCE / 2, asked).await??,
+            })
+        }
+        LeaderRequest::Mark { marker, ticket, partitions } => {
+            let partitions =
+                partitions.into_iter().map(|(key, epoch)| (Ok((key.topic, key.partition)), epoch));
+            Some(LeaderReply::Marked { codes: markers::write(shard, marker, Some(ticket), partitions).await })
+        }
+        LeaderRequest::Backlogs { positions } => Some(super::lag::backlogs(shard, positions).await),
+        LeaderRequest::Share { write } => {
+            let (clock, group_id) = (shard.effects.clock(), write.group_id.clone());
+            let asked = Box::pin(groups::ask(shard, &group_id, Request::ShareState(*write)));
+            let state = clock.finish_by(clock.now() + PATIENCE / 2, asked).await?.into_share_state();
+            Some(LeaderReply::Shared { state: state.map_err(|error| group_error_code(error).code()) })
+        }
+        _ => None,
+    }
+}

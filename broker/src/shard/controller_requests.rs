@@ -1,0 +1,113 @@
+//! Requests to the active controller on another broker. They travel in Kafka's encoding, whatever protocol has caused them.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use net::protocol::{
+    Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_response_frame,
+    encode_request,
+};
+use replication::link::{LeaderReply, LeaderRequest};
+use runtime::Effects;
+
+use crate::controller::Asked;
+use crate::metadata::{ControllerError, NewTopic, TopicAssignment};
+use crate::shard::services::ShardServices;
+
+/// The version of CreateTopics.
+const VERSION: i16 = 7;
+
+/// Have the active controller answer; complete when all shards know what it knew then.
+pub(crate) async fn response_to<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    request: LeaderRequest,
+    body: Bytes,
+) -> Option<Bytes> {
+    let asked =
+        shard.call_controller(|_, controller| async move { controller.ask(request, body).await }).await;
+    let Asked::Answered(LeaderReply::Response { .. }, response) = asked else { return None };
+    // Behind the image, which is on its way.
+    shard.call_all(|_| async {}).await;
+    Some(response)
+}
+
+/// Ask the active controller something that no client has asked for; `None` if this broker is it, or it cannot be reached.
+async fn ask<'a, E: Effects, R>(
+    shard: &Rc<ShardServices<E>>,
+    version: i16,
+    request: &R,
+) -> Option<R::Response>
+where
+    R: Request<'a> + Encode,
+    R::Response: Response + for<'b> Decode<'b>,
+{
+    let frame = encode_request(version, 0, None, request).ok()?;
+    let frame: Vec<u8> = frame.iter().flat_map(bytes_of).copied().collect();
+    let frame = Bytes::from(frame).slice(FRAME_SIZE_BYTES..);
+    let (_, body) = RequestHeader::decode(&frame).ok()?;
+    let body = frame.slice_ref(body);
+    let forwarded = LeaderRequest::Client {
+        api_key: R::API_KEY.code(),
+        api_version: version,
+        correlation_id: 0,
+        client_id: None,
+        is_of_broker: true,
+    };
+    let response = response_to(shard, forwarded, body).await?;
+    let (_, response) = decode_response_frame(version, response.get(FRAME_SIZE_BYTES..)?).ok()?;
+    Some(response)
+}
+
+pub(crate) const FRAME_SIZE_BYTES: usize = 4;
+
+fn bytes_of(segment: &Segment) -> &[u8] {
+    match segment {
+        Segment::Bytes(bytes) => bytes,
+        Segment::External { .. } => &[],
+    }
+}
+
+/// `None` if this broker is the active controller, or nobody can be asked.
+pub(crate) async fn create_elsewhere<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    topics: &[NewTopic],
+) -> Option<Vec<Result<(), ControllerError>>> {
+    let mut configs: Vec<Vec<CreatableTopicConfig<'_>>> = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let own = topic.configs.iter();
+        configs
+            .push(own.map(|(name, value)| CreatableTopicConfig { name, value: value.as_deref() }).collect());
+    }
+    let topics: Vec<CreatableTopic<'_>> = topics
+        .iter()
+        .zip(&configs)
+        .map(|(topic, configs)| {
+            let (num_partitions, replication_factor) = match topic.assignment {
+                TopicAssignment::Count { partitions, replication_factor } => (partitions, replication_factor),
+                TopicAssignment::Manual(_) => (-1, -1),
+            };
+            let configs = (&configs[..]).into();
+            CreatableTopic {
+                name: &topic.name,
+                num_partitions,
+                replication_factor,
+                configs,
+                ..Default::default()
+            }
+        })
+        .collect();
+    let request = CreateTopicsRequest { topics: (&topics[..]).into(), ..CreateTopicsRequest::default() };
+    let response = ask(shard, VERSION, &request).await?;
+    let outcome = |topic: &CreatableTopic<'_>| {
+        let told = response.topics.iter().find(|told| told.name == topic.name);
+        match told.map(|told| (ErrorCode::try_from(told.error_code), told)) {
+            Some((Ok(ErrorCode::None), _)) => Ok(()),
+            Some((Ok(code), told)) => {
+                Err(ControllerError::new(code, told.error_message.clone().unwrap_or_default()))
+            }
+            _ => Err(ControllerError::new(ErrorCode::UnknownServerError, "")),
+        }
+    };
+    Some(topics.iter().map(outcome).collect())
+}
