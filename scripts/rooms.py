@@ -6,6 +6,12 @@ to leave the list. Tests may look at anything.
 import pathlib
 import re
 
+# Protocol front ends. They share one line of ROOMS, so they never use each other.
+FRONT_ENDS = {"kafka", "amqp", "mqtt"}
+
+# These serve every protocol, so they use nothing of the crate `net`, which has the wire types.
+WIRE_FREE = {"broker": {"partitions", "queues"}, "storage": set()}
+
 # Lowest first; rooms of one line do not use each other.
 ROOMS = {
     "storage": [
@@ -25,18 +31,21 @@ ROOMS = {
         {"managers"},
     ],
     "broker": [
-        {"config", "logging", "mutant", "transport"},
+        {"config", "logging", "mutant"},
+        {"transport"},
         {"metadata", "peers"},
         {"quotas"},
-        {"admin"},
-        {"stats"},
+        {"metrics"},
         {"replicas"},
         {"coordination"},
         {"mesh"},
         {"lanes"},
         {"controller"},
-        {"api"},
-        {"clients"},
+        {"shard"},
+        {"listeners"},
+        {"partitions"},
+        {"queues"},
+        FRONT_ENDS,
         {"cli"},
         {"node"},
         {"legacy"},
@@ -49,11 +58,14 @@ UPWARD = {
         ("log", "commit"): "an append wakes who writes it, and a log has its state there",
         ("shard", "commit"): "a shard has one journal",
     },
-    "broker": {},
+    "broker": {
+        ("shard", "partitions"): "the mesh carries appends and reads as they are, without an allocation",
+    },
 }
 
 ITEM = re.compile(r"\bcrate::(\w+)")
 GROUP = re.compile(r"\bcrate::\{((?:[^{}]|\{[^{}]*\})*)\}")
+WIRE = re.compile(r"(?<![\w:])(?:::)?net::")
 COMMENT = re.compile(r"//.*")
 EXPORT = re.compile(r"\bpub(?:\(crate\))? use (?:crate::)?(\w+)::([^;]+);")
 TESTS = re.compile(r"#\[cfg\(test\)\]\s*mod \w+ \{.*", re.S)
@@ -99,6 +111,8 @@ def errors_of(crate, files):
         if user not in level:
             yield f"{crate}: room `{user}` is not in the table of scripts/rooms.py"
             continue
+        if user in WIRE_FREE[crate] and WIRE.search(COMMENT.sub("", TESTS.sub("", text))):
+            yield f"{crate}/src/{path}: room `{user}` must know no wire type, but uses `net`"
         named = {exports.get(name, name) for name in named_in(text)}
         for used in sorted(named & set(level) - {user}):
             if level[used] < level[user]:
@@ -138,6 +152,18 @@ def self_test():
         found = list(errors_of("storage", [*known, (pathlib.Path(path), text)]))
         right = found == [] if expected is None else len(found) == 1 and expected in found[0]
         assert right, f"`{what}` expected {expected!r}, found {found}"
+    hub = [(pathlib.Path("shard/a.rs"), "use crate::partitions::X;")]
+    broker_cases = [
+        ("a front end", "kafka/a.rs", "use net::protocol::X;\nuse crate::queues::Y;", None),
+        ("another front end", "amqp/a.rs", "use crate::kafka::X;", "`amqp` must not use `kafka`"),
+        ("a wire type", "partitions/a.rs", "use net::protocol::X;", "must know no wire type"),
+        ("a wire type inline", "queues/a.rs", "fn f(_: net::protocol::X) {}", "must know no wire type"),
+        ("an address", "queues/a.rs", "use std::net::IpAddr;", None),
+    ]
+    for what, path, text, expected in broker_cases:
+        found = list(errors_of("broker", [*hub, (pathlib.Path(path), text)]))
+        right = found == [] if expected is None else len(found) == 1 and expected in found[0]
+        assert right, f"`{what}` expected {expected!r}, found {found}"
     gone = list(errors_of("storage", known[1:]))
     assert len(gone) == 1 and "any more" in gone[0], f"a stale exception: {gone}"
-    return len(cases) + 1
+    return len(cases) + len(broker_cases) + 1

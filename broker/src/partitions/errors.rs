@@ -1,6 +1,6 @@
 //! The one place where internal errors become Kafka's error codes.
 
-use net::protocol::ErrorCode;
+use model::ErrorCode;
 use storage::{AppendError, BrokenRule, ReadError, StorageError};
 
 use crate::replicas::PartitionError;

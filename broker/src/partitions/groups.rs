@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use futures_util::future::{Either, join_all, ready};
-use model::{PartitionId, TopicId};
-use net::protocol::ErrorCode;
+use model::{ErrorCode, PartitionId, TopicId};
 use runtime::Effects;
 use runtime::hash::HashMap;
 

@@ -2,8 +2,7 @@
 
 use std::rc::Rc;
 
-use model::{NodeId, PartitionId, TopicId};
-use net::protocol::ErrorCode;
+use model::{ErrorCode, NodeId, PartitionId, TopicId};
 use replication::lane::PartitionKey;
 use runtime::Effects;
 

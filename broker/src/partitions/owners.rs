@@ -4,8 +4,7 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use model::{LeaderEpoch, PartitionId, TopicId};
-use net::protocol::ErrorCode;
+use model::{ErrorCode, LeaderEpoch, PartitionId, TopicId};
 use runtime::{Effects, yield_now};
 
 use crate::mesh::fan_out::{FanOut, Placed};

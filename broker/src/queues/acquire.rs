@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
-use model::{Offset, RecordBatch, batches};
-use net::protocol::ErrorCode;
+use model::{ErrorCode, Offset, RecordBatch, batches};
 use replication::lane::PartitionKey;
 use runtime::{Clock, Effects, Monotonic};
 use storage::{AbortedTxn, ReadError, ReadLimits};

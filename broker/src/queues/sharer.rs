@@ -4,8 +4,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use model::{LeaderEpoch, Offset};
-use net::protocol::ErrorCode;
+use model::{ErrorCode, LeaderEpoch, Offset};
 use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest, ShareState, ShareWrite};
 use runtime::{Clock, Effects, Monotonic};

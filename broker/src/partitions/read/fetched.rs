@@ -1,7 +1,6 @@
 //! What the partitions of a fetch answer.
 
-use model::NodeId;
-use net::protocol::ErrorCode;
+use model::{ErrorCode, NodeId};
 use runtime::Effects;
 use storage::AbortedTxn;
 

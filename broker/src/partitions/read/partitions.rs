@@ -3,8 +3,7 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use model::{Compression, LeaderEpoch, Offset};
-use net::protocol::ErrorCode;
+use model::{Compression, ErrorCode, LeaderEpoch, Offset};
 use runtime::{Clock, Effects};
 use storage::{AbortedTxn, Log, ReadError, ReadLimits};
 

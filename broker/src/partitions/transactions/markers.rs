@@ -5,8 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use model::{EndMarker, LeaderEpoch, NodeId, PartitionId, Ticket, TopicId, TopicPartition};
-use net::protocol::ErrorCode;
+use model::{EndMarker, ErrorCode, LeaderEpoch, NodeId, PartitionId, Ticket, TopicId, TopicPartition};
 use replication::Acks;
 use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest};

@@ -5,8 +5,7 @@ pub(crate) mod verification;
 
 use std::rc::Rc;
 
-use model::{Producer, ProducerId, Ticket, TopicPartition};
-use net::protocol::ErrorCode;
+use model::{ErrorCode, Producer, ProducerId, Ticket, TopicPartition};
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 

@@ -2,8 +2,7 @@
 
 use std::rc::Rc;
 
-use model::{LeaderEpoch, Producer, Ticket, TopicPartition};
-use net::protocol::ErrorCode;
+use model::{ErrorCode, LeaderEpoch, Producer, Ticket, TopicPartition};
 use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
