@@ -39,7 +39,7 @@ pub fn check(args: &CheckArgs) -> Checked {
     };
     let mut text = String::new();
     for warning in settings.warnings() {
-        let _ = writeln!(text, "warning  {warning}");
+        let _ = writeln!(text, "warning  {}", logging::Escaped(warning));
     }
     let plan = match planned {
         Ok(plan) => plan,
@@ -53,7 +53,7 @@ pub fn check(args: &CheckArgs) -> Checked {
         }
     };
     for warning in plan.config.warnings().iter().chain(&plan.config.quorum().problem) {
-        let _ = writeln!(text, "warning  {warning}");
+        let _ = writeln!(text, "warning  {}", logging::Escaped(warning));
     }
     if let Some(cluster) = describe_cluster(&plan.config, args) {
         let _ = writeln!(text, "cluster  {cluster}");

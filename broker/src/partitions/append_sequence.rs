@@ -78,10 +78,11 @@ impl AppendSequence {
 
     /// An attempt failed with `code`.
     pub(crate) fn failed(&mut self, code: ErrorCode) -> Retry {
+        let Self::Sending { may_be_stored, .. } = self else { return Retry::Never };
         if planted(Mutant::RestampsRetry) {
+            *may_be_stored = true;
             return Retry::NewStamp;
         }
-        let Self::Sending { may_be_stored, .. } = self else { return Retry::Never };
         match code {
             ErrorCode::OutOfOrderSequenceNumber => Retry::NewStamp,
             // The log has refused the batch itself.

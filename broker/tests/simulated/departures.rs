@@ -199,7 +199,7 @@ fn who_cannot_join_is_told_what_to_do() {
         for (name, port, setting, told) in [
             ("stranger", 9092, None, "name brokers of its own cluster"),
             ("twin", 9092, Some(("node.id", "2")), "a node.id of its own"),
-            ("late", 9092, None, "set both right"),
+            ("late", 9092, None, "Synchronize them"),
             ("lost", 9, Some(("initial.broker.registration.timeout.ms", "2000")), "can be reached from here"),
         ] {
             let join = vec![(brokers[0].address.ip().to_string(), port)];
