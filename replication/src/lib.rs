@@ -2,7 +2,7 @@
 //!
 //! [`PartitionReplica`] is one replica of one partition on its broker; [`PartitionRecord`] is what the controller has on
 //! record about the partition, with the changes that it may make. Together they are the durability rule
-//! (docs/DURABILITY.md); tests/model steps both through crashes, lost disks and late messages. [`quorum`] replicates the
+//! (docs/internals/replication.md); tests/model steps both through crashes, lost disks and late messages. [`quorum`] replicates the
 //! metadata log among the voters, [`lane`] the records of all other logs, both over connections that begin as [`link`] says.
 //!
 //! This crate sees no clock, file, socket, thread, hash order or wire type; a `clippy.toml` beside it

@@ -38,7 +38,7 @@ pub use crate::record_requests::{
 pub use crate::requests::{Alteration, LeaderReply, LeaderRequest, Registration, ShareState, ShareWrite};
 
 const MAGIC: &[u8; 4] = b"MRL1";
-/// The versions of frames that this broker speaks; docs/CLUSTER.md says when they rise.
+/// The versions of frames that this broker speaks; docs/internals/replication.md says when they rise.
 pub(crate) const VERSION_MIN: u16 = 2;
 pub(crate) const VERSION_MAX: u16 = 2;
 /// What a hello has between the magic and the cluster's id.

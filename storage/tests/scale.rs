@@ -1,4 +1,4 @@
-//! Measures, on demand, what the targets of DESIGN.md section 11 say about storage alone; prints, never asserts on
+//! Measures, on demand, what the targets of docs/reference/benchmarks.md say about storage alone; prints, never asserts on
 //! time. `cargo test --release -p millrace-storage --test scale -- --ignored --nocapture --test-threads 1`
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 #![allow(clippy::disallowed_methods, reason = "measures the real time")]

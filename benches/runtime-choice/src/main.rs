@@ -1,4 +1,4 @@
-//! Four runtimes side by side, and the race that rules one of them out. The decision: docs/adr/0001-runtime.md.
+//! Four runtimes side by side, and the race that rules one of them out. The decision: docs/internals/adr/0001-runtime.md.
 //!
 //! `runtime-choice echo|write ours|glommio|compio|tokio` prints one line; `runtime-choice race ours|glommio|compio`
 //! lets wakers die on other threads while their tasks end, and counts what goes wrong.

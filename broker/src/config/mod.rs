@@ -1,5 +1,5 @@
 //! Settings. Each is declared once, in the table behind [`Definitions`]; parsing, validation, inheritance,
-//! DescribeConfigs, IncrementalAlterConfigs and the reference page docs/CONFIG.md are computed from it.
+//! DescribeConfigs, IncrementalAlterConfigs and the reference page docs/reference/configuration.md are computed from it.
 //!
 //! [`BrokerConfig`] and [`TopicConfig`] are immutable snapshots of typed values. Whoever changes a setting
 //! builds a new snapshot and publishes it; nothing here has state of its own.

@@ -22,7 +22,7 @@ pub static FEATURES: [Feature; 7] = [
     Feature { name: "kraft.version", supported: 0..=1, default: 1, can_downgrade: false },
     // From Kafka's 3.3-IV3 to 4.4-IV2.
     Feature { name: "metadata.version", supported: 7..=33, default: 33, can_downgrade: false },
-    // Records and fields of our own: docs/CLUSTER.md.
+    // Records and fields of our own: docs/internals/replication.md.
     Feature { name: "millrace.version", supported: 1..=1, default: 1, can_downgrade: false },
     Feature { name: "share.version", supported: 0..=1, default: 1, can_downgrade: true },
     // At 2 clients that can add partitions by writing to them, and have an epoch for each transaction (KIP-890).

@@ -27,11 +27,15 @@ pub fn render_metrics(version: &str, ready: bool, process: ProcessStats, shards:
     out.sample("millrace_shards", &[], shards.len());
     whole(&mut out, shards);
     if let Some(seconds) = process.cpu_seconds {
-        out.family("process_cpu_seconds_total", Kind::Counter, "Processor time, of user and system.");
+        out.family("process_cpu_seconds_total", Kind::Counter, "User and system CPU time.");
         out.sample("process_cpu_seconds_total", &[], seconds);
     }
     if let Some(seconds) = process.start_time_seconds {
-        out.family("process_start_time_seconds", Kind::Gauge, "When the process started, since 1970.");
+        out.family(
+            "process_start_time_seconds",
+            Kind::Gauge,
+            "Start time of the process, in seconds since 1970.",
+        );
         out.sample("process_start_time_seconds", &[], seconds);
     }
     if let Some(bytes) = process.resident_bytes {
@@ -45,7 +49,7 @@ pub fn render_metrics(version: &str, ready: bool, process: ProcessStats, shards:
     out.family(
         "millrace_log_lines_dropped_total",
         Kind::Counter,
-        "Log lines that standard error did not take.",
+        "Log lines dropped because standard error did not keep up.",
     );
     out.sample("millrace_log_lines_dropped_total", &[], process.log_lines_dropped);
     requests(&mut out, shards);
@@ -88,16 +92,18 @@ fn lags(out: &mut Exposition, shards: &[ShardStats]) {
             );
         }
     };
-    family("millrace_group_lag_offsets", "From a group's committed offset to the high watermark.", |lag| {
-        lag.offsets as f64
-    });
+    family(
+        "millrace_group_lag_offsets",
+        "Offsets between a group's committed offset and the high watermark.",
+        |lag| lag.offsets as f64,
+    );
     family("millrace_group_lag_seconds", "The age of the first batch that a group has yet to read.", |lag| {
         lag.age.as_secs_f64()
     });
 }
 
 fn clients(out: &mut Exposition, shards: &[ShardStats]) {
-    out.family("millrace_client_metric", Kind::Gauge, "What clients have last pushed of their own metrics.");
+    out.family("millrace_client_metric", Kind::Gauge, "The latest value of a metric pushed by clients.");
     for sample in shards.iter().flat_map(|stats| &stats.clients).flat_map(|samples| &**samples) {
         let labels: Vec<(&str, &dyn std::fmt::Display)> =
             sample.labels.iter().map(|(name, value)| (&**name, value as _)).collect();
@@ -110,21 +116,25 @@ fn whole(out: &mut Exposition, shards: &[ShardStats]) {
     let offline: u64 = shards.iter().map(|stats| stats.offline.count).sum();
     let most = |value: fn(&ShardStats) -> u64| shards.iter().map(value).max().unwrap_or(0);
     for (name, help, value) in [
-        ("millrace_offline_partitions", "Partitions that cannot be served as they should be.", offline),
+        ("millrace_offline_partitions", "Partitions on this broker that are offline.", offline),
         (
             "millrace_metadata_bytes",
-            "Memory that topics, partitions and settings take in the metadata, about.",
+            "Estimated memory used by topics, partitions and settings in the metadata.",
             most(|s| s.metadata_bytes),
         ),
         (
             "millrace_disk_available_bytes",
-            "Room on the disk of the log directory that has least.",
+            "Free space of the log directory that has the least.",
             most(|s| s.storage.disk_available_bytes),
         ),
-        ("millrace_disk_total_bytes", "Size of that disk.", most(|s| s.storage.disk_total_bytes)),
+        (
+            "millrace_disk_total_bytes",
+            "Disk size of the log directory that has the least free space.",
+            most(|s| s.storage.disk_total_bytes),
+        ),
         (
             "millrace_disk_reserve_bytes",
-            "Room below which nothing can be produced.",
+            "Free space below which produce requests are refused.",
             most(|s| s.storage.disk_reserve_bytes),
         ),
     ] {
@@ -152,19 +162,19 @@ const fn gauge(name: &'static str, help: &'static str, value: fn(&ShardStats) ->
 /// What says enough as a sum over the shards.
 #[rustfmt::skip]
 static SUMMED: &[PerShard] = &[
-    counter("millrace_cleanings_total", "Times that a partition was compacted.", |s| s.storage.cleanings),
-    counter("millrace_cleaner_read_bytes_total", "Bytes of logs read to compact them.", |s| s.storage.cleaner_read_bytes),
-    counter("millrace_cleaner_written_bytes_total", "Bytes of logs written again by compaction.", |s| s.storage.cleaner_written_bytes),
-    gauge("millrace_uncleanable_logs", "Logs that compaction has failed for and leaves alone until the next start.", |s| s.storage.logs_uncleanable),
+    counter("millrace_cleanings_total", "Completed compactions of a partition.", |s| s.storage.cleanings),
+    counter("millrace_cleaner_read_bytes_total", "Bytes read by compaction.", |s| s.storage.cleaner_read_bytes),
+    counter("millrace_cleaner_written_bytes_total", "Bytes written by compaction.", |s| s.storage.cleaner_written_bytes),
+    gauge("millrace_uncleanable_logs", "Logs that failed to compact and are skipped until the next start.", |s| s.storage.logs_uncleanable),
     gauge("millrace_led_partitions", "Partitions that this broker leads.", |s| s.replication.led),
-    gauge("millrace_under_replicated_partitions", "Those of them of which not all replicas are in sync.", |s| s.replication.under_replicated),
-    gauge("millrace_under_min_isr_partitions", "Those of them that refuse acks=all, since fewer replicas than min.insync.replicas are in sync.", |s| s.replication.under_min_isr),
+    gauge("millrace_under_replicated_partitions", "Partitions led by this broker that have replicas out of sync.", |s| s.replication.under_replicated),
+    gauge("millrace_under_min_isr_partitions", "Partitions led by this broker that refuse acks=all because fewer than min.insync.replicas are in sync.", |s| s.replication.under_min_isr),
     gauge("millrace_out_of_sync_replicas", "Replicas of this broker that are not in sync.", |s| s.replication.out_of_sync),
     counter("millrace_isr_shrinks_total", "Times that replicas left the ISR of a partition that this broker leads.", |s| s.replication.isr_shrinks),
-    counter("millrace_isr_expands_total", "Times that replicas came back to it.", |s| s.replication.isr_expands),
-    counter("millrace_leader_elections_total", "Times that this broker was elected to lead a partition that others have, too.", |s| s.replication.elections),
-    gauge("millrace_lanes_up", "Connections on which this broker copies from leaders.", |s| s.replication.lanes_up),
-    gauge("millrace_lanes_down", "Those that it wants and does not have.", |s| s.replication.lanes_down),
+    counter("millrace_isr_expands_total", "Times that replicas joined the ISR of a partition that this broker leads.", |s| s.replication.isr_expands),
+    counter("millrace_leader_elections_total", "Times that this broker was elected leader of a replicated partition.", |s| s.replication.elections),
+    gauge("millrace_lanes_up", "Replication streams from leaders that are connected.", |s| s.replication.lanes_up),
+    gauge("millrace_lanes_down", "Replication streams from leaders that are needed but not connected.", |s| s.replication.lanes_down),
 ];
 
 #[rustfmt::skip]
@@ -177,12 +187,12 @@ static PER_SHARD: &[PerShard] = &[
     counter("millrace_fetched_bytes_total", "Bytes of record batches read for clients.", |s| s.fetched_bytes),
     gauge("millrace_connections", "Connections open now.", |s| s.connections),
     counter("millrace_connections_accepted_total", "Connections accepted.", |s| s.connections_accepted),
-    counter("millrace_connections_rejected_total", "Connections closed because of what was sent.", |s| s.connections_rejected),
-    counter("millrace_connections_refused_total", "Connections that found no room, or no descriptor.", |s| s.connections_refused),
-    gauge("millrace_groups", "Groups that have their coordinator here.", |s| s.groups),
-    gauge("millrace_groups_bytes", "Memory that these take with their offsets, about.", |s| s.groups_bytes),
+    counter("millrace_connections_rejected_total", "Connections closed because of an invalid or oversized request.", |s| s.connections_rejected),
+    counter("millrace_connections_refused_total", "Connections refused at a connection or file descriptor limit.", |s| s.connections_refused),
+    gauge("millrace_groups", "Groups coordinated by the shard.", |s| s.groups),
+    gauge("millrace_groups_bytes", "Estimated memory used by the shard's groups and their offsets.", |s| s.groups_bytes),
     counter("millrace_mesh_messages_total", "Jobs and results sent to other shards.", |s| s.mesh_messages),
-    gauge("millrace_memory_used_bytes", "Bytes held of the shard's memory budget.", |s| s.memory_used_bytes),
+    gauge("millrace_memory_used_bytes", "Bytes in use of the shard's memory budget.", |s| s.memory_used_bytes),
     gauge("millrace_memory_budget_bytes", "The shard's memory budget.", |s| s.memory_budget_bytes),
     gauge("millrace_logs", "Open logs.", |s| s.storage.logs),
     gauge("millrace_segments", "Segments of all logs.", |s| s.storage.segments),
@@ -200,23 +210,23 @@ static PER_SHARD: &[PerShard] = &[
     counter("millrace_segments_rolled_total", "Segments closed.", |s| s.storage.segments_rolled),
     counter("millrace_segments_deleted_total", "Segments removed by retention.", |s| s.storage.segments_deleted),
     counter("millrace_checkpoints_total", "Checkpoints of logs.", |s| s.storage.checkpoints),
-    gauge("millrace_read_cache_bytes", "Memory that keeps what fetches read from disk.", |s| s.storage.read_cache_bytes),
-    counter("millrace_reads_memory_total", "Reads answered from append chunks.", |s| s.storage.reads_memory),
-    counter("millrace_reads_cached_total", "Reads answered with what earlier reads found in files.", |s| s.storage.reads_cached),
-    counter("millrace_reads_file_total", "Reads answered from files.", |s| s.storage.reads_file),
-    counter("millrace_reads_corrupt_total", "Damaged batches met by reads.", |s| s.storage.reads_corrupt),
+    gauge("millrace_read_cache_bytes", "Memory used by the read cache.", |s| s.storage.read_cache_bytes),
+    counter("millrace_reads_memory_total", "Reads served from append chunks.", |s| s.storage.reads_memory),
+    counter("millrace_reads_cached_total", "Reads served from the read cache.", |s| s.storage.reads_cached),
+    counter("millrace_reads_file_total", "Reads served from files.", |s| s.storage.reads_file),
+    counter("millrace_reads_corrupt_total", "Damaged batches found by reads.", |s| s.storage.reads_corrupt),
     gauge("millrace_disk_full", "Whether appends are refused for lack of disk space.", |s| u64::from(s.storage.disk_full)),
     gauge("millrace_log_dir_failed", "Whether a log directory has failed.", |s| u64::from(s.log_dirs.iter().any(|dir| dir.failure.is_some()))),
     gauge("millrace_tasks", "Tasks of the shard that are alive.", |s| u64::try_from(s.executor.tasks).unwrap_or(u64::MAX)),
     counter("millrace_polls_total", "Polls of tasks.", |s| s.executor.polls),
     counter("millrace_parks_total", "Times the shard's thread went to sleep.", |s| s.executor.parks),
-    counter("millrace_spins_total", "Rounds of looking for work before sleeping.", |s| s.executor.spins),
+    counter("millrace_spins_total", "Rounds of polling for work before sleeping.", |s| s.executor.spins),
     counter("millrace_stalls_total", "Polls of tasks that held the shard for too long.", |s| s.executor.stalls),
 ];
 
 fn requests(out: &mut Exposition, shards: &[ShardStats]) {
     let name = "millrace_request_seconds";
-    out.family(name, Kind::Histogram, "From the arrival of a request to its answer.");
+    out.family(name, Kind::Histogram, "Time from the arrival of a request to its response.");
     let mut by_api: BTreeMap<&str, LatencyHistogram> = BTreeMap::new();
     for api in shards.iter().flat_map(|stats| &stats.requests) {
         by_api.entry(api.api).or_default().merge(&api.latency);
@@ -229,11 +239,7 @@ fn requests(out: &mut Exposition, shards: &[ShardStats]) {
 
 fn errors(out: &mut Exposition, shards: &[ShardStats]) {
     let name = "millrace_request_errors_total";
-    out.family(
-        name,
-        Kind::Counter,
-        "Error codes in answers, one for each partition or group that they are told for.",
-    );
+    out.family(name, Kind::Counter, "Error codes in responses, counted once for each partition or group.");
     let mut counts: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     for error in shards.iter().flat_map(|stats| &stats.errors) {
         *counts.entry((error.api, error.error)).or_default() += error.count;
@@ -245,7 +251,7 @@ fn errors(out: &mut Exposition, shards: &[ShardStats]) {
 
 fn throttle_times(out: &mut Exposition, shards: &[ShardStats]) {
     let name = "millrace_throttle_seconds_total";
-    out.family(name, Kind::Counter, "For how long clients were throttled that were over a quota.");
+    out.family(name, Kind::Counter, "Throttle time imposed on clients that were over a quota.");
     let mut times: BTreeMap<&str, f64> = BTreeMap::new();
     for (quota, time) in shards.iter().flat_map(|stats| &stats.throttle_times) {
         *times.entry(quota).or_default() += time.as_secs_f64();
@@ -275,11 +281,11 @@ static OF_CLUSTER: &[OfCluster] = &[
     OfCluster { name: "millrace_active_controller", help: "Whether this broker is the active controller.", value: |c| u64::from(c.is_controller) },
     OfCluster { name: "millrace_controller_known", help: "Whether this broker knows of an active controller.", value: |c| u64::from(c.has_controller) },
     OfCluster { name: "millrace_quorum_term", help: "The term of the metadata quorum; rises with each election of a controller.", value: |c| c.term },
-    OfCluster { name: "millrace_quorum_committed_offset", help: "The end of what this broker knows to be committed of the metadata log.", value: |c| c.committed },
+    OfCluster { name: "millrace_quorum_committed_offset", help: "The committed end of the metadata log, as known to this broker.", value: |c| c.committed },
     OfCluster { name: "millrace_quorum_log_end_offset", help: "The end of this broker's copy of the metadata log.", value: |c| c.log_end },
     OfCluster { name: "millrace_brokers", help: "Brokers that are registered in the cluster.", value: |c| c.brokers },
-    OfCluster { name: "millrace_fenced_brokers", help: "Those of them that are fenced: they are down, or have just started.", value: |c| c.fenced_brokers },
-    OfCluster { name: "millrace_unserved_partitions", help: "Partitions of the cluster that no broker serves; the active controller tells it, others say 0.", value: |c| c.unserved_partitions },
+    OfCluster { name: "millrace_fenced_brokers", help: "Registered brokers that are fenced because they are down or have just started.", value: |c| c.fenced_brokers },
+    OfCluster { name: "millrace_unserved_partitions", help: "Partitions of the cluster that no broker serves. Only the active controller reports this; others report 0.", value: |c| c.unserved_partitions },
 ];
 
 fn cluster(out: &mut Exposition, shards: &[ShardStats]) {
@@ -304,10 +310,14 @@ fn followers(out: &mut Exposition, shards: &[ShardStats]) {
             out.sample(name, &[("follower", broker)], value(total));
         }
     };
-    let records = "Records that another broker lacks of what this one leads.";
+    let records = "Records that a follower lacks in the partitions that this broker leads.";
     family("millrace_follower_lag_records", records, |lag| seconds(lag.records, 1.0));
-    family("millrace_follower_lag_bytes", "Bytes of these records, about.", |lag| seconds(lag.bytes, 1.0));
-    let behind = "How long ago its replica that is furthest behind last had everything.";
+    family(
+        "millrace_follower_lag_bytes",
+        "Estimated bytes that a follower lacks in the partitions that this broker leads.",
+        |lag| seconds(lag.bytes, 1.0),
+    );
+    let behind = "Time since the follower's most lagging replica was last caught up.";
     family("millrace_follower_lag_seconds", behind, |lag| lag.behind.as_secs_f64());
 }
 
@@ -355,7 +365,7 @@ struct PerLogDir {
 static PER_LOG_DIR: &[PerLogDir] = &[
     PerLogDir { name: "millrace_log_dir_offline", help: "Whether a log directory has failed, or could not be opened.", value: |d| u64::from(d.failure.is_some()) },
     PerLogDir { name: "millrace_log_dir_logs", help: "Open logs in a log directory.", value: |d| d.logs },
-    PerLogDir { name: "millrace_log_dir_available_bytes", help: "Room on the disk of a log directory; several may be on one disk.", value: |d| d.available_bytes },
+    PerLogDir { name: "millrace_log_dir_available_bytes", help: "Free space on the disk of a log directory. Several directories may share a disk.", value: |d| d.available_bytes },
     PerLogDir { name: "millrace_log_dir_total_bytes", help: "Size of the disk of a log directory.", value: |d| d.total_bytes },
 ];
 
@@ -410,7 +420,11 @@ fn topics(out: &mut Exposition, shards: &[ShardStats]) {
             out.sample(metric.name, &[("topic", topic)], (metric.value)(total));
         }
     }
-    out.family("millrace_topics_omitted", Kind::Gauge, "Topics left out here because there are too many.");
+    out.family(
+        "millrace_topics_omitted",
+        Kind::Gauge,
+        "Topics omitted from the metrics because there are too many.",
+    );
     out.sample("millrace_topics_omitted", &[], omitted);
 }
 

@@ -76,7 +76,7 @@ fn a_damaged_snapshot_is_passed_over_while_there_is_another() {
         let refused = Broker::start_or_why(world.node("broker"), 1, &ALWAYS, usize::MAX).await;
         let why = format!("{:#}", refused.err().expect("it is refused"));
         assert!(
-            why.contains(&format!("{} is damaged. Restore {DIR} from a copy", newest.display())),
+            why.contains(&format!("{} is damaged. Restore {DIR} from a backup", newest.display())),
             "{why}"
         );
     });

@@ -19,7 +19,7 @@ pub(crate) const HIGH_WATERMARK_FILE: &str = "replication-offset-checkpoint";
 /// The name of the checkpoint of what compaction has gone over.
 pub(crate) const CLEANER_FILE: &str = "cleaner-offset-checkpoint";
 /// The name of the checkpoint of views: for each replica the highest leader epoch whose beginning its stable log has
-/// (docs/DURABILITY.md). Kafka has none.
+/// (docs/internals/replication.md). Kafka has none.
 pub(crate) const VIEW_FILE: &str = "leader-epoch-view-checkpoint";
 /// The name of a log's epochs.
 pub(crate) const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";

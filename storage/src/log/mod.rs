@@ -281,7 +281,7 @@ impl<E: Effects> Log<E> {
         self.state.borrow().epochs.entries().to_vec()
     }
 
-    /// The view of the replica that has this log (docs/DURABILITY.md), as it is on stable storage or about to be;
+    /// The view of the replica that has this log (docs/internals/replication.md), as it is on stable storage or about to be;
     /// [`LeaderEpoch::NONE`] if it never had one. Whatever is cut off the log, it stays: see [`crate::LogManager::write_views`].
     pub fn view(&self) -> LeaderEpoch {
         let view = self.shard.dir.checkpoint(Checkpoint::View, &self.tp);

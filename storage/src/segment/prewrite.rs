@@ -1,6 +1,6 @@
 //! When to write zeros ahead of a log's end.
 //!
-//! Overwriting is faster than extending and takes half the CPU (docs/adr/0002-prewrite.md), but every prewritten byte is
+//! Overwriting is faster than extending and takes half the CPU (docs/internals/adr/0002-prewrite.md), but every prewritten byte is
 //! written twice. So logs are prewritten as long as the device's latency counts; when the load makes groups large, the
 //! device's bandwidth counts and they are extended.
 

@@ -1,4 +1,4 @@
-//! The durability rule of docs/DURABILITY.md, judged on the real state machines.
+//! The durability rule of docs/internals/replication.md, judged on the real state machines.
 //!
 //! A [`World`] has one partition, three brokers with a disk each, and a controller. It steps
 //! `replication::PartitionReplica` and `replication::PartitionRecord` through power cuts, lost disks, fences, late

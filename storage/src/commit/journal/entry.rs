@@ -1,6 +1,6 @@
 //! The bytes of a journal entry: what several logs had pending, each piece with the place in its segment where it belongs.
 //!
-//! docs/STORAGE.md has the byte tables. An entry starts at a page; its checksum covers all of it, so that an entry is there
+//! docs/internals/storage-format.md has the byte tables. An entry starts at a page; its checksum covers all of it, so that an entry is there
 //! as a whole or not at all.
 
 use std::fmt::Write;

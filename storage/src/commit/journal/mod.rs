@@ -1,5 +1,5 @@
 //! The journal of a shard: when several logs have a little pending each, one durable write acknowledges all of them, and
-//! their segments are written later in larger pieces (docs/adr/0003-journal.md).
+//! their segments are written later in larger pieces (docs/internals/adr/0003-journal.md).
 //!
 //! The file has two halves, which are filled in turn. A half is used again only when everything in it stands, durably,
 //! in the segments. Each use begins with an entry without pieces, which is durable before the next one is written: it fits

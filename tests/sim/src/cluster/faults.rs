@@ -118,7 +118,7 @@ impl Trouble {
             Self::BitFlips { .. } if stage.loses_ends => {}
             Self::BitFlips { path, count } => {
                 let flip = Fault::new(OpKind::Read, FaultKind::BitFlip).on(path).after(0, count);
-                // What cannot be read at the end of a journal is an unfinished write to the start (docs/STORAGE.md, Recovery).
+                // What cannot be read at the end of a journal is an unfinished write to the start (docs/internals/storage-format.md, Recovery).
                 disk.inject(flip.except("/journal-"));
             }
             Self::DiskFull { for_ms } => {

@@ -1,7 +1,7 @@
 //! **Invariant**: at any moment a shard uses no more memory for data than it has been given, and every log keeps what it asserts
 //! of itself (`Log::check_invariants`).
 //!
-//! Source: docs/ARCHITECTURE.md, Memory: the budget, and one `socket.request.max.bytes` at most beyond it.
+//! Source: docs/internals/memory.md: the budget, and one `socket.request.max.bytes` at most beyond it.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! have; no partition is offline; it stops when it is told to. One without others has no connection either: those of a broker that has
 //! lost power are the kernel's to end.
 //!
-//! Source: docs/ARCHITECTURE.md, Memory and A stop.
+//! Source: docs/internals/memory.md; docs/internals/architecture.md, Shutdown and restart.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Whoever runs the brokers: told that a partition is offline, they have the disk mended and start its broker again.
 //!
-//! Source: docs/STORAGE.md, Faults: what passes by itself is tried again, and for the rest a partition stays offline, with its
+//! Source: docs/internals/storage-format.md, Faults: what passes by itself is tried again, and for the rest a partition stays offline, with its
 //! files as they are.
 
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! **Invariant**: once faults are over, every broker serves and every client comes to its end in time. A broker on a good disk
 //! does not fail.
 //!
-//! Source: docs/ARCHITECTURE.md (nobody waits for another that waits); liveness as in tests/model's `heal.rs`.
+//! Source: docs/internals/memory.md (nobody waits for another that waits); liveness as in tests/model's `heal.rs`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

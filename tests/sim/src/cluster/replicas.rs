@@ -1,7 +1,7 @@
 //! **Invariant**: when clients are gone, every partition is led, all its replicas are in sync, and all of them have the same records, all of
 //! which are committed, and know the same of their producers. No former replica is on record any more.
 //!
-//! Source: docs/ARCHITECTURE.md (life of a record with several replicas: a follower appends the batches as they are); KIP-966.
+//! Source: docs/internals/replication.md (life of a record with several replicas: a follower appends the batches as they are); KIP-966.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

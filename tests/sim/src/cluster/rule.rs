@@ -7,7 +7,7 @@
 //!   deleted, and those of the ISR are among them;
 //! - all brokers have the same image at the same offset, and in these the registrations of a broker rise.
 //!
-//! Source: docs/DURABILITY.md.
+//! Source: docs/internals/replication.md.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

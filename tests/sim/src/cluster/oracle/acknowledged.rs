@@ -1,7 +1,7 @@
 //! **Invariant**: a batch that was acknowledged, or that somebody has read below a high watermark, is at its offset for ever,
 //! and no other ever is; behind an offset that was given there are no gaps.
 //!
-//! Source: docs/DURABILITY.md ("the high watermark is what is on stable storage"), docs/STORAGE.md (how a batch gets there).
+//! Source: docs/internals/replication.md ("the high watermark is what is on stable storage"), docs/internals/storage-format.md (how a batch gets there).
 
 use std::collections::BTreeMap;
 

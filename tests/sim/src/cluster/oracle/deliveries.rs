@@ -1,7 +1,7 @@
 //! **Invariant**: a share group never delivers a record again once its acceptance was confirmed, delivers none more often than the
 //! limit allows, and skips none: every record between two delivered ones comes until a member accepts it or the limit is reached.
 //!
-//! Source: KIP-932, and docs/adr/0008.
+//! Source: KIP-932, and docs/internals/adr/0008.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

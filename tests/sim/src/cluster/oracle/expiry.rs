@@ -1,7 +1,7 @@
 //! **Invariant**: a log starts where DeleteRecords or retention has let it start: never further on, and, once a deletion is
 //! answered, never further back.
 //!
-//! Source: Kafka's DeleteRecords (KIP-107); docs/STORAGE.md (`log-start-offset-checkpoint`: at once for DeleteRecords).
+//! Source: Kafka's DeleteRecords (KIP-107); docs/internals/storage-format.md (`log-start-offset-checkpoint`: at once for DeleteRecords).
 
 /// What may have been taken from the beginning of a partition.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! **Invariant**: what an idempotent producer has sent is in a log once, and in the order in which it was sent, however often
 //! it was sent again; what another has sent is there as often as it was sent, at most.
 //!
-//! Source: Kafka's KIP-98 (idempotent producers), docs/STORAGE.md (the last five batches of a producer are remembered across
+//! Source: Kafka's KIP-98 (idempotent producers), docs/internals/storage-format.md (the last five batches of a producer are remembered across
 //! restarts).
 
 use std::collections::BTreeMap;

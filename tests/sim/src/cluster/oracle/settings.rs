@@ -1,6 +1,6 @@
 //! **Invariant**: a topic's setting whose change was answered has that value until the next change.
 //!
-//! Source: docs/ARCHITECTURE.md (life of a change of metadata).
+//! Source: docs/internals/architecture.md (life of a change of metadata).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

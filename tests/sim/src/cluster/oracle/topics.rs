@@ -1,7 +1,7 @@
 //! **Invariant**: a topic whose creation was answered is there until somebody asks for its deletion, with all its partitions;
 //! one whose deletion was answered never comes back.
 //!
-//! Source: docs/ARCHITECTURE.md (life of a change of metadata).
+//! Source: docs/internals/architecture.md (life of a change of metadata).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! **Invariant**: to one reader the high watermark, the last stable offset and the log start of a partition never go back, and
 //! log start ≤ last stable offset ≤ high watermark.
 //!
-//! Source: docs/STORAGE.md (the last stable offset is never above the high watermark).
+//! Source: docs/internals/storage-format.md (the last stable offset is never above the high watermark).
 
 /// What a fetch response says of a partition beside its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
