@@ -46,12 +46,20 @@ impl<E: Effects> Controller<E> {
     /// Take in a heartbeat. A broker that is reported as fenced while its own metadata says otherwise does not renew its lease.
     ///
     /// # Errors
-    /// [`ControllerError`]: the broker has to register.
+    /// [`ControllerError`]: the broker has to register, or to catch up with the metadata.
     pub(super) fn answer_heartbeat<H: ControllerHost<E>>(
         &self,
         host: &H,
         heartbeat: Heartbeat,
     ) -> Result<LeaderReply, ControllerError> {
+        let is_active = self
+            .image()
+            .broker(heartbeat.node)
+            .is_some_and(|it| it.is_active() && it.epoch == heartbeat.epoch);
+        if is_active && !heartbeat.wants_shutdown && self.lost_leaderships.borrow().is_unaware(&heartbeat) {
+            // Its session ends with its lease. Otherwise it would keep leaderships that it cannot serve.
+            return Err(ControllerError::timed_out());
+        }
         let role = self.hear(host, heartbeat)?;
         if !self.log.quorum().contact().may_grant_leases(self.effects.clock().now()) {
             return Ok(LeaderReply::NotController);

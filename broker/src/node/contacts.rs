@@ -56,8 +56,12 @@ impl<'a> Contacts<'a> {
             Some(id) => id == config.node_id(),
             None => may_found && (is_at(address) || is_wildcard_at(address)),
         });
-        let is_here = is_here.collect();
-        let bootstrap = Bootstrap { list, first, source: quorum.key, may_found, may_found_alone: true };
+        let is_here: Vec<bool> = is_here.collect();
+        // A listed name that leads here, though this node advertises another, may lead to several controllers, as a Kubernetes
+        // service does. Each of them would create a cluster.
+        let has_own_name = advertised.is_some_and(|own| own.host != socket.ip().to_string());
+        let may_found_alone = is_here.contains(&true) || !has_own_name;
+        let bootstrap = Bootstrap { list, first, source: quorum.key, may_found, may_found_alone };
         Some(Self { bootstrap, is_here, socket, advertised })
     }
 }

@@ -100,7 +100,11 @@ pub(super) fn decide(bootstrap: &Bootstrap, seen: &[Seen]) -> Next {
         return Next::Wait { reason, brokers };
     }
     if !bootstrap.may_found_alone && seen.iter().all(|seen| *seen == Seen::Here) {
-        let reason = "--join names no other broker; list all brokers, or omit it to create a new cluster";
+        let reason = if bootstrap.source == "--join" {
+            "--join names no other broker; list all brokers, or omit it to create a new cluster"
+        } else {
+            "the listed address leads to this node but is not its advertised address; list each controller by its advertised address"
+        };
         return Next::Wait { reason, brokers: about(&|_| Some(String::new())) };
     }
     if silent.is_empty() {

@@ -28,6 +28,8 @@ pub(super) struct LogChanges {
     running: Cell<bool>,
     /// Damaged or outdated logs that other replicas can do without.
     replaced: RefCell<BTreeSet<(TopicId, PartitionId)>>,
+    /// Outdated logs that are kept while their partitions have no leader.
+    pub(super) spared: RefCell<BTreeSet<PartitionKey>>,
 }
 
 /// Partitions, and who hears when their logs are in line.
@@ -212,6 +214,7 @@ impl<E: Effects> ReplicaManager<E> {
     fn forget(&self, topic_id: TopicId, partition: PartitionId) -> Option<Hosted<E>> {
         self.reopening.forget(topic_id, partition);
         self.log_changes.replaced.borrow_mut().remove(&(topic_id, partition));
+        self.log_changes.spared.borrow_mut().remove(&PartitionKey { topic: topic_id, partition });
         self.offline.forget(topic_id, partition);
         self.set_hosted(topic_id, partition, None)
     }

@@ -38,6 +38,7 @@ impl<E: Effects> ReplicaManager<E> {
         if self.log_changes.is_replaced(partition.key()) {
             return true;
         }
+        let was_spared = self.log_changes.spared.borrow_mut().remove(&partition.key());
         let log = &partition.log;
         if image.moves.is_none() || log.offline().is_some() {
             return false;
@@ -55,9 +56,14 @@ impl<E: Effects> ReplicaManager<E> {
             is_compacted: compacts || log.has_gaps(),
         };
         let is_outdated = partition.look_at_replica(|replica| {
-            let applied = Some(replica.record()).filter(|record| !record.replicas.is_empty());
+            let applied = Some(replica.record()).filter(|record| !was_spared && !record.replicas.is_empty());
             may_be_outdated(local, applied, &image.record())
         });
+        if is_outdated && image.leader == PartitionImage::NO_LEADER {
+            // It may be the last copy, which an unclean election needs. It is judged again when there is a leader.
+            self.log_changes.spared.borrow_mut().insert(partition.key());
+            return false;
+        }
         if is_outdated {
             self.log_changes.mark_replaced(partition.key());
             if partition.leads() {

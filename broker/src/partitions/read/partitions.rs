@@ -76,7 +76,8 @@ async fn read_one<E: Effects>(shard: &ShardServices<E>, item: &Item, reading: Re
 /// What remains of an answer when another broker may lead by now. Committed records never change and are still served. The end of
 /// the log, an offset out of range, a divergence, a leader or a preferred replica may all be out of date.
 fn without_lease<E: Effects>(answer: Fetched<E>) -> Fetched<E> {
-    if answer.bytes > 0 {
+    // A placeholder is not counted. Some clients never advance past one, and would never look for the new leader.
+    if answer.counted > 0 {
         return Fetched { high_watermark: -1, last_stable_offset: -1, urgent: true, ..answer };
     }
     Fetched { not_led: answer.not_led, ..Fetched::failed(answer.slot, ErrorCode::NotLeaderOrFollower) }
