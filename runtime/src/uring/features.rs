@@ -113,10 +113,14 @@ impl Features {
         Ok(Self::supported().without(Self::disabled()?))
     }
 
-    /// The features of this kernel, probed once.
+    /// The features of this kernel, probed once. A disabled feature counts as supported and is not probed, because the probe
+    /// could hit the kernel bug or seccomp filter that the operator wants to avoid.
     pub(crate) fn supported() -> Self {
         static SUPPORTED: OnceLock<Features> = OnceLock::new();
-        *SUPPORTED.get_or_init(|| Feature::ALL.into_iter().filter(|feature| feature.probe()).collect())
+        *SUPPORTED.get_or_init(|| {
+            let disabled = Self::disabled().unwrap_or_default();
+            Feature::ALL.into_iter().filter(|feature| disabled.has(*feature) || feature.probe()).collect()
+        })
     }
 
     /// The features that [`DISABLE_VARIABLE`] names.

@@ -52,7 +52,10 @@ impl<E: Effects> Log<E> {
         while next.get() < end {
             let (segment, is_last) = {
                 let state = self.state.borrow();
-                let (at, segment) = state.floor(next.get()).expect("the log starts at or below the offset");
+                // Retention has deleted the next segment meanwhile. The caller starts again from the new log start.
+                let Some((at, segment)) = state.floor(next.get()) else {
+                    return Err(ReadError::Storage(StorageError::Truncating));
+                };
                 (segment, at + 1 == state.segments.len())
             };
             // Compaction may have removed the last records of a segment that others follow.
