@@ -169,7 +169,7 @@ impl AckedBatch {
 
 fn parse_line(line: &str) -> Result<AckedBatch> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-    ensure!(fields.len() == 6, "6 fields wanted");
+    ensure!(fields.len() == 6, "expected 6 fields");
     let stream =
         StreamKey { partition: fields[0].parse()?, run: fields[4].parse()?, producer: fields[5].parse()? };
     let batch = AckedBatch {

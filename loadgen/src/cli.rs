@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::batch::Keys;
 use crate::codec::Compression;
 
-/// Load generator and judge for any Kafka broker.
+/// Load generator and verifier for any Kafka broker.
 #[derive(Debug, Parser)]
 #[command(name = "loadgen", version, about, max_term_width = 110)]
 pub(crate) struct Cli {
@@ -32,9 +32,9 @@ pub(crate) enum Command {
     CreateTopic(CreateTopicArgs),
     /// Delete a topic.
     DeleteTopic(DeleteTopicArgs),
-    /// Wait for the first Metadata answer and print how long it took.
+    /// Wait for the first Metadata response and print how long it took.
     Probe(ProbeArgs),
-    /// Serve a broker that acknowledges without storing: the generator's own ceiling.
+    /// Run a broker that acknowledges without storing, to measure the generator's own limit.
     NullBroker(NullBrokerArgs),
 }
 
@@ -50,13 +50,13 @@ pub(crate) struct RunArgs {
     /// Partitions to use; also the number a new topic gets (1 if not given).
     #[arg(long)]
     pub(crate) partitions: Option<u32>,
-    /// Longest measured window in seconds [default: 10, consume: 600].
+    /// Maximum duration of the measurement in seconds [default: 10, consume: 600].
     #[arg(long)]
     pub(crate) duration: Option<f64>,
-    /// End after this many records in the measured window.
+    /// Stop after this many measured records.
     #[arg(long)]
     pub(crate) records: Option<u64>,
-    /// Seconds before the measured window.
+    /// Seconds of warm-up before the measurement.
     #[arg(long, default_value_t = 0.0)]
     pub(crate) warmup: f64,
     /// Process of the broker: report its CPU, memory and disk writes in the measured window.
@@ -71,13 +71,13 @@ pub(crate) struct RunArgs {
     /// Write a JSON line for each --period of the measured window here, so that drift shows.
     #[arg(long, value_name = "FILE")]
     pub(crate) timeline: Option<PathBuf>,
-    /// Seconds of a period of the --timeline.
+    /// Length of each --timeline period in seconds.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) period: f64,
     /// Print a progress line per second even without a terminal.
     #[arg(long)]
     pub(crate) progress: bool,
-    /// A connection closed by the broker ends the run in good order (crash tests).
+    /// End the run without an error if the broker closes a connection (for crash tests).
     #[arg(long)]
     pub(crate) until_disconnect: bool,
 }
@@ -94,7 +94,7 @@ pub(crate) struct LoadArgs {
     /// Records per batch, instead of --batch-bytes.
     #[arg(long, conflicts_with = "batch_bytes")]
     pub(crate) batch_records: Option<usize>,
-    /// Batches (each of another partition) per request.
+    /// Batches per request, each for a different partition.
     #[arg(long, default_value_t = 1)]
     pub(crate) partitions_per_request: usize,
     /// 0, 1 or all.
@@ -104,10 +104,10 @@ pub(crate) struct LoadArgs {
     #[arg(long, default_value = "none")]
     pub(crate) keys: Keys,
     /// Gather records as Kafka's producer does, for this many milliseconds or until a batch is full [batches: 16k]; keys
-    /// decide about partitions.
+    /// determine the partition.
     #[arg(long, conflicts_with_all = ["partitions_per_request", "shared_partitions"])]
     pub(crate) linger_ms: Option<u64>,
-    /// With --linger-ms: keys do not decide, a partition gets a whole batch.
+    /// With --linger-ms: ignore keys, and send each whole batch to one partition.
     #[arg(long, requires = "linger_ms")]
     pub(crate) ignore_keys: bool,
     /// Codec of the batches.
@@ -125,7 +125,7 @@ pub(crate) struct LoadArgs {
     /// Open loop at this many records per second over all connections; without it, saturating.
     #[arg(long)]
     pub(crate) rate: Option<u64>,
-    /// With --rate: stay awake this many microseconds before a send is due.
+    /// With --rate: busy-wait for this many microseconds before a send is due.
     #[arg(long, default_value_t = 50)]
     pub(crate) spin_us: u64,
     /// Ask for producer ids and number the batches (at most 5 in flight).
@@ -234,19 +234,19 @@ pub(crate) struct OmbArgs {
     /// Replication factor, instead of the driver file's.
     #[arg(long)]
     pub(crate) replication: Option<i16>,
-    /// KEY=VALUE beside or instead of the driver file's topicConfig, may be repeated.
+    /// KEY=VALUE that adds to or overrides the driver file's topicConfig; may be repeated.
     #[arg(long = "topic-config", value_parser = parse_pair)]
     pub(crate) topic_configs: Vec<(String, String)>,
     /// Seconds of the measured window, instead of the workload's minutes.
     #[arg(long)]
     pub(crate) duration: Option<f64>,
-    /// Seconds before the measured window, instead of the workload's minutes.
+    /// Seconds of warm-up, instead of the workload's minutes.
     #[arg(long)]
     pub(crate) warmup: Option<f64>,
     /// Leave the topics in place.
     #[arg(long)]
     pub(crate) keep_topics: bool,
-    /// Do not judge what is read.
+    /// Do not verify the records that are read.
     #[arg(long)]
     pub(crate) no_verify: bool,
     /// Process of the broker: report its CPU, memory and disk writes in the measured window.
@@ -320,7 +320,7 @@ pub(crate) struct NullBrokerArgs {
     /// Verify the checksum of every batch, as a real broker must.
     #[arg(long)]
     pub(crate) check_crc: bool,
-    /// Bytes of made-up records per partition in a Fetch response: the ceiling of fetching.
+    /// Bytes of generated records per partition in a Fetch response, to measure the consumer's limit.
     #[arg(long, default_value = "1m", value_parser = parse_size)]
     pub(crate) fetch_bytes: usize,
 }

@@ -205,7 +205,7 @@ impl Consumer {
         audit: &mut Audit,
         meter: &mut Meter,
     ) -> Result<()> {
-        let asked = self.outstanding.pop_front().context("an answer without a request")?;
+        let asked = self.outstanding.pop_front().context("received a response without a request")?;
         let group = &mut self.groups[asked.group];
         group.in_flight = false;
         let mut totals = Totals { requests: 1, ..Totals::default() };
@@ -225,7 +225,7 @@ impl Consumer {
             }
             Ok(())
         })?;
-        ensure!(correlation == asked.correlation, "answers out of order: {correlation}");
+        ensure!(correlation == asked.correlation, "response out of order: correlation id {correlation}");
         ensure!(error == 0, "Fetch: {}", error_name(error));
         self.spec.pace.fetched(totals.records, now);
         meter.fetched(asked.sent, now, totals);

@@ -74,7 +74,7 @@ impl Control {
     /// The leaders of `topic`; `None` if it does not exist.
     pub(crate) fn leaders(&mut self, topic: &str) -> Result<Option<TopicLeaders>> {
         let response = self.metadata(topic)?;
-        let found = response.topics.first().context("Metadata answers no topic")?;
+        let found = response.topics.first().context("the Metadata response has no topic")?;
         if found.error_code == ResponseError::UnknownTopicOrPartition.code() {
             return Ok(None);
         }
@@ -134,7 +134,7 @@ impl Control {
         self.stream.set_read_timeout(Some(CREATE_TIMEOUT))?;
         let response = self.call(version, &request)?;
         self.stream.set_read_timeout(Some(TIMEOUT))?;
-        let created = response.topics.first().context("CreateTopics answers no topic")?;
+        let created = response.topics.first().context("the CreateTopics response has no topic")?;
         let detail = created.error_message.as_ref().map(|message| format!(" ({})", message.as_str()));
         let created = check(created.error_code, &format!("creating topic {topic}"));
         created.map_err(|error| anyhow!("{error}{}", detail.unwrap_or_default()))
@@ -146,7 +146,7 @@ impl Control {
         let names = vec![TopicName(text(topic))];
         let request = DeleteTopicsRequest::default().with_topic_names(names).with_timeout_ms(TIMEOUT_MS);
         let response = self.call(version, &request)?;
-        let deleted = response.responses.first().context("DeleteTopics answers no topic")?;
+        let deleted = response.responses.first().context("the DeleteTopics response has no topic")?;
         check(deleted.error_code, &format!("deleting topic {topic}"))
     }
 

@@ -59,7 +59,7 @@ impl Pace {
 
 /// How late sends were, for people; `None` in a closed loop.
 pub(crate) fn lateness_cells(histogram: Option<&Histogram<u64>>) -> String {
-    let Some(histogram) = histogram else { return "nothing: no schedule, the broker sets the pace".into() };
+    let Some(histogram) = histogram else { return "not applicable: no fixed rate, the broker sets the pace".into() };
     if histogram.is_empty() {
         return "unknown: nothing was sent in the window".into();
     }
@@ -80,7 +80,7 @@ pub(crate) fn loss_cells(violations: Option<&Violations>) -> String {
         Some([lost, duplicated, reordered]) => {
             format!("{lost} lost, {duplicated} duplicated, {reordered} out of order")
         }
-        None => "unknown: no record was read back and judged".into(),
+        None => "unknown: no record was read back and verified".into(),
     }
 }
 
@@ -96,7 +96,7 @@ fn lateness(histogram: &Histogram<u64>) -> [f64; 3] {
     [histogram.value_at_quantile(0.5), histogram.value_at_quantile(0.99), histogram.max()].map(milliseconds)
 }
 
-const NOT_KEPT: &str = "this run did not keep its rate, so its latencies are those of an overload";
+const NOT_KEPT: &str = "this run did not keep its rate, so its latencies reflect overload";
 
 #[cfg(test)]
 mod tests {

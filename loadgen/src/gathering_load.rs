@@ -198,19 +198,19 @@ impl Load for GatheringLoad {
     }
 
     fn settle(&mut self, frame: &[u8], now: Nanos, ledger: &mut Ledger) -> Result<()> {
-        let request = self.pop_request().context("an answer without a request")?;
+        let request = self.pop_request().context("received a response without a request")?;
         let mut acks = Vec::with_capacity(request.batches.len());
         let correlation = parse_produce_response(frame, |ack| acks.push(ack))?;
-        ensure!(correlation == request.correlation, "answers out of order: {correlation}");
+        ensure!(correlation == request.correlation, "response out of order: correlation id {correlation}");
         let (answered, asked) = (acks.len(), request.batches.len());
-        ensure!(answered == asked, "{answered} partitions answered, {asked} asked");
+        ensure!(answered == asked, "the response has {answered} partitions, but the request had {asked}");
         let mut good = false;
         for (at, (first_sequence, batch)) in request.batches.iter().enumerate() {
             let partition = self.spec.partitions[batch.place];
             // Brokers answer in the order of the request, as a rule.
             let ack = Some(&acks[at]).filter(|ack| ack.partition == partition);
             let ack = ack.or_else(|| acks.iter().find(|ack| ack.partition == partition));
-            let ack = ack.with_context(|| format!("partition {partition} was not answered"))?;
+            let ack = ack.with_context(|| format!("partition {partition} is missing from the response"))?;
             if ack.error != 0 {
                 ledger.meter.failed(ack.error, count(batch));
                 continue;

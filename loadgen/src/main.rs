@@ -117,7 +117,7 @@ fn print_report(report: &Report, json: bool) {
 }
 
 fn failure() -> ExitCode {
-    eprintln!("loadgen: records failed or were not as written; see the report");
+    eprintln!("loadgen: some records failed to send or failed verification; see the report");
     ExitCode::FAILURE
 }
 

@@ -69,7 +69,7 @@ impl Partitioner {
                 return Ok((key, place));
             }
         }
-        bail!("no key falls to the partitions of one of the leaders: use more keys")
+        bail!("one of the brokers leads no partition that a key maps to: use more keys")
     }
 
     fn draw_key(&mut self) -> u64 {

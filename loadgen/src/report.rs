@@ -127,7 +127,7 @@ impl Report {
         if self.meter.overdue_records > 0 {
             row(
                 "overdue",
-                format!("{} records, counted with the time that has passed", self.meter.overdue_records),
+                format!("{} records, counted with their latency so far", self.meter.overdue_records),
             );
         }
         for (&code, records) in &self.meter.errors {
@@ -137,7 +137,7 @@ impl Report {
             row("verified", verdict(violations));
         }
         if let Some(records) = self.acked_checked {
-            row("acknowledged before", format!("{records} records looked for"));
+            row("acknowledged before", format!("{records} records checked"));
         }
         out
     }

@@ -194,7 +194,7 @@ fn connect_producers(
     load: &LoadArgs,
     run_id: u64,
 ) -> Result<Vec<Producer>> {
-    ensure!(load.connections > 0, "at least one connection");
+    ensure!(load.connections > 0, "at least one connection is required");
     let in_flight_max = load.in_flight.unwrap_or(if load.rate.is_some() { 100 } else { 5 }).max(1);
     let in_flight_max = if load.idempotent { in_flight_max.min(5) } else { in_flight_max };
     if let Some(linger_ms) = load.linger_ms {

@@ -135,7 +135,7 @@ impl Load for UniformLoad {
     }
 
     fn settle(&mut self, frame: &[u8], now: Nanos, ledger: &mut Ledger) -> Result<()> {
-        let request = self.outstanding.pop_front().context("an answer without a request")?;
+        let request = self.outstanding.pop_front().context("received a response without a request")?;
         let records_per_batch = self.encoder.records_per_batch();
         let mut good_records = 0;
         let mut answered = 0;
@@ -160,9 +160,9 @@ impl Load for UniformLoad {
             }
         })?;
         acked?;
-        ensure!(correlation == request.correlation, "answers out of order: {correlation}");
+        ensure!(correlation == request.correlation, "response out of order: correlation id {correlation}");
         let asked = request.batches.len();
-        ensure!(answered == asked, "{answered} partitions answered, {asked} asked");
+        ensure!(answered == asked, "the response has {answered} partitions, but the request had {asked}");
         if good_records > 0 {
             ledger.meter.acknowledged(request.intended, now, totals(good_records, &self.spec.shape));
         }

@@ -62,7 +62,7 @@ impl<'a> RecordIter<'a> {
         let value = nullable(body)?;
         let count = varint(body)?;
         if count < 0 || usize::try_from(count).is_ok_and(|count| count > body.len()) {
-            return Err(RecordError("impossible header count"));
+            return Err(RecordError("invalid header count"));
         }
         let mut headers = Vec::new();
         for _ in 0..count {
@@ -84,7 +84,7 @@ impl<'a> Iterator for RecordIter<'a> {
         if self.remaining <= 0 {
             if !self.rest.is_empty() && self.remaining == 0 {
                 self.rest = &[];
-                return Some(Err(RecordError("bytes left over behind the last record")));
+                return Some(Err(RecordError("bytes left over after the last record")));
             }
             return None;
         }

@@ -30,7 +30,7 @@ pub enum TimestampType {
 #[non_exhaustive]
 pub enum BatchError {
     /// Fewer bytes than the batch claims, or than a header has.
-    #[error("batch of {needed} bytes is cut off after {available}")]
+    #[error("batch of {needed} bytes is truncated after {available} bytes")]
     Truncated {
         /// Bytes that the batch should have.
         needed: usize,
@@ -38,7 +38,7 @@ pub enum BatchError {
         available: usize,
     },
     /// A `batchLength` that no batch can have.
-    #[error("batch length {0} is not possible")]
+    #[error("invalid batch length {0}")]
     Length(i32),
     /// A message format other than version 2.
     #[error("message format {0} is not supported, only 2")]

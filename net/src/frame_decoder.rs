@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 #[non_exhaustive]
 pub enum FrameError {
     /// A size of zero or less: there is no request without a header.
-    #[error("frame of {0} bytes")]
+    #[error("invalid frame size: {0} bytes")]
     NotPositive(i32),
     /// A size beyond `socket.request.max.bytes`.
     #[error("frame of {size} bytes, at most {size_max} are allowed")]

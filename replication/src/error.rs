@@ -13,7 +13,7 @@ pub enum ReplicationError {
         node: NodeId,
     },
     /// Only a follower takes this input.
-    #[error("node {node} does not follow in the partition")]
+    #[error("node {node} is not a follower of the partition")]
     NotFollower {
         /// This node.
         node: NodeId,
@@ -27,7 +27,7 @@ pub enum ReplicationError {
         current: LeaderEpoch,
     },
     /// A record of the controller's that is older than the known one, or another one of the same age.
-    #[error("record {given} of the partition does not follow {current}")]
+    #[error("partition state with epoch {given} is stale or conflicts with the current epoch {current}")]
     StaleRecord {
         /// The input's partition epoch.
         given: PartitionEpoch,
@@ -59,7 +59,7 @@ pub enum ReplicationError {
         epoch: LeaderEpoch,
     },
     /// A cut that was asked for is not durable yet.
-    #[error("the log is still being cut to {to}")]
+    #[error("the log is still being truncated to offset {to}")]
     BeingCut {
         /// Where to.
         to: Offset,
@@ -77,7 +77,7 @@ pub enum ReplicationError {
         to: Offset,
     },
     /// More would be durable than there is.
-    #[error("node {node}: durable to {durable_end}, but the log ends at {log_end}")]
+    #[error("node {node}: durable offset {durable_end} is beyond log end offset {log_end}")]
     DurableBeyondLogEnd {
         /// Whose.
         node: NodeId,
@@ -87,7 +87,7 @@ pub enum ReplicationError {
         log_end: Offset,
     },
     /// A follower would have more than its leader.
-    #[error("node {node} ends at {log_end}, behind the leader's end {leader_end}")]
+    #[error("node {node} has log end offset {log_end}, beyond the leader's {leader_end}")]
     AheadOfLeader {
         /// Who.
         node: NodeId,
@@ -97,7 +97,7 @@ pub enum ReplicationError {
         leader_end: Offset,
     },
     /// The log would lose records that may have been acknowledged.
-    #[error("truncation to {log_end} would cut below the high watermark {high_watermark}")]
+    #[error("cannot truncate to offset {log_end}, below the high watermark {high_watermark}")]
     TruncatesAcknowledged {
         /// The wanted end.
         log_end: Offset,
@@ -105,7 +105,7 @@ pub enum ReplicationError {
         high_watermark: Offset,
     },
     /// A cut that nobody asked for, or to another place.
-    #[error("the log was cut to {log_end}, which was not asked for")]
+    #[error("the log was unexpectedly truncated to offset {log_end}")]
     NotAskedToCut {
         /// Where to.
         log_end: Offset,
@@ -117,7 +117,7 @@ pub enum ReplicationError {
         node: NodeId,
     },
     /// A replica that lacks acknowledged records cannot join the ISR.
-    #[error("node {node} ends at {log_end}, below {wanted}, where the ISR begins")]
+    #[error("node {node} has log end offset {log_end}, but needs {wanted} to join the ISR")]
     NotCaughtUp {
         /// Who wants to join.
         node: NodeId,
@@ -127,7 +127,7 @@ pub enum ReplicationError {
         wanted: Offset,
     },
     /// A leader whose own view is not on its disk lets nobody join.
-    #[error("the leader's view {view} is not that of epoch {epoch} yet")]
+    #[error("the leader's stored view is {view}; it has not stored epoch {epoch} yet")]
     ViewNotWritten {
         /// The view on its disk.
         view: LeaderEpoch,
@@ -141,7 +141,7 @@ pub enum ReplicationError {
 #[non_exhaustive]
 pub enum RecordError {
     /// Another leads, or this one in another epoch (`FENCED_LEADER_EPOCH`).
-    #[error("node {node} does not lead in epoch {given}; the epoch is {current}")]
+    #[error("node {node} is not the leader in epoch {given}; the current epoch is {current}")]
     FencedLeader {
         /// Who asks.
         node: NodeId,
@@ -159,13 +159,13 @@ pub enum RecordError {
         current: PartitionEpoch,
     },
     /// A member is fenced, of another incarnation, or no replica (`INELIGIBLE_REPLICA`).
-    #[error("node {node} may not be in the ISR, or lead")]
+    #[error("node {node} is not eligible for the ISR or for leadership")]
     Ineligible {
         /// Who.
         node: NodeId,
     },
     /// An ISR without its leader (`INVALID_REQUEST`).
-    #[error("the leader {node} is not in the ISR that it asks for")]
+    #[error("leader {node} is not in the ISR that it proposes")]
     LeaderNotInIsr {
         /// Who asks.
         node: NodeId,

@@ -78,7 +78,7 @@ pub enum LinkError {
     #[error(transparent)]
     Malformed(#[from] MalformedFrame),
     /// It belongs elsewhere.
-    #[error("node {node_id} belongs to cluster {theirs}, this one to {ours}")]
+    #[error("node {node_id} belongs to cluster {theirs}, but this node belongs to cluster {ours}")]
     OtherCluster {
         /// Who it is.
         node_id: NodeId,
@@ -88,10 +88,10 @@ pub enum LinkError {
         ours: String,
     },
     /// Two nodes have one id, or a node has dialled itself.
-    #[error("the other side says that it is node {0}, too: each needs a node.id of its own")]
+    #[error("the peer also has node.id {0}; each node needs a unique node.id")]
     SameNode(NodeId),
     /// Another node answers at the address.
-    #[error("node {expected} was expected, but node {found} answers")]
+    #[error("expected node {expected} at this address, but found node {found}")]
     OtherNode {
         /// Who was dialled.
         expected: NodeId,
@@ -99,7 +99,7 @@ pub enum LinkError {
         found: NodeId,
     },
     /// One of the two is too old.
-    #[error("node {node_id} speaks versions {theirs:?}, this one {ours:?}")]
+    #[error("node {node_id} supports protocol versions {theirs:?}, but this node supports {ours:?}")]
     Versions {
         /// Who it is.
         node_id: NodeId,
@@ -152,7 +152,7 @@ impl Identity {
         let purpose = Purpose::ALL.get(usize::from(hello.get_u8())).copied();
         let node_id = NodeId(hello.get_i32());
         let directory = Uuid(hello.get_u128().to_be_bytes());
-        let cluster_id = String::from_utf8(hello.into()).map_err(|_| MalformedFrame("the cluster's id"))?;
+        let cluster_id = String::from_utf8(hello.into()).map_err(|_| MalformedFrame("the cluster id is not UTF-8"))?;
         // Who belongs to none can be in any.
         let is_new = purpose == Some(Purpose::Join) && (cluster_id.is_empty() || self.cluster_id.is_empty());
         if cluster_id != self.cluster_id && !is_new {
@@ -169,7 +169,7 @@ impl Identity {
         if theirs.0 > VERSION_MAX || theirs.1 < VERSION_MIN {
             return Err(LinkError::Versions { node_id, theirs, ours: (VERSION_MIN, VERSION_MAX) });
         }
-        let purpose = purpose.ok_or(MalformedFrame("an unknown purpose"))?;
+        let purpose = purpose.ok_or(MalformedFrame("unknown connection type"))?;
         Ok((Self { cluster_id, node_id, directory }, purpose))
     }
 }
@@ -201,7 +201,7 @@ where
     T::Archived: for<'a> CheckBytes<HighValidator<'a, Error>> + Deserialize<T, HighDeserializer<Error>>,
 {
     let (header, body) = open(frame)?;
-    let header = rkyv::from_bytes::<T, Error>(&header).map_err(|_| MalformedFrame("an unknown header"))?;
+    let header = rkyv::from_bytes::<T, Error>(&header).map_err(|_| MalformedFrame("unknown header"))?;
     Ok((header, body))
 }
 
@@ -231,7 +231,7 @@ pub fn open(mut frame: Bytes) -> Result<(Bytes, Bytes), MalformedFrame> {
     let header = usize::try_from(length).ok().filter(|length| *length <= frame.len());
     let header = frame.split_to(header.ok_or(MalformedFrame("cut off"))?);
     if crc32c::crc32c_append(crc32c::crc32c(&length.to_be_bytes()), &header) != sum {
-        return Err(MalformedFrame("a wrong checksum"));
+        return Err(MalformedFrame("checksum mismatch"));
     }
     Ok((header, frame))
 }

@@ -215,7 +215,7 @@ pub enum SessionError {
         node: NodeId,
     },
     /// A later incarnation has registered (`STALE_BROKER_EPOCH`).
-    #[error("node {node} has registered again: broker epoch {given} is not {current}")]
+    #[error("node {node} has registered again: broker epoch {given} is stale, the current one is {current}")]
     StaleBrokerEpoch {
         /// Who.
         node: NodeId,

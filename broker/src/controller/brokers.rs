@@ -186,7 +186,7 @@ impl<E: Effects> Controller<E> {
         for ((topic, partition, alteration), outcome) in asked.iter().zip(outcomes) {
             if let Err(code) = outcome {
                 // Its leader asks again, by what the metadata says then.
-                tracing::debug!(%leader, %topic, %partition, ?alteration, %code, "a leader's wish was refused");
+                tracing::debug!(%leader, %topic, %partition, ?alteration, %code, "rejected a leader's request to alter a partition");
             }
         }
         Ok(())

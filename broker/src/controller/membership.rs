@@ -164,7 +164,7 @@ impl<E: Effects> Controller<E> {
     ) -> Result<(), ControllerError> {
         let members = self.members()?.concat();
         if !has_place(&host.config(), &members, member.node_id) {
-            return Err(invalid("The metadata quorum has no place for another member."));
+            return Err(invalid("The metadata quorum cannot accept more members."));
         }
         if let Some(former) = members.iter().find(|former| former.node_id == member.node_id) {
             tracing::warn!(node = %member.node_id, "node rejoined with a different disk; it copies its data from the other replicas");

@@ -644,7 +644,7 @@ impl<E: Effects> Controller<E> {
                 "metadata memory limit reached, so a change was refused: delete unused topics, or raise millrace.memory.per.shard.bytes"
             );
         }
-        let message = "There is no memory for more topics, partitions or settings; see the broker's log.";
+        let message = "The metadata memory limit is reached, so topics, partitions and settings cannot be added; see the broker's log.";
         ControllerError::new(ErrorCode::PolicyViolation, message)
     }
 

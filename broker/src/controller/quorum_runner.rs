@@ -250,7 +250,7 @@ impl<E: Effects> QuorumRunner<E> {
         let (header, body) = link::open(frame).map_err(LinkError::from)?;
         let message = Message::decode(header).map_err(LinkError::from)?;
         if from.is_some_and(|from| Some(message.from()) != VoterId::of(from.directory)) {
-            return Err(LinkError::Malformed(MalformedFrame("a message of another member")).into());
+            return Err(LinkError::Malformed(MalformedFrame("the message's sender is not the connected member")).into());
         }
         if let Some(checkpoint) = message.checkpoint() {
             let arrived = self.unpack(&checkpoint, body).await.map_err(LinkError::from)?;
@@ -270,7 +270,7 @@ impl<E: Effects> QuorumRunner<E> {
             Ok(()) => {}
             Err(error @ QuorumError::LostLog { .. }) => self.fail(&error),
             Err(error) => {
-                tracing::debug!(%sender, %error, "a message of the quorum was refused")
+                tracing::debug!(%sender, %error, "rejected a quorum message")
             }
         }
         self.act();
@@ -278,13 +278,13 @@ impl<E: Effects> QuorumRunner<E> {
     }
 
     async fn unpack(&self, checkpoint: &Checkpoint, mut body: Bytes) -> Result<Arrived, MalformedFrame> {
-        let end = body.try_get_i64().map_err(|_| MalformedFrame("a snapshot without its end"))?;
+        let end = body.try_get_i64().map_err(|_| MalformedFrame("the snapshot has no end offset"))?;
         let id = SnapshotId { end: Offset(end), epoch: epoch_of(checkpoint.term) };
         let file = body.clone();
         let decoded = self.effects.compute(move || Snapshot::decode(&body)).await;
         let snapshot =
             decoded.ok().and_then(Result::ok).filter(|snapshot| snapshot.index == checkpoint.index);
-        let snapshot = Arc::new(snapshot.ok_or(MalformedFrame("a damaged snapshot"))?);
+        let snapshot = Arc::new(snapshot.ok_or(MalformedFrame("the snapshot is damaged"))?);
         Ok(Arrived { index: checkpoint.index, id, snapshot, file })
     }
 
@@ -508,7 +508,7 @@ impl<E: Effects> QuorumRunner<E> {
             let sent = self.send_snapshot(&message).await;
             if let Err(error) = &sent {
                 let (to, error) = (message.to(), format!("{error:#}"));
-                tracing::warn!(%to, error, "a snapshot of the metadata could not be sent");
+                tracing::warn!(%to, error, "cannot send a metadata snapshot");
             }
             self.quorum.borrow_mut().checkpoint_sent(message.to(), sent.is_ok());
             self.act();
@@ -643,7 +643,7 @@ impl<E: Effects> QuorumRunner<E> {
         match written.map_err(|error| StorageError::io("write", &self.state_file, &error)) {
             Err(error) if error.is_disk_full() && self.is_alone() => {
                 // Only others would ask for it, and deleting topics must remain possible.
-                tracing::warn!(%error, "the epoch of the metadata log is not recorded");
+                tracing::warn!(%error, "cannot write the quorum state file because the disk is full; continuing without it");
                 Ok(())
             }
             written => Ok(written?),

@@ -93,7 +93,7 @@ impl<E: Effects> Controller<E> {
                         }
                         return Asked::Answered(reply, response);
                     }
-                    Err(error) => tracing::debug!(%error, "the active controller does not answer"),
+                    Err(error) => tracing::debug!(%error, "the active controller did not respond"),
                 }
             }
             clock.sleep(PAUSE).await;

@@ -41,7 +41,7 @@ pub(super) fn check_cluster<E: Effects>(
     let own = &shard.identity.cluster_id;
     match asked {
         Some(asked) if asked != own => {
-            let message = format!("This is the cluster {own}, not {asked}.");
+            let message = format!("This broker belongs to cluster {own}, not to cluster {asked}.");
             Err(ControllerError::new(ErrorCode::InconsistentClusterId, message))
         }
         _ => Ok(()),

@@ -194,7 +194,7 @@ fn append_one<E: Effects>(
     let overtaking = |code| {
         Outcome::refused(
             code,
-            format!("an earlier batch of producer {} was refused and has yet to come again", sent.producer),
+            format!("an earlier batch of producer {} was rejected and must be retried first", sent.producer),
         )
     };
     let outcome = if starts.borrow().is_overtaking(&sent, time) && !is_known() {
@@ -246,16 +246,16 @@ fn append_to_log<E: Effects>(
         Some(Ok(false) | Err(ErrorCode::CoordinatorNotAvailable)) => {
             return Outcome::refused(
                 ErrorCode::NotEnoughReplicas,
-                "it is not known yet whether the partition is in the transaction",
+                "the partition has not been verified as part of the transaction yet",
             );
         }
         Some(Err(code @ ErrorCode::OutOfOrderSequenceNumber)) => {
-            return Outcome::refused(code, "a transaction begins at sequence 0");
+            return Outcome::refused(code, "the first batch of this transaction must have sequence number 0");
         }
         Some(Err(code)) => {
             return Outcome::refused(
                 code,
-                "the partition is not in a transaction of this producer and epoch",
+                "the partition was not added to a transaction with this producer id and epoch",
             );
         }
     }

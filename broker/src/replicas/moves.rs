@@ -82,8 +82,8 @@ impl<E: Effects> ReplicaManager<E> {
                 if let Some(partition) = replicas.hosted(key.topic, key.partition).filter(|it| it.log.log_dir().directory_id() != to) {
                     replicas.moves.current.set(Some(key));
                     match replicas.carry_out(&partition, to, &ask).await {
-                        Ok(()) => tracing::info!(partition = %partition.name, "a replica is in another log directory now"),
-                        Err(error) => tracing::warn!(partition = %partition.name, %error, "a replica is not moved"),
+                        Ok(()) => tracing::info!(partition = %partition.name, "replica moved to another log directory"),
+                        Err(error) => tracing::warn!(partition = %partition.name, %error, "cannot move the replica to another log directory"),
                     }
                     replicas.tidy(key, &partition.name).await;
                 }
@@ -127,7 +127,7 @@ impl<E: Effects> ReplicaManager<E> {
         ask: &impl AsyncFn(Alteration),
     ) -> anyhow::Result<()> {
         let (key, manager, source) = (partition.key(), self.logs.manager(to)?, &partition.log);
-        let topic = self.image().topic_by_id(key.topic).cloned().context("it is deleted")?;
+        let topic = self.image().topic_by_id(key.topic).cloned().context("the topic was deleted")?;
         let _hold = source.hold_tombstones();
         for dir in [manager.dir(), source.log_dir()] {
             self.effects.disk().write_file(&move_note(dir, key), Vec::new()).await?;
@@ -136,19 +136,19 @@ impl<E: Effects> ReplicaManager<E> {
         let copy = manager
             .open_log(partition.name.clone(), key.topic, without_upkeep((*source.config()).clone()))
             .await?;
-        ensure!(copy.topic_id() == key.topic, "another topic has its name by now");
+        ensure!(copy.topic_id() == key.topic, "the topic was deleted and created again");
         let mut is_synced = false;
         loop {
             let (disk, left) = (manager.stats(), source.size_bytes().saturating_sub(copy.size_bytes()));
             ensure!(
                 disk.disk_available_bytes > disk.disk_reserve_bytes.saturating_add(left),
-                "there is too little room in that directory"
+                "the destination directory has too little free space"
             );
             let end = source.log_end_offset();
             let bytes = self.copy_piece(partition, manager, &copy).await?;
             ensure!(
                 self.wanted_in(key) == Some(to) && partition.is_usable(),
-                "it is called off, or the replica is gone"
+                "the move was cancelled, or the replica is offline or removed"
             );
             if copy.log_end_offset() >= end && !partition.is_being_cut() {
                 if std::mem::replace(&mut is_synced, true) {
@@ -229,7 +229,7 @@ impl<E: Effects> ReplicaManager<E> {
         while self.copy_piece(partition, manager, copy).await? > 0 {}
         ensure!(
             copy.log_end_offset() == source.log_end_offset(),
-            "it has changed in the last moment: ask again"
+            "the log changed during the last step of the move; request the move again"
         );
         copy.update_high_watermark(source.high_watermark());
         copy.flush().await?;
@@ -249,7 +249,7 @@ impl<E: Effects> ReplicaManager<E> {
         while let Some(record) = self.image().partition(key).filter(|it| it.replicas.contains(&self.node))
             && (record.leader_epoch == closed_in || record.directory(self.node) != directory)
         {
-            ensure!(!self.is_stopping(), "the broker stops");
+            ensure!(!self.is_stopping(), "the broker is shutting down");
             ask(Alteration::Move { partition_epoch: PartitionEpoch(record.partition_epoch), directory })
                 .await;
             self.effects.clock().sleep(PAUSE).await;

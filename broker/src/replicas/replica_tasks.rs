@@ -121,7 +121,7 @@ impl<E: Effects> ReplicaTasks<E> {
                 let slot = tasks.cuts.acquire(1).await;
                 match cut_log(&partition, cut).await {
                     Err(TruncateError::Storage(error)) if error.may_pass() => {
-                        tracing::warn!(partition = %partition.name, %error, "the log could not be cut, which is tried again");
+                        tracing::warn!(partition = %partition.name, %error, "cannot truncate the log; retrying");
                         drop(slot);
                         tasks.pause().await;
                     }

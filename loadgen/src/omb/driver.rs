@@ -108,7 +108,7 @@ impl Driver {
         }
         ensure!(refused.is_empty(), "settings that loadgen cannot honour: {}", refused.join(", "));
         if settings.idempotence == Some(true) {
-            ensure!(settings.idempotent(), "enable.idempotence=true wants acks=all and at most 5 in flight");
+            ensure!(settings.idempotent(), "enable.idempotence=true requires acks=all and at most 5 requests in flight");
         }
         Ok((settings, told))
     }
@@ -151,7 +151,7 @@ fn common_setting(settings: &mut ClientSettings, key: &str, value: &str) -> Resu
         "request.timeout.ms" | "default.api.timeout.ms" => {
             return Ok(Fate::Told("loadgen waits 30 s for a control request and 60 s for a silent broker"));
         }
-        "client.id" => return Ok(Fate::Told("loadgen calls itself loadgen")),
+        "client.id" => return Ok(Fate::Told("the client id is always loadgen")),
         "send.buffer.bytes" | "receive.buffer.bytes" => {
             return Ok(Fate::Told("the kernel sizes the buffers"));
         }
@@ -213,8 +213,8 @@ fn consumer_setting(settings: &mut ClientSettings, key: &str, value: &str) -> Re
         | "partition.assignment.strategy" => {
             return Ok(Fate::Told("consumers divide the partitions without a group"));
         }
-        "max.poll.records" => return Ok(Fate::Told("an answer is taken whole")),
-        "check.crcs" => return Ok(Fate::Told("checksums are compared when records are judged")),
+        "max.poll.records" => return Ok(Fate::Told("each fetch response is processed in full")),
+        "check.crcs" => return Ok(Fate::Told("checksums are compared when records are verified")),
         _ => return Ok(Fate::Unknown),
     }
     Ok(Fate::Honoured)

@@ -69,7 +69,7 @@ impl Workload {
             ("producersPerTopic", u64::try_from(workload.producers_per_topic)?),
             ("testDurationMinutes", u64::from(workload.test_duration_minutes)),
         ] {
-            ensure!(count > 0, "{name}: at least 1 wanted");
+            ensure!(count > 0, "{name}: must be at least 1");
         }
         ensure!(
             workload.producer_rate > 0,
@@ -77,7 +77,7 @@ impl Workload {
         );
         ensure!(
             workload.message_size >= TRAILER_LEN,
-            "messageSize: at least {TRAILER_LEN} bytes wanted, which tell a lost record from a late one"
+            "messageSize: must be at least {TRAILER_LEN} bytes, which loadgen needs to detect lost records"
         );
         let backlog = workload.consumer_backlog_size_gb > 0;
         ensure!(
@@ -120,7 +120,7 @@ impl Workload {
         if self.use_randomized_payloads {
             #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
             let random_bytes = (self.message_size as f64 * self.random_bytes_ratio.clamp(0.0, 1.0)) as usize;
-            ensure!(self.randomized_payload_pool_size > 0, "randomizedPayloadPoolSize: at least 1 wanted");
+            ensure!(self.randomized_payload_pool_size > 0, "randomizedPayloadPoolSize: must be at least 1");
             return Ok(Payload::Random { random_bytes, pool: self.randomized_payload_pool_size });
         }
         let name = self.payload_file.as_deref();

@@ -16,7 +16,7 @@ pub enum DecodeError {
     #[error("invalid length {0}")]
     InvalidLength(i64),
     /// An array claims more elements than bytes are left.
-    #[error("array of {claimed} elements in {remaining} bytes")]
+    #[error("an array claims {claimed} elements, but only {remaining} bytes remain")]
     ArrayTooLong {
         /// The claimed number of elements.
         claimed: u32,

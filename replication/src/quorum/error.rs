@@ -7,28 +7,28 @@ use super::VoterId;
 #[non_exhaustive]
 pub enum QuorumError {
     /// Only a leader takes proposals, and only when it has applied what earlier leaders committed (`NOT_CONTROLLER`).
-    #[error("not the leader of the quorum; that is {leader:?}")]
+    #[error("this node is not the quorum leader; the leader is {leader:?}")]
     NotLeader {
         /// Whom to ask.
         leader: Option<VoterId>,
     },
     /// The entry is empty, or larger than [`super::ENTRY_BYTES_MAX`].
-    #[error("an entry of {bytes} bytes")]
+    #[error("invalid entry size: {bytes} bytes")]
     EntrySize {
         /// Its size.
         bytes: usize,
     },
     /// There is no room before the next checkpoint, or the leader is handing over. Later, perhaps.
-    #[error("the quorum takes no proposals at present")]
+    #[error("the quorum is temporarily not accepting changes")]
     Busy,
     /// The change before this one is not applied yet.
-    #[error("another change of the members is under way")]
+    #[error("another membership change is in progress")]
     ChangeUnderWay,
     /// The change does not fit the members: unknown, known already, too many, or the leader itself.
-    #[error("{0:?} does not fit the present members")]
+    #[error("{0:?} is not valid for the current quorum membership")]
     Unfit(super::MemberChange),
     /// A learner becomes a voter when it has nearly all entries.
-    #[error("learner {learner} lacks {entries} entries")]
+    #[error("learner {learner} is {entries} entries behind")]
     NotCaughtUp {
         /// Who.
         learner: VoterId,
@@ -36,7 +36,7 @@ pub enum QuorumError {
         entries: u64,
     },
     /// The message is for another voter: one that had this place before its directory was replaced, say.
-    #[error("a message to voter {to}")]
+    #[error("the message is addressed to another voter, {to}")]
     NotForMe {
         /// For whom it is.
         to: VoterId,
@@ -61,6 +61,6 @@ pub enum QuorumError {
         last: u64,
     },
     /// What was recovered does not fit together.
-    #[error("the log of the quorum is damaged: {0}")]
+    #[error("the quorum's log is damaged: {0}")]
     Damaged(&'static str),
 }

@@ -145,7 +145,7 @@ impl Message {
         message.to = voter(frame)?;
         message.term = positive(frame)?;
         if message.term > TERM_MAX {
-            return Err(MalformedFrame("a term too large"));
+            return Err(MalformedFrame("term out of range"));
         }
         message.log_term = number(frame)?;
         message.index = number(frame)?;
@@ -161,7 +161,7 @@ impl Message {
             _ => {}
         }
         if !frame.is_empty() || flags > REFUSES | TRANSFER {
-            return Err(MalformedFrame("more than there should be"));
+            return Err(MalformedFrame("trailing bytes or unknown flags"));
         }
         Ok(Self(message))
     }
@@ -170,7 +170,7 @@ impl Message {
 /// Raft believes that entries follow each other, and takes a log term of 0 for "before any log".
 fn decode_entries(frame: &mut Bytes, message: &mut eraftpb::Message) -> Result<(), MalformedFrame> {
     if message.index == 0 || message.log_term == 0 {
-        return Err(MalformedFrame("entries that follow nothing"));
+        return Err(MalformedFrame("entries without a previous index and term"));
     }
     let (mut index, mut term, mut entries) = (message.index, message.log_term, Vec::new());
     while !frame.is_empty() {
@@ -202,7 +202,7 @@ fn decode_checkpoint(frame: &mut Bytes, term_max: u64) -> Result<Checkpoint, Mal
     let (index, term) = (positive(frame)?, positive(frame)?);
     let members = Membership::decode(frame)?;
     if term > term_max {
-        return Err(MalformedFrame("a checkpoint of a later term"));
+        return Err(MalformedFrame("the checkpoint's term is later than the message's"));
     }
     Ok(Checkpoint { index, term, members })
 }
@@ -213,12 +213,12 @@ fn byte(frame: &mut Bytes) -> Result<u8, MalformedFrame> {
 
 fn number(frame: &mut Bytes) -> Result<u64, MalformedFrame> {
     let number = frame.try_get_u64().map_err(|_| MalformedFrame("cut off"))?;
-    if number < NUMBER_MAX { Ok(number) } else { Err(MalformedFrame("a number too large")) }
+    if number < NUMBER_MAX { Ok(number) } else { Err(MalformedFrame("number out of range")) }
 }
 
 fn positive(frame: &mut Bytes) -> Result<u64, MalformedFrame> {
     match number(frame)? {
-        0 => Err(MalformedFrame("0 where something must be")),
+        0 => Err(MalformedFrame("a required field is 0")),
         number => Ok(number),
     }
 }
@@ -226,6 +226,6 @@ fn positive(frame: &mut Bytes) -> Result<u64, MalformedFrame> {
 fn voter(frame: &mut Bytes) -> Result<u64, MalformedFrame> {
     match frame.try_get_u64() {
         Ok(id) if id != 0 => Ok(id),
-        _ => Err(MalformedFrame("no voter's id")),
+        _ => Err(MalformedFrame("missing voter id")),
     }
 }

@@ -153,7 +153,7 @@ impl Quorum {
         let mut last = (checkpoint.index, checkpoint.term);
         for entry in &entries {
             if entry.index != last.0 + 1 || entry.term < last.1 {
-                return Err(QuorumError::Damaged("its entries do not follow each other"));
+                return Err(QuorumError::Damaged("its entries are out of order"));
             }
             last = (entry.index, entry.term);
         }
@@ -175,7 +175,7 @@ impl Quorum {
         let entries = entries.into_iter().map(Entry::into_raft).collect();
         let log = Log::new(checkpoint, entries, ballot.term, ballot.vote.map_or(0, VoterId::raw));
         let mut node = RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!()))
-            .map_err(|_| QuorumError::Damaged("its members are impossible"))?;
+            .map_err(|_| QuorumError::Damaged("its membership is invalid"))?;
         if node.store().checkpoint.members.voters.iter().eq([&me]) {
             let _ = node.campaign();
         }

@@ -200,7 +200,7 @@ fn partition_count(facts: &Facts, asked: i32) -> Result<usize, ControllerError> 
     let count = usize::try_from(count).ok().filter(|count| (1..=PARTITIONS_MAX).contains(count));
     count.ok_or_else(|| {
         let message = format!(
-            "Number of partitions was set to an invalid value: {asked}; 1 to {PARTITIONS_MAX} are possible."
+            "Number of partitions was set to an invalid value: {asked}; it must be between 1 and {PARTITIONS_MAX}."
         );
         ControllerError::new(ErrorCode::InvalidPartitions, message)
     })
@@ -292,7 +292,7 @@ mod tests {
         let image = MetadataImage::default();
         for partitions in [0, -2, 100_001] {
             let message = format!(
-                "Number of partitions was set to an invalid value: {partitions}; 1 to 100000 are possible."
+                "Number of partitions was set to an invalid value: {partitions}; it must be between 1 and 100000."
             );
             check(&image, 3, counted("t", partitions, 1), ErrorCode::InvalidPartitions, &message);
         }

@@ -100,7 +100,7 @@ fn check_features(image: &MetadataImage, broker: &BrokerImage) -> Result<(), Con
             FEATURES.iter().find(|feature| feature.name == told.name).map(|feature| image.level_of(feature));
         if let Some(level) = level.filter(|level| *level > told.max) {
             let message = format!(
-                "The cluster has {} at {level}, and this broker supports {} at most: upgrade it.",
+                "The cluster has feature {} at version {level}, but this broker supports at most version {}. Upgrade the broker.",
                 told.name, told.max
             );
             return Err(ControllerError::new(ErrorCode::UnsupportedVersion, message));

@@ -95,13 +95,13 @@ pub(crate) async fn new_producer_id<E: Effects>(
             // Clients try again for this one.
             other => Err(ControllerError::new(
                 ErrorCode::CoordinatorLoadInProgress,
-                format!("the controller answers {other:?}"),
+                format!("the controller returned no block of producer ids: {other:?}"),
             )),
         }
     };
     shard.producer_ids.allocate(next_block).await.map_err(|error| {
         if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
-            tracing::warn!(%error, left_out, "no producer id");
+            tracing::warn!(%error, left_out, "cannot allocate a producer id");
         }
         error.code
     })

@@ -75,7 +75,7 @@ impl<'a> Filter<'a> {
                 (MATCH_ANY, None) => None,
                 (MATCH_EXACT..=MATCH_ANY, _) => {
                     return invalid(
-                        format!("Match type {match_type} does not go with {match:?}.", match = r#match),
+                        format!("Match type {match_type} cannot be used with the match value {match:?}.", match = r#match),
                     );
                 }
                 _ => return invalid(format!("Unknown match type {match_type}")),

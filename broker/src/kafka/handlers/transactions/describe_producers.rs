@@ -77,7 +77,7 @@ async fn ask<E: Effects>(
     });
     let producers = told.await.map_err(|code| (code, None))?;
     if producers.len() > room {
-        let message = "Too many producers for one answer: ask for fewer partitions at a time.".to_owned();
+        let message = "Too many producers for one response: request fewer partitions at a time.".to_owned();
         return Err((ErrorCode::PolicyViolation, Some(message)));
     }
     Ok(producers)
