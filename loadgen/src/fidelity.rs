@@ -59,7 +59,9 @@ impl Pace {
 
 /// How late sends were, for people; `None` in a closed loop.
 pub(crate) fn lateness_cells(histogram: Option<&Histogram<u64>>) -> String {
-    let Some(histogram) = histogram else { return "not applicable: no fixed rate, the broker sets the pace".into() };
+    let Some(histogram) = histogram else {
+        return "not applicable: no fixed rate, the broker sets the pace".into();
+    };
     if histogram.is_empty() {
         return "unknown: nothing was sent in the window".into();
     }

@@ -152,7 +152,8 @@ impl Identity {
         let purpose = Purpose::ALL.get(usize::from(hello.get_u8())).copied();
         let node_id = NodeId(hello.get_i32());
         let directory = Uuid(hello.get_u128().to_be_bytes());
-        let cluster_id = String::from_utf8(hello.into()).map_err(|_| MalformedFrame("the cluster id is not UTF-8"))?;
+        let cluster_id =
+            String::from_utf8(hello.into()).map_err(|_| MalformedFrame("the cluster id is not UTF-8"))?;
         // Who belongs to none can be in any.
         let is_new = purpose == Some(Purpose::Join) && (cluster_id.is_empty() || self.cluster_id.is_empty());
         if cluster_id != self.cluster_id && !is_new {

@@ -250,7 +250,10 @@ impl<E: Effects> QuorumRunner<E> {
         let (header, body) = link::open(frame).map_err(LinkError::from)?;
         let message = Message::decode(header).map_err(LinkError::from)?;
         if from.is_some_and(|from| Some(message.from()) != VoterId::of(from.directory)) {
-            return Err(LinkError::Malformed(MalformedFrame("the message's sender is not the connected member")).into());
+            return Err(LinkError::Malformed(MalformedFrame(
+                "the message's sender is not the connected member",
+            ))
+            .into());
         }
         if let Some(checkpoint) = message.checkpoint() {
             let arrived = self.unpack(&checkpoint, body).await.map_err(LinkError::from)?;

@@ -153,7 +153,8 @@ impl<E: Effects> Snapshots<E> {
     /// There is none, or it cannot be read.
     pub(super) async fn read(&self, index: u64) -> anyhow::Result<(SnapshotId, Vec<u8>)> {
         let known = self.files.borrow().iter().rfind(|file| file.index == index).copied();
-        let file = known.with_context(|| format!("the snapshot that ends at entry {index} no longer exists"))?;
+        let file =
+            known.with_context(|| format!("the snapshot that ends at entry {index} no longer exists"))?;
         let content = self.effects.disk().read_file(&self.path(file.id), FILE_BYTES_MAX).await;
         Ok((file.id, content?))
     }

@@ -51,7 +51,9 @@ pub enum CloseReason {
     #[error("malformed request: {0}")]
     Malformed(#[from] net::protocol::DecodeError),
     /// The request is within the size of a request, but more than its API may build an answer from.
-    #[error("a {name} request of {bytes} bytes exceeds the limit for this API; split it into smaller requests")]
+    #[error(
+        "a {name} request of {bytes} bytes exceeds the limit for this API; split it into smaller requests"
+    )]
     TooMuch {
         /// The API.
         name: &'static str,

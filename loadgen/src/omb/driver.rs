@@ -108,7 +108,10 @@ impl Driver {
         }
         ensure!(refused.is_empty(), "settings that loadgen cannot honour: {}", refused.join(", "));
         if settings.idempotence == Some(true) {
-            ensure!(settings.idempotent(), "enable.idempotence=true requires acks=all and at most 5 requests in flight");
+            ensure!(
+                settings.idempotent(),
+                "enable.idempotence=true requires acks=all and at most 5 requests in flight"
+            );
         }
         Ok((settings, told))
     }

@@ -64,8 +64,12 @@ fn is_change(image: &MetadataImage, facts: &Facts, update: &FeatureUpdate) -> Re
         return Err(format!("broker {node} only supports versions {}-{}", levels.start(), levels.end()));
     }
     match *level < current {
-        true if !feature.can_downgrade => Err(format!("the current version is {current}, and this feature cannot be downgraded")),
-        true if !allows_downgrade => Err(format!("the current version is {current}; request a downgrade to lower it")),
+        true if !feature.can_downgrade => {
+            Err(format!("the current version is {current}, and this feature cannot be downgraded"))
+        }
+        true if !allows_downgrade => {
+            Err(format!("the current version is {current}; request a downgrade to lower it"))
+        }
         _ => Ok(*level != current),
     }
 }

@@ -49,14 +49,32 @@ pub enum Question {
     Partitions(PartitionsArgs),
     /// Move partitions to other brokers and wait for completion; without options, list the moves in progress
     Reassign(moves::ReassignArgs),
+    /// The subcommands that take a broker out of service or bring it back.
+    #[command(flatten)]
+    Decommission(BrokerCommand),
+    /// The subcommands that give partitions a leader.
+    #[command(flatten)]
+    Elect(LeaderCommand),
+}
+
+/// Subcommands about one broker.
+#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+#[non_exhaustive]
+pub enum BrokerCommand {
     /// Drain a broker and move all its replicas away; if it is stopped, also remove it from the cluster
     Decommission(drain::DecommissionArgs),
-    /// Elect the preferred replicas as leaders
-    Elect(elections::ElectArgs),
     /// Put a broker into maintenance: it keeps its replicas, but gets no new ones and hands over its leaderships
     Drain(drain::BrokerArgs),
     /// End a broker's maintenance, or call off its decommissioning
     Undrain(drain::BrokerArgs),
+}
+
+/// Subcommands about the leaders of partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+#[non_exhaustive]
+pub enum LeaderCommand {
+    /// Elect the preferred replicas as leaders
+    Elect(elections::ElectArgs),
     /// Give up the records of a lost partition and restart it empty
     ResetPartition(elections::ResetArgs),
 }
@@ -86,11 +104,17 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         Question::Quorum => (seen.quorum(), true),
         Question::Partitions(which) => (seen.partitions(which), true),
         Question::Reassign(args) => (moves::reassign(&mut client, &seen, args)?, true),
-        Question::Decommission(args) => (drain::decommission(&mut client, &seen, args)?, true),
-        Question::Elect(args) => elections::elect(&mut client, &seen, args)?,
-        Question::Drain(args) => (drain::drain(&mut client, &seen, args)?, true),
-        Question::Undrain(args) => (drain::undrain(&mut client, &seen, args)?, true),
-        Question::ResetPartition(args) => (elections::reset(&mut client, &seen, args)?, true),
+        Question::Decommission(BrokerCommand::Decommission(args)) => {
+            (drain::decommission(&mut client, &seen, args)?, true)
+        }
+        Question::Elect(LeaderCommand::Elect(args)) => elections::elect(&mut client, &seen, args)?,
+        Question::Decommission(BrokerCommand::Drain(args)) => (drain::drain(&mut client, &seen, args)?, true),
+        Question::Decommission(BrokerCommand::Undrain(args)) => {
+            (drain::undrain(&mut client, &seen, args)?, true)
+        }
+        Question::Elect(LeaderCommand::ResetPartition(args)) => {
+            (elections::reset(&mut client, &seen, args)?, true)
+        }
     };
     args.remote.print(&table)?;
     match question {
