@@ -8,6 +8,7 @@ use net::protocol::api_versions::{ApiVersion, ApiVersionsRequest};
 use net::protocol::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
 };
+use net::protocol::describe_quorum::{DescribeQuorumRequest, PartitionData, TopicData};
 use net::protocol::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -35,6 +36,7 @@ pub struct Client {
     correlation_id: i32,
     timeout: Duration,
     versions: Vec<ApiVersion>,
+    has_seen_controller: bool,
 }
 
 impl Client {
@@ -60,8 +62,14 @@ impl Client {
     /// Connect, and make sure that the other side is a broker that responds.
     fn open(address: &str) -> Result<Self, String> {
         let (stream, address) = (connect(address)?, address.to_owned());
-        let mut client =
-            Self { stream, address, correlation_id: 0, timeout: CONNECT_PATIENCE, versions: Vec::new() };
+        let mut client = Self {
+            stream,
+            address,
+            correlation_id: 0,
+            timeout: CONNECT_PATIENCE,
+            versions: Vec::new(),
+            has_seen_controller: false,
+        };
         let response = client.call(0, &ApiVersionsRequest::default()).map_err(|error| match error {
             Error::Connection { problem, .. } => format!("it {problem}"),
             other => other.to_string(),
@@ -132,14 +140,14 @@ impl Client {
         R::Response: Response + for<'b> Decode<'b>,
     {
         let api = R::API_KEY.name();
-        let is_offered = |it: &ApiVersion| {
-            it.api_key == R::API_KEY.code() && (it.min_version..=it.max_version).contains(&version)
-        };
-        if R::API_KEY != ApiKey::ApiVersions && !self.versions.iter().any(is_offered) {
+        if R::API_KEY != ApiKey::ApiVersions && !self.offers(R::API_KEY, version) {
             return Err(Error::Protocol(format!(
                 "{} does not support {api} version {version}: it is an older broker or a controller",
                 self.address
             )));
+        }
+        if needs_controller(R::API_KEY) {
+            self.require_controller()?;
         }
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = encode_request(version, self.correlation_id, Some("millrace"), request)
@@ -155,6 +163,25 @@ impl Client {
             Err(error) => error.to_string(),
         };
         Err(Error::Protocol(format!("cannot read the {api} response of {}: {problem}", self.address)))
+    }
+
+    fn offers(&self, api: ApiKey, version: i16) -> bool {
+        self.versions
+            .iter()
+            .any(|it| it.api_key == api.code() && (it.min_version..=it.max_version).contains(&version))
+    }
+
+    /// Fail with the cause where a request would only time out. A broker that refuses to describe its quorum is trusted.
+    fn require_controller(&mut self) -> Result<()> {
+        if self.has_seen_controller || !self.offers(ApiKey::DescribeQuorum, 0) {
+            return Ok(());
+        }
+        let partitions = [PartitionData { partition_index: 0 }];
+        let topics = [TopicData { topic_name: "__cluster_metadata", partitions: partitions[..].into() }];
+        let quorum = self.call(0, &DescribeQuorumRequest { topics: topics[..].into() })?;
+        let mut partitions = quorum.topics.iter().flat_map(|topic| &topic.partitions);
+        self.has_seen_controller = !partitions.any(|it| it.error_code == 0 && it.leader_id < 0);
+        if self.has_seen_controller { Ok(()) } else { Err(Error::NoController) }
     }
 
     fn exchange(&mut self, frame: &[Segment]) -> io::Result<Vec<u8>> {
@@ -214,6 +241,21 @@ impl Client {
         };
         Error::Connection { address: self.address.clone(), problem }
     }
+}
+
+/// Whether only the active controller can answer requests of this API.
+const fn needs_controller(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::AlterPartitionReassignments
+            | ApiKey::CreatePartitions
+            | ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::ElectLeaders
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::UnregisterBroker
+    )
 }
 
 fn connect(address: &str) -> Result<TcpStream, String> {

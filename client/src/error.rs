@@ -53,6 +53,11 @@ pub enum Error {
     /// The broker with this id is not among those that serve clients.
     #[error("broker {0} is down")]
     BrokerDown(i32),
+    /// The metadata quorum has no leader, so the request was not sent.
+    #[error(
+        "the cluster has no active controller: start the missing voters, which `millrace cluster quorum` lists"
+    )]
+    NoController,
     /// No running broker leads the partition.
     #[error("partition {topic}-{partition} has no leader{}", list_causes(down, offline))]
     NoLeader {

@@ -1,5 +1,5 @@
 //! The narrow door to the outside: clock, disk and network as traits, each with a real
-//! implementation ([`crate::Shard`]) and a seeded simulated one (`sim`).
+//! implementation ([`crate::run_shards`]) and a seeded simulated one (`sim`).
 //!
 //! Everything above this crate is generic over [`Effects`] and so runs unchanged in the simulator.
 //! All of it is single-threaded: futures are not `Send`, handles are cheap to clone, a clone means

@@ -1,7 +1,7 @@
 //! SIGTERM, SIGINT and SIGHUP, as values instead of interruptions.
 //!
 //! The main thread blocks the signals before it starts any other, then waits for one and tells the shards, by
-//! an [`crate::injector`] for example.
+//! an [`crate::injector()`] for example.
 
 use std::io;
 use std::mem::MaybeUninit;

@@ -80,7 +80,7 @@ impl<E: Effects> LogManagers<E> {
     /// A partition of which no directory is known is in the only one.
     ///
     /// # Errors
-    /// [`StorageError::NoDirectory`] if the directory is not open; what [`LogDirs::refuse`] was told; any other
+    /// [`StorageError::NoDirectory`] if the directory is not open; what [`LogDirs::refuse_doubled`] was told; any other
     /// [`StorageError`].
     pub async fn open_log(
         &self,

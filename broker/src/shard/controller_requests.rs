@@ -5,18 +5,21 @@ use std::rc::Rc;
 use bytes::Bytes;
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use net::protocol::{
-    Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_response_frame,
+    ApiKey, Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_response_frame,
     encode_request,
 };
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::Effects;
 
-use crate::controller::Asked;
+use crate::controller::{Asked, Controller};
 use crate::metadata::{ControllerError, NewTopic, TopicAssignment};
 use crate::shard::services::ShardServices;
 
 /// The version of CreateTopics.
 const VERSION: i16 = 7;
+
+/// DescribeQuorum is how operators learn that there is no active controller, so it waits no longer than an election takes.
+const DESCRIBE_QUORUM_TIMEOUT_MS: i32 = 4_000;
 
 /// Have the active controller answer; complete when all shards know what it knew then.
 pub(crate) async fn response_to<E: Effects>(
@@ -24,8 +27,17 @@ pub(crate) async fn response_to<E: Effects>(
     request: LeaderRequest,
     body: Bytes,
 ) -> Option<Bytes> {
-    let asked =
-        shard.call_controller(|_, controller| async move { controller.ask(request, body).await }).await;
+    let describes_quorum =
+        matches!(request, LeaderRequest::Client { api_key, .. } if api_key == ApiKey::DescribeQuorum.code());
+    let ask = |controller: Rc<Controller<E>>| async move { controller.ask(request, body).await };
+    let asked = match describes_quorum {
+        true => {
+            shard
+                .call_controller_within(DESCRIBE_QUORUM_TIMEOUT_MS, |_, controller, _| ask(controller))
+                .await?
+        }
+        false => shard.call_controller(|_, controller| ask(controller)).await,
+    };
     let Asked::Answered(LeaderReply::Response { .. }, response) = asked else { return None };
     // Behind the image, which is on its way.
     shard.call_all(|_| async {}).await;

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | unknown to the lane | it says [`FollowerFrame::Attach`] with where its epochs start |
 //! | reconciling | it has cut what the leader does not have, and says how far it is |
-//! | sent what the log has, in turn with the others, as far as the follower has room ([`Sender::next_read`]) | the leader's epoch ends, or the follower's |
+//! | sent what the log has, in turn with the others, as far as the follower has room ([`Sender::next_reads`]) | the leader's epoch ends, or the follower's |
 //!
 //! [`Sender`] and [`Receiver`] decide; reading and writing logs, sockets and the durability rule ([`crate::PartitionReplica`]) are
 //! others' work. What stands on the wire is in `frame.rs`.

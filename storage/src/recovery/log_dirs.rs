@@ -259,7 +259,7 @@ impl LogDirs {
     pub(crate) fn missing(&self, directory: DirectoryId) -> StorageError {
         let reasons: Vec<String> = self.unopened.iter().map(|dir| dir.error.to_string()).collect();
         let message = if reasons.is_empty() {
-            "is not in log.dirs; add it again, or delete the topic".to_owned()
+            "is not in log.dirs; add it again, or, if its disk is lost, restart the partition empty with `millrace cluster reset-partition`".to_owned()
         } else {
             format!("could not be opened at the start: {}", reasons.join("; "))
         };

@@ -130,8 +130,12 @@ impl ConsumeArgs {
         let mut cursors = Vec::new();
         for partition in partitions {
             let offset = committed.get(&(topic.clone(), partition)).copied();
-            let next = brokers.resolve(topic, partition, offset.map_or(self.from, Position::Offset))?;
+            let mut next = brokers.resolve(topic, partition, offset.map_or(self.from, Position::Offset))?;
             if let Some(offset) = offset.filter(|offset| *offset != next) {
+                // The log was restarted or truncated: its records are not the ones that the group has read.
+                if offset > next {
+                    next = brokers.resolve(topic, partition, self.from)?;
+                }
                 note(format_args!(
                     "warning: the group's offset {offset} is outside {topic}-{partition}; continuing at offset {next}"
                 ));
@@ -142,7 +146,7 @@ impl ConsumeArgs {
             && cursors.iter().all(|cursor| cursor.next < offset)
         {
             note(format_args!(
-                "warning: offset {offset} is past the end of {topic}; write a date as 2026-01-31"
+                "warning: offset {offset} is past the end of {topic}; if you meant a date, write it as 2026-01-31"
             ));
         }
         Ok(cursors)

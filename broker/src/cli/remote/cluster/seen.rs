@@ -196,12 +196,19 @@ impl Seen {
     /// What an operator can do about the status, a line each.
     pub(super) fn advice(&self) -> Vec<String> {
         let mut lines = Vec::new();
+        if self.quorum.leader_id < 0 {
+            lines.push(
+                "the cluster has no active controller, so these figures may be out of date; start the missing voters, which `millrace cluster quorum` lists"
+                    .to_owned(),
+            );
+        }
         if let Some((topic, index)) = self.leaderless().first() {
             lines.push(format!(
                 "{topic}-{index} has no leader; `millrace cluster partitions --under-replicated` lists all such partitions and their offline replicas"
             ));
         }
-        let single = self.all_partitions().find(|(_, partition)| partition.replica_nodes.len() == 1);
+        // A partition without a leader cannot be copied.
+        let single = self.all_partitions().find(|(_, it)| it.replica_nodes.len() == 1 && it.leader_id >= 0);
         if let Some((topic, _)) = single.filter(|_| self.cluster.brokers.len() > 1) {
             lines.push(format!(
                 "a partition with a single copy is lost with its disk; add copies with `millrace topic alter {topic} --replicas {}`",
