@@ -24,7 +24,7 @@ use net::protocol::share_fetch::{self, ShareFetchRequest};
 use runtime::Clock;
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 
-use crate::elections::{client_of, cluster_with, record, write};
+use crate::elections::{client_of, cluster_with, record, set, write};
 use crate::harness::{Broker, Client, in_world};
 use crate::quorum::{NAMES, pause};
 use crate::reassignment::{create_on, reassign, until_moved};
@@ -302,6 +302,7 @@ fn the_lease_of_a_cut_off_controller_ends_before_another_broker_leads() {
 fn a_leader_that_does_not_learn_of_its_successor_loses_its_lease() {
     in_world(1215, async |world| {
         let brokers = cluster_with(&world, &[3, 2, 1]).await;
+        set(&mut client_of(&world, &brokers[0]).await, None, "millrace.disk.timeout.ms", "-1").await;
         let slow = FaultKind::Slow(Duration::from_secs(30));
         world.disk(NAMES[2]).inject(Fault::new(OpKind::Any, slow).on("__cluster_metadata"));
         assert_eq!(reassign(&mut client_of(&world, &brokers[0]).await, "t", Some(&[2, 1])).await, Some(OK));
@@ -309,6 +310,9 @@ fn a_leader_that_does_not_learn_of_its_successor_loses_its_lease() {
         assert_eq!([1, 2].map(|broker| record(&brokers[broker]).leader), [NodeId(2), NodeId(3)]);
         let mut old = client_of(&world, &brokers[2]).await;
         assert_eq!(list_offset(&mut old, "t", LATEST).await.0, NOT_LEADER);
+        pause(&world, 2_000).await;
+        let is_fenced = brokers[0].shard.image().broker(NodeId(3)).unwrap().is_fenced;
+        assert!(is_fenced, "its other partitions need leaders that have a lease");
     });
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use broker::metadata::{QuorumMember, Snapshot, VoterRecords};
 use futures_util::future::join_all;
@@ -12,8 +13,8 @@ use net::protocol::add_raft_voter::AddRaftVoterRequest;
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
 use net::protocol::describe_cluster::DescribeClusterRequest;
 use net::protocol::metadata::MetadataRequest;
-use runtime::Effects;
 use runtime::sim::{OpKind, SimWorld};
+use runtime::{Clock, Effects};
 
 use crate::departures::voters;
 use crate::elections::client_of;
@@ -297,4 +298,20 @@ fn a_join_that_is_cut_off_starts_no_second_cluster() {
         });
         world.end();
     }
+}
+
+#[test]
+fn a_controller_behind_a_shared_name_creates_no_cluster() {
+    listen();
+    in_world(2390, async |world| {
+        for host in ["controllers", "node-1"] {
+            world.set_host(host, &[controller_address(&world, 1).ip()], Duration::ZERO);
+        }
+        let quorum = ("controller.quorum.bootstrap.servers", format!("controllers:{CONTROLLER_PORT}"));
+        let advertised = [("advertised.listeners", "PLAINTEXT://node-1:9092,CONTROLLER://node-1:9093")];
+        let (clock, start) =
+            (world.clock(), Box::pin(try_start(&world, (1, COMBINED), &quorum, &advertised)));
+        assert!(clock.finish_by(clock.now() + Duration::from_secs(30), start).await.is_none());
+        assert!(!logged("list each controller by its advertised address").is_empty());
+    });
 }

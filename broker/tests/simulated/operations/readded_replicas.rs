@@ -7,11 +7,12 @@ use net::protocol::ErrorCode;
 use runtime::{Clock, Effects};
 
 use super::{PREFERRED, elect};
-use crate::elections::{client_of, record, set};
+use crate::elections::extent;
+use crate::elections::{client_of, cluster_with, record, set};
 use crate::harness::{Broker, Client, in_world};
 use crate::quorum::{NAMES, cluster, pause};
 use crate::reassignment::{create_on, reassign, until_moved};
-use crate::records::{fetch, produced, send_produce, values};
+use crate::records::{fetch, produce, produced, send_produce, values};
 
 async fn put(client: &mut Client, broker: &Broker, key: &str, value: Option<&[u8]>) {
     let now_ms = broker.shard.effects.clock().unix_ms();
@@ -82,4 +83,29 @@ fn a_deleted_key_stays_deleted() {
             );
         });
     }
+}
+
+#[test]
+fn a_partial_copy_is_kept_while_the_partition_has_no_leader() {
+    in_world(2311, async |world| {
+        let mut brokers = cluster_with(&world, &[3]).await;
+        let client = &mut client_of(&world, &brokers[2]).await;
+        for _ in 0..40 {
+            produce(client, "t", &[0], -1, &"x".repeat(100_000)).await.unwrap();
+        }
+        set(client, None, "leader.replication.throttled.rate", "200000").await;
+        set(client, Some("t"), "leader.replication.throttled.replicas", "*").await;
+        set(client, Some("t"), "cleanup.policy", "compact").await;
+        assert_eq!(reassign(client, "t", Some(&[2])).await, Some(0));
+        pause(&world, 5_000).await;
+        world.kill(NAMES[2]);
+        pause(&world, 5_000).await;
+        assert_eq!(record(&brokers[0]).leader, NodeId(-1));
+        let copied = extent(&brokers[1]).await;
+        assert!(copied.1 > 0, "{copied:?}");
+        world.kill(NAMES[1]);
+        brokers[1] = Broker::start(world.node(NAMES[1]), 2, &[]).await;
+        pause(&world, 10_000).await;
+        assert_eq!(extent(&brokers[1]).await, copied);
+    });
 }
