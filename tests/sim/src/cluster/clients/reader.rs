@@ -178,6 +178,7 @@ impl Reader {
                 client.stage.oracle.broke("replies", format!("partition {partition} was not asked for"));
                 continue;
             };
+            self.positions.get_mut(&partition).expect("it was asked for").floor.note_broker(leader);
             match self.note(client, topic, *asked, data, &mut bytes) {
                 Next::GoOn => {}
                 Next::LookAgain => client.forget_topic(self.topic_name),

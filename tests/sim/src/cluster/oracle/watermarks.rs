@@ -1,7 +1,12 @@
 //! **Invariant**: to one reader the high watermark, the last stable offset and the log start of a partition never go back, and
 //! log start ≤ last stable offset ≤ high watermark.
 //!
+//! The log start is compared only between responses of one broker. As in Kafka, a leader deletes before its followers do, so a
+//! deletion that was never acknowledged may be undone by an election. `expiry` checks the acknowledged ones on every broker.
+//!
 //! Source: docs/internals/storage-format.md (the last stable offset is never above the high watermark).
+
+use std::net::SocketAddr;
 
 /// What a fetch response says of a partition beside its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,9 +22,20 @@ pub(crate) struct Floor {
     last: Option<Watermarks>,
     /// Power cuts that may have taken records away, as of then.
     losses: u32,
+    /// The broker that the reader fetches from.
+    broker: Option<SocketAddr>,
 }
 
 impl Floor {
+    /// Note the broker that sent the next response.
+    pub(crate) fn note_broker(&mut self, broker: SocketAddr) {
+        if self.broker.replace(broker) != Some(broker)
+            && let Some(last) = &mut self.last
+        {
+            last.log_start = 0;
+        }
+    }
+
     pub(super) fn check(&mut self, told: Watermarks, losses: u32) -> Result<(), String> {
         if told.log_start > told.last_stable || told.last_stable > told.high {
             return Err(format!("{told:?} are out of order"));
@@ -60,5 +76,17 @@ mod tests {
         let mut floor = Floor::default();
         floor.check(told(0, 5, 5), 0).expect("the first is right");
         floor.check(told(0, 1, 1), 1).expect("the power was cut");
+    }
+
+    #[test]
+    fn only_the_log_start_may_be_lower_at_another_broker() {
+        let told = |log_start, high| Watermarks { log_start, last_stable: high, high };
+        for (port, now, holds) in [(1, told(0, 5), false), (2, told(0, 5), true), (2, told(1, 4), false)] {
+            let mut floor = Floor::default();
+            floor.note_broker(([10, 0, 0, 1], 1).into());
+            floor.check(told(1, 5), 0).expect("the first is right");
+            floor.note_broker(([10, 0, 0, 1], port).into());
+            assert_eq!(floor.check(now, 0).is_ok(), holds, "{now:?} at port {port}");
+        }
     }
 }
