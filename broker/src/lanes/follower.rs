@@ -319,6 +319,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         match received {
             Received::Attached(input, watermarks) => {
                 let Some(partition) = self.lane.staying(key, stay) else { return Ok(()) };
+                partition.leader_log_start.set(watermarks.log_start);
                 match partition.hear(input) {
                     Ok(()) => self.take_watermarks(&partition, watermarks),
                     Err(error) => {

@@ -57,6 +57,8 @@ pub struct Partition<E: Effects> {
     is_restless: Cell<bool>,
     /// Where the logs of followers begin, as they have said.
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
+    /// The leader's log start when this replica last attached to it.
+    pub(crate) leader_log_start: Cell<Offset>,
     /// It does not step down again before this.
     stays_until: Cell<Monotonic>,
     newer_epoch: RefCell<NewerEpoch>,
@@ -106,6 +108,7 @@ impl<E: Effects> Partition<E> {
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),
             follower_starts: RefCell::default(),
+            leader_log_start: Cell::new(Offset::ZERO),
             stays_until: Cell::new(Monotonic(0)),
         });
         log.subscribe(&partition);

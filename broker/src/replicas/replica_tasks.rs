@@ -144,6 +144,8 @@ async fn cut_log<E: Effects>(partition: &Partition<E>, cut: Cut) -> Result<Offse
         Cut::To(end) => match partition.log.truncate_to(end, committed).await {
             // Behind an unclean election retention may have taken more than the logs have in common.
             Err(TruncateError::BelowLogStart { .. }) => end,
+            // The leader has deleted the records from the point of divergence up to `end`, which lies inside a batch here.
+            Ok(reached) if reached < end && end <= partition.leader_log_start.get() => end,
             outcome => return outcome,
         },
         Cut::Reset(start) => start,
