@@ -58,6 +58,23 @@ impl SimDisk {
     }
 }
 
+/// A directory's files are synced in at most this many rounds.
+const SYNC_ROUNDS_MAX: usize = 8;
+
+/// Run operations together, until all have completed or one has failed.
+async fn all_of(operations: impl Iterator<Item = impl Future<Output = io::Result<()>>>) -> io::Result<()> {
+    let mut running: Vec<_> = operations.map(Box::pin).collect();
+    std::future::poll_fn(|context| {
+        for at in (0..running.len()).rev() {
+            if running[at].as_mut().poll(context)?.is_ready() {
+                drop(running.swap_remove(at));
+            }
+        }
+        if running.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending }
+    })
+    .await
+}
+
 impl Disk for SimDisk {
     type File = SimFile;
 
@@ -124,6 +141,25 @@ impl Disk for SimDisk {
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.done(path, Op::SyncDir).await
+    }
+
+    /// Syncs the files of a directory together, since the real disk commits many files in one call.
+    async fn sync_below(&self, path: &Path) -> io::Result<()> {
+        let mut dirs = vec![path.to_owned()];
+        while let Some(dir) = dirs.pop() {
+            let (below, files): (Vec<_>, Vec<_>) =
+                self.list_dir(&dir).await?.into_iter().partition(|it| it.is_dir);
+            dirs.extend(below.into_iter().map(|entry| dir.join(entry.name)));
+            let sync = async |file: &DirEntry| {
+                self.open(&dir.join(&file.name), OpenOptions::default()).await?.sync().await
+            };
+            // A small directory goes one by one, which needs a single descriptor.
+            for some in files.chunks(files.len().div_ceil(SYNC_ROUNDS_MAX).max(1)) {
+                all_of(some.iter().map(&sync)).await?;
+            }
+            self.sync_dir(&dir).await?;
+        }
+        Ok(())
     }
 
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

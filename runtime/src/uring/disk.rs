@@ -17,6 +17,9 @@ use crate::effects::{DirContent, DirEntry, Disk, DiskSpace, NewDir, OpenOptions,
 /// Entries of a directory up to which what is below it is synced file by file.
 const SYNCED_ONE_BY_ONE_MAX: usize = 64;
 
+/// With more files than this in its subdirectories, a directory is synced with its file system too.
+const FILES_SYNCED_ONE_BY_ONE_MAX: usize = 512;
+
 /// The file system as a shard sees it.
 #[derive(Debug, Clone)]
 pub struct UringDisk {
@@ -197,13 +200,19 @@ fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
 /// One commit of the file system instead of one for each file, if there are many. That writes what others have on the file system,
 /// too, which may be more than a few files are worth.
 fn sync_below(path: &Path) -> io::Result<()> {
-    let are_few = fs::read_dir(path)?.count() <= SYNCED_ONE_BY_ONE_MAX;
+    let are_few = fs::read_dir(path)?.count() <= SYNCED_ONE_BY_ONE_MAX && has_few_files(path)?;
     if are_few && sync_each_below(path)? {
         return Ok(());
     }
     let synced = sync_file_systems(path);
     // An error may be of somebody else's file; those of ours are told again here.
     if synced.is_err() && sync_each_below(path)? { Ok(()) } else { synced }
+}
+
+/// Whether the directories in `path` hold few files. A few partitions may have thousands of segments.
+fn has_few_files(path: &Path) -> io::Result<bool> {
+    let files = fs::read_dir(path)?.flatten().filter_map(|entry| fs::read_dir(entry.path()).ok()).flatten();
+    Ok(files.take(FILES_SYNCED_ONE_BY_ONE_MAX + 1).count() <= FILES_SYNCED_ONE_BY_ONE_MAX)
 }
 
 /// Say whether that was all: a disk's `lost+found` is for root, and a damaged file is for whoever needs it.
@@ -450,5 +459,18 @@ mod tests {
         assert_eq!(found.len(), 2);
         assert!(found.into_values().any(|dir| dir == link));
         assert!(!reached, "one by one");
+    }
+
+    #[test]
+    fn many_files_in_one_subdirectory_are_not_few() {
+        let root = std::env::temp_dir().join(format!("millrace-few-files-{}", std::process::id()));
+        fs::create_dir_all(root.join("t-0")).unwrap();
+        for number in 0..FILES_SYNCED_ONE_BY_ONE_MAX {
+            fs::write(root.join(format!("t-0/{number}.log")), b"").unwrap();
+        }
+        assert!(has_few_files(&root).unwrap());
+        fs::write(root.join("t-0/last.log"), b"").unwrap();
+        assert!(!has_few_files(&root).unwrap());
+        fs::remove_dir_all(&root).unwrap();
     }
 }
