@@ -60,6 +60,7 @@ UPWARD = {
     },
     "broker": {
         ("shard", "partitions"): "the mesh carries appends and reads as they are, without an allocation",
+        ("shard", "legacy"): "ShardServices was released with three public fields that hold Kafka's state",
     },
 }
 
@@ -152,7 +153,7 @@ def self_test():
         found = list(errors_of("storage", [*known, (pathlib.Path(path), text)]))
         right = found == [] if expected is None else len(found) == 1 and expected in found[0]
         assert right, f"`{what}` expected {expected!r}, found {found}"
-    hub = [(pathlib.Path("shard/a.rs"), "use crate::partitions::X;")]
+    hub = [(pathlib.Path("shard/a.rs"), "use crate::partitions::X;\nuse crate::legacy::Y;")]
     broker_cases = [
         ("a front end", "kafka/a.rs", "use net::protocol::X;\nuse crate::queues::Y;", None),
         ("another front end", "amqp/a.rs", "use crate::kafka::X;", "`amqp` must not use `kafka`"),

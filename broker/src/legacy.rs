@@ -1,12 +1,5 @@
-//! The paths that public items had in release 0.1.0. Programs that were written against it keep compiling; nothing in this
-//! crate uses them.
-
-use std::ops::Deref;
-
-use runtime::Effects;
-
-use crate::kafka::kafka_state::{KafkaState, kafka};
-use crate::shard::services::ShardServices;
+//! The paths that public items had in release 0.1.0. Programs that were written against it keep compiling. In this crate
+//! only `ShardServices` uses them, for three released fields that hold Kafka's state.
 
 pub use crate::metrics as admin;
 pub use crate::metrics::stats;
@@ -72,15 +65,5 @@ pub mod clients {
     /// Moved to [`crate::kafka::listening`].
     pub mod listener {
         pub use crate::kafka::listening::listen;
-    }
-}
-
-/// Keeps `sessions`, `fetch_elements` and `metadata_answers` reachable as fields of [`ShardServices`].
-#[doc(hidden)]
-impl<E: Effects> Deref for ShardServices<E> {
-    type Target = KafkaState;
-
-    fn deref(&self) -> &KafkaState {
-        kafka(self)
     }
 }

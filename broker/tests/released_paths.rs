@@ -95,3 +95,35 @@ use broker::stats::Stats as _;
 use broker::stats::clients::ClientMetrics as _;
 use broker::stats::otlp::samples as _;
 use broker::transport::{Plain as _, Transport as _};
+
+/// Compiles only while `ShardServices` has exactly its released fields, which a struct literal needs.
+#[expect(dead_code, reason = "compiling is the test")]
+fn shard_services_has_its_released_fields<E: runtime::Effects>(
+    services: &broker::api::services::ShardServices<E>,
+) {
+    let broker::api::services::ShardServices {
+        index: _,
+        effects: _,
+        identity: _,
+        placement: _,
+        loggers: _,
+        logs: _,
+        replicas: _,
+        coordinators: _,
+        calls: _,
+        sessions: _,
+        fetch_elements: _,
+        fetch_memory: _,
+        request_memory: _,
+        records: _,
+        growth: _,
+        metadata_answers: _,
+        lines: _,
+        producer_ids: _,
+        failure_lines: _,
+        quota_usage: _,
+        stats: _,
+        controller: _,
+        current: _,
+    } = services;
+}

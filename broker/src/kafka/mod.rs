@@ -7,7 +7,6 @@ pub mod dispatch;
 pub(crate) mod forwarding;
 pub mod handlers;
 pub(crate) mod inbound_memory;
-pub mod kafka_state;
 pub mod listening;
 mod named_topic;
 mod named_twice;

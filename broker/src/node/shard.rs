@@ -14,7 +14,9 @@ use crate::config::memory_plan::BESIDE_SHARE;
 use crate::controller::Controller;
 use crate::controller::producer_ids::ProducerIds;
 use crate::coordination::directory::Coordinators;
-use crate::kafka::kafka_state::KafkaState;
+use crate::kafka::handlers::records::fetch::elements::FetchElements;
+use crate::kafka::handlers::records::fetch::session::FetchSessions;
+use crate::kafka::handlers::topics::metadata_answers::MetadataAnswers;
 use crate::listeners::connections::Connections;
 use crate::logging::LineLimit;
 use crate::mesh::calls::{Callee, Calls, Job};
@@ -69,6 +71,9 @@ pub struct Shard<E: Effects> {
 const FAILURE_LINES_MAX: u32 = 100;
 const FAILURE_LINES_PERIOD: Duration = Duration::from_secs(10);
 
+/// The part of a shard's memory that may go to kept answers to Metadata requests.
+const METADATA_ANSWERS_SHARE: usize = 64;
+
 impl<E: Effects> Shard<E> {
     /// A shard with an empty image. `controller` is given to shard 0 only.
     pub fn new(
@@ -103,15 +108,15 @@ impl<E: Effects> Shard<E> {
             coordinators: Coordinators::new(&effects, &replicas, memory_bytes / BESIDE_SHARE),
             replicas,
             calls: Calls::new(index, ports.services),
-            front_ends: vec![Box::new(KafkaState::new(shards, config, effects.random()))],
+            sessions: RefCell::new(FetchSessions::new(shards, config, effects.random())),
+            fetch_elements: FetchElements::new(memory_bytes),
             fetch_memory: FetchMemory::new(memory_bytes / 8),
             request_memory: RequestMemory::new(memory_bytes / 4, config.socket_request_bytes_max()),
             records: RecordChecker::new(effects.clone(), config.trusts_headers()),
             growth: Default::default(),
             effects,
+            metadata_answers: MetadataAnswers::new(memory_bytes / METADATA_ANSWERS_SHARE),
             lines: RefCell::default(),
-            append_lines: RefCell::default(),
-            read_lines: RefCell::default(),
             producer_ids: ProducerIds::default(),
             failure_lines: LineLimit::new(FAILURE_LINES_MAX, FAILURE_LINES_PERIOD),
             quota_usage,

@@ -11,7 +11,6 @@ use runtime::hash::HashMap;
 use runtime::{Clock, Effects, yield_now};
 use storage::{LogDirStats, StorageStats};
 
-use crate::kafka::kafka_state::kafka;
 use crate::metrics::{
     ApiStats, ErrorStats, OfflineStats, PartitionStats, Readiness, ReplicationStats, ShardStats, StatsBoard,
     StatsSource, TOPICS_MAX, TopicStats,
@@ -158,7 +157,7 @@ fn memory_used_bytes<E: Effects>(shard: &ShardServices<E>) -> usize {
     shard.effects.buffers().mapped_bytes()
         + shard.fetch_memory.copied_bytes()
         + shard.request_memory.used_bytes()
-        + kafka(shard).sessions.borrow().bytes()
+        + shard.sessions.borrow().bytes()
 }
 
 /// What is told of topics and partitions.

@@ -12,8 +12,8 @@ use runtime::{Clock, Effects};
 use super::groups::{self, group_error_code};
 use crate::coordination::groups::Request;
 use crate::partitions::transactions::{markers, verification};
-use crate::peers::RequestLine;
-use crate::shard::services::{Lines, ShardServices};
+use crate::peers::{RequestLine, Traffic};
+use crate::shard::services::ShardServices;
 
 /// How long another broker may take. It answers within the half of that, whatever it waits for.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
@@ -27,21 +27,21 @@ pub(crate) async fn ask_broker<E: Effects>(
     if node == shard.identity.node_id {
         return serve(shard, request).await;
     }
-    ask_on(shard, &shard.lines, node, request, Vec::new()).await.map(|(reply, _)| reply)
+    ask_on(shard, Traffic::Control, node, request, Vec::new()).await.map(|(reply, _)| reply)
 }
 
-/// Send another broker a request with a body, over its connection among `lines`. `None` if the outcome is unknown.
+/// Send another broker a request with a body, over its connection for this traffic. `None` if the outcome is unknown.
 pub(crate) async fn ask_on<E: Effects>(
     shard: &ShardServices<E>,
-    lines: &Lines<E>,
+    traffic: Traffic,
     node: NodeId,
     request: LeaderRequest,
     body: Vec<Bytes>,
 ) -> Option<(LeaderReply, Bytes)> {
     let endpoint = shard.image().broker(node)?.endpoints.first().map(|it| (it.host.clone(), it.port));
     let new = || Rc::new(RequestLine::new(shard.effects.clone(), shard.identity.clone()));
-    let (line, clock) =
-        (Rc::clone(lines.borrow_mut().entry(node).or_insert_with(new)), shard.effects.clock());
+    let line = shard.lines.borrow_mut().entry(node).or_insert_with(new).for_traffic(traffic);
+    let clock = shard.effects.clock();
     let answer = clock
         .finish_by(clock.now() + PATIENCE, pin!(line.ask_in_parts((node, endpoint), request, body)))
         .await;

@@ -22,6 +22,7 @@ use crate::partitions::read::fetched::{Fetched, Limits, enough};
 use crate::partitions::read::item::Item;
 use crate::partitions::read::partitions::read_all;
 use crate::partitions::read::visit::wait_for_more_than;
+use crate::peers::Traffic;
 use crate::shard::growth::Growth;
 use crate::shard::memory::Patience;
 use crate::shard::services::ShardServices;
@@ -56,18 +57,17 @@ pub(crate) async fn call_leader<E: Effects>(
     answer.await.unwrap_or_else(|_| failed(ErrorCode::RequestTimedOut))
 }
 
-/// Appends and reads have a connection each, so that waiting reads and large batches delay neither each other nor transactions.
 async fn call_broker<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     leader: NodeId,
     request: RecordsRequest,
     batch: Bytes,
 ) -> Answer {
-    let lines = match request.operation {
-        RecordsOperation::Append => &shard.append_lines,
-        RecordsOperation::Read { .. } => &shard.read_lines,
+    let traffic = match request.operation {
+        RecordsOperation::Append => Traffic::Appends,
+        RecordsOperation::Read { .. } => Traffic::Reads,
     };
-    match ask_on(shard, lines, leader, RecordsRequest::envelope(), vec![encode(&request), batch]).await {
+    match ask_on(shard, traffic, leader, RecordsRequest::envelope(), vec![encode(&request), batch]).await {
         Some((LeaderReply::Response { .. }, body)) => match decode(body) {
             Ok((reply, batches)) => (reply, vec![batches]),
             Err(_) => failed(ErrorCode::RequestTimedOut),

@@ -19,6 +19,7 @@ mod request_line;
 
 pub use dial::dial;
 pub use request_line::RequestLine;
+pub(crate) use request_line::Traffic;
 
 /// A connection to another broker of the cluster. One task may receive while another sends.
 pub struct PeerConnection<E: Effects, T> {

@@ -24,6 +24,16 @@ pub struct RequestLine<E: Effects> {
     effects: E,
     me: Arc<Identity>,
     current: Mutex<Option<Rc<Line<E>>>>,
+    /// Further connections, for traffic that must not delay the requests on this one.
+    others: RefCell<BTreeMap<Traffic, Rc<Self>>>,
+}
+
+/// Kinds of requests that have a connection each, so that waiting reads and large batches delay neither each other nor transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Traffic {
+    Control,
+    Appends,
+    Reads,
 }
 
 struct Line<E: Effects> {
@@ -38,7 +48,16 @@ struct Line<E: Effects> {
 impl<E: Effects> RequestLine<E> {
     /// No connection yet.
     pub fn new(effects: E, me: Arc<Identity>) -> Self {
-        Self { effects, me, current: Mutex::new(None) }
+        Self { effects, me, current: Mutex::new(None), others: RefCell::default() }
+    }
+
+    /// The line for one kind of traffic. Control requests use this one.
+    pub(crate) fn for_traffic(self: &Rc<Self>, traffic: Traffic) -> Rc<Self> {
+        if traffic == Traffic::Control {
+            return Rc::clone(self);
+        }
+        let new = || Rc::new(Self::new(self.effects.clone(), Arc::clone(&self.me)));
+        Rc::clone(self.others.borrow_mut().entry(traffic).or_insert_with(new))
     }
 
     /// Send `request` to `peer`, and wait for what becomes of it. Who gives that up has to [end](RequestLine::end) the line.

@@ -1,7 +1,6 @@
 //! What a shard has for those who answer clients. Built by the node; everything in it is used by the shard's own thread
 //! only.
 
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,6 +19,9 @@ use crate::controller::Controller;
 use crate::controller::producer_ids::ProducerIds;
 use crate::coordination::directory::Coordinators;
 use crate::lanes::Replicates;
+use crate::legacy::api::fetch::elements::FetchElements;
+use crate::legacy::api::fetch::session::FetchSessions;
+use crate::legacy::api::metadata_answers::MetadataAnswers;
 use crate::logging::{LineLimit, Loggers};
 use crate::mesh::calls::{Callee, Calls};
 use crate::mesh::placement::Placement;
@@ -33,6 +35,8 @@ use crate::shard::shard_message::ShardMessage;
 use crate::transport::request_memory::RequestMemory;
 
 /// What one shard has for handlers. Lives on every shard.
+///
+/// Programs build it with a struct literal, so its set of fields is fixed. New state belongs in one of the fields' types.
 pub struct ShardServices<E: Effects> {
     /// This shard's number.
     pub index: usize,
@@ -52,6 +56,10 @@ pub struct ShardServices<E: Effects> {
     pub coordinators: Coordinators<E>,
     /// Calls to other shards.
     pub calls: Calls<Self>,
+    /// Fetch sessions of the connections accepted here.
+    pub sessions: RefCell<FetchSessions>,
+    /// Room for the partitions that fetches name.
+    pub fetch_elements: FetchElements,
     /// Memory for records on their way out.
     pub fetch_memory: FetchMemory,
     /// Memory for large requests on their way in.
@@ -60,12 +68,10 @@ pub struct ShardServices<E: Effects> {
     pub records: RecordChecker<E>,
     /// Memory for those of them that grow when they are packed anew.
     pub growth: GrowthMemory,
-    /// To the brokers that this shard has had to do with for transactions.
-    pub lines: Lines<E>,
-    /// To the leaders that this shard has sent appends to.
-    pub(crate) append_lines: Lines<E>,
-    /// To the leaders that this shard has sent reads to.
-    pub(crate) read_lines: Lines<E>,
+    /// Answers to Metadata requests for all topics.
+    pub metadata_answers: MetadataAnswers,
+    /// To the brokers that this shard has sent requests to.
+    pub lines: RefCell<BTreeMap<NodeId, Rc<RequestLine<E>>>>,
     /// Producer ids to give away.
     pub producer_ids: ProducerIds,
     /// Lines about requests that fail through no fault of their client, which tries again at once.
@@ -78,12 +84,7 @@ pub struct ShardServices<E: Effects> {
     pub controller: Option<Rc<Controller<E>>>,
     /// What changes while the shard serves.
     pub current: Current,
-    /// What each protocol front end keeps on this shard, under a type of its own.
-    pub(crate) front_ends: Vec<Box<dyn Any>>,
 }
-
-/// One connection for requests to each of some brokers.
-pub(crate) type Lines<E> = RefCell<BTreeMap<NodeId, Rc<RequestLine<E>>>>;
 
 /// What changes while a shard serves: the newest metadata and settings, and how far it stops.
 pub struct Current {
@@ -154,12 +155,6 @@ impl<E: Effects> ShardServices<E> {
     #[must_use]
     pub fn config(&self) -> Arc<BrokerConfig> {
         Arc::clone(&self.current.config.borrow())
-    }
-
-    /// What a protocol front end keeps on this shard.
-    pub(crate) fn front_end<T: Any>(&self) -> &T {
-        let found = self.front_ends.iter().find_map(|state| state.downcast_ref());
-        found.expect("the node builds the state of every front end")
     }
 
     /// Whether the broker is shutting down.

@@ -18,7 +18,6 @@ use super::partition_state::PartitionState;
 use crate::kafka::cluster::{
     CLUSTER_OPERATIONS, Entrance, OPERATIONS_NOT_ASKED, ReachableBroker, TOPIC_OPERATIONS,
 };
-use crate::kafka::kafka_state::kafka;
 use crate::kafka::pace::Pace;
 use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
@@ -131,7 +130,7 @@ async fn all_topics<E: Effects>(
         let response = topics_of.response(topics);
         Ok::<_, CloseReason>(encode_response(context.api_version, context.correlation_id, &response)?)
     };
-    let answer = kafka(shard).metadata_answers.answer(&variant, source, make).await?;
+    let answer = shard.metadata_answers.answer(&variant, source, make).await?;
     Ok(Reply::repeated(context, &answer))
 }
 

@@ -29,7 +29,6 @@ use crate::kafka::handlers::records::fetch::racks::brokers_near;
 use crate::kafka::handlers::records::fetch::session::{
     FetchScope, FetchWish, NEW_SESSION, NO_SESSION, PartitionKey, SessionRequest,
 };
-use crate::kafka::kafka_state::kafka;
 use crate::kafka::reply::{ExternalPart, FilePart, Reply};
 use crate::kafka::request::{CloseReason, RequestContext};
 use crate::kafka::throttle::fetch_bytes_max;
@@ -72,14 +71,14 @@ pub async fn handle<E: Effects>(
         epoch => epoch,
     };
     let session = SessionRequest { id: request.session_id, epoch, by_id };
-    let elements = elements(&request) + kafka(shard).sessions.borrow().partitions_of(session.id);
-    let Some(_room) = kafka(shard).fetch_elements.admit(elements).await else {
+    let elements = elements(&request) + shard.sessions.borrow().partitions_of(session.id);
+    let Some(_room) = shard.fetch_elements.admit(elements).await else {
         return refuse(context, ErrorCode::InvalidRequest);
     };
     let wishes = wishes(&shard.image(), &request, by_id);
     let forgotten = forgotten(&request, by_id);
     let now = shard.effects.clock().now();
-    let begun = kafka(shard).sessions.borrow_mut().begin(session, wishes, &forgotten, now);
+    let begun = shard.sessions.borrow_mut().begin(session, wishes, &forgotten, now);
     let (scope, mut wishes) = match begun {
         Ok(begun) => begun,
         Err(code) => return refuse(context, code),
@@ -137,7 +136,7 @@ fn name_topics<E: Effects>(shard: &ShardServices<E>, session: i32, wishes: &mut 
     for wish in wishes.iter_mut().filter(|wish| wish.topic.is_empty()) {
         if let Some(topic) = image.topic_by_id(wish.topic_id) {
             wish.topic = Arc::clone(&topic.name);
-            if let Some(session) = kafka(shard).sessions.borrow_mut().get_mut(session) {
+            if let Some(session) = shard.sessions.borrow_mut().get_mut(session) {
                 session.name_topic(&PartitionKey::of(wish, true), &topic.name);
             }
         }
@@ -214,7 +213,7 @@ fn respond<E: Effects>(
         FetchScope::Sessionless => 0,
         FetchScope::Full { id } | FetchScope::Incremental { id } => *id,
     };
-    let mut sessions = kafka(shard).sessions.borrow_mut();
+    let mut sessions = shard.sessions.borrow_mut();
     let mut session = sessions.get_mut(session_id);
     let (mut external, mut leaders) = (Vec::new(), BTreeSet::new());
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
