@@ -12,7 +12,9 @@ use replication::{BrokerRole, IsrProposal, Settle};
 
 use super::test_image::{broker, counted, directory, facts_at, with_brokers};
 use super::*;
-use crate::metadata::{BrokerImage, ImageBuilder, MetadataDelta, PartitionImage, encode_batch};
+use crate::metadata::{
+    BrokerImage, GROUP_TOPIC, ImageBuilder, MetadataDelta, PartitionImage, TRANSACTION_TOPIC, encode_batch,
+};
 
 /// A controller with the log that it has written.
 struct Cluster {
@@ -269,6 +271,16 @@ fn a_new_controller_puts_on_record_that_its_settings_ask_for_less() {
         assert_eq!(cluster.ask(FollowSettings), Ok(true));
         assert_eq!(cluster.batches.last().map(Vec::len), Some(changed));
         assert_eq!(cluster.partition("three", 0).record().durable.copies, 2);
+    }
+}
+
+#[test]
+fn internal_topics_get_replicas_on_fenced_brokers_too() {
+    let mut cluster = Cluster::new();
+    cluster.change_role(1, BrokerRole::Fenced);
+    cluster.change_role(2, BrokerRole::Fenced);
+    for name in [GROUP_TOPIC, TRANSACTION_TOPIC] {
+        assert_eq!(internal_replicas(name, &cluster.image, &facts_at(0).config), 3, "{name}");
     }
 }
 

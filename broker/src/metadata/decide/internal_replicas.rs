@@ -11,15 +11,11 @@ fn wanted(config: &BrokerConfig) -> [(&'static str, usize); 2] {
     [(GROUP_TOPIC, config.offsets_topic_replicas()), (TRANSACTION_TOPIC, config.transaction_topic_replicas())]
 }
 
-/// With how many replicas an internal topic is created.
+/// With how many replicas an internal topic is created. Fenced brokers count, or a restart would leave it with fewer copies.
 #[must_use]
 pub fn internal_replicas(name: &str, image: &MetadataImage, config: &BrokerConfig) -> i16 {
     let wanted = wanted(config).into_iter().find(|(topic, _)| *topic == name).map_or(1, |(_, factor)| factor);
-    i16::try_from(serving(image).clamp(1, wanted)).unwrap_or(1)
-}
-
-fn serving(image: &MetadataImage) -> usize {
-    Placer::new(image).active_count()
+    i16::try_from(Placer::new(image).accepting_count().clamp(1, wanted)).unwrap_or(1)
 }
 
 /// Gives partitions of internal topics the replicas that they lack, if enough brokers serve.

@@ -44,9 +44,14 @@ impl<'a> Placer<'a> {
         self.active.len()
     }
 
+    /// How many brokers accept new replicas, fenced ones included.
+    pub(super) const fn accepting_count(&self) -> usize {
+        self.active.len() + self.others.len()
+    }
+
     /// The replication factor where none is configured. Fenced brokers count: a restart must not leave new topics with fewer copies.
     pub(super) fn default_factor(&self) -> usize {
-        (self.active.len() + self.others.len()).clamp(1, DEFAULT_FACTOR_MAX)
+        self.accepting_count().clamp(1, DEFAULT_FACTOR_MAX)
     }
 
     /// Check that there are enough brokers for so many replicas.
@@ -54,7 +59,7 @@ impl<'a> Placer<'a> {
     /// # Errors
     /// There are not.
     pub(super) fn check_factor(&self, factor: usize) -> Result<(), ControllerError> {
-        let registered = self.active.len() + self.others.len();
+        let registered = self.accepting_count();
         let excluded = self.image.brokers().filter(|broker| !accepts_new_replicas(self.image, broker));
         let excluded: Vec<String> = excluded.map(|broker| broker.id.to_string()).collect();
         let problem = if !excluded.is_empty() && (self.active.is_empty() || factor > registered) {
