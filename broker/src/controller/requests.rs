@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,8 +10,8 @@ use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
 use super::{Controller, ControllerHost};
-use crate::metadata::ControllerError;
 use crate::metadata::decide::AllocateProducerIds;
+use crate::metadata::{ControllerError, MetadataImage};
 use crate::peers::RequestLine;
 
 /// What became of a request.
@@ -72,13 +73,39 @@ impl<E: Effects> Controller<E> {
         }
     }
 
+    /// Whether this node is the active controller and no successor can have been elected yet. While it is out of contact with the
+    /// quorum this waits, until the contact is back or the node has stepped down.
+    ///
+    /// An answer that changes nothing, such as "no such topic", is not confirmed by a commit, so it needs this check.
+    pub(crate) async fn leads_with_quorum(&self) -> bool {
+        let clock = self.effects.clock();
+        while self.leads() && !self.log.quorum().contact().may_grant_leases(clock.now()) {
+            clock.sleep(PAUSE).await;
+        }
+        self.leads()
+    }
+
+    /// The committed metadata, for an answer that only the active controller may give.
+    ///
+    /// # Errors
+    /// This node is not the active controller, so its metadata may be stale.
+    pub(crate) fn authoritative_image(&self) -> Result<Arc<MetadataImage>, ControllerError> {
+        match self.leads() || self.log.is_alone() {
+            true => Ok(self.image()),
+            false => Err(self.log.not_controller()),
+        }
+    }
+
     async fn ask_leader(&self, request: LeaderRequest, body: Bytes) -> Asked {
         let clock = self.effects.clock();
         loop {
-            if self.leads() || self.log.has_failed() || self.log.is_alone() {
+            let is_of_client = matches!(request, LeaderRequest::Client { .. });
+            let leads = if is_of_client { self.leads_with_quorum().await } else { self.leads() };
+            if leads || self.log.has_failed() || self.log.is_alone() {
                 return Asked::Here;
             }
-            if let Some(leader) = self.leader() {
+            // A node that was just elected knows itself as the leader before it may decide.
+            if let Some(leader) = self.leader().filter(|leader| leader.node_id != self.me.node_id) {
                 match self
                     .line_for(&request)
                     .ask((leader.node_id, leader.endpoint), request.clone(), body.clone())

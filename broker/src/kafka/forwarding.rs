@@ -142,7 +142,7 @@ async fn answer_client<E: Effects>(
     (header, is_of_broker): (&RequestHeader<'_>, bool),
     body: Bytes,
 ) -> (LeaderReply, Option<Reply<E>>) {
-    if !shard.call_controller(|_, controller| async move { controller.leads() }).await {
+    if !shard.call_controller(|_, controller| async move { controller.leads_with_quorum().await }).await {
         return (LeaderReply::NotController, None);
     }
     let context = RequestContext::new(&Rc::new(session.for_one_request()), header);

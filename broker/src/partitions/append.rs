@@ -186,9 +186,11 @@ fn append_one<E: Effects>(
         return append_to_log(shard, item, acks, wait, index, now);
     };
     let starts = &shard.replicas.producer_starts;
-    let is_known = || {
-        let partition = shard.replicas.hosted(to.0, to.1);
-        partition.is_some_and(|partition| partition.log.knows_producer(sent.producer))
+    // Only the current leader can tell: another broker may have accepted the earlier batch since it was refused here.
+    let is_unknown = || {
+        shard.replicas.led(to.0, to.1, LeaderEpoch::NONE).is_ok_and(|partition| {
+            !shard.replicas.may_be_deposed(&partition) && !partition.log.knows_producer(sent.producer)
+        })
     };
     let time = shard.effects.clock().recently();
     let overtaking = |code| {
@@ -197,7 +199,7 @@ fn append_one<E: Effects>(
             format!("an earlier batch of producer {} was rejected and must be retried first", sent.producer),
         )
     };
-    let outcome = if starts.borrow().is_overtaking(&sent, time) && !is_known() {
+    let outcome = if starts.borrow().is_overtaking(&sent, time) && is_unknown() {
         overtaking(ErrorCode::OutOfOrderSequenceNumber)
     } else {
         append_to_log(shard, item, acks, wait, index, now)

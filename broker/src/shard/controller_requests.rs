@@ -1,6 +1,7 @@
 //! Requests to the active controller on another broker. They travel in Kafka's encoding, whatever protocol has caused them.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -12,7 +13,7 @@ use replication::link::{LeaderReply, LeaderRequest};
 use runtime::Effects;
 
 use crate::controller::{Asked, Controller};
-use crate::metadata::{ControllerError, NewTopic, TopicAssignment};
+use crate::metadata::{ControllerError, MetadataImage, NewTopic, TopicAssignment};
 use crate::shard::services::ShardServices;
 
 /// The version of CreateTopics.
@@ -42,6 +43,16 @@ pub(crate) async fn response_to<E: Effects>(
     // Behind the image, which is on its way.
     shard.call_all(|_| async {}).await;
     Some(response)
+}
+
+/// The metadata by which a request for the active controller is answered here.
+///
+/// # Errors
+/// This broker is not the active controller, and could not forward the request.
+pub(crate) async fn authoritative_image<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+) -> Result<Arc<MetadataImage>, ControllerError> {
+    shard.call_controller(|_, controller| async move { controller.authoritative_image() }).await
 }
 
 /// Ask the active controller something that no client has asked for; `None` if this broker is it, or it cannot be reached.

@@ -8,11 +8,13 @@ use futures_util::future::join;
 use model::NodeId;
 use net::protocol::ErrorCode;
 use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use net::protocol::delete_topics::DeleteTopicsRequest;
 use net::protocol::describe_transactions::DescribeTransactionsRequest;
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::list_groups::ListGroupsRequest;
 use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use net::protocol::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use net::protocol::list_transactions::ListTransactionsRequest;
 use net::protocol::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use net::protocol::offset_fetch::OffsetFetchRequest;
@@ -155,7 +157,11 @@ async fn share_fetch(client: &mut Client, broker: &Broker) -> i16 {
 /// The error of a write, and the leader that the response names.
 async fn produce_hint(client: &mut Client) -> (i16, i32) {
     let batch = model::RecordBatchBuilder::new(model::Offset(0)).record(1, None, Some(b"x")).build();
-    let data = [PartitionProduceData { index: 0, records: Some(&batch) }];
+    produce_batch(client, &batch).await
+}
+
+async fn produce_batch(client: &mut Client, batch: &[u8]) -> (i16, i32) {
+    let data = [PartitionProduceData { index: 0, records: Some(batch) }];
     let topics = [TopicProduceData { name: "t", partition_data: data[..].into(), ..Default::default() }];
     let request =
         ProduceRequest { transactional_id: None, acks: 1, timeout_ms: 1_000, topic_data: topics[..].into() };
@@ -295,6 +301,45 @@ fn the_lease_of_a_cut_off_controller_ends_before_another_broker_leads() {
             assert_eq!(list_offset(&mut old, "t", LATEST).await.0, NOT_LEADER, "seed {seed}");
         });
     }
+}
+
+#[test]
+fn a_cut_off_broker_does_not_answer_for_the_controller() {
+    // The former controller, and a broker that was never one.
+    for index in [0, 2] {
+        in_world(1220, async |world| {
+            let brokers = cluster_with(&world, &[1, 2, 3]).await;
+            let mut old = client_of(&world, &brokers[index]).await;
+            cut_off(&world, NAMES[index]);
+            pause(&world, 600).await;
+            let delete = DeleteTopicsRequest {
+                topic_names: ["new"][..].into(),
+                timeout_ms: 1_000,
+                ..Default::default()
+            };
+            let code = old.call(5, &delete).await.unwrap().responses[0].error_code;
+            assert_eq!(code, ErrorCode::NotController.code(), "it cannot know that there is no such topic");
+            let list = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
+            assert_eq!(old.call(0, &list).await.unwrap().error_code, ErrorCode::NotController.code());
+        });
+    }
+}
+
+/// The first batch may have gone to the leader since, so a fatal error would be wrong.
+#[test]
+fn a_broker_that_does_not_lead_calls_no_batch_out_of_order() {
+    in_world(1221, async |world| {
+        let brokers = cluster_with(&world, &[3, 2, 1]).await;
+        let mut old = client_of(&world, &brokers[2]).await;
+        cut_off(&world, NAMES[2]);
+        for sequence in [0, 1] {
+            pause(&world, 3_000).await;
+            let batch = model::RecordBatchBuilder::new(model::Offset(0))
+                .record(1, None, Some(b"x"))
+                .producer(model::ProducerId(7), model::ProducerEpoch(0), model::Sequence(sequence));
+            assert_eq!(produce_batch(&mut old, &batch.build()).await.0, NOT_LEADER, "sequence {sequence}");
+        }
+    });
 }
 
 /// Its heartbeats go on, but it cannot store the metadata that names the new leader.

@@ -12,19 +12,28 @@ use runtime::Effects;
 
 use crate::kafka::request::RequestContext;
 use crate::metadata::TopicImage;
+use crate::shard::controller_requests::authoritative_image;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=0;
 
 /// Answer one request.
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     _context: &RequestContext,
     request: ListPartitionReassignmentsRequest<'_>,
 ) -> ListPartitionReassignmentsResponse {
-    let image = shard.image();
+    let image = match authoritative_image(shard).await {
+        Ok(image) => image,
+        Err(error) => {
+            return ListPartitionReassignmentsResponse {
+                error_code: error.code.code(),
+                error_message: error.into_message(),
+                ..ListPartitionReassignmentsResponse::default()
+            };
+        }
+    };
     let topics: Vec<_> = match &request.topics {
         None => image.topics().map(|topic| ongoing(topic, topic.partition_ids())).collect(),
         Some(topics) => {

@@ -13,6 +13,7 @@ use crate::kafka::request::RequestContext;
 use crate::kafka::throttle::mutate;
 use crate::metadata::ControllerError;
 use crate::metadata::decide::DeleteTopics;
+use crate::shard::controller_requests::authoritative_image;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -30,7 +31,7 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: DeleteTopicsRequest<'_>,
 ) -> DeleteTopicsResponse {
-    let image = shard.image();
+    let image = authoritative_image(shard).await;
     let enabled = shard.config().delete_topic_enable();
     let asked: Vec<(Option<&str>, TopicId)> = if context.api_version >= VERSION_TOPIC_IDS {
         request.topics.iter().map(|topic| (topic.name, topic.topic_id)).collect()
@@ -46,6 +47,10 @@ pub async fn handle<E: Effects>(
                 topic_id: id,
                 error_code: code.code(),
                 error_message: Some(message.to_owned()),
+            };
+            let image = match &image {
+                Ok(image) => image,
+                Err(error) => return refused(error.code, &error.message),
             };
             let topic = match (name, id.is_zero()) {
                 (Some(name), true) => image.topic(name),
