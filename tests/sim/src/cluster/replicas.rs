@@ -44,6 +44,12 @@ async fn compare_all(brokers: &[Rc<Node>]) -> Result<(), String> {
     let Some(image) = running.values().next().map(|shard| shard.services.image()) else {
         return Err("no broker runs".to_owned());
     };
+    // Before any log is read: that takes seconds on a slow disk, and the image would be out of date by then.
+    for topic in image.topics() {
+        for (id, partition) in topic.partition_ids().zip(&topic.partitions) {
+            check_settled(partition).map_err(|what| format!("{}-{id}: {what}", topic.name))?;
+        }
+    }
     for topic in image.topics() {
         for id in topic.partition_ids() {
             let Some(partition) = topic.partition(id) else { continue };
@@ -61,6 +67,16 @@ async fn compare_all(brokers: &[Rc<Node>]) -> Result<(), String> {
     Ok(())
 }
 
+fn check_settled(partition: &PartitionImage) -> Result<(), String> {
+    if partition.leader == PartitionImage::NO_LEADER || partition.isr.len() < partition.replicas.len() {
+        return Err(format!("it is not whole: {partition:?}"));
+    }
+    if partition.moves.is_some() || partition.record().durable.among.len() > partition.isr.len() {
+        return Err(format!("it is not settled: {partition:?}"));
+    }
+    Ok(())
+}
+
 async fn compare(
     running: &Running,
     topic_id: TopicId,
@@ -68,12 +84,6 @@ async fn compare(
     partition: &PartitionImage,
     is_compacted: bool,
 ) -> Result<(), String> {
-    if partition.leader == PartitionImage::NO_LEADER || partition.isr.len() < partition.replicas.len() {
-        return Err(format!("it is not whole: {partition:?}"));
-    }
-    if partition.moves.is_some() || partition.record().durable.among.len() > partition.isr.len() {
-        return Err(format!("it is not settled: {partition:?}"));
-    }
     let mut copies: Vec<(NodeId, Copied)> = Vec::new();
     for node in &partition.replicas {
         let shard = running.get(node).ok_or_else(|| format!("{node} does not run"))?;
