@@ -66,6 +66,42 @@ fn refusal(world: &SimWorld) -> String {
     refusal
 }
 
+/// One of the batches is the last in the index, where recovery starts its scan.
+#[test]
+fn records_before_a_damaged_batch_stay_readable() {
+    let mut refused = 0;
+    for damaged in 1..8 {
+        let world = SimWorld::new(1);
+        let (node, disk) = (world.node("a"), world.disk("a"));
+        let size = batch(0, 1, 1_100, 1_000).len();
+        world.block_on(async {
+            let broker = start(node, LogManagerOptions::default()).await.unwrap();
+            let log = broker.log(0, &LogConfig::default()).await;
+            for i in 0..8 {
+                append_durably(&log, &batch(i, 1, 1_100, 1_000)).await;
+            }
+            broker.stop().await;
+        });
+        world.kill("a");
+        let mut content = disk.read(log_file(0)).unwrap();
+        content[damaged * size + size / 2] ^= 0xff;
+        disk.set_content(log_file(0), content);
+        let node = world.node("a");
+        world.block_on(async {
+            let broker = start(node, LogManagerOptions::default()).await.unwrap();
+            let log = broker.log(0, &LogConfig::default()).await;
+            // Damage before the indexed batch is found only by a read.
+            if log.offline().is_some() {
+                refused += 1;
+                assert_eq!(log.log_end_offset(), Offset(damaged.try_into().unwrap()));
+                assert_eq!(read_all(&log, Offset(0), 1 << 20).await.unwrap().len(), damaged);
+            }
+        });
+        world.end();
+    }
+    assert!(refused >= 2, "the indexed batch and the last one");
+}
+
 #[test]
 fn lost_files_with_durable_data_take_the_log_offline() {
     let all: &[u64] = &[0, 4];

@@ -162,7 +162,7 @@ pub(crate) async fn recover<E: Effects>(
     let mut segments = Vec::with_capacity(files.len());
     let mut offline = None;
     for (at, file) in files.iter().enumerate() {
-        let (segment, problem) = recovery.segment(file).await?;
+        let (segment, problem) = recovery.segment(file, true).await?;
         let lost_behind = problem.is_none() && recovery.ends_early(&segment, file);
         segments.push(segment);
         if let Some(problem) = problem {
@@ -209,6 +209,7 @@ impl<E: Effects> Recovery<'_, E> {
     async fn segment(
         &mut self,
         file: &SegmentFile,
+        uses_index: bool,
     ) -> Result<(Rc<LogSegment<E>>, Option<StorageError>), StorageError> {
         // A log may have gone on in a new segment right behind a checkpoint: then the file before it is all known, but was not
         // cut to its length.
@@ -238,7 +239,7 @@ impl<E: Effects> Recovery<'_, E> {
         let handle = self.shard.open_to_write(&path).await?;
         let length = file.length;
         let scan = Scan::patient(&self.shard.effects, &handle, &path, length).with_gaps(self.gaps);
-        if !self.epochs_lost {
+        if uses_index && !self.epochs_lost {
             self.load_side_files(&segment, &scan).await?;
         }
         let from = segment.state.borrow().size;
@@ -258,6 +259,11 @@ impl<E: Effects> Recovery<'_, E> {
                 *epochs_dirty |= epochs.note_batch(batch.leader_epoch(), batch.base_offset());
             })
             .await?;
+        if from > 0 && end.position == from {
+            // The indexed batch is damaged. Only a scan from the start finds where the intact records end.
+            drop(handle);
+            return Box::pin(self.segment(file, false)).await;
+        }
         let problem = self.damage_at_end(&segment, file, &scan, &end).await?;
         {
             let mut state = segment.state.borrow_mut();
