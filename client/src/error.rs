@@ -159,7 +159,7 @@ fn explain(code: i16, message: Option<&str>) -> &str {
         Code::NotEnoughReplicas | Code::NotEnoughReplicasAfterAppend => {
             "fewer replicas are in sync than min.insync.replicas requires"
         }
-        Code::KafkaStorageError => "the broker's disk is full or has failed",
+        Code::KafkaStorageError => "the broker's disk is full or has failed, or the log is damaged",
         Code::OffsetOutOfRange => "the offset is outside the log; its records may have been deleted",
         Code::MessageTooLarge => "the record is larger than the topic's max.message.bytes",
         Code::RecordListTooLarge => "the record is larger than the topic's segment.bytes",

@@ -25,7 +25,7 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(Between(-131_072, 22)).from(&[same("compression.zstd.level")]),
     Definition::topic("delete.retention.ms", Long, "86400000", "How long a compacted topic keeps a tombstone after the earlier records of its key are removed, so that consumers can see the deletion.")
         .rule(AtLeast(0)).from(&[same("log.cleaner.delete.retention.ms")]),
-    Definition::topic("durability", String, "quorum-fsync", "What an acknowledgement guarantees. quorum-fsync: the record is on stable storage on min.insync.replicas replicas. all-fsync: it is on stable storage on all in-sync replicas. kafka: it is written but not synced, so a power failure can lose acknowledged records, and clients do not notice because the leader epoch does not change.")
+    Definition::topic("durability", String, "quorum-fsync", "What an acknowledgement guarantees. quorum-fsync: the record is on stable storage on a majority of the in-sync replicas, and on at least min.insync.replicas. all-fsync: it is on stable storage on all in-sync replicas. kafka: it is written but not synced, so a power failure can lose acknowledged records, and clients do not notice because the leader epoch does not change.")
         .rule(OneOf(DURABILITIES)).from(&[same("durability")]).high(),
     Definition::topic("errors.deadletterqueue.group.enable", Boolean, "false", "").stored(OtherGroups),
     Definition::topic("file.delete.delay.ms", Long, "60000", "How long a removed segment stays on disk under its .deleted name.")

@@ -554,7 +554,8 @@ async fn open_meta<E: Effects>(
     if let Some(partition) = any_partition(effects, path).await? {
         let message = format!(
             "the file is missing, but the directory has data ({partition}) that must keep its cluster id; restore the file \
-             from a copy, or recreate it with: version=1, node.id={}, cluster.id=(any name)",
+             from a copy, or recreate it with version=1, node.id={} and the original cluster.id and directory.id \
+             (`millrace dump-log --values` shows the directory id in the broker's RegisterBroker record of the metadata log)",
             options.node_id
         );
         return Err(StorageError::Mismatch { path: file, message });
