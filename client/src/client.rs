@@ -172,7 +172,10 @@ impl Client {
     }
 
     /// Fail with the cause where a request would only time out. A broker that refuses to describe its quorum is trusted.
-    fn require_controller(&mut self) -> Result<()> {
+    ///
+    /// # Errors
+    /// [`Error::NoController`], or the broker does not respond.
+    pub fn require_controller(&mut self) -> Result<()> {
         if self.has_seen_controller || !self.offers(ApiKey::DescribeQuorum, 0) {
             return Ok(());
         }

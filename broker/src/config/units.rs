@@ -12,12 +12,10 @@ pub fn millis(time: Duration) -> u64 {
 }
 
 /// Parse a command-line argument that is a number of bytes, with or without a unit.
-pub(crate) fn parse_byte_count(text: &str) -> Result<u64, &'static str> {
-    let (number, unit) = text.split_at(text.find(|one: char| !one.is_ascii_digit()).unwrap_or(text.len()));
-    let unit = if unit.is_empty() { "B" } else { unit.trim() };
-    let factor = SIZES.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).map(|(_, factor)| *factor);
-    let bytes = || u64::try_from(number.parse::<i128>().ok()?.checked_mul(factor?)?).ok();
-    bytes().ok_or("expected a number of bytes, such as 500000 or 10MiB")
+pub(crate) fn parse_byte_count(text: &str) -> Result<u64, String> {
+    let plain = convert(Counts::Bytes, text)?;
+    let number = plain.as_deref().unwrap_or(text).parse();
+    number.map_err(|_| "expected a number of bytes, such as 500000 or 10MiB".to_owned())
 }
 
 /// What a setting's number counts, as its name says.
@@ -72,22 +70,21 @@ const BYTE_SUFFIXES: [&str; 2] = [".buffer.size", ".throttled.rate"];
 /// # Errors
 /// The unit is not one for this setting, or there is no such number.
 pub(crate) fn plain(definition: &Definition, text: &str) -> Result<Option<String>, String> {
-    let text = text.trim();
-    let Some(end) = text.find(|one: char| !one.is_ascii_digit() && one != '.') else { return Ok(None) };
-    let (number, unit) = (&text[..end], text[end..].trim_start());
     let is_number = matches!(
         definition.value_type,
         ValueType::Int | ValueType::Long | ValueType::Short | ValueType::Double
     );
+    counts(definition.name).filter(|_| is_number).map_or(Ok(None), |counts| convert(counts, text))
+}
+
+fn convert(counts: Counts, text: &str) -> Result<Option<String>, String> {
+    let text = text.trim();
+    let Some(end) = text.find(|one: char| !one.is_ascii_digit() && one != '.') else { return Ok(None) };
+    let (number, unit) = (&text[..end], text[end..].trim_start());
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if !is_number
-        || whole.is_empty()
-        || fraction.contains('.')
-        || !unit.bytes().all(|byte| byte.is_ascii_alphabetic())
-    {
+    if whole.is_empty() || fraction.contains('.') || !unit.bytes().all(|byte| byte.is_ascii_alphabetic()) {
         return Ok(None);
     }
-    let Some(counts) = counts(definition.name) else { return Ok(None) };
     let (units, one) = match counts {
         Counts::Bytes => (SIZES, 1),
         Counts::Micros(one) => (TIMES, one),
@@ -134,6 +131,17 @@ mod tests {
     use super::super::definition::Scope;
     use super::super::definitions::Definitions;
     use super::*;
+
+    #[test]
+    fn a_byte_count_takes_the_units_of_settings() {
+        for (text, bytes) in [("500000", 500_000), ("10MiB", 10 << 20), ("10Mi", 10 << 20), ("1.5 kB", 1_500)]
+        {
+            assert_eq!(parse_byte_count(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "-1", "1.5", "10M", "1h", "99999999999TiB"] {
+            assert!(parse_byte_count(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn units_become_plain_numbers() {

@@ -174,6 +174,12 @@ fn describe(brokers: &mut Brokers<'_>, topic: &str) -> anyhow::Result<Table> {
     require_topic(brokers, topic)?;
     let ranges = topics::ranges(brokers, topic)?;
     let causes: Vec<_> = ranges.values().filter_map(|range| range.as_ref().err()).collect();
+    // A broker without a controller reports itself as down.
+    if !causes.is_empty()
+        && let Err(error @ client::Error::NoController) = brokers.any.require_controller()
+    {
+        note(format_args!("warning: {error}; until then, running brokers may be shown as down"));
+    }
     causes.iter().take(WARNINGS_MAX).for_each(|cause| note(format_args!("warning: {cause}")));
     if causes.len() > WARNINGS_MAX {
         note(format_args!("warning: {} partitions are unavailable in all", causes.len()));

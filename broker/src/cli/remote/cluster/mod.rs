@@ -117,6 +117,9 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         }
     };
     args.remote.print(&table)?;
+    if let (Question::Brokers | Question::Partitions(_), Some(cause)) = (question, seen.staleness()) {
+        note!("warning: {cause}");
+    }
     match question {
         Question::Status if !args.remote.json => seen.advice().iter().for_each(|line| note!("{line}")),
         // After the empty list: scripts poll it until a new topic appears.

@@ -193,15 +193,16 @@ impl Seen {
         Ok(())
     }
 
+    /// Why the metadata cannot be trusted, if so.
+    pub(super) fn staleness(&self) -> Option<&'static str> {
+        (self.quorum.leader_id < 0).then_some(
+            "the cluster has no active controller, so these figures may be out of date; start the missing voters, which `millrace cluster quorum` lists",
+        )
+    }
+
     /// What an operator can do about the status, a line each.
     pub(super) fn advice(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        if self.quorum.leader_id < 0 {
-            lines.push(
-                "the cluster has no active controller, so these figures may be out of date; start the missing voters, which `millrace cluster quorum` lists"
-                    .to_owned(),
-            );
-        }
+        let mut lines = Vec::from_iter(self.staleness().map(str::to_owned));
         if let Some((topic, index)) = self.leaderless().first() {
             lines.push(format!(
                 "{topic}-{index} has no leader; `millrace cluster partitions --under-replicated` lists all such partitions and their offline replicas"
