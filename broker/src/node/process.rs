@@ -60,6 +60,8 @@ struct Start {
 ///
 /// # Errors
 /// What keeps the broker from starting, in words for its owner.
+// With `inline`, the broker is compiled for io_uring only in a crate that calls this. The simulator's build skips that work.
+#[inline]
 pub fn serve(
     config: BrokerConfig,
     signals: Signals,
@@ -341,6 +343,7 @@ async fn run_other(
     Ok(())
 }
 
+#[inline] // As `serve`.
 fn spawn_publisher(shard: &Rc<Shard<UringEffects>>, start: &Start) {
     let services = Rc::clone(&shard.services);
     let (effects, board) = (services.effects.clone(), Arc::clone(&start.board));
