@@ -99,6 +99,8 @@ pub struct Log<E: Effects> {
     pub(crate) maintenance: Semaphore,
     /// A close waits for that: whoever has it and waits for something else gives it back.
     pub(crate) is_shutting: Cell<bool>,
+    /// Background maintenance is waiting for its turn on the shard, or is running.
+    pub(crate) has_maintenance_task: Cell<bool>,
     /// One pass of retention, one cut or one replacement at a time: only they remove segments.
     pub(crate) retention: Semaphore,
     /// One rebuild of transaction indexes at a time: each reads the whole log.
@@ -173,6 +175,7 @@ impl<E: Effects> Log<E> {
             unsynced,
             maintenance: Semaphore::new(1),
             is_shutting: Cell::new(false),
+            has_maintenance_task: Cell::new(false),
             retention: Semaphore::new(1),
             txn_rebuild: Semaphore::new(1),
             progress: Notify::new(),

@@ -115,17 +115,16 @@ impl<E: Effects> Log<E> {
     /// Seal what is full and take a checkpoint, in the background, unless that is under way; give back disk space if the log
     /// is idle.
     pub(crate) fn start_maintenance(self: &Rc<Self>) {
-        let Some(permit) = self.maintenance.try_acquire(1) else { return };
+        if self.has_maintenance_task.replace(true) {
+            return;
+        }
         let log = Rc::clone(self);
         self.shard.spawn(async move {
+            // The turn comes before the permit, so that a deletion, a truncation or a close never waits for other logs.
             let shard = Rc::clone(&log.shard);
             let _turn = shard.upkeep.acquire(1).await;
-            let done = log.seal_and_checkpoint().await;
-            // Whatever has become of the checkpoint: on a full disk it needs the room that this gives back.
-            if log.is_idle() && log.offline().is_none() {
-                log.cut_to_size().await;
-            }
-            drop(permit);
+            let done = log.maintain().await;
+            log.has_maintenance_task.set(false);
             match done {
                 Ok(()) | Err(StorageError::Closed | StorageError::DirectoryFailed(_)) => {}
                 // Tried again with the next checkpoint.
@@ -135,10 +134,28 @@ impl<E: Effects> Log<E> {
         });
     }
 
+    /// One round of background maintenance, unless the log is in use otherwise: then the next round does it.
+    async fn maintain(self: &Rc<Self>) -> Result<(), StorageError> {
+        let Some(_permit) = self.maintenance.try_acquire(1) else { return Ok(()) };
+        if self.is_closed() || self.is_shutting.get() || self.cuts.is_unfinished() {
+            return Ok(());
+        }
+        let done = self.seal_and_checkpoint().await;
+        // Whatever has become of the checkpoint: on a full disk it needs the room that this gives back.
+        if self.is_idle() && self.offline().is_none() {
+            self.cut_to_size().await;
+        }
+        done
+    }
+
     /// The maintenance permit must be held.
     pub(crate) async fn seal_and_checkpoint(self: &Rc<Self>) -> Result<(), StorageError> {
         self.remove_stale_snapshots().await;
         loop {
+            if self.is_closed() && !self.is_shutting.get() {
+                // The log is being deleted, and the deletion waits for the permit.
+                return Err(StorageError::Closed);
+            }
             let next = self
                 .state
                 .borrow()
