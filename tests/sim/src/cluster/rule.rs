@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ pub(crate) struct Rule {
     images: BTreeMap<Offset, Arc<MetadataImage>>,
     controllers: BTreeMap<LeaderEpoch, NodeId>,
     partitions: BTreeMap<PartitionKey, Seen>,
+    /// Every shard that has been watched.
+    shards: Vec<(Life, Weak<ShardServices<SimEffects>>)>,
 }
 
 /// A broker, and how often it had ended before.
@@ -69,6 +71,17 @@ struct Replica {
 }
 
 impl Replica {
+    fn of(partition: &Partition<SimEffects>, replica: &PartitionReplica, life: Life) -> Self {
+        Self {
+            life,
+            leads_in: partition.leads().then(|| replica.epoch()),
+            log: LogExtent { end: replica.log_end(), ..partition.extent() },
+            durable_end: replica.durable_end(),
+            high_watermark: replica.high_watermark(),
+            view: replica.view(),
+        }
+    }
+
     fn epoch_before(&self, end: Offset) -> Option<LeaderEpoch> {
         self.log
             .epochs
@@ -88,6 +101,7 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
     let stage = STAGE.with_borrow(Clone::clone).expect("a run has one");
     let (clock, changes) = (shard.effects.clock(), Rc::new(Changes::default()));
     let mut known: BTreeMap<PartitionKey, (Rc<Partition<SimEffects>>, DirectoryId)> = BTreeMap::new();
+    stage.rule.borrow_mut().add_shard(&shard);
     let report =
         |checked: Result<(), String>| checked.unwrap_or_else(|what| stage.oracle.broke("rule", what));
     loop {
@@ -150,6 +164,21 @@ impl Rule {
         *self.lives.entry(node).or_default() += 1;
     }
 
+    fn add_shard(&mut self, shard: &Rc<ShardServices<SimEffects>>) {
+        let node = shard.identity.node_id;
+        self.shards.push(((node, *self.lives.entry(node).or_default()), Rc::downgrade(shard)));
+    }
+
+    /// The replica in a directory as it is now. A log can be opened, catch up and join the ISR before its shard's watcher finds it.
+    fn look_up(&self, key: PartitionKey, directory: DirectoryId) -> Option<Replica> {
+        let mut running = self.shards.iter().filter(|(life, _)| self.lives[&life.0] == life.1);
+        running.find_map(|(life, shard)| {
+            let partition = shard.upgrade()?.replicas.hosted(key.topic, key.partition)?;
+            (partition.is_usable() && partition.log.log_dir().directory_id() == directory)
+                .then(|| Replica::of(&partition, &partition.look_at_replica(PartitionReplica::clone), *life))
+        })
+    }
+
     /// The newest metadata that anybody has.
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
         self.images.values().next_back().cloned().unwrap_or_default()
@@ -198,14 +227,7 @@ impl Rule {
         }
         replica.check_invariants();
         let life = (replica.node(), *self.lives.entry(replica.node()).or_default());
-        let now = Replica {
-            life,
-            leads_in: partition.leads().then(|| replica.epoch()),
-            log: LogExtent { end: replica.log_end(), ..partition.extent() },
-            durable_end: replica.durable_end(),
-            high_watermark: replica.high_watermark(),
-            view: replica.view(),
-        };
+        let now = Replica::of(partition, &replica, life);
         let (seen, is_sole) =
             (self.partitions.entry(partition.key()).or_default(), replica.record().replicas.len() == 1);
         if let Some(before) = seen.replicas.get(&directory)
@@ -268,8 +290,10 @@ impl Rule {
             replica.has(it) && replica.durable_end >= it.end && (needs_no_view || replica.view >= epoch)
         };
         // One that was opened just now has not been looked at yet.
-        let copies =
-            record.durable.among.iter().filter(|directory| seen.replicas.get(directory).is_none_or(is_copy));
+        let copies = record.durable.among.iter().filter(|directory| {
+            seen.replicas.get(directory).is_none_or(is_copy)
+                || self.look_up(key, **directory).as_ref().is_some_and(is_copy)
+        });
         if copies.count() < record.durable.copies { broken("is not durable often enough") } else { Ok(()) }
     }
 }
