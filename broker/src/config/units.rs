@@ -94,7 +94,7 @@ fn convert(counts: Counts, text: &str) -> Result<Option<String>, String> {
         SPELLINGS.iter().find(|(_, others)| others.iter().any(is_unit)).map_or(unit, |(name, _)| name);
     let Some((_, factor)) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(spelled)) else {
         let names: Vec<&str> = units.iter().map(|(name, _)| *name).collect();
-        return Err(format!("'{unit}' is not a unit for this setting; units are {}", names.join(", ")));
+        return Err(format!("'{unit}' is not a unit for this value; units are {}", names.join(", ")));
     };
     if fraction.len() == 3 && whole != "0" {
         return Err(format!(
@@ -155,7 +155,7 @@ mod tests {
             ("log.segment.bytes", "1GiB", Ok(Some("1073741824"))),
             ("log.segment.bytes", "1gb", Ok(Some("1000000000"))),
             ("millrace.memory.per.shard.bytes", "64MiB", Ok(Some("67108864"))),
-            ("log.segment.bytes", "1h", Err("'h' is not a unit for this setting; units are B, kB")),
+            ("log.segment.bytes", "1h", Err("'h' is not a unit for this value; units are B, kB")),
             ("log.retention.ms", "1GiB", Err("units are us, ms, s, min, h, d")),
             ("log.retention.bytes", "99999999999999999999999999999TiB", Err("Too large")),
             ("log.segment.bytes", "1024", Ok(None)),

@@ -2,7 +2,6 @@
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,8 +9,8 @@ use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 
 use super::{Controller, ControllerHost};
+use crate::metadata::ControllerError;
 use crate::metadata::decide::AllocateProducerIds;
-use crate::metadata::{ControllerError, MetadataImage};
 use crate::peers::RequestLine;
 
 /// What became of a request.
@@ -85,15 +84,12 @@ impl<E: Effects> Controller<E> {
         self.leads()
     }
 
-    /// The committed metadata, for an answer that only the active controller may give.
+    /// Check that this node may answer a client as the active controller, without waiting for an election.
     ///
     /// # Errors
-    /// This node is not the active controller, so its metadata may be stale.
-    pub(crate) fn authoritative_image(&self) -> Result<Arc<MetadataImage>, ControllerError> {
-        match self.leads() || self.log.is_alone() {
-            true => Ok(self.image()),
-            false => Err(self.log.not_controller()),
-        }
+    /// It is not the active controller, so its metadata may be stale.
+    pub(crate) fn check_active(&self) -> Result<(), ControllerError> {
+        if self.leads() || self.log.is_alone() { Ok(()) } else { Err(self.log.not_controller()) }
     }
 
     async fn ask_leader(&self, request: LeaderRequest, body: Bytes) -> Asked {

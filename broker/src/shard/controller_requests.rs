@@ -52,7 +52,11 @@ pub(crate) async fn response_to<E: Effects>(
 pub(crate) async fn authoritative_image<E: Effects>(
     shard: &Rc<ShardServices<E>>,
 ) -> Result<Arc<MetadataImage>, ControllerError> {
-    shard.call_controller(|_, controller| async move { controller.authoritative_image() }).await
+    shard
+        .call_controller(
+            |_, controller| async move { controller.check_active().map(|()| controller.image()) },
+        )
+        .await
 }
 
 /// Ask the active controller something that no client has asked for; `None` if this broker is it, or it cannot be reached.

@@ -9,7 +9,9 @@ use model::NodeId;
 use net::protocol::ErrorCode;
 use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use net::protocol::delete_topics::DeleteTopicsRequest;
+use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use net::protocol::describe_transactions::DescribeTransactionsRequest;
+use net::protocol::elect_leaders::ElectLeadersRequest;
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::list_groups::ListGroupsRequest;
@@ -23,6 +25,7 @@ use net::protocol::offset_for_leader_epoch::{
 };
 use net::protocol::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use net::protocol::share_fetch::{self, ShareFetchRequest};
+use net::protocol::unregister_broker::UnregisterBrokerRequest;
 use runtime::Clock;
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 
@@ -321,6 +324,17 @@ fn a_cut_off_broker_does_not_answer_for_the_controller() {
             assert_eq!(code, ErrorCode::NotController.code(), "it cannot know that there is no such topic");
             let list = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
             assert_eq!(old.call(0, &list).await.unwrap().error_code, ErrorCode::NotController.code());
+            let elect = ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms: 1_000 };
+            assert_eq!(old.call(2, &elect).await.unwrap().error_code, ErrorCode::NotController.code());
+            let unregister = UnregisterBrokerRequest { broker_id: 9 };
+            assert_eq!(old.call(0, &unregister).await.unwrap().error_code, ErrorCode::NotController.code());
+            let resources = [DescribeConfigsResource {
+                resource_type: 2,
+                resource_name: "new",
+                configuration_keys: None,
+            }];
+            let describe = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
+            assert_eq!(old.call(4, &describe).await.unwrap().results[0].error_code, NO_LEADER);
         });
     }
 }

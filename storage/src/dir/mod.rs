@@ -555,7 +555,8 @@ async fn open_meta<E: Effects>(
         let message = format!(
             "the file is missing, but the directory has data ({partition}) that must keep its cluster id; restore the file \
              from a copy, or recreate it with version=1, node.id={} and the original cluster.id and directory.id \
-             (`millrace dump-log --values` shows the directory id in the broker's RegisterBroker record of the metadata log)",
+             (other brokers have the same cluster id; `millrace dump-log --values DIR/__cluster_metadata-0` shows the directory id in \
+             this broker's RegisterBroker record)",
             options.node_id
         );
         return Err(StorageError::Mismatch { path: file, message });

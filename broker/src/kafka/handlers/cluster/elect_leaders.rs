@@ -49,6 +49,7 @@ pub async fn handle<E: Effects>(
         let election = election.clone()?;
         let elected =
             shard.call_controller_within(request.timeout_ms, move |shard, controller, deadline| async move {
+                controller.check_active()?;
                 controller.elect(&shard, election, keys, deadline).await
             });
         Ok::<_, ControllerError>((election, elected.await.ok_or_else(ControllerError::timed_out)??))

@@ -25,6 +25,7 @@ pub async fn handle<E: Effects>(
     let outcome = match check_cluster(shard, request.cluster_id) {
         Ok(()) => {
             let remove = move |shard, controller: Rc<crate::controller::Controller<E>>| async move {
+                controller.check_active()?;
                 controller.remove_voter(&shard, node, directory).await
             };
             shard.call_controller(remove).await

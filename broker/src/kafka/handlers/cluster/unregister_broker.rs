@@ -22,7 +22,10 @@ pub async fn handle<E: Effects>(
 ) -> UnregisterBrokerResponse {
     let node = NodeId(request.broker_id);
     let outcome = shard
-        .call_controller(move |shard, controller| async move { controller.unregister(&shard, node).await })
+        .call_controller(move |shard, controller| async move {
+            controller.check_active()?;
+            controller.unregister(&shard, node).await
+        })
         .await;
     let error = outcome.err();
     UnregisterBrokerResponse {

@@ -34,6 +34,7 @@ pub async fn handle<E: Effects>(
     let validate_only = request.validate_only;
     let altered = shard
         .call_controller(move |shard, controller| async move {
+            controller.check_active()?;
             controller.change(&shard, AlterClientQuotas { alterations }, validate_only, None).await
         })
         .await;

@@ -12,6 +12,7 @@ use crate::metadata::ControllerError;
 use crate::metadata::decide::{
     AlterBrokerConfigs, AlterNamedConfigs, AlterTopicConfigs, Command, ConfigChange,
 };
+use crate::shard::controller_requests::authoritative_image;
 use crate::shard::services::ShardServices;
 
 /// Change the settings of one resource, which the request names `times` times.
@@ -32,6 +33,10 @@ pub(crate) async fn alter<E: Effects>(
     let node = shard.identity.node_id;
     // Each broker is asked about itself, and has the active controller change it.
     let named = name.parse().ok().map(NodeId).filter(|id| shard.image().broker(*id).is_some());
+    if kind == TYPE_BROKER && named.is_none() {
+        // It may have joined since this broker last heard from the controller.
+        authoritative_image(shard).await?;
+    }
     let of = match (kind, name) {
         (TYPE_TOPIC, "") => return invalid("Default topic resources are not allowed."),
         (TYPE_BROKER, _) if named.is_some() => named,
@@ -73,6 +78,7 @@ async fn change_metadata<E: Effects, C: Command<Outcome = ()> + Send + 'static>(
 ) -> Result<(), ControllerError> {
     shard
         .call_controller(move |shard, controller| async move {
+            controller.check_active()?;
             controller.change(&shard, command, validate_only, None).await
         })
         .await

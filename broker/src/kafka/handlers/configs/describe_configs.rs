@@ -168,6 +168,11 @@ fn describe<E: Effects>(
     let entries = match resource {
         Resource::Topic(name) => match image.topic(&name) {
             Some(topic) => describe_topic(&config, &topic.configs, keys),
+            None if !shard.replicas.has_lease() => {
+                let message =
+                    "This broker has no contact with the controller, so it may not know the topic yet.";
+                return Err(ControllerError::new(ErrorCode::LeaderNotAvailable, message));
+            }
             None => {
                 let message = format!("The topic '{name}' does not exist.");
                 return Err(ControllerError::new(ErrorCode::UnknownTopicOrPartition, message));

@@ -50,7 +50,7 @@ pub async fn handle<E: Effects>(
             first_partition = 0;
         }
         let Some(topic) = image.topic(name) else {
-            response.topics.push(unknown(name));
+            response.topics.push(unknown(name, shard.replicas.has_lease()));
             continue;
         };
         if left == 0 {
@@ -68,11 +68,12 @@ pub async fn handle<E: Effects>(
     response
 }
 
-fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
-    let code = if validate_topic_name(name).is_ok() {
-        ErrorCode::UnknownTopicOrPartition
-    } else {
-        ErrorCode::InvalidTopicException
+fn unknown(name: &str, has_lease: bool) -> DescribeTopicPartitionsResponseTopic {
+    let code = match validate_topic_name(name) {
+        Err(_) => ErrorCode::InvalidTopicException,
+        // It may have been created since.
+        Ok(()) if !has_lease => ErrorCode::LeaderNotAvailable,
+        Ok(()) => ErrorCode::UnknownTopicOrPartition,
     };
     failed(name, code)
 }
