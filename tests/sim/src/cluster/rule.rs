@@ -291,8 +291,11 @@ impl Rule {
         };
         // One that was opened just now has not been looked at yet.
         let copies = record.durable.among.iter().filter(|directory| {
-            seen.replicas.get(directory).is_none_or(is_copy)
-                || self.look_up(key, **directory).as_ref().is_some_and(is_copy)
+            seen.replicas.get(directory).is_none_or(|replica| {
+                let is_outdated = self.lives[&replica.life.0] != replica.life.1;
+                is_copy(replica)
+                    || (is_outdated && self.look_up(key, **directory).as_ref().is_some_and(is_copy))
+            })
         });
         if copies.count() < record.durable.copies { broken("is not durable often enough") } else { Ok(()) }
     }
