@@ -53,6 +53,12 @@ impl Default for Moves {
     }
 }
 
+/// The partition is offline while the records that arrived during the last sync are copied. A slower sync than this is repeated first.
+const QUICK_SYNC: Duration = Duration::from_secs(1);
+
+/// The most syncs before the partition goes offline, so that a move ends under any load.
+const SYNCS_MAX: u32 = 8;
+
 /// The file which says that what a directory has of a partition may be the lesser of two copies.
 #[must_use]
 pub fn move_note(dir: &LogDir, key: PartitionKey) -> PathBuf {
@@ -137,7 +143,7 @@ impl<E: Effects> ReplicaManager<E> {
             .open_log(partition.name.clone(), key.topic, without_upkeep((*source.config()).clone()))
             .await?;
         ensure!(copy.topic_id() == key.topic, "the topic was deleted and created again");
-        let mut is_synced = false;
+        let (mut is_synced, mut syncs) = (false, 0);
         loop {
             let (disk, left) = (manager.stats(), source.size_bytes().saturating_sub(copy.size_bytes()));
             ensure!(
@@ -151,12 +157,15 @@ impl<E: Effects> ReplicaManager<E> {
                 "the move was cancelled, or the replica is offline or removed"
             );
             if copy.log_end_offset() >= end && !partition.is_being_cut() {
-                if std::mem::replace(&mut is_synced, true) {
+                if is_synced {
                     break;
                 }
                 // While clients are served: they wait only for what comes meanwhile.
+                let began = self.effects.clock().now();
                 copy.flush().await?;
                 copy.checkpoint().await?;
+                syncs += 1;
+                is_synced = self.effects.clock().now().since(began) < QUICK_SYNC || syncs == SYNCS_MAX;
             }
             let clock = self.effects.clock();
             let next = clock.now() + if bytes == 0 { PAUSE } else { self.charge(Throttle::Move, bytes) };
