@@ -46,6 +46,7 @@ pub use records::compress::Packing;
 pub use records::decompress::unpacked_records;
 pub use records::{BrokenRule, ClientBatch, RecordChecker};
 pub use recovery::log_dirs::{DirIdentity, LogDirPlaces, LogDirs, UnopenedDir};
+pub use recovery::name_locks::NameLock;
 pub use segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};
 pub use stats::{Histogram, LogDirStats, StorageStats};
 pub use upkeep::truncate::CutCommitted;

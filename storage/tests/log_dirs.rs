@@ -14,7 +14,7 @@ use model::{
     TopicPartition,
 };
 use runtime::sim::{Fault, FaultKind, OpKind, SimEffects, SimWorld};
-use runtime::{Disk, Effects};
+use runtime::{Clock, Disk, Effects};
 use storage::{
     AppendError, CleanerOptions, CompactionConfig, Log, LogConfig, LogDirOptions, LogDirPlaces, LogDirs,
     LogManagerOptions, LogManagers, StorageError,
@@ -344,4 +344,21 @@ fn a_deletion_leaves_the_checkpoints_of_a_namesake_in_another_directory() {
         assert_eq!(later.view(), view);
     });
     world.end();
+}
+
+#[test]
+fn a_name_is_locked_by_one_holder_at_a_time() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.run_on(&node, async {
+        let dirs = open_dirs(&node, &places(&["/a"], "/a")).await.unwrap();
+        let (first, other, clock) = (tp(0), tp(1), node.clock());
+        let held = dirs.lock_name(&node, &first).await;
+        let _other = dirs.lock_name(&node, &other).await;
+        let mut again = std::pin::pin!(dirs.lock_name(&node, &first));
+        let second = std::time::Duration::from_secs(1);
+        assert!(clock.finish_by(clock.now() + second, again.as_mut()).await.is_none());
+        drop(held);
+        assert!(clock.finish_by(clock.now() + second, again).await.is_some());
+    });
 }

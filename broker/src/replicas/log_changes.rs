@@ -226,10 +226,14 @@ impl<E: Effects> ReplicaManager<E> {
                 self.close(&partition);
                 (partition.name.clone(), self.logs.delete_log(&partition.log).await)
             }
-            Some(Hosted::Offline(name, _)) => {
+            Some(Hosted::Offline(name, cause)) => {
+                // A stray had this topic's id when it was found. Another id there is that of a topic which this shard has yet to learn of.
+                let is_stray = matches!(cause, StorageError::Closed);
                 // A start goes through all that was decided once more: the topic may come later.
-                let is_known = |id| self.may_lag() || self.image().topic_by_id(id).is_some();
+                let is_known = |id| is_stray || self.may_lag() || self.image().topic_by_id(id).is_some();
+                let lock = self.logs.dirs().lock_name(&self.effects, &name).await;
                 let deleted = self.logs.delete_unopened(&name, topic_id, is_known).await;
+                drop(lock);
                 (name, deleted)
             }
             None => return true,

@@ -136,6 +136,7 @@ impl<E: Effects> ReplicaManager<E> {
         directory: DirectoryId,
         config: &TopicConfig,
     ) -> Result<Rc<Log<E>>, StorageError> {
+        let _name = self.logs.dirs().lock_name(&self.effects, name).await;
         let open = || self.logs.open_log(name.clone(), topic_id, directory, self.log_config(config));
         match open().await {
             Err(error @ StorageError::OtherTopic { found, .. }) if self.image().was_removed(found) => {

@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use model::{BrokerEpoch, DirectoryId, NodeId, TopicId, TopicPartition};
 use runtime::{Disk, Effects};
 
+use super::name_locks::{NameLock, NameLocks};
 use crate::dir::meta_properties::MetaProperties;
 use crate::dir::{Checkpoint, ClaimedDir, meta_in, random_uuid, write_meta};
 use crate::{LogDir, LogDirOptions, StorageError};
@@ -86,9 +87,15 @@ pub struct LogDirs {
     unopened: Vec<UnopenedDir>,
     /// Partitions that must not be opened, and why. Looked at only when a log is opened.
     refused: Mutex<BTreeMap<TopicPartition, (TopicId, StorageError)>>,
+    names: NameLocks,
 }
 
 impl LogDirs {
+    /// Wait for the exclusive right to create, inspect or remove the directories with this partition's name.
+    pub async fn lock_name<'a, E: Effects>(&'a self, effects: &E, name: &'a TopicPartition) -> NameLock<'a> {
+        self.names.lock(effects.clock(), name).await
+    }
+
     /// Open the directories, creating those that are not there.
     ///
     /// # Errors
@@ -111,7 +118,15 @@ impl LogDirs {
         // Nothing can be changed any more without the metadata, nor can the next start do without it.
         metadata.set_dependent(others.collect());
         let (metadata_log, refused) = (places.metadata_log.clone(), Mutex::default());
-        Ok(Arc::new(Self { open, metadata, metadata_log, has_own_metadata_dir, unopened, refused }))
+        Ok(Arc::new(Self {
+            open,
+            metadata,
+            metadata_log,
+            has_own_metadata_dir,
+            unopened,
+            refused,
+            names: NameLocks::default(),
+        }))
     }
 
     /// The directories that were opened, in the order of the settings.

@@ -6,6 +6,7 @@
 
 mod data_directory;
 pub(crate) mod log_dirs;
+pub(crate) mod name_locks;
 pub(crate) mod opening;
 pub(crate) mod side_files;
 pub(crate) mod swap;
