@@ -12,6 +12,7 @@ use net::protocol::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use net::protocol::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
+use net::protocol::describe_producers::{DescribeProducersRequest, TopicRequest};
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 use runtime::{Clock, Disk, Effects};
 
@@ -133,6 +134,43 @@ fn a_replica_that_moves_is_told_in_both_directories_until_it_has_arrived() {
             assert_eq!(Vec::from_iter(described(&mut client).await.iter().map(of)), are_future);
         }
         assert!(read(&mut client, 0).await[0] == value);
+        stop(&world, broker).await;
+    });
+}
+
+#[test]
+fn a_move_to_a_slow_disk_keeps_the_partition_offline_only_briefly() {
+    in_world(319, async |world| {
+        let settings = [TWO[0], ("log.segment.bytes", "1048576"), ("log.retention.ms", "-1")];
+        let (broker, mut client) = start(&world, &settings).await;
+        create_topic(&mut client, "t", 1).await;
+        let slow = Fault::new(OpKind::Any, FaultKind::Slow(Duration::from_millis(50)));
+        world.disk("broker").inject(slow.on("/b/t-0/"));
+        // Each record fills a segment. The second ten arrive while the copies of the first ten are sealed.
+        let value = "v".repeat(600_000);
+        for count in 0..20 {
+            if count == 10 {
+                let topics = [AlterReplicaLogDirTopic { name: "t", partitions: [0][..].into() }];
+                let dirs = [AlterReplicaLogDir { path: "/b", topics: topics[..].into() }];
+                client
+                    .call(2, &AlterReplicaLogDirsRequest { dirs: dirs[..].into() })
+                    .await
+                    .expect("an answer");
+                world.clock().sleep(Duration::from_secs(2)).await;
+            }
+            produce(&mut client, "t", &[0], -1, &value).await.expect("an answer");
+        }
+        let topics = [TopicRequest { name: "t", partition_indexes: [0][..].into() }];
+        let mut offline_ms = 0;
+        for _ in 0..400 {
+            world.clock().sleep(Duration::from_millis(100)).await;
+            let answer = client.call(0, &DescribeProducersRequest { topics: topics[..].into() }).await;
+            if answer.expect("an answer").topics[0].partitions[0].error_code != 0 {
+                offline_ms += 100;
+            }
+        }
+        assert!(offline_ms < 2_000, "{offline_ms} ms");
+        assert!(described(&mut client).await[0].topics.is_empty(), "the move is complete");
         stop(&world, broker).await;
     });
 }
