@@ -24,6 +24,7 @@ mod review;
 mod strays;
 mod throttles;
 mod transactions;
+mod unrouted_batches;
 
 pub use acks::AckWait;
 pub use changes::Changes;

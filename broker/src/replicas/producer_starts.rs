@@ -23,7 +23,7 @@ const STARTS_MAX: usize = 4096;
 const MEMORY: Duration = Duration::from_secs(60);
 
 /// What comes later behind a refusal was sent by a client that knows of it.
-const IN_FLIGHT: Duration = Duration::from_secs(2);
+pub(super) const IN_FLIGHT: Duration = Duration::from_secs(2);
 
 /// A batch of an idempotent producer, on its way into a partition.
 #[derive(Debug, Clone, Copy)]

@@ -33,6 +33,7 @@ use super::replica_state::{Transition, has_replica};
 use super::replica_stats::ReplicaStats;
 use super::replica_tasks::ReplicaTasks;
 use super::throttles::Throttles;
+use super::unrouted_batches::UnroutedBatches;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::metadata::{MetadataDelta, MetadataImage, PartitionImage, TRANSACTION_TOPIC, TopicImage};
 
@@ -62,6 +63,8 @@ pub struct ReplicaManager<E: Effects> {
     pub fetch_waits: FetchWaits,
     /// Producers whose first batches were refused.
     pub producer_starts: RefCell<ProducerStarts>,
+    /// The same for batches that this shard received for a partition that it did not know.
+    pub(crate) unrouted: RefCell<UnroutedBatches>,
     /// Partitions with replicas on other brokers whose role here is new, or that are gone.
     pub roles: Changes,
     /// What happened here, counted.
@@ -132,6 +135,7 @@ impl<E: Effects> ReplicaManager<E> {
         let replicas = Rc::new(Self {
             fetch_waits: FetchWaits::default(),
             producer_starts: RefCell::default(),
+            unrouted: RefCell::default(),
             roles: Changes::default(),
             stats: ReplicaStats::default(),
             tasks: ReplicaTasks::new(effects.clone(), Rc::clone(&logs)),

@@ -118,3 +118,17 @@ fn what_was_sent_behind_a_refused_first_batch_waits_for_it() {
         broker.stop().await;
     });
 }
+
+#[test]
+fn no_batch_overtakes_one_that_came_before_its_topic() {
+    in_world(101, async |world| {
+        let broker = Broker::start(world.node("broker"), 2, &[]).await;
+        let mut client = Client::connect(&world.node("client"), broker.address).await;
+        assert_eq!(code_of(&mut client, &batch_of(7, 0)).await, ErrorCode::UnknownTopicOrPartition.code());
+        create_topic(&mut client, "t", 1).await;
+        assert_eq!(code_of(&mut client, &batch_of(7, 1)).await, ErrorCode::NotEnoughReplicas.code());
+        write(&mut client, 8, 0..1).await;
+        write(&mut client, 7, 0..2).await;
+        broker.stop().await;
+    });
+}

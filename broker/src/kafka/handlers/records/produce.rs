@@ -19,8 +19,8 @@ use net::protocol::produce::{
 };
 use replication::Acks;
 use replication::lane::PartitionKey;
-use runtime::Effects;
 use runtime::sync::Permit;
+use runtime::{Clock, Effects};
 
 use crate::kafka::cluster::{ReachableBroker, reachable};
 use crate::kafka::dispatch::Started;
@@ -161,7 +161,7 @@ async fn sort_out<E: Effects>(
             } else {
                 Err(Outcome::refused(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1 (all)"))
             };
-            match item {
+            match keep_order(shard, (data.name, data.topic_id), &partition, item) {
                 Ok((topic_id, partition, records)) => {
                     let mut batch = shard.records.check(records).await;
                     if let Some(repacking) = repacking {
@@ -236,6 +236,26 @@ fn check_item(
     }
     let records = check_records(context.api_version, transactional_id, data.records)?;
     Ok((topic_id, partition, body.slice_ref(records)))
+}
+
+/// Refuse a batch that would overtake one that was refused a moment ago, when this broker did not know the partition yet.
+fn keep_order<E: Effects, T>(
+    shard: &ShardServices<E>,
+    (name, topic_id): (&str, TopicId),
+    data: &PartitionProduceData<'_>,
+    item: Result<T, Outcome>,
+) -> Result<T, Outcome> {
+    let (to, batch) = ((name, topic_id, data.index), data.records.unwrap_or_default());
+    let (mut unrouted, now) = (shard.replicas.unrouted.borrow_mut(), shard.effects.clock().recently());
+    match &item {
+        Ok(_) if !unrouted.admit(to, batch, now) => {
+            let message = "an earlier batch of this producer was rejected and must be retried first";
+            return Err(Outcome::refused(ErrorCode::NotEnoughReplicas, message));
+        }
+        Err(Outcome::Failed { code, .. }) if code.is_retriable() => unrouted.note_refused(to, batch, now),
+        _ => {}
+    }
+    item
 }
 
 /// Partitions with several batches: of those Kafka takes the last.
