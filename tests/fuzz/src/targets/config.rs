@@ -13,7 +13,8 @@ pub(crate) fn case(mutator: &mut Mutator) {
     }
     let text = String::from_utf8_lossy(&text);
     if let Ok(properties) = parse_properties("file", &text) {
-        let lines = text.lines().count();
+        // As in Java, a line ends with LF, CR or both.
+        let lines = text.replace("\r\n", "\n").split_terminator(['\r', '\n']).count();
         for pair in properties.windows(2) {
             assert!(pair[0].line < pair[1].line, "lines rise");
         }
