@@ -141,14 +141,25 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
+    /// The change that is due. Only a deletion goes ahead during a move, which queues the partition again when it ends.
     fn log_change(&self, topic: &Arc<TopicImage>, id: PartitionId) -> Option<LogChange> {
+        let is_moving = self.moves.is_running(PartitionKey { topic: topic.id, partition: id });
+        self.needed_change(topic, id)
+            .filter(|change| !is_moving || matches!(change, LogChange::Delete { .. }))
+    }
+
+    /// Whether a replacement that has waited for its turn is still due.
+    fn is_due_for_replacement(&self, topic_id: TopicId, id: PartitionId) -> bool {
+        let change = self.image().topic_by_id(topic_id).and_then(|topic| self.log_change(topic, id));
+        matches!(change, Some(LogChange::Replace { .. }))
+    }
+
+    fn needed_change(&self, topic: &Arc<TopicImage>, id: PartitionId) -> Option<LogChange> {
         let is_wanted = self.is_wanted(topic, id);
         let open = LogChange::Open { topic: Arc::clone(topic), partition: id };
         let delete = LogChange::Delete { topic_id: topic.id, partition: id };
         match self.hosted.borrow().get(&(topic.id, id)) {
-            None => (is_wanted
-                && self.moves.closed.get() != Some(PartitionKey { topic: topic.id, partition: id }))
-            .then_some(open),
+            None => is_wanted.then_some(open),
             Some(Hosted::Online(it))
                 if !self.may_lag()
                     && self.is_misplaced(it)
@@ -198,6 +209,7 @@ impl<E: Effects> ReplicaManager<E> {
                     let _reported = self.delete_log(topic_id, partition).await;
                 }
             }
+            LogChange::Replace { topic, partition } if !self.is_due_for_replacement(topic.id, partition) => {}
             LogChange::Replace { topic, partition } => {
                 tracing::warn!(topic = &*topic.name, %partition, "deleting a damaged or outdated log; the replica copies the partition from its leader again");
                 if self.delete_log(topic.id, partition).await {
@@ -224,6 +236,7 @@ impl<E: Effects> ReplicaManager<E> {
         let (name, deleted) = match self.forget(topic_id, partition) {
             Some(Hosted::Online(partition)) => {
                 self.close(&partition);
+                let _lock = self.logs.dirs().lock_name(&self.effects, &partition.name).await;
                 (partition.name.clone(), self.logs.delete_log(&partition.log).await)
             }
             Some(Hosted::Offline(name, cause)) => {

@@ -6,6 +6,9 @@
 //! | the copy catches up and is made durable; the partition is closed; the rest, the start and the view are copied and made durable | deletes the copy |
 //! | the metadata names the other directory, in a new epoch | deletes the original |
 //! | the copy is served, the original deleted, the notes removed | removes the notes |
+//!
+//! A move and a change of the same log (`log_changes`) exclude each other, because both create and delete its directories. While a move runs,
+//! the log is neither opened nor replaced. The move ends if its source is due for replacement, and then queues the change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -38,18 +41,18 @@ pub(super) struct Moves {
     turn: Semaphore,
     /// The partition whose turn it is.
     current: Cell<Option<PartitionKey>>,
-    /// The partition that is closed for its last step, and not to be opened.
-    pub(super) closed: Cell<Option<PartitionKey>>,
 }
 
 impl Default for Moves {
     fn default() -> Self {
-        Self {
-            wanted: RefCell::default(),
-            turn: Semaphore::new(1),
-            current: Cell::new(None),
-            closed: Cell::new(None),
-        }
+        Self { wanted: RefCell::default(), turn: Semaphore::new(1), current: Cell::new(None) }
+    }
+}
+
+impl Moves {
+    /// Whether a move is working on the directories of this partition.
+    pub(super) fn is_running(&self, key: PartitionKey) -> bool {
+        self.current.get() == Some(key)
     }
 }
 
@@ -135,13 +138,17 @@ impl<E: Effects> ReplicaManager<E> {
         let (key, manager, source) = (partition.key(), self.logs.manager(to)?, &partition.log);
         let topic = self.image().topic_by_id(key.topic).cloned().context("the topic was deleted")?;
         let _hold = source.hold_tombstones();
+        self.check_source(partition)?;
         for dir in [manager.dir(), source.log_dir()] {
             self.effects.disk().write_file(&move_note(dir, key), Vec::new()).await?;
         }
+        let name_lock = self.logs.dirs().lock_name(&self.effects, &partition.name).await;
+        self.check_source(partition)?;
         manager.delete_unopened(&partition.name, key.topic, |_| true).await?;
         let copy = manager
             .open_log(partition.name.clone(), key.topic, without_upkeep((*source.config()).clone()))
             .await?;
+        drop(name_lock);
         ensure!(copy.topic_id() == key.topic, "the topic was deleted and created again");
         let (mut is_synced, mut syncs) = (false, 0);
         loop {
@@ -156,6 +163,7 @@ impl<E: Effects> ReplicaManager<E> {
                 self.wanted_in(key) == Some(to) && partition.is_usable(),
                 "the move was cancelled, or the replica is offline or removed"
             );
+            self.check_source(partition)?;
             if copy.log_end_offset() >= end && !partition.is_being_cut() {
                 if is_synced {
                     break;
@@ -173,20 +181,27 @@ impl<E: Effects> ReplicaManager<E> {
                 clock.sleep_until(next.min(clock.now() + PAUSE)).await;
             }
         }
-        self.moves.closed.set(Some(key));
+        self.check_source(partition)?;
         self.set_hosted(key.topic, key.partition, None);
         self.close(partition);
         let finished = self.finish_copy(partition, manager, &copy).await;
         let directory = if finished.is_ok() { to } else { source.log_dir().directory_id() };
         self.put_on_record(key, directory, partition.leader_epoch(), ask).await?;
-        self.moves.closed.set(None);
         self.host(
             &topic,
             key.partition,
             if finished.is_ok() && self.counts_on(key, to) { copy } else { Rc::clone(source) },
         );
-        drop(self.add_log_changes(vec![(key.topic, key.partition)]));
         finished
+    }
+
+    /// Refuse to copy an outdated log. If it is misplaced, the destination may hold the log that the metadata names.
+    fn check_source(&self, source: &Partition<E>) -> anyhow::Result<()> {
+        ensure!(
+            !self.is_misplaced(source) && !self.log_changes.is_replaced(source.key()),
+            "the log is outdated and is being replaced; request the move again"
+        );
+        Ok(())
     }
 
     /// Take one step towards the same records; yield how many bytes were copied.
@@ -304,13 +319,14 @@ impl<E: Effects> ReplicaManager<E> {
     }
 
     /// Delete the copies that do not count, and the notes. What stays the next start finds.
-    async fn tidy(&self, key: PartitionKey, name: &TopicPartition) {
+    async fn tidy(self: &Rc<Self>, key: PartitionKey, name: &TopicPartition) {
         self.moves.current.set(Some(key));
         for manager in self.logs.all().iter().take_while(|_| !self.is_stopping() && !self.may_lag()) {
             let (directory, note) = (manager.dir().directory_id(), move_note(manager.dir(), key));
             if self.effects.disk().read_file(&note, 0).await.is_err() {
                 continue;
             }
+            let name_lock = self.logs.dirs().lock_name(&self.effects, name).await;
             let is_served = self
                 .hosted(key.topic, key.partition)
                 .is_some_and(|it| it.log.log_dir().directory_id() == directory);
@@ -319,11 +335,13 @@ impl<E: Effects> ReplicaManager<E> {
                 Some(log) if log.topic_id() == key.topic => manager.delete_log(name).await,
                 _ => manager.delete_unopened(name, key.topic, |_| true).await,
             };
+            drop(name_lock);
             if deleted.is_ok() {
                 let _harmless = self.effects.disk().remove_file(&note).await;
             }
         }
         self.moves.current.set(None);
+        drop(self.add_log_changes(vec![(key.topic, key.partition)]));
     }
 }
 
