@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::join;
 use model::{LeaderEpoch, Offset};
 use runtime::sim::{Fault, FaultKind, OpKind, SimEffects, SimWorld};
-use runtime::{Clock, Effects};
+use runtime::{Clock, Disk, Effects};
 use storage::{
     AppendError, AppendOrigin, CommitMode, CutCommitted, Log, LogConfig, LogManagerOptions, ReadError,
     StorageError, TruncateError,
@@ -381,6 +381,31 @@ fn a_reset_removes_the_files_that_retention_could_not() {
         let broker = start(node.clone(), options()).await.unwrap();
         let log = open(&broker, 0).await;
         assert!(log.offline().is_none(), "{:?}", log.offline());
+        assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(50), Offset(51)));
+    });
+    world.end();
+}
+
+/// A power cut during a log's creation can keep its directory and lose its empty segment file.
+#[test]
+fn a_log_without_a_segment_file_can_be_reset() {
+    let world = SimWorld::new(23);
+    let node = world.node("a");
+    world.block_on(async {
+        let broker = start(node.clone(), options()).await.unwrap();
+        open(&broker, 0).await;
+        broker.stop().await;
+        let files = world.disk("a").files();
+        let segment = files.iter().find(|file| file.ends_with("00000000000000000000.log")).unwrap();
+        node.disk().remove_file(segment).await.unwrap();
+
+        let broker = start(node.clone(), options()).await.unwrap();
+        let log = open(&broker, 0).await;
+        log.reset_to(Offset(50), CutCommitted::Allow).await.unwrap();
+        assert_eq!(append_durably(&log, &batch(1, 1, 10, 1_000)).await.first_offset, Offset(50));
+        broker.stop().await;
+        let broker = start(node.clone(), options()).await.unwrap();
+        let log = open(&broker, 0).await;
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(50), Offset(51)));
     });
     world.end();

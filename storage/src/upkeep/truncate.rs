@@ -24,7 +24,7 @@ use std::rc::Rc;
 use model::Offset;
 use runtime::{Disk, Effects, File, OpenOptions};
 
-use crate::commit::journal;
+use crate::commit::{commit_loop, journal};
 use crate::dir::Checkpoint;
 use crate::log::cuts::Cut;
 use crate::log::{Log, LogState};
@@ -258,6 +258,11 @@ impl<E: Effects> Log<E> {
     }
 
     async fn cut_files(self: &Rc<Self>, cut: Cut) -> Result<LogState<E>, StorageError> {
+        // A power cut during the log's creation may have left it without a segment file.
+        let kept = self.state.borrow().floor(cut.base);
+        if let Some((_, segment)) = kept {
+            commit_loop::create_file(self, &segment).await?;
+        }
         self.lower_checkpoints(cut).await?;
         self.cut_epochs(cut).await?;
         // Behind a reset nothing older counts, nor what the journal has of segments that retention has removed.
