@@ -32,6 +32,8 @@ pub(crate) struct Stage {
     replicas: BTreeMap<&'static str, i16>,
     /// Topics for which a move between log directories has been requested.
     pub(crate) moved: RefCell<BTreeSet<&'static str>>,
+    /// Partitions for which other replicas have been requested.
+    pub(crate) reassigned: RefCell<BTreeSet<(&'static str, i32)>>,
     /// No disk is told to fail.
     pub(crate) has_good_disks: bool,
     /// Logs are damaged for a while, so that nobody knows where they end.
@@ -50,6 +52,7 @@ impl Stage {
             brokers,
             replicas: plan.replicas.clone(),
             moved: RefCell::default(),
+            reassigned: RefCell::default(),
             has_good_disks: plan.has_good_disks(),
             loses_ends: plan.has_rot(),
             healed_at: Cell::new(None),
@@ -82,6 +85,11 @@ impl Stage {
     /// How many replicas a topic is to have, -1 for as many as the broker likes.
     pub(crate) fn replicas_of(&self, topic: &str) -> i16 {
         self.replicas[topic]
+    }
+
+    /// Whether no other replica can take over a partition, so that `acks=1` promises as much as `acks=all`.
+    pub(crate) fn has_one_replica(&self, topic: &'static str, partition: i32) -> bool {
+        self.replicas_of(topic) <= 1 && !self.reassigned.borrow().contains(&(topic, partition))
     }
 
     /// Somebody is about to ask a broker for metadata. One of several knows what others have answered a little later, if nothing is wrong.

@@ -67,6 +67,11 @@ impl Admin {
             AdminStep::Create(name, partitions) => self.create(name, *partitions).await,
             AdminStep::Grow(name, partitions) => self.grow(name, *partitions).await,
             AdminStep::Reassign(name, partition, replicas) => {
+                self.client
+                    .stage
+                    .reassigned
+                    .borrow_mut()
+                    .extend(replicas.as_ref().map(|_| (*name, *partition)));
                 self.reassign(name, *partition, replicas.as_deref()).await
             }
             AdminStep::ElectPreferred => {

@@ -298,7 +298,7 @@ impl Producer {
                 format!("{} is told {name} at {} of {}", self.client.name, part.base_offset, self.name_of(it))
             });
             // What only the leader has may go with it.
-            let is_kept = self.plan.acks == -1 || stage.replicas_of(self.plan.topic) <= 1;
+            let is_kept = self.plan.acks == -1 || stage.has_one_replica(self.plan.topic, queue.partition);
             if part.error_code == 0 && is_kept {
                 let (key, batch) = (topic.key(queue.partition), &queue.waiting[it.place]);
                 stage.oracle.acknowledged(key, it.asked, part.base_offset, &batch.bytes);
