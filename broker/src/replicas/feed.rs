@@ -8,7 +8,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use model::{LeaderEpoch, NodeId, Offset, RecordBatch};
-use replication::AttachAt;
 use replication::lane::{Handle, Led, LogExtent, PartitionKey, Read, Watermarks};
 use runtime::Effects;
 use storage::{Log, ReadError, ReadLimits, Unmetered};
@@ -138,11 +137,7 @@ impl<E: Effects> ReplicaManager<E> {
             Ok(found) if log.has_gaps() => without_gaps(found, from),
             Ok(found) => found,
             Err(error) => {
-                partition.note_failed_read(&error);
-                let is_deleted = matches!(error, ReadError::OffsetOutOfRange { .. });
-                if !is_deleted && !error.is_passing() {
-                    tracing::error!(partition = %partition.name, %error, "cannot read the log for a follower");
-                }
+                report(&partition, &error);
                 Vec::new()
             }
         };
@@ -163,16 +158,16 @@ impl<E: Effects> ReplicaManager<E> {
         let partition = partition.filter(|partition| partition.has_replica_on(attach.follower))?;
         partition.watch(&feed.changes);
         partition.note_follower_start(attach.follower, attach.log.start);
-        let starts_over = |led: &Led| {
-            matches!(led.log.attach_at(&attach.log), AttachAt::LogStart(_)) && led.log.start < led.log.end
-        };
+        let starts_over = |led: &Led| led.log.is_copied_from_start(&attach.log);
         let mut led = partition.led().filter(|led| led.epoch == attach.epoch);
         if led.as_ref().is_some_and(starts_over) {
-            let first = first_batch_start(&partition).await;
+            // Without it the follower is refused and asks again. A log that began in the middle of a batch could never take that batch.
+            let first =
+                first_batch_start(&partition).await.inspect_err(|error| report(&partition, error)).ok()?;
             // It may have gone on meanwhile.
             led = partition.led().filter(|led| led.epoch == attach.epoch);
             if let (Some(led), Some(first)) = (&mut led, first) {
-                led.log.start = led.log.start.min(first);
+                led.log.start_with_batch(first);
             }
         }
         if led.is_some() {
@@ -194,11 +189,22 @@ impl<E: Effects> ReplicaManager<E> {
     }
 }
 
+/// React to a failed read for a follower.
+fn report<E: Effects>(partition: &Partition<E>, error: &ReadError) {
+    partition.note_failed_read(error);
+    let is_deleted = matches!(error, ReadError::OffsetOutOfRange { .. });
+    if !is_deleted && !error.is_passing() {
+        tracing::error!(partition = %partition.name, %error, "cannot read the log for a follower");
+    }
+}
+
 /// Where the batch begins that the log starts with: records may have been deleted up to its middle, and a follower can only begin
 /// with a whole one.
-pub(super) async fn first_batch_start<E: Effects>(partition: &Partition<E>) -> Option<Offset> {
+pub(super) async fn first_batch_start<E: Effects>(
+    partition: &Partition<E>,
+) -> Result<Option<Offset>, ReadError> {
     let log = &partition.log;
-    ends_of(&read_batches(log, log.log_start_offset(), 1).await.ok()?).map(|(first, _)| first)
+    Ok(ends_of(&read_batches(log, log.log_start_offset(), 1).await?).map(|(first, _)| first))
 }
 
 /// Read at least one batch into memory, committed or not.

@@ -212,7 +212,14 @@ impl<E: Effects> ReplicaManager<E> {
         copy: &Rc<Log<E>>,
     ) -> anyhow::Result<usize> {
         let (source, end) = (&partition.log, copy.log_end_offset());
-        let first = if end < source.log_start_offset() { first_batch_start(partition).await } else { None };
+        let first =
+            if end < source.log_start_offset() { first_batch_start(partition).await } else { Ok(None) };
+        let first = match first {
+            Err(error) if error.is_passing() || matches!(error, ReadError::OffsetOutOfRange { .. }) => {
+                return Ok(0);
+            }
+            first => first?,
+        };
         let read = read_batches(source, end.max(source.log_start_offset()), PIECE_BYTES).await;
         // Behind the read: the source may have been cut meanwhile.
         let start = first.unwrap_or(source.log_start_offset()).min(source.log_start_offset());

@@ -180,6 +180,39 @@ fn a_follower_that_diverged_below_the_leaders_log_start_starts_over() {
     });
 }
 
+/// The same where the new leader's log starts in the middle of a batch too.
+#[test]
+fn a_follower_that_diverged_copies_the_whole_first_batch() {
+    in_world(51955, async |world| {
+        let mut cluster = Cluster::start(world, 1).await;
+        cluster.pass(MOMENT).await;
+        let mut client = cluster.client(1).await;
+        let now_ms = cluster.running[&1].shard.effects.clock().unix_ms();
+        let of = |count, value: &str| {
+            let builder = RecordBatchBuilder::new(Offset(0));
+            (0..count).fold(builder, |batch, _| batch.record(now_ms, None, Some(value.as_bytes()))).build()
+        };
+        send_produce(&mut client, "t", &[0], -1, &of(1, "all")).await.unwrap();
+        assert_eq!(produced(&mut client).await, Some(vec![(0, 0)]));
+        for follower in [2, 3] {
+            cluster.world.partition(&name(1), &name(follower));
+        }
+        send_produce(&mut client, "t", &[0], 1, &of(10, "lost")).await.unwrap();
+        assert_eq!(produced(&mut client).await, Some(vec![(0, 1)]));
+        cluster.move_leader(2).await;
+        let mut client = cluster.client(2).await;
+        send_produce(&mut client, "t", &[0], -1, &of(5, "new")).await.unwrap();
+        cluster.pass(Duration::from_secs(4)).await;
+        assert_eq!(produced(&mut client).await, Some(vec![(0, 1)]));
+        cluster.delete_below(2, 3).await;
+        cluster.world.heal();
+        cluster.heal().await;
+        cluster.pass(MOMENT).await;
+        let copied = cluster.copied(1).await.unwrap();
+        assert_eq!((copied.log_start, values(&copied.bytes)), (3, vec!["new".to_owned(); 5]));
+    });
+}
+
 #[test]
 fn acks_of_all_take_as_many_replicas_as_asked_for() {
     in_world(7, async |world| {

@@ -31,6 +31,24 @@ impl LogExtent {
         }
     }
 
+    /// Whether a follower would be sent this log's first batch, which may begin before the log does.
+    #[must_use]
+    pub fn is_copied_from_start(&self, follower: &Self) -> bool {
+        let reaches_start = match self.attach_at(follower) {
+            AttachAt::LogStart(_) => true,
+            AttachAt::End(end) => end == self.start && end > Offset::ZERO,
+        };
+        reaches_start && self.start < self.end
+    }
+
+    /// Include all of the first batch, which begins at `first`: records may have been deleted up to its middle.
+    pub fn start_with_batch(&mut self, first: Offset) {
+        if let Some((_, epoch_start)) = self.epochs.first_mut().filter(|(_, start)| *start <= self.start) {
+            *epoch_start = first.min(*epoch_start);
+        }
+        self.start = first.min(self.start);
+    }
+
     /// Two logs that have records of the same epoch are the same up to the end of the shorter of the two runs.
     fn common_end(&self, follower: &Self) -> Offset {
         // A log without records knows no epochs, wherever it begins.
@@ -74,6 +92,24 @@ mod tests {
             (extent(50, 50, &[]), AttachAt::End(Offset(50))),
             (extent(51, 51, &[]), AttachAt::LogStart(Offset(0))),
         ] {
+            assert_eq!(leader.attach_at(&follower), at, "{follower:?}");
+        }
+    }
+
+    /// The leader's first batch has the offsets 90 to 109.
+    #[test]
+    fn no_follower_goes_on_in_the_middle_of_the_first_batch() {
+        for (follower, at) in [
+            (extent(0, 0, &[]), AttachAt::LogStart(Offset(90))),
+            (extent(0, 90, &[(2, 0)]), AttachAt::End(Offset(90))),
+            (extent(0, 100, &[(2, 0)]), AttachAt::End(Offset(90))),
+            (extent(0, 130, &[(2, 0)]), AttachAt::End(Offset(90))),
+            (extent(0, 110, &[(2, 0), (3, 90)]), AttachAt::End(Offset(110))),
+        ] {
+            let mut leader = extent(100, 150, &[(3, 100), (6, 140)]);
+            if leader.is_copied_from_start(&follower) {
+                leader.start_with_batch(Offset(90));
+            }
             assert_eq!(leader.attach_at(&follower), at, "{follower:?}");
         }
     }
