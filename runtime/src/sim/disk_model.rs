@@ -11,6 +11,7 @@ use super::fault::{Fault, FaultKind, Latency, OpKind};
 use super::inode::{Inode, SECTOR_SIZE, Survivors};
 use super::names::{Entry, Names, is_root};
 use super::op::{Answer, InodeId, Op, Pending};
+use super::rate_limit::RateLimit;
 use crate::buffer::PAGE_SIZE;
 use crate::effects::{DirEntry, DiskSpace, OpenOptions, WriteMode};
 
@@ -38,6 +39,7 @@ pub(super) struct DiskModel {
     pub(super) sent_wrong: u64,
     /// Nothing completes before this moment.
     pub(super) stalled_until_ns: u64,
+    pub(super) rate_limit: Option<RateLimit>,
 }
 
 /// Where the power will go off.

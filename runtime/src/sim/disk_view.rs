@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::disk_model::{CrashPoint, DiskModel};
 use super::fault::{Fault, Latency, OpKind};
+use super::rate_limit::RateLimit;
 use super::state::Shared;
 
 /// A node's disk as a test sees it: beside the node's own operations, at once, without latency.
@@ -59,9 +60,18 @@ impl DiskView {
         self.with(|disk| disk.faults.push(fault));
     }
 
-    /// Take all rules away.
+    /// Complete at most `operations` in each period. The others wait for the next period.
+    pub fn limit_rate(&self, operations: u64, period: Duration) {
+        let period_ns = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
+        self.with(|disk| disk.rate_limit = Some(RateLimit::new(operations, period_ns)));
+    }
+
+    /// Take all rules away, and the rate limit.
     pub fn clear_faults(&self) {
-        self.with(|disk| disk.faults.clear());
+        self.with(|disk| {
+            disk.faults.clear();
+            disk.rate_limit = None;
+        });
     }
 
     /// How many ranges of files had a bit flipped when they were sent to a client, past the eyes of the node.

@@ -26,6 +26,7 @@ mod net_model;
 mod node_clock;
 mod op;
 mod pages;
+mod rate_limit;
 mod slab;
 mod state;
 mod trace;

@@ -278,6 +278,12 @@ impl State {
         let Some(mut pending) = operation.flying.take() else { return };
         let node = pending.boot.node;
         let disk = &mut self.nodes[node].disk;
+        if let Some(limit) = &mut disk.rate_limit
+            && disk.stalled_until_ns <= self.now_ns
+            && let Err(renewal_ns) = limit.charge(self.now_ns)
+        {
+            disk.stalled_until_ns = renewal_ns;
+        }
         if disk.stalled_until_ns > self.now_ns {
             operation.flying = Some(pending);
             let time_ns = disk.stalled_until_ns.saturating_add(disk.latency.draw(&mut self.rng));

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::Clock;
-use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
+use runtime::sim::{DiskView, Fault, FaultKind, OpKind, SimWorld};
 
 use super::nodes::{Node, name_of};
 use super::oracle::Promise;
@@ -34,6 +34,8 @@ pub(crate) enum Trouble {
     DiskFull { for_ms: u64 },
     /// Every operation on paths with this text in them takes longer.
     SlowDisk { path: &'static str, by_ms: u64, for_ms: u64 },
+    /// The disk completes at most `operations` in every 100 ms.
+    RateLimit { operations: u64, for_ms: u64 },
     /// The connections of a client are reset.
     Reset { client: usize },
     /// What a client sends, or what it is sent, does not arrive.
@@ -121,13 +123,8 @@ impl Trouble {
                 // What cannot be read at the end of a journal is an unfinished write to the start (docs/internals/storage-format.md, Recovery).
                 disk.inject(flip.except("/journal-"));
             }
-            Self::DiskFull { for_ms } => {
-                disk.inject(Fault::new(OpKind::Write, FaultKind::NoSpace));
-                pause(for_ms).await;
-                disk.clear_faults();
-            }
-            Self::SlowDisk { path, by_ms, for_ms } => {
-                disk.inject(Fault::new(OpKind::Any, FaultKind::Slow(Duration::from_millis(by_ms))).on(path));
+            Self::DiskFull { for_ms } | Self::SlowDisk { for_ms, .. } | Self::RateLimit { for_ms, .. } => {
+                self.hinder(&disk);
                 pause(for_ms).await;
                 disk.clear_faults();
             }
@@ -140,6 +137,18 @@ impl Trouble {
             Self::Reset { .. } | Self::HalfOpen { .. } | Self::Apart { .. } | Self::ResetLinks { .. } => {
                 self.happen_on_network(world, node).await;
             }
+        }
+    }
+
+    /// Begin a trouble of the disk that lasts for a while.
+    fn hinder(&self, disk: &DiskView) {
+        match *self {
+            Self::DiskFull { .. } => disk.inject(Fault::new(OpKind::Write, FaultKind::NoSpace)),
+            Self::SlowDisk { path, by_ms, .. } => {
+                disk.inject(Fault::new(OpKind::Any, FaultKind::Slow(Duration::from_millis(by_ms))).on(path));
+            }
+            Self::RateLimit { operations, .. } => disk.limit_rate(operations, Duration::from_millis(100)),
+            _ => unreachable!("{self:?} does not last"),
         }
     }
 

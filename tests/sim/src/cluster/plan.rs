@@ -391,6 +391,7 @@ fn trouble(rng: &mut fastrand::Rng, clients: usize) -> Trouble {
         13..15 => Trouble::DiskError { kind, path, skip: rng.u64(0..50), count: 1 },
         15 => Trouble::BitFlips { path, count: rng.u64(1..4) },
         16 => Trouble::DiskFull { for_ms },
+        17 if down_ms % 3 == 0 => Trouble::RateLimit { operations: [10, 50, 200][rng.usize(0..3)], for_ms },
         17 => Trouble::SlowDisk { path, by_ms: [5, 100, 3_000][rng.usize(0..3)], for_ms },
         18..20 => Trouble::Reset { client },
         20..23 => Trouble::HalfOpen { client, to_broker: rng.bool(), for_ms },
