@@ -87,6 +87,11 @@ pub trait Clock: Clone + 'static {
     fn sleep(&self, time: Duration) -> impl Future<Output = ()> + 'static {
         self.sleep_until(self.now() + time)
     }
+    /// As [`Clock::sleep_until`]. Until then the shard may also save wake-ups: once it has no ready task and no read, write or sync of a file, it notices
+    /// network events and other shards up to a millisecond late.
+    fn nap_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
+        self.sleep_until(deadline)
+    }
     /// The output of `work`, or `None` if it is not there at `deadline`.
     fn finish_by<T>(
         &self,
@@ -318,6 +323,11 @@ pub trait File: Clone + Send + Sync + 'static {
     /// Prewrite zeros from `from` to `to` (multiples of the page size, behind everything of value) and
     /// make them durable, so that later writes there neither extend the file nor allocate. On a helper thread.
     fn prewrite(&self, from: u64, to: u64) -> impl Future<Output = io::Result<()>>;
+    /// As [`File::prewrite`], but only reserves the blocks where the file system can. The range reads as zeros, but the first write
+    /// there takes longer.
+    fn allocate(&self, from: u64, to: u64) -> impl Future<Output = io::Result<()>> {
+        self.prewrite(from, to)
+    }
     /// Set the length in bytes and make it durable.
     fn truncate(&self, length: u64) -> impl Future<Output = io::Result<()>>;
     /// The length in bytes. On a helper thread.

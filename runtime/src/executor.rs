@@ -36,6 +36,7 @@ pub trait Driver {
     /// Hand over what tasks have asked for and wake those whose wishes are fulfilled. Never blocks.
     fn turn(&mut self);
     /// As [`Driver::turn`], but waits for something to happen: a completion, a timer, [`Unpark::unpark`].
+    /// During a nap ([`crate::Clock::nap_until`]) it may return up to a millisecond later.
     fn park(&mut self);
     /// How long to look for work before parking.
     fn spin(&self) -> Duration {

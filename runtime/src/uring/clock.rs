@@ -48,4 +48,9 @@ impl Clock for UringClock {
     fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
         Sleep::new(&self.reactor, deadline)
     }
+
+    fn nap_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
+        self.reactor.naps.allow_until(deadline);
+        Sleep::new(&self.reactor, deadline)
+    }
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::clock;
 use super::durable_write::{DurableChooser, LARGE_BYTES};
-use super::fd::Descriptor;
+use super::fd::{Descriptor, check};
 use super::give_way::{DiskPlace, LargeReads};
 use super::helper::{Helper, Lane};
 use super::pace::Pace;
@@ -167,6 +167,7 @@ impl UringFile {
         match self.check_read(&buffer, offset, length) {
             Ok(context) => {
                 let _turn = context.large_reads.turn(self.shared.disk, length).await;
+                let _awake = context.reactor.naps.stay_awake();
                 let (tick, started) = (clock::tick(), clock::now());
                 let worker = self.may_block(&context, tick);
                 let direct = self.shared.direct.then_some(self.shared.disk);
@@ -197,6 +198,7 @@ impl UringFile {
             return Ok(());
         }
         let context = context()?;
+        let _awake = context.reactor.naps.stay_awake();
         let durable = mode == WriteMode::Durable;
         let choice = durable.then(|| context.durable.choose(total));
         let dsync = choice.is_some_and(|choice| choice.dsync);
@@ -328,6 +330,19 @@ fn write_zeros(file: &fs::File, from: u64, to: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Give a file blocks from `from` to `to`, and at least that length.
+fn allocate_blocks(file: &fs::File, from: u64, to: u64) -> io::Result<()> {
+    let number = |value: u64| libc::off_t::try_from(value).map_err(|_| Error::from(ErrorKind::InvalidInput));
+    let (offset, length) = (number(from)?, number(to.saturating_sub(from))?);
+    loop {
+        // SAFETY: the descriptor is open; no memory is passed.
+        match check(unsafe { libc::fallocate(file.as_raw_fd(), 0, offset, length) }) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            done => return done.map(drop),
+        }
+    }
+}
+
 impl File for UringFile {
     async fn read_at(
         &self,
@@ -344,6 +359,7 @@ impl File for UringFile {
 
     async fn sync(&self) -> io::Result<()> {
         let context = context()?;
+        let _awake = context.reactor.naps.stay_awake();
         loop {
             let outcome = context.reactor.submit(Payload::Sync { file: Arc::clone(&self.shared.fd) }).await;
             match outcome.result {
@@ -368,6 +384,22 @@ impl File for UringFile {
             at = end;
         }
         self.on_helper(Lane::Bulk, fs::File::sync_all).await
+    }
+
+    async fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        match self.on_helper(Lane::Bulk, move |file| allocate_blocks(file, from, to)).await {
+            Ok(()) => self.on_helper(Lane::Bulk, fs::File::sync_all).await,
+            // Refused by the file system or by a seccomp filter.
+            Err(error)
+                if matches!(
+                    error.raw_os_error(),
+                    Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL | libc::EPERM)
+                ) =>
+            {
+                self.prewrite(from, to).await
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn truncate(&self, length: u64) -> io::Result<()> {

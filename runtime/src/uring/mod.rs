@@ -13,6 +13,7 @@ mod features;
 mod file;
 mod give_way;
 mod helper;
+mod nap;
 mod net;
 mod pace;
 mod page_cache;

@@ -20,6 +20,7 @@ use io_uring::{opcode, squeue};
 use super::clock;
 use super::fd::{Descriptor, own};
 use super::features::{Feature, Features};
+use super::nap::{Naps, sleep_precisely};
 use super::payload::Payload;
 use super::ring::Ring;
 use super::slots::{Key, Slots};
@@ -40,6 +41,7 @@ pub(crate) struct Reactor {
     pub(super) features: Features,
     pub(super) slots: RefCell<Slots>,
     pub(super) timers: RefCell<Timers>,
+    pub(super) naps: Naps,
     eventfd: Arc<Descriptor>,
     completions: RefCell<Vec<(u64, i32, u32)>>,
     wake_key: Cell<Option<Key>>,
@@ -66,6 +68,7 @@ impl Reactor {
             features,
             slots: RefCell::default(),
             timers: RefCell::default(),
+            naps: Naps::default(),
             eventfd: Arc::new(Descriptor::new(eventfd)),
             completions: RefCell::default(),
             wake_key: Cell::new(None),
@@ -73,6 +76,7 @@ impl Reactor {
             wakes: Cell::new(0),
         });
         reactor.listen_for_wakes();
+        sleep_precisely();
         Ok(reactor)
     }
 
@@ -202,6 +206,17 @@ impl Reactor {
         self.dispatch();
     }
 
+    /// Submit what is queued, and sleep for `length` without waiting for completions, unless that has woken a task.
+    fn nap(&self, length: Duration) {
+        let progress = || (self.cqes.get(), self.timers.borrow().first());
+        let (before, until) = (progress(), clock::now() + length);
+        self.enter(None);
+        if progress() == before {
+            std::thread::sleep(until.since(clock::now()));
+            self.enter(None);
+        }
+    }
+
     /// Cancel everything and wait until the kernel is done with our memory.
     pub(crate) fn drain(&self) {
         let wake = self.wake_key.take();
@@ -245,9 +260,11 @@ impl Driver for ReactorDriver {
     }
 
     fn park(&mut self) {
-        let first = self.reactor.timers.borrow().first();
-        let limit = first.map(|deadline| deadline.since(clock::now()));
-        self.reactor.enter(Some(limit));
+        let (now, first) = (clock::now(), self.reactor.timers.borrow().first());
+        match self.reactor.naps.length(now, first) {
+            Some(length) => self.reactor.nap(length),
+            None => self.reactor.enter(Some(first.map(|deadline| deadline.since(now)))),
+        }
     }
 
     fn spin(&self) -> Duration {

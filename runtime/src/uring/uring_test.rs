@@ -50,6 +50,7 @@ fn every_optional_feature_has_a_fallback() {
         a_direct_file_gives_back_what_was_written();
         a_dropped_receive_is_cancelled();
         a_file_is_sent();
+        a_napping_shard_still_notices_other_threads_and_timers();
         a_refused_connection_is_an_error();
         a_storm_of_dying_connections_is_survived();
         on_shard(async |effects| effects.sleep(Duration::from_millis(2)).await);
@@ -231,6 +232,35 @@ fn direct_files_refuse_what_is_not_aligned() {
         assert!(file.prewrite(0, 100).await.is_err());
         file.prewrite(0, 2 << 20).await.unwrap();
         assert_eq!(file.length().await.unwrap(), 2 << 20);
+    });
+}
+
+#[test]
+fn allocated_blocks_read_as_zeros_and_keep_what_is_before_them() {
+    let scratch = Scratch::new();
+    let path = scratch.join("log");
+    on_shard(async move |effects| {
+        let Some(file) = open_direct(&effects, &path).await else { return };
+        let mut chunk = effects.buffers().chunk(PAGE_SIZE).unwrap();
+        chunk.append(b"some bytes");
+        file.write_at(vec![chunk.pages(0..10)], 0, WriteMode::Durable).await.unwrap();
+        file.allocate(PAGE_SIZE as u64, 1 << 20).await.unwrap();
+        let content = fs::read(&path).unwrap();
+        assert_eq!((&content[..10], content.len()), (&b"some bytes"[..], 1 << 20));
+        assert!(content[PAGE_SIZE..].iter().all(|byte| *byte == 0));
+    });
+}
+
+/// A nap that swallowed the wake-up would last for an hour.
+#[test]
+fn a_napping_shard_still_notices_other_threads_and_timers() {
+    on_shard(async |effects| {
+        let clock = effects.clock();
+        let _nap = clock.nap_until(clock.now() + Duration::from_secs(3_600));
+        for number in 0..20 {
+            assert_eq!(effects.compute(move || number).await.unwrap(), number);
+            clock.sleep(Duration::from_micros(300)).await;
+        }
     });
 }
 
