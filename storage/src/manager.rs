@@ -201,6 +201,16 @@ impl<E: Effects> LogManager<E> {
         written.inspect_err(|error| self.shard.background_error(error))
     }
 
+    /// The least time between two commit groups. Zero unless the disk or the machine is being throttled.
+    pub fn commit_interval(&self) -> Duration {
+        self.shard.pacer.borrow().interval_in_use(self.shard.effects.clock().now()).unwrap_or_default()
+    }
+
+    /// Limit [`LogManager::commit_interval`]. Zero switches the pacing of commits off.
+    pub fn limit_commit_interval(&self, interval_max: Duration) {
+        self.shard.pacer.borrow_mut().limit(interval_max);
+    }
+
     /// An open log.
     pub fn log(&self, tp: &TopicPartition) -> Option<Rc<Log<E>>> {
         self.shard.logs.borrow().get(tp).cloned()

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{DirectoryId, TopicId, TopicPartition};
 use runtime::Effects;
@@ -59,6 +60,16 @@ impl<E: Effects> LogManagers<E> {
                 own.disk_reserve_bytes = new.disk_reserve_bytes;
             });
         }
+    }
+
+    /// The longest [`LogManager::commit_interval`] of all directories.
+    pub fn commit_interval(&self) -> Duration {
+        self.managers.iter().map(|manager| manager.commit_interval()).max().unwrap_or_default()
+    }
+
+    /// As [`LogManager::limit_commit_interval`], for all directories.
+    pub fn limit_commit_interval(&self, interval_max: Duration) {
+        self.managers.iter().for_each(|manager| manager.limit_commit_interval(interval_max));
     }
 
     /// The broker's log directories.

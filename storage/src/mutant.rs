@@ -89,4 +89,12 @@ model::mutants! {
     HurriesCheckpoint,
     /// Write to a segment through the file that it is read from.
     WritesToReadersFile,
+    /// Pace commits at a low load too.
+    PacesLowLoad,
+    /// Go on pacing commits although it costs throughput.
+    PacesAnyThroughput,
+    /// Go on pacing commits although the stalls stay.
+    PacesInVain,
+    /// Go on pacing commits after the stalls have ended.
+    PacesForEver,
 }

@@ -1,6 +1,7 @@
 //! Counters of one shard's storage. Plain numbers; only `broker` renders them.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Counts per power of two: bucket `i` counts values in `2^(i-1) .. 2^i`, bucket 0 the zeros.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +111,12 @@ pub struct StorageStats {
 }
 
 impl StorageStats {
+    /// Count a write to a segment or to the journal in the histograms.
+    pub(crate) fn record_write(&mut self, bytes: u64, took: Duration) {
+        self.commit_write_bytes.record(bytes);
+        self.commit_write_ns.record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+    }
+
     /// Add what another directory's logs have done and hold. Of the disks the one counts that has least to spare, since they may be
     /// the same.
     pub(crate) fn add(&mut self, other: &Self) {

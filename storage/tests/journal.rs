@@ -77,6 +77,29 @@ fn journals(world: &SimWorld) -> usize {
 }
 
 #[test]
+fn a_journaled_log_needs_no_zeros_and_its_segment_is_written_alone() {
+    let world = SimWorld::new(40);
+    world.block_on(async {
+        let broker = start(world.node("a"), options(32 << 20)).await.unwrap();
+        let (logs, mut sent) = warm_up(&broker).await;
+        append_together(&logs, &mut sent, 10).await;
+        let before = broker.manager.stats();
+        for _ in 0..1_000 {
+            append_together(&logs, &mut sent, 1).await;
+            assert!(broker.manager.stats().writes_in_flight <= 1);
+        }
+        let bytes = batch(0, 1, 100, 1_000);
+        sent[0].push((append_durably(&logs[0], &bytes).await.first_offset.0, bytes));
+        let after = broker.manager.stats();
+        assert_eq!(after.journal_entries - before.journal_entries, 1_001, "also for one log alone");
+        assert!(after.bytes_written > before.bytes_written);
+        assert_eq!(after.bytes_prewritten, before.bytes_prewritten);
+        verify(&broker, &sent).await;
+    });
+    world.end();
+}
+
+#[test]
 fn what_only_the_journal_has_survives_a_power_cut() {
     let world = SimWorld::new(1);
     let node = world.node("a");

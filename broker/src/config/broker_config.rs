@@ -74,6 +74,7 @@ typed_settings! {
     group_session_timeout_min: Duration = "group.min.session.timeout.ms" by milliseconds;
     group_size_max: usize = "group.max.size" by usize;
     join_patience: Duration = "initial.broker.registration.timeout.ms" by milliseconds;
+    commit_interval_max: Duration = "millrace.commit.interval.max.us" by microseconds;
     journal_bytes_per_shard: u64 = "millrace.journal.bytes.per.shard" by u64;
     leader_bytes_per_s: u64 = "leader.replication.throttled.rate" by u64;
     max_connections: usize = "max.connections" by usize;

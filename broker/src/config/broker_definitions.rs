@@ -140,13 +140,15 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.checkpoint.bytes", Long, "67108864", "A log's recovery point is written after this much new data.").rule(AtLeast(1_048_576)).low(),
     Definition::broker("millrace.checkpoint.ms", Long, "30000", "Maximum time between recovery points of a log that has changed.").rule(AtLeast(100)).low(),
     Definition::broker("millrace.cluster.id", String, "", "The id that a new cluster gets; random if not set. A new node does not join a cluster with another id. A directory that already has an id keeps it.").null(),
+    Definition::broker("millrace.commit.interval.max.us", Int, "10000", "When an IOPS limit or a CPU quota stalls writes repeatedly, the broker spaces its durable writes to stay within the limit. This is the longest spacing. 0 disables commit pacing.")
+        .rule(Between(0, 100_000)).cluster_wide().low(),
     Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard.").rule(Cores).high(),
     Definition::broker("millrace.disk.reserve.bytes", Long, "67108864", "Minimum free disk space. Below it, produce requests fail with a retriable error, while fetches and deletions still work.")
         .rule(AtLeast(0)).cluster_wide(),
     Definition::broker("millrace.disk.timeout.ms", Long, "3000", "A broker hands its leaderships to other brokers when a log directory has pending writes and completes none of them for this long. -1 turns this off.").rule(BetweenOr(500, i64::MAX, -1)).cluster_wide(),
     Definition::broker("millrace.fetch.sealed", String, "direct", "How closed segments are sent to consumers: sendfile through the page cache, or direct reads with checksums verified.")
         .rule(OneOf(&["sendfile", "direct"])),
-    Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "Size of each shard's journal, which makes small appends to several logs durable with one write. The file is created on first use. 0 disables the journal.")
+    Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "Size of each shard's journal, which makes small appends to any number of logs durable with one write. The file is created when two logs are first written at the same time. 0 disables the journal.")
         .rule(AtLeast(0)).low(),
     Definition::broker("millrace.memory.per.shard.bytes", Long, "268435456", "Memory budget of each shard. Up to half holds pending and cached appends, and a quarter holds incoming requests. The default is lowered if all shards together would use more than half of the machine's or the cgroup's memory.").rule(AtLeast(16_777_216)).high(),
     Definition::broker("millrace.metrics.lags.max", Int, "5000", "Maximum number of committed offsets per shard for which /metrics reports consumer lag. 0 disables these metrics.").rule(AtLeast(0)).cluster_wide(),

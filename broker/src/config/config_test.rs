@@ -91,6 +91,7 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             "cordoned.log.dirs" | "millrace.quorum.votes" => UpdateMode::PerBroker,
             "millrace.broker.draining" => UpdateMode::PerBroker,
             "default.replication.factor" | "millrace.disk.timeout.ms" => UpdateMode::ClusterWide,
+            "millrace.commit.interval.max.us" => UpdateMode::ClusterWide,
             "durability"
             | "millrace.quorum.voters"
             | "millrace.metrics.lags.max"

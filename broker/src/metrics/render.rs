@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use storage::{Histogram, LogDirStats};
 
@@ -18,6 +19,17 @@ pub const TOPICS_MAX: usize = 1000;
 /// All metrics of the process.
 #[must_use]
 pub fn render_metrics(version: &str, ready: bool, process: ProcessStats, shards: &[ShardStats]) -> String {
+    render_page(version, ready, process, shards, &[])
+}
+
+/// As [`render_metrics`], with each shard's commit interval.
+pub(super) fn render_page(
+    version: &str,
+    ready: bool,
+    process: ProcessStats,
+    shards: &[ShardStats],
+    commit_intervals: &[Duration],
+) -> String {
     let mut out = Exposition::default();
     out.family("millrace_build_info", Kind::Gauge, "The version that is running.");
     out.sample("millrace_build_info", &[("version", &version)], 1);
@@ -55,6 +67,7 @@ pub fn render_metrics(version: &str, ready: bool, process: ProcessStats, shards:
     requests(&mut out, shards);
     errors(&mut out, shards);
     throttle_times(&mut out, shards);
+    commit_pacing(&mut out, commit_intervals);
     for metric in SUMMED {
         out.family(metric.name, metric.kind, metric.help);
         out.sample(metric.name, &[], shards.iter().map(metric.value).sum::<u64>());
@@ -258,6 +271,18 @@ fn throttle_times(out: &mut Exposition, shards: &[ShardStats]) {
     }
     for (quota, time) in &times {
         out.sample(name, &[("quota", quota)], time);
+    }
+}
+
+fn commit_pacing(out: &mut Exposition, intervals: &[Duration]) {
+    let name = "millrace_commit_interval_seconds";
+    out.family(
+        name,
+        Kind::Gauge,
+        "Spacing of durable writes that avoids an IOPS limit or a CPU quota; 0 without one.",
+    );
+    for (shard, interval) in intervals.iter().enumerate() {
+        out.sample(name, &[("shard", &shard)], interval.as_secs_f64());
     }
 }
 

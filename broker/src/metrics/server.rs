@@ -9,7 +9,7 @@ use admin::{Page, Server, Site};
 
 use super::health;
 use super::process::ProcessStats;
-use super::render::render_metrics;
+use super::render::render_page;
 use super::shard_stats::StatsSource;
 
 /// Whether the broker serves clients; shared by the broker, which sets it, and the admin listener, which tells.
@@ -58,7 +58,8 @@ impl Site for Pages {
             "/" => Page::text(200, INDEX),
             "/metrics" => {
                 let version = env!("CARGO_PKG_VERSION");
-                let body = render_metrics(version, ready, ProcessStats::read(), &self.stats.snapshot());
+                let (shards, intervals) = (self.stats.snapshot(), self.stats.commit_intervals());
+                let body = render_page(version, ready, ProcessStats::read(), &shards, &intervals);
                 Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
             }
             "/health/live" => Page::text(200, "live\n"),
@@ -97,6 +98,7 @@ mod tests {
     fn every_path_has_its_answer() {
         let readiness = Readiness::default();
         let board = Arc::new(StatsBoard::new(1));
+        board.publish_commit_interval(0, std::time::Duration::from_micros(700));
         let server = AdminServer::start("127.0.0.1:0", board, readiness.clone()).unwrap();
         for (ready, request, status, part) in [
             (false, "GET / HTTP/1.1\r\n\r\n", "200 OK", "/health/ready"),
@@ -104,6 +106,12 @@ mod tests {
             (false, "GET /health/ready HTTP/1.1\r\n\r\n", "503 Service Unavailable", "starting"),
             (true, "GET /health/ready HTTP/1.1\r\n\r\n", "200 OK", "ready"),
             (true, "GET /metrics HTTP/1.1\r\n\r\n", "200 OK", "millrace_ready 1"),
+            (
+                true,
+                "GET /metrics HTTP/1.1\r\n\r\n",
+                "200 OK",
+                "commit_interval_seconds{shard=\"0\"} 0.0007\n",
+            ),
             (true, "GET /nothing HTTP/1.1\r\n\r\n", "404 Not Found", "Not found"),
             (true, "POST /metrics HTTP/1.1\r\n\r\n", "405 Method Not Allowed", "Only GET"),
             (true, "nonsense\r\n\r\n", "400 Bad Request", ""),

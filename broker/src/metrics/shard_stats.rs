@@ -144,4 +144,9 @@ pub struct PartitionStats {
 pub trait StatsSource: Send + Sync {
     /// The newest statistics of every shard.
     fn snapshot(&self) -> Vec<ShardStats>;
+
+    /// The least time between commit groups on each shard, in the order of the shards.
+    fn commit_intervals(&self) -> Vec<Duration> {
+        Vec::new()
+    }
 }

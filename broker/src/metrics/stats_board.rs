@@ -1,6 +1,8 @@
 //! Where shards leave their statistics for the admin threads.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, TryLockError};
+use std::time::Duration;
 
 use super::shard_stats::{ShardStats, StatsSource};
 
@@ -9,6 +11,8 @@ use super::shard_stats::{ShardStats, StatsSource};
 #[derive(Debug)]
 pub struct StatsBoard {
     slots: Vec<Mutex<ShardStats>>,
+    /// Not in [`ShardStats`], whose fields are fixed because programs build it with struct literals.
+    commit_intervals_us: Vec<AtomicU64>,
 }
 
 impl StatsBoard {
@@ -16,7 +20,15 @@ impl StatsBoard {
     #[must_use]
     pub fn new(shards: usize) -> StatsBoard {
         let slot = |shard| Mutex::new(ShardStats { shard, ..ShardStats::default() });
-        StatsBoard { slots: (0..shards).map(slot).collect() }
+        let commit_intervals_us = (0..shards).map(|_| AtomicU64::new(0)).collect();
+        StatsBoard { slots: (0..shards).map(slot).collect(), commit_intervals_us }
+    }
+
+    /// Replace a shard's commit interval.
+    pub(crate) fn publish_commit_interval(&self, shard: usize, interval: Duration) {
+        if let Some(slot) = self.commit_intervals_us.get(shard) {
+            slot.store(u64::try_from(interval.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        }
     }
 
     /// Replace what shard `stats.shard` published before. Say whether it did; a shard that is not on the board, or whose
@@ -37,6 +49,13 @@ impl StatsSource for StatsBoard {
     fn snapshot(&self) -> Vec<ShardStats> {
         let read = |slot: &Mutex<ShardStats>| slot.lock().unwrap_or_else(PoisonError::into_inner).clone();
         self.slots.iter().map(read).collect()
+    }
+
+    fn commit_intervals(&self) -> Vec<Duration> {
+        self.commit_intervals_us
+            .iter()
+            .map(|slot| Duration::from_micros(slot.load(Ordering::Relaxed)))
+            .collect()
     }
 }
 

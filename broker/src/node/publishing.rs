@@ -80,6 +80,7 @@ impl<E: Effects> ShardServices<E> {
         if let Some(config) = config {
             self.tell_overridden(&config);
             self.logs.reconfigure(&config.to_log_manager_options(self.placement.shards()));
+            self.logs.limit_commit_interval(config.commit_interval_max());
             self.current.replace_config(Arc::new(config));
         }
     }

@@ -236,8 +236,10 @@ async fn open_logs<E: Effects>(
     shared: &Shared,
     options: &StartOptions,
 ) -> anyhow::Result<Rc<LogManagers<E>>> {
-    let options = log_manager_options(options, shared.placement.shards());
-    Ok(LogManagers::open(effects.clone(), Arc::clone(&shared.log_dirs), options).await?)
+    let log_options = log_manager_options(options, shared.placement.shards());
+    let logs = LogManagers::open(effects.clone(), Arc::clone(&shared.log_dirs), log_options).await?;
+    logs.limit_commit_interval(options.config.commit_interval_max());
+    Ok(logs)
 }
 
 fn log_manager_options(options: &StartOptions, shards: usize) -> LogManagerOptions {

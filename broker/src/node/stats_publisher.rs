@@ -88,6 +88,7 @@ pub async fn publish<E: Effects>(
         let storage = shard.logs.stats_with_sizes().await;
         board
             .publish(ShardStats { cluster, ..snapshot(&shard, read_cache_bytes, executor(), storage, told) });
+        board.publish_commit_interval(shard.index, shard.logs.commit_interval());
         let clock = shard.effects.clock();
         clock.sleep(INTERVAL).await;
     }

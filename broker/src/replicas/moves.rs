@@ -199,7 +199,7 @@ impl<E: Effects> ReplicaManager<E> {
     fn check_source(&self, source: &Partition<E>) -> anyhow::Result<()> {
         ensure!(
             !self.is_misplaced(source) && !self.log_changes.is_replaced(source.key()),
-            "the log is outdated and is being replaced; request the move again"
+            "the log is outdated; request the move again when the replica is in sync"
         );
         Ok(())
     }

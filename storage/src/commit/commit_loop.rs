@@ -1,17 +1,18 @@
 //! The commit loop of a shard: takes all logs with pending bytes and writes each with one durable write;
-//! while those fly the next group collects. No timer: at low load a batch waits for one device write, at high load
-//! writes grow until the device is busy.
+//! while those fly the next group collects. At low load a batch waits for one device write, at high load
+//! writes grow until the device is busy. Groups are spaced only while the device or the machine is throttled ([`super::pacing`]).
 //!
 //! Each log has at most one write to its segment in flight, and is acknowledged either by that or by entries of the journal,
 //! which are acknowledged in order; so its bytes become durable in order. Logs do not wait for each other, unless they share
 //! an entry.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_util::future::join;
 use model::Offset;
 use runtime::buffer::ChunkSlice;
-use runtime::{Clock, Effects, File, WriteMode};
+use runtime::{Clock, Effects, File, WriteMode, yield_now};
 
 use crate::commit::journal;
 use crate::commit::state::Turn;
@@ -22,6 +23,9 @@ use crate::segment::tail::to_u64;
 use crate::segment::{FileOf, LogSegment, page_down, page_up};
 use crate::shard::StorageShard;
 use crate::{CommitMode, StorageError};
+
+/// A log whose last writes all went to the journal, at least this many, gets its blocks reserved instead of written with zeros.
+const JOURNALED_WRITES_MIN: u8 = 8;
 
 /// Run until the shard closes.
 pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
@@ -44,7 +48,22 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
         if shard.journal.is_due() {
             journal::commit(&shard);
         }
+        let interval = shard.pacer.borrow().interval();
+        if let Some(interval) = interval {
+            pause(&shard, interval).await;
+        }
     }
+}
+
+/// Let the next group collect.
+async fn pause<E: Effects>(shard: &StorageShard<E>, interval: Duration) {
+    let clock = shard.effects.clock();
+    let until = clock.now() + interval;
+    clock.nap_until(until).await;
+    shard.pacer.borrow_mut().note_wait(until, clock.now());
+    // Let the requests that arrived during the nap be read and appended first.
+    yield_now().await;
+    yield_now().await;
 }
 
 /// Have a log write to its segments what it has pending, unless it is in an entry of the journal under way: the end of that
@@ -75,7 +94,9 @@ struct Write<E: Effects> {
 /// Write what the log has pending, until nothing is, or little: then it may share an entry of the journal.
 async fn commit<E: Effects>(log: Rc<Log<E>>) {
     loop {
-        let done = match next_step(&log) {
+        let step = next_step(&log);
+        let is_write = matches!(step, Step::Write(_));
+        let done = match step {
             Step::Nothing => {
                 finish_commit(&log);
                 if let Some(error) = log.shard.dir_failure() {
@@ -86,13 +107,17 @@ async fn commit<E: Effects>(log: Rc<Log<E>>) {
             }
             Step::Open(segment) => open_active(&log, &segment).await,
             Step::Write(write) => {
+                let started = log.shard.effects.clock().now();
+                log.journaled_in_a_row.set(0);
                 let written = write_pages(&log, write).await;
+                log.shard.note_commit_write(started);
                 log.commit.finish_write();
                 written
             }
         };
         let Err(error) = done else {
-            if journal::takes(&log) {
+            let is_paced = is_write && log.shard.pacer.borrow().interval().is_some();
+            if journal::takes(&log) || (is_paced && log.durable_end() < log.log_end_offset()) {
                 finish_commit(&log);
                 log.queue_commit();
                 return;
@@ -144,8 +169,10 @@ pub(crate) fn start_flush<E: Effects>(log: &Rc<Log<E>>) {
     }
     let log = Rc::clone(log);
     let shard = Rc::clone(&log.shard);
+    shard.journal.note_flush_begun();
     shard.spawn(async move {
         let written = write_pages(&log, write).await;
+        log.shard.journal.note_flush_ended();
         log.commit.finish_flush();
         match written {
             // What came meanwhile and was too much for the journal has waited.
@@ -242,8 +269,7 @@ async fn write_pages<E: Effects>(log: &Rc<Log<E>>, write: Write<E>) -> Result<()
         let mut stats = log.shard.stats.borrow_mut();
         stats.writes_in_flight -= 1;
         stats.bytes_written += bytes;
-        stats.commit_write_bytes.record(bytes);
-        stats.commit_write_ns.record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        stats.record_write(bytes, took);
     }
     if !planted(Mutant::IgnoresWriteError) {
         written.map_err(|error| StorageError::io("write", &segment.path("log"), &error))?;
@@ -326,7 +352,9 @@ async fn prewrite<E: Effects>(
     from: u64,
     to: u64,
 ) {
-    let written = file.prewrite(from, to).await;
+    // Overwriting zeros is faster, but that matters only to a log whose acknowledgements wait for its segment.
+    let needs_zeros = log.journaled_in_a_row.get() < JOURNALED_WRITES_MIN;
+    let written = if needs_zeros { file.prewrite(from, to).await } else { file.allocate(from, to).await };
     {
         let mut state = segment.state.borrow_mut();
         state.prewriting_from = None;
@@ -337,7 +365,8 @@ async fn prewrite<E: Effects>(
         }
     }
     match written {
-        Ok(()) => log.shard.stats.borrow_mut().bytes_prewritten += to - from,
+        Ok(()) if needs_zeros => log.shard.stats.borrow_mut().bytes_prewritten += to - from,
+        Ok(()) => {}
         // The log still fits, perhaps; its own writes will tell.
         Err(error) if StorageError::io("prewrite", &segment.path("log"), &error).is_disk_full() => {}
         Err(error) => log.shard.fail(&StorageError::io("prewrite", &segment.path("log"), &error)),

@@ -2,4 +2,5 @@
 
 pub(crate) mod commit_loop;
 pub(crate) mod journal;
+pub(crate) mod pacing;
 pub(crate) mod state;

@@ -92,6 +92,8 @@ pub struct Log<E: Effects> {
     pub(crate) compacted: Compacted,
     /// The shard's list of busy logs has it.
     pub(crate) busy: Cell<bool>,
+    /// Acknowledging writes that went to the journal since the last one that went to a segment.
+    pub(crate) journaled_in_a_row: Cell<u8>,
     /// The shard's list of logs with open files has it.
     pub(crate) files_noted: Cell<bool>,
     pub(crate) unsynced: Unsynced,
@@ -171,6 +173,7 @@ impl<E: Effects> Log<E> {
             cuts: Cuts::default(),
             compacted: Compacted::default(),
             busy: Cell::new(false),
+            journaled_in_a_row: Cell::new(0),
             files_noted: Cell::new(false),
             unsynced,
             maintenance: Semaphore::new(1),

@@ -397,7 +397,7 @@ impl SegmentState {
         end <= written || (self.prewritten.start <= written && end <= self.prewritten.end)
     }
 
-    /// Note that zeros are on disk there.
+    /// Note that the file has blocks there, which read as zeros.
     pub(crate) fn note_prewritten(&mut self, from: u64, to: u64) {
         let start = if self.prewritten.end == from { self.prewritten.start } else { from };
         self.prewritten = start..to;

@@ -2,7 +2,7 @@
 //!
 //! Overwriting is faster than extending and takes half the CPU (docs/internals/adr/0002-prewrite.md), but every prewritten byte is
 //! written twice. So logs are prewritten as long as the device's latency counts; when the load makes groups large, the
-//! device's bandwidth counts and they are extended.
+//! device's bandwidth counts and they are extended. A log that uses the journal takes the same steps, but only reserves the blocks.
 
 /// The first prewrite of a segment; a partition with a few records costs no more disk than this.
 const STEP_MIN: u64 = 64 << 10;

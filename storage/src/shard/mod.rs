@@ -14,6 +14,7 @@ use runtime::sync::{Notify, Semaphore};
 use runtime::{Clock, Disk, Effects, Monotonic, OpenOptions};
 
 use crate::commit::journal::Journal;
+use crate::commit::pacing::Pacer;
 use crate::dir::creation::Creations;
 use crate::dir::files::remove_if_there;
 use crate::producer::budget::ProducerBudget;
@@ -53,6 +54,7 @@ pub(crate) struct StorageShard<E: Effects> {
     pub(crate) commit_queue: RefCell<Vec<Rc<Log<E>>>>,
     pub(crate) commit_wake: Notify,
     pub(crate) journal: Journal<E>,
+    pub(crate) pacer: RefCell<Pacer>,
     /// Logs whose write met a full disk; queued again when there is room.
     pub(crate) stalled: RefCell<Vec<Rc<Log<E>>>>,
     /// Logs that were appended to and still need a checkpoint, a cut to length or to give back memory.
@@ -105,6 +107,7 @@ impl<E: Effects> StorageShard<E> {
             commit_queue: RefCell::default(),
             commit_wake: Notify::new(),
             journal: Journal::new(),
+            pacer: RefCell::default(),
             stalled: RefCell::default(),
             busy: RefCell::default(),
             busy_wake: Notify::new(),
@@ -150,6 +153,12 @@ impl<E: Effects> StorageShard<E> {
 
     pub(crate) fn now_ms(&self) -> u64 {
         self.effects.clock().recently().as_millis()
+    }
+
+    /// Note the end of a write that acknowledgements have waited for.
+    pub(crate) fn note_commit_write(&self, started: Monotonic) {
+        let appended = self.stats.borrow().bytes_appended;
+        self.pacer.borrow_mut().note_write(started, self.effects.clock().now(), appended);
     }
 
     /// Run a task that a close waits for.

@@ -48,6 +48,9 @@ const PIECE_BYTES_MAX: u64 = 16 << 10;
 /// Bytes of an entry.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 
+/// Replaces [`FLUSH_BYTES`] while another segment is being written, because the next entry would wait for all such writes.
+const FLUSH_URGENT_BYTES: u64 = 512 << 10;
+
 /// A log's segment is written when it lacks so much that stands in the journal...
 const FLUSH_BYTES: u64 = 128 << 10;
 
@@ -59,6 +62,9 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 
 /// Segments that are written at the same time to empty a half.
 const FLUSHES_MAX: usize = 8;
+
+/// A half is emptied in one round of writes for each part of this size. Entries wait behind each round, so small rounds keep them fast.
+const FLUSH_ROUND_BYTES: u64 = 1 << 20;
 
 /// How long a piece that ends a log waits for a place in the journal.
 const END_PAUSE: Duration = Duration::from_millis(1);
@@ -86,6 +92,8 @@ pub(crate) struct Journal<E: Effects> {
     turning: Cell<bool>,
     /// Per half, entries under way and logs with bytes in it that their segments do not have.
     users: [Cell<usize>; 2],
+    /// Segments that are being written with what the journal has.
+    flushes: Cell<usize>,
     builder: RefCell<EntryBuilder>,
 }
 
@@ -149,6 +157,7 @@ impl<E: Effects> Journal<E> {
             in_flight: RefCell::default(),
             turning: Cell::new(false),
             users: [Cell::new(0), Cell::new(0)],
+            flushes: Cell::new(0),
             builder: RefCell::default(),
         }
     }
@@ -174,6 +183,14 @@ impl<E: Effects> Journal<E> {
         let in_flight = self.in_flight.borrow();
         let begins = self.turning.get() || in_flight.iter().any(|flight| flight.id.sequence == 0);
         in_flight.is_empty() || (in_flight.len() < ENTRIES_IN_FLIGHT_MAX && !begins)
+    }
+
+    pub(crate) fn note_flush_begun(&self) {
+        self.flushes.set(self.flushes.get() + 1);
+    }
+
+    pub(crate) fn note_flush_ended(&self) {
+        self.flushes.set(self.flushes.get() - 1);
     }
 
     /// A log's segment has all that the journal has of it, or the log is gone.
@@ -228,16 +245,15 @@ fn pending_piece<E: Effects>(log: &Log<E>) -> Option<(Rc<LogSegment<E>>, std::op
     opened.then_some((segment, range))
 }
 
-/// Write an entry for the logs that wait, or have them write to their segments if that is as well.
+/// Write an entry for the logs that wait, or have them write to their segments if the journal cannot take it.
 pub(crate) fn commit<E: Effects>(shard: &Rc<StorageShard<E>>) {
     let journal = &shard.journal;
     let lane = std::mem::take(&mut *journal.lane.borrow_mut());
-    // One log alone, with nothing under way, writes the same to its segment.
-    let worthwhile = lane.len() >= 2 || !journal.in_flight.borrow().is_empty();
-    if worthwhile && matches!(*journal.phase.borrow(), Phase::Absent(_)) {
+    // One log alone is not worth the file. Once that exists it takes single logs too: their own blocks are only reserved, not written.
+    if lane.len() >= 2 {
         prepare(shard);
     }
-    if !worthwhile || !matches!(*journal.phase.borrow(), Phase::Ready(_)) {
+    if !matches!(*journal.phase.borrow(), Phase::Ready(_)) {
         return lane.into_iter().for_each(|log| start_commit(shard, log));
     }
     let members = gather(shard, lane);
@@ -271,7 +287,10 @@ fn note_entered<E: Effects>(journal: &Journal<E>, members: Vec<Member<E>>) {
 /// Write an entry that has been given its place, and acknowledge what is whole then.
 async fn write<E: Effects>(shard: Rc<StorageShard<E>>, place: Place<E>) {
     let Place { slice, file, position, path, id } = place;
+    let (started, bytes) = (shard.effects.clock().now(), to_u64(slice.write_len()));
     let written = file.write_at(vec![slice], position, WriteMode::Durable).await;
+    shard.note_commit_write(started);
+    shard.stats.borrow_mut().record_write(bytes, shard.effects.clock().now().since(started));
     if let Err(error) = written {
         shard.fail(&StorageError::io("write", &path, &error));
     }
@@ -413,7 +432,7 @@ fn place<E: Effects>(shard: &Rc<StorageShard<E>>) -> Room<E> {
             journal.turning.set(true);
             return Room::Later;
         }
-        shard.spawn(empty_half(Rc::clone(shard), area.half));
+        shard.spawn(empty_half(Rc::clone(shard), area.half, area.half_bytes));
         (area.half, area.position) = (other, 0);
         history = u32::try_from(area.next.sequence).expect("a half has few entries");
         area.next = EntryId { generation: area.next.generation + 1, sequence: 0 };
@@ -469,7 +488,8 @@ fn finish<E: Effects>(shard: &Rc<StorageShard<E>>, flight: Flight<E>) {
             let state = segment.state.borrow();
             state.journaled_size.saturating_sub(state.durable_size)
         };
-        if unflushed >= FLUSH_BYTES || left {
+        let due_at = if journal.flushes.get() == 0 { FLUSH_BYTES } else { FLUSH_URGENT_BYTES };
+        if unflushed >= due_at || left {
             commit_loop::start_flush(&log);
         }
         if log.log_end_offset() > durable_end {
@@ -487,16 +507,18 @@ fn note_journaled<E: Effects>(member: &Member<E>) {
     let mut state = log.state.borrow_mut();
     state.durable_end = state.durable_end.max(durable_end);
     state.note_write(bytes);
+    log.journaled_in_a_row.update(|count| count.saturating_add(1));
     log.shard.stats.borrow_mut().durable_lag_bytes -= bytes;
 }
 
 /// Have the segments of all logs written that a half is kept for.
-async fn empty_half<E: Effects>(shard: Rc<StorageShard<E>>, half: usize) {
+async fn empty_half<E: Effects>(shard: Rc<StorageShard<E>>, half: usize, half_bytes: u64) {
     let logs: Vec<Rc<Log<E>>> = {
         let logs = shard.logs.borrow();
         logs.values().filter(|log| log.commit.half() == Some(half)).cloned().collect()
     };
-    let slots = Semaphore::new(FLUSHES_MAX);
+    let rounds = usize::try_from(half_bytes / FLUSH_ROUND_BYTES).unwrap_or(usize::MAX).max(1);
+    let slots = Semaphore::new(logs.len().div_ceil(rounds).clamp(1, FLUSHES_MAX));
     for log in logs {
         let slot = slots.acquire(1).await;
         shard.spawn(async move {
