@@ -91,6 +91,8 @@ model::mutants! {
     WritesToReadersFile,
     /// Pace commits at a low load too.
     PacesLowLoad,
+    /// Pace commits for clients that wait for each response.
+    PacesWithoutBacklog,
     /// Go on pacing commits although it costs throughput.
     PacesAnyThroughput,
     /// Go on pacing commits although the stalls stay.

@@ -153,10 +153,18 @@ fn spares_a_low_load() -> bool {
 }
 
 fn spares_a_client_that_waits_for_each_response() -> bool {
+    with_bench(8, async |bench| {
+        bench.disk.limit_rate(750, PERIOD);
+        bench.run(Load::Closed, SECOND).await.longest_interval.is_zero()
+    })
+}
+
+/// The disk stalls for most of the time, so only a trial shows that the client waits.
+fn ends_when_it_costs_throughput() -> bool {
     let [unpaced, paced] = [Duration::ZERO, SECOND].map(|limit| {
         with_bench(5, async |bench| {
             bench.broker.manager.limit_commit_interval(limit);
-            bench.disk.limit_rate(700, PERIOD);
+            bench.disk.limit_rate(400, PERIOD);
             bench.run(Load::Closed, 3 * SECOND).await.appends
         })
     });
@@ -188,6 +196,7 @@ fn eases_after_the_limit_is_lifted() -> bool {
 fn pacing_costs_nothing_where_it_cannot_help() {
     assert!(spares_a_low_load());
     assert!(spares_a_client_that_waits_for_each_response());
+    assert!(ends_when_it_costs_throughput());
     assert!(gives_up_on_stalls_that_the_load_does_not_cause());
     assert!(eases_after_the_limit_is_lifted());
 }
@@ -196,9 +205,10 @@ fn pacing_costs_nothing_where_it_cannot_help() {
 #[test]
 fn every_planted_bug_is_noticed() {
     use storage::Mutant;
-    let checks: [(Mutant, fn() -> bool); 4] = [
+    let checks: [(Mutant, fn() -> bool); 5] = [
         (Mutant::PacesLowLoad, spares_a_low_load),
-        (Mutant::PacesAnyThroughput, spares_a_client_that_waits_for_each_response),
+        (Mutant::PacesWithoutBacklog, spares_a_client_that_waits_for_each_response),
+        (Mutant::PacesAnyThroughput, ends_when_it_costs_throughput),
         (Mutant::PacesInVain, gives_up_on_stalls_that_the_load_does_not_cause),
         (Mutant::PacesForEver, eases_after_the_limit_is_lifted),
     ];

@@ -5,7 +5,7 @@
 //!
 //! | state | a window with | leads to |
 //! |---|---|---|
-//! | off | repeated stalls, under many small writes | on trial, at the first interval |
+//! | off | repeated stalls that leave a backlog, under many small writes | on trial, at the first interval |
 //! | on trial | less throughput: the clients were waiting for each response | off, with a backoff |
 //! | paced | a clearly different throughput | off |
 //! | paced | repeated stalls, shorter than before the last step | on trial, at a longer interval |
@@ -63,6 +63,18 @@ pub(crate) struct Pacer {
     typical: Duration,
     /// The end of the last stall. Whatever began before it was held up by the same stall.
     stalled_until: Monotonic,
+    /// When the last write ended, and the bytes appended by then.
+    last_write: (Monotonic, u64),
+    recovery: Option<Recovery>,
+}
+
+/// A stall and as much time again after it. Clients that send at their own rate make up for the stall in that time. Clients that wait for
+/// responses do not, and pacing would only slow them down.
+#[derive(Debug, Clone, Copy)]
+struct Recovery {
+    start: Monotonic,
+    appended_before: u64,
+    end: Monotonic,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -102,6 +114,9 @@ struct Tally {
     writes: u32,
     stalls: u32,
     stalled: Duration,
+    /// Of the recoveries that have ended.
+    recovery_time: Duration,
+    recovery_bytes: u64,
 }
 
 impl Tally {
@@ -112,6 +127,8 @@ impl Tally {
             writes: self.writes + other.writes,
             stalls: self.stalls + other.stalls,
             stalled: self.stalled + other.stalled,
+            recovery_time: self.recovery_time + other.recovery_time,
+            recovery_bytes: self.recovery_bytes + other.recovery_bytes,
         }
     }
 
@@ -127,6 +144,11 @@ impl Tally {
 
     fn running(self) -> Duration {
         self.time.saturating_sub(self.stalled)
+    }
+
+    /// Whether clients with this throughput made up for the stalls. Also true if stalls follow each other too closely to tell.
+    fn has_backlogs(self, rate: u64) -> bool {
+        self.recovery_time.is_zero() || per_second(self.recovery_bytes, self.recovery_time) >= rate / 5 * 4
     }
 
     /// A stall lasts from the end of a budget to its renewal, so it gets shorter as the demand falls.
@@ -154,6 +176,8 @@ impl Default for Pacer {
             previous: Tally::default(),
             typical: Duration::ZERO,
             stalled_until: Monotonic::default(),
+            last_write: (Monotonic::default(), 0),
+            recovery: None,
         }
     }
 }
@@ -182,6 +206,11 @@ impl Pacer {
         let took = now.since(started).min(self.stall_min());
         self.typical = self.typical - self.typical / 32 + took / 32;
         self.window.tally.writes += 1;
+        self.last_write = (now, appended);
+        if let Some(recovery) = self.recovery.take_if(|recovery| recovery.end <= now) {
+            self.window.tally.recovery_time += now.since(recovery.start);
+            self.window.tally.recovery_bytes += appended - recovery.appended_before;
+        }
         let time = now.since(self.window.start);
         if time >= WINDOW {
             let next = Window { start: now, appended_before: appended, tally: Tally::default() };
@@ -195,6 +224,8 @@ impl Pacer {
         let took = now.since(from.max(self.stalled_until));
         if took >= self.stall_min() {
             self.stalled_until = now;
+            let ((start, appended_before), end) = (self.last_write, now + took);
+            self.recovery.get_or_insert(Recovery { start, appended_before, end }).end = end;
             let tally = &mut self.window.tally;
             tally.stalls += 1;
             tally.stalled += took;
@@ -223,11 +254,13 @@ impl Pacer {
         let spacing = last.running() / last.writes;
         let is_busy = spacing <= SPACING_MAX || planted(Mutant::PacesLowLoad);
         let is_small = last.bytes / u64::from(last.writes) <= WRITE_BYTES_MAX;
+        let has_backlogs = both.has_backlogs(last.rate().max(both.rate()));
+        let is_throttled = both.stalls >= 2 && (has_backlogs || planted(Mutant::PacesWithoutBacklog));
         let may_try = self.backoff.is_none_or(|backoff| backoff.until <= now);
         // The spacing that the device has sustained, stalls included. The load may have begun or paused in either window.
         let sustained = (last.time / last.writes).min(both.time / both.writes);
         let interval = (sustained * 6 / 5).max(INTERVAL_FIRST).min(self.longest_interval(both));
-        (both.stalls >= 2 && is_busy && is_small && may_try && interval > spacing).then(|| Pacing {
+        (is_throttled && is_busy && is_small && may_try && interval > spacing).then(|| Pacing {
             interval,
             // The last window alone may include the backlog of an earlier stall.
             unpaced_rate: last.rate().min(both.rate()),
@@ -311,7 +344,7 @@ mod tests {
             let spacing = Duration::from_millis(100 - stall_ms) / 250;
             for number in 0..periods * 250 {
                 let extra = if number % 250 == 125 { stall } else { Duration::ZERO };
-                self.appended += bytes / 250;
+                self.appended += bytes * u64::try_from((spacing + extra).as_micros()).unwrap() / 100_000;
                 self.pacer.note_write(self.now, self.now + Duration::from_micros(100) + extra, self.appended);
                 self.now = self.now + spacing + extra;
             }
