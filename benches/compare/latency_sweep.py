@@ -1,8 +1,8 @@
 """Measures end-to-end latency at several offered rates for Millrace, Kafka and the bare device, in one run.
 
 The broker has one core and the client the other. Records are 1 KB, one for each request, over six partitions with acks=all.
-At each rate Kafka is warmed up first, and then the subjects take turns. The table shows medians, and the share of CPU time that a
-hypervisor withheld (steal). Writes latency-by-rate.{md,svg,jsonl}. Kafka needs java and mvn.
+At each rate Kafka is warmed up first, and then the subjects take turns. The table shows medians, and the share of all cores' time that a
+hypervisor withheld (steal), warm-up included. Writes latency-by-rate.{md,svg,jsonl}. Kafka needs java and mvn.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
@@ -11,6 +11,7 @@ import collections
 import contextlib
 import functools
 import json
+import os
 import pathlib
 import statistics
 import subprocess
@@ -55,6 +56,7 @@ def end_to_end(tools: Tools, broker: Broker, rate: int, seconds: float) -> Sampl
 
 def device(tools: Tools, is_busy: bool, rate: int, seconds: float) -> Sample:
     path = tools.work_dir / "device"
+    os.sync()
     with contextlib.ExitStack() as stack:
         stack.callback(path.unlink, missing_ok=True)
         if is_busy:
@@ -100,6 +102,8 @@ def write(tools: Tools, environment: str, samples: dict[str, dict[int, list[Samp
     def ms(micros: float) -> str:
         return f"{micros / 1000:.2f}" if micros < 10_000 else f"{micros / 1000:,.0f}"
 
+    if not any(samples.values()):
+        return
     lines = [environment, "", "| Records/s | Subject | p50, ms | p99, ms (range) | p99.9, ms | Steal |", "|---" * 6 + "|"]
     for rate in sorted({rate for by_rate in samples.values() for rate in by_rate}):
         for subject, by_rate in samples.items():
@@ -142,11 +146,14 @@ def main() -> None:
     environment = tools.environment()
     samples: dict[str, dict[int, list[Sample]]] = {subject: collections.defaultdict(list) for subject in options.subjects}
     with contextlib.ExitStack() as stack, (tools.results / "latency-by-rate.jsonl").open("w", buffering=1) as raw:
-        measures = {subject: stack.enter_context(started(tools, subject, options.port + 2 * index))
-                    for index, subject in enumerate(samples)}
+        # Also after a failure: what was measured until then is worth reading.
+        stack.callback(write, tools, environment, samples)
+        stacks = {subject: stack.enter_context(contextlib.ExitStack()) for subject in samples}
+        measures = {subject: own.enter_context(started(tools, subject, options.port + 2 * index))
+                    for index, (subject, own) in enumerate(stacks.items())}
         for rate in sorted(set(options.rates)):
-            if rate > (options.kafka_rate_max or rate):
-                measures.pop("kafka", None)
+            if rate > (options.kafka_rate_max or rate) and measures.pop("kafka", None):
+                stacks["kafka"].close()
             if "kafka" in measures:
                 measures["kafka"](rate, options.kafka_warmup)
             for _ in range(options.repeats):
@@ -155,7 +162,6 @@ def main() -> None:
                     samples[subject][rate].append(sample)
                     for out in (raw, sys.stderr):
                         print(json.dumps({"subject": subject, "rate": rate, **sample}), file=out)
-    write(tools, environment, samples)
 
 
 if __name__ == "__main__":
