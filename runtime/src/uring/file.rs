@@ -65,9 +65,10 @@ struct Shared {
     fd: Arc<Descriptor>,
     path: PathBuf,
     direct: bool,
+    is_on_ext4: bool,
     disk: DiskPlace,
     volume: &'static Volume,
-    /// The tick in which the last operation that has ended was begun.
+    /// The tick in which the last operation that has ended was begun; 0 before the first.
     tick: AtomicU64,
     /// For a direct file, a second, buffered descriptor that only reads.
     buffered: OnceLock<Arc<Descriptor>>,
@@ -75,13 +76,14 @@ struct Shared {
 
 impl UringFile {
     pub(super) fn new(file: fs::File, path: &Path, direct: bool) -> Self {
-        let (disk, volume) = (DiskPlace::of(&file), Volume::of(path));
+        let (disk, volume, is_on_ext4) = (DiskPlace::of(&file), Volume::of(path), is_on_ext4(&file));
         let fd = Arc::new(Descriptor::of_file(file.into(), volume));
         Self {
             shared: Arc::new(Shared {
                 fd,
                 path: path.to_owned(),
                 direct,
+                is_on_ext4,
                 disk,
                 volume,
                 tick: AtomicU64::new(0),
@@ -200,7 +202,10 @@ impl UringFile {
         let context = context()?;
         let _awake = context.reactor.naps.stay_awake();
         let durable = mode == WriteMode::Durable;
-        let choice = durable.then(|| context.durable.choose(total));
+        // The first write after opening usually extends the file. On ext4, RWF_DSYNC then holds a kernel worker until the journal has
+        // committed, and with few workers many such writes take a commit each. Separate syncs share one.
+        let syncs_separately = self.shared.is_on_ext4 && self.shared.tick.load(Ordering::Relaxed) == 0;
+        let choice = (durable && !syncs_separately).then(|| context.durable.choose(total));
         let dsync = choice.is_some_and(|choice| choice.dsync);
         let (tick, started) = (clock::tick(), clock::now());
         self.shared.disk.note_write(tick);
@@ -328,6 +333,15 @@ fn write_zeros(file: &fs::File, from: u64, to: u64) -> io::Result<()> {
         at += len as u64;
     }
     Ok(())
+}
+
+fn is_on_ext4(file: &fs::File) -> bool {
+    // SAFETY: zeros are a valid statfs, which is plain numbers.
+    let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the descriptor is open, and `stat` is valid for a write.
+    let is_known = unsafe { libc::fstatfs(file.as_raw_fd(), &raw mut stat) } == 0;
+    // The types differ between C libraries.
+    is_known && i128::from(stat.f_type) == i128::from(libc::EXT4_SUPER_MAGIC)
 }
 
 /// Give a file blocks from `from` to `to`, and at least that length.
