@@ -146,10 +146,10 @@ fn a_follower_that_lacks_what_is_deleted_starts_over() {
     });
 }
 
-/// The old leader has an unacknowledged batch around the offset at which the new leader's log starts.
-#[test]
-fn a_follower_that_diverged_below_the_leaders_log_start_starts_over() {
-    in_world(20300, async |world| {
+/// Broker 1 ends with an unacknowledged batch at offsets 1 to 10. Broker 2 takes over, appends batches with `new_batches` records, and deletes
+/// below offset 3. Returns broker 1's log start and values after it has caught up.
+fn diverge_below_the_log_start(seed: u64, new_batches: &[i64]) -> (i64, Vec<String>) {
+    in_world(seed, async |world| {
         let mut cluster = Cluster::start(world, 1).await;
         cluster.pass(MOMENT).await;
         let mut client = cluster.client(1).await;
@@ -167,50 +167,31 @@ fn a_follower_that_diverged_below_the_leaders_log_start_starts_over() {
         assert_eq!(produced(&mut client).await, Some(vec![(0, 1)]));
         cluster.move_leader(2).await;
         let mut client = cluster.client(2).await;
-        for offset in 1..=3 {
-            send_produce(&mut client, "t", &[0], -1, &of(1, "new")).await.unwrap();
+        let mut offset = 1;
+        for &count in new_batches {
+            send_produce(&mut client, "t", &[0], -1, &of(count, "new")).await.unwrap();
             cluster.pass(Duration::from_secs(4)).await;
             assert_eq!(produced(&mut client).await, Some(vec![(0, offset)]));
+            offset += count;
         }
         cluster.delete_below(2, 3).await;
         cluster.world.heal();
         cluster.heal().await;
         let copied = cluster.copied(1).await.unwrap();
-        assert_eq!((copied.log_start, values(&copied.bytes)), (3, vec!["new".to_owned()]));
-    });
+        (copied.log_start, values(&copied.bytes))
+    })
+}
+
+/// The old leader has an unacknowledged batch around the offset at which the new leader's log starts.
+#[test]
+fn a_follower_that_diverged_below_the_leaders_log_start_starts_over() {
+    assert_eq!(diverge_below_the_log_start(20300, &[1, 1, 1]), (3, vec!["new".to_owned()]));
 }
 
 /// The same where the new leader's log starts in the middle of a batch too.
 #[test]
 fn a_follower_that_diverged_copies_the_whole_first_batch() {
-    in_world(51955, async |world| {
-        let mut cluster = Cluster::start(world, 1).await;
-        cluster.pass(MOMENT).await;
-        let mut client = cluster.client(1).await;
-        let now_ms = cluster.running[&1].shard.effects.clock().unix_ms();
-        let of = |count, value: &str| {
-            let builder = RecordBatchBuilder::new(Offset(0));
-            (0..count).fold(builder, |batch, _| batch.record(now_ms, None, Some(value.as_bytes()))).build()
-        };
-        send_produce(&mut client, "t", &[0], -1, &of(1, "all")).await.unwrap();
-        assert_eq!(produced(&mut client).await, Some(vec![(0, 0)]));
-        for follower in [2, 3] {
-            cluster.world.partition(&name(1), &name(follower));
-        }
-        send_produce(&mut client, "t", &[0], 1, &of(10, "lost")).await.unwrap();
-        assert_eq!(produced(&mut client).await, Some(vec![(0, 1)]));
-        cluster.move_leader(2).await;
-        let mut client = cluster.client(2).await;
-        send_produce(&mut client, "t", &[0], -1, &of(5, "new")).await.unwrap();
-        cluster.pass(Duration::from_secs(4)).await;
-        assert_eq!(produced(&mut client).await, Some(vec![(0, 1)]));
-        cluster.delete_below(2, 3).await;
-        cluster.world.heal();
-        cluster.heal().await;
-        cluster.pass(MOMENT).await;
-        let copied = cluster.copied(1).await.unwrap();
-        assert_eq!((copied.log_start, values(&copied.bytes)), (3, vec!["new".to_owned(); 5]));
-    });
+    assert_eq!(diverge_below_the_log_start(51955, &[5]), (3, vec!["new".to_owned(); 5]));
 }
 
 #[test]
