@@ -140,6 +140,12 @@ impl FrameDecoder {
         self.buffer.len()
     }
 
+    /// Those bytes.
+    #[must_use]
+    pub fn buffered(&self) -> &[u8] {
+        &self.buffer
+    }
+
     fn announced_size(&self) -> Result<Option<usize>, FrameError> {
         let Some(prefix) = self.buffer.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
         let announced = i32::from_be_bytes(*prefix);

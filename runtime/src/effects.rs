@@ -6,6 +6,7 @@
 //! the same thing. Dropping a future cancels what it waits for; the buffer it lent to the kernel is
 //! kept alive by the operation until the kernel is done with it.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fs;
 use std::future::{Future, poll_fn};
@@ -20,6 +21,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use crate::buffer::{AlignedBuf, BufferPool, ChunkSlice};
+use crate::io_schedule::IoClass;
 use crate::time::Monotonic;
 
 /// All effects of one shard. Cheap to clone; lives on every shard.
@@ -43,6 +45,10 @@ pub trait Effects: Clone + 'static {
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
     /// 64 random bits; reproducible under simulation.
     fn random(&self) -> u64;
+    /// The CPU time that this shard has used. Zero where that is not known.
+    fn cpu_time(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Keep `files` open until the last operation of this shard has ended, even if the process is killed: the kernel
     /// goes on with what is under way when the process is gone already. For the locks that tell the next process to
     /// wait. Once per shard.
@@ -166,6 +172,11 @@ pub trait Disk: Clone + 'static {
     /// An open file.
     type File: File;
 
+    /// The same file system, whose removals and whole-file writes take their turns at the device in this class.
+    #[must_use]
+    fn in_class(&self, _class: IoClass) -> Self {
+        self.clone()
+    }
     /// Open a file.
     fn open(&self, path: &Path, options: OpenOptions) -> impl Future<Output = io::Result<Self::File>>;
     /// Create a directory and its missing parents, all of them durable when this returns.
@@ -301,6 +312,11 @@ pub enum WriteMode {
 /// An open file. Clones share it; it may be sent to another shard, which then uses its own
 /// [`Effects`] to work with it.
 pub trait File: Clone + Send + Sync + 'static {
+    /// The same file, whose reads and writes take their turns at the device in this class. Writes without a class are commits.
+    #[must_use]
+    fn in_class(&self, _class: IoClass) -> Self {
+        self.clone()
+    }
     /// Read up to `length` bytes at `offset` into `buffer` from its start; return the bytes read, fewer only at
     /// the end of the file. On a direct file `offset` and `length` are multiples of the page size.
     fn read_at(
@@ -364,7 +380,20 @@ pub trait Net: Clone + 'static {
     fn resolve(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Vec<SocketAddr>>> {
         crate::resolver::resolve(host, port)
     }
+    /// Make a connection ready to go on at another shard, if that is possible. Nothing may be under way on it. Afterwards `stream` must only be
+    /// dropped, which does not close the connection.
+    fn detach(&self, _stream: &Self::Stream) -> Option<DetachedStream> {
+        None
+    }
+    /// Take over a connection that another shard of the same node has detached.
+    fn attach(&self, _detached: DetachedStream) -> Option<Self::Stream> {
+        None
+    }
 }
+
+/// A connection on its way from one shard to another.
+#[derive(Debug)]
+pub struct DetachedStream(pub(crate) Box<dyn Any + Send>);
 
 /// A listening socket.
 pub trait Listener: 'static {

@@ -20,6 +20,7 @@ pub mod effects;
 pub mod executor;
 pub mod hash;
 pub mod injector;
+mod io_schedule;
 pub mod mesh;
 mod new_files;
 pub mod probe;
@@ -39,11 +40,12 @@ mod waker_cell;
 
 pub use descriptors::raise_descriptor_limit;
 pub use effects::{
-    Clock, DirContent, DirEntry, Disk, DiskSpace, Effects, File, ListenOptions, Listener, Net, NewDir,
-    OpenOptions, Stream, WriteMode,
+    Clock, DetachedStream, DirContent, DirEntry, Disk, DiskSpace, Effects, File, ListenOptions, Listener,
+    Net, NewDir, OpenOptions, Stream, WriteMode,
 };
 pub use executor::{Executor, yield_now};
 pub use injector::{Injector, InjectorPort, injector};
+pub use io_schedule::IoClass;
 pub use mesh::{MeshPort, mesh};
 pub use new_files::keep_new_files_private;
 pub use shards::{RunningShards, ShardOptions, run_shards};

@@ -1,5 +1,6 @@
 //! The simulated network as the code under test sees it.
 
+use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +15,7 @@ use super::clock::SimClock;
 use super::net_model::{Knock, node_ip};
 use super::slab::Key;
 use super::state::{Boot, Shared};
-use crate::effects::{Clock, ListenOptions, Listener, Net, Stream};
+use crate::effects::{Clock, DetachedStream, ListenOptions, Listener, Net, Stream};
 
 /// A node's access to the network. A node is reached by its own address ([`SimNet::ip`]) or, where only
 /// one node listens on a port, by the loopback's.
@@ -36,7 +37,8 @@ impl SimNet {
     }
 
     fn stream(&self, connection: Key, end: usize) -> SimStream {
-        SimStream { handle: Rc::new(Handle { shared: self.shared.clone(), connection, end }) }
+        let handle = Handle { shared: self.shared.clone(), connection, end, is_detached: Cell::new(false) };
+        SimStream { handle: Rc::new(handle) }
     }
 }
 
@@ -76,6 +78,17 @@ impl Net for SimNet {
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
         Ok(addresses.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+    }
+
+    fn detach(&self, stream: &SimStream) -> Option<DetachedStream> {
+        let handle = &stream.handle;
+        handle.is_detached.set(true);
+        Some(DetachedStream(Box::new((handle.connection, handle.end))))
+    }
+
+    fn attach(&self, detached: DetachedStream) -> Option<SimStream> {
+        let (connection, end) = *detached.0.downcast::<(Key, usize)>().ok()?;
+        Some(self.stream(connection, end))
     }
 }
 
@@ -118,17 +131,21 @@ struct Handle {
     shared: Shared,
     connection: Key,
     end: usize,
+    /// Another handle has taken its place.
+    is_detached: Cell<bool>,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.shared.lock().net_drop(self.connection, self.end);
+        if !self.is_detached.get() {
+            self.shared.lock().net_drop(self.connection, self.end);
+        }
     }
 }
 
 impl Stream for SimStream {
     async fn recv(&self, mut buffer: BytesMut) -> (io::Result<usize>, BytesMut) {
-        let Handle { shared, connection, end } = &*self.handle;
+        let Handle { shared, connection, end, .. } = &*self.handle;
         let result = poll_fn(|cx| {
             let taken = shared.lock().net_recv(*connection, *end, &mut buffer, cx.waker());
             taken.map_or(Poll::Pending, Poll::Ready)
@@ -142,7 +159,7 @@ impl Stream for SimStream {
         parts: Vec<Bytes>,
         mut patience: impl FnMut() -> F,
     ) -> io::Result<usize> {
-        let Handle { shared, connection, end } = &*self.handle;
+        let Handle { shared, connection, end, .. } = &*self.handle;
         let mut total = 0;
         for mut part in parts {
             while !part.is_empty() {
@@ -163,7 +180,7 @@ impl Stream for SimStream {
     }
 
     async fn writable(&self) -> io::Result<()> {
-        let Handle { shared, connection, end } = &*self.handle;
+        let Handle { shared, connection, end, .. } = &*self.handle;
         poll_fn(|cx| {
             let writable = shared.lock().net_writable(*connection, *end, cx.waker());
             if writable { Poll::Ready(Ok(())) } else { Poll::Pending }

@@ -1,7 +1,7 @@
 //! The kernel's clocks.
 
 use std::rc::Rc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::reactor::{Reactor, Sleep};
 use crate::effects::Clock;
@@ -15,6 +15,11 @@ pub(crate) fn now() -> Monotonic {
 /// The kernel's tick: what it takes for the time of a file that changes now. The same number twice means the same tick.
 pub(crate) fn tick() -> u64 {
     nanos(libc::CLOCK_REALTIME_COARSE)
+}
+
+/// The CPU time that the current thread has used.
+pub(crate) fn thread_cpu_time() -> Duration {
+    Duration::from_nanos(nanos(libc::CLOCK_THREAD_CPUTIME_ID))
 }
 
 fn nanos(clock: libc::clockid_t) -> u64 {

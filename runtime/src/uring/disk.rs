@@ -7,12 +7,14 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use super::device::Turn;
 use super::dir_sync::sync_dir;
 use super::fd::check;
-use super::file::UringFile;
+use super::file::{UringFile, context};
 use super::helper::Lane;
 use super::volume::Volume;
 use crate::effects::{DirContent, DirEntry, Disk, DiskSpace, NewDir, OpenOptions, if_there};
+use crate::io_schedule::{IoClass, PIECE_BYTES};
 
 /// Entries of a directory up to which what is below it is synced file by file.
 const SYNCED_ONE_BY_ONE_MAX: usize = 64;
@@ -23,12 +25,18 @@ const FILES_SYNCED_ONE_BY_ONE_MAX: usize = 512;
 /// The file system as a shard sees it.
 #[derive(Debug, Clone)]
 pub struct UringDisk {
-    _private: (),
+    class: Option<IoClass>,
 }
 
 impl UringDisk {
     pub(super) const fn new() -> Self {
-        Self { _private: () }
+        Self { class: None }
+    }
+
+    /// Wait for the turn of a change below `path` that counts as so many bytes, if there is a class.
+    async fn turn(&self, path: &Path, bytes: u64) -> Option<Turn<'static>> {
+        let class = self.class?;
+        Volume::of(path).device().turn(&context().ok()?.reactor, class, bytes, false).await
     }
 }
 
@@ -334,6 +342,10 @@ pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
 impl Disk for UringDisk {
     type File = UringFile;
 
+    fn in_class(&self, class: IoClass) -> Self {
+        Self { class: Some(class) }
+    }
+
     async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<UringFile> {
         let job = move |path: &Path| open(path, options);
         if options.create {
@@ -362,10 +374,12 @@ impl Disk for UringDisk {
     }
 
     async fn remove_file(&self, path: &Path) -> io::Result<()> {
+        let _turn = self.turn(path, PIECE_BYTES).await;
         on_helper(Lane::Bulk, "remove", path, |path| fs::remove_file(path)).await
     }
 
     async fn shrink_file(&self, path: &Path, bytes: u64) -> io::Result<bool> {
+        let _turn = self.turn(path, PIECE_BYTES).await;
         on_helper(Lane::Bulk, "shrink", path, move |path| {
             let file = fs::OpenOptions::new().write(true).open(path)?;
             let length = file.metadata()?.len();
@@ -379,6 +393,7 @@ impl Disk for UringDisk {
     }
 
     async fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        let _turn = self.turn(path, PIECE_BYTES).await;
         on_helper(Lane::Bulk, "remove directory", path, |path| fs::remove_dir_all(path)).await
     }
 
@@ -412,6 +427,7 @@ impl Disk for UringDisk {
     }
 
     async fn write_file(&self, path: &Path, content: Vec<u8>) -> io::Result<()> {
+        let _turn = self.turn(path, content.len() as u64).await;
         on_helper(Lane::Change, "write", path, move |path| write_file(path, &content)).await
     }
 

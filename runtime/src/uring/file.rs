@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::clock;
+use super::device::Device;
 use super::durable_write::{DurableChooser, LARGE_BYTES};
 use super::fd::{Descriptor, check};
-use super::give_way::{DiskPlace, LargeReads};
 use super::helper::{Helper, Lane};
 use super::pace::Pace;
 use super::payload::{Parts, Payload};
@@ -21,6 +21,7 @@ use super::reactor::Reactor;
 use super::volume::Volume;
 use crate::buffer::{AlignedBuf, ChunkSlice, PAGE_SIZE, zeros};
 use crate::effects::{File, WriteMode};
+use crate::io_schedule::{IoClass, OPERATION_BYTES};
 use crate::time::Monotonic;
 
 /// Zeros that one job of a helper thread writes, so that other jobs get their turn.
@@ -35,7 +36,6 @@ pub(super) struct DiskContext {
     pub(super) reactor: Rc<Reactor>,
     pub(super) durable: Rc<DurableChooser>,
     pub(super) pace: Rc<Pace>,
-    pub(super) large_reads: Rc<LargeReads>,
 }
 
 thread_local! {
@@ -48,7 +48,7 @@ pub(super) fn set_context(context: Option<DiskContext>) {
     CONTEXT.set(context);
 }
 
-fn context() -> io::Result<DiskContext> {
+pub(super) fn context() -> io::Result<DiskContext> {
     CONTEXT
         .with_borrow(Clone::clone)
         .ok_or_else(|| Error::other("file I/O is only possible on a shard thread"))
@@ -58,6 +58,7 @@ fn context() -> io::Result<DiskContext> {
 #[derive(Debug, Clone)]
 pub struct UringFile {
     shared: Arc<Shared>,
+    class: Option<IoClass>,
 }
 
 #[derive(Debug)]
@@ -66,7 +67,6 @@ struct Shared {
     path: PathBuf,
     direct: bool,
     is_on_ext4: bool,
-    disk: DiskPlace,
     volume: &'static Volume,
     /// The tick in which the last operation that has ended was begun; 0 before the first.
     tick: AtomicU64,
@@ -76,7 +76,7 @@ struct Shared {
 
 impl UringFile {
     pub(super) fn new(file: fs::File, path: &Path, direct: bool) -> Self {
-        let (disk, volume, is_on_ext4) = (DiskPlace::of(&file), Volume::of(path), is_on_ext4(&file));
+        let (volume, is_on_ext4) = (Volume::of(path), is_on_ext4(&file));
         let fd = Arc::new(Descriptor::of_file(file.into(), volume));
         Self {
             shared: Arc::new(Shared {
@@ -84,11 +84,11 @@ impl UringFile {
                 path: path.to_owned(),
                 direct,
                 is_on_ext4,
-                disk,
                 volume,
                 tick: AtomicU64::new(0),
                 buffered: OnceLock::new(),
             }),
+            class: None,
         }
     }
 
@@ -168,14 +168,19 @@ impl UringFile {
     ) -> (io::Result<usize>, AlignedBuf) {
         match self.check_read(&buffer, offset, length) {
             Ok(context) => {
-                let _turn = context.large_reads.turn(self.shared.disk, length).await;
                 let _awake = context.reactor.naps.stay_awake();
                 let (tick, started) = (clock::tick(), clock::now());
                 let worker = self.may_block(&context, tick);
-                let direct = self.shared.direct.then_some(self.shared.disk);
-                let read = Piece { offset, length, direct, worker };
+                let direct = self.shared.direct.then(|| self.shared.volume.device());
+                let class = self.class.unwrap_or(IoClass::ColdRead);
+                let read = Piece { offset, length, direct, class, worker };
                 let (done, buffer) = read_fully(&context.reactor, &self.shared.fd, buffer, read).await;
-                self.note_ended(&context, tick, started);
+                if direct.is_some() && is_scheduled(length) {
+                    // The wait for its turns says nothing about the disk.
+                    self.shared.tick.store(tick, Ordering::Relaxed);
+                } else {
+                    self.note_ended(&context, tick, started);
+                }
                 (done, buffer)
             }
             Err(error) => (Err(error), buffer),
@@ -201,6 +206,9 @@ impl UringFile {
         }
         let context = context()?;
         let _awake = context.reactor.naps.stay_awake();
+        if let Some(class) = self.class {
+            return self.write_in_turns(&context, class, slices, offset, mode).await;
+        }
         let durable = mode == WriteMode::Durable;
         // The first write after opening usually extends the file. On ext4, RWF_DSYNC then holds a kernel worker until the journal has
         // committed, and with few workers many such writes take a commit each. Separate syncs share one.
@@ -208,11 +216,13 @@ impl UringFile {
         let choice = (durable && !syncs_separately).then(|| context.durable.choose(total));
         let dsync = choice.is_some_and(|choice| choice.dsync);
         let (tick, started) = (clock::tick(), clock::now());
-        self.shared.disk.note_write(tick);
+        let _commit = self.shared.volume.device().begin_commit(total as u64, started);
+        context.reactor.last_commit.set((started, total));
         let mut payload = Payload::Write {
             file: Arc::clone(&self.shared.fd),
             slices,
             done: 0,
+            piece: total,
             offset,
             flags: if dsync { libc::RWF_DSYNC } else { 0 },
             worker: self.may_block(&context, tick),
@@ -254,6 +264,42 @@ impl UringFile {
         }
         Ok(())
     }
+
+    /// A write that no acknowledgement waits for: in pieces, each in its turn at the device.
+    async fn write_in_turns(
+        &self,
+        context: &DiskContext,
+        class: IoClass,
+        mut slices: Vec<ChunkSlice>,
+        offset: u64,
+        mode: WriteMode,
+    ) -> io::Result<()> {
+        let (device, total) = (self.shared.volume.device(), slices.iter().map(ChunkSlice::write_len).sum());
+        let mut done = 0;
+        while done < total {
+            let piece = device.piece(total - done);
+            let _turn = device.turn(&context.reactor, class, piece as u64, false).await;
+            let (file, parts) = (Arc::clone(&self.shared.fd), Parts::default());
+            let payload = Payload::Write { file, slices, done, piece, offset, flags: 0, worker: true, parts };
+            let outcome = context.reactor.submit(payload).await;
+            let Payload::Write { slices: back, .. } = outcome.payload else {
+                unreachable!("an operation keeps its kind")
+            };
+            slices = back;
+            match outcome.result {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) => done += count,
+                Err(error) if is_transient(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if mode == WriteMode::Durable { self.sync().await } else { Ok(()) }
+    }
+}
+
+/// Whether a direct read of so many bytes takes turns at the device.
+const fn is_scheduled(length: usize) -> bool {
+    length as u64 > OPERATION_BYTES
 }
 
 /// Errors after which the same call is simply made again.
@@ -266,8 +312,9 @@ pub(super) fn is_transient(error: &Error) -> bool {
 struct Piece {
     offset: u64,
     length: usize,
-    /// The disk, if the page cache has no part in it.
-    direct: Option<DiskPlace>,
+    /// The device, if the page cache has no part in it.
+    direct: Option<&'static Device>,
+    class: IoClass,
     worker: bool,
 }
 
@@ -278,11 +325,16 @@ async fn read_fully(
     buffer: AlignedBuf,
     piece: Piece,
 ) -> (io::Result<usize>, AlignedBuf) {
-    let Piece { offset, length, direct, worker } = piece;
+    let Piece { offset, length, direct, class, worker } = piece;
+    let device = direct.filter(|_| is_scheduled(length));
     let mut buffer = buffer;
     let mut count = 0;
     while count < length {
-        let end = direct.map_or(length, |disk| count + disk.piece(length - count));
+        let end = device.map_or(length, |device| count + device.piece(length - count));
+        let _turn = match device {
+            Some(device) => device.turn(reactor, class, (end - count) as u64, true).await,
+            None => None,
+        };
         let payload = Payload::Read { file: Arc::clone(fd), buffer, start: count, end, offset, worker };
         let outcome = reactor.submit(payload).await;
         let Payload::Read { buffer: back, .. } = outcome.payload else {
@@ -311,7 +363,8 @@ pub(super) async fn read_buffered(
     offset: u64,
     length: usize,
 ) -> (io::Result<usize>, AlignedBuf) {
-    read_fully(reactor, fd, buffer, Piece { offset, length, direct: None, worker: false }).await
+    let piece = Piece { offset, length, direct: None, class: IoClass::ColdRead, worker: false };
+    read_fully(reactor, fd, buffer, piece).await
 }
 
 /// Lend a descriptor as a file of std.
@@ -358,6 +411,10 @@ fn allocate_blocks(file: &fs::File, from: u64, to: u64) -> io::Result<()> {
 }
 
 impl File for UringFile {
+    fn in_class(&self, class: IoClass) -> Self {
+        Self { shared: Arc::clone(&self.shared), class: Some(class) }
+    }
+
     async fn read_at(
         &self,
         buffer: AlignedBuf,

@@ -5,13 +5,13 @@
 
 mod address;
 mod clock;
+mod device;
 mod dir_sync;
 mod disk;
 mod durable_write;
 mod fd;
 mod features;
 mod file;
-mod give_way;
 mod helper;
 mod nap;
 mod net;
@@ -133,6 +133,10 @@ impl Effects for UringEffects {
         self.shard.random.borrow_mut().u64(..)
     }
 
+    fn cpu_time(&self) -> Duration {
+        clock::thread_cpu_time()
+    }
+
     fn hold_open(&self, files: &[Arc<fs::File>]) -> io::Result<()> {
         self.shard.reactor.hold_open(files)
     }
@@ -164,8 +168,7 @@ impl PreparedShard {
         let reactor = Reactor::new(options.ring_entries, features)?;
         let executor = Executor::new(reactor.unparker(), options.stall_threshold);
         let durable = Rc::new(DurableChooser::new(options.durable_write));
-        let (pace, large_reads) = Default::default();
-        let context = file::DiskContext { reactor: Rc::clone(&reactor), durable, pace, large_reads };
+        let context = file::DiskContext { reactor: Rc::clone(&reactor), durable, pace: Rc::default() };
         file::set_context(Some(context));
         let shard = Shard {
             clock: UringClock { reactor: Rc::clone(&reactor) },

@@ -17,7 +17,7 @@ use super::features::Feature;
 use super::file::is_transient;
 use super::payload::{Header, Parts, Payload};
 use super::reactor::Reactor;
-use crate::effects::{ListenOptions, Listener, Net, Stream};
+use crate::effects::{DetachedStream, ListenOptions, Listener, Net, Stream};
 
 /// The network as a shard sees it.
 #[derive(Debug, Clone)]
@@ -99,6 +99,18 @@ impl Net for UringNet {
         }
         let local = RawAddress::of_socket(socket.as_raw_fd())?;
         Ok(UringStream::new(&self.reactor, socket, local, address))
+    }
+
+    fn detach(&self, stream: &UringStream) -> Option<DetachedStream> {
+        let Connection { socket, local, peer, .. } = &*stream.connection;
+        // SAFETY: the descriptor is open; no memory is involved.
+        let copy = own(unsafe { libc::fcntl(socket.as_raw_fd(), libc::F_DUPFD_CLOEXEC, 0) }).ok()?;
+        Some(DetachedStream(Box::new((copy, *local, *peer))))
+    }
+
+    fn attach(&self, detached: DetachedStream) -> Option<UringStream> {
+        let (socket, local, peer) = *detached.0.downcast::<(OwnedFd, SocketAddr, SocketAddr)>().ok()?;
+        Some(UringStream::new(&self.reactor, Rc::new(Descriptor::new(socket)), local, peer))
     }
 }
 
@@ -215,6 +227,7 @@ impl Stream for UringStream {
             socket: Rc::clone(&connection.socket),
             slices: parts,
             done: 0,
+            piece: connection.reactor.send_piece(total),
             parts: Parts::default(),
             header: Box::new(Header::default()),
         };

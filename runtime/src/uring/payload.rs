@@ -30,11 +30,12 @@ pub(crate) enum Payload {
     Wake { eventfd: Arc<Descriptor>, counter: Box<u64> },
     /// Reads `buffer[start..end]` from a file; by a worker of the kernel if `worker`.
     Read { file: Arc<Descriptor>, buffer: AlignedBuf, start: usize, end: usize, offset: u64, worker: bool },
-    /// Writes what is behind the first `done` bytes of the slices to a file; by a worker of the kernel if `worker`.
+    /// Writes up to `piece` bytes behind the first `done` of the slices to a file; by a worker of the kernel if `worker`.
     Write {
         file: Arc<Descriptor>,
         slices: Vec<ChunkSlice>,
         done: usize,
+        piece: usize,
         offset: u64,
         flags: i32,
         worker: bool,
@@ -44,8 +45,15 @@ pub(crate) enum Payload {
     Sync { file: Arc<Descriptor> },
     /// Receives into the spare capacity.
     Recv { socket: Rc<Descriptor>, buffer: BytesMut, poll_first: bool },
-    /// Sends what is behind the first `done` bytes.
-    Send { socket: Rc<Descriptor>, slices: Vec<Bytes>, done: usize, parts: Parts, header: Box<Header> },
+    /// Sends up to `piece` bytes behind the first `done`.
+    Send {
+        socket: Rc<Descriptor>,
+        slices: Vec<Bytes>,
+        done: usize,
+        piece: usize,
+        parts: Parts,
+        header: Box<Header>,
+    },
     /// Accepts a connection.
     Accept { socket: Rc<Descriptor>, address: Box<RawAddress> },
     /// Connects.
@@ -59,10 +67,10 @@ pub(crate) enum Payload {
 pub(crate) struct Parts(Vec<libc::iovec>);
 
 impl Parts {
-    /// List the given regions without their first `skip` bytes, up to the kernel's limits.
-    fn set(&mut self, regions: impl Iterator<Item = (*const u8, usize)>, mut skip: usize) {
+    /// List the given regions without their first `skip` bytes, up to `piece` bytes and the kernel's limits.
+    fn set(&mut self, regions: impl Iterator<Item = (*const u8, usize)>, mut skip: usize, piece: usize) {
         self.0.clear();
-        let mut room = BYTES_MAX;
+        let mut room = piece.min(BYTES_MAX);
         for (start, len) in regions {
             let skipped = skip.min(len);
             skip -= skipped;
@@ -125,8 +133,8 @@ impl Payload {
                 let read = opcode::Read::new(target(&**file), address, len);
                 read.offset(*offset + *start as u64).build().flags(by_worker(*worker))
             }
-            Self::Write { file, slices, done, offset, flags, worker, parts } => {
-                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done);
+            Self::Write { file, slices, done, piece, offset, flags, worker, parts } => {
+                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done, *piece);
                 opcode::Writev::new(target(&**file), parts.0.as_ptr(), parts.count())
                     .offset(*offset + *done as u64)
                     .rw_flags(*flags)
@@ -143,8 +151,8 @@ impl Payload {
                     .ioprio(if *poll_first { POLL_FIRST } else { 0 })
                     .build()
             }
-            Self::Send { socket, slices, done, parts, header } => {
-                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done);
+            Self::Send { socket, slices, done, piece, parts, header } => {
+                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done, *piece);
                 header.0.msg_iov = parts.0.as_mut_ptr();
                 header.0.msg_iovlen = parts.0.len();
                 // What the socket does not take at once is the sender's to decide: it may not want to lend memory for long.

@@ -18,6 +18,7 @@ use std::time::Duration;
 use io_uring::{opcode, squeue};
 
 use super::clock;
+use super::device::RECENT;
 use super::fd::{Descriptor, own};
 use super::features::{Feature, Features};
 use super::nap::{Naps, sleep_precisely};
@@ -31,6 +32,9 @@ use crate::time::Monotonic;
 /// User data of entries whose completion interests nobody.
 const IGNORED: u64 = 0;
 
+/// The most bytes of one send while the shard has small commits.
+const SEND_PIECE_BYTES: usize = 128 << 10;
+
 /// How long a shard that ends waits for the kernel to finish its operations.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
@@ -42,6 +46,8 @@ pub(crate) struct Reactor {
     pub(super) slots: RefCell<Slots>,
     pub(super) timers: RefCell<Timers>,
     pub(super) naps: Naps,
+    /// When the last commit of this shard began, and its bytes.
+    pub(super) last_commit: Cell<(Monotonic, usize)>,
     eventfd: Arc<Descriptor>,
     completions: RefCell<Vec<(u64, i32, u32)>>,
     wake_key: Cell<Option<Key>>,
@@ -69,6 +75,7 @@ impl Reactor {
             slots: RefCell::default(),
             timers: RefCell::default(),
             naps: Naps::default(),
+            last_commit: Cell::default(),
             eventfd: Arc::new(Descriptor::new(eventfd)),
             completions: RefCell::default(),
             wake_key: Cell::new(None),
@@ -143,6 +150,13 @@ impl Reactor {
             ended => Some(ended),
         };
         (first, then)
+    }
+
+    /// How many of so many bytes to send in one call. The kernel copies them on the shard's time, which delays its acknowledgements.
+    pub(super) fn send_piece(&self, bytes: usize) -> usize {
+        let (began, commit_bytes) = self.last_commit.get();
+        let piece = SEND_PIECE_BYTES.max(commit_bytes);
+        if bytes > piece && clock::now().since(began) < RECENT { piece } else { bytes }
     }
 
     /// Have the ring itself hold files, see [`crate::Effects::hold_open`].

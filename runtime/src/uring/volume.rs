@@ -1,11 +1,13 @@
-//! What the process keeps for each log directory: its own helper threads, and whether it may use direct I/O.
+//! What the process keeps for each log directory: its own helper threads, its device, and how it may be written.
 //!
 //! A disk that hangs blocks every thread that touches it. With separate threads, the other directories keep working.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{OnceLock, PoisonError, RwLock};
 
+use super::device::Device;
 use super::helper::{Helper, Lane, Threads};
 
 /// The registered directories. They live as long as the process.
@@ -19,6 +21,7 @@ pub(crate) struct Volume {
     /// In the order of [`Lane`].
     helpers: [Helper; 3],
     has_direct_io: AtomicBool,
+    device: OnceLock<&'static Device>,
 }
 
 impl Volume {
@@ -28,17 +31,21 @@ impl Volume {
             Helper::new("change", Threads::Fixed(8)),
             Helper::new("bulk", Threads::Fixed(2)),
         ];
-        Self { helpers, has_direct_io: AtomicBool::new(true) }
+        Self { helpers, has_direct_io: AtomicBool::new(true), device: OnceLock::new() }
     }
 
-    /// Register a directory, or update its entry.
+    /// Register a directory, or update its entry. Blocks.
     pub(crate) fn register(directory: &Path, has_direct_io: bool) {
+        // It may not have been created yet.
+        let existing = directory.ancestors().chain([Path::new(".")]).find_map(|path| path.metadata().ok());
+        let device = Device::numbered(existing.map_or(0, |metadata| metadata.dev()));
         let mut volumes = VOLUMES.write().unwrap_or_else(PoisonError::into_inner);
         let index = volumes.iter().position(|(known, _)| known == directory).unwrap_or_else(|| {
             volumes.push((directory.to_owned(), Box::leak(Box::new(Self::new()))));
             volumes.len() - 1
         });
         volumes[index].1.has_direct_io.store(has_direct_io, Ordering::Relaxed);
+        volumes[index].1.device.get_or_init(|| device);
     }
 
     /// The innermost registered directory that `path` starts with. Does not touch the disk.
@@ -52,6 +59,11 @@ impl Volume {
 
     pub(crate) fn has_direct_io(&self) -> bool {
         self.has_direct_io.load(Ordering::Relaxed)
+    }
+
+    /// Its device. All paths outside the registered directories count as one.
+    pub(super) fn device(&self) -> &'static Device {
+        self.device.get_or_init(|| Device::numbered(0))
     }
 
     pub(crate) const fn helper(&self, lane: Lane) -> &Helper {
