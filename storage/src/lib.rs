@@ -35,7 +35,7 @@ pub use log::consumer_read::ConsumerRead;
 pub use log::events::{LogEvent, LogSubscriber};
 pub use log::origin::AppendOrigin;
 pub use log::producers::ActiveProducer;
-pub use log::read_memory::{ReadMemory, Unmetered};
+pub use log::read_memory::{ForReplica, ReadMemory, Unmetered};
 pub use log::{AppendInfo, Log, TimestampOffset};
 pub use manager::{AppendLine, AppendTurn, LogManager};
 pub use managers::LogManagers;

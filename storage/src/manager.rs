@@ -1,7 +1,5 @@
 //! The logs of one shard in one directory: opening, deleting, admission of memory, background work.
 
-use std::cell::RefCell;
-use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +14,7 @@ use crate::dir::Checkpoint;
 use crate::recovery::opening;
 use crate::segment::tail::to_u64;
 use crate::shard::StorageShard;
+use crate::upkeep::closing::{self, Closing};
 use crate::upkeep::{clean, maintenance, producer_expiry, removal, retention, space, unused_reads};
 use crate::{Log, LogConfig, LogDir, LogManagerOptions, StorageError, StorageStats};
 
@@ -114,12 +113,15 @@ impl<E: Effects> LogManager<E> {
                 opened => break opened?,
             }
         };
-        if log.offline().is_none() {
+        // A log that the close has missed has no checkpoint, so the stop must not count as clean.
+        if log.offline().is_none() && !self.shard.is_stopping.get() {
             self.shard.dir.note_recovered(&tp);
         }
         self.shard.logs.borrow_mut().insert(tp, Rc::clone(&log));
-        // Has the recovery point follow, so that the next start is short.
-        log.mark_busy();
+        self.shard.sizes.note_change(&log);
+        if log.gains_from_checkpoint() {
+            log.mark_busy();
+        }
         Ok(log)
     }
 
@@ -128,10 +130,8 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// [`StorageError`].
     pub async fn delete_log(&self, tp: &TopicPartition) -> Result<(), StorageError> {
-        let Some(log) = self.shard.logs.borrow_mut().remove(tp) else { return Ok(()) };
-        log.state.borrow_mut().offline = Some(StorageError::Closed);
-        log.progress.notify_all();
-        self.shard.stats.borrow_mut().logs_uncleanable -= u64::from(log.compacted.is_uncleanable());
+        let Some(log) = self.log(tp) else { return Ok(()) };
+        log.leave_shard();
         let _permit = log.maintenance.acquire(1).await;
         if self.shard.stalled.borrow_mut().extract_if(.., |stalled| Rc::ptr_eq(stalled, &log)).count() > 0 {
             log.commit.resume();
@@ -139,18 +139,20 @@ impl<E: Effects> LogManager<E> {
         // What is under way finds its files by name.
         log.until_idle().await;
         self.shard.journal.release(&log);
-        let segments: Vec<_> = log.state.borrow().segments.iter().cloned().collect();
-        for segment in segments {
-            let lag = segment.state.borrow().size - segment.state.borrow().acknowledged_size();
-            self.shard.stats.borrow_mut().durable_lag_bytes -= lag;
-            log.forget_memory(&segment);
-            segment.close_files();
-        }
+        log.free_segments();
         if let Some(renamed) = removal::rename_away(&self.shard, tp, "delete").await? {
             let delay = Duration::from_millis(log.config().file_delete_delay_ms);
             self.shard.unlink_at(self.shard.effects.clock().now() + delay, renamed);
         }
         journal::end_log(&self.shard, &log, Offset::ZERO).await
+    }
+
+    /// Close a log as a clean stop would, so that another shard can open it. Nothing may be appended to it meanwhile.
+    ///
+    /// # Errors
+    /// [`StorageError`] if it is offline, being compacted, or cannot be written. It is then still open here.
+    pub async fn release_log(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        self.log(tp).ok_or(StorageError::Closed)?.release().await
     }
 
     /// Delete what is on disk of a partition whose log could not be opened. What cannot be told to be this topic's is
@@ -264,31 +266,14 @@ impl<E: Effects> LogManager<E> {
         Ok(())
     }
 
-    /// Counters, and how large all logs are together; lets others go on while it looks at these.
+    /// Counters, and the size of all logs together. Only logs that have changed since the last call are looked at, with yields in between.
     pub async fn stats_with_sizes(&self) -> StorageStats {
-        let (mut segments, mut log_bytes) = (0, 0);
-        let mut behind = Bound::Unbounded;
-        while let Some(last) = self.add_sizes(behind, &mut segments, &mut log_bytes) {
-            behind = Bound::Excluded(last);
+        let sizes = &self.shard.sizes;
+        for some in sizes.take_stale().chunks(SIZED_AT_ONCE) {
+            sizes.recount(&self.shard.logs.borrow(), some);
             yield_now().await;
         }
-        StorageStats { segments, log_bytes, ..self.stats() }
-    }
-
-    /// Add up some logs, in order of name; yield the last of them, if there was any.
-    fn add_sizes(
-        &self,
-        behind: Bound<TopicPartition>,
-        segments: &mut u64,
-        log_bytes: &mut u64,
-    ) -> Option<TopicPartition> {
-        let logs = self.shard.logs.borrow();
-        let some = logs.range((behind, Bound::Unbounded)).take(SIZED_AT_ONCE);
-        let last = some.inspect(|(_, log)| {
-            *segments += to_u64(log.segment_count());
-            *log_bytes += log.size_bytes();
-        });
-        last.last().map(|(tp, _)| tp.clone())
+        StorageStats { segments: sizes.total().segments, log_bytes: sizes.total().bytes, ..self.stats() }
     }
 
     /// Counters, without the sizes of logs.
@@ -303,23 +288,9 @@ impl<E: Effects> LogManager<E> {
         stats
     }
 
-    /// Shut all logs, many at a time; the last error, if any.
-    async fn shut_logs(&self) -> Result<(), StorageError> {
-        let at_once = self.shard.options().upkeep_max();
-        let (slots, outcome) = (Semaphore::new(at_once), Rc::new(RefCell::new(Ok(()))));
-        for log in self.logs() {
-            let slot = slots.acquire(1).await;
-            let outcome = Rc::clone(&outcome);
-            self.shard.spawn(async move {
-                if let Err(error) = log.shut().await {
-                    tracing::warn!(partition = %log.topic_partition(), %error, "the log could not be closed cleanly");
-                    *outcome.borrow_mut() = Err(error);
-                }
-                drop(slot);
-            });
-        }
-        let _all = slots.acquire(at_once).await;
-        outcome.borrow().clone()
+    /// How many logs [`LogManager::close`] would have to write a checkpoint for. Each takes several syncs.
+    pub fn checkpoints_due(&self) -> usize {
+        self.shard.logs.borrow().values().filter(|log| log.needs_checkpoint()).count()
     }
 
     /// Flush and close all logs. Afterwards [`LogDir::mark_clean`] may follow.
@@ -327,7 +298,21 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// [`StorageError`], if something could not be written; the directory is then not clean.
     pub async fn close(&self) -> Result<(), StorageError> {
-        let mut outcome = self.shut_logs().await;
+        self.close_with(Closing::Checkpoint).await
+    }
+
+    /// As [`LogManager::close`], but checkpoint only a few logs with much new data. All records are in their segments and on stable storage
+    /// afterwards. The next start scans them from their recovery points.
+    ///
+    /// # Errors
+    /// As [`LogManager::close`].
+    pub async fn close_quickly(&self) -> Result<(), StorageError> {
+        self.close_with(Closing::Flush).await
+    }
+
+    async fn close_with(&self, how: Closing) -> Result<(), StorageError> {
+        self.shard.is_stopping.set(true);
+        let mut outcome = closing::close_logs(&self.shard, how).await;
         self.shard.closing.set(true);
         self.shard.commit_wake.notify_one();
         self.shard.busy_wake.notify_one();

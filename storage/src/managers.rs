@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use model::{DirectoryId, TopicId, TopicPartition};
 use runtime::Effects;
 
@@ -230,6 +231,18 @@ impl<E: Effects> LogManagers<E> {
             outcomes.push((manager.dir().directory_id(), manager.close().await));
         }
         outcomes
+    }
+
+    /// As [`LogManager::checkpoints_due`], for all directories.
+    pub fn checkpoints_due(&self) -> usize {
+        self.managers.iter().map(|manager| manager.checkpoints_due()).sum()
+    }
+
+    /// As [`LogManagers::close`], by [`LogManager::close_quickly`].
+    pub async fn close_quickly(&self) -> Vec<(DirectoryId, Result<(), StorageError>)> {
+        let close =
+            async |manager: &Rc<LogManager<E>>| (manager.dir().directory_id(), manager.close_quickly().await);
+        join_all(self.managers.iter().map(close)).await
     }
 }
 

@@ -89,6 +89,14 @@ model::mutants! {
     HurriesCheckpoint,
     /// Write to a segment through the file that it is read from.
     WritesToReadersFile,
+    /// Leave unsynced writes unsynced at a quick stop.
+    StopsUnsynced,
+    /// Do not note where a log ends at a quick stop.
+    ForgetsFlushedEnd,
+    /// Hand a log to another shard without writing its records to its segments.
+    ReleasesUnwritten,
+    /// Hand a log to another shard while its entries in this shard's journal still count.
+    ReleasesJournaled,
     /// Pace commits at a low load too.
     PacesLowLoad,
     /// Pace commits for clients that wait for each response.

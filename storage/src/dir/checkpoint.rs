@@ -21,6 +21,8 @@ pub(crate) const CLEANER_FILE: &str = "cleaner-offset-checkpoint";
 /// The name of the checkpoint of views: for each replica the highest leader epoch whose beginning its stable log has
 /// (docs/internals/replication.md). Kafka has none.
 pub(crate) const VIEW_FILE: &str = "leader-epoch-view-checkpoint";
+/// The name of the checkpoint of where logs ended at a quick stop. Kafka has none.
+pub(crate) const FLUSHED_FILE: &str = "flushed-offset-checkpoint";
 /// The name of a log's epochs.
 pub(crate) const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
 /// The name of a partition's identity.

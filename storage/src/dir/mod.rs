@@ -22,8 +22,8 @@ use runtime::sync::oneshot;
 use runtime::{Clock, Disk, Effects};
 
 use crate::dir::checkpoint::{
-    CLEANER_FILE, HIGH_WATERMARK_FILE, LOG_START_FILE, Offsets, PARTITION_METADATA_FILE, RECOVERY_POINT_FILE,
-    VIEW_FILE, copy_of, format_offsets, parse_partition_metadata,
+    CLEANER_FILE, FLUSHED_FILE, HIGH_WATERMARK_FILE, LOG_START_FILE, Offsets, PARTITION_METADATA_FILE,
+    RECOVERY_POINT_FILE, VIEW_FILE, copy_of, format_offsets, parse_partition_metadata,
 };
 use crate::dir::files::remove_if_there;
 use crate::dir::meta_properties::MetaProperties;
@@ -33,6 +33,8 @@ const LOCK_FILE: &str = ".lock";
 
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(2);
 const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
+/// Takes the place of that marker after a quick stop. Kafka and older versions do not know it, and so recover the logs.
+const QUICK_STOP_FILE: &str = ".millrace_quickstop";
 const META_PROPERTIES_FILE: &str = "meta.properties";
 /// Entries of a checkpoint that are taken at a time, while nobody else can change any.
 const FORMATTED_MAX: usize = 256;
@@ -44,6 +46,7 @@ pub struct LogDir {
     path: PathBuf,
     meta: MetaProperties,
     clean: bool,
+    was_quick_stop: bool,
     /// The registration of the last life, if that has stopped cleanly and says so.
     stopped_as: Option<BrokerEpoch>,
     failed: AtomicBool,
@@ -62,6 +65,8 @@ pub(crate) struct ClaimedDir {
     pub(crate) meta: MetaProperties,
     /// The last broker has closed all logs.
     pub(crate) clean: bool,
+    /// It has flushed all logs, but left some without a checkpoint.
+    was_quick_stop: bool,
     /// The registration that it had.
     stopped_as: Option<BrokerEpoch>,
     lock: Option<Arc<fs::File>>,
@@ -79,6 +84,8 @@ struct State {
     forgotten: BTreeSet<TopicPartition>,
     /// Partitions that are as a former broker has left them when it was killed.
     unrecovered: BTreeSet<TopicPartition>,
+    /// Those that one shard has released and the next has not opened yet.
+    released: BTreeSet<TopicPartition>,
     /// Those whose logs ended in an unfinished write.
     unfinished: BTreeSet<TopicPartition>,
     /// Directories whose deletion a former broker began.
@@ -88,6 +95,8 @@ struct State {
     journals: u32,
     /// The registration of this life.
     registered: Option<BrokerEpoch>,
+    /// Some logs were closed without a checkpoint.
+    is_quick_stop: bool,
 }
 
 /// Which checkpoint file.
@@ -103,13 +112,15 @@ pub(crate) enum Checkpoint {
     Cleaner = 3,
     /// The view of a replica, a leader epoch. Never falls, and is on disk before anybody is told of it.
     View = 4,
+    /// Below this, a log's data is durable in its segments, although it may lie above the recovery point.
+    Flushed = 5,
 }
 
 /// What a shard's journal is called, before its number.
 pub(crate) const JOURNAL_NAME_START: &str = "journal-";
 
-const CHECKPOINT_FILES: [&str; 5] =
-    [RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE, VIEW_FILE];
+const CHECKPOINT_FILES: [&str; 6] =
+    [RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE, VIEW_FILE, FLUSHED_FILE];
 
 impl LogDir {
     /// Create the directory if it is not there, and lock it; nothing in it is changed apart from its identity, if it has none.
@@ -128,10 +139,11 @@ impl LogDir {
             None => None,
         };
         let meta = open_meta(effects, path, &options).await?;
-        let marker = path.join(CLEAN_SHUTDOWN_FILE);
-        let marker = read_optional(disk, &marker, METADATA_FILE_BYTES_MAX).await?;
-        let (clean, stopped_as) = (marker.is_some(), marker.and_then(|content| clean_stop::parse(&content)));
-        Ok(ClaimedDir { path: path.to_owned(), meta, clean, stopped_as, lock })
+        let marker = read_optional(disk, &path.join(CLEAN_SHUTDOWN_FILE), METADATA_FILE_BYTES_MAX).await?;
+        let quick = read_optional(disk, &path.join(QUICK_STOP_FILE), METADATA_FILE_BYTES_MAX).await?;
+        let (clean, was_quick_stop) = (marker.is_some(), quick.is_some());
+        let stopped_as = marker.or(quick).and_then(|content| clean_stop::parse(&content));
+        Ok(ClaimedDir { path: path.to_owned(), meta, clean, was_quick_stop, stopped_as, lock })
     }
 
     /// Take the clean-shutdown marker away and read the checkpoints. Nothing of a former broker is left to be done.
@@ -142,10 +154,17 @@ impl LogDir {
         effects: &E,
         claimed: ClaimedDir,
     ) -> Result<Arc<Self>, StorageError> {
-        let ClaimedDir { path, meta, clean, stopped_as, lock } = claimed;
+        let ClaimedDir { path, meta, clean, was_quick_stop, stopped_as, lock } = claimed;
         let disk = effects.disk();
-        if clean {
-            remove_if_there(disk, &path.join(CLEAN_SHUTDOWN_FILE)).await?;
+        // The recovery points say more after a clean stop, and that may have been Kafka's, which truncates logs without updating this file.
+        if clean && !matches!(read_optional(disk, &path.join(FLUSHED_FILE), 0).await, Ok(None)) {
+            remove_if_there(disk, &path.join(FLUSHED_FILE)).await?;
+            disk.sync_dir(&path).await.map_err(|error| StorageError::io("sync", &path, &error))?;
+        }
+        for (_, marker) in
+            [(was_quick_stop, QUICK_STOP_FILE), (clean, CLEAN_SHUTDOWN_FILE)].iter().filter(|it| it.0)
+        {
+            remove_if_there(disk, &path.join(marker)).await?;
             disk.sync_dir(&path).await.map_err(|error| StorageError::io("sync", &path, &error))?;
         }
         let mut state = State::default();
@@ -161,6 +180,7 @@ impl LogDir {
             path,
             meta,
             clean,
+            was_quick_stop,
             stopped_as,
             failed: AtomicBool::new(false),
             short_of_room: AtomicBool::new(false),
@@ -197,6 +217,25 @@ impl LogDir {
     #[must_use]
     pub fn was_clean(&self) -> bool {
         self.clean
+    }
+
+    /// Whether the last broker stopped with all records on stable storage, cleanly or by [`crate::LogManager::close_quickly`].
+    #[must_use]
+    pub fn was_flushed(&self) -> bool {
+        self.clean || self.was_quick_stop
+    }
+
+    /// Note that a log was closed without a checkpoint.
+    pub(crate) fn note_quick_stop(&self) {
+        self.state().is_quick_stop = true;
+    }
+
+    /// Below this, the data of a log is durable in its segments, as far as the checkpoints say.
+    pub(crate) fn flushed_to(&self, tp: &TopicPartition) -> Option<Offset> {
+        // Kafka and older versions do not update the flushed offset when they delete or truncate a log, but they do update the high watermark.
+        let flushed =
+            self.checkpoint(Checkpoint::Flushed, tp).min(self.checkpoint(Checkpoint::HighWatermark, tp));
+        self.checkpoint(Checkpoint::RecoveryPoint, tp).max(flushed)
     }
 
     /// The registration of the last life of the broker, if that has stopped cleanly and had one.
@@ -284,6 +323,16 @@ impl LogDir {
         self.state().unrecovered.remove(tp);
     }
 
+    /// Note that a shard has closed a log for another one.
+    pub(crate) fn note_released(&self, tp: &TopicPartition) {
+        self.state().released.insert(tp.clone());
+    }
+
+    /// Whether a log that is being opened comes from another shard.
+    pub(crate) fn take_released(&self, tp: &TopicPartition) -> bool {
+        self.state().released.remove(tp)
+    }
+
     /// Note that a partition's log ended in an unfinished write, which was cut off.
     pub(crate) fn note_unfinished(&self, tp: &TopicPartition) {
         self.state().unfinished.insert(tp.clone());
@@ -304,15 +353,17 @@ impl LogDir {
             return Err(StorageError::DirectoryFailed(failure.to_string()));
         }
         self.write_checkpoints(effects).await?;
-        let (unrecovered, registered) = {
+        let (unrecovered, registered, is_quick) = {
             let state = self.state();
-            (state.unrecovered.len(), state.registered)
+            (state.unrecovered.len(), state.registered, state.is_quick_stop)
         };
-        if unrecovered > 0 {
+        // Logs that have not been opened since a quick stop are still as that left them.
+        let is_quick = is_quick || unrecovered > 0;
+        if unrecovered > 0 && !self.was_quick_stop {
             tracing::info!(path = %self.path.display(), unrecovered, "some logs have not been recovered since the last unclean shutdown; the next start recovers them");
             return Ok(());
         }
-        let marker = self.path.join(CLEAN_SHUTDOWN_FILE);
+        let marker = self.path.join(if is_quick { QUICK_STOP_FILE } else { CLEAN_SHUTDOWN_FILE });
         let written = effects.disk().write_file(&marker, clean_stop::format(registered)).await;
         written.map_err(|error| StorageError::io("write", &marker, &error))
     }
@@ -374,6 +425,7 @@ impl LogDir {
         for tp in partitions {
             let mut state = self.state();
             state.unrecovered.remove(tp);
+            state.released.remove(tp);
             for which in 0..CHECKPOINT_FILES.len() {
                 if state.checkpoints[which].remove(tp).is_some() {
                     state.changes += 1;

@@ -188,6 +188,7 @@ impl<E: Effects> Log<E> {
         full.advance_to(Stage::Full);
         state.to_seal.push_back(ToSeal { segment: full, producers: state.producers.freeze() });
         state.segments.push(next);
+        self.shard.sizes.note_change(self);
         self.shard.stats.borrow_mut().segments_rolled += 1;
     }
 
@@ -240,6 +241,7 @@ impl<E: Effects> Log<E> {
             stats.durable_lag_bytes += to_u64(size);
         }
         self.shard.spend_space(to_u64(size));
+        self.shard.sizes.note_change(self);
         self.queue_commit();
         self.mark_busy();
     }

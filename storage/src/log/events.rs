@@ -25,6 +25,9 @@ pub enum LogEvent<'a> {
 pub trait LogSubscriber {
     /// Take notice. The log may be asked anything.
     fn notify(&self, event: LogEvent<'_>);
+
+    /// Retention, compaction or a truncation has changed the size of the log.
+    fn resized(&self) {}
 }
 
 /// The subscribers of a log, in no order. Each ends its subscription by being dropped.
@@ -47,11 +50,15 @@ impl Subscribers {
 
     /// Tell all of `event`.
     pub(crate) fn tell(&self, event: LogEvent<'_>) {
+        self.for_each(|subscriber| subscriber.notify(event));
+    }
+
+    pub(crate) fn for_each(&self, call: impl Fn(&dyn LogSubscriber)) {
         for at in 0..SUBSCRIBERS_MAX {
             // The borrow ends before the call, which may run other code.
             let subscriber: Option<Rc<_>> = self.slots.borrow()[at].as_ref().and_then(Weak::upgrade);
             if let Some(subscriber) = subscriber {
-                subscriber.notify(event);
+                call(&*subscriber);
             }
         }
     }

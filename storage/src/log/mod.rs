@@ -47,6 +47,7 @@ use crate::producer::state::ProducerState;
 use crate::segment::tail::to_u64;
 use crate::segment::{LogSegment, Stage};
 use crate::shard::StorageShard;
+use crate::shard::sizes::Size;
 use crate::{LogConfig, LogDir, StorageError};
 
 /// Where an append went.
@@ -92,6 +93,9 @@ pub struct Log<E: Effects> {
     pub(crate) compacted: Compacted,
     /// The shard's list of busy logs has it.
     pub(crate) busy: Cell<bool>,
+    /// Its part of the shard's totals, and whether it has changed since.
+    pub(crate) counted: Cell<Size>,
+    pub(crate) is_size_stale: Cell<bool>,
     /// Acknowledging writes that went to the journal since the last one that went to a segment.
     pub(crate) journaled_in_a_row: Cell<u8>,
     /// The shard's list of logs with open files has it.
@@ -101,12 +105,14 @@ pub struct Log<E: Effects> {
     pub(crate) maintenance: Semaphore,
     /// A close waits for that: whoever has it and waits for something else gives it back.
     pub(crate) is_shutting: Cell<bool>,
+    /// It was closed for another shard to open it.
+    pub(crate) is_released: Cell<bool>,
     /// Background maintenance is waiting for its turn on the shard, or is running.
     pub(crate) has_maintenance_task: Cell<bool>,
     /// One pass of retention, one cut or one replacement at a time: only they remove segments.
     pub(crate) retention: Semaphore,
     /// One rebuild of transaction indexes at a time: each reads the whole log.
-    txn_rebuild: Semaphore,
+    pub(crate) txn_rebuild: Semaphore,
     /// Something became durable, or never will.
     pub(crate) progress: Notify,
 }
@@ -173,11 +179,14 @@ impl<E: Effects> Log<E> {
             cuts: Cuts::default(),
             compacted: Compacted::default(),
             busy: Cell::new(false),
+            counted: Cell::default(),
+            is_size_stale: Cell::new(false),
             journaled_in_a_row: Cell::new(0),
             files_noted: Cell::new(false),
             unsynced,
             maintenance: Semaphore::new(1),
             is_shutting: Cell::new(false),
+            is_released: Cell::new(false),
             has_maintenance_task: Cell::new(false),
             retention: Semaphore::new(1),
             txn_rebuild: Semaphore::new(1),
@@ -390,6 +399,12 @@ impl<E: Effects> Log<E> {
         self.subscribers.tell(LogEvent::Failed(error));
     }
 
+    /// Note that retention, compaction or a truncation has changed the size of the log.
+    pub(crate) fn notify_resized(&self) {
+        self.shard.sizes.note_change(self);
+        self.subscribers.for_each(|subscriber| subscriber.resized());
+    }
+
     /// Move the start of the log; the checkpoint follows with the next one written.
     pub(crate) fn move_log_start(&self, to: Offset) -> bool {
         let moved = {
@@ -429,6 +444,10 @@ impl<E: Effects> Log<E> {
             segment.check_invariants(stage);
         }
         drop(state);
+        if !self.is_size_stale.get() {
+            let size = Size { segments: to_u64(self.segment_count()), bytes: self.size_bytes() };
+            assert_eq!(self.counted.get(), size, "the shard's totals missed a change");
+        }
         self.check_commit_state();
     }
 

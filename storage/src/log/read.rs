@@ -5,7 +5,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use model::{Offset, RecordBatch};
 use runtime::buffer::BufferPool;
-use runtime::{Disk, Effects, File, OpenOptions};
+use runtime::{Disk, Effects, File, IoClass, OpenOptions};
 
 use crate::log::Log;
 use crate::log::read_memory::{ReadMemory, Unmetered};
@@ -19,6 +19,9 @@ use crate::{ReadError, SealedRead, StorageError};
 
 /// Bytes at most that one read takes from a file, unless a single batch is larger.
 const FILE_READ_MAX: u64 = 4 << 20;
+
+/// Reads that begin within this many bytes of the end of a log go before other reads at a busy device.
+const TAIL_BYTES: u64 = 4 << 20;
 
 /// Bytes read beyond what was asked for, since an index leads only near the batch.
 const READ_SLACK: u64 = 8 << 10;
@@ -233,7 +236,7 @@ impl<E: Effects> Log<E> {
             }
             let reading = length.min(end - position);
             reserve(memory, position, reading).await?;
-            let bytes = self.read_range(segment, position, reading).await?;
+            let bytes = self.read_range(segment, position, reading, memory.is_for_replica()).await?;
             let found = self.select(segment, (position, &mut due), &bytes, from, limits)?;
             match found {
                 Selected::Range(start, stop) => {
@@ -279,7 +282,7 @@ impl<E: Effects> Log<E> {
             }
             let reading = length.min(end - position);
             reserve(memory, position, reading).await?;
-            let bytes = self.read_range(segment, position, reading).await?;
+            let bytes = self.read_range(segment, position, reading, memory.is_for_replica()).await?;
             match self.select(segment, (position, &mut due), &bytes, from, probe)? {
                 Selected::Range(start, stop) => {
                     position += to_u64(start);
@@ -502,8 +505,17 @@ impl<E: Effects> Log<E> {
         segment: &Rc<LogSegment<E>>,
         position: u64,
         length: u64,
+        is_for_replica: bool,
     ) -> Result<Bytes, ReadError> {
         let file = self.file_to_read(segment).await.map_err(ReadError::Storage)?;
+        let is_tail =
+            Rc::ptr_eq(segment, &self.active()) && segment.size().saturating_sub(position) <= TAIL_BYTES;
+        let file = file.in_class(match (is_for_replica, is_tail) {
+            (true, true) => IoClass::Replication,
+            (true, false) => IoClass::CatchUp,
+            (false, true) => IoClass::TailRead,
+            (false, false) => IoClass::ColdRead,
+        });
         let start = page_down(position);
         let aligned = usize::try_from(page_up(position + length) - start).unwrap_or(usize::MAX);
         let buffer = self.shard.effects.buffers().buffer(aligned);

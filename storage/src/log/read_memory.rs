@@ -6,6 +6,11 @@ pub trait ReadMemory {
     /// Grant `bytes` for the read's buffer, instead of what was granted before. The read holds no buffer when it calls this.
     /// False: not now; the read ends with [`StorageError::OverBudget`](crate::StorageError::OverBudget).
     fn reserve(&self, bytes: usize) -> impl Future<Output = bool>;
+
+    /// Whether the read is for another replica. Those get a larger share of a busy device than consumers.
+    fn is_for_replica(&self) -> bool {
+        false
+    }
 }
 
 /// For reads of the broker's own, which are few: nothing but the shard's pool bounds them.
@@ -14,6 +19,20 @@ pub struct Unmetered;
 
 impl ReadMemory for Unmetered {
     async fn reserve(&self, _bytes: usize) -> bool {
+        true
+    }
+}
+
+/// As [`Unmetered`], for reads that another replica waits for.
+#[derive(Debug, Clone, Copy)]
+pub struct ForReplica;
+
+impl ReadMemory for ForReplica {
+    async fn reserve(&self, _bytes: usize) -> bool {
+        true
+    }
+
+    fn is_for_replica(&self) -> bool {
         true
     }
 }

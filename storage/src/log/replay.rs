@@ -165,7 +165,7 @@ impl<E: Effects> Log<E> {
         let budget = to_u64(self.shard.effects.buffers().budget_bytes());
         let may_fit = buffer_size(span(position, length)) <= budget;
         loop {
-            match self.read_range(segment, position, length).await {
+            match self.read_range(segment, position, length, false).await {
                 Err(ReadError::Storage(StorageError::OverBudget))
                     if may_fit && !self.shard.closing.get() && !self.is_closed() =>
                 {

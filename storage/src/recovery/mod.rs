@@ -68,6 +68,8 @@ struct Recovery<'a, E: Effects> {
     /// It was written so by Millrace.
     unsynced_here: bool,
     recovery_point: Offset,
+    /// All records below this were durable: the recovery point, or the end of the log at a quick stop.
+    flushed_to: Offset,
     /// The log was closed when it ended there.
     was_closed: bool,
     /// The same, or where the newest snapshot is from if that is lost: it was written when all before it was on stable storage.
@@ -84,6 +86,8 @@ struct Recovery<'a, E: Effects> {
     epochs_lost: bool,
     /// The file does not have all of them.
     epochs_dirty: bool,
+    /// Bytes of the batches above the recovery point.
+    new_bytes: u64,
     /// Full segments that were scanned: their indexes may have to be written.
     to_seal: VecDeque<ToSeal<E>>,
 }
@@ -124,6 +128,7 @@ pub(crate) async fn recover<E: Effects>(
     let first = files[0].base;
     let checkpoint = shard.dir.checkpoint(Checkpoint::RecoveryPoint, tp);
     let recovery_point = checkpoint.unwrap_or(first).max(first);
+    let flushed = shard.dir.flushed_to(tp);
     let epochs = side.read(LEADER_EPOCH_FILE).await?.as_deref().and_then(parse_epochs);
     // It is there before the recovery point first moves.
     let epochs_lost = epochs.is_none() && recovery_point > first;
@@ -147,15 +152,17 @@ pub(crate) async fn recover<E: Effects>(
         unsynced: config.commit_mode == CommitMode::Kafka || unsynced_here,
         unsynced_here,
         recovery_point,
+        flushed_to: flushed.unwrap_or(first).max(first),
         was_closed: checkpoint.is_some() && shard.dir.was_clean() && !is_being_cut,
         is_synced: !shard.dir.was_clean() && !is_being_cut,
-        synced_to: checkpoint.or_else(|| snapshots(&side.entries).pop()).unwrap_or(first),
+        synced_to: checkpoint.or_else(|| snapshots(&side.entries).pop()).max(flushed).unwrap_or(first),
         snapshot: first,
         producers: ChargedProducers::new(&shard.producers),
         now_ms: shard.effects.clock().unix_ms(),
         epochs,
         epochs_lost,
         epochs_dirty,
+        new_bytes: 0,
         to_seal: VecDeque::new(),
         files: side,
     };
@@ -248,7 +255,8 @@ impl<E: Effects> Recovery<'_, E> {
         let interval = self.config.index_interval_bytes;
         let (snapshot, now_ms) = (self.snapshot, self.now_ms);
         let (producers, epochs) = (&mut self.producers, &mut self.epochs);
-        let epochs_dirty = &mut self.epochs_dirty;
+        let (epochs_dirty, new_bytes, known) =
+            (&mut self.epochs_dirty, &mut self.new_bytes, self.recovery_point);
         let end = scan
             .batches(from, expected, |batch| {
                 let mut state = segment.state.borrow_mut();
@@ -257,6 +265,7 @@ impl<E: Effects> Recovery<'_, E> {
                     let aborted = producers.record(batch, batch.base_offset(), batch.max_timestamp(), now_ms);
                     segment.aborted.borrow_mut().add(aborted.filter(|_| !planted(Mutant::RecoversNoAborts)));
                 }
+                *new_bytes += if batch.base_offset() >= known { to_u64(batch.size()) } else { 0 };
                 *epochs_dirty |= epochs.note_batch(batch.leader_epoch(), batch.base_offset());
             })
             .await?;
@@ -415,8 +424,8 @@ impl<E: Effects> Recovery<'_, E> {
             Some(next_base) if next > next_base || (next < next_base && !self.gaps) => {
                 format!("the next segment starts at offset {next_base}")
             }
-            None if next < self.recovery_point => {
-                format!("everything below offset {} was durable", self.recovery_point)
+            None if next < self.flushed_to => {
+                format!("everything below offset {} was durable", self.flushed_to)
             }
             // Where offsets may be missing, that of the last batch may be damaged.
             None if next > self.recovery_point && self.gaps && self.was_closed => {
@@ -552,7 +561,7 @@ impl<E: Effects> Recovery<'_, E> {
         state.recovery_point = self.recovery_point.min(log_end);
         (state.epochs, state.to_seal) = (self.epochs, self.to_seal);
         state.epochs_dirty = self.epochs_dirty | state.epochs.truncate_from_start(state.log_start);
-        state.offline = offline;
+        (state.offline, state.bytes_since_checkpoint) = (offline, self.new_bytes);
         (state.last_append_ms, state.last_checkpoint_ms) = (shard.now_ms(), shard.now_ms());
         let change = match &state.offline {
             None => shard.dir.set_checkpoint(Checkpoint::LogStart, self.tp, state.log_start),

@@ -44,6 +44,10 @@ pub(crate) async fn open<E: Effects>(
     if swap::finish(shard, &dir, &found.entries).await? {
         found = SideFiles::list(shard, &tp, &dir).await?;
     }
+    if shard.dir.take_released(&tp) {
+        // The shard that has released the log frees these gradually. There may be gigabytes of them.
+        found.entries.retain(|entry| !entry.name.ends_with(".deleted"));
+    }
     remove_leftovers(shard, &dir, &mut found.entries).await?;
     let files = segment_files(&found.entries);
     let unsynced = Unsynced::new(found.entries.iter().any(|entry| entry.name == UNSYNCED_FILE));
@@ -116,7 +120,7 @@ fn fresh_state<E: Effects>(
     created: bool,
 ) -> Result<LogState<E>, StorageError> {
     let start = shard.dir.checkpoint(Checkpoint::LogStart, tp).unwrap_or(Offset::ZERO);
-    let below = shard.dir.checkpoint(Checkpoint::RecoveryPoint, tp).unwrap_or(start);
+    let below = shard.dir.flushed_to(tp).unwrap_or(start);
     if below > start {
         return Err(StorageError::Missing { path: dir.join(file_name(start, "log")), below });
     }

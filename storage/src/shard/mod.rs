@@ -1,6 +1,7 @@
 //! What the logs of one shard share: effects, options, counters, queues.
 
 mod retention_due;
+pub(crate) mod sizes;
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -24,6 +25,7 @@ use crate::segment::read_cache::ReadCache;
 use crate::segment::sealed_files::SealedFiles;
 use crate::segment::tail::to_u64;
 use crate::shard::retention_due::RetentionDue;
+use crate::shard::sizes::Sizes;
 use crate::{Log, LogDir, LogManagerOptions, StorageError, StorageStats};
 
 /// Near the reserve a look at free space for every single batch would cost more than it saves.
@@ -50,6 +52,7 @@ pub(crate) struct StorageShard<E: Effects> {
     pub(crate) options_changed: Rc<Notify>,
     pub(crate) stats: RefCell<StorageStats>,
     pub(crate) logs: RefCell<BTreeMap<TopicPartition, Rc<Log<E>>>>,
+    pub(crate) sizes: Sizes,
     /// Logs with bytes to write that the commit loop has not seen yet.
     pub(crate) commit_queue: RefCell<Vec<Rc<Log<E>>>>,
     pub(crate) commit_wake: Notify,
@@ -66,6 +69,8 @@ pub(crate) struct StorageShard<E: Effects> {
     pub(crate) space_credit: Cell<u64>,
     /// They were.
     pub(crate) space_spent: Notify,
+    /// A close has begun. Logs that are opened from now on are not part of it.
+    pub(crate) is_stopping: Cell<bool>,
     pub(crate) closing: Cell<bool>,
     pub(crate) chunks: ChunkMemory<E>,
     pub(crate) read_cache: ReadCache<E>,
@@ -104,6 +109,7 @@ impl<E: Effects> StorageShard<E> {
             options_changed: Rc::default(),
             stats: RefCell::default(),
             logs: RefCell::default(),
+            sizes: Sizes::default(),
             commit_queue: RefCell::default(),
             commit_wake: Notify::new(),
             journal: Journal::new(),
@@ -114,6 +120,7 @@ impl<E: Effects> StorageShard<E> {
             disk_full: Cell::new(None),
             space_credit: Cell::new(SPACE_CREDIT_MIN),
             space_spent: Notify::new(),
+            is_stopping: Cell::new(false),
             closing: Cell::new(false),
             chunks,
             read_cache: ReadCache::new(read_cache_bytes),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{Offset, RecordBatch};
 use runtime::sync::Semaphore;
-use runtime::{Clock, Effects, Monotonic};
+use runtime::{Clock, Effects, File, IoClass, Monotonic};
 
 use crate::compaction::Damage;
 use crate::compaction::filter::{Filter, LastOfProducer};
@@ -93,7 +93,7 @@ impl<E: Effects> Log<E> {
         // What retention removes need not be written again.
         self.apply_retention().await?;
         let cleanable = self.cleanable().await?;
-        if !self.is_due(&cleanable).await? {
+        if !self.is_due(&cleanable).await? || self.was_released() {
             return Ok(false);
         }
         self.compacted.is_being_cleaned.set(true);
@@ -417,7 +417,8 @@ impl<E: Effects> Log<E> {
         segment: &Rc<LogSegment<E>>,
         (position, due): (u64, Offset),
     ) -> Result<(Bytes, (u64, Offset)), StorageError> {
-        let (path, file) = (segment.path("log"), self.file_to_read(segment).await?);
+        let (path, file) =
+            (segment.path("log"), self.file_to_read(segment).await?.in_class(IoClass::Compaction));
         let scan = Scan::patient(&self.shard.effects, &file, &path, segment.size());
         let mut window = WINDOW;
         loop {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use model::Offset;
 use runtime::buffer::ChunkSlice;
-use runtime::{Clock, Disk, Effects, File, OpenOptions, WriteMode, yield_now};
+use runtime::{Clock, Disk, Effects, File, IoClass, OpenOptions, WriteMode, yield_now};
 
 use crate::StorageError;
 use crate::commit::commit_loop::start_flush;
@@ -246,7 +246,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Make everything that is in the log now independent of a scan.
-    async fn take_checkpoint(self: &Rc<Self>) -> Result<(), StorageError> {
+    pub(super) async fn take_checkpoint(self: &Rc<Self>) -> Result<(), StorageError> {
         let (target, known, producers, active) = {
             let mut state = self.state.borrow_mut();
             state.bytes_since_checkpoint = 0;
@@ -286,7 +286,7 @@ impl<E: Effects> Log<E> {
             std::mem::take(epochs_dirty).then(|| format_epochs(epochs.note_written(*log_end)))
         };
         let Some(epochs) = epochs else { return Ok(()) };
-        let written = self.shard.write_whole(&self.dir.join(LEADER_EPOCH_FILE), epochs).await;
+        let written = self.write_side_file(LEADER_EPOCH_FILE, epochs).await;
         written.inspect_err(|_| self.state.borrow_mut().epochs_dirty = true)
     }
 
@@ -325,9 +325,15 @@ impl<E: Effects> Log<E> {
     ) -> Result<(), StorageError> {
         let SnapshotFiles { snapshot, batches } = encode(producers).await;
         if let Some(batches) = batches {
-            self.shard.write_whole(&self.dir.join(file_name(offset, BATCHES_ENDING)), batches).await?;
+            self.write_side_file(&file_name(offset, BATCHES_ENDING), batches).await?;
         }
-        self.shard.write_whole(&self.dir.join(file_name(offset, "snapshot")), snapshot).await
+        self.write_side_file(&file_name(offset, "snapshot"), snapshot).await
+    }
+
+    /// Replace a file of a checkpoint; durable when this returns.
+    async fn write_side_file(&self, name: &str, content: Vec<u8>) -> Result<(), StorageError> {
+        let (disk, path) = (self.shard.effects.disk().in_class(IoClass::Checkpoint), self.dir.join(name));
+        disk.write_file(&path, content).await.map_err(|error| StorageError::io("write", &path, &error))
     }
 
     fn idle_for_ms(&self) -> u64 {
@@ -338,7 +344,7 @@ impl<E: Effects> Log<E> {
         self.idle_for_ms() >= self.shard.options().idle_ms
     }
 
-    fn is_cut(&self) -> bool {
+    pub(super) fn is_cut(&self) -> bool {
         let active = self.active();
         let state = active.state.borrow();
         state.prewriting_from.is_none() && state.physical_size == state.size
@@ -364,7 +370,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Cut a file to its logical length. Nothing may write to it meanwhile; a prewrite that is under way is waited for.
-    async fn cut(&self, segment: &Rc<LogSegment<E>>) -> Result<(), StorageError> {
+    pub(super) async fn cut(&self, segment: &Rc<LogSegment<E>>) -> Result<(), StorageError> {
         while segment.state.borrow().prewriting_from.is_some() {
             self.progress.notified().await;
         }
@@ -384,7 +390,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Add what is new to the index files of a segment that is complete, and cut them to their length.
-    async fn write_indexes(&self, segment: &Rc<LogSegment<E>>) -> Result<(), StorageError> {
+    pub(super) async fn write_indexes(&self, segment: &Rc<LogSegment<E>>) -> Result<(), StorageError> {
         segment.state.borrow().whole_indexes();
         self.write_index_entries(segment, index_counts(segment)).await?;
         self.cut_indexes(segment).await
@@ -454,7 +460,7 @@ impl<E: Effects> Log<E> {
     async fn open_buffered(&self, path: &std::path::Path) -> Result<crate::segment::FileOf<E>, StorageError> {
         let options = OpenOptions { write: true, create: true, direct: false };
         let file = self.shard.effects.disk().open(path, options).await;
-        file.map_err(|error| StorageError::io("open", path, &error))
+        Ok(file.map_err(|error| StorageError::io("open", path, &error))?.in_class(IoClass::Checkpoint))
     }
 
     fn slice_of(&self, bytes: &[u8]) -> Result<ChunkSlice, StorageError> {
@@ -491,48 +497,6 @@ impl<E: Effects> Log<E> {
             start_flush(self);
         }
         all
-    }
-
-    /// Flushes, checkpoints and cuts the log; it takes no more appends.
-    pub(crate) async fn shut(self: &Rc<Self>) -> Result<(), StorageError> {
-        let shut = self.flush_and_cut().await;
-        // Logs that are shut later have files to write, too.
-        self.active().close_files();
-        shut
-    }
-
-    async fn flush_and_cut(self: &Rc<Self>) -> Result<(), StorageError> {
-        if matches!(self.offline(), Some(StorageError::Truncating)) {
-            // A cut that is under way comes to its end.
-            drop(self.maintenance.acquire(1).await);
-        }
-        if self.offline().is_some() {
-            return Ok(());
-        }
-        let flushed = self.written_soon_to(self.log_end_offset()).await;
-        self.is_shutting.set(true);
-        flushed?;
-        let _permit = self.maintenance.acquire(1).await;
-        let mut written = Ok(());
-        while written.is_ok() && self.state.borrow().written_end < self.log_end_offset() {
-            written = self.written_soon_to(self.log_end_offset()).await;
-        }
-        self.state.borrow_mut().offline = Some(StorageError::Closed);
-        written?;
-        let active = self.active();
-        let untouched = self.state.borrow().recovery_point == self.log_end_offset() && self.is_cut();
-        if untouched
-            && self.state.borrow().to_seal.is_empty()
-            && active.state.borrow().file_indexes_complete()
-        {
-            return self.take_checkpoint().await;
-        }
-        active.state.borrow_mut().finish_time_index();
-        self.seal_and_checkpoint().await?;
-        self.cut(&active).await?;
-        // What a scan has found again below the recovery point: once there is an offset index, no start looks for it.
-        self.write_aborted(&active).await?;
-        self.write_indexes(&active).await
     }
 }
 

@@ -2,8 +2,10 @@
 //! their end.
 
 pub(crate) mod clean;
+pub(crate) mod closing;
 pub(crate) mod maintenance;
 pub(crate) mod producer_expiry;
+mod release;
 pub(crate) mod removal;
 pub(crate) mod replace;
 pub(crate) mod retention;

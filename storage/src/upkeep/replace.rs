@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use model::{EndMarker, Offset};
 use runtime::buffer::AppendChunk;
-use runtime::{Clock, Disk, Effects, File, WriteMode};
+use runtime::{Clock, Disk, Effects, File, IoClass, WriteMode};
 
 use crate::StorageError;
 use crate::commit::journal;
@@ -122,7 +122,7 @@ impl<E: Effects> Log<E> {
         // A start would take this one for unfinished, too, if it found another before it.
         self.remove_cleaned().await?;
         let path = self.dir.join(file_name(base, &format!("log.{CLEANED}")));
-        let file = self.shard.open_to_write(&path).await?;
+        let file = self.shard.open_to_write(&path).await?.in_class(IoClass::Compaction);
         let segment = LogSegment::new(Rc::clone(&self.dir), base, 0);
         Ok(Replacement { segment, file, path, written: 0, rest: Vec::new(), aborts: Vec::new() })
     }
@@ -183,6 +183,7 @@ impl<E: Effects> Log<E> {
         let swapped = self.shard.effects.disk().rename(&path, &swap).await;
         swapped.map_err(|error| StorageError::io("rename", &path, &error))?;
         self.state.borrow_mut().segments.replace(at..at + old.len(), Rc::clone(&fresh));
+        self.notify_resized();
         old.iter().for_each(|segment| segment.naming.set(Naming::Lost));
         old.iter().for_each(|segment| self.forget_memory(segment));
         self.compacted.note_replacement();

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use model::Offset;
-use runtime::{Clock, Disk, Effects};
+use runtime::{Clock, Disk, Effects, IoClass};
 
 use crate::dir::Checkpoint;
 use crate::log::Log;
@@ -53,6 +53,10 @@ pub(crate) async fn run_due<E: Effects>(shard: Rc<StorageShard<E>>) {
 
 /// Have retention applied to a log, and log what keeps it from that.
 async fn apply<E: Effects>(log: &Rc<Log<E>>) {
+    if log.shard.disk_full.get().is_some() && !log.is_cut() {
+        // It may still have its padding from before a quick stop.
+        log.mark_busy();
+    }
     if let Err(error) = log.apply_retention().await {
         tracing::warn!(partition = %log.topic_partition(), %error, "retention failed");
     }
@@ -85,7 +89,7 @@ pub(crate) async fn unlink<E: Effects>(shard: Rc<StorageShard<E>>) {
 
 /// Remove a file or directory, large files bit by bit. What is left when the shard closes, the next start removes.
 async fn remove<E: Effects>(shard: &StorageShard<E>, path: &Path) -> io::Result<()> {
-    let disk = shard.effects.disk();
+    let disk = shard.effects.disk().in_class(IoClass::Deletion);
     let is_dir = path.to_string_lossy().ends_with("-delete");
     let files = if is_dir {
         disk.list_dir(path).await?.iter().map(|entry| path.join(&entry.name)).collect()
@@ -245,6 +249,7 @@ impl<E: Effects> Log<E> {
             let start = state.segments[0].base;
             (gone, start.max(state.log_start))
         };
+        self.notify_resized();
         self.move_log_start(start);
         let (segments, bytes) = (gone.len(), gone.iter().map(|segment| segment.size()).sum::<u64>());
         tracing::info!(partition = %self.topic_partition(), segments, bytes, log_start = %start, "segments removed");

@@ -153,6 +153,7 @@ impl<E: Effects> Log<E> {
                 state.offline = Some(StorageError::Closed);
             }
         }
+        self.notify_resized();
         self.commit.finish_cut();
         self.notify_idle();
         if !unfinished {
@@ -299,6 +300,7 @@ impl<E: Effects> Log<E> {
             (Checkpoint::RecoveryPoint, lowest),
             (Checkpoint::HighWatermark, cut.reset.unwrap_or(cut.end)),
             (Checkpoint::Cleaner, lowest),
+            (Checkpoint::Flushed, lowest),
         ] {
             let lies_behind = dir.checkpoint(which, &self.tp).is_some_and(|known| known > limit);
             if lies_behind && !(planted(Mutant::KeepsRecoveryPoint) && which == Checkpoint::RecoveryPoint) {
