@@ -1,8 +1,6 @@
 //! Groups: their members, committed offsets and lag.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
-use std::time::SystemTime;
 
 use net::protocol::consumer_group_describe::ConsumerGroupDescribeRequest;
 use net::protocol::delete_groups::DeleteGroupsRequest;
@@ -16,8 +14,8 @@ use net::protocol::records::consumer_protocol_assignment::ConsumerProtocolAssign
 use net::protocol::share_group_describe::ShareGroupDescribeRequest;
 use net::protocol::{ErrorCode, VersionedData};
 
-use crate::brokers::{Brokers, LATEST, Position, READ_UNCOMMITTED, Target, only, unix_ms};
-use crate::consumer::judged;
+use crate::brokers::{Brokers, Target, only};
+pub use crate::lag::{Lag, lag, lag_of_all};
 use crate::{Client, Error, Result, check};
 
 /// Offsets by topic and partition.
@@ -39,30 +37,6 @@ pub struct Member {
     pub assignor: String,
     /// Topics and partitions.
     pub reads: Vec<(String, i32)>,
-}
-
-/// How far a group is behind in a partition that it is assigned or has an offset in.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Lag {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// The group's offset, if it has committed one.
-    pub committed: Option<i64>,
-    /// The high watermark, if the partition has a leader.
-    pub end: Option<i64>,
-    /// The age of the oldest record that the group has not consumed, if both offsets are known.
-    pub seconds: Option<i64>,
-}
-
-impl Lag {
-    /// The lag in offsets.
-    #[must_use]
-    pub fn offsets(&self) -> Option<i64> {
-        self.end.zip(self.committed).map(|(end, committed)| (end - committed).max(0))
-    }
 }
 
 /// All groups, each with its coordinator.
@@ -92,23 +66,42 @@ fn list(client: &mut Client) -> Result<Vec<ListedGroup>> {
 /// # Errors
 /// As [`Brokers::ask`].
 pub fn members(brokers: &mut Brokers<'_>, group: &str) -> Result<Option<Vec<Member>>> {
-    let ids = &[group][..];
-    let is_there = |code| {
-        if code == ErrorCode::GroupIdNotFound.code() { Ok(false) } else { check(code, None).map(|()| true) }
-    };
-
     brokers.ask(Target::Coordinator(group), |client| {
-        let classic = only(
-            client.call(5, &DescribeGroupsRequest { groups: ids.into(), ..Default::default() })?.groups,
-        )?;
-        check(classic.error_code, None)?;
-        if classic.group_state != "Dead" {
-            return Ok(Some(classic_members(&classic)));
+        if let Some(members) = only(describe_classic(client, &[group])?)?.1? {
+            return Ok(Some(members));
         }
-        Ok(match list(client)?.iter().find(|it| it.group_id == group).map(|it| &*it.protocol_type) {
-            Some("consumer") => {
-                let request = ConsumerGroupDescribeRequest { group_ids: ids.into(), ..Default::default() };
-                let told = only(client.call(0, &request)?.groups)?;
+        let listed = list(client)?.into_iter().find(|it| it.group_id == group);
+        let kind = listed.map(|it| it.protocol_type).unwrap_or_default();
+        describe_modern(client, &kind, &[group])?.pop().map_or(Ok(None), |(_, members)| members)
+    })
+}
+
+/// A group id and its members; `None` if it is no group of the kind that was asked for.
+pub(crate) type Described = (String, Result<Option<Vec<Member>>>);
+
+pub(crate) fn describe_classic(client: &mut Client, ids: &[&str]) -> Result<Vec<Described>> {
+    let told = client.call(5, &DescribeGroupsRequest { groups: ids.into(), ..Default::default() })?;
+    let described = told.groups.into_iter().map(|group| {
+        let members = check(group.error_code, None)
+            .map(|()| (group.group_state != "Dead").then(|| classic_members(&group)));
+        (group.group_id, members)
+    });
+    Ok(described.collect())
+}
+
+/// Describe groups whose protocol type is `kind`; nothing unless that is `consumer` or `share`.
+pub(crate) fn describe_modern(client: &mut Client, kind: &str, ids: &[&str]) -> Result<Vec<Described>> {
+    let if_there = |code, members| {
+        if code == ErrorCode::GroupIdNotFound.code() {
+            Ok(None)
+        } else {
+            check(code, None).map(|()| Some(members))
+        }
+    };
+    Ok(match kind {
+        "consumer" => {
+            let request = ConsumerGroupDescribeRequest { group_ids: ids.into(), ..Default::default() };
+            let described = client.call(0, &request)?.groups.into_iter().map(|told| {
                 let rows = told.members.iter().map(|it| {
                     let reads =
                         it.assignment.topic_partitions.iter().map(|of| (&of.topic_name, &of.partitions));
@@ -118,20 +111,23 @@ pub fn members(brokers: &mut Brokers<'_>, group: &str) -> Result<Option<Vec<Memb
                         reads,
                     )
                 });
-                is_there(told.error_code)?.then(|| rows.collect())
-            }
-            Some("share") => {
-                let request = ShareGroupDescribeRequest { group_ids: ids.into(), ..Default::default() };
-                let told = only(client.call(1, &request)?.groups)?;
+                (told.group_id.clone(), if_there(told.error_code, rows.collect()))
+            });
+            described.collect()
+        }
+        "share" => {
+            let request = ShareGroupDescribeRequest { group_ids: ids.into(), ..Default::default() };
+            let described = client.call(1, &request)?.groups.into_iter().map(|told| {
                 let rows = told.members.iter().map(|it| {
                     let reads =
                         it.assignment.topic_partitions.iter().map(|of| (&of.topic_name, &of.partitions));
                     member([&it.member_id, &it.client_id, &it.client_host, &told.assignor_name], None, reads)
                 });
-                is_there(told.error_code)?.then(|| rows.collect())
-            }
-            _ => None,
-        })
+                (told.group_id.clone(), if_there(told.error_code, rows.collect()))
+            });
+            described.collect()
+        }
+        _ => Vec::new(),
     })
 }
 
@@ -213,49 +209,4 @@ pub fn delete(brokers: &mut Brokers<'_>, group: &str) -> Result<()> {
             outcome => outcome,
         }
     })
-}
-
-/// A row for each partition that a group has an offset in or is assigned, with what is known of it; `None` if there is no
-/// such group.
-///
-/// # Errors
-/// As [`Brokers::ask`]. A partition without a leader is no error.
-pub fn lag(brokers: &mut Brokers<'_>, group: &str) -> Result<Option<Vec<Lag>>> {
-    let members = members(brokers, group)?;
-    let mut offsets: BTreeMap<_, _> =
-        members.iter().flatten().flat_map(|it| &it.reads).map(|key| (key.clone(), None)).collect();
-    offsets.extend(committed(brokers, group)?.into_iter().map(|(key, offset)| (key, Some(offset))));
-    if members.is_none() && offsets.is_empty() {
-        return Ok(None);
-    }
-    let mut rows = Vec::new();
-    for ((topic, partition), committed) in offsets {
-        let measured = brokers.leader(&topic, partition).and_then(|_| {
-            let end = brokers.offset_at(&topic, partition, LATEST)?;
-            Ok((Some(end), committed.map(|offset| age_s(brokers, &topic, partition, offset)).transpose()?))
-        });
-        let (end, seconds) = match measured {
-            Err(error) if error.needs_operator() || matches!(error, Error::NoLeader { .. }) => (None, None),
-            measured => measured?,
-        };
-        rows.push(Lag { topic, partition, committed, end, seconds });
-    }
-    Ok(Some(rows))
-}
-
-/// What is read at a time to get past markers.
-const PEEK_BYTES: i32 = 4_096;
-
-/// The age of the first batch from an offset on that has anything for a consumer; 0 if there is none.
-fn age_s(brokers: &mut Brokers<'_>, topic: &str, partition: i32, offset: i64) -> Result<i64> {
-    let mut next = brokers.resolve(topic, partition, Position::Offset(offset))?;
-    loop {
-        let data = brokers.fetch(topic, partition, next, READ_UNCOMMITTED, PEEK_BYTES)?;
-        match model::first_timestamp(judged(&data).map(|(batch, _)| batch)) {
-            ControlFlow::Break(time) => {
-                return Ok(time.map_or(0, |ms| (unix_ms(SystemTime::now()) - ms).max(0) / 1_000));
-            }
-            ControlFlow::Continue(behind) => next = behind.0,
-        }
-    }
 }

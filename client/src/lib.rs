@@ -12,6 +12,7 @@ mod client;
 pub mod consumer;
 mod error;
 pub mod groups;
+mod lag;
 mod position;
 pub mod producer;
 pub mod topics;
