@@ -87,4 +87,24 @@ model::mutants! {
     IgnoresDeliveryLimit,
     /// Answer reads as the leader or coordinator after the lease has ended.
     AnswersWithoutLease,
+    /// Leave the log of a deleted topic on disk if it has not been opened yet.
+    KeepsDeferredLog,
+    /// Move a connection to the shard with the most visits, however few.
+    MovesWithoutMajority,
+    /// Move a connection again without a pause.
+    MovesWithoutPause,
+    /// Move a connection to a shard that is busy.
+    MovesToBusyShard,
+    /// Keep moved connections on a saturated shard.
+    ShedsNoConnection,
+    /// Move a partition after one busy period.
+    BalancesBursts,
+    /// Move a partition whatever load its new shard then has.
+    BalancesBlindly,
+    /// Move the same partition again at once.
+    BalancesWithoutStay,
+    /// Let appends through to a partition that moves to another shard.
+    HoldsNoAppends,
+    /// Close a partition for another shard while producers wait for acknowledgements.
+    HandsOverUnacknowledged,
 }

@@ -88,6 +88,8 @@ typed_settings! {
     metrics_lags_max: usize = "millrace.metrics.lags.max" by usize;
     metrics_partitions_max: usize = "millrace.metrics.partitions.max" by usize;
     move_bytes_per_s: u64 = "replica.alter.log.dirs.io.max.bytes.per.second" by u64;
+    moves_connections: bool = "millrace.connection.moves.enable" by boolean;
+    moves_partitions: bool = "millrace.partition.moves.enable" by boolean;
     node_id: i32 = "node.id" by i32;
     num_partitions: i32 = "num.partitions" by i32;
     offset_metadata_bytes_max: usize = "offset.metadata.max.bytes" by usize;
@@ -112,6 +114,8 @@ typed_settings! {
     socket_request_bytes_max: usize = "socket.request.max.bytes" by usize;
     spin: Duration = "millrace.spin.us" by microseconds;
     stall_threshold: Duration = "millrace.stall.us" by microseconds;
+    start_eager_partitions_max: usize = "millrace.start.eager.partitions.max" by usize;
+    stop_checkpoints_max: usize = "millrace.stop.checkpoints.max" by usize;
     telemetry_bytes_max: i32 = "telemetry.max.bytes" by i32;
     transaction_timeout_ms_max: i32 = "transaction.max.timeout.ms" by i32;
     transaction_topic_min_isr: usize = "transaction.state.log.min.isr" by usize;

@@ -142,6 +142,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.cluster.id", String, "", "The id that a new cluster gets; random if not set. A new node does not join a cluster with another id. A directory that already has an id keeps it.").null(),
     Definition::broker("millrace.commit.interval.max.us", Int, "10000", "When an IOPS limit or a CPU quota stalls writes repeatedly, the broker spaces its durable writes to stay within the limit. This is the longest spacing. 0 disables commit pacing.")
         .rule(Between(0, 100_000)).cluster_wide().low(),
+    Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether a client connection moves to the shard that owns most of its traffic, if that shard has spare CPU time.").cluster_wide().low(),
     Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard.").rule(Cores).high(),
     Definition::broker("millrace.disk.reserve.bytes", Long, "67108864", "Minimum free disk space. Below it, produce requests fail with a retriable error, while fetches and deletions still work.")
         .rule(AtLeast(0)).cluster_wide(),
@@ -154,8 +155,9 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.metrics.lags.max", Int, "5000", "Maximum number of committed offsets per shard for which /metrics reports consumer lag. 0 disables these metrics.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("millrace.metrics.partitions.max", Int, "0", "Maximum number of partitions for which /metrics reports the shard, log start offset, log end offset and high watermark. Partitions are taken in order of topic and number, without internal topics. 0 disables these metrics.")
         .rule(Between(0, 10_000)).low(),
-    Definition::broker("millrace.partition.shards", List, "", "Pins partitions to shards, to relieve an overloaded shard. Shards are numbered from 0, as in /metrics.")
-        .rule(PartitionShards),
+    Definition::broker("millrace.partition.moves.enable", Boolean, "true", "Whether partitions move from a shard that stays above 80 % CPU to the least busy one.").cluster_wide().low(),
+    Definition::broker("millrace.partition.shards", List, "", "Pins partitions to shards, which are numbered from 0, as in /metrics. A change moves the partitions that the broker leads while it runs. Followers and partitions of internal topics move at the next start.")
+        .rule(PartitionShards).per_broker(),
     Definition::broker("millrace.produce.validation", String, "records", "How produced batches are validated. records: every record is checked, also in compressed batches, as in Kafka. header: only the checksum and the header are checked. Malformed batches break consumers, timestamp lookups and retention, so use header only if all producers are trusted.")
         .rule(OneOf(&["records", "header"])),
     Definition::broker("millrace.quorum.voters", Int, "3", "How many nodes are promoted to voters of the metadata quorum automatically: 1, 3 or 5. Unless it is set, it is 5 if the quorum settings list five or more controllers. Lowering it removes no voter; use kafka-metadata-quorum remove-controller for that.").rule(Between(1, 5)).cluster_wide(),
@@ -163,6 +165,8 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.read.cache.bytes.per.shard", Long, "-1", "Size of each shard's cache for data read from disk, in addition to millrace.memory.per.shard.bytes. Data that is not read again within a minute is evicted. -1 divides an eighth of the machine's or the cgroup's memory among the shards. 0 disables the cache.").rule(AtLeast(-1)),
     Definition::broker("millrace.spin.us", Int, "5", "How long an idle shard polls for work before it sleeps. 0 disables polling.").rule(Between(0, 10_000)),
     Definition::broker("millrace.stall.us", Int, "1000", "A task that blocks its shard for longer than this is counted as a stall.").rule(AtLeast(1)).low(),
+    Definition::broker("millrace.start.eager.partitions.max", Int, "1000", "A single broker with more partitions than this starts listening before their logs are open. It opens them in the background, and those that clients ask for first.").rule(AtLeast(0)).low(),
+    Definition::broker("millrace.stop.checkpoints.max", Int, "1000", "If more logs than this have changed since their last checkpoint, a stop only flushes them, and the next start scans what is new.").rule(AtLeast(0)).cluster_wide().low(),
     Definition::broker("millrace.unlink.pause.ms", Int, "5", "Pause between file deletions, so that they do not delay writes. Large files are truncated in steps of 512 KiB plus the amount written since the last step.").rule(AtLeast(0)).low(),
     Definition::broker("min.insync.replicas", Int, "1", "The min.insync.replicas of topics that do not set their own.").rule(AtLeast(1)).cluster_wide().high(),
     Definition::broker("node.id", Int, "1", "The id of this node, unique in its cluster.").rule(AtLeast(0)).high(),

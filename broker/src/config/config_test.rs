@@ -89,9 +89,10 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             // Kafka opens and closes listeners while it runs; here that takes a restart.
             "listeners" | "listener.security.protocol.map" => UpdateMode::ReadOnly,
             "cordoned.log.dirs" | "millrace.quorum.votes" => UpdateMode::PerBroker,
-            "millrace.broker.draining" => UpdateMode::PerBroker,
+            "millrace.broker.draining" | "millrace.partition.shards" => UpdateMode::PerBroker,
             "default.replication.factor" | "millrace.disk.timeout.ms" => UpdateMode::ClusterWide,
-            "millrace.commit.interval.max.us" => UpdateMode::ClusterWide,
+            "millrace.commit.interval.max.us" | "millrace.partition.moves.enable" => UpdateMode::ClusterWide,
+            "millrace.connection.moves.enable" | "millrace.stop.checkpoints.max" => UpdateMode::ClusterWide,
             "durability"
             | "millrace.quorum.voters"
             | "millrace.metrics.lags.max"

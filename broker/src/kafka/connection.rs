@@ -4,6 +4,8 @@
 //! overlap with others), the writer sends responses whose turn has come. While acknowledgements are waited for there is a
 //! third, which answers those Produce requests in order: one disk write acknowledges many, and wakes it once.
 
+mod moving;
+
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -36,7 +38,7 @@ use crate::transport::connection_end::{DISCARD_TIME_MAX, discard};
 use crate::transport::request_memory::RequestGrant;
 use crate::transport::slow_arrivals::Arrival;
 
-/// One connection. Lives on the shard that accepted it.
+/// One connection. Lives on the shard that accepted it, or that it has moved to.
 pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     shard: Rc<ShardServices<E>>,
     connections: Rc<Connections>,
@@ -62,6 +64,8 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     closed: Cell<bool>,
     /// Both directions are shut; what is being worked on cannot be answered any more.
     aborted: Cell<bool>,
+    /// Another shard has the socket, so it must not be touched here any more.
+    has_moved: Cell<bool>,
     last_active: Cell<Monotonic>,
     memory: Rc<InboundMemory<E>>,
     /// What it counts as toward the connection limits.
@@ -110,6 +114,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             closing: Cell::new(false),
             closed: Cell::new(false),
             aborted: Cell::new(false),
+            has_moved: Cell::new(false),
             last_active: Cell::new(now),
             memory,
             slot: RefCell::new(Some(slot)),
@@ -146,13 +151,13 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             self.progress.notified().await;
         }
         self.memory.release();
-        if !self.aborted.get() {
+        if !self.aborted.get() && !self.has_moved.get() {
             discard(self.shard.effects.clock(), &*self.transport).await;
         }
     }
 
     async fn read(self: &Rc<Self>) -> Result<(), ReadEnd> {
-        while !self.closed.get() && !self.session.is_ending() {
+        while !self.closed.get() && !self.session.is_ending() && !self.has_moved.get() {
             // Who has sent nothing is read from all the while, so that a throttled client does not leave its connection behind.
             if self.exchange.borrow().buffered_bytes() > 0
                 && let Some(end) = self.session.take_mute()
@@ -163,6 +168,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             let request = self.exchange.borrow_mut().next_request()?;
             if let Some(request) = request {
                 self.start(request).await?;
+                if let Some(target) = self.wanted_shard() {
+                    Box::pin(self.try_move(target)).await;
+                }
                 continue;
             }
             if !self.exchange.borrow().wants_read() {
@@ -357,7 +365,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 break;
             }
         }
-        self.transport.end_sending().await;
+        if !self.has_moved.get() {
+            self.transport.end_sending().await;
+        }
         self.closed.set(true);
         self.progress.notify_one();
         self.connections.note_answered();
@@ -456,7 +466,9 @@ impl<E: Effects, T: Transport<E>> OpenConnection for Connection<E, T> {
     }
 
     fn abort(&self) {
-        self.transport.abort();
+        if !self.has_moved.get() {
+            self.transport.abort();
+        }
         self.aborted.set(true);
         self.drain();
     }

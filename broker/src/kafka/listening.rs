@@ -15,7 +15,7 @@ use crate::shard::services::ShardServices;
 use crate::transport::Transport;
 
 /// Kafka's protocol, and the connections of other brokers, which begin like it.
-struct Kafka;
+pub(super) struct Kafka;
 
 impl Protocol for Kafka {
     fn open<E: Effects, T: Transport<E>>(

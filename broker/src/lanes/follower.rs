@@ -383,6 +383,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             let now_ms = replicas.effects().clock().unix_ms();
             match partition.log.append_as_follower(&some, partition.leader_epoch(), now_ms) {
                 Ok(end) => {
+                    partition.note_work(some.len());
                     partition.appended();
                     if Some(end) != wanted {
                         // There was memory for some: the others are sent again.

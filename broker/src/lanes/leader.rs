@@ -207,7 +207,17 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
             if news.is_empty() {
                 return;
             }
-            news.into_iter().for_each(|(news, state)| self.take(news, state));
+            for (news, state) in news {
+                // The shard that a partition has left may be slower to report than the one that it went to.
+                match news {
+                    News::Moved(key, ..) if self.owner(key) != owner => {}
+                    News::Attached(Attach { handle, key, .. }, _) if self.owner(key) != owner => {
+                        let refused = LeaderFrame::Refused { handle, epoch: model::LeaderEpoch::NONE };
+                        self.answers.borrow_mut().push(without_body(refused));
+                    }
+                    news => self.take(news, state),
+                }
+            }
             self.wake();
         }
     }

@@ -12,6 +12,7 @@ use runtime::sync::Notify;
 use runtime::{Clock, Effects, Monotonic};
 
 use crate::listeners::address_overrides::AddressOverrides;
+use crate::listeners::affinity::Load;
 use crate::listeners::protocol::{Admitted, Protocol};
 use crate::listeners::session::Session;
 use crate::listeners::slots::{Full, Kind, Limits, Slot, Slots};
@@ -49,6 +50,7 @@ pub struct Connections {
     /// The open connections, and those that are still being admitted.
     pub(crate) slots: Rc<Slots>,
     pub(crate) overrides: Rc<AddressOverrides>,
+    pub(super) load: RefCell<Load>,
     /// What is logged of connections that are over a limit.
     limit_lines: LineLimit,
     /// What is logged of connections that are closed.
@@ -72,6 +74,7 @@ impl Connections {
             open: RefCell::default(),
             slots: Rc::default(),
             overrides: Rc::default(),
+            load: RefCell::default(),
             limit_lines: LineLimit::new(1, LIMIT_LINES_PERIOD),
             closing_lines: LineLimit::new(CLOSING_LINES_MAX, CLOSING_LINES_PERIOD),
             stopping: Notify::new(),
@@ -152,12 +155,14 @@ impl Connections {
         }
     }
 
+    pub(super) fn limits<E: Effects>(&self, shard: &ShardServices<E>) -> Limits {
+        let (configured, shards) = (shard.config().max_connections(), shard.placement.shards());
+        Limits { clients: configured.div_ceil(shards), descriptors: self.descriptors.div_ceil(shards) }
+    }
+
     /// A slot for a connection of this kind, if the limits of the shard allow it. Logs the limit that refuses one.
     pub(crate) fn slot<E: Effects>(&self, shard: &ShardServices<E>, kind: Kind) -> Option<Slot> {
-        let (configured, shards) = (shard.config().max_connections(), shard.placement.shards());
-        let limits =
-            Limits { clients: configured.div_ceil(shards), descriptors: self.descriptors.div_ceil(shards) };
-        let full = match self.slots.try_take(kind, limits) {
+        let full = match self.slots.try_take(kind, self.limits(shard)) {
             Ok(slot) => return Some(slot),
             Err(full) => full,
         };
@@ -208,14 +213,26 @@ impl Connections {
         slot: Slot,
         received: &[u8],
     ) {
+        let session = Session::new(self.next_id(), Arc::clone(listener), local_addr, peer_addr);
+        shard.stats.connected();
+        self.serve::<P, E, T>(shard, Admitted { transport, session, slot, received });
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.next_id.replace(self.next_id.get() + 1)
+    }
+
+    /// Serve a connection until it is closed or has moved.
+    pub(super) fn serve<P: Protocol, E: Effects, T: Transport<E>>(
+        self: &Rc<Self>,
+        shard: &Rc<ShardServices<E>>,
+        admitted: Admitted<'_, T>,
+    ) {
         self.answering.set(self.answering.get() + 1);
-        let id = self.next_id.get();
-        self.next_id.set(id + 1);
-        let session = Session::new(id, Arc::clone(listener), local_addr, peer_addr);
-        let (connection, serving) = P::open(shard, self, Admitted { transport, session, slot, received });
+        let id = admitted.session.connection_id;
+        let (connection, serving) = P::open(shard, self, admitted);
         let serving = Box::pin(serving);
         self.open.borrow_mut().insert(id, connection);
-        shard.stats.connected();
         let (shard, connections) = (Rc::clone(shard), Rc::clone(self));
         let place = Place { connections: Rc::clone(self), id };
         let effects = shard.effects.clone();

@@ -2,9 +2,11 @@
 
 pub(crate) mod address_overrides;
 pub(crate) mod admission;
+mod affinity;
 pub mod connections;
 pub(crate) mod first_bytes;
 pub mod listener;
+pub(crate) mod moving;
 pub(crate) mod protocol;
 pub mod rates;
 pub mod session;

@@ -10,10 +10,11 @@ use runtime::Monotonic;
 use runtime::sync::{Notify, Permit};
 use storage::AppendLine;
 
+use super::affinity::Affinity;
 use super::share_session::ShareSession;
 use crate::quotas::ClientLimits;
 
-/// One client connection, as handlers know it. Made when the connection is accepted; lives on that shard.
+/// One client connection, as handlers know it. Lives on the shard that serves the connection.
 #[derive(Debug)]
 pub struct Session {
     /// The connection's number on its shard.
@@ -38,9 +39,22 @@ pub struct Session {
     pub(crate) quota_limits: RefCell<Option<Rc<ClientLimits>>>,
     /// Taken out while a request uses it.
     pub(crate) share: RefCell<Option<Box<ShareSession>>>,
+    pub(super) affinity: RefCell<Affinity>,
+    /// The fetch session of its last fetch, or 0.
+    pub(crate) fetch_session: Cell<i32>,
     muted_until: Cell<Option<Monotonic>>,
     ending: Cell<bool>,
     end_began: Notify,
+}
+
+/// What a session takes along to another shard.
+#[derive(Debug)]
+pub(crate) struct MovedSession {
+    listener: Arc<str>,
+    addresses: [SocketAddr; 2],
+    principal: Principal,
+    software: Option<ClientSoftware>,
+    affinity: Affinity,
 }
 
 /// Who a client is.
@@ -78,10 +92,44 @@ impl Session {
             answer_memory: RefCell::default(),
             quota_limits: RefCell::default(),
             share: RefCell::default(),
+            affinity: RefCell::default(),
+            fetch_session: Cell::new(0),
             muted_until: Cell::default(),
             ending: Cell::new(false),
             end_began: Notify::new(),
         }
+    }
+
+    /// Note that a request has something for the shard with this number.
+    pub(crate) fn visit(&self, shard: usize) {
+        self.affinity.borrow_mut().visit(shard);
+    }
+
+    /// Whether nothing ties the connection to its shard: it is not throttled or ending, and has no share session.
+    pub(crate) fn is_movable(&self) -> bool {
+        self.share.borrow().is_none() && self.muted_until.get().is_none() && !self.is_ending()
+    }
+
+    /// Take what has to go along from shard `from` to shard `to`.
+    pub(crate) fn move_out(&self, from: usize, to: usize, now: Monotonic) -> MovedSession {
+        let mut affinity = self.affinity.take();
+        affinity.note_move(from, to, now);
+        let (listener, addresses) = (Arc::clone(&self.listener), [self.local_addr, self.peer_addr]);
+        MovedSession {
+            listener,
+            addresses,
+            principal: self.principal,
+            software: self.software.take(),
+            affinity,
+        }
+    }
+
+    /// The session of a connection that has come from another shard.
+    pub(super) fn moved_in(connection_id: u64, moved: MovedSession) -> Self {
+        let MovedSession { listener, addresses: [local_addr, peer_addr], principal, software, affinity } =
+            moved;
+        let (software, affinity) = (RefCell::new(software), RefCell::new(affinity));
+        Self { principal, software, affinity, ..Self::new(connection_id, listener, local_addr, peer_addr) }
     }
 
     /// The same client for one of several requests that another broker has handed on at a time.

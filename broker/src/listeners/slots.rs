@@ -90,6 +90,10 @@ impl Slots {
 }
 
 impl Slot {
+    pub(crate) fn is_client(&self) -> bool {
+        self.kind == Kind::Client
+    }
+
     /// Count the connection as a broker's from now on, if brokers are within their limit. Return whether it may be served.
     pub(crate) fn identify_as_broker(&mut self) -> bool {
         if matches!(self.kind, Kind::Client | Kind::Unidentified)

@@ -1,6 +1,7 @@
-//! Which shard owns which partition: the same on every shard, for as long as the broker runs. Nothing on disk depends on it.
+//! Which shard owns which partition: the same on every shard, except while a partition moves. Nothing on disk depends on it.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use model::{PartitionId, TopicId};
 use runtime::hash::HashMap;
@@ -11,6 +12,14 @@ pub struct Placement {
     shards: usize,
     /// Empty on most brokers.
     chosen: Arc<HashMap<(TopicId, PartitionId), usize>>,
+    moved: Arc<Moved>,
+}
+
+/// The partitions that have moved since the start. Each shard has its own copy, so the lock is never contended.
+#[derive(Debug, Default)]
+struct Moved {
+    any: AtomicBool,
+    owners: RwLock<HashMap<(TopicId, PartitionId), usize>>,
 }
 
 impl Placement {
@@ -27,7 +36,25 @@ impl Placement {
     #[must_use]
     pub fn with_chosen(shards: usize, chosen: HashMap<(TopicId, PartitionId), usize>) -> Self {
         assert!(chosen.values().all(|shard| *shard < shards), "{chosen:?} on {shards} shards");
-        Self { shards, chosen: Arc::new(chosen) }
+        Self { shards, chosen: Arc::new(chosen), moved: Arc::default() }
+    }
+
+    /// The placement of the start, for one shard. Its clones share the moves that are noted in it.
+    pub(crate) fn for_shard(&self) -> Self {
+        Self { moved: Arc::default(), ..self.clone() }
+    }
+
+    /// Note that a partition has moved, and forget the moves of topics that no longer exist.
+    pub(crate) fn set_owner(
+        &self,
+        key: (TopicId, PartitionId),
+        shard: usize,
+        exists: impl Fn(TopicId) -> bool,
+    ) {
+        let mut owners = self.moved.owners.write().unwrap_or_else(PoisonError::into_inner);
+        owners.retain(|(topic_id, _), _| exists(*topic_id));
+        owners.insert(key, shard);
+        self.moved.any.store(true, Ordering::Relaxed);
     }
 
     /// How many shards there are.
@@ -40,6 +67,12 @@ impl Placement {
     /// topics start at different ones.
     #[must_use]
     pub fn owner(&self, topic_id: TopicId, partition: PartitionId) -> usize {
+        if self.moved.any.load(Ordering::Relaxed) {
+            let owners = self.moved.owners.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(shard) = owners.get(&(topic_id, partition)) {
+                return *shard;
+            }
+        }
         if let Some(shard) = self.chosen.get(&(topic_id, partition)) {
             return *shard;
         }

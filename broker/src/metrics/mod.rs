@@ -21,7 +21,7 @@ pub use latency_histogram::LatencyHistogram;
 pub use render::{TOPICS_MAX, render_metrics};
 pub use server::{AdminServer, Readiness};
 pub use shard_stats::{
-    ApiStats, ErrorStats, OfflineStats, PartitionStats, ShardStats, StatsSource, TopicStats,
+    ApiStats, ErrorStats, OfflineStats, PartitionStats, ShardExtras, ShardStats, StatsSource, TopicStats,
 };
 pub use stats_board::StatsBoard;
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
 
 use storage::{Histogram, LogDirStats};
 
@@ -11,7 +10,7 @@ use super::cluster_stats::{ClusterStats, FollowerStats};
 use super::exposition::{Exposition, Kind, Labels};
 use super::latency_histogram::LatencyHistogram;
 use super::process::ProcessStats;
-use super::shard_stats::{PartitionStats, ShardStats, TopicStats};
+use super::shard_stats::{PartitionStats, ShardExtras, ShardStats, TopicStats};
 
 /// Topics beyond this many, the last ones by name, are left out of /metrics; `millrace_topics_omitted` counts them.
 pub const TOPICS_MAX: usize = 1000;
@@ -22,13 +21,13 @@ pub fn render_metrics(version: &str, ready: bool, process: ProcessStats, shards:
     render_page(version, ready, process, shards, &[])
 }
 
-/// As [`render_metrics`], with each shard's commit interval.
+/// As [`render_metrics`], with each shard's further statistics.
 pub(super) fn render_page(
     version: &str,
     ready: bool,
     process: ProcessStats,
     shards: &[ShardStats],
-    commit_intervals: &[Duration],
+    extras: &[ShardExtras],
 ) -> String {
     let mut out = Exposition::default();
     out.family("millrace_build_info", Kind::Gauge, "The version that is running.");
@@ -67,7 +66,7 @@ pub(super) fn render_page(
     requests(&mut out, shards);
     errors(&mut out, shards);
     throttle_times(&mut out, shards);
-    commit_pacing(&mut out, commit_intervals);
+    shard_extras(&mut out, extras);
     for metric in SUMMED {
         out.family(metric.name, metric.kind, metric.help);
         out.sample(metric.name, &[], shards.iter().map(metric.value).sum::<u64>());
@@ -274,16 +273,31 @@ fn throttle_times(out: &mut Exposition, shards: &[ShardStats]) {
     }
 }
 
-fn commit_pacing(out: &mut Exposition, intervals: &[Duration]) {
-    let name = "millrace_commit_interval_seconds";
-    out.family(
-        name,
+fn shard_extras(out: &mut Exposition, extras: &[ShardExtras]) {
+    let mut per_shard = |name, kind, help, value: fn(&ShardExtras) -> f64| {
+        out.family(name, kind, help);
+        for (shard, extras) in extras.iter().enumerate() {
+            out.sample(name, &[("shard", &shard)], value(extras));
+        }
+    };
+    per_shard(
+        "millrace_commit_interval_seconds",
         Kind::Gauge,
         "Spacing of durable writes that avoids an IOPS limit or a CPU quota; 0 without one.",
+        |it| it.commit_interval.as_secs_f64(),
     );
-    for (shard, interval) in intervals.iter().enumerate() {
-        out.sample(name, &[("shard", &shard)], interval.as_secs_f64());
-    }
+    per_shard("millrace_shard_cpu_seconds_total", Kind::Counter, "CPU time of the shard's thread.", |it| {
+        it.cpu_time.as_secs_f64()
+    });
+    let name = "millrace_connections_moved_total";
+    out.family(name, Kind::Counter, "Client connections that have moved to another shard.");
+    out.sample(name, &[], extras.iter().map(|it| it.connections_moved).sum::<u64>());
+    let name = "millrace_partitions_moved_total";
+    out.family(name, Kind::Counter, "Partitions that have moved to another shard.");
+    out.sample(name, &[], extras.iter().map(|it| it.partitions_moved).sum::<u64>());
+    let name = "millrace_logs_deferred";
+    out.family(name, Kind::Gauge, "Logs that the start has yet to open in the background.");
+    out.sample(name, &[], extras.iter().map(|it| it.logs_deferred).sum::<u64>());
 }
 
 fn stall_maximum(out: &mut Exposition, shards: &[ShardStats]) {

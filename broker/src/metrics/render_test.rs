@@ -135,7 +135,7 @@ fn whole_process() -> ProcessStats {
 
 /// Every family that can be there, as a line of the table in docs/reference/metrics.md.
 fn families() -> Vec<String> {
-    let text = render_page("0.1.0", true, whole_process(), &[shard(0)], &[Duration::ZERO]);
+    let text = render_page("0.1.0", true, whole_process(), &[shard(0)], &[ShardExtras::default()]);
     let mut rows = Vec::new();
     let mut help = "";
     for line in text.lines() {

@@ -58,8 +58,8 @@ impl Site for Pages {
             "/" => Page::text(200, INDEX),
             "/metrics" => {
                 let version = env!("CARGO_PKG_VERSION");
-                let (shards, intervals) = (self.stats.snapshot(), self.stats.commit_intervals());
-                let body = render_page(version, ready, ProcessStats::read(), &shards, &intervals);
+                let (shards, extras) = (self.stats.snapshot(), self.stats.extras());
+                let body = render_page(version, ready, ProcessStats::read(), &shards, &extras);
                 Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
             }
             "/health/live" => Page::text(200, "live\n"),
@@ -98,7 +98,8 @@ mod tests {
     fn every_path_has_its_answer() {
         let readiness = Readiness::default();
         let board = Arc::new(StatsBoard::new(1));
-        board.publish_commit_interval(0, std::time::Duration::from_micros(700));
+        let commit_interval = std::time::Duration::from_micros(700);
+        board.publish_extras(0, crate::metrics::ShardExtras { commit_interval, ..Default::default() });
         let server = AdminServer::start("127.0.0.1:0", board, readiness.clone()).unwrap();
         for (ready, request, status, part) in [
             (false, "GET / HTTP/1.1\r\n\r\n", "200 OK", "/health/ready"),

@@ -140,13 +140,29 @@ pub struct PartitionStats {
     pub log_end: i64,
 }
 
+/// Statistics of one shard that [`ShardStats`] cannot take, because programs build that with struct literals.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardExtras {
+    /// The least time between commit groups.
+    pub commit_interval: Duration,
+    /// Client connections that have moved here from other shards.
+    pub connections_moved: u64,
+    /// Partitions that have moved here from other shards.
+    pub partitions_moved: u64,
+    /// Logs that the start has not opened yet.
+    pub logs_deferred: u64,
+    /// CPU time of the shard's thread.
+    pub cpu_time: Duration,
+}
+
 /// Where the admin listener gets statistics from. Called on an admin thread; must not wait for a shard.
 pub trait StatsSource: Send + Sync {
     /// The newest statistics of every shard.
     fn snapshot(&self) -> Vec<ShardStats>;
 
-    /// The least time between commit groups on each shard, in the order of the shards.
-    fn commit_intervals(&self) -> Vec<Duration> {
+    /// Further statistics of every shard, in the order of the shards.
+    fn extras(&self) -> Vec<ShardExtras> {
         Vec::new()
     }
 }

@@ -1,18 +1,15 @@
 //! Where shards leave their statistics for the admin threads.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, TryLockError};
-use std::time::Duration;
 
-use super::shard_stats::{ShardStats, StatsSource};
+use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
 
 /// One slot per shard. A shard publishes a copy now and then and never waits: it skips its turn while an admin thread
 /// reads the slot.
 #[derive(Debug)]
 pub struct StatsBoard {
     slots: Vec<Mutex<ShardStats>>,
-    /// Not in [`ShardStats`], whose fields are fixed because programs build it with struct literals.
-    commit_intervals_us: Vec<AtomicU64>,
+    extras: Vec<Mutex<ShardExtras>>,
 }
 
 impl StatsBoard {
@@ -20,14 +17,14 @@ impl StatsBoard {
     #[must_use]
     pub fn new(shards: usize) -> StatsBoard {
         let slot = |shard| Mutex::new(ShardStats { shard, ..ShardStats::default() });
-        let commit_intervals_us = (0..shards).map(|_| AtomicU64::new(0)).collect();
-        StatsBoard { slots: (0..shards).map(slot).collect(), commit_intervals_us }
+        let extras = (0..shards).map(|_| Mutex::default()).collect();
+        StatsBoard { slots: (0..shards).map(slot).collect(), extras }
     }
 
-    /// Replace a shard's commit interval.
-    pub(crate) fn publish_commit_interval(&self, shard: usize, interval: Duration) {
-        if let Some(slot) = self.commit_intervals_us.get(shard) {
-            slot.store(u64::try_from(interval.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    /// Replace a shard's further statistics, unless they are being read.
+    pub(crate) fn publish_extras(&self, shard: usize, extras: ShardExtras) {
+        if let Some(Ok(mut slot)) = self.extras.get(shard).map(Mutex::try_lock) {
+            *slot = extras;
         }
     }
 
@@ -51,11 +48,8 @@ impl StatsSource for StatsBoard {
         self.slots.iter().map(read).collect()
     }
 
-    fn commit_intervals(&self) -> Vec<Duration> {
-        self.commit_intervals_us
-            .iter()
-            .map(|slot| Duration::from_micros(slot.load(Ordering::Relaxed)))
-            .collect()
+    fn extras(&self) -> Vec<ShardExtras> {
+        self.extras.iter().map(|slot| *slot.lock().unwrap_or_else(PoisonError::into_inner)).collect()
     }
 }
 

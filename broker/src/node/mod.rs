@@ -10,6 +10,7 @@ mod formatted;
 mod founding;
 mod join;
 mod newcomer;
+mod partition_moves;
 mod presence;
 pub mod process;
 mod publishing;

@@ -34,7 +34,7 @@ pub(super) async fn serve_alone<E: Effects>(
         rack: config.rack().map(str::to_owned),
         ..BrokerImage::default()
     };
-    let command = ServeAlone { broker, was_clean: dirs.all().iter().all(|dir| dir.was_clean()) };
+    let command = ServeAlone { broker, was_clean: dirs.all().iter().all(|dir| dir.was_flushed()) };
     loop {
         let now_ms = effects.clock().unix_ms();
         let served = controller.change_at_start(here.clone(), config, command.clone(), now_ms).await;

@@ -88,6 +88,7 @@ impl<E: Effects> Shard<E> {
         let Shared { identity, placement, offline, quota_usage, throttles, .. } = shared;
         let config = &options.config;
         let shards = placement.shards();
+        let placement = placement.for_shard();
         let owners = placement.clone();
         let replicas = ReplicaManager::new(
             effects.clone(),
@@ -131,6 +132,7 @@ impl<E: Effects> Shard<E> {
             connections: Rc::new(Connections::new(options.descriptors / 2)),
             calls: Calls::new(index, ports.node),
         });
+        shard.services.current.set_connections(Rc::<Connections>::downgrade(&shard.connections));
         shard.services.effects.spawn(Calls::serve(Rc::clone(&shard)));
         shard
     }

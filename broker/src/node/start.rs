@@ -9,7 +9,7 @@ use model::{BrokerEpoch, PartitionId, TopicId, TopicPartition, Uuid};
 use replication::link::Identity;
 use runtime::hash::HashMap;
 use runtime::mesh::{MeshPort, mesh};
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, Monotonic};
 use storage::{
     LOCK_PATIENCE, LogConfig, LogDirOptions, LogDirPlaces, LogDirs, LogManagerOptions, LogManagers,
     PRODUCER_BYTES,
@@ -27,6 +27,7 @@ use crate::node::join::{Origin, find_origin, forget_joining, warn_of_unused_sett
 use crate::node::presence::be_present;
 use crate::node::shard::{CallPorts, Shard, Shared};
 use crate::node::{dedicated_controller, registration, replica_places};
+use crate::shard::services::ShardServices;
 
 /// What every shard is started with.
 #[derive(Clone)]
@@ -173,7 +174,9 @@ async fn open_first<E: Effects>(
     if controller.is_alone() {
         warn_of_unknown(found.iter().flat_map(|(_, partitions)| partitions), &image);
     }
-    shared.placement = place_chosen(config.partition_shards(), &image, shards);
+    let dynamic =
+        BrokerConfig::with_dynamic(config, &image.broker_configs(None), &image.broker_configs(Some(node_id)));
+    shared.placement = place_chosen(dynamic.as_ref().unwrap_or(config).partition_shards(), &image, shards);
     Ok((shared, logs, controller))
 }
 
@@ -191,7 +194,7 @@ fn place_chosen(chosen: &PartitionShards, image: &MetadataImage, shards: usize) 
                 %partition, shard, shards, "millrace.partition.shards names a shard that does not exist"
             ),
             None => tracing::warn!(
-                %partition, "millrace.partition.shards names a partition that does not exist; restart the broker after creating it"
+                %partition, "millrace.partition.shards names a partition that does not exist yet"
             ),
         }
     }
@@ -291,31 +294,7 @@ pub async fn bring_up<E: Effects>(
 ) -> anyhow::Result<Vec<SocketAddr>> {
     let services = &shard.services;
     let controller = services.controller.as_ref().context("only shard 0 brings the broker up")?;
-    let image = controller.image();
-    let everything = Arc::new(MetadataDelta::everything(&image));
-    let partitions = image.partition_count();
-    if !controller.is_alone() {
-        // It will register: what the image says was of its last life.
-        let wait = |shard: Rc<Shard<E>>| async move {
-            shard.services.replicas.await_registration(BrokerEpoch(i64::MAX));
-        };
-        shard.call_all(wait).await;
-    }
-    let began = services.effects.clock().now();
-    services
-        .call_all(move |shard| {
-            let (image, everything) = (Arc::clone(&image), Arc::clone(&everything));
-            shard.apply_image(image, &everything)
-        })
-        .await;
-    // One of several does that when it has registered.
-    services.call_all(|shard| Rc::clone(&shard.replicas).tidy_moves()).await;
-    if partitions > 0 {
-        let took_ms = services.effects.clock().now().since(began).as_millis();
-        let clean = services.logs.dirs().all().iter().all(|dir| dir.was_clean());
-        tracing::info!(partitions, clean, took_ms, "logs opened");
-    }
-    tell_of_unfinished(services.logs.dirs().all().iter().flat_map(|dir| dir.take_unfinished()));
+    open_replicas(shard, controller, options).await;
     let mut bound = Vec::new();
     for (listener, address) in options.config.opened_listeners().zip(&options.listen) {
         let (name, mut address) = (Arc::<str>::from(&*listener.name), *address);
@@ -349,6 +328,9 @@ pub async fn bring_up<E: Effects>(
             ports[0],
         ));
     }
+    if is_broker && services.placement.shards() > 1 {
+        services.effects.spawn(super::partition_moves::run(Rc::clone(services)));
+    }
     let close_idle = |shard: Rc<Shard<E>>| async move {
         let (services, connections) = (Rc::clone(&shard.services), Rc::clone(&shard.connections));
         shard.services.effects.spawn(close_idle(services, connections));
@@ -358,6 +340,53 @@ pub async fn bring_up<E: Effects>(
         registration::record(services, controller);
     }
     Ok(bound)
+}
+
+/// Give all shards the first image. With many partitions on a single broker, their logs go on opening in the background.
+async fn open_replicas<E: Effects>(shard: &Rc<Shard<E>>, controller: &Controller<E>, options: &StartOptions) {
+    let services = &shard.services;
+    let image = controller.image();
+    let everything = Arc::new(MetadataDelta::everything(&image));
+    let partitions = image.partition_count();
+    if !controller.is_alone() {
+        // It will register: what the image says was of its last life.
+        let wait = |shard: Rc<Shard<E>>| async move {
+            shard.services.replicas.await_registration(BrokerEpoch(i64::MAX));
+        };
+        shard.call_all(wait).await;
+    }
+    let began = services.effects.clock().now();
+    let defers = controller.is_alone() && partitions > options.config.start_eager_partitions_max();
+    services
+        .call_all(move |shard| {
+            if defers {
+                shard.replicas.defer_next_image();
+            }
+            let (image, everything) = (Arc::clone(&image), Arc::clone(&everything));
+            shard.apply_image(image, &everything)
+        })
+        .await;
+    // One of several does that when it has registered.
+    services.call_all(|shard| Rc::clone(&shard.replicas).tidy_moves()).await;
+    let report = report_opened(Rc::clone(services), partitions, began);
+    if defers {
+        tracing::info!(partitions, "opening logs in the background");
+        services.effects.spawn(report);
+    } else {
+        report.await;
+    }
+}
+
+/// Log what the start has found, once all logs are open.
+async fn report_opened<E: Effects>(services: Rc<ShardServices<E>>, partitions: usize, began: Monotonic) {
+    services.call_all(|shard| async move { shard.replicas.all_opened().await }).await;
+    let dirs = services.logs.dirs().all();
+    if partitions > 0 && !services.stopping() {
+        let took_ms = services.effects.clock().now().since(began).as_millis();
+        let clean = dirs.iter().all(|dir| dir.was_flushed());
+        tracing::info!(partitions, clean, took_ms, "logs opened");
+    }
+    tell_of_unfinished(dirs.iter().flat_map(|dir| dir.take_unfinished()));
 }
 
 /// Kafka's id of the metadata topic.

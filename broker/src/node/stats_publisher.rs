@@ -1,8 +1,7 @@
 //! Copies a shard's counters to the board that the admin listener reads, once a second.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use model::TopicId;
@@ -11,9 +10,10 @@ use runtime::hash::HashMap;
 use runtime::{Clock, Effects, yield_now};
 use storage::{LogDirStats, StorageStats};
 
+use crate::metadata::MetadataImage;
 use crate::metrics::{
-    ApiStats, ErrorStats, OfflineStats, PartitionStats, Readiness, ReplicationStats, ShardStats, StatsBoard,
-    StatsSource, TOPICS_MAX, TopicStats,
+    ApiStats, ErrorStats, OfflineStats, PartitionStats, Readiness, ReplicationStats, ShardExtras, ShardStats,
+    StatsBoard, StatsSource, TOPICS_MAX, TopicStats,
 };
 use crate::node::cluster_view::ClusterView;
 use crate::replicas::Partition;
@@ -32,7 +32,7 @@ const READINESS_INTERVAL: Duration = Duration::from_millis(250);
 /// are open. What the start has found is published first, so that the first answer of `/health/ready` includes it.
 ///
 /// A member of a cluster knows all its partitions only when it has caught up with the metadata. It becomes ready in the background,
-/// after waiting for that as long as its clients do.
+/// after waiting for that as long as its clients do. So does a single broker that opens its logs in the background.
 pub async fn announce_ready<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     board: &Arc<StatsBoard>,
@@ -40,19 +40,25 @@ pub async fn announce_ready<E: Effects>(
 ) {
     let Some(controller) = shard.controller.clone() else { return };
     let is_alone = controller.is_alone();
-    if is_alone {
+    let deferred = shard.call_all(|shard| async move { shard.replicas.deferred_count() }).await;
+    let is_ready = is_alone && deferred.iter().all(|count| *count == 0);
+    if is_ready {
         publish_health(shard, board).await;
         readiness.set(true);
     }
     let (services, board, readiness) = (Rc::clone(shard), Arc::clone(board), readiness.clone());
     shard.effects.spawn(async move {
-        if !is_alone {
+        if !is_ready {
             let caught_up = |shard: Rc<ShardServices<E>>| async move {
+                shard.replicas.all_opened().await;
                 shard.replicas.up_to_date().await;
                 shard.replicas.log_changes_done().await;
             };
             services.call_all(caught_up).await;
             publish_health(&services, &board).await;
+            if is_alone && !services.stopping() && !controller.is_leaving() {
+                readiness.set(true);
+            }
         }
         let has_peers = controller.others().await.is_ok();
         while has_peers && !services.stopping() && !controller.is_leaving() {
@@ -88,7 +94,14 @@ pub async fn publish<E: Effects>(
         let storage = shard.logs.stats_with_sizes().await;
         board
             .publish(ShardStats { cluster, ..snapshot(&shard, read_cache_bytes, executor(), storage, told) });
-        board.publish_commit_interval(shard.index, shard.logs.commit_interval());
+        let extras = ShardExtras {
+            commit_interval: shard.logs.commit_interval(),
+            connections_moved: shard.stats.connections_moved(),
+            partitions_moved: shard.stats.partitions_moved(),
+            logs_deferred: shard.replicas.deferred_count() as u64,
+            cpu_time: shard.effects.cpu_time(),
+        };
+        board.publish_extras(shard.index, extras);
         let clock = shard.effects.clock();
         clock.sleep(INTERVAL).await;
     }
@@ -172,53 +185,44 @@ struct Told {
 #[derive(Default)]
 struct TrafficTotals {
     by_topic: HashMap<TopicId, (u64, u64)>,
+    /// The image whose topics `by_topic` was last compared with.
+    pruned_for: Weak<MetadataImage>,
 }
 
 impl TrafficTotals {
-    /// Add what has passed since the last call, and forget topics that are gone. Yield what is here of the first topics by
+    /// Add what has passed since the last call, and forget topics that are gone. Return what is here of the first topics by
     /// name, which are the same on all shards, and the first partitions of topics that are not internal, if any are asked for.
-    /// All of it comes from one walk over the partitions, beside which others go on.
     async fn gather<E: Effects>(&mut self, shard: &ShardServices<E>) -> Told {
-        let partitions_max = shard.config().metrics_partitions_max();
+        let replication = shard.replicas.take_census().await;
         let image = shard.image();
-        let end = image.topics().nth(TOPICS_MAX).map(|topic| &topic.name);
-        let is_told = |name: &Arc<str>| end.is_none_or(|end| name < end);
-        let mut topics: BTreeMap<Arc<str>, TopicStats> = BTreeMap::new();
-        let (mut partitions, mut replication) = (BTreeSet::new(), shard.replicas.stats.counted());
-        let gather_one = |partition: &Partition<E>| {
-            partition.add_standing(&mut replication);
-            let produced = partition.produced_bytes.take();
-            if produced > 0 {
-                self.by_topic.entry(partition.topic_id).or_default().0 += produced;
-            }
-            if is_told(&partition.name.topic) {
-                let topic = topics.entry(Arc::clone(&partition.name.topic)).or_default();
-                topic.partitions += 1;
-                topic.log_bytes += partition.log.size_bytes();
-            }
-            let is_internal = || image.topic_by_id(partition.topic_id).is_none_or(|topic| topic.internal);
-            if partitions_max > 0 && !is_internal() {
-                partitions.insert(partition_stats(shard.index, partition));
-                if partitions.len() > partitions_max {
-                    partitions.pop_last();
-                }
-            }
-        };
-        shard.replicas.for_each(gather_one).await;
-        for (topic, fetched) in shard.stats.take_fetched() {
+        if !self.pruned_for.ptr_eq(&Arc::downgrade(&image)) {
+            self.by_topic.retain(|id, _| image.topic_by_id(*id).is_some());
+            self.pruned_for = Arc::downgrade(&image);
+        }
+        let exists = |(topic, _): &(TopicId, u64)| image.topic_by_id(*topic).is_some();
+        for (topic, produced) in shard.replicas.take_produced().into_iter().filter(exists) {
+            self.by_topic.entry(topic).or_default().0 += produced;
+        }
+        for (topic, fetched) in shard.stats.take_fetched().into_iter().filter(exists) {
             self.by_topic.entry(topic).or_default().1 += fetched;
         }
-        // A topic may have been created and read from beside the walk.
-        let image = shard.image();
-        self.by_topic.retain(|id, _| image.topic_by_id(*id).is_some());
-        for (id, (produced, fetched)) in &self.by_topic {
-            if let Some(topic) = image.topic_by_id(*id).filter(|topic| is_told(&topic.name)) {
-                let topic = topics.entry(Arc::clone(&topic.name)).or_default();
-                (topic.produced_bytes, topic.fetched_bytes) = (*produced, *fetched);
-            }
-        }
-        let named = |(name, stats): (Arc<str>, _)| TopicStats { topic: name.to_string(), ..stats };
-        let (topics, partitions) = (topics.into_iter().map(named), partitions.into_iter());
+        let topics = image.topics().take(TOPICS_MAX).filter_map(|topic| {
+            let (totals, traffic) = (shard.replicas.topic_totals(topic.id), self.by_topic.get(&topic.id));
+            let (produced_bytes, fetched_bytes) = traffic.copied().unwrap_or_default();
+            (totals.is_some() || traffic.is_some()).then(|| TopicStats {
+                topic: topic.name.to_string(),
+                partitions: totals.map_or(0, |it| it.partitions),
+                log_bytes: totals.map_or(0, |it| it.log_bytes),
+                produced_bytes,
+                fetched_bytes,
+            })
+        });
+        let partitions = image
+            .topics()
+            .filter(|topic| !topic.internal && shard.replicas.topic_totals(topic.id).is_some())
+            .flat_map(|topic| topic.partition_ids().filter_map(|id| shard.replicas.hosted(topic.id, id)))
+            .take(shard.config().metrics_partitions_max())
+            .map(|partition| partition_stats(shard.index, &partition));
         Told { topics: topics.collect(), partitions: partitions.collect(), replication }
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use model::DirectoryId;
 use runtime::Effects;
+use storage::StorageError;
 
 use crate::node::presence::leave;
 use crate::node::shard::Shard;
@@ -20,7 +22,7 @@ pub async fn take_down<E: Effects>(shard: &Rc<Shard<E>>) {
         .await;
     // Nobody can be told any more what becomes of an append.
     shard.call_all(|shard| async move { shard.services.current.refuse_appends() }).await;
-    let closed = shard.call_all(|shard| async move { shard.services.logs.close().await }).await;
+    let closed = close_logs(shard).await;
     let mut unclean = BTreeSet::new();
     for (directory, outcome) in closed.into_iter().flatten() {
         if let Err(error) = outcome {
@@ -36,6 +38,23 @@ pub async fn take_down<E: Effects>(shard: &Rc<Shard<E>>) {
     }
     shard.call_all(|shard| async move { shard.connections.wait_until_closed(&shard.services).await }).await;
     shard.call_all(|shard| async move { shard.connections.ended.notify_all() }).await;
+}
+
+/// Close the logs of all shards. Too many checkpoints would take longer than a supervisor waits, so they are left out.
+async fn close_logs<E: Effects>(shard: &Rc<Shard<E>>) -> Vec<Vec<(DirectoryId, Result<(), StorageError>)>> {
+    let due = shard.call_all(|shard| async move {
+        shard.services.replicas.deferred_opens_ended().await;
+        shard.services.logs.checkpoints_due()
+    });
+    let logs: usize = due.await.into_iter().sum();
+    if logs <= shard.services.config().stop_checkpoints_max() {
+        return shard.call_all(|shard| async move { shard.services.logs.close().await }).await;
+    }
+    tracing::info!(
+        logs,
+        "more logs have changed than millrace.stop.checkpoints.max; flushing them without checkpoints"
+    );
+    shard.call_all(|shard| async move { shard.services.logs.close_quickly().await }).await
 }
 
 fn begin_stop<E: Effects>(services: &ShardServices<E>) {

@@ -12,6 +12,7 @@ use storage::{AppendError, AppendLine, ClientBatch, LogManager, RecordRules};
 use crate::mesh::fan_out::{ByShard, Placed};
 use crate::partitions::errors::{append_error_code, broken_rules_code, partition_error_code};
 use crate::replicas::{AckWait, Partition, PartitionError, SentBatch, Verified};
+use crate::shard::append_gate::Pass;
 use crate::shard::services::ShardServices;
 use crate::shard::shard_message::ShardMessage;
 
@@ -48,6 +49,7 @@ pub struct Appends {
     pub(crate) line: AppendLine,
     pub(crate) acks: Option<Acks>,
     pub(crate) timeout: Duration,
+    pub(crate) pass: Pass,
 }
 
 /// What became of one partition's batch.
@@ -121,11 +123,15 @@ pub(crate) async fn append<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     appends: Appends,
 ) -> impl Future<Output = Vec<Placed<Outcome>>> + use<E> {
+    shard
+        .replicas
+        .opened_in_order(appends.items.iter().map(|it| (it.what.topic_id, it.what.partition)))
+        .await;
     let directories = shard.logs.all();
     if let [only] = directories {
         return Either::Left(append_to(shard, only, appends).await);
     }
-    let Appends { items, line, acks, timeout } = appends;
+    let Appends { items, line, acks, timeout, pass } = appends;
     let mut by_directory = ByShard::default();
     for item in items {
         let partition = shard.replicas.hosted(item.what.topic_id, item.what.partition);
@@ -133,7 +139,7 @@ pub(crate) async fn append<E: Effects>(
         by_directory.push(directory.unwrap_or(0), item);
     }
     let appends = by_directory.into_iter().map(|(directory, items)| {
-        append_to(shard, &directories[directory], Appends { items, line, acks, timeout })
+        append_to(shard, &directories[directory], Appends { items, line, acks, timeout, pass: pass.clone() })
     });
     // All of them queue for their turns at once, so that appends stay in order.
     let answers = join_all(appends).await;
@@ -144,7 +150,7 @@ pub(crate) async fn append<E: Effects>(
 async fn append_to<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     directory: &LogManager<E>,
-    Appends { items, line, acks, timeout }: Appends,
+    Appends { items, line, acks, timeout, pass: _pass }: Appends,
 ) -> impl Future<Output = Vec<Placed<Outcome>>> + use<E> {
     let mut turn = directory.append_turn(line).await;
     let clock = shard.effects.clock();
@@ -267,6 +273,7 @@ fn append_to_log<E: Effects>(
             let bytes = item.batch.bytes().len();
             shard.stats.produced(bytes, info.last_offset.0 - info.first_offset.0 + 1);
             partition.produced_bytes.set(partition.produced_bytes.get() + bytes as u64);
+            partition.note_work(bytes);
             partition.appended();
             if let Some(acks) = acks {
                 shard.replicas.wait_for_acks(&partition, acks, info.last_offset.plus(1), index, wait);

@@ -129,13 +129,16 @@ async fn append_here<E: Effects>(shard: &Rc<ShardServices<E>>, key: PartitionKey
     }
     let _grown = growth.finish();
     let what = append::Item { topic_id: key.topic, partition: key.partition, batch, transaction: None };
+    let pass = shard.current.append_gate.pass();
+    let owner = shard.owner_for_append(&pass, key.topic, key.partition).await;
     let appends = Appends {
         items: vec![Placed { place: 0, what }],
         line: AppendLine::Short,
         acks: Some(Acks::All),
         timeout: LEADER_WAIT_MAX,
+        pass,
     };
-    let mut outcomes = append_on(shard, shard.owner(key.topic, key.partition), appends).await.await;
+    let mut outcomes = append_on(shard, owner, appends).await.await;
     let outcome = match outcomes.remove(0).what {
         Outcome::RecordsRefused(refused) => name_offenders(shard, *refused).await,
         outcome => outcome,

@@ -65,6 +65,7 @@ where
     F: Fn(Rc<Partition<E>>, Q) -> Fut,
     Fut: Future<Output = Result<A, ErrorCode>>,
 {
+    shard.replicas.opened(asked.iter().map(|it| (it.what.0, it.what.1))).await;
     let ask = &ask;
     join_all(asked.into_iter().map(|Placed { place, what: (topic_id, id, leader_epoch, question) }| {
         let partition = shard.replicas.led_with_lease(topic_id, id, leader_epoch);

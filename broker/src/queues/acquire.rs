@@ -104,6 +104,7 @@ impl Acquisition {
         who: ConnectionKey,
         keys: Vec<PartitionKey>,
     ) -> Self {
+        shard.replicas.opened(keys.iter().map(|key| (key.topic, key.partition))).await;
         let wait = Rc::new(FetchWait::default());
         shard.replicas.fetch_waits.insert(who, Rc::clone(&wait), None);
         let began = shard.effects.clock().now();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use model::{LeaderEpoch, NodeId, Offset, RecordBatch};
 use replication::lane::{Handle, Led, LogExtent, PartitionKey, Read, Watermarks};
 use runtime::Effects;
-use storage::{Log, ReadError, ReadLimits, Unmetered};
+use storage::{ForReplica, Log, ReadError, ReadLimits};
 
 use super::changes::Changes;
 use super::partition::Partition;
@@ -217,7 +217,7 @@ pub async fn read_batches<E: Effects>(
     max_bytes: usize,
 ) -> Result<Vec<Bytes>, ReadError> {
     let limits = ReadLimits { max_bytes, min_one: true, up_to: log.log_end_offset() };
-    Ok(log.read_within(from, limits, false, &Unmetered).await?.in_memory().collect())
+    Ok(log.read_within(from, limits, false, &ForReplica).await?.in_memory().collect())
 }
 
 /// Where each of these batches begins and ends. A batch may lie in several parts, as it does in memory.

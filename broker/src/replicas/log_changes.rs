@@ -16,7 +16,7 @@ use super::replica_manager::{Hosted, ReplicaManager};
 use crate::metadata::TopicImage;
 
 /// Logs opened or deleted at the same time by one shard.
-const LOG_CHANGES_MAX: usize = 32;
+pub(super) const LOG_CHANGES_MAX: usize = 32;
 
 /// Deleted logs that the checkpoints forget in one step.
 const FORGOTTEN_AT_ONCE: usize = 10_000;
@@ -114,6 +114,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Open and delete logs as the image has it.
     async fn align(self: &Rc<Self>, partitions: Vec<(TopicId, PartitionId)>) {
+        self.open_deferred(&partitions).await;
         let image = self.image();
         let change = |(topic_id, id): (TopicId, PartitionId)| match image.topic_by_id(topic_id) {
             Some(topic) => self.log_change(topic, id),

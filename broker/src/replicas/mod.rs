@@ -1,10 +1,13 @@
 //! The partitions that a shard hosts, what this node is to each, and everybody who waits for them.
 
 mod acks;
+mod census;
 mod changes;
+mod deferred;
 mod error;
 mod feed;
 pub mod fetch_waits;
+mod handover;
 mod lease;
 mod log_changes;
 mod moves;
@@ -31,6 +34,7 @@ pub use changes::Changes;
 pub use error::{CurrentLeader, PartitionError};
 pub use feed::{Attach, Batches, LaneId, News, read_batches};
 pub use fetch_waits::FetchWait;
+pub(crate) use handover::Released;
 pub use moves::move_note;
 pub use partition::Partition;
 pub use producer_starts::{ProducerStarts, SentBatch};

@@ -33,19 +33,28 @@ use super::{Partition, ReplicaManager, Throttle};
 /// What is copied at a time.
 const PIECE_BYTES: usize = 1 << 20;
 const PAUSE: Duration = Duration::from_millis(20);
+/// How often a closed partition checks whether the metadata has its move.
+const RECORD_PAUSE: Duration = Duration::from_millis(1);
 const NOTE_ENDING: &str = ".moving";
 
 /// The moves of one shard.
 pub(super) struct Moves {
     wanted: RefCell<BTreeMap<PartitionKey, DirectoryId>>,
-    turn: Semaphore,
+    pub(super) turn: Semaphore,
     /// The partition whose turn it is.
-    current: Cell<Option<PartitionKey>>,
+    pub(super) current: Cell<Option<PartitionKey>>,
+    /// `current` moves between shards, not between directories.
+    pub(super) is_handover: Cell<bool>,
 }
 
 impl Default for Moves {
     fn default() -> Self {
-        Self { wanted: RefCell::default(), turn: Semaphore::new(1), current: Cell::new(None) }
+        Self {
+            wanted: RefCell::default(),
+            turn: Semaphore::new(1),
+            current: Cell::new(None),
+            is_handover: Cell::new(false),
+        }
     }
 }
 
@@ -270,20 +279,27 @@ impl<E: Effects> ReplicaManager<E> {
     }
 
     /// Complete when the replica is in `directory` in a later epoch, or is none any more.
-    async fn put_on_record(
+    pub(super) async fn put_on_record(
         &self,
         key: PartitionKey,
         directory: DirectoryId,
         closed_in: LeaderEpoch,
         ask: &impl AsyncFn(Alteration),
     ) -> anyhow::Result<()> {
-        while let Some(record) = self.image().partition(key).filter(|it| it.replicas.contains(&self.node))
-            && (record.leader_epoch == closed_in || record.directory(self.node) != directory)
-        {
+        let pending = || {
+            let image = self.image();
+            let record = image.partition(key).filter(|it| it.replicas.contains(&self.node))?;
+            (record.leader_epoch <= closed_in || record.directory(self.node) != directory)
+                .then_some(PartitionEpoch(record.partition_epoch))
+        };
+        while let Some(partition_epoch) = pending() {
             ensure!(!self.is_stopping(), "the broker is shutting down");
-            ask(Alteration::Move { partition_epoch: PartitionEpoch(record.partition_epoch), directory })
-                .await;
-            self.effects.clock().sleep(PAUSE).await;
+            ask(Alteration::Move { partition_epoch, directory }).await;
+            let clock = self.effects.clock();
+            let ask_again = clock.now() + PAUSE;
+            while pending().is_some() && clock.now() < ask_again {
+                clock.sleep(RECORD_PAUSE).await;
+            }
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ use storage::{
 };
 
 use super::acks::{AckWait, AckWaiters};
+use super::census::Counted;
 use super::fetch_waits::{FetchWait, FetchWaiters};
 use super::lease::NewerEpoch;
 use super::offline_partitions::{OfflinePartition, OfflinePartitions};
@@ -55,6 +56,9 @@ pub struct Partition<E: Effects> {
     watchers: RefCell<Vec<Weak<Changes>>>,
     /// It is among those that are reviewed.
     is_restless: Cell<bool>,
+    pub(super) counted: Counted,
+    /// See [`Partition::note_work`].
+    pub(super) work: Cell<u64>,
     /// Where the logs of followers begin, as they have said.
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// The leader's log start when this replica last attached to it.
@@ -104,6 +108,8 @@ impl<E: Effects> Partition<E> {
             tasks,
             watchers: RefCell::default(),
             is_restless: Cell::new(false),
+            counted: Counted::default(),
+            work: Cell::new(0),
             newer_epoch: RefCell::default(),
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),
@@ -204,6 +210,7 @@ impl<E: Effects> Partition<E> {
             }
         }
         self.tell_watchers();
+        self.tasks.census.note_change(self);
         if !self.is_restless.get() && self.has_other_replicas() {
             self.is_restless.set(true);
             self.tasks.restless.borrow_mut().insert(self.key());
@@ -622,5 +629,9 @@ impl<E: Effects> LogSubscriber for Partition<E> {
             LogEvent::Failed(error) => self.log_failed(error),
             LogEvent::LogStartAdvanced(_) => self.tell_watchers(),
         }
+    }
+
+    fn resized(&self) {
+        self.tasks.census.note_change(self);
     }
 }

@@ -99,6 +99,19 @@ impl ProducerStarts {
         }
     }
 
+    /// Take out what is remembered of a partition that moves to another shard.
+    pub(super) fn split_off(&mut self, to: (TopicId, PartitionId)) -> Self {
+        Self {
+            refused: self.refused.extract_if(.., |key, _| (key.0, key.1) == to).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Take over what another shard remembered.
+    pub(super) fn adopt(&mut self, other: Self) {
+        self.refused.extend(other.refused);
+    }
+
     /// Whether `batch` was on its way when one before it was refused.
     #[must_use]
     pub fn follows_refusal(&self, batch: &SentBatch, now: Monotonic) -> bool {

@@ -20,6 +20,7 @@ use storage::{LogConfig, LogManager, LogManagers, StorageError};
 
 use super::acks::AckWait;
 use super::changes::Changes;
+use super::deferred::Deferred;
 use super::error::{CurrentLeader, PartitionError};
 use super::feed::{Feed, LaneId};
 use super::fetch_waits::{FetchWait, FetchWaiters, FetchWaits};
@@ -81,6 +82,7 @@ pub struct ReplicaManager<E: Effects> {
     /// Fetches that wait for partitions whose logs are not open.
     unopened: FetchWaiters,
     pub(super) log_changes: LogChanges,
+    pub(super) deferred: Deferred,
     pub(super) reopening: Reopening,
     pub(super) tasks: Rc<ReplicaTasks<E>>,
     /// Partitions with replicas on other brokers.
@@ -153,6 +155,7 @@ impl<E: Effects> ReplicaManager<E> {
             hosted: RefCell::default(),
             unopened: FetchWaiters::default(),
             log_changes: LogChanges::default(),
+            deferred: Deferred::default(),
             reopening: Reopening::default(),
             awaited_epoch: Cell::new(None),
             awaited_until: Cell::new(Monotonic(0)),
@@ -271,7 +274,8 @@ impl<E: Effects> ReplicaManager<E> {
             partitions_of(delta.topic_configs().filter_map(|id| image.topic_by_id(id))).collect()
         };
         reconfigured.into_iter().for_each(|(topic, id)| self.apply_settings(&image, topic, id));
-        let changed: Vec<_> = delta.partitions().filter(|(topic, id)| (self.owns)(*topic, *id)).collect();
+        let mut changed: Vec<_> = delta.partitions().filter(|(topic, id)| (self.owns)(*topic, *id)).collect();
+        self.defer(&image, &mut changed);
         changed.iter().for_each(|(topic, id)| self.apply_role(&image, *topic, *id));
         let removed = partitions_of(delta.removed_topics());
         let removed: Vec<_> = removed.filter(|(topic, id)| (self.owns)(*topic, *id)).collect();
@@ -401,7 +405,10 @@ impl<E: Effects> ReplicaManager<E> {
             Some(Hosted::Offline(_, error)) => {
                 Err(self.elsewhere(topic_id, id).unwrap_or(error.clone().into()))
             }
-            None => Err(self.elsewhere(topic_id, id).unwrap_or(PartitionError::Unknown)),
+            None => Err(self
+                .elsewhere(topic_id, id)
+                .or_else(|| self.handed_over(PartitionKey { topic: topic_id, partition: id }))
+                .unwrap_or(PartitionError::Unknown)),
         }
     }
 
@@ -431,6 +438,11 @@ impl<E: Effects> ReplicaManager<E> {
         id: PartitionId,
         hosted: Option<Hosted<E>>,
     ) -> Option<Hosted<E>> {
+        let open = self.hosted(topic_id, id);
+        open.inspect(|partition| self.tasks.census.remove(partition));
+        if let Some(Hosted::Online(partition)) = &hosted {
+            self.tasks.census.add(partition);
+        }
         let mut all = self.hosted.borrow_mut();
         let before = match hosted {
             Some(hosted) => all.insert((topic_id, id), hosted),

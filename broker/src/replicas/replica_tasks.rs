@@ -14,6 +14,7 @@ use runtime::sync::Semaphore;
 use runtime::{Clock, Effects};
 use storage::{CutCommitted, LogManagers, TruncateError};
 
+use super::census::Census;
 use super::partition::Partition;
 
 /// Logs of a shard that are cut at the same time.
@@ -47,6 +48,7 @@ pub(super) struct ReplicaTasks<E: Effects> {
     cuts: Semaphore,
     /// Partitions that may want something of the controller as time passes.
     pub(super) restless: RefCell<BTreeSet<PartitionKey>>,
+    pub(super) census: Census,
     controller: RefCell<Option<Rc<dyn ControllerRequests>>>,
 }
 
@@ -66,6 +68,7 @@ impl<E: Effects> ReplicaTasks<E> {
             views,
             cuts: Semaphore::new(CUTS_MAX),
             restless: RefCell::default(),
+            census: Census::default(),
             controller: RefCell::default(),
         })
     }

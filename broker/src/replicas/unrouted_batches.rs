@@ -31,9 +31,14 @@ impl UnroutedBatches {
         }
     }
 
+    /// Whether no refusal matters any more.
+    pub(crate) fn is_quiet(&self, now: Monotonic) -> bool {
+        now >= self.quiet_from
+    }
+
     /// Whether a batch may go to its partition: it does not overtake one that was refused.
     pub(crate) fn admit(&mut self, to: NamedPartition<'_>, batch: &[u8], now: Monotonic) -> bool {
-        if now >= self.quiet_from {
+        if self.is_quiet(now) {
             return true;
         }
         let Some(sent) = parse(to, batch) else { return true };

@@ -9,7 +9,8 @@ use net::protocol::{
     ApiKey, Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_response_frame,
     encode_request,
 };
-use replication::link::{LeaderReply, LeaderRequest};
+use replication::lane::PartitionKey;
+use replication::link::{Alteration, LeaderReply, LeaderRequest};
 use runtime::Effects;
 
 use crate::controller::{Asked, Controller};
@@ -21,6 +22,8 @@ const VERSION: i16 = 7;
 
 /// DescribeQuorum is how operators learn that there is no active controller, so it waits no longer than an election takes.
 const DESCRIBE_QUORUM_TIMEOUT_MS: i32 = 4_000;
+
+const PROBE_TIMEOUT_MS: i32 = 1_000;
 
 /// Have the active controller answer; complete when all shards know what it knew then.
 pub(crate) async fn response_to<E: Effects>(
@@ -43,6 +46,36 @@ pub(crate) async fn response_to<E: Effects>(
     // Behind the image, which is on its way.
     shard.call_all(|_| async {}).await;
     Some(response)
+}
+
+/// Ask the controller to alter a replica of this broker. The caller sees the outcome in the metadata, and asks again if need be.
+pub(crate) async fn ask_to_alter<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    key: PartitionKey,
+    alteration: Alteration,
+) {
+    let Some((leader, epoch)) = shard.image().broker(shard.identity.node_id).map(|own| (own.id, own.epoch))
+    else {
+        return;
+    };
+    let request = LeaderRequest::Alter { leader, epoch, alterations: vec![(key, alteration)] };
+    let _asked_again = shard
+        .call_controller(|shard, controller| async move { controller.have_done(&shard, request).await })
+        .await;
+}
+
+/// Whether an active controller takes this broker's alterations at this moment.
+pub(crate) async fn controller_answers<E: Effects>(shard: &Rc<ShardServices<E>>) -> bool {
+    let Some((leader, epoch)) = shard.image().broker(shard.identity.node_id).map(|own| (own.id, own.epoch))
+    else {
+        return false;
+    };
+    let answers = shard.call_controller_within(PROBE_TIMEOUT_MS, move |shard, controller, _| async move {
+        let nothing = LeaderRequest::Alter { leader, epoch, alterations: Vec::new() };
+        controller.leads_with_quorum().await
+            || matches!(controller.have_done(&shard, nothing).await, Some(LeaderReply::Decided))
+    });
+    answers.await == Some(true)
 }
 
 /// The metadata by which a request for the active controller is answered here.

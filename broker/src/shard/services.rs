@@ -1,9 +1,10 @@
 //! What a shard has for those who answer clients. Built by the node; everything in it is used by the shard's own thread
 //! only.
 
-use std::cell::{Cell, RefCell};
+use std::any::Any;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use runtime::sync::{Notify, oneshot};
 use runtime::{Clock, Effects, Monotonic};
 use storage::{LogManagers, RecordChecker};
 
+use super::append_gate::{AppendGate, Pass};
 use super::growth::GrowthMemory;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
@@ -94,6 +96,9 @@ pub struct Current {
     config: RefCell<Arc<BrokerConfig>>,
     stopping: Cell<bool>,
     refusing_appends: Cell<bool>,
+    /// The shard's connections, whose type belongs to a higher module.
+    connections: OnceCell<Weak<dyn Any>>,
+    pub(crate) append_gate: AppendGate,
 }
 
 impl Current {
@@ -107,7 +112,18 @@ impl Current {
             config: RefCell::new(config),
             stopping: Cell::new(false),
             refusing_appends: Cell::new(false),
+            connections: OnceCell::new(),
+            append_gate: AppendGate::default(),
         }
+    }
+
+    /// Let other shards reach this shard's connections.
+    pub(crate) fn set_connections(&self, connections: Weak<dyn Any>) {
+        self.connections.get_or_init(|| connections);
+    }
+
+    pub(crate) fn connections(&self) -> Option<Rc<dyn Any>> {
+        self.connections.get()?.upgrade()
     }
 
     /// Take over a new image.
@@ -173,6 +189,17 @@ impl<E: Effects> ShardServices<E> {
     #[must_use]
     pub fn owner(&self, topic_id: TopicId, partition: PartitionId) -> usize {
         self.placement.owner(topic_id, partition)
+    }
+
+    /// The shard to send a batch to. Waits while the partition moves; `pass` must be kept until the batch is appended.
+    pub(crate) async fn owner_for_append(
+        &self,
+        pass: &Pass,
+        topic_id: TopicId,
+        partition: PartitionId,
+    ) -> usize {
+        self.current.append_gate.passed(self.effects.clock(), pass, (topic_id, partition)).await;
+        self.owner(topic_id, partition)
     }
 
     /// As [`Calls::call`].

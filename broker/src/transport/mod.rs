@@ -9,7 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
-use runtime::{Disk, Effects, Net, Stream};
+use runtime::{DetachedStream, Disk, Effects, Net, Stream};
 
 /// One client's connection, from the bytes of requests and responses down to the socket. Kinds differ in what they make of the
 /// bytes on the wire; which kind a connection has is settled when it is accepted.
@@ -53,6 +53,11 @@ pub trait Transport<E: Effects>: 'static {
 
     /// End both directions at once; what is under way completes.
     fn abort(&self);
+
+    /// Make the socket ready to go on at another shard, if this kind can; see [`Net::detach`].
+    fn detach(&self) -> Option<DetachedStream> {
+        None
+    }
 }
 
 /// Bytes as they are, straight to the socket.
@@ -106,5 +111,9 @@ impl<E: Effects> Transport<E> for Plain<E> {
 
     fn abort(&self) {
         self.stream.shutdown();
+    }
+
+    fn detach(&self) -> Option<DetachedStream> {
+        self.effects.net().detach(&self.stream)
     }
 }

@@ -48,7 +48,7 @@ fn partitions_go_to_chosen_shards_with_all_that_was_acknowledged() {
                 }
                 for index in 0..PARTITIONS {
                     let (hosts, otherwise) = hosts(&broker, PartitionId(index)).await;
-                    // What is created later, or is to be where nobody is, is placed as ever.
+                    // A partition that has just been created has not moved yet, and one pinned to a missing shard never does.
                     let is_chosen = start > 0 && index != MISPLACED;
                     let expected = if is_chosen { chosen(start, index) } else { otherwise };
                     let found: Vec<usize> = (0..SHARDS).filter(|shard| hosts[*shard]).collect();

@@ -82,6 +82,34 @@ fn topics_and_partitions_are_told_with_what_clients_did_to_them() {
 }
 
 #[test]
+fn sizes_follow_appends_and_retention_in_a_log_at_rest() {
+    in_world(117, async |world| {
+        let broker = Broker::start(world.node("broker"), 1, &[]).await;
+        let board = Arc::new(StatsBoard::new(1));
+        broker.shard.effects.spawn(publish(
+            Rc::clone(&broker.shard),
+            0,
+            Arc::clone(&board),
+            ExecutorStats::default,
+        ));
+        let mut client = Client::connect(&world.node("client"), broker.address).await;
+        create_topic(&mut client, "t", 3).await;
+        let batch = RecordBatchBuilder::new(Offset(0)).record(1, None, Some(b"value")).build();
+        send_produce(&mut client, "t", &[0, 2], -1, &batch).await.expect("sent");
+        produced(&mut client).await.expect("appended");
+        let sizes = |stats: ShardStats| {
+            (stats.topics[0].partitions, stats.topics[0].log_bytes, stats.replication.led)
+        };
+        assert_eq!(sizes(published(&broker, &board).await), (3, 2 * batch.len() as u64, 3));
+        crate::elections::set(&mut client, Some("t"), "retention.ms", "1").await;
+        let stats = published(&broker, &board).await;
+        let logs = broker.shard.logs.all()[0].logs();
+        assert_eq!(stats.storage.log_bytes, logs.iter().map(|log| log.size_bytes()).sum::<u64>());
+        assert_eq!(sizes(stats), (3, 0, 3));
+    });
+}
+
+#[test]
 fn connections_without_room_are_told() {
     in_world(116, async |world| {
         let broker = Broker::start(world.node("broker"), 1, &[("max.connections", "1")]).await;

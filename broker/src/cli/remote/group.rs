@@ -108,15 +108,13 @@ fn describe(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Table> {
 }
 
 fn lag(brokers: &mut Brokers<'_>, named: &[String]) -> anyhow::Result<Table> {
+    let mut all = if named.is_empty() { Vec::from_iter(groups::lag_of_all(brokers)?) } else { Vec::new() };
+    for group in named {
+        all.push((group.clone(), groups::lag(brokers, group)?.ok_or_else(|| unknown(brokers, group))?));
+    }
     let mut rows = Vec::new();
-    for group in
-        if named.is_empty() { groups::listed(brokers)?.into_keys().collect() } else { named.to_vec() }
-    {
-        let lags = groups::lag(brokers, &group)?;
-        if lags.is_none() && !named.is_empty() {
-            return Err(unknown(brokers, &group));
-        }
-        rows.extend(lags.iter().flatten().map(|it| {
+    for (group, lags) in all {
+        rows.extend(lags.iter().map(|it| {
             vec![
                 json!(group),
                 json!(it.topic),

@@ -119,6 +119,12 @@ impl SharePartitions {
         Some(entered)
     }
 
+    /// Drop the share-partitions of a partition that has moved to another shard.
+    pub(crate) fn forget(&self, key: PartitionKey) {
+        self.by_user.borrow_mut().retain(|(_, used), _| *used != key);
+        self.by_name.borrow_mut().retain(|(_, named), _| *named != key);
+    }
+
     /// The last to leave a share-partition ends it.
     pub(crate) fn leave(&self, user: Acquirer, name: &Name) {
         self.by_user.borrow_mut().remove(&(user, name.1));

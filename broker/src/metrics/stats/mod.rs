@@ -42,6 +42,8 @@ pub struct Stats {
     pub rejected: Cell<u64>,
     /// Connections that found no room, or that the system could not give us.
     pub refused: Cell<u64>,
+    moved: Cell<u64>,
+    partitions_moved: Cell<u64>,
     latencies: RefCell<Vec<LatencyHistogram>>,
     fetched_by_topic: RefCell<HashMap<TopicId, u64>>,
     errors: RefCell<BTreeMap<(ApiKey, ErrorCode), u64>>,
@@ -87,6 +89,29 @@ impl Stats {
     pub fn connected(&self) {
         add(&self.accepted, 1);
         add(&self.connections, 1);
+    }
+
+    /// Note a connection that has moved here from another shard.
+    pub(crate) fn adopted(&self) {
+        add(&self.moved, 1);
+        add(&self.connections, 1);
+    }
+
+    /// Connections that have moved here from other shards.
+    #[must_use]
+    pub fn connections_moved(&self) -> u64 {
+        self.moved.get()
+    }
+
+    /// Note a partition that has moved here from another shard.
+    pub(crate) fn partition_moved(&self) {
+        add(&self.partitions_moved, 1);
+    }
+
+    /// Partitions that have moved here from other shards.
+    #[must_use]
+    pub fn partitions_moved(&self) -> u64 {
+        self.partitions_moved.get()
     }
 
     /// Note the end of a connection.

@@ -25,6 +25,7 @@ pub(crate) async fn read_all<E: Effects>(
     limits: Limits,
     patience: Patience,
 ) -> Vec<Fetched<E>> {
+    shard.replicas.opened(items.iter().map(|item| (item.topic_id, item.partition))).await;
     let mut fetched: Vec<Fetched<E>> = Vec::with_capacity(items.len());
     // Fewer bytes than asked for are as good an answer.
     let mut left = limits.max_bytes.min(shard.fetch_memory.allowance_bytes());
@@ -137,14 +138,14 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     };
     match found {
         Ok((Found { parts, bytes, more, starved, is_placeholder }, aborted)) => {
-            (answer.bytes, answer.aborted) = (bytes, aborted);
+            partition.note_work(bytes);
+            (answer.bytes, answer.aborted, answer.parts) = (bytes, aborted, parts);
             // Some clients do not advance past a placeholder; an immediate response would make them spin.
             if !is_placeholder {
                 answer.counted = if more { bytes.max(item.max_bytes) } else { bytes };
             }
             // Behind something that was read, what there is no memory for waits for the next request.
             answer.starved = starved && first;
-            answer.parts = parts;
             answer.source = Some(RecordSource {
                 owner: shard.index,
                 topic_id: item.topic_id,
@@ -177,6 +178,9 @@ fn unreadable<E: Effects>(
     item: &Item,
     error: &ReadError,
 ) -> Fetched<E> {
+    if partition.log.was_released() {
+        return Fetched::failed(item.slot, ErrorCode::NotLeaderOrFollower);
+    }
     partition.note_failed_read(error);
     let mut answer = Fetched::failed(item.slot, read_error_code(error));
     if answer.error == ErrorCode::OffsetOutOfRange {

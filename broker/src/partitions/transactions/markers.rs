@@ -129,6 +129,7 @@ async fn write_one<E: Effects>(
     key: (TopicId, PartitionId),
     epoch: LeaderEpoch,
 ) -> Result<(), ErrorCode> {
+    shard.replicas.opened([key]).await;
     let partition = shard.replicas.led(key.0, key.1, epoch).map_err(|error| partition_error_code(&error))?;
     if partition.is_under_min_isr() || !shard.takes_appends() {
         return Err(ErrorCode::NotEnoughReplicas);

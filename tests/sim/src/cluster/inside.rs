@@ -1,5 +1,5 @@
 //! **Invariant**: at any moment a shard uses no more memory for data than it has been given, and every log keeps what it asserts
-//! of itself (`Log::check_invariants`).
+//! of itself (`Log::check_invariants`). The totals for the metrics have missed no change.
 //!
 //! Source: docs/internals/memory.md: the budget, and one `socket.request.max.bytes` at most beyond it.
 
@@ -22,6 +22,9 @@ pub(super) async fn watch(stage: Rc<Stage>, node: Rc<Node>) {
         shard.services.effects.clone().spawn(async move {
             let used = shard.call_all(|shard| async move {
                 let services = &shard.services;
+                services.replicas.check_census().await;
+                services.replicas.take_census().await;
+                services.logs.stats_with_sizes().await;
                 let logs = services.logs.all().iter().flat_map(|manager| manager.logs());
                 logs.for_each(|log| log.check_invariants());
                 services.effects.buffers().used_bytes()

@@ -131,6 +131,7 @@ impl Plan {
             several.add_troubles(&mut draft);
         }
         add_moves(&mut draft, seed);
+        add_pins(&mut draft, seed);
         group_scenes::add(&mut draft, seed, brokers);
         let trouble_ms = draft.trouble_ms;
         let settings = std::mem::take(&mut draft.settings);
@@ -237,6 +238,8 @@ fn snapshot_settings(seed: u64) -> BTreeMap<String, String> {
         pick("metadata.log.max.record.bytes.between.snapshots", &["1", "1", "1000", "20971520"]),
         pick("metadata.log.max.snapshot.interval.ms", &["0", "1", "1000", "3600000"]),
         pick("metadata.max.retention.bytes", &["0", "1000000"]),
+        pick("millrace.start.eager.partitions.max", &["0", "1000"]),
+        pick("millrace.stop.checkpoints.max", &["0", "1000"]),
     ])
 }
 
@@ -269,6 +272,16 @@ fn add_moves(draft: &mut Draft, seed: u64) {
             [LASTING, RECREATED, EXPIRING, COMPACTED, LEDGER, "__consumer_offsets", "__transaction_state"]
                 [rng.usize(0..7)];
         draft.steps.push((rng.u64(0..draft.trouble_ms), AdminStep::Move(topic, dirs[rng.usize(0..2)])));
+    }
+}
+
+/// In some runs partitions move between the shards of their brokers.
+fn add_pins(draft: &mut Draft, seed: u64) {
+    let mut rng = fastrand::Rng::with_seed(seed.rotate_left(20) ^ 0x70_696e);
+    for _ in 0..if rng.u8(0..3) == 0 { rng.u8(4..20) } else { 0 } {
+        let topic = [LASTING, RECREATED, EXPIRING, COMPACTED, LEDGER][rng.usize(0..5)];
+        let shards = [(); 3].map(|()| rng.u8(0..3));
+        draft.steps.push((rng.u64(0..draft.trouble_ms), AdminStep::Pin(topic, shards)));
     }
 }
 

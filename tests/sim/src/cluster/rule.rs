@@ -117,10 +117,11 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
                 .hosted(key.topic, key.partition)
                 .map_or(!is_open && !shard.stopping(), |now| !Rc::ptr_eq(it, &now))
         }) {
-            if shard
-                .replicas
-                .hosted(key.topic, key.partition)
-                .is_none_or(|now| !Rc::ptr_eq(&it.log, &now.log))
+            if !it.log.was_released()
+                && shard
+                    .replicas
+                    .hosted(key.topic, key.partition)
+                    .is_none_or(|now| !Rc::ptr_eq(&it.log, &now.log))
             {
                 report(stage.rule.borrow_mut().see_deleted(key, directory));
             }

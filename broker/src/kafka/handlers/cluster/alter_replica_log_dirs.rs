@@ -10,12 +10,11 @@ use net::protocol::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
-use replication::lane::PartitionKey;
-use replication::link::{Alteration, LeaderRequest};
 use runtime::{Disk, Effects};
 
 use crate::kafka::pace::Pace;
 use crate::kafka::request::RequestContext;
+use crate::shard::controller_requests::ask_to_alter;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -85,6 +84,7 @@ async fn begin_move<E: Effects>(
         .ok_or(ErrorCode::UnknownTopicOrPartition)?
         .id;
     let begun = shard.call(shard.owner(topic, partition), move |shard| async move {
+        shard.replicas.opened([(topic, partition)]).await;
         // Kafka's tool asks again for this code, until a reassignment has brought the replica.
         let hosted = shard.replicas.hosted(topic, partition).ok_or(ErrorCode::ReplicaNotAvailable)?;
         let is_cordoned =
@@ -94,20 +94,10 @@ async fn begin_move<E: Effects>(
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
         let key = hosted.key();
-        Rc::clone(&shard.replicas)
-            .move_replica(key, directory, async move |alteration| ask(&shard, key, alteration).await);
+        Rc::clone(&shard.replicas).move_replica(key, directory, async move |alteration| {
+            ask_to_alter(&shard, key, alteration).await
+        });
         Ok(())
     });
     begun.await
-}
-
-async fn ask<E: Effects>(shard: &Rc<ShardServices<E>>, key: PartitionKey, alteration: Alteration) {
-    let Some((leader, epoch)) = shard.image().broker(shard.identity.node_id).map(|own| (own.id, own.epoch))
-    else {
-        return;
-    };
-    let request = LeaderRequest::Alter { leader, epoch, alterations: vec![(key, alteration)] };
-    let _asked_again = shard
-        .call_controller(|shard, controller| async move { controller.have_done(&shard, request).await })
-        .await;
 }

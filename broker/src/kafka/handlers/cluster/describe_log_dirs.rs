@@ -37,6 +37,7 @@ pub async fn handle<E: Effects>(
         |topic: &str, partition: i32| asked.as_ref().is_none_or(|asked| asked.contains(&(topic, partition)));
     let sizes = shard
         .call_all(|shard| async move {
+            shard.replicas.all_opened().await;
             let mut sizes = Vec::new();
             let size_of = |partition: &Partition<E>| {
                 let (name, log) = (&partition.name, &partition.log);

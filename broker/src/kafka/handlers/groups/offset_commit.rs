@@ -13,8 +13,10 @@ use runtime::Effects;
 use crate::coordination::groups::{CommitPartition, CommitRequest, CommitTopic, Request};
 use crate::kafka::named_topic::{named_partition, named_topic};
 use crate::kafka::request::RequestContext;
+use crate::metadata::GROUP_TOPIC;
 use crate::metadata::TopicImage;
 use crate::partitions::groups::{ask, fill_in, pending};
+use crate::partitions::internal_topics::locate;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -66,6 +68,8 @@ pub async fn handle<E: Effects>(
             transaction: None,
             topics: known,
         };
+        locate(shard, GROUP_TOPIC, request.group_id)
+            .inspect(|at| context.session.visit(shard.owner(at.0, at.1)));
         let committed = ask(shard, request.group_id, Request::Commit(commit)).await.into_commit();
         let codes =
             topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(|found| &mut found.error_code);

@@ -34,6 +34,7 @@ use crate::mutant::{Mutant, planted};
 pub use crate::partitions::append::{Appends, Outcome};
 use crate::partitions::append::{InTransaction, Item, append_on, batch_bytes, name_offenders};
 use crate::partitions::transactions::verification::{Writer, verify};
+use crate::shard::append_gate::Pass;
 use crate::shard::growth::Growth;
 use crate::shard::services::ShardServices;
 
@@ -81,7 +82,8 @@ pub(crate) async fn start<E: Effects>(
         -1 => (Some(Acks::All), true),
         _ => (None, false),
     };
-    let (topics, batches, grown) = sort_out(shard, context, &request, body, acks_valid).await;
+    let pass = shard.current.append_gate.pass();
+    let (topics, batches, grown) = sort_out(shard, context, &request, body, acks_valid, &pass).await;
     let (by_shard, mut outcomes) = batches.split();
     let by_shard = match request.transactional_id {
         Some(id) => Box::pin(verify_batches(shard, id, context.api_version, by_shard)).await,
@@ -92,10 +94,12 @@ pub(crate) async fn start<E: Effects>(
     let mut calls = Vec::with_capacity(by_shard.groups().len());
     let mut in_long_lines = Vec::new();
     for (target, items) in by_shard {
+        context.session.visit(target);
         let line = shard.logs.append_line(items.iter().map(batch_bytes));
         let (line, in_long_line) = context.session.line_behind(line);
         in_long_lines.extend(in_long_line);
-        calls.push(append_on(shard, target, Appends { items, line, acks, timeout }).await);
+        calls
+            .push(append_on(shard, target, Appends { items, line, acks, timeout, pass: pass.clone() }).await);
     }
     let shard = Rc::clone(shard);
     let context = context.clone();
@@ -136,6 +140,7 @@ async fn sort_out<E: Effects>(
     request: &ProduceRequest<'_>,
     body: &Bytes,
     acks_valid: bool,
+    pass: &Pass,
 ) -> (Vec<TopicSlots>, FanOut<Item, Outcome>, Vec<Permit>) {
     let image = shard.image();
     let by_id = context.api_version >= VERSION_TOPIC_IDS;
@@ -169,7 +174,7 @@ async fn sort_out<E: Effects>(
                             Box::pin(growth.repack(&shard.growth, &shard.records, batch, repacking)).await;
                     }
                     batches.ask(
-                        shard.owner(topic_id, partition),
+                        shard.owner_for_append(pass, topic_id, partition).await,
                         Item { topic_id, partition, batch, transaction: None },
                     );
                 }

@@ -150,6 +150,7 @@ async fn at_owners<E: Effects, Q: Send + 'static, A: Send + 'static>(
         let piece = all.by_ref().take(PARTITIONS_AT_ONCE).map(|(key, what)| {
             let sharer = sharer.clone();
             shard.call(shard.owner(key.topic, key.partition), move |shard| async move {
+                shard.replicas.opened([(key.topic, key.partition)]).await;
                 (key, act(shard, sharer, key, what).await)
             })
         });

@@ -71,6 +71,7 @@ async fn ask<E: Effects>(
     let (topic_id, id) = of.map_err(|code| (code, None))?;
     // Followers tell it too: who looks for hanging transactions asks one broker about all that it has.
     let told = shard.call(shard.owner(topic_id, id), move |shard| async move {
+        shard.replicas.opened([(topic_id, id)]).await;
         let leased = shard.replicas.check_lease(topic_id, id);
         let partition = leased.and_then(|()| shard.replicas.readable(topic_id, id, LeaderEpoch::NONE));
         partition.map(|it| it.log.active_producers(room + 1)).map_err(|error| partition_error_code(&error))

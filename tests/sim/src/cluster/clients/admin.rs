@@ -41,6 +41,8 @@ pub(crate) enum AdminStep {
     ElectPreferred,
     /// What some broker has of a topic goes to this log directory.
     Move(&'static str, &'static str),
+    /// Pin the first partitions of a topic to these shards of some broker.
+    Pin(&'static str, [u8; 3]),
 }
 
 /// The administrator at work.
@@ -90,6 +92,7 @@ impl Admin {
                     .await
                     .map(drop)
             }
+            AdminStep::Pin(name, shards) => self.pin(name, *shards).await,
             AdminStep::Delete(name) => self.delete(name).await,
             AdminStep::Set(name, key, value) => self.set(name, key, value).await,
             AdminStep::DeleteRecords(name, partition, percent) => {
@@ -231,6 +234,21 @@ impl Admin {
             self.client.stage.oracle.settings.changed(name, key, value);
         }
         self.done("IncrementalAlterConfigs", code, ErrorCode::None)
+    }
+
+    async fn pin(&mut self, name: &'static str, shards: [u8; 3]) -> Option<()> {
+        self.client.stage.moved.borrow_mut().insert(name);
+        let pins: Vec<_> =
+            shards.iter().enumerate().map(|(at, shard)| format!("{name}-{at}:{shard}")).collect();
+        let (pins, broker) = (pins.join(","), self.client.any_broker());
+        let node = self.client.stage.brokers.iter().position(|it| *it == broker)? + 1;
+        let (node, name) = (node.to_string(), "millrace.partition.shards");
+        let configs = [AlterableConfig { name, config_operation: 0, value: Some(&pins) }];
+        let resources =
+            [AlterConfigsResource { resource_type: 4, resource_name: &node, configs: configs[..].into() }];
+        let request =
+            IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false };
+        self.client.call(broker, 1, &request).await.map(drop)
     }
 
     async fn delete_records(&mut self, name: &'static str, partition: i32, percent: i64) -> Option<()> {

@@ -31,6 +31,7 @@ pub(super) async fn fetch_until<E: Effects>(
     let mut without_owner = Vec::new();
     for first_round in std::iter::once(true).chain(std::iter::repeat(false)) {
         let Owners { by_shard, none } = asked.find_owners(shard);
+        by_shard.groups().iter().for_each(|(owner, _)| session.visit(*owner));
         let failed = none.iter().map(|(slot, code)| Fetched {
             urgent: if first_round {
                 asked.is_news(*slot, *code, by_shard.groups().is_empty())

@@ -213,6 +213,7 @@ fn respond<E: Effects>(
         FetchScope::Sessionless => 0,
         FetchScope::Full { id } | FetchScope::Incremental { id } => *id,
     };
+    context.session.fetch_session.set(session_id);
     let mut sessions = shard.sessions.borrow_mut();
     let mut session = sessions.get_mut(session_id);
     let (mut external, mut leaders) = (Vec::new(), BTreeSet::new());

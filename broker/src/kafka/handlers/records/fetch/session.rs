@@ -301,8 +301,19 @@ impl FetchSessions {
     }
 
     fn remove(&mut self, id: i32) {
-        if let Some(session) = self.sessions.remove(&id) {
-            self.bytes -= session.bytes;
+        self.take(id);
+    }
+
+    /// Take a session out, for a connection that moves to another shard.
+    pub(crate) fn take(&mut self, id: i32) -> Option<FetchSession> {
+        self.sessions.remove(&id).inspect(|session| self.bytes -= session.bytes)
+    }
+
+    /// Add a session from another shard, if its id is free and it fits. If not, its client starts a new one.
+    pub(crate) fn adopt(&mut self, id: i32, session: FetchSession, now: Monotonic) {
+        if !self.sessions.contains_key(&id) && self.make_room(session.bytes, now) {
+            self.bytes += session.bytes;
+            self.sessions.insert(id, session);
         }
     }
 

@@ -1,0 +1,77 @@
+//! Moves a client connection to another shard, for any protocol. [`super::affinity`] decides when.
+//!
+//! The protocol moves a connection only between requests, when all responses have been sent. The client notices nothing.
+
+use std::rc::Rc;
+
+use runtime::{Clock, DetachedStream, Effects, Net};
+
+use super::connections::Connections;
+use super::protocol::{Admitted, Protocol};
+use super::session::{MovedSession, Session};
+use super::slots::Kind;
+use crate::quotas::AddressCount;
+use crate::shard::services::ShardServices;
+use crate::transport::Plain;
+
+/// A connection on its way to another shard.
+pub(crate) struct Moving {
+    pub(crate) socket: DetachedStream,
+    pub(crate) session: MovedSession,
+    pub(crate) address: Option<AddressCount>,
+    /// Received bytes that are not yet a request.
+    pub(crate) received: Vec<u8>,
+}
+
+impl Connections {
+    /// The connections of a shard.
+    pub(crate) fn of<E: Effects>(shard: &ShardServices<E>) -> Option<Rc<Self>> {
+        shard.current.connections()?.downcast().ok()
+    }
+
+    /// The shard that a connection should move to, if any. Call this between requests.
+    pub(crate) fn wanted_shard<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        session: &Session,
+    ) -> Option<usize> {
+        if shard.placement.shards() == 1 {
+            return None;
+        }
+        let clock = shard.effects.clock();
+        let sheds = || self.load.borrow_mut().sheds(clock.now(), shard.effects.cpu_time());
+        let wanted = session.affinity.borrow_mut().wish(shard.index, clock.recently(), sheds)?;
+        (shard.config().moves_connections() && session.is_movable()).then_some(wanted)
+    }
+
+    /// Ask another shard whether it takes a connection. It keeps half of its slots for new clients.
+    pub(crate) async fn is_taken_by<E: Effects>(shard: &Rc<ShardServices<E>>, target: usize) -> bool {
+        let ask = |shard: Rc<ShardServices<E>>| async move {
+            Self::of(&shard).is_some_and(|there| {
+                let (limits, now) = (there.limits(&shard), shard.effects.clock().now());
+                there.count() < limits.clients.min(limits.descriptors) / 2
+                    && !shard.stopping()
+                    && there.load.borrow_mut().takes(now, shard.effects.cpu_time())
+            })
+        };
+        shard.call(target, ask).await
+    }
+
+    /// Serve a connection that has come from another shard. Its socket is closed if this shard has ended.
+    pub(crate) fn adopt<P: Protocol, E: Effects>(shard: &Rc<ShardServices<E>>, moving: Moving) {
+        let Moving { socket, session, address, received } = moving;
+        let (Some(socket), Some(this)) = (shard.effects.net().attach(socket), Self::of(shard)) else {
+            return;
+        };
+        let session = Session::moved_in(this.next_id(), session);
+        if shard.stopping() {
+            // It was not here when the others were told to end.
+            session.begin_end();
+        }
+        let mut slot = this.slots.take(Kind::Client);
+        slot.address = address;
+        shard.stats.adopted();
+        let transport = Plain::new(shard.effects.clone(), socket);
+        this.serve::<P, E, _>(shard, Admitted { transport, session, slot, received: &received });
+    }
+}
