@@ -1,0 +1,110 @@
+"""Measures what background work does to end-to-end latency at 1,000 records/s.
+
+The broker has one core and the clients the other. Each kind of work is measured right after a run without it. The cold reader runs at idle
+priority, so that it does not delay the measuring client on their shared core. Writes interference.md.
+"""
+# The modules that bench-compare shares with this one have no annotations.
+# mypy: allow-untyped-calls
+import contextlib
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+
+from paired import Build, Table, benchmark, parser_for
+
+WARMUP_SECONDS = 0.5
+COLD_RECORDS_PER_S = 100_000
+# The broker keeps this many of the newest records in memory.
+CACHED_RECORDS = 150_000
+
+
+def fill(build: Build, topic: str, records: float, *options: object) -> None:
+    build.tools.loadgen("produce", build, ["--topic", topic, "--connections", 6, "--records", int(records), *options])
+
+
+def alter(build: Build, topic: str, setting: str) -> None:
+    command = [str(build.binary), "topic", "alter", topic, "--set", setting, "--bootstrap", build.bootstrap]
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+
+
+@contextlib.contextmanager
+def cold_reader(build: Build, seconds: float) -> Iterator[None]:
+    load = ["--bootstrap", build.bootstrap, "--topic", "old", "--no-verify", "--rate", COLD_RECORDS_PER_S, "--duration", seconds]
+    command = ["chrt", "--idle", 0, "taskset", "-c", build.tools.client_core, build.tools.loadgen_bin, "consume", *load]
+    with subprocess.Popen([str(part) for part in command], stdout=subprocess.DEVNULL) as reader:
+        yield
+    if reader.returncode != 0:
+        raise SystemExit("the cold reader failed")
+
+
+@contextlib.contextmanager
+def compaction(build: Build, _seconds: float) -> Iterator[None]:
+    alter(build, "old", "cleanup.policy=compact")
+    yield
+
+
+@contextlib.contextmanager
+def retention(build: Build, _seconds: float) -> Iterator[None]:
+    alter(build, "old", "retention.bytes=1")
+    yield
+
+
+@contextlib.contextmanager
+def deletion(build: Build, _seconds: float) -> Iterator[None]:
+    build.tools.loadgen_text(["delete-topic", "--bootstrap", build.bootstrap, "--topic", "old"])
+    yield
+
+
+WORK: dict[str, Callable[[Build, float], contextlib.AbstractContextManager[None]]] = {
+    "cold-reader": cold_reader, "compaction": compaction, "retention": retention, "deletion": deletion,
+}
+
+
+def latency_ms(build: Build, seconds: float) -> dict[str, float]:
+    load = ["--topic", "latency", "--record-size", 1000, "--rate", 1000, "--warmup", WARMUP_SECONDS, "--duration", seconds]
+    report = build.tools.loadgen("e2e", build, load)
+    if "failed" in report:
+        raise SystemExit(f"{build.name}: {report['failed']}")
+    return {name: report["end_to_end_latency_us"][name] / 1000 for name in ("p50", "p90", "p99")}
+
+
+def measure(build: Build, kinds: list[str], seconds: float, table: Table) -> None:
+    build.settings = ["log.segment.delete.delay.ms=100", "log.cleaner.backoff.ms=100"]
+    with build.fresh():
+        build.create("latency", 6)
+        is_filled = False
+        for kind in kinds:
+            if not is_filled:
+                build.create("old", 6, f"segment.bytes={32 << 20}")
+                fill(build, "old", COLD_RECORDS_PER_S * (seconds + 1) + CACHED_RECORDS, "--keys", "random:1000000")
+                time.sleep(2)
+            calm = latency_ms(build, seconds)
+            with WORK[kind](build, seconds + WARMUP_SECONDS):
+                beside = latency_ms(build, seconds)
+            for name, value in calm.items():
+                table.add(f"alone: {name}, ms", build.name, value)
+            for name, value in beside.items():
+                table.add(f"{kind}: {name}, ms", build.name, value)
+            table.add(f"{kind}: p99 relative to the run before", build.name, beside["p99"] / calm["p99"])
+            is_filled = kind == "cold-reader"
+            if kind in ("compaction", "retention"):
+                build.tools.loadgen_text(["delete-topic", "--bootstrap", build.bootstrap, "--topic", "old"])
+            if not is_filled and kind != kinds[-1]:
+                build.tools.rest()
+
+
+def main() -> None:
+    parser = parser_for("bench-interference", __doc__)
+    parser.add_argument("--work", nargs="+", choices=list(WORK), default=list(WORK))
+    parser.add_argument("--seconds", type=float, default=4, help="the measured time of each run")
+    options = parser.parse_args()
+    if min(options.repeats, options.seconds) <= 0:
+        parser.error("repeats and times must be positive")
+    with benchmark(options, "interference.md") as (builds, table):
+        for _ in range(options.repeats):
+            for build in builds:
+                measure(build, options.work, options.seconds, table)
+
+
+if __name__ == "__main__":
+    main()
