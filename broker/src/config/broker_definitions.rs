@@ -156,7 +156,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.metrics.partitions.max", Int, "0", "Maximum number of partitions for which /metrics reports the shard, log start offset, log end offset and high watermark. Partitions are taken in order of topic and number, without internal topics. 0 disables these metrics.")
         .rule(Between(0, 10_000)).low(),
     Definition::broker("millrace.partition.moves.enable", Boolean, "true", "Whether partitions move from a shard that stays above 80 % CPU to the least busy one.").cluster_wide().low(),
-    Definition::broker("millrace.partition.shards", List, "", "Pins partitions to shards, which are numbered from 0, as in /metrics. A change moves the partitions that the broker leads while it runs. Followers and partitions of internal topics move at the next start.")
+    Definition::broker("millrace.partition.shards", List, "", "Pins partitions to shards, which are numbered from 0, as in /metrics. A change moves the partitions that the broker leads while it runs. A follower moves when it becomes leader or at the next start, and a partition of an internal topic only at a start.")
         .rule(PartitionShards).per_broker(),
     Definition::broker("millrace.produce.validation", String, "records", "How produced batches are validated. records: every record is checked, also in compressed batches, as in Kafka. header: only the checksum and the header are checked. Malformed batches break consumers, timestamp lookups and retention, so use header only if all producers are trusted.")
         .rule(OneOf(&["records", "header"])),

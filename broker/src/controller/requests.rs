@@ -129,7 +129,9 @@ impl<E: Effects> Controller<E> {
         host: &H,
         request: LeaderRequest,
     ) -> LeaderReply {
-        if !self.leads() {
+        // No commit confirms an alteration of nothing, by which a broker asks whether changes are possible.
+        let is_probe = matches!(&request, LeaderRequest::Alter { alterations, .. } if alterations.is_empty());
+        if !self.leads() || (is_probe && !self.leads_with_quorum().await) {
             return LeaderReply::NotController;
         }
         if let LeaderRequest::Heartbeat { heartbeat } = &request

@@ -32,7 +32,7 @@ pub(super) fn render_page(
     let mut out = Exposition::default();
     out.family("millrace_build_info", Kind::Gauge, "The version that is running.");
     out.sample("millrace_build_info", &[("version", &version)], 1);
-    out.family("millrace_ready", Kind::Gauge, "Whether the broker serves clients.");
+    out.family("millrace_ready", Kind::Gauge, "Whether the broker serves clients and has opened all logs.");
     out.sample("millrace_ready", &[], u8::from(ready));
     out.family("millrace_shards", Kind::Gauge, "Shards of this broker.");
     out.sample("millrace_shards", &[], shards.len());

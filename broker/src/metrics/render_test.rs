@@ -143,7 +143,8 @@ fn families() -> Vec<String> {
             help = rest.split_once(' ').unwrap().1;
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ').unwrap();
-            let sample = text.lines().find(|line| line.starts_with(name)).unwrap();
+            let sample = text.lines().skip_while(|other| *other != line).nth(1).unwrap();
+            assert!(sample.starts_with(name), "{name} has no sample");
             let labels = sample.split_once('{').map_or("", |(_, rest)| rest.split_once('}').unwrap().0);
             let labels =
                 labels.split("\",").filter_map(|label| label.split_once('=').map(|(label, _)| label));

@@ -25,7 +25,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 struct Mover<E: Effects> {
     shard: Rc<ShardServices<E>>,
     balancer: Balancer,
-    /// When the shards were last measured, and the CPU time of each until then.
+    /// When the shards were last measured, and the CPU time of each until then. Empty before the first measurement.
     measured: (Monotonic, Vec<Duration>),
     /// Pins that could not be followed: when, and the pause until the next try.
     failed: BTreeMap<(PartitionKey, usize), (Monotonic, Duration)>,
@@ -34,7 +34,7 @@ struct Mover<E: Effects> {
 /// Run until the broker stops.
 pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>) {
     let clock = shard.effects.clock().clone();
-    let measured = (clock.now(), shard.call_all(|shard| async move { shard.effects.cpu_time() }).await);
+    let measured = (clock.now(), Vec::new());
     let mut mover = Mover { shard, balancer: Balancer::default(), measured, failed: BTreeMap::new() };
     loop {
         clock.sleep(PIN_INTERVAL).await;
@@ -76,15 +76,20 @@ impl<E: Effects> Mover<E> {
         self.failed = failed;
     }
 
+    /// Measure the shards, and move a partition if that helps. Without a CPU clock there is nothing to go by.
     async fn balance(&mut self) {
         let (shard, now) = (&self.shard, self.shard.effects.clock().now());
         let (config, period) = (shard.config(), now.since(self.measured.0));
+        if !config.moves_partitions() || shard.effects.cpu_time().is_zero() {
+            self.measured = (now, Vec::new());
+            return;
+        }
         let cpu_times = shard.call_all(|shard| async move { shard.effects.cpu_time() }).await;
         let mut loads = Vec::with_capacity(cpu_times.len());
         for (index, (after, before)) in cpu_times.iter().zip(&self.measured.1).enumerate() {
             let percent = after.saturating_sub(*before).as_nanos() * 100 / period.as_nanos();
             let mut load = ShardLoad { cpu_percent: percent.try_into().unwrap_or(100), work: Vec::new() };
-            if load.cpu_percent >= HOT_PERCENT && config.moves_partitions() {
+            if load.cpu_percent >= HOT_PERCENT {
                 load.work = shard.call(index, |shard| async move { shard.replicas.take_work().await }).await;
             }
             loads.push(load);

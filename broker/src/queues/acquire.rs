@@ -134,6 +134,9 @@ impl Acquisition {
             if let Err(error) = self.read(&shard, &partition, &shared).await {
                 partition.note_failed_read(&error);
                 match read_error_code(&error) {
+                    _ if partition.log.was_released() => {
+                        self.found.push((key, Err(ErrorCode::NotLeaderOrFollower)))
+                    }
                     // The log start has moved meanwhile.
                     ErrorCode::OffsetOutOfRange => self.wake_by(began + RETRY_PAUSE),
                     code => self.found.push((key, Err(code))),

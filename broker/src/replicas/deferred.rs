@@ -116,7 +116,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
-    /// On a shard that is stopping, wait for the deferred logs that are being opened, so that they are closed with the others.
+    /// Wait for the deferred logs that are being opened. A stop does, so that they are closed with the others.
     pub(crate) async fn deferred_opens_ended(&self) {
         drop(self.deferred.opening.acquire(1).await);
     }
@@ -144,6 +144,10 @@ impl<E: Effects> ReplicaManager<E> {
         let replicas = (!wanted.is_empty()).then(|| Rc::clone(self));
         async move {
             let Some(replicas) = replicas else { return };
+            if replicas.moves.is_handover.get() {
+                // The only deferred log is the one that is being opened outside the queue.
+                return replicas.deferred_opens_ended().await;
+            }
             // A few at a time, so that other requests get their logs in between.
             for some in wanted.chunks(LOG_CHANGES_MAX) {
                 let _stopping = replicas.add_log_changes(some.to_vec()).await;

@@ -193,7 +193,7 @@ impl<E: Effects> ReplicaManager<E> {
 fn report<E: Effects>(partition: &Partition<E>, error: &ReadError) {
     partition.note_failed_read(error);
     let is_deleted = matches!(error, ReadError::OffsetOutOfRange { .. });
-    if !is_deleted && !error.is_passing() {
+    if !is_deleted && !error.is_passing() && !partition.log.was_released() {
         tracing::error!(partition = %partition.name, %error, "cannot read the log for a follower");
     }
 }

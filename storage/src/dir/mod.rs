@@ -320,7 +320,9 @@ impl LogDir {
 
     /// Note that a partition's log is open and in order.
     pub(crate) fn note_recovered(&self, tp: &TopicPartition) {
-        self.state().unrecovered.remove(tp);
+        let mut state = self.state();
+        state.unrecovered.remove(tp);
+        state.released.remove(tp);
     }
 
     /// Note that a shard has closed a log for another one.
@@ -329,8 +331,8 @@ impl LogDir {
     }
 
     /// Whether a log that is being opened comes from another shard.
-    pub(crate) fn take_released(&self, tp: &TopicPartition) -> bool {
-        self.state().released.remove(tp)
+    pub(crate) fn is_released(&self, tp: &TopicPartition) -> bool {
+        self.state().released.contains(tp)
     }
 
     /// Note that a partition's log ended in an unfinished write, which was cut off.

@@ -44,7 +44,7 @@ pub(crate) async fn open<E: Effects>(
     if swap::finish(shard, &dir, &found.entries).await? {
         found = SideFiles::list(shard, &tp, &dir).await?;
     }
-    if shard.dir.take_released(&tp) {
+    if shard.dir.is_released(&tp) {
         // The shard that has released the log frees these gradually. There may be gigabytes of them.
         found.entries.retain(|entry| !entry.name.ends_with(".deleted"));
     }
