@@ -4,7 +4,7 @@
 //! A device serves requests roughly in order of arrival, so a commit waits for whatever is ahead of it. Commits are never queued here. While
 //! there are any, the other classes share a small window of work in flight, by weighted fair queueing.
 //!
-//! Invariants: a class with waiting requests and nothing in flight gets a grant within [`PATIENCE`]; requests of one class are granted in order;
+//! Invariants: a class with waiting requests and nothing in flight gets a grant within [`WAIT_MAX`]; requests of one class are granted in order;
 //! without commits nothing waits.
 
 use std::collections::VecDeque;
@@ -59,7 +59,7 @@ pub(crate) const PIECE_BYTES: u64 = 128 << 10;
 pub(crate) const OPERATION_BYTES: u64 = 32 << 10;
 
 /// How long a class waits at most while it has nothing in flight.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(20);
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(20);
 
 const WINDOW_BYTES_MAX: u64 = 32 * PIECE_BYTES;
 
@@ -151,20 +151,20 @@ impl Schedule {
     }
 
     /// The next operation that may begin. Call this until it returns `None`: after each other call, when a commit ends, and at least every
-    /// [`PATIENCE`] while anything waits.
+    /// [`WAIT_MAX`] while anything waits.
     pub(crate) fn grant(&mut self, commits: Commits, now: Monotonic) -> Option<Grant> {
         let window = self.window.bytes().max(commits.piece_bytes());
-        let has_room = self.in_flight_bytes < window || planted(Bug::IgnoresWindow);
+        let fits = self.in_flight_bytes < window || planted(Bug::IgnoresWindow);
         // These may wait long for a helper thread or the file system, without using the device.
         let slow_bytes =
             [IoClass::Checkpoint, IoClass::Deletion].map(|class| self.queues[class as usize].in_flight_bytes);
-        let has_urgent_room = has_room || self.in_flight_bytes - slow_bytes.iter().sum::<u64>() < window;
+        let urgent_fits = fits || self.in_flight_bytes - slow_bytes.iter().sum::<u64>() < window;
         let is_gap = !matches!(commits, Commits::Recent { is_gap: false, .. }) || self.window.is_open();
         let may_begin = |queue: &&mut Queue| {
             let is_starved =
-                queue.in_flight_bytes == 0 && now.since(queue.since) >= PATIENCE && !planted(Bug::Starves);
+                queue.in_flight_bytes == 0 && now.since(queue.since) >= WAIT_MAX && !planted(Bug::Starves);
             queue.waiting.front().is_some_and(|first| {
-                is_starved || if first.class.is_urgent() { has_urgent_room } else { has_room && is_gap }
+                is_starved || if first.class.is_urgent() { urgent_fits } else { fits && is_gap }
             })
         };
         let queue = self.queues.iter_mut().filter(may_begin).min_by_key(|queue| queue.served)?;

@@ -190,7 +190,7 @@ fn a_stuck_operation_starves_no_other_class(seed: u64) -> Result<(), String> {
     let outcome = run(seed, SERIAL, Some(LIGHT), &[stuck, other]);
     let (bytes, waited) = (outcome.bytes[1], Duration::from_micros(outcome.longest_wait_us[1]));
     expect(
-        bytes > 0 && waited <= PATIENCE + Duration::from_millis(1),
+        bytes > 0 && waited <= WAIT_MAX + Duration::from_millis(1),
         format!("{bytes} bytes, waited {waited:?}"),
     )
 }

@@ -65,7 +65,7 @@ impl Balancer {
             .flat_map(|(load, _)| gains(load, cold))
             .filter(|(key, gain)| *gain >= GAIN_MIN && may_move(*key) && is_free(*key))
             .max_by_key(|(key, gain)| (*gain, *key))?;
-        // The loads have to be measured anew.
+        // The loads have to be measured again.
         self.hot_periods.fill(0);
         let stay = self.stays.get(&key).map_or(STAY_MIN, |(_, stay)| (*stay * 2).min(STAY_MAX));
         self.stays

@@ -54,24 +54,25 @@ pub(crate) async fn ask_to_alter<E: Effects>(
     key: PartitionKey,
     alteration: Alteration,
 ) {
-    let Some((leader, epoch)) = shard.image().broker(shard.identity.node_id).map(|own| (own.id, own.epoch))
-    else {
-        return;
-    };
-    let request = LeaderRequest::Alter { leader, epoch, alterations: vec![(key, alteration)] };
+    let Some(request) = alter_request(shard, vec![(key, alteration)]) else { return };
     let _asked_again = shard
         .call_controller(|shard, controller| async move { controller.have_done(&shard, request).await })
         .await;
 }
 
+/// `None` if this broker is not registered.
+fn alter_request<E: Effects>(
+    shard: &ShardServices<E>,
+    alterations: Vec<(PartitionKey, Alteration)>,
+) -> Option<LeaderRequest> {
+    let (leader, epoch) = shard.image().broker(shard.identity.node_id).map(|own| (own.id, own.epoch))?;
+    Some(LeaderRequest::Alter { leader, epoch, alterations })
+}
+
 /// Whether an active controller takes this broker's alterations at this moment.
 pub(crate) async fn controller_answers<E: Effects>(shard: &Rc<ShardServices<E>>) -> bool {
-    let Some((leader, epoch)) = shard.image().broker(shard.identity.node_id).map(|own| (own.id, own.epoch))
-    else {
-        return false;
-    };
+    let Some(nothing) = alter_request(shard, Vec::new()) else { return false };
     let answers = shard.call_controller_within(PROBE_TIMEOUT_MS, move |shard, controller, _| async move {
-        let nothing = LeaderRequest::Alter { leader, epoch, alterations: Vec::new() };
         controller.leads_with_quorum().await
             || matches!(controller.have_done(&shard, nothing).await, Some(LeaderReply::Decided))
     });

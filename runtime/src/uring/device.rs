@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::clock;
 use super::reactor::{Reactor, Sleep};
-use crate::io_schedule::{Commits, Grant, IoClass, PATIENCE, Request, Schedule};
+use crate::io_schedule::{Commits, Grant, IoClass, Request, Schedule, WAIT_MAX};
 use crate::time::Monotonic;
 
 /// How long after its start a commit counts as recent.
@@ -108,7 +108,7 @@ impl Device {
         poll_fn(|context| {
             while Pin::new(&mut timer).poll(context).is_ready() {
                 self.dispatch(self.state(), false);
-                timer = Sleep::new(reactor, clock::now() + PATIENCE / 2);
+                timer = Sleep::new(reactor, clock::now() + WAIT_MAX / 2);
             }
             let mut state = self.state();
             if state.grants.contains_key(&turn.request.id) {

@@ -36,7 +36,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             }
         });
         let is_idle = clock.finish_by(clock.now() + DRAIN_TIME_MAX, answered).await.is_some();
-        // Only this shard knows that the batches behind a refused one must be refused too.
+        // Only this shard knows that the batches after a refused one must be refused too.
         let is_quiet = shard.replicas.unrouted.borrow().is_quiet(clock.now());
         let Some(socket) =
             (is_idle && is_quiet && self.session.is_movable()).then(|| self.transport.detach()).flatten()
