@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use crossbeam::queue::ArrayQueue;
+use crossbeam::queue::SegQueue;
 
 /// The unit of direct I/O: offsets, lengths and memory are multiples of it. It is part of the stored formats, and the same on
 /// every machine. The kernel's pages may be larger.
@@ -27,10 +27,10 @@ pub(crate) fn system_page_size() -> usize {
 /// The sizes that memory comes in, in bytes. A larger wish is rounded up to whole pages and not pooled.
 const CLASSES: [usize; 7] = [PAGE_SIZE, 16 << 10, 64 << 10, 256 << 10, 1 << 20, 2 << 20, 4 << 20];
 
-/// Free regions kept per class; more are given back to the kernel.
+/// Free regions that [`BufferPool::trim`] keeps in each class.
 const FREE_MAX: usize = 64;
 
-/// Free bytes kept per class.
+/// Free bytes that it keeps in each class.
 const FREE_BYTES_MAX: usize = 32 << 20;
 
 /// The pool's budget is spent. Wait until something is freed, or refuse the request.
@@ -59,14 +59,14 @@ struct Shared {
     used_bytes: AtomicUsize,
     /// Bytes handed out, and those that are free to be used again.
     mapped_bytes: AtomicUsize,
-    free: [ArrayQueue<Region>; CLASSES.len()],
+    free: [SegQueue<Region>; CLASSES.len()],
 }
 
 impl BufferPool {
     /// An empty pool that hands out at most `budget_bytes`.
     #[must_use]
     pub fn new(budget_bytes: usize) -> Self {
-        let free = CLASSES.map(|size| ArrayQueue::new((FREE_BYTES_MAX / size).min(FREE_MAX)));
+        let free = CLASSES.map(|_| SegQueue::new());
         let (used_bytes, mapped_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
         Self { shared: Arc::new(Shared { budget_bytes, used_bytes, mapped_bytes, free }) }
     }
@@ -112,6 +112,12 @@ impl BufferPool {
         self.shared.budget_bytes
     }
 
+    /// Give free memory beyond a reserve back to the kernel, until at least `bytes` have gone. Until then it stays for reuse, within the
+    /// budget.
+    pub fn trim(&self, bytes: usize) {
+        self.shared.unmap_free(bytes, |size| (FREE_BYTES_MAX / size).min(FREE_MAX));
+    }
+
     fn memory(&self, size: usize) -> Result<Memory, OverBudget> {
         let (class, size) = (class_of(size), Self::size_of(size));
         let used = self.shared.used_bytes.fetch_add(size, Ordering::Relaxed);
@@ -126,7 +132,7 @@ impl BufferPool {
         let free = class.and_then(|class| self.shared.free[class].pop());
         let region = free.unwrap_or_else(|| {
             let mapped = self.shared.mapped_bytes.fetch_add(size, Ordering::Relaxed) + size;
-            self.shared.unmap_free(mapped.saturating_sub(self.shared.budget_bytes));
+            self.shared.unmap_free(mapped.saturating_sub(self.shared.budget_bytes), |_| 0);
             Region::new(size)
         });
         Ok(Memory { region: Some(region), class, pool: Arc::clone(&self.shared) })
@@ -134,11 +140,13 @@ impl BufferPool {
 }
 
 impl Shared {
-    /// Give at least so many free bytes back to the kernel, or as many as there are; the largest first.
-    fn unmap_free(&self, bytes: usize) {
+    /// Give at least so many free bytes back to the kernel, or as many as there are; the largest first. `kept` says how many
+    /// regions of a size stay.
+    fn unmap_free(&self, bytes: usize, kept: impl Fn(usize) -> usize) {
         let mut unmapped = 0;
-        for free in self.free.iter().rev() {
+        for (free, size) in self.free.iter().zip(CLASSES).rev() {
             while unmapped < bytes
+                && free.len() > kept(size)
                 && let Some(region) = free.pop()
             {
                 unmapped += region.size;
@@ -378,13 +386,9 @@ impl Drop for Memory {
     fn drop(&mut self) {
         if let Some(region) = self.region.take() {
             self.pool.used_bytes.fetch_sub(region.size, Ordering::Relaxed);
-            // A full list keeps no more.
-            let unpooled = match self.class {
-                Some(class) => self.pool.free[class].push(region).err(),
-                None => Some(region),
-            };
-            if let Some(region) = unpooled {
-                self.pool.unmap(region);
+            match self.class {
+                Some(class) => self.pool.free[class].push(region),
+                None => self.pool.unmap(region),
             }
         }
     }
@@ -547,6 +551,17 @@ mod tests {
             let bytes = unsafe { std::slice::from_raw_parts(region.start.as_ptr(), size) };
             assert_eq!((bytes[0], bytes[size - 1]), (0, 0));
         }
+    }
+
+    #[test]
+    fn free_memory_stays_until_it_is_trimmed() {
+        let pool = BufferPool::new(256 << 20);
+        drop((0..50).map(|_| pool.buffer(2 << 20).unwrap()).collect::<Vec<_>>());
+        assert_eq!((pool.used_bytes(), pool.mapped_bytes()), (0, 100 << 20));
+        pool.trim(1);
+        assert_eq!(pool.mapped_bytes(), 98 << 20);
+        pool.trim(usize::MAX);
+        assert_eq!(pool.mapped_bytes(), FREE_BYTES_MAX);
     }
 
     /// Free memory of one size makes way for another.

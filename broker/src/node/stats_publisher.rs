@@ -22,6 +22,10 @@ use crate::shard::services::ShardServices;
 /// How old published statistics may get.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// Free buffer memory that goes back to the kernel in each interval. A hypervisor that reclaims freed pages can stop the disk meanwhile, for
+/// tens of milliseconds if a deleted topic's chunks all go at once.
+const TRIMMED_BYTES: usize = 2 << 20;
+
 /// Offline partitions that are named with their reason.
 const OFFLINE_NAMED_MAX: usize = 10;
 
@@ -79,7 +83,7 @@ async fn publish_health<E: Effects>(shard: &ShardServices<E>, board: &StatsBoard
     }
 }
 
-/// Publish until the broker stops.
+/// Publish until the broker stops, and trim the buffer pool on the same timer.
 pub async fn publish<E: Effects>(
     shard: Rc<ShardServices<E>>,
     read_cache_bytes: u64,
@@ -102,6 +106,7 @@ pub async fn publish<E: Effects>(
             cpu_time: shard.effects.cpu_time(),
         };
         board.publish_extras(shard.index, extras);
+        shard.effects.buffers().trim(TRIMMED_BYTES);
         let clock = shard.effects.clock();
         clock.sleep(INTERVAL).await;
     }
