@@ -8,12 +8,13 @@ mod support;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
 use model::{Offset, ProducerEpoch, ProducerId, RecordBatch, RecordBatchBuilder, Sequence};
-use runtime::sim::{OpKind, SimEffects, SimWorld};
-use runtime::{Disk, Effects};
+use runtime::sim::{Latency, OpKind, SimEffects, SimWorld};
+use runtime::{Clock, Disk, Effects};
 use storage::{AppendError, CompactionConfig, Log, LogConfig, LogManagerOptions, StorageError};
 use support::{Broker, append, append_durably, pause, read_all, start};
 
@@ -203,7 +204,7 @@ fn who_reads_meanwhile_misses_nothing() {
             let read = async {
                 use runtime::Clock;
                 let clock = node.clock();
-                clock.sleep_until(clock.now() + std::time::Duration::from_micros(after_us)).await;
+                clock.sleep_until(clock.now() + Duration::from_micros(after_us)).await;
                 assert_eq!(newest(&log).await, expected(60), "{after_us}");
                 let found = log.offset_for_timestamp(TIME, Offset(60)).await.unwrap();
                 assert!(found.is_some(), "{after_us}");
@@ -521,6 +522,45 @@ fn a_cleaning_needs_room_for_what_stays_and_is_not_tried_again_and_again_without
         assert_eq!(leave(50_000).await.cleanings, 1, "with less room than a segment has");
     });
     world.end();
+}
+
+#[test]
+fn a_cleaning_slows_down_while_the_shard_takes_appends() {
+    let rates = [false, true].map(|is_appending| {
+        let world = SimWorld::new(1);
+        let node = world.node("a");
+        let quick = Latency { min: Duration::ZERO, max: Duration::from_micros(100) };
+        world.disk("a").set_latency(quick);
+        world.set_compute_time(quick);
+        let rate = world.block_on(async {
+            let broker = start(node.clone(), options()).await.unwrap();
+            let log = broker.log(0, &LogConfig { segment_bytes: 4 << 20, ..config() }).await;
+            let other = broker.log(1, &LogConfig::default()).await;
+            let record = RecordBatchBuilder::new(Offset(0)).record(TIME, Some(b"key"), Some(&[7; 100_000]));
+            let record = record.build();
+            for _ in 0..90 {
+                append_durably(&log, &record).await;
+            }
+            pause(&node, SEALED_MS).await;
+            let (began, mut cleaning) = (node.clock().now(), std::pin::pin!(log.compact()));
+            loop {
+                if is_appending {
+                    append(&other, &keyed(0).build()).unwrap();
+                }
+                let soon = node.clock().now() + Duration::from_millis(1);
+                if let Some(cleaned) = node.clock().finish_by(soon, cleaning.as_mut()).await {
+                    assert!(cleaned.unwrap());
+                    let read = broker.manager.stats().cleaner_read_bytes;
+                    assert!(read > 8_000_000, "{read}");
+                    return u128::from(read) / node.clock().now().since(began).as_micros();
+                }
+            }
+        });
+        world.end();
+        rate
+    });
+    // In MB for each simulated second. Every cleaning begins slowly.
+    assert!(rates[0] > 120 && (64..80).contains(&rates[1]), "{rates:?}");
 }
 
 #[test]

@@ -86,7 +86,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("log.cleaner.dedupe.buffer.size", Long, "134217728", "Total memory for the key map of log compaction, at 24 bytes per key. A shard uses at most an eighth of its memory for it, and only while it compacts.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("log.cleaner.delete.retention.ms", Long, "86400000", "The delete.retention.ms of topics that do not set their own.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("log.cleaner.enable", Boolean, "true", "Whether log compaction runs. If it does not, __consumer_offsets grows without limit."),
-    Definition::broker("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", "Maximum bytes per second that compaction reads, across all shards. Compaction also pauses for at least half of the time.").cluster_wide(),
+    Definition::broker("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", "Maximum bytes per second that compaction reads, across all shards. Without a limit, a shard that takes appends reads 64 MiB/s plus eight times their rate. Compaction also computes for at most half of the time.").cluster_wide(),
     Definition::broker("log.cleaner.max.compaction.lag.ms", Long, NEVER, "The max.compaction.lag.ms of topics that do not set their own.").rule(AtLeast(1)).cluster_wide(),
     Definition::broker("log.cleaner.min.cleanable.ratio", Double, "0.5", "The min.cleanable.dirty.ratio of topics that do not set their own.").rule(Fraction).cluster_wide(),
     Definition::broker("log.cleaner.min.compaction.lag.ms", Long, "0", "The min.compaction.lag.ms of topics that do not set their own.").rule(AtLeast(0)).cluster_wide(),

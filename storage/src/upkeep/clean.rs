@@ -1,8 +1,8 @@
 //! Compacting logs: finding those that are due, reading and writing them. What stays is decided in `compaction`, on threads
 //! that compute; how a new segment takes the place of old ones is `upkeep::replace`.
 //!
-//! One log of a shard at a time, and never more than half of the time, so that who reads and writes meanwhile hardly
-//! notices. As in Apache Kafka nothing is compacted that is still written to, may be undone, or is younger than
+//! One log of a shard at a time, at the speed that `compaction::pace` allows.
+//! As in Apache Kafka nothing is compacted that is still written to, may be undone, or is younger than
 //! `min.compaction.lag.ms`.
 
 use std::io::ErrorKind;
@@ -12,26 +12,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{Offset, RecordBatch};
 use runtime::sync::Semaphore;
-use runtime::{Clock, Effects, File, IoClass, Monotonic};
+use runtime::{Clock, Effects, File, IoClass};
 
 use crate::compaction::Damage;
 use crate::compaction::filter::{Filter, LastOfProducer};
 use crate::compaction::key_index::KeyIndex;
 use crate::compaction::offset_map::OffsetMap;
+use crate::compaction::pace::{Pace, Piece};
 use crate::compaction::plan::{Dirt, SegmentFacts, reach, runs};
 use crate::dir::Checkpoint;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
 use crate::recovery::first_timestamp;
+use crate::segment::LogSegment;
 use crate::segment::scan::{Scan, check_gap};
 use crate::segment::tail::to_u64;
-use crate::segment::{LogSegment, PAGE};
 use crate::shard::StorageShard;
 use crate::upkeep::{every, space};
 use crate::{LogConfig, ReadError, ReadLimits, StorageError};
-
-/// Bytes read at a time, unless a single batch is larger.
-const WINDOW: u64 = (1 << 20) - PAGE;
 
 /// Bytes read at a time of what follows the segments that are cleaned.
 const AHEAD_BYTES: usize = 256 << 10;
@@ -74,11 +72,6 @@ struct Cleanable<E: Effects> {
     first_dirty: Offset,
 }
 
-/// Keeps to the rate that is allowed, and to half of the time.
-struct Pace {
-    started: Monotonic,
-}
-
 impl<E: Effects> Log<E> {
     /// Compact the log if enough of it is dirty, or something in it has waited for `max.compaction.lag.ms`; say whether it
     /// was. The broker need not call this: it happens every `log.cleaner.backoff.ms`.
@@ -106,18 +99,19 @@ impl<E: Effects> Log<E> {
 
     async fn clean(self: &Rc<Self>, cleanable: Cleanable<E>) -> Result<bool, StorageError> {
         let cuts = self.cuts.count();
-        let mut keys = self.index_keys(&cleanable).await?;
+        let pace = &mut Pace::new(self.shard.effects.clock().now(), self.shard.stats.borrow().bytes_appended);
+        let mut keys = self.index_keys(&cleanable, pace).await?;
         let mut segments = cleanable.segments;
         let end = segments.last().expect("something is dirty").next_offset();
         if !planted(Mutant::SeeksNoMarkers) {
-            keys = self.index_markers(keys, end).await?;
+            keys = self.index_markers(keys, end, pace).await?;
         }
         // A cut may have taken markers.
         let keys = self.check_uncut(cuts, Ok(keys)).map_err(ReadError::into_storage)?;
         segments.retain(|segment| segment.base < keys.end());
         let Some(last) = segments.last() else { return Ok(false) };
         let cleaned_to = if planted(Mutant::SkipsUnindexed) { last.next_offset() } else { keys.end() };
-        if !self.write_again(&segments, keys).await? {
+        if !self.write_again(&segments, keys, pace).await? {
             return Ok(false);
         }
         self.shard.dir.set_checkpoint(Checkpoint::Cleaner, &self.tp, cleaned_to);
@@ -266,7 +260,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// The first pass: the newest offset of each key in what is dirty, or in as much of it as there is memory for.
-    async fn index_keys(&self, cleanable: &Cleanable<E>) -> Result<KeyIndex, StorageError> {
+    async fn index_keys(&self, cleanable: &Cleanable<E>, pace: &mut Pace) -> Result<KeyIndex, StorageError> {
         let from = cleanable.first_dirty;
         let end = cleanable.segments.last().map_or(from, |last| last.next_offset());
         let keys_max = u64::try_from(end.0 - from.0).unwrap_or(0);
@@ -275,8 +269,8 @@ impl<E: Effects> Log<E> {
         let mut index = KeyIndex::new(map, from);
         for segment in cleanable.segments.iter().filter(|segment| segment.next_offset() > from) {
             let mut place = (0, segment.base);
-            while let Some((batches, next)) = self.next_batches(segment, place).await? {
-                let added = self.aside(batches.len(), move || {
+            while let Some((batches, next)) = self.next_batches(segment, place, pace.window()).await? {
+                let added = self.aside(pace, batches.len(), move || {
                     let added = index.add(&batches, place.1);
                     (index, added)
                 });
@@ -295,7 +289,12 @@ impl<E: Effects> Log<E> {
 
     /// Read on from `next` until the transactions that are open there have ended. They have, since they are stable; their markers say how,
     /// not the indexes, which may be lost.
-    async fn index_markers(&self, mut index: KeyIndex, mut next: Offset) -> Result<KeyIndex, StorageError> {
+    async fn index_markers(
+        &self,
+        mut index: KeyIndex,
+        mut next: Offset,
+        pace: &mut Pace,
+    ) -> Result<KeyIndex, StorageError> {
         index.stop_noting_keys();
         while index.has_open_transactions() {
             self.check_open()?;
@@ -306,7 +305,8 @@ impl<E: Effects> Log<E> {
                 break;
             };
             let from = std::mem::replace(&mut next, last.next_offset());
-            let added = self.aside(batches.len(), move || index.add(&batches, Offset::ZERO).map(|_| index));
+            let added =
+                self.aside(pace, batches.len(), move || index.add(&batches, Offset::ZERO).map(|_| index));
             index = added.await?.map_err(|Damage { problem, .. }| StorageError::Corrupt {
                 path: self.dir.to_path_buf(),
                 position: 0,
@@ -323,6 +323,7 @@ impl<E: Effects> Log<E> {
         self: &Rc<Self>,
         segments: &[Rc<LogSegment<E>>],
         keys: KeyIndex,
+        pace: &mut Pace,
     ) -> Result<bool, StorageError> {
         let config: Rc<LogConfig> = self.config();
         let now_ms = self.shard.effects.clock().unix_ms();
@@ -334,7 +335,7 @@ impl<E: Effects> Log<E> {
         for run in runs(&facts, config.segment_bytes) {
             let old = &segments[run];
             let before: u64 = old.iter().map(|segment| segment.size()).sum();
-            match self.replace_run(old, filter).await {
+            match self.replace_run(old, filter, pace).await {
                 Ok(Some((left, after))) => {
                     filter = left;
                     tracing::info!(partition = %self.tp, segments = old.len(), before, after, "segments compacted");
@@ -355,13 +356,14 @@ impl<E: Effects> Log<E> {
         self: &Rc<Self>,
         old: &[Rc<LogSegment<E>>],
         mut filter: Filter,
+        pace: &mut Pace,
     ) -> Result<Option<(Filter, u64)>, StorageError> {
         let mut fresh = self.begin_replacement(old[0].base).await?;
         filter.begin(old[0].base);
         for segment in old {
             let mut place = (0, segment.base);
-            while let Some((batches, next)) = self.next_batches(segment, place).await? {
-                let cleaned = self.aside(batches.len(), move || {
+            while let Some((batches, next)) = self.next_batches(segment, place, pace.window()).await? {
+                let cleaned = self.aside(pace, batches.len(), move || {
                     let mut out = Vec::new();
                     let cleaned = filter.add(&batches, &mut out);
                     (filter, cleaned.map(|()| out))
@@ -402,13 +404,14 @@ impl<E: Effects> Log<E> {
         &self,
         segment: &Rc<LogSegment<E>>,
         place: (u64, Offset),
+        window: u64,
     ) -> Result<Option<(Bytes, (u64, Offset))>, StorageError> {
         let (position, _) = place;
         self.check_open()?;
         if position >= segment.size() {
             return Ok(None);
         }
-        let read = self.read_batches(segment, place).await;
+        let read = self.read_batches(segment, place, window).await;
         self.unless_gone(segment, read).map(Some)
     }
 
@@ -416,11 +419,11 @@ impl<E: Effects> Log<E> {
         &self,
         segment: &Rc<LogSegment<E>>,
         (position, due): (u64, Offset),
+        mut window: u64,
     ) -> Result<(Bytes, (u64, Offset)), StorageError> {
         let (path, file) =
             (segment.path("log"), self.file_to_read(segment).await?.in_class(IoClass::Compaction));
         let scan = Scan::patient(&self.shard.effects, &file, &path, segment.size());
-        let mut window = WINDOW;
         loop {
             let bytes = scan.read(position, window).await?;
             let (mut length, mut next) = (0, due);
@@ -456,32 +459,24 @@ impl<E: Effects> Log<E> {
         }
     }
 
-    /// Compute elsewhere, then let others have the disk and the processor.
+    /// Compute on another thread, then wait until the next piece may be read.
     async fn aside<T: Send + 'static>(
         &self,
+        pace: &mut Pace,
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, StorageError> {
-        let pace = Pace { started: self.shard.effects.clock().now() };
-        let done = self.shard.effects.compute(work).await;
+        let (shard, clock) = (&self.shard, self.shard.effects.clock());
+        let started = clock.now();
+        let done = shard.effects.compute(work).await;
         let done = done.map_err(|error| StorageError::io("compact", &self.dir, &error))?;
-        pace.pause(&self.shard, to_u64(bytes)).await;
-        Ok(done)
-    }
-}
-
-impl Pace {
-    /// Wait for as long as the work took, or as `bytes` may take.
-    async fn pause<E: Effects>(self, shard: &StorageShard<E>, bytes: u64) {
-        let clock = shard.effects.clock();
-        let now = clock.now();
-        let per_s = u128::from(shard.options().cleaner.io_bytes_per_s.max(1));
-        let allowed_ns = u128::from(bytes) * 1_000_000_000 / per_s;
-        let allowed = Duration::from_nanos(u64::try_from(allowed_ns).unwrap_or(u64::MAX));
-        let end = (now + now.since(self.started)).max(self.started + allowed);
+        let (now, appended) = (clock.now(), shard.stats.borrow().bytes_appended);
+        let piece = Piece { bytes: to_u64(bytes), computed: now.since(started) };
+        let end = pace.finish_piece(piece, now, appended, shard.options().cleaner.io_bytes_per_s);
         while clock.now() < end && !shard.closing.get() {
             clock.sleep_until(end.min(clock.now() + LOOK_PAUSE)).await;
         }
+        Ok(done)
     }
 }
 
