@@ -27,8 +27,10 @@ fn logs_that_are_written_now_and_then_are_checkpointed_in_turn() {
         // Each is idle for two seconds, and then not any more.
         for round in 0..10 {
             for log in &logs {
+                let before = checkpoints();
                 append_durably(log, &batch(round, 1, 10, 1_000)).await;
                 pause(effects, 5).await;
+                assert!(checkpoints() <= before + 1, "beside appends they are spread out");
             }
         }
         let seconds = effects.clock().now().as_millis() / 1_000;

@@ -38,24 +38,25 @@ const WALKS_FOR_ALL: usize = 600;
 /// Walk over the busy logs of the shard until it closes.
 pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
     let pause = Duration::from_millis((shard.options().idle_ms / 2).max(1));
+    let mut later = Vec::new();
     while !shard.closing.get() {
         if shard.busy.borrow().is_empty() {
             shard.busy_wake.notified().await;
             continue;
         }
-        let clock = shard.effects.clock();
-        clock.sleep_until(clock.now() + pause).await;
+        let appended = shard.stats.borrow().bytes_appended;
+        start_spread_over(&shard, std::mem::take(&mut later), pause).await;
         if shard.closing.get() {
             return;
         }
         let logs = std::mem::take(&mut *shard.busy.borrow_mut());
-        let mut turns = (logs.len() / WALKS_FOR_ALL).max(TURNS_MIN);
+        let turns = (logs.len() / WALKS_FOR_ALL).max(TURNS_MIN);
         // Those that had their chance come behind the others the next time.
         let mut behind = Vec::new();
         for some in logs.chunks(VISITED_AT_ONCE) {
             for log in some {
-                let had_chance = turns > 0;
-                match look_after(log, &mut turns) {
+                let had_chance = later.len() < turns;
+                match look_after(log, &mut later, had_chance) {
                     true if had_chance => behind.push(Rc::clone(log)),
                     true => shard.busy.borrow_mut().push(Rc::clone(log)),
                     false => {}
@@ -64,6 +65,9 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
             yield_now().await;
         }
         shard.busy.borrow_mut().append(&mut behind);
+        if shard.stats.borrow().bytes_appended == appended {
+            later.drain(..).for_each(|log| log.start_maintenance());
+        }
         if !shard.dir.is_failed()
             && let Err(error) = shard.dir.write_checkpoints(&shard.effects).await
         {
@@ -72,9 +76,25 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
     }
 }
 
-/// Start what a log needs; return whether it has to be looked at again. What only makes the next start quicker takes one of
-/// the `turns`.
-fn look_after<E: Effects>(log: &Rc<Log<E>>, turns: &mut usize) -> bool {
+/// Wait for `pause`, and start the maintenance of `logs` at even intervals meanwhile. A commit then waits for the syncs of one at most.
+async fn start_spread_over<E: Effects>(shard: &StorageShard<E>, logs: Vec<Rc<Log<E>>>, pause: Duration) {
+    let clock = shard.effects.clock();
+    let (mut next, end) = (clock.now(), clock.now() + pause);
+    let interval = pause / u32::try_from(logs.len().max(1)).unwrap_or(u32::MAX);
+    for log in logs {
+        clock.sleep_until(next).await;
+        if shard.closing.get() {
+            return;
+        }
+        log.start_maintenance();
+        next = next + interval;
+    }
+    clock.sleep_until(end).await;
+}
+
+/// Start what a log needs; return whether it has to be looked at again. If it only needs what makes the next start quicker, it is added
+/// to `later`, provided that it `has_turn`.
+fn look_after<E: Effects>(log: &Rc<Log<E>>, later: &mut Vec<Rc<Log<E>>>, has_turn: bool) -> bool {
     let options = &log.shard.options();
     if log.offline().is_some() {
         log.busy.set(false);
@@ -92,16 +112,16 @@ fn look_after<E: Effects>(log: &Rc<Log<E>>, turns: &mut usize) -> bool {
     // What can wait does not keep the disk from logs that are still to be opened.
     let idle = idle_for >= options.idle_ms && !log.shard.recoveries.is_wanted();
     let is_wanted = (changed && (idle || due)) || (idle && !log.is_cut());
-    let has_turn = is_wanted && *turns > 0;
     // What was prewritten of thousands of logs may be all that a disk lacks.
     let gives_room = log.shard.disk_full.get().is_some() && idle && !log.is_cut();
     if gives_room {
         // A checkpoint that finds no room does not come to it, and a file is cut when it has all.
         start_flush(log);
     }
-    if has_turn || grown || gives_room {
-        *turns = turns.saturating_sub(1);
+    if grown || gives_room {
         log.start_maintenance();
+    } else if is_wanted && has_turn {
+        later.push(Rc::clone(log));
     }
     if !changed && idle_for >= options.chunk_idle_ms && log.is_cut() && log.commit.turn() == Turn::Resting {
         log.give_back_memory();
