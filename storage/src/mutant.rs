@@ -107,4 +107,6 @@ model::mutants! {
     PacesInVain,
     /// Go on pacing commits after the stalls have ended.
     PacesForEver,
+    /// Use a half of the journal again before the segments have what is in it.
+    FreesHalfEarly,
 }

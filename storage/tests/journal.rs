@@ -5,13 +5,15 @@
 mod support;
 
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::select;
 use model::{Offset, TopicId};
-use runtime::sim::{Fault, FaultKind, OpKind, SimEffects, SimWorld};
-use runtime::{Disk, Effects};
+use runtime::sim::{Fault, FaultKind, Latency, OpKind, SimEffects, SimWorld};
+use runtime::{Clock, Disk, Effects};
 use storage::{AppendError, CommitMode, Log, LogConfig, LogManagerOptions, SealedRead, StorageError};
 use support::{Broker, DIR, append, append_durably, batch, pause, read_all, start, tp};
 
@@ -97,6 +99,61 @@ fn a_journaled_log_needs_no_zeros_and_its_segment_is_written_alone() {
         verify(&broker, &sent).await;
     });
     world.end();
+}
+
+#[test]
+fn an_entry_is_written_beside_another_only_if_it_has_as_many_logs() {
+    for (second, is_beside) in [(1, false), (2, true)] {
+        let world = SimWorld::new(41);
+        world.block_on(async {
+            let broker = start(world.node("a"), options(1 << 20)).await.unwrap();
+            let (logs, _) = warm_up(&broker).await;
+            let slow = FaultKind::Slow(Duration::from_millis(100));
+            world.disk("a").inject(Fault::new(OpKind::Write, slow).on("journal-"));
+            let before = broker.manager.stats().journal_entries;
+            for count in [2, second] {
+                for log in &logs[..count] {
+                    append(log, &batch(0, 1, 100, 1_000)).unwrap();
+                }
+                pause(&broker.effects, 10).await;
+            }
+            let entries = || broker.manager.stats().journal_entries - before;
+            assert_eq!(entries(), 1 + u64::from(is_beside));
+            logs[0].flush().await.unwrap();
+            assert_eq!(entries(), 2);
+        });
+        world.end();
+    }
+}
+
+#[test]
+fn a_half_that_filled_slowly_is_emptied_one_segment_at_a_time() {
+    for (pause_ms, is_parallel) in [(0, true), (20, false)] {
+        let world = SimWorld::new(42);
+        world.block_on(async {
+            let latency = Duration::from_micros(100);
+            world.disk("a").set_latency(Latency { min: latency, max: latency });
+            let broker = start(world.node("a"), options(64 << 10)).await.unwrap();
+            let (logs, mut sent) = warm_up(&broker).await;
+            let mut most = 0;
+            let load = async {
+                for _ in 0..30 {
+                    append_together(&logs, &mut sent, 1).await;
+                    pause(&broker.effects, pause_ms).await;
+                }
+            };
+            let watch = async {
+                loop {
+                    most = most.max(broker.manager.stats().writes_in_flight);
+                    broker.effects.clock().sleep(latency / 2).await;
+                }
+            };
+            select(pin!(load), pin!(watch)).await;
+            assert_eq!(most > 1, is_parallel, "{most} with pauses of {pause_ms} ms");
+            verify(&broker, &sent).await;
+        });
+        world.end();
+    }
 }
 
 #[test]
@@ -188,6 +245,36 @@ fn halves_are_used_again_when_the_segments_have_what_is_in_them() {
         assert_eq!(journals(&world), 0);
     });
     world.end();
+}
+
+/// Whether all that was acknowledged is there after a power cut, when the segments are slower than both halves fill.
+fn slow_segments_lose_nothing() -> bool {
+    let world = SimWorld::new(3);
+    let sent = world.block_on(async {
+        let broker = start(world.node("a"), options(64 << 10)).await.unwrap();
+        let (logs, mut sent) = warm_up(&broker).await;
+        let slow = FaultKind::Slow(Duration::from_secs(5));
+        world.disk("a").inject(Fault::new(OpKind::Write, slow).on(".log"));
+        append_together(&logs, &mut sent, 30).await;
+        sent
+    });
+    world.crash("a");
+    let is_whole = world.block_on(async {
+        let Ok(broker) = start(world.node("a"), options(64 << 10)).await else { return false };
+        let log = broker.log(0, &LogConfig::default()).await;
+        read_all(&log, Offset(0), 1 << 20).await.is_ok_and(|found| found == sent[0])
+    });
+    world.end();
+    is_whole
+}
+
+#[test]
+fn a_half_is_kept_until_slow_segments_have_what_is_in_it() {
+    assert!(slow_segments_lose_nothing());
+    storage::plant(Some(storage::Mutant::FreesHalfEarly));
+    let survives = slow_segments_lose_nothing();
+    storage::plant(None);
+    assert!(!survives, "the planted bug is caught");
 }
 
 #[test]

@@ -214,6 +214,16 @@ impl CommitState {
         self.half.take()
     }
 
+    /// Keep the half `to` for the log in place of `from`. Returns false if `from` was not kept for it.
+    #[must_use]
+    pub(crate) fn move_half(&self, from: usize, to: usize) -> bool {
+        let is_kept = self.half.get() == Some(from);
+        if is_kept {
+            self.half.set(Some(to));
+        }
+        is_kept
+    }
+
     /// Nothing that the journal has of the log counts any more.
     pub(crate) fn leave_journal(&self) {
         assert!(self.half.get().is_none() && self.entries.get() == 0, "the journal is not needed");

@@ -66,6 +66,9 @@ const FLUSHES_MAX: usize = 8;
 /// A half is emptied in one round of writes for each part of this size. Entries wait behind each round, so small rounds keep them fast.
 const FLUSH_ROUND_BYTES: u64 = 1 << 20;
 
+/// A half that has filled slowly is emptied slowly too: in one round for each such period that it has lasted.
+const FLUSH_ROUND_PERIOD: Duration = Duration::from_millis(10);
+
 /// How long a piece that ends a log waits for a place in the journal.
 const END_PAUSE: Duration = Duration::from_millis(1);
 
@@ -113,6 +116,7 @@ struct Area<E: Effects> {
     /// Within the half.
     position: u64,
     next: EntryId,
+    half_began: Monotonic,
 }
 
 /// An entry under way, or behind one that is.
@@ -173,9 +177,11 @@ impl<E: Effects> Journal<E> {
         self.lane.borrow_mut().push(log);
     }
 
-    /// Whether logs that wait may go on.
+    /// Whether logs that wait may go on. Beside an entry in flight, they must be at least as many as it has: otherwise pipelined requests
+    /// split into a large and a tiny group, and the tiny one costs a whole write.
     pub(crate) fn is_due(&self) -> bool {
-        !self.lane.borrow().is_empty() && self.takes_entry()
+        let ahead = self.in_flight.borrow().front().map_or(0, |flight| flight.members.len());
+        self.lane.borrow().len() >= ahead.max(1) && self.takes_entry()
     }
 
     /// Whether another entry may be under way; beside the first of a half none may, nor is a half begun beside another entry.
@@ -197,6 +203,17 @@ impl<E: Effects> Journal<E> {
     pub(crate) fn release(&self, log: &Log<E>) {
         if let Some(half) = log.commit.release_half() {
             self.users[half].set(self.users[half].get() - 1);
+        }
+    }
+
+    /// A log's segment has all that `half` has of it. If entries of `generation` have added more meanwhile, the log needs their half instead.
+    fn move_claim(&self, log: &Log<E>, half: usize, generation: u64) {
+        // In a later generation, `half` may have new entries of the log.
+        let is_current =
+            matches!(&*self.phase.borrow(), Phase::Ready(area) if area.next.generation == generation);
+        if is_current && log.commit.move_half(half, 1 - half) {
+            self.users[half].update(|users| users - 1);
+            self.users[1 - half].update(|users| users + 1);
         }
     }
 
@@ -432,8 +449,10 @@ fn place<E: Effects>(shard: &Rc<StorageShard<E>>) -> Room<E> {
             journal.turning.set(true);
             return Room::Later;
         }
-        shard.spawn(empty_half(Rc::clone(shard), area.half, area.half_bytes));
-        (area.half, area.position) = (other, 0);
+        let now = shard.effects.clock().now();
+        let rounds = flush_rounds(area.half_bytes, now.since(area.half_began));
+        shard.spawn(empty_half(Rc::clone(shard), area.half, area.next.generation + 1, rounds));
+        (area.half, area.position, area.half_began) = (other, 0, now);
         history = u32::try_from(area.next.sequence).expect("a half has few entries");
         area.next = EntryId { generation: area.next.generation + 1, sequence: 0 };
         builder.begin();
@@ -511,19 +530,27 @@ fn note_journaled<E: Effects>(member: &Member<E>) {
     log.shard.stats.borrow_mut().durable_lag_bytes -= bytes;
 }
 
-/// Have the segments of all logs written that a half is kept for.
-async fn empty_half<E: Effects>(shard: Rc<StorageShard<E>>, half: usize, half_bytes: u64) {
+/// In how many rounds of writes a half is emptied.
+fn flush_rounds(half_bytes: u64, lasted: Duration) -> usize {
+    let rounds =
+        u128::from(half_bytes / FLUSH_ROUND_BYTES).max(lasted.as_nanos() / FLUSH_ROUND_PERIOD.as_nanos());
+    usize::try_from(rounds).unwrap_or(usize::MAX).max(1)
+}
+
+/// Have the segments of all logs written that a half is kept for, while `generation` fills the other one.
+async fn empty_half<E: Effects>(shard: Rc<StorageShard<E>>, half: usize, generation: u64, rounds: usize) {
     let logs: Vec<Rc<Log<E>>> = {
         let logs = shard.logs.borrow();
         logs.values().filter(|log| log.commit.half() == Some(half)).cloned().collect()
     };
-    let rounds = usize::try_from(half_bytes / FLUSH_ROUND_BYTES).unwrap_or(usize::MAX).max(1);
     let slots = Semaphore::new(logs.len().div_ceil(rounds).clamp(1, FLUSHES_MAX));
     for log in logs {
         let slot = slots.acquire(1).await;
         shard.spawn(async move {
             // If that fails, the log or the directory has failed and has said so.
-            let _ = log.written_to(log.durable_end()).await;
+            if planted(Mutant::FreesHalfEarly) || log.written_to(log.durable_end()).await.is_ok() {
+                log.shard.journal.move_claim(&log, half, generation);
+            }
             drop(slot);
         });
     }
@@ -596,7 +623,15 @@ async fn make_file<E: Effects>(shard: &StorageShard<E>) -> Result<Option<Area<E>
     // Nobody who writes records knows the number, so that no record can pass for an entry.
     let next = EntryId { generation: shard.effects.random() >> 1, sequence: 0 };
     // As if the second half were full: the first entry begins the first one.
-    Ok(Some(Area { path, file, half_bytes, half: 1, position: half_bytes, next }))
+    Ok(Some(Area {
+        path,
+        file,
+        half_bytes,
+        half: 1,
+        position: half_bytes,
+        next,
+        half_began: shard.effects.clock().now(),
+    }))
 }
 
 /// Remove the file. All logs must be closed.
