@@ -1,21 +1,28 @@
 """Measures what background work does to end-to-end latency at 1,000 records/s.
 
 The broker has one core and the clients the other. Each kind of work is measured right after a run without it. The cold reader runs at idle
-priority, so that it does not delay the measuring client on their shared core. Writes interference.md.
+priority, so that it does not delay the measuring client on their shared core. The bare device gets the same rate of durable writes beside
+about the same disk work, and a loop takes the place of the client, which polls. Writes interference.md.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
 import contextlib
+import pathlib
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 
+from latency_sweep import device
 from paired import Build, Table, benchmark, parser_for
+from tools import Tools
 
 WARMUP_SECONDS = 0.5
 COLD_RECORDS_PER_S = 100_000
 # The broker keeps this many of the newest records in memory.
 CACHED_RECORDS = 150_000
+# What each kind of work reads, writes and frees, in MB/s.
+DISK_WORK = {"cold-reader": (100, 0, 0), "compaction": (76, 30, 30), "retention": (0, 0, 90), "deletion": (0, 0, 90)}
 
 
 def fill(build: Build, topic: str, records: float, *options: object) -> None:
@@ -93,6 +100,23 @@ def measure(build: Build, kinds: list[str], seconds: float, table: Table) -> Non
                 build.tools.rest()
 
 
+def measure_device(tools: Tools, kinds: list[str], seconds: float, table: Table) -> None:
+    def add(kind: str) -> None:
+        sample = device(tools, True, 1000, seconds)
+        for name in ("p50", "p99"):
+            table.add(f"{kind}: {name}, ms", "bare device", sample[name] / 1000)
+
+    tools.rest()
+    add("alone")
+    for kind in kinds:
+        script = pathlib.Path(__file__).with_name("bare_background.py")
+        command = ["taskset", "-c", tools.broker_core, sys.executable, script, tools.work_dir, seconds + 1, *DISK_WORK[kind]]
+        with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as work:
+            if not (work.stdout and work.stdout.readline()):
+                raise SystemExit("the bare disk work failed")
+            add(kind)
+
+
 def main() -> None:
     parser = parser_for("bench-interference", __doc__)
     parser.add_argument("--work", nargs="+", choices=list(WORK), default=list(WORK))
@@ -104,6 +128,7 @@ def main() -> None:
         for _ in range(options.repeats):
             for build in builds:
                 measure(build, options.work, options.seconds, table)
+            measure_device(builds[0].tools, options.work, options.seconds, table)
 
 
 if __name__ == "__main__":

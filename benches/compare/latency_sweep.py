@@ -58,7 +58,6 @@ def device(tools: Tools, is_busy: bool, rate: int, seconds: float) -> Sample:
     path = tools.work_dir / "device"
     os.sync()
     with contextlib.ExitStack() as stack:
-        stack.callback(path.unlink, missing_ok=True)
         if is_busy:
             spin = ["taskset", "-c", tools.client_core, sys.executable, "-c", "while True: pass"]
             stack.callback(stack.enter_context(subprocess.Popen(spin)).kill)

@@ -3,6 +3,7 @@
 # mypy: allow-untyped-calls
 import argparse
 import collections
+import concurrent.futures
 import contextlib
 import pathlib
 import re
@@ -26,11 +27,12 @@ class Build(Millrace):
         super().__init__(tools, port)
         self.binary, self.cores = binary, tools.broker_core
         self.settings: list[str] = []
+        self.flags: list[str] = []
 
     def command(self) -> list[str]:
         settings = [part for setting in self.settings for part in ("--set", setting)]
         return ["taskset", "-c", self.cores, str(self.binary), "serve", "--cores", self.cores, "--data-dir", str(self.dir / "data"),
-                "--listen", self.bootstrap, "--admin-listen", f"127.0.0.1:{self.port + 1}", *settings]
+                "--listen", self.bootstrap, "--admin-listen", f"127.0.0.1:{self.port + 1}", *self.flags, *settings]
 
     def admin(self, path: str) -> str:
         with urllib.request.urlopen(f"http://127.0.0.1:{self.port + 1}{path}", timeout=10) as reply:
@@ -44,9 +46,10 @@ class Build(Millrace):
         """To the nanosecond. The clock's number is what clock_getcpuclockid returns."""
         return time.clock_gettime((~self.pid << 3) | 2)
 
-    def create(self, topic: str, partitions: int, *configs: str) -> None:
+    def create(self, topic: str, partitions: int, *configs: str, replicas: int = 1) -> None:
         options = [part for config in configs for part in ("--config", config)]
-        self.tools.loadgen_text(["create-topic", "--bootstrap", self.bootstrap, "--topic", topic, "--partitions", partitions, *options])
+        self.tools.loadgen_text([
+            "create-topic", "--bootstrap", self.bootstrap, "--topic", topic, "--partitions", partitions, "--replication", replicas, *options])
 
     @contextlib.contextmanager
     def fresh(self) -> Iterator[None]:
@@ -59,6 +62,20 @@ class Build(Millrace):
             if self.process is not None:
                 self.kill()
             self.clear()
+
+    @contextlib.contextmanager
+    def cluster(self, size: int) -> Iterator[list["Build"]]:
+        """Run so many brokers of this build as one cluster, on empty directories and the same cores."""
+        members = [Build(self.tools, self.port + 2 * number, self.name + (f"-{number}" if number else ""), self.binary) for number in range(size)]
+        for member in members:
+            member.cores, member.flags = self.cores, ["--join", ",".join(other.bootstrap for other in members)] if size > 1 else []
+        # No member answers before the others have started.
+        with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(size) as pool:
+            for started in [pool.submit(stack.enter_context, member.fresh()) for member in members]:
+                started.exception()
+            if not all(member.process for member in members):
+                raise SystemExit(f"{self.name}: a broker did not start; see the logs in {self.tools.work_dir}")
+            yield members
 
 
 class Table:
@@ -87,7 +104,8 @@ class Table:
 def parser_for(name: str, description: str | None) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=name, description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--repeats", type=int, default=5)
-    parser.add_argument("--baseline", type=pathlib.Path, help="another millrace binary, which takes turns with this one")
+    parser.add_argument("--baseline", type=pathlib.Path, action="append", default=[],
+                        help="another millrace binary, which takes turns with this one; may be repeated")
     add_arguments(parser)
     return parser
 
@@ -99,9 +117,10 @@ def benchmark(options: argparse.Namespace, file_name: str) -> Iterator[tuple[lis
     if not options.no_build:
         tools.build(["millrace", "millrace-loadgen"])
     environment = tools.environment()
-    binaries = {"millrace": tools.millrace, "baseline": options.baseline}
+    binaries = {"millrace": tools.millrace}
+    binaries |= {f"baseline{number or ''}": binary for number, binary in enumerate(options.baseline)}
     try:
-        yield [Build(tools, options.port, name, binary) for name, binary in binaries.items() if binary], table
+        yield [Build(tools, options.port, name, binary) for name, binary in binaries.items()], table
     finally:
         text = f"{environment}\n\n{table.markdown()}"
         (tools.results / file_name).write_text(text)

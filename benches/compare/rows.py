@@ -46,15 +46,22 @@ class Bench:
         return ["--duration", self.seconds, "--warmup", self.warmup]
 
     def run_load_rows(self, subjects):
-        """All rows that put load on a running broker, subject by subject so that they share its warm state."""
+        """All rows that put load on a running broker. The subjects take turns."""
         for key, title, function, keys in LOAD_ROWS:
-            for subject in subjects:
-                if not self.wants(key) or subject.key not in keys:
-                    continue
-                for repeat in range(self.repeats):
+            measured = [subject for subject in subjects if self.wants(key) and subject.key in keys]
+            for subject in measured:
+                self.warm_up(subject, function)
+            for repeat in range(self.repeats):
+                for subject in measured:
                     self.tools.rest()
-                    figures = function(self, subject, repeat)
-                    self.record(key, title, subject.key, repeat, figures)
+                    self.record(key, title, subject.key, repeat, function(self, subject, repeat))
+
+    def warm_up(self, subject, function):
+        """A cold JVM is several times slower, so Kafka first repeats the row without being measured."""
+        if subject.key == "kafka" and not self.options.no_warmup and not self.options.quick:
+            end = time.monotonic() + self.options.kafka_warmup
+            while time.monotonic() < end:
+                function(self, subject, "warm-up")
 
 
 def produce_64k(bench, subject, repeat):
@@ -346,18 +353,6 @@ def appender(bench):
         for repeat in range(bench.repeats):
             figures = bench.tools.appender(block_bytes, files, bench.seconds)
             bench.record(f"appender-{block_bytes}-{files}", "bare O_DIRECT|O_DSYNC appender", "device", repeat, figures)
-
-
-def warm_up(bench, subject):
-    """A cold JVM is several times slower: every path is exercised before anything is timed."""
-    seconds = 4 if bench.options.quick else 15
-    topic = bench.topic(subject, 6)
-    run = bench.tools.loadgen
-    run("produce", subject.broker, ["--topic", topic, "--connections", 6, "--duration", seconds])
-    run("produce", subject.broker, ["--topic", topic, "--batch-records", 1, "--in-flight", 16, "--duration", seconds])
-    run("consume", subject.broker, ["--topic", topic, "--repeat", "--no-verify", "--duration", seconds / 2])
-    run("e2e", subject.broker, ["--topic", topic, "--rate", 5000, "--duration", seconds])
-    bench.drop(subject, topic)
 
 
 def median(values):

@@ -59,7 +59,7 @@ def measure(build: Build, repeats: int, seconds: float, table: Table) -> None:
                 column = f"{build.name}, {'other' if has_crossed else 'same'} shard"
                 table.add(f"{title}: CPU for each request, µs", column, cpu_us)
                 table.add(f"{title}: requests/s", column, rate)
-        if build.name != "baseline":
+        if build.name == "millrace":
             measure_moves(build, repeats, table)
 
 

@@ -1,4 +1,4 @@
-"""What bench-cluster and bench-transactions share: rows, which yield (title, figure), run on one subject after the other."""
+"""What bench-cluster and bench-transactions share: rows, which yield (title, figure), and the turns that the subjects take."""
 import argparse
 import collections
 import contextlib
@@ -8,8 +8,10 @@ import pathlib
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 
+import paced_device
 from profiles import profiled
 from suite import families, network, wire
 from suite.broker import binary
@@ -59,13 +61,15 @@ def steady(cluster, topic, seconds=10):
     return {key: us / 1000 for key, us in produce(cluster, topic, "--rate", 1000, "--duration", seconds, "--warmup", 1)["produce_latency_us"].items()}
 
 
-def compare(name, usage, brokers, subjects, warm, repeated, once, common=None):
-    """Measures what the command line asks for. A cold JVM is no comparison: `warm` comes first there."""
+def compare(name, usage, brokers, subjects, repeated, once, common=None, without_fsync=()):
+    """Measures what the command line asks for. All clusters run meanwhile, and one at a time has load. Kafka with fsync is left out of the
+    rows `without_fsync`, which measure no acknowledgements and would take long to set up."""
     rows = {row.__name__: row for row in [*repeated, *once]}
     parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", default=",".join(rows), help="%(default)s")
     parser.add_argument("--subjects", default=",".join(subjects), help="%(default)s")
-    parser.add_argument("--repeats", type=int, default=3)
+    parser.add_argument("--repeats", type=int, default=5)
+    parser.add_argument("--kafka-warmup", type=float, default=45, help="seconds on each repeated row; a cold JVM is no comparison")
     parser.add_argument("--profile", action="store_true", help="write profiles.md too; needs perf")
     options, figures = parser.parse_args(), collections.defaultdict(lambda: collections.defaultdict(list))
     if "MILLRACE_BIN" not in os.environ:
@@ -74,27 +78,44 @@ def compare(name, usage, brokers, subjects, warm, repeated, once, common=None):
     (ROOT / "bench-results").mkdir(exist_ok=True)
     if reason := network.enter():
         raise SystemExit(reason)
-    try:
-        for subject in options.subjects.split(","):
+    device, chosen = paced_device.describe(pathlib.Path(tempfile.gettempdir())), [rows[row] for row in options.only.split(",")]
+
+    def takes_part(subject, row):
+        return subject != "kafka-fsync" or row not in without_fsync
+
+    def measure(subject, row):
+        for title, value in row(clusters[subject]) if takes_part(subject, row) else []:
+            print(f"{subject:11} {title}: {value:.2f}", file=sys.stderr, flush=True)
+            figures[title][subject].append(value)
+
+    with contextlib.ExitStack() as stack:
+        stack.callback(write, name, device, options.subjects.split(","), figures)
+        clusters, stacks = {}, {}
+        for index, subject in enumerate(options.subjects.split(",")):
             _, kind, settings = SUBJECTS[subject]
-            with Cluster(brokers, kind, SETTINGS | (common or {}) | settings) as cluster:
-                if kind is KafkaNode:
-                    warm(cluster)
-                for row in map(rows.get, options.only.split(",")):
-                    # What runs once measures no acknowledgements, and would take long to set up with an fsync each.
-                    for _ in range(options.repeats if row in repeated else subject != "kafka-fsync"):
-                        for title, value in row(cluster):
-                            print(f"{subject:11} {title}: {value:.2f}", file=sys.stderr, flush=True)
-                            figures[title][subject].append(value)
-    finally:
-        write(name, options.subjects.split(","), figures)
+            stacks[subject] = stack.enter_context(contextlib.ExitStack())
+            cluster = Cluster(brokers, kind, SETTINGS | (common or {}) | settings, hosts_before=index * brokers)
+            clusters[subject] = stacks[subject].enter_context(cluster)
+        for row in (row for row in chosen if row in repeated):
+            for subject, cluster in clusters.items():
+                end = time.monotonic() + options.kafka_warmup
+                while cluster.kind is KafkaNode and takes_part(subject, row) and time.monotonic() < end:
+                    list(row(cluster))
+            for _ in range(options.repeats):
+                for subject in clusters:
+                    measure(subject, row)
+        # These rows leave a cluster busy, so it ends before the next one has its turn.
+        for subject in clusters:
+            for row in (row for row in chosen if row in once):
+                measure(subject, row)
+            stacks[subject].close()
 
 
-def write(name, subjects, figures):
+def write(name, device, subjects, figures):
     def cell(values):
         low, middle, high = (f"{value:.3g}" if value < 100 else f"{value:,.0f}" for value in (min(values), statistics.median(values), max(values)))
         return middle if len(values) == 1 else f"{middle} ({low}-{high})"
-    lines = [f"| measure | {' | '.join(SUBJECTS[subject][0] for subject in subjects)} |", "|---" * (1 + len(subjects)) + "|"]
+    lines = [device, "", f"| measure | {' | '.join(SUBJECTS[subject][0] for subject in subjects)} |", "|---" * (1 + len(subjects)) + "|"]
     lines += [f"| {title} | {' | '.join(cell(of[subject]) if of[subject] else '' for subject in subjects)} |" for title, of in figures.items()]
     (ROOT / "bench-results" / f"{name}.md").write_text("\n".join(lines) + "\n")
     print("\n".join(lines))

@@ -4,10 +4,12 @@ import contextlib
 import json
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import time
 
+import paced_device
 from profiles import profiled
 
 # A disk is at rest while less than this is written or discarded in so many seconds; Kafka removes files a second late.
@@ -34,6 +36,8 @@ class Tools:
     """What a comparison runs with."""
 
     def __init__(self, root, options):
+        # Brokers have sessions of their own, and are only stopped if the script unwinds.
+        signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
         self.root = pathlib.Path(root)
         target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", self.root / "target"))
         self.release = target / "release"
@@ -72,7 +76,7 @@ class Tools:
             before, after = after, changed()
 
     def environment(self):
-        """Machine, kernel, file system and source in one line."""
+        """Machine, kernel, file system, source and the bare device in one line."""
         def output(*command):
             return subprocess.run(command, cwd=self.root, stdout=subprocess.PIPE, text=True).stdout.strip()
         models = [line.split(":")[1].strip() for line in pathlib.Path("/proc/cpuinfo").read_text().splitlines()
@@ -80,7 +84,7 @@ class Tools:
         file_system = output("stat", "-f", "-c", "%T", str(self.work_dir))
         return (f"{len(models)} x {models[0] if models else 'unknown CPU'}, Linux {os.uname().release}, "
                 f"{file_system}, Millrace at commit {output('git', 'rev-parse', '--short', 'HEAD')}, "
-                f"load before the run {os.getloadavg()[0]:.1f}.")
+                f"load before the run {os.getloadavg()[0]:.1f}. {paced_device.describe(self.work_dir)}")
 
     def loadgen_text(self, arguments):
         """Standard output of a loadgen call on the client's core; its failure is an exception."""

@@ -50,14 +50,14 @@ class Node(Broker):
     """A Millrace on its host, and on a disk of its own if `disk_mib` says so."""
 
     def __init__(self, cluster, number, disk_mib):
-        self.id, self.host = number, Host(number)
+        self.id, self.host = number, Host(cluster.hosts_before + number)
         self.disk = Disk(disk_mib, volatile=True) if disk_mib else None
         settings = {**cluster.settings, "node.id": number, "broker.rack": f"rack{number}"}
         super().__init__((self.disk.mount_point if self.disk else cluster.home) / f"data{number}", settings, cluster.home / f"{number}.log",
                          f"{self.host.ip}:9092", prefix=self.host.prefix)
         self.admin_address = f"{self.host.ip}:9644"
         self.arguments = ["--join", cluster.bootstrap] if cluster.count > 1 else []
-        self.founders = range(1, cluster.count + 1)
+        self.founders, self.hosts_before = range(1, cluster.count + 1), cluster.hosts_before
 
     def is_running(self):
         return self.process is not None and self.process.poll() is None
@@ -76,7 +76,7 @@ class KafkaNode(Node):
         ip, file = self.host.ip, self.data_dir.with_suffix(".properties")
         settings = {
             "process.roles": "broker,controller", "controller.listener.names": "CONTROLLER", "log.dirs": self.data_dir,
-            "controller.quorum.voters": ",".join(f"{n}@10.77.0.{n}:9093" for n in self.founders),
+            "controller.quorum.voters": ",".join(f"{n}@10.77.0.{self.hosts_before + n}:9093" for n in self.founders),
             "listeners": f"PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093", **self.settings,
         }
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
@@ -111,11 +111,13 @@ class Program:
 class Cluster:
     """Invariant: `close` leaves no process, mount or file."""
 
-    def __init__(self, count, kind=Node, settings=None, disk_mib=0):
+    def __init__(self, count, kind=Node, settings=None, disk_mib=0, hosts_before=0):
+        """`hosts_before` leaves so many addresses to other clusters."""
+        self.hosts_before = hosts_before
         self.home = pathlib.Path(tempfile.mkdtemp(prefix="millrace-cluster-"))
         self.kind, self.settings, self.disk_mib = kind, {**SETTINGS, **(ALONE if count == 1 else {}), **(settings or {})}, disk_mib
         self.count, self.nodes, self.drivers = count, {}, []
-        self.bootstrap = ",".join(f"10.77.0.{number}:9092" for number in range(1, count + 1))
+        self.bootstrap = ",".join(f"10.77.0.{hosts_before + number}:9092" for number in range(1, count + 1))
 
     def __enter__(self):
         try:
