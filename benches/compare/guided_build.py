@@ -1,0 +1,74 @@
+"""Builds the broker with profile-guided optimization: an instrumented build, a minute of load on loopback, and the final build.
+
+Needs an llvm-profdata of the compiler's LLVM version (`rustup component add llvm-tools`, or --profdata). Prints the binary's path.
+"""
+# The modules that bench-compare shares with this one have no annotations.
+# mypy: allow-untyped-calls
+import argparse
+import os
+import pathlib
+import shutil
+import subprocess
+
+from paired import ROOT, Build
+from request_costs import LOADS
+from tools import Tools, add_arguments
+
+SECONDS = 2
+CODECS = ["none", "lz4", "zstd"]
+
+
+def rustc(*arguments: str) -> str:
+    return subprocess.check_output(["rustc", *arguments], cwd=ROOT, text=True).strip()
+
+
+def compile_broker(directory: pathlib.Path, flag: str) -> pathlib.Path:
+    # With an explicit target, build scripts and macros are compiled without the flag.
+    host = rustc("--print", "host-tuple")
+    command = ["cargo", "build", "--release", "--locked", "-p", "millrace", "--target", host, "--target-dir", str(directory)]
+    subprocess.run(command, cwd=ROOT, check=True, env={**os.environ, "RUSTFLAGS": f"{os.environ.get('RUSTFLAGS', '')} {flag}"})
+    return directory / host / "release" / "millrace"
+
+
+def train(build: Build) -> None:
+    """Run each load. A broker writes its profile when it stops."""
+    def run(broker: Build, mode: str, *arguments: object) -> None:
+        if failure := build.tools.loadgen(mode, broker, ["--topic", "load", "--duration", SECONDS, *arguments]).get("failed"):
+            raise SystemExit(failure)
+
+    build.cores = f"{build.tools.broker_core},{build.tools.client_core}"
+    for load in LOADS.values():
+        with build.cluster(load.replicas) as brokers:
+            first = brokers[0]
+            first.create("load", load.partitions, replicas=load.replicas)
+            run(first, "produce", *load.arguments)
+            run(first, "consume", "--no-verify")
+            run(first, "e2e", "--rate", 3000)
+            for codec in CODECS:
+                run(first, "e2e", "--rate", 20_000, "--record-size", 200, "--batch-bytes", "16k", "--compression", codec)
+            for broker in brokers:
+                broker.stop()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="build-pgo", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--profdata", type=pathlib.Path, help="llvm-profdata, if it is not the toolchain's")
+    add_arguments(parser)
+    options = parser.parse_args()
+    profdata = options.profdata or pathlib.Path(rustc("--print", "target-libdir")).parent / "bin" / "llvm-profdata"
+    if not profdata.exists():
+        parser.error(f"{profdata} does not exist; run `rustup component add llvm-tools`")
+    tools = Tools(ROOT, options)
+    if not options.no_build:
+        tools.build(["millrace-loadgen"])
+    home = tools.release.parent.resolve() / "pgo"
+    raw, merged = home / "raw", home / "merged.profdata"
+    instrumented = compile_broker(home / "instrumented", f"-Cprofile-generate={raw}")
+    shutil.rmtree(raw, ignore_errors=True)
+    train(Build(tools, options.port, "instrumented", instrumented))
+    subprocess.run([profdata, "merge", "-o", merged, raw], check=True)
+    print(compile_broker(home / "guided", f"-Cprofile-use={merged}"))
+
+
+if __name__ == "__main__":
+    main()
