@@ -33,6 +33,9 @@ const FREE_MAX: usize = 64;
 /// Free bytes that it keeps in each class.
 const FREE_BYTES_MAX: usize = 32 << 20;
 
+/// Regions of a class that it unmaps at most, because each takes a system call.
+const TRIMMED_MAX: usize = 64;
+
 /// The pool's budget is spent. Wait until something is freed, or refuse the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -115,7 +118,9 @@ impl BufferPool {
     /// Give free memory beyond a reserve back to the kernel, until at least `bytes` have gone. Until then it stays for reuse, within the
     /// budget.
     pub fn trim(&self, bytes: usize) {
-        self.shared.unmap_free(bytes, |size| (FREE_BYTES_MAX / size).min(FREE_MAX));
+        self.shared.unmap_free(bytes, |size, free| {
+            free.saturating_sub((FREE_BYTES_MAX / size).min(FREE_MAX)).min(TRIMMED_MAX)
+        });
     }
 
     fn memory(&self, size: usize) -> Result<Memory, OverBudget> {
@@ -132,7 +137,7 @@ impl BufferPool {
         let free = class.and_then(|class| self.shared.free[class].pop());
         let region = free.unwrap_or_else(|| {
             let mapped = self.shared.mapped_bytes.fetch_add(size, Ordering::Relaxed) + size;
-            self.shared.unmap_free(mapped.saturating_sub(self.shared.budget_bytes), |_| 0);
+            self.shared.unmap_free(mapped.saturating_sub(self.shared.budget_bytes), |_, free| free);
             Region::new(size)
         });
         Ok(Memory { region: Some(region), class, pool: Arc::clone(&self.shared) })
@@ -140,15 +145,13 @@ impl BufferPool {
 }
 
 impl Shared {
-    /// Give at least so many free bytes back to the kernel, or as many as there are; the largest first. `kept` says how many
-    /// regions of a size stay.
-    fn unmap_free(&self, bytes: usize, kept: impl Fn(usize) -> usize) {
+    /// Give at least so many free bytes back to the kernel, or as many as there are; the largest first. `spare` says how many
+    /// regions may go, given their size and how many are free.
+    fn unmap_free(&self, bytes: usize, spare: impl Fn(usize, usize) -> usize) {
         let mut unmapped = 0;
         for (free, size) in self.free.iter().zip(CLASSES).rev() {
-            while unmapped < bytes
-                && free.len() > kept(size)
-                && let Some(region) = free.pop()
-            {
+            let wanted = bytes.saturating_sub(unmapped).div_ceil(size).min(spare(size, free.len()));
+            for region in std::iter::from_fn(|| free.pop()).take(wanted) {
                 unmapped += region.size;
                 self.unmap(region);
             }

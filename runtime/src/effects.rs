@@ -177,6 +177,10 @@ pub trait Disk: Clone + 'static {
     fn in_class(&self, _class: IoClass) -> Self {
         self.clone()
     }
+    /// Whether any shard has recently committed to the device that holds `path`; false if that is not known.
+    fn has_recent_commits(&self, _path: &Path) -> bool {
+        false
+    }
     /// Open a file.
     fn open(&self, path: &Path, options: OpenOptions) -> impl Future<Output = io::Result<Self::File>>;
     /// Create a directory and its missing parents, all of them durable when this returns.

@@ -247,6 +247,25 @@ fn halves_are_used_again_when_the_segments_have_what_is_in_them() {
     world.end();
 }
 
+#[test]
+fn a_burst_does_not_wait_for_a_half_that_is_being_emptied_slowly() {
+    let world = SimWorld::new(43);
+    world.block_on(async {
+        let latency = Duration::from_micros(100);
+        world.disk("a").set_latency(Latency { min: latency, max: latency });
+        let broker = start(world.node("a"), options(256 << 10)).await.unwrap();
+        let (logs, mut sent) = warm_up(&broker).await;
+        pause(&broker.effects, 1_000).await;
+        // The three segments take 4.5 ms one after the other, and the other half lasts for 3.1 ms.
+        let slow = FaultKind::Slow(Duration::from_micros(1_400));
+        world.disk("a").inject(Fault::new(OpKind::Write, slow).on(".log"));
+        let before = broker.manager.stats().journal_entries;
+        append_together(&logs, &mut sent, 80).await;
+        assert_eq!(broker.manager.stats().journal_entries - before, 80, "no log has written on its own");
+    });
+    world.end();
+}
+
 /// Whether all that was acknowledged is there after a power cut, when the segments are slower than both halves fill.
 fn slow_segments_lose_nothing() -> bool {
     let world = SimWorld::new(3);

@@ -78,6 +78,10 @@ impl Device {
         Commits::Recent { bytes: self.recent_bytes.load(Ordering::Relaxed), is_gap }
     }
 
+    pub(super) fn has_recent_commits(&self) -> bool {
+        self.commits(clock::now(), false) != Commits::Idle
+    }
+
     /// How many of so many bytes the next operation may have.
     pub(super) fn piece(&self, bytes: usize) -> usize {
         bytes.min(usize::try_from(self.commits(clock::now(), false).piece_bytes()).unwrap_or(usize::MAX))
@@ -181,6 +185,7 @@ mod tests {
         // In the future, so that it stays recent however slowly this test runs.
         let commit = device.begin_commit(4096, clock::now() + Duration::from_secs(600));
         assert_eq!((device.piece(1 << 20), other.piece(1 << 20)), (128 << 10, 1 << 20));
+        assert!(device.has_recent_commits() && !other.has_recent_commits());
         {
             let turn = |device| Device::turn(device, &reactor, IoClass::ColdRead, PIECE_BYTES, true);
             let (mut first, mut second) = (pin!(turn(&device)), pin!(turn(&device)));

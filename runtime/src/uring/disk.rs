@@ -346,6 +346,10 @@ impl Disk for UringDisk {
         Self { class: Some(class) }
     }
 
+    fn has_recent_commits(&self, path: &Path) -> bool {
+        Volume::of(path).device().has_recent_commits()
+    }
+
     async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<UringFile> {
         let job = move |path: &Path| open(path, options);
         if options.create {

@@ -1,7 +1,7 @@
 //! How fast a cleaning goes. Pure: time comes from the caller.
 //!
-//! It computes for at most half of the time. While the shard takes appends, it also reads small pieces at a moderate rate, because at
-//! full speed it raises their p99 tenfold. That rate grows with the appends, so the cleaner keeps up with them.
+//! It computes for at most half of the time. While the disk takes appends, it also reads small pieces at a moderate rate, because at
+//! full speed it raises their p99 tenfold. That rate grows with the shard's appends, so the cleaner keeps up with them.
 
 use std::time::Duration;
 
@@ -13,10 +13,13 @@ use crate::segment::PAGE;
 const WINDOW: u64 = (1 << 20) - PAGE;
 const BUSY_WINDOW: u64 = (256 << 10) - PAGE;
 
-/// The shard counts as busy for this long after an append.
+/// Large batches need a window this many times their size, or much of each read is wasted.
+const WINDOW_PER_UNUSED: u64 = 8;
+
+/// The disk counts as busy for this long after an append.
 const BUSY_FOR: Duration = Duration::from_millis(100);
 
-/// The read rate on a busy shard, unless a limit is configured.
+/// The read rate on a busy disk, unless a limit is configured.
 const BUSY_BYTES_PER_S: u64 = 64 << 20;
 
 /// Bytes that may be read in addition for each byte appended. At the default dirty ratio, a cleaning needs three.
@@ -25,7 +28,7 @@ const READS_PER_APPEND: u64 = 8;
 /// The most that appends can add in advance.
 const CREDIT_MAX: u64 = 64 << 20;
 
-/// A limit from here on is the default, which means none.
+/// Limits at or above this mean unlimited.
 const UNLIMITED: u64 = 1 << 40;
 
 /// The pace of one cleaning.
@@ -37,17 +40,25 @@ pub(crate) struct Pace {
     appended: u64,
     busy_until: Monotonic,
     credit: u64,
+    /// The most that a read has had of an incomplete batch at its end.
+    unused_max: u64,
 }
 
 impl Pace {
-    /// `appended` counts all bytes that were ever appended on the shard, which counts as busy until it is seen not to be.
+    /// `appended` counts all bytes that were ever appended on the shard. The disk counts as busy at first.
     pub(crate) fn new(now: Monotonic, appended: u64) -> Self {
-        Self { began: now, appended, busy_until: now + BUSY_FOR, credit: 0 }
+        Self { began: now, appended, busy_until: now + BUSY_FOR, credit: 0, unused_max: 0 }
     }
 
     /// The size of the next piece.
     pub(crate) fn window(&self) -> u64 {
-        if self.began < self.busy_until { BUSY_WINDOW } else { WINDOW }
+        let busy = (self.unused_max * WINDOW_PER_UNUSED).clamp(BUSY_WINDOW, WINDOW);
+        if self.began < self.busy_until { busy } else { WINDOW }
+    }
+
+    /// Note bytes at the end of a read that have to be read again.
+    pub(crate) fn note_unused(&mut self, bytes: u64) {
+        self.unused_max = self.unused_max.max(bytes);
     }
 
     /// Note a piece that has been read and computed, and return when the next may begin.
@@ -59,7 +70,7 @@ impl Pace {
         limit: u64,
     ) -> Monotonic {
         let added = appended - std::mem::replace(&mut self.appended, appended);
-        if added > 0 {
+        if added > 0 || piece.is_disk_busy {
             self.busy_until = now + BUSY_FOR;
         }
         self.credit = CREDIT_MAX.min(self.credit + added * READS_PER_APPEND);
@@ -80,6 +91,8 @@ impl Pace {
 pub(crate) struct Piece {
     pub(crate) bytes: u64,
     pub(crate) computed: Duration,
+    /// Other shards count too.
+    pub(crate) is_disk_busy: bool,
 }
 
 fn time_for(bytes: u64, bytes_per_s: u64) -> Duration {
@@ -102,7 +115,7 @@ mod tests {
             let computed = Duration::from_micros(compute_us * bytes / MIB);
             now = now + Duration::from_micros(read_us * bytes / MIB) + computed;
             let appended = appended_per_s * now.as_millis() / 1000;
-            now = pace.finish_piece(Piece { bytes, computed }, now, appended, limit);
+            now = pace.finish_piece(Piece { bytes, computed, is_disk_busy: false }, now, appended, limit);
             read += bytes;
         }
         (read + 50 * MIB) / MIB / 100
@@ -119,6 +132,17 @@ mod tests {
         assert_eq!(rate(500, 500, MIB, u64::MAX), 64 + 8);
         assert!((400..=64 + 400).contains(&rate(500, 500, 50 * MIB, u64::MAX)));
         assert_eq!(rate(1000, 1000, 500 * MIB, u64::MAX), 500);
+    }
+
+    #[test]
+    fn pieces_are_small_beside_other_shards_appends_unless_batches_are_large() {
+        let (mut pace, later) = (Pace::new(Monotonic(0), 0), Monotonic(0) + 2 * BUSY_FOR);
+        for (is_disk_busy, window) in [(false, WINDOW), (true, BUSY_WINDOW)] {
+            pace.finish_piece(Piece { bytes: 1, computed: Duration::ZERO, is_disk_busy }, later, 0, u64::MAX);
+            assert_eq!(pace.window(), window);
+        }
+        pace.note_unused(60_000);
+        assert_eq!(pace.window(), 480_000);
     }
 
     #[test]

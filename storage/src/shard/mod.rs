@@ -168,6 +168,11 @@ impl<E: Effects> StorageShard<E> {
         self.pacer.borrow_mut().note_write(started, self.effects.clock().now(), appended);
     }
 
+    /// Whether any shard is writing records to this directory's device.
+    pub(crate) fn is_disk_busy(&self) -> bool {
+        self.effects.disk().has_recent_commits(self.dir.path())
+    }
+
     /// Run a task that a close waits for.
     pub(crate) fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         self.tasks.set(self.tasks.get() + 1);

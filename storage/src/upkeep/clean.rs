@@ -269,7 +269,7 @@ impl<E: Effects> Log<E> {
         let mut index = KeyIndex::new(map, from);
         for segment in cleanable.segments.iter().filter(|segment| segment.next_offset() > from) {
             let mut place = (0, segment.base);
-            while let Some((batches, next)) = self.next_batches(segment, place, pace.window()).await? {
+            while let Some((batches, next)) = self.next_batches(segment, place, pace).await? {
                 let added = self.aside(pace, batches.len(), move || {
                     let added = index.add(&batches, place.1);
                     (index, added)
@@ -362,7 +362,7 @@ impl<E: Effects> Log<E> {
         filter.begin(old[0].base);
         for segment in old {
             let mut place = (0, segment.base);
-            while let Some((batches, next)) = self.next_batches(segment, place, pace.window()).await? {
+            while let Some((batches, next)) = self.next_batches(segment, place, pace).await? {
                 let cleaned = self.aside(pace, batches.len(), move || {
                     let mut out = Vec::new();
                     let cleaned = filter.add(&batches, &mut out);
@@ -404,14 +404,14 @@ impl<E: Effects> Log<E> {
         &self,
         segment: &Rc<LogSegment<E>>,
         place: (u64, Offset),
-        window: u64,
+        pace: &mut Pace,
     ) -> Result<Option<(Bytes, (u64, Offset))>, StorageError> {
         let (position, _) = place;
         self.check_open()?;
         if position >= segment.size() {
             return Ok(None);
         }
-        let read = self.read_batches(segment, place, window).await;
+        let read = self.read_batches(segment, place, pace).await;
         self.unless_gone(segment, read).map(Some)
     }
 
@@ -419,11 +419,12 @@ impl<E: Effects> Log<E> {
         &self,
         segment: &Rc<LogSegment<E>>,
         (position, due): (u64, Offset),
-        mut window: u64,
+        pace: &mut Pace,
     ) -> Result<(Bytes, (u64, Offset)), StorageError> {
         let (path, file) =
             (segment.path("log"), self.file_to_read(segment).await?.in_class(IoClass::Compaction));
         let scan = Scan::patient(&self.shard.effects, &file, &path, segment.size());
+        let mut window = pace.window();
         loop {
             let bytes = scan.read(position, window).await?;
             let (mut length, mut next) = (0, due);
@@ -440,6 +441,7 @@ impl<E: Effects> Log<E> {
                     Err(error) => break error,
                 }
             };
+            pace.note_unused(to_u64(bytes.len() - length));
             if length > 0 {
                 self.shard.stats.borrow_mut().cleaner_read_bytes += to_u64(length);
                 return Ok((bytes.slice(..length), (position + to_u64(length), next)));
@@ -471,7 +473,8 @@ impl<E: Effects> Log<E> {
         let done = shard.effects.compute(work).await;
         let done = done.map_err(|error| StorageError::io("compact", &self.dir, &error))?;
         let (now, appended) = (clock.now(), shard.stats.borrow().bytes_appended);
-        let piece = Piece { bytes: to_u64(bytes), computed: now.since(started) };
+        let piece =
+            Piece { bytes: to_u64(bytes), computed: now.since(started), is_disk_busy: shard.is_disk_busy() };
         let end = pace.finish_piece(piece, now, appended, shard.options().cleaner.io_bytes_per_s);
         while clock.now() < end && !shard.closing.get() {
             clock.sleep_until(end.min(clock.now() + LOOK_PAUSE)).await;

@@ -55,9 +55,9 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
         let mut behind = Vec::new();
         for some in logs.chunks(VISITED_AT_ONCE) {
             for log in some {
-                let had_chance = later.len() < turns;
-                match look_after(log, &mut later, had_chance) {
-                    true if had_chance => behind.push(Rc::clone(log)),
+                let has_turn = later.len() < turns;
+                match look_after(log, &mut later, has_turn) {
+                    true if has_turn => behind.push(Rc::clone(log)),
                     true => shard.busy.borrow_mut().push(Rc::clone(log)),
                     false => {}
                 }
@@ -65,7 +65,7 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
             yield_now().await;
         }
         shard.busy.borrow_mut().append(&mut behind);
-        if shard.stats.borrow().bytes_appended == appended {
+        if shard.stats.borrow().bytes_appended == appended && !shard.is_disk_busy() {
             later.drain(..).for_each(|log| log.start_maintenance());
         }
         if !shard.dir.is_failed()
@@ -76,7 +76,7 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
     }
 }
 
-/// Wait for `pause`, and start the maintenance of `logs` at even intervals meanwhile. A commit then waits for the syncs of one at most.
+/// Wait for `pause`, and start the maintenance of `logs` at even intervals meanwhile, so that commits do not wait for all their syncs at once.
 async fn start_spread_over<E: Effects>(shard: &StorageShard<E>, logs: Vec<Rc<Log<E>>>, pause: Duration) {
     let clock = shard.effects.clock();
     let (mut next, end) = (clock.now(), clock.now() + pause);

@@ -66,7 +66,7 @@ const FLUSHES_MAX: usize = 8;
 /// A half is emptied in one round of writes for each part of this size. Entries wait behind each round, so small rounds keep them fast.
 const FLUSH_ROUND_BYTES: u64 = 1 << 20;
 
-/// A half that has filled slowly is emptied slowly too: in one round for each such period that it has lasted.
+/// A half that has filled slowly is emptied in more rounds: one for each such period that it has lasted.
 const FLUSH_ROUND_PERIOD: Duration = Duration::from_millis(10);
 
 /// How long a piece that ends a log waits for a place in the journal.
@@ -177,8 +177,8 @@ impl<E: Effects> Journal<E> {
         self.lane.borrow_mut().push(log);
     }
 
-    /// Whether logs that wait may go on. Beside an entry in flight, they must be at least as many as it has: otherwise pipelined requests
-    /// split into a large and a tiny group, and the tiny one costs a whole write.
+    /// Whether logs that wait may go on. While an entry is in flight, the next one starts only if it has at least as many logs. Otherwise
+    /// pipelined requests split into a large and a tiny group, and the tiny one costs a whole write.
     pub(crate) fn is_due(&self) -> bool {
         let ahead = self.in_flight.borrow().front().map_or(0, |flight| flight.members.len());
         self.lane.borrow().len() >= ahead.max(1) && self.takes_entry()
@@ -206,7 +206,7 @@ impl<E: Effects> Journal<E> {
         }
     }
 
-    /// A log's segment has all that `half` has of it. If entries of `generation` have added more meanwhile, the log needs their half instead.
+    /// The log's segment now has its data from `half`. If the log still holds that half for newer entries, hold theirs instead.
     fn move_claim(&self, log: &Log<E>, half: usize, generation: u64) {
         // In a later generation, `half` may have new entries of the log.
         let is_current =
@@ -462,6 +462,11 @@ fn place<E: Effects>(shard: &Rc<StorageShard<E>>) -> Room<E> {
     chunk.append(builder.finish(id, history));
     let slice = chunk.pages(0..chunk.len());
     let position = to_u64(area.half) * area.half_bytes + area.position;
+    let (middle, other) = (area.half_bytes / 2, 1 - area.half);
+    if area.position < middle && area.position + length >= middle && journal.users[other].get() > 0 {
+        // The load has risen, or the disk is slow.
+        shard.spawn(empty_half(Rc::clone(shard), other, id.generation, 1));
+    }
     area.position += length;
     area.next.sequence += 1;
     {
@@ -546,6 +551,9 @@ async fn empty_half<E: Effects>(shard: Rc<StorageShard<E>>, half: usize, generat
     let slots = Semaphore::new(logs.len().div_ceil(rounds).clamp(1, FLUSHES_MAX));
     for log in logs {
         let slot = slots.acquire(1).await;
+        if log.commit.half() != Some(half) {
+            continue;
+        }
         shard.spawn(async move {
             // If that fails, the log or the directory has failed and has said so.
             if planted(Mutant::FreesHalfEarly) || log.written_to(log.durable_end()).await.is_ok() {
