@@ -26,14 +26,16 @@ def main() -> None:
     read = written = freed = 0
     began = time.monotonic()
     while (elapsed := time.monotonic() - began) < seconds:
-        if read < elapsed * read_rate:
+        while read < elapsed * read_rate:
             read += os.preadv(old, [buffer], read)
-        if written < elapsed * write_rate:
+        while written < elapsed * write_rate:
             written += os.pwrite(new, buffer, written)
-        if freed < elapsed * free_rate:
+        while freed < elapsed * free_rate:
             freed += FREE_PIECE_BYTES
             os.ftruncate(old, max(0, size - freed))
         time.sleep(0.001)
+    if elapsed > 1.1 * seconds:
+        sys.exit("the disk did not keep up with these rates")
 
 
 if __name__ == "__main__":

@@ -112,9 +112,12 @@ def measure_device(tools: Tools, kinds: list[str], seconds: float, table: Table)
         script = pathlib.Path(__file__).with_name("bare_background.py")
         command = ["taskset", "-c", tools.broker_core, sys.executable, script, tools.work_dir, seconds + 1, *DISK_WORK[kind]]
         with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as work:
-            if not (work.stdout and work.stdout.readline()):
-                raise SystemExit("the bare disk work failed")
-            add(kind)
+            if work.stdout and work.stdout.readline():
+                time.sleep(WARMUP_SECONDS)
+                add(kind)
+        if work.returncode != 0:
+            raise SystemExit("the bare disk work failed")
+        tools.rest()
 
 
 def main() -> None:

@@ -68,13 +68,12 @@ class Build(Millrace):
         """Run so many brokers of this build as one cluster, on empty directories and the same cores."""
         members = [Build(self.tools, self.port + 2 * number, self.name + (f"-{number}" if number else ""), self.binary) for number in range(size)]
         for member in members:
-            member.cores, member.flags = self.cores, ["--join", ",".join(other.bootstrap for other in members)] if size > 1 else []
+            member.cores, member.settings = self.cores, self.settings
+            member.flags = ["--join", ",".join(other.bootstrap for other in members)] if size > 1 else []
         # No member answers before the others have started.
         with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(size) as pool:
             for started in [pool.submit(stack.enter_context, member.fresh()) for member in members]:
-                started.exception()
-            if not all(member.process for member in members):
-                raise SystemExit(f"{self.name}: a broker did not start; see the logs in {self.tools.work_dir}")
+                started.result()
             yield members
 
 
@@ -117,6 +116,7 @@ def benchmark(options: argparse.Namespace, file_name: str) -> Iterator[tuple[lis
     if not options.no_build:
         tools.build(["millrace", "millrace-loadgen"])
     environment = tools.environment()
+    tools.rest()
     binaries = {"millrace": tools.millrace}
     binaries |= {f"baseline{number or ''}": binary for number, binary in enumerate(options.baseline)}
     try:

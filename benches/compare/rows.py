@@ -61,7 +61,7 @@ class Bench:
         if subject.key == "kafka" and not self.options.no_warmup and not self.options.quick:
             end = time.monotonic() + self.options.kafka_warmup
             while time.monotonic() < end:
-                function(self, subject, "warm-up")
+                function(self, subject, self.repeats - 1)
 
 
 def produce_64k(bench, subject, repeat):

@@ -24,6 +24,8 @@ SUBJECTS = {
     "millrace": ("Millrace, fsync before ack", Node, {}),
 }
 SETTINGS = {"log.segment.delete.delay.ms": 1000}
+# For what the run before has left to do in the background.
+REST_SECONDS = 2
 
 
 def watched(cluster, title, node=None):
@@ -62,8 +64,8 @@ def steady(cluster, topic, seconds=10):
 
 
 def compare(name, usage, brokers, subjects, repeated, once, common=None, without_fsync=()):
-    """Measures what the command line asks for. All clusters run meanwhile, and one at a time has load. Kafka with fsync is left out of the
-    rows `without_fsync`, which measure no acknowledgements and would take long to set up."""
+    """Measures what the command line asks for. For the `repeated` rows, all clusters run and one at a time has load. Each row that runs
+    `once` gets a new cluster, alone. Kafka with fsync is left out of the rows `without_fsync`, which measure no acknowledgements and would take long to set up."""
     rows = {row.__name__: row for row in [*repeated, *once]}
     parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", default=",".join(rows), help="%(default)s")
@@ -80,35 +82,45 @@ def compare(name, usage, brokers, subjects, repeated, once, common=None, without
         raise SystemExit(reason)
     device, chosen = paced_device.describe(pathlib.Path(tempfile.gettempdir())), [rows[row] for row in options.only.split(",")]
 
+    names = options.subjects.split(",")
+
     def takes_part(subject, row):
         return subject != "kafka-fsync" or row not in without_fsync
 
-    def measure(subject, row):
-        for title, value in row(clusters[subject]) if takes_part(subject, row) else []:
+    def started(subject):
+        _, kind, settings = SUBJECTS[subject]
+        return Cluster(brokers, kind, SETTINGS | (common or {}) | settings, hosts_before=names.index(subject) * brokers)
+
+    def measure(subject, cluster, row):
+        os.sync()
+        time.sleep(REST_SECONDS)
+        for title, value in row(cluster):
             print(f"{subject:11} {title}: {value:.2f}", file=sys.stderr, flush=True)
             figures[title][subject].append(value)
 
-    with contextlib.ExitStack() as stack:
-        stack.callback(write, name, device, options.subjects.split(","), figures)
-        clusters, stacks = {}, {}
-        for index, subject in enumerate(options.subjects.split(",")):
-            _, kind, settings = SUBJECTS[subject]
-            stacks[subject] = stack.enter_context(contextlib.ExitStack())
-            cluster = Cluster(brokers, kind, SETTINGS | (common or {}) | settings, hosts_before=index * brokers)
-            clusters[subject] = stacks[subject].enter_context(cluster)
-        for row in (row for row in chosen if row in repeated):
-            for subject, cluster in clusters.items():
-                end = time.monotonic() + options.kafka_warmup
-                while cluster.kind is KafkaNode and takes_part(subject, row) and time.monotonic() < end:
-                    list(row(cluster))
-            for _ in range(options.repeats):
-                for subject in clusters:
-                    measure(subject, row)
-        # These rows leave a cluster busy, so it ends before the next one has its turn.
-        for subject in clusters:
-            for row in (row for row in chosen if row in once):
-                measure(subject, row)
-            stacks[subject].close()
+    def measure_in_turns(clusters, row):
+        turns = [(subject, cluster) for subject, cluster in clusters.items() if takes_part(subject, row)]
+        for _, cluster in turns:
+            end = time.monotonic() + options.kafka_warmup
+            while cluster.kind is KafkaNode and time.monotonic() < end:
+                list(row(cluster))
+        for _ in range(options.repeats):
+            for subject, cluster in turns:
+                measure(subject, cluster, row)
+            turns.reverse()
+
+    try:
+        if some := [row for row in chosen if row in repeated]:
+            with contextlib.ExitStack() as stack:
+                clusters = {subject: stack.enter_context(started(subject)) for subject in names}
+                for row in some:
+                    measure_in_turns(clusters, row)
+        for subject in names:
+            for row in (row for row in chosen if row in once and takes_part(subject, row)):
+                with started(subject) as cluster:
+                    measure(subject, cluster, row)
+    finally:
+        write(name, device, names, figures)
 
 
 def write(name, device, subjects, figures):
