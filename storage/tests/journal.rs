@@ -256,9 +256,11 @@ fn a_burst_does_not_wait_for_a_half_that_is_being_emptied_slowly() {
         let broker = start(world.node("a"), options(256 << 10)).await.unwrap();
         let (logs, mut sent) = warm_up(&broker).await;
         pause(&broker.effects, 1_000).await;
-        // The three segments take 4.5 ms one after the other, and the other half lasts for 3.1 ms.
-        let slow = FaultKind::Slow(Duration::from_micros(1_400));
-        world.disk("a").inject(Fault::new(OpKind::Write, slow).on(".log"));
+        // The first segment takes nearly as long as the other half lasts, so the other two must not wait for it.
+        for (partition, micros) in [(0, 2_800), (1, 800), (2, 800)] {
+            let slow = Fault::new(OpKind::Write, FaultKind::Slow(Duration::from_micros(micros)));
+            world.disk("a").inject(slow.on(&format!("{}/", tp(partition))).after(0, 1));
+        }
         let before = broker.manager.stats().journal_entries;
         append_together(&logs, &mut sent, 80).await;
         assert_eq!(broker.manager.stats().journal_entries - before, 80, "no log has written on its own");

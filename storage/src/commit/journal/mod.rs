@@ -18,6 +18,7 @@
 //! Invariant: a half has `users` as long as an entry in it is in flight, or a log has bytes in it that its segment does not
 //! have.
 
+mod emptying;
 pub(crate) mod entry;
 pub(crate) mod replay;
 
@@ -29,10 +30,11 @@ use std::time::Duration;
 
 use model::Offset;
 use runtime::buffer::{ChunkSlice, PAGE_SIZE};
-use runtime::sync::Semaphore;
 use runtime::{Clock, Disk, Effects, File, Monotonic, WriteMode};
 
 use crate::commit::commit_loop::{self, start_commit};
+pub(crate) use crate::commit::journal::emptying::empty;
+use crate::commit::journal::emptying::{empty_half, flush_rounds};
 use crate::commit::journal::entry::{EntryBuilder, EntryId, HISTORY_MAX, LogEnd};
 use crate::commit::journal::replay::FILE_BYTES_MAX;
 use crate::log::Log;
@@ -59,15 +61,6 @@ const UNFLUSHED_BYTES_MAX: u64 = 1 << 20;
 
 /// Entries that are written at the same time: while the device is busy with one, the next is on its way.
 const ENTRIES_IN_FLIGHT_MAX: usize = 2;
-
-/// Segments that are written at the same time to empty a half.
-const FLUSHES_MAX: usize = 8;
-
-/// A half is emptied in one round of writes for each part of this size. Entries wait behind each round, so small rounds keep them fast.
-const FLUSH_ROUND_BYTES: u64 = 1 << 20;
-
-/// A half that has filled slowly is emptied in more rounds: one for each such period that it has lasted.
-const FLUSH_ROUND_PERIOD: Duration = Duration::from_millis(10);
 
 /// How long a piece that ends a log waits for a place in the journal.
 const END_PAUSE: Duration = Duration::from_millis(1);
@@ -203,17 +196,6 @@ impl<E: Effects> Journal<E> {
     pub(crate) fn release(&self, log: &Log<E>) {
         if let Some(half) = log.commit.release_half() {
             self.users[half].set(self.users[half].get() - 1);
-        }
-    }
-
-    /// The log's segment now has its data from `half`. If the log still holds that half for newer entries, hold theirs instead.
-    fn move_claim(&self, log: &Log<E>, half: usize, generation: u64) {
-        // In a later generation, `half` may have new entries of the log.
-        let is_current =
-            matches!(&*self.phase.borrow(), Phase::Ready(area) if area.next.generation == generation);
-        if is_current && log.commit.move_half(half, 1 - half) {
-            self.users[half].update(|users| users - 1);
-            self.users[1 - half].update(|users| users + 1);
         }
     }
 
@@ -533,45 +515,6 @@ fn note_journaled<E: Effects>(member: &Member<E>) {
     state.note_write(bytes);
     log.journaled_in_a_row.update(|count| count.saturating_add(1));
     log.shard.stats.borrow_mut().durable_lag_bytes -= bytes;
-}
-
-/// In how many rounds of writes a half is emptied.
-fn flush_rounds(half_bytes: u64, lasted: Duration) -> usize {
-    let rounds =
-        u128::from(half_bytes / FLUSH_ROUND_BYTES).max(lasted.as_nanos() / FLUSH_ROUND_PERIOD.as_nanos());
-    usize::try_from(rounds).unwrap_or(usize::MAX).max(1)
-}
-
-/// Have the segments of all logs written that a half is kept for, while `generation` fills the other one.
-async fn empty_half<E: Effects>(shard: Rc<StorageShard<E>>, half: usize, generation: u64, rounds: usize) {
-    let logs: Vec<Rc<Log<E>>> = {
-        let logs = shard.logs.borrow();
-        logs.values().filter(|log| log.commit.half() == Some(half)).cloned().collect()
-    };
-    let slots = Semaphore::new(logs.len().div_ceil(rounds).clamp(1, FLUSHES_MAX));
-    for log in logs {
-        let slot = slots.acquire(1).await;
-        if log.commit.half() != Some(half) {
-            continue;
-        }
-        shard.spawn(async move {
-            // If that fails, the log or the directory has failed and has said so.
-            if planted(Mutant::FreesHalfEarly) || log.written_to(log.durable_end()).await.is_ok() {
-                log.shard.journal.move_claim(&log, half, generation);
-            }
-            drop(slot);
-        });
-    }
-}
-
-/// Have the segments written of all logs that the journal is kept for: only then does their memory become free.
-pub(crate) fn empty<E: Effects>(shard: &StorageShard<E>) {
-    if shard.journal.users.iter().all(|users| users.get() == 0) {
-        return;
-    }
-    for log in shard.logs.borrow().values().filter(|log| log.commit.half().is_some()) {
-        commit_loop::start_flush(log);
-    }
 }
 
 /// Make the file, in the background.
