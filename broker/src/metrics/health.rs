@@ -6,7 +6,7 @@ use super::cluster_stats::ReplicationStats;
 use super::shard_stats::ShardStats;
 
 /// The answer while the broker is not ready; its log has the reason.
-const NOT_READY: &str = "starting or stopping, waiting to join a cluster, refused by the cluster, or waiting for a stalled disk; see the log\n";
+const NOT_READY: &str = "starting or stopping, opening logs, waiting to join a cluster, refused by the cluster, or waiting for a stalled disk; see the log\n";
 
 /// Whether clients should be sent here, as a status of HTTP, and what keeps the broker from being whole, a line each.
 pub(super) fn ready(serves: bool, shards: &[ShardStats]) -> (u16, String) {

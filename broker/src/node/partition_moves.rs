@@ -1,7 +1,7 @@
 //! Moves partitions between shards while the broker runs: those that `millrace.partition.shards` pins, and those that the balancer chooses.
 //! One task on shard 0 makes one move at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use replication::lane::PartitionKey;
 use runtime::{Clock, Effects, Monotonic};
 
 use crate::mesh::balance::{Balancer, HOT_PERCENT, PERIOD, ShardLoad};
-use crate::metadata::is_internal;
+use crate::metadata::{is_internal, validate_topic_name};
 use crate::replicas::Released;
 use crate::shard::controller_requests::{ask_to_alter, controller_answers};
 use crate::shard::services::ShardServices;
@@ -29,18 +29,27 @@ struct Mover<E: Effects> {
     measured: (Monotonic, Vec<Duration>),
     /// Pins that could not be followed: when, and the pause until the next try.
     failed: BTreeMap<(PartitionKey, usize), (Monotonic, Duration)>,
+    /// Pins that can never be followed, and have been logged.
+    ignored: BTreeSet<(TopicPartition, usize)>,
 }
 
 /// Run until the broker stops.
 pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>) {
     let clock = shard.effects.clock().clone();
     let measured = (clock.now(), Vec::new());
-    let mut mover = Mover { shard, balancer: Balancer::default(), measured, failed: BTreeMap::new() };
+    let mut mover = Mover {
+        shard,
+        balancer: Balancer::default(),
+        measured,
+        failed: BTreeMap::new(),
+        ignored: BTreeSet::new(),
+    };
     loop {
         clock.sleep(PIN_INTERVAL).await;
         if mover.shard.stopping() {
             return;
         }
+        mover.warn_of_useless_pins();
         mover.follow_pins().await;
         if clock.now().since(mover.measured.0) >= PERIOD {
             mover.balance().await;
@@ -49,6 +58,24 @@ pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>) {
 }
 
 impl<E: Effects> Mover<E> {
+    /// The setting accepts any topic name and shard number, as it did in 0.1.0.
+    fn warn_of_useless_pins(&mut self) {
+        let (config, shards) = (self.shard.config(), self.shard.placement.shards());
+        let known = std::mem::take(&mut self.ignored);
+        for (partition, &shard) in config.partition_shards() {
+            let reason = match validate_topic_name(&partition.topic) {
+                Err(reason) => reason,
+                Ok(()) if shard >= shards => format!("the last shard is {}", shards - 1),
+                Ok(()) => continue,
+            };
+            let pin = (partition.clone(), shard);
+            if !known.contains(&pin) {
+                tracing::warn!(%partition, shard, reason, "a pin in millrace.partition.shards is ignored");
+            }
+            self.ignored.insert(pin);
+        }
+    }
+
     async fn follow_pins(&mut self) {
         let (shard, clock) = (&self.shard, self.shard.effects.clock());
         let (config, image) = (shard.config(), shard.image());
@@ -62,15 +89,12 @@ impl<E: Effects> Mover<E> {
             {
                 continue;
             }
-            match self.failed.get(&(key, to)).copied() {
-                Some((at, pause)) if clock.now().since(at) < pause => {
-                    failed.insert((key, to), (at, pause));
-                }
-                earlier if !move_and_log(shard, key, name, to).await => {
-                    let pause = earlier.map_or(PIN_INTERVAL, |(_, pause)| (pause * 2).min(RETRY_PAUSE_MAX));
-                    failed.insert((key, to), (clock.now(), pause));
-                }
-                _ => {}
+            let earlier = self.failed.get(&(key, to)).copied();
+            if let Some(waiting) = earlier.filter(|(at, pause)| clock.now().since(*at) < *pause) {
+                failed.insert((key, to), waiting);
+            } else if !move_and_log(shard, key, name, to).await {
+                let pause = earlier.map_or(PIN_INTERVAL, |(_, pause)| (pause * 2).min(RETRY_PAUSE_MAX));
+                failed.insert((key, to), (clock.now(), pause));
             }
         }
         self.failed = failed;

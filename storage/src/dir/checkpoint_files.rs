@@ -24,7 +24,8 @@ pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path, name: &str) -> Result<(O
         return Ok((offsets, false));
     }
     let Some(copy_name) = copy_of(name) else {
-        if bytes.is_some() {
+        // Kafka creates these files empty.
+        if bytes.as_ref().is_some_and(|bytes| !bytes.is_empty()) {
             tracing::warn!(file = %path.display(), "damaged checkpoint ignored; recovery will take longer");
         }
         return Ok((Offsets::new(), bytes.is_some()));
