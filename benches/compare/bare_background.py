@@ -19,7 +19,8 @@ def main() -> None:
     # Both files are gone when the process ends.
     old, new = (os.open(directory, os.O_RDWR | os.O_TMPFILE | os.O_DIRECT) for _ in range(2))
     size = 0
-    while size < seconds * (read_rate + free_rate):
+    # Reads begin at the start and truncation at the end. Both run a little ahead of their rates, and must not meet.
+    while size < seconds * (read_rate + free_rate) + 2 * FREE_PIECE_BYTES:
         size += os.pwrite(old, buffer, size)
     os.fsync(old)
     print(flush=True)

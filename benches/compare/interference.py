@@ -110,7 +110,7 @@ def measure_device(tools: Tools, kinds: list[str], seconds: float, table: Table)
     add("alone")
     for kind in kinds:
         script = pathlib.Path(__file__).with_name("bare_background.py")
-        command = ["taskset", "-c", tools.broker_core, sys.executable, script, tools.work_dir, seconds + 1, *DISK_WORK[kind]]
+        command = ["taskset", "-c", tools.broker_core, sys.executable, script, tools.work_dir, seconds + 2, *DISK_WORK[kind]]
         with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as work:
             if work.stdout and work.stdout.readline():
                 time.sleep(WARMUP_SECONDS)

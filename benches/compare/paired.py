@@ -116,7 +116,6 @@ def benchmark(options: argparse.Namespace, file_name: str) -> Iterator[tuple[lis
     if not options.no_build:
         tools.build(["millrace", "millrace-loadgen"])
     environment = tools.environment()
-    tools.rest()
     binaries = {"millrace": tools.millrace}
     binaries |= {f"baseline{number or ''}": binary for number, binary in enumerate(options.baseline)}
     try:

@@ -65,7 +65,8 @@ def steady(cluster, topic, seconds=10):
 
 def compare(name, usage, brokers, subjects, repeated, once, common=None, without_fsync=()):
     """Measures what the command line asks for. For the `repeated` rows, all clusters run and one at a time has load. Each row that runs
-    `once` gets a new cluster, alone. Kafka with fsync is left out of the rows `without_fsync`, which measure no acknowledgements and would take long to set up."""
+    `once` gets a new cluster, alone. Kafka with fsync is left out of the rows `without_fsync`, which measure no acknowledgements
+    and would take long to set up."""
     rows = {row.__name__: row for row in [*repeated, *once]}
     parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", default=",".join(rows), help="%(default)s")
@@ -80,9 +81,8 @@ def compare(name, usage, brokers, subjects, repeated, once, common=None, without
     (ROOT / "bench-results").mkdir(exist_ok=True)
     if reason := network.enter():
         raise SystemExit(reason)
-    device, chosen = paced_device.describe(pathlib.Path(tempfile.gettempdir())), [rows[row] for row in options.only.split(",")]
-
-    names = options.subjects.split(",")
+    device = paced_device.describe(pathlib.Path(tempfile.gettempdir()))
+    names, chosen = options.subjects.split(","), [rows[row] for row in options.only.split(",")]
 
     def takes_part(subject, row):
         return subject != "kafka-fsync" or row not in without_fsync

@@ -82,9 +82,12 @@ class Tools:
         models = [line.split(":")[1].strip() for line in pathlib.Path("/proc/cpuinfo").read_text().splitlines()
                   if line.startswith("model name")]
         file_system = output("stat", "-f", "-c", "%T", str(self.work_dir))
+        self.rest()
+        device = paced_device.describe(self.work_dir)
+        self.rest()
         return (f"{len(models)} x {models[0] if models else 'unknown CPU'}, Linux {os.uname().release}, "
                 f"{file_system}, Millrace at commit {output('git', 'rev-parse', '--short', 'HEAD')}, "
-                f"load before the run {os.getloadavg()[0]:.1f}. {paced_device.describe(self.work_dir)}")
+                f"load before the run {os.getloadavg()[0]:.1f}. {device}")
 
     def loadgen_text(self, arguments):
         """Standard output of a loadgen call on the client's core; its failure is an exception."""
