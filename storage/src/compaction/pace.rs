@@ -6,12 +6,11 @@
 use std::time::Duration;
 
 use runtime::Monotonic;
-
-use crate::segment::PAGE;
+use runtime::buffer::PAGE_SIZE;
 
 /// Bytes read at a time, unless a single batch is larger. With the rest of a page, each fills a buffer of the pool.
-const WINDOW: u64 = (1 << 20) - PAGE;
-const BUSY_WINDOW: u64 = (256 << 10) - PAGE;
+const WINDOW: u64 = (1 << 20) - PAGE_SIZE as u64;
+const BUSY_WINDOW: u64 = (256 << 10) - PAGE_SIZE as u64;
 
 /// Large batches need a window this many times their size, or much of each read is wasted.
 const WINDOW_PER_UNUSED: u64 = 8;
