@@ -443,6 +443,7 @@ impl<E: Effects> Log<E> {
             };
             segment.check_invariants(stage);
         }
+        state.producers.check_invariants();
         drop(state);
         if !self.is_size_stale.get() {
             let size = Size { segments: to_u64(self.segment_count()), bytes: self.size_bytes() };

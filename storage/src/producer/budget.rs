@@ -149,6 +149,11 @@ impl ChargedProducers {
         self.state.clone()
     }
 
+    pub(crate) fn check_invariants(&self) {
+        let first = self.state.open_transactions().min();
+        assert_eq!(self.transactions.first_open(), first, "the first open transaction");
+    }
+
     fn is_over(&self) -> bool {
         self.budget.used.get() > self.budget.max && self.charged > PRODUCERS_MIN
     }
