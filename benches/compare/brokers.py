@@ -1,5 +1,6 @@
 """The brokers under test, as processes: start on an empty or existing directory, stop, kill, measure."""
 
+import contextlib
 import os
 import pathlib
 import re
@@ -74,6 +75,24 @@ class Broker:
         self.process.kill()
         self.process.wait()
         self.process = None
+
+    @contextlib.contextmanager
+    def cleared_afterwards(self):
+        """Leaves no process and an empty directory, also after a failure."""
+        try:
+            yield
+        finally:
+            if self.process is not None:
+                self.kill()
+            self.clear()
+
+    @contextlib.contextmanager
+    def fresh(self):
+        """Runs on an empty directory."""
+        with self.cleared_afterwards():
+            self.clear()
+            self.start()
+            yield
 
     def environment(self):
         return {}

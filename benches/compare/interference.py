@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from latency_sweep import device
-from paired import Build, Table, benchmark, parser_for
+from paired import Build, Table, benchmark, parse_timed, parser_for
 from tools import Tools
 
 WARMUP_SECONDS = 0.5
@@ -123,10 +123,7 @@ def measure_device(tools: Tools, kinds: list[str], seconds: float, table: Table)
 def main() -> None:
     parser = parser_for("bench-interference", __doc__)
     parser.add_argument("--work", nargs="+", choices=list(WORK), default=list(WORK))
-    parser.add_argument("--seconds", type=float, default=4, help="the measured time of each run")
-    options = parser.parse_args()
-    if min(options.repeats, options.seconds) <= 0:
-        parser.error("repeats and times must be positive")
+    options = parse_timed(parser, seconds=4)
     with benchmark(options, "interference.md") as (builds, table):
         for _ in range(options.repeats):
             for build in builds:

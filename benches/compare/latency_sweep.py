@@ -72,13 +72,8 @@ def started(tools: Tools, subject: str, port: int) -> Iterator[Measure]:
         yield functools.partial(device, tools, subject == "device-busy")
         return
     broker = {"millrace": Millrace, "unpaced": Unpaced, "kafka": Kafka}[subject](tools, port)
-    broker.clear()
-    broker.start()
-    try:
+    with broker.fresh():
         yield functools.partial(end_to_end, tools, broker)
-    finally:
-        broker.kill()
-        broker.clear()
 
 
 def cpu_ticks() -> tuple[int, int]:

@@ -52,18 +52,6 @@ class Build(Millrace):
             "create-topic", "--bootstrap", self.bootstrap, "--topic", topic, "--partitions", partitions, "--replication", replicas, *options])
 
     @contextlib.contextmanager
-    def fresh(self) -> Iterator[None]:
-        """Run on an empty directory, which is removed afterwards."""
-        self.clear()
-        self.start()
-        try:
-            yield
-        finally:
-            if self.process is not None:
-                self.kill()
-            self.clear()
-
-    @contextlib.contextmanager
     def cluster(self, size: int) -> Iterator[list["Build"]]:
         """Run so many brokers of this build as one cluster, on empty directories and the same cores."""
         members = [Build(self.tools, self.port + 2 * number, self.name + (f"-{number}" if number else ""), self.binary) for number in range(size)]
@@ -107,6 +95,15 @@ def parser_for(name: str, description: str | None) -> argparse.ArgumentParser:
                         help="another millrace binary, which takes turns with this one; may be repeated")
     add_arguments(parser)
     return parser
+
+
+def parse_timed(parser: argparse.ArgumentParser, seconds: float) -> argparse.Namespace:
+    """Parse the command line of a benchmark whose runs take `seconds` by default."""
+    parser.add_argument("--seconds", type=float, default=seconds, help="the measured time of each run")
+    options = parser.parse_args()
+    if min(options.repeats, options.seconds) <= 0:
+        parser.error("repeats and times must be positive")
+    return options
 
 
 @contextlib.contextmanager

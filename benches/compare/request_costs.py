@@ -8,7 +8,7 @@ repeat. A ratio is to the first baseline in the same repeat. Writes request-cost
 import dataclasses
 import pathlib
 
-from paired import Build, benchmark, parser_for
+from paired import Build, benchmark, parse_timed, parser_for
 from rows import resident_bytes
 
 LARGE = ["--batch-bytes", "64k", "--connections", 6, "--in-flight", 5]
@@ -57,10 +57,7 @@ def measure(brokers: list[Build], load: Load, seconds: float) -> dict[str, float
 def main() -> None:
     parser = parser_for("bench-requests", __doc__)
     parser.add_argument("--loads", nargs="+", choices=list(LOADS), default=list(LOADS))
-    parser.add_argument("--seconds", type=float, default=2, help="the measured time of each run")
-    options = parser.parse_args()
-    if min(options.repeats, options.seconds) <= 0:
-        parser.error("repeats and times must be positive")
+    options = parse_timed(parser, seconds=2)
     with benchmark(options, "request-costs.md") as (builds, table):
         for name in options.loads:
             for repeat in range(options.repeats):

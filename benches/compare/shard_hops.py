@@ -11,7 +11,7 @@ import re
 import subprocess
 import time
 
-from paired import Build, Table, benchmark, parser_for
+from paired import Build, Table, benchmark, parse_timed, parser_for
 
 LOADS = {"1,000/s": ["--rate", 1000], "16 in flight": ["--in-flight", 16]}
 # Metrics are published once a second.
@@ -65,10 +65,7 @@ def measure(build: Build, repeats: int, seconds: float, table: Table) -> None:
 
 def main() -> None:
     parser = parser_for("bench-shards", __doc__)
-    parser.add_argument("--seconds", type=float, default=2, help="the measured time of each run")
-    options = parser.parse_args()
-    if min(options.repeats, options.seconds) <= 0:
-        parser.error("repeats and times must be positive")
+    options = parse_timed(parser, seconds=2)
     with benchmark(options, "shard-hops.md") as (builds, table):
         for build in builds:
             measure(build, options.repeats, options.seconds, table)
