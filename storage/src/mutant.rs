@@ -97,6 +97,8 @@ model::mutants! {
     ReleasesUnwritten,
     /// Hand a log to another shard while its entries in this shard's journal still count.
     ReleasesJournaled,
+    /// Have compaction skip a part of the log whose last record is the newest of its key.
+    SkipsLiveRecord,
     /// Pace commits at a low load too.
     PacesLowLoad,
     /// Pace commits for clients that wait for each response.

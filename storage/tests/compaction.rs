@@ -538,7 +538,7 @@ fn a_cleaning_slows_down_while_the_shard_takes_appends() {
             let other = broker.log(1, &LogConfig::default()).await;
             let record = RecordBatchBuilder::new(Offset(0)).record(TIME, Some(b"key"), Some(&[7; 100_000]));
             let record = record.build();
-            for _ in 0..90 {
+            for _ in 0..180 {
                 append_durably(&log, &record).await;
             }
             pause(&node, SEALED_MS).await;
@@ -561,6 +561,31 @@ fn a_cleaning_slows_down_while_the_shard_takes_appends() {
     });
     // In MB for each simulated second. Every cleaning begins slowly.
     assert!(rates[0] > 120 && (64..80).contains(&rates[1]), "{rates:?}");
+}
+
+#[test]
+fn superseded_records_are_read_only_once() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.block_on(async {
+        let broker = start(node.clone(), options()).await.unwrap();
+        let log = broker.log(0, &LogConfig { segment_bytes: 8 << 20, ..config() }).await;
+        for number in 0..=u8::MAX {
+            let key = [u8::from(number == 100)];
+            let record =
+                RecordBatchBuilder::new(Offset(0)).record(TIME, Some(&key), Some(&vec![number; 100_000]));
+            append_durably(&log, &record.build()).await;
+        }
+        pause(&node, SEALED_MS).await;
+        let before = newest(&log).await;
+        assert!(log.compact().await.unwrap());
+        let dirty = 100_000 * u64::try_from(log.first_dirty_offset().0).unwrap();
+        let read = broker.manager.stats().cleaner_read_bytes;
+        assert!((dirty..dirty + (4 << 20)).contains(&read), "{read} of {dirty}");
+        assert!(log.size_bytes() < 2_000_000, "{}", log.size_bytes());
+        assert_eq!(newest(&log).await, before);
+    });
+    world.end();
 }
 
 #[test]

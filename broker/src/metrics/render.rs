@@ -175,7 +175,7 @@ const fn gauge(name: &'static str, help: &'static str, value: fn(&ShardStats) ->
 #[rustfmt::skip]
 static SUMMED: &[PerShard] = &[
     counter("millrace_cleanings_total", "Completed compactions of a partition.", |s| s.storage.cleanings),
-    counter("millrace_cleaner_read_bytes_total", "Bytes read by compaction.", |s| s.storage.cleaner_read_bytes),
+    counter("millrace_cleaner_read_bytes_total", "Bytes read by both passes of compaction.", |s| s.storage.cleaner_read_bytes),
     counter("millrace_cleaner_written_bytes_total", "Bytes written by compaction.", |s| s.storage.cleaner_written_bytes),
     gauge("millrace_uncleanable_logs", "Logs that failed to compact and are skipped until the next start.", |s| s.storage.logs_uncleanable),
     gauge("millrace_led_partitions", "Partitions that this broker leads.", |s| s.replication.led),

@@ -54,13 +54,14 @@ struct Place {
 }
 
 impl Filter {
-    /// Keep what `keys` says is the newest; `producers` by id.
+    /// Keep what `keys` says is the newest; `producers` by id. Scans the whole key map, so call it on a worker thread.
     pub(crate) fn new(
-        keys: KeyIndex,
+        mut keys: KeyIndex,
         producers: Vec<LastOfProducer>,
         now_ms: i64,
         delete_retention_ms: u64,
     ) -> Self {
+        keys.find_superseded(producers.iter().filter_map(|last| last.last_offset));
         Self {
             keys,
             producers,
@@ -102,6 +103,15 @@ impl Filter {
             }
         }
         Ok(())
+    }
+
+    /// Pass over the batches from `due` on, unread, if [`Self::add`] would keep nothing of them. Returns the position in the same
+    /// segment and the offset at which to continue.
+    pub(crate) fn skip(&mut self, due: Offset) -> Option<(u64, Offset)> {
+        // The first batch of a leader epoch must be read, so that an empty batch can mark where the epoch begins.
+        let stretch = self.keys.superseded_at(due).filter(|stretch| stretch.epoch == self.read.epoch)?;
+        (self.read.next, self.read.max_timestamp) = (stretch.offsets.end, stretch.max_timestamp);
+        Some((stretch.end_position, stretch.offsets.end))
     }
 
     /// End a segment that another one at `end` follows, also if its last records are gone: that tells a start which segments this

@@ -318,3 +318,77 @@ fn damage_is_told_and_never_compacted_away() {
         assert!(keys.add(&bad, Offset(0)).is_err(), "byte {at}");
     }
 }
+
+/// Clean pieces of a log as `upkeep::clean` does. Returns the result, and how many batches were skipped.
+fn clean_in_pieces(
+    log: &[Bytes],
+    (dirty, keys_max): (Offset, u64),
+    producers: &[LastOfProducer],
+    pieces: Option<&mut fastrand::Rng>,
+) -> (Vec<u8>, usize) {
+    let mut keys = KeyIndex::new(OffsetMap::new([3, 4], keys_max, usize::MAX), dirty);
+    let whole = log.concat();
+    let batches = all_of(&whole);
+    if let Some(random) = pieces {
+        let mut at = 0;
+        while at < log.len() {
+            // Positions count batches here.
+            let end = log.len().min(at + random.usize(1..5));
+            keys.add_piece(&log[at..end].concat(), batches[at].base_offset(), end.try_into().unwrap())
+                .unwrap();
+            at = end;
+        }
+    } else {
+        keys.add(&whole, Offset(0)).unwrap();
+    }
+    let mut filter = Filter::new(keys, producers.to_vec(), NOW, RETENTION_MS);
+    let (mut out, mut at, mut skipped) = (Vec::new(), 0, 0);
+    filter.begin(Offset(0));
+    while at < log.len() {
+        if let Some((end, next)) = filter.skip(batches[at].base_offset()) {
+            let end = usize::try_from(end).unwrap();
+            assert_eq!(next, batches[end - 1].next_offset());
+            (skipped, at) = (skipped + end - at, end);
+        } else {
+            filter.add(&log[at], &mut out).unwrap();
+            at += 1;
+        }
+    }
+    filter.finish(batches.last().unwrap().next_offset(), &mut out);
+    (out, skipped)
+}
+
+#[test]
+fn skipping_superseded_pieces_changes_no_byte_of_the_result() {
+    let mut skipped = 0;
+    for seed in 0..500 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (mut log, mut next, mut epoch) = (Vec::new(), 0, 0);
+        let mut last_offsets = BTreeMap::new();
+        for _ in 0..random.i64(1..60) {
+            epoch += i32::from(random.u8(..12) == 0);
+            let mut builder = RecordBatchBuilder::new(Offset(next)).leader_epoch(LeaderEpoch(epoch));
+            for _ in 0..random.i64(1..4) {
+                let key = if random.u8(..8) == 0 { next + 10 } else { random.i64(0..4) }.to_string();
+                let value = (random.u8(..8) > 0).then_some(&b"value"[..]);
+                builder = builder.record(random.i64(0..NOW), Some(key.as_bytes()), value);
+                next += 1;
+            }
+            if random.u8(..4) == 0 {
+                let id = ProducerId(random.i64(0..4));
+                builder = builder.producer(id, ProducerEpoch(0), Sequence(0));
+                builder = if id.0 == 0 { builder.attributes(0x10) } else { builder };
+                last_offsets.insert(id, Offset(next - 1));
+            }
+            log.push(builder.build());
+        }
+        let last = |(id, offset)| LastOfProducer { id, epoch: ProducerEpoch(0), last_offset: Some(offset) };
+        let producers: Vec<_> = last_offsets.into_iter().map(last).collect();
+        let reach = (Offset(random.i64(0..=next / 2)), if random.bool() { 1 } else { 1_000 });
+        let (expected, _) = clean_in_pieces(&log, reach, &producers, None);
+        let (found, count) = clean_in_pieces(&log, reach, &producers, Some(&mut random));
+        assert!(found == expected, "seed {seed}");
+        skipped += count;
+    }
+    assert!(skipped > 1_000, "{skipped}");
+}

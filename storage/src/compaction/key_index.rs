@@ -10,6 +10,7 @@ use std::io;
 use model::{EndMarker, Offset, ProducerId, RecordBatch};
 
 use crate::compaction::offset_map::{KeyHash, OffsetMap};
+use crate::compaction::stretches::{Stretch, Stretches};
 use crate::compaction::{Damage, verified};
 use crate::mutant::{Mutant, planted};
 use crate::records::decompress::each_record;
@@ -29,6 +30,8 @@ pub(crate) struct KeyIndex {
     taken: usize,
     /// Transactions that were aborted: the offsets of their markers, by producer and first offset.
     aborted: BTreeMap<(ProducerId, Offset), Offset>,
+    /// Parts of the log of which every key is in the map. After `find_superseded`, only those of which nothing stays.
+    stretches: Stretches,
 }
 
 /// What a transaction has written whose end was not met yet.
@@ -41,7 +44,16 @@ struct OpenTransaction {
 impl KeyIndex {
     /// Of a log whose dirty part begins at `from`.
     pub(crate) const fn new(map: OffsetMap, from: Offset) -> Self {
-        Self { map, from, end: from, full: false, open: BTreeMap::new(), taken: 0, aborted: BTreeMap::new() }
+        Self {
+            map,
+            from,
+            end: from,
+            full: false,
+            open: BTreeMap::new(),
+            taken: 0,
+            aborted: BTreeMap::new(),
+            stretches: Stretches::new(),
+        }
     }
 
     /// Go on over whole batches; say whether those behind them are of use.
@@ -71,6 +83,20 @@ impl KeyIndex {
             }
         }
         Ok(true)
+    }
+
+    /// Like [`Self::add`], for batches that end at `end_position` in their segment. The second pass may then be able to skip them.
+    pub(crate) fn add_piece(
+        &mut self,
+        batches: &[u8],
+        next: Offset,
+        end_position: u64,
+    ) -> Result<bool, Damage> {
+        let goes_on = self.add(batches, next)?;
+        if !self.full {
+            self.stretches.note(batches, end_position, self.from);
+        }
+        Ok(goes_on)
     }
 
     /// Note the keys of a batch, up to the first for which there is no room.
@@ -137,6 +163,16 @@ impl KeyIndex {
     pub(crate) fn commit_open_transactions(&mut self) {
         let keys = std::mem::take(&mut self.open).into_values().flat_map(|open| open.keys);
         keys.for_each(|(key, offset)| self.map.put(key, offset));
+    }
+
+    /// Keep only the stretches that contain neither the newest record of a key nor one of the offsets `needed`.
+    pub(super) fn find_superseded(&mut self, needed: impl Iterator<Item = Offset>) {
+        self.stretches.exclude(self.map.offsets().chain(needed));
+    }
+
+    /// The stretch around `offset` of which nothing stays. Only valid after [`Self::find_superseded`].
+    pub(super) fn superseded_at(&self, offset: Offset) -> Option<&Stretch> {
+        self.stretches.containing(offset)
     }
 
     /// Whether a batch belongs to a transaction that was aborted.

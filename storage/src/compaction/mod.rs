@@ -11,6 +11,7 @@ pub(crate) mod key_index;
 pub(crate) mod offset_map;
 pub(crate) mod pace;
 pub(crate) mod plan;
+mod stretches;
 
 use model::Offset;
 

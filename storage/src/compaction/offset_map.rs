@@ -9,7 +9,7 @@ use model::Offset;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyHash([u64; 2]);
 
-/// A table with open addressing that never grows: what is not used of its memory is never touched.
+/// A table with open addressing that never grows: slots that are never written take no physical memory.
 #[derive(Debug)]
 pub(crate) struct OffsetMap {
     seed: [u64; 2],
@@ -55,8 +55,12 @@ impl OffsetMap {
 
     /// The newest offset of `key`.
     pub(crate) fn get(&self, key: KeyHash) -> Option<Offset> {
-        let stored = self.slots[self.place(key)][2].checked_sub(1)?;
-        i64::try_from(stored).ok().map(Offset)
+        offset_in(&self.slots[self.place(key)])
+    }
+
+    /// The newest offset of every key, in no order.
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = Offset> {
+        self.slots.iter().filter_map(offset_in)
     }
 
     /// Where `key` is, or would be.
@@ -69,6 +73,10 @@ impl OffsetMap {
         }
         at
     }
+}
+
+fn offset_in(slot: &[u64; 3]) -> Option<Offset> {
+    i64::try_from(slot[2].checked_sub(1)?).ok().map(Offset)
 }
 
 /// So many slots of so many may be taken: with more, looking for one takes long.

@@ -55,6 +55,11 @@ impl Pace {
         if self.began < self.busy_until { busy } else { WINDOW }
     }
 
+    /// Whether to read the next piece while this one is computed. Not under a rate limit, because the piece holds memory during the pause.
+    pub(crate) fn reads_ahead(&self, limit: u64) -> bool {
+        limit >= UNLIMITED && self.began >= self.busy_until
+    }
+
     /// Note bytes at the end of a read that have to be read again.
     pub(crate) fn note_unused(&mut self, bytes: u64) {
         self.unused_max = self.unused_max.max(bytes);
@@ -139,6 +144,7 @@ mod tests {
         for (is_disk_busy, window) in [(false, WINDOW), (true, BUSY_WINDOW)] {
             pace.finish_piece(Piece { bytes: 1, computed: Duration::ZERO, is_disk_busy }, later, 0, u64::MAX);
             assert_eq!(pace.window(), window);
+            assert_eq!((pace.reads_ahead(u64::MAX), pace.reads_ahead(MIB)), (!is_disk_busy, false));
         }
         pace.note_unused(60_000);
         assert_eq!(pace.window(), 480_000);

@@ -9,25 +9,25 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use model::{Offset, RecordBatch};
+use model::Offset;
 use runtime::sync::Semaphore;
-use runtime::{Clock, Effects, File, IoClass};
+use runtime::{Clock, Effects};
 
 use crate::compaction::Damage;
 use crate::compaction::filter::{Filter, LastOfProducer};
 use crate::compaction::key_index::KeyIndex;
 use crate::compaction::offset_map::OffsetMap;
-use crate::compaction::pace::{Pace, Piece};
+use crate::compaction::pace::Pace;
 use crate::compaction::plan::{Dirt, SegmentFacts, reach, runs};
 use crate::dir::Checkpoint;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
 use crate::recovery::first_timestamp;
 use crate::segment::LogSegment;
-use crate::segment::scan::{Scan, check_gap};
+use crate::segment::scan::Scan;
 use crate::segment::tail::to_u64;
 use crate::shard::StorageShard;
+use crate::upkeep::clean_pieces::damaged;
 use crate::upkeep::{every, space};
 use crate::{LogConfig, ReadError, ReadLimits, StorageError};
 
@@ -36,9 +36,6 @@ const AHEAD_BYTES: usize = 256 << 10;
 
 /// How long a log that has found too little room is left alone, unless there is twice as much.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(300);
-
-/// How often a pause looks whether the shard closes.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Look for logs to compact every now and then until the shard closes.
 pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
@@ -222,7 +219,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// What was read of a segment. Retention may have removed it meanwhile: then that it cannot be read says nothing.
-    fn unless_gone<T>(
+    pub(super) fn unless_gone<T>(
         &self,
         segment: &Rc<LogSegment<E>>,
         read: Result<T, StorageError>,
@@ -269,18 +266,29 @@ impl<E: Effects> Log<E> {
         let mut index = KeyIndex::new(map, from);
         for segment in cleanable.segments.iter().filter(|segment| segment.next_offset() > from) {
             let mut place = (0, segment.base);
-            while let Some((batches, next)) = self.next_batches(segment, place, pace).await? {
-                let added = self.aside(pace, batches.len(), move || {
-                    let added = index.add(&batches, place.1);
+            let mut piece = self.next_batches(segment, place, pace).await?;
+            while let Some((batches, next)) = piece {
+                let bytes = batches.len();
+                let work = move || {
+                    let added = index.add_piece(&batches, place.1, next.0);
                     (index, added)
-                });
-                let added = added.await?;
+                };
+                // The second pass must not do this: it would hold a piece while it waits for memory to write.
+                let read_ahead = async |pace: &mut Pace| {
+                    let is_wanted = pace.reads_ahead(self.shard.options().cleaner.io_bytes_per_s);
+                    if is_wanted { Some(self.next_batches(segment, next, pace).await) } else { None }
+                };
+                let (added, ahead) = self.aside_while(pace, bytes, work, read_ahead).await?;
                 index = added.0;
                 let goes_on = added.1.map_err(|damage| damaged(segment, place.0, damage))?;
                 if !goes_on {
                     return Ok(index);
                 }
                 place = next;
+                piece = match ahead {
+                    Some(read) => read?,
+                    None => self.next_batches(segment, place, pace).await?,
+                };
             }
             index.finish_segment(segment.next_offset());
         }
@@ -328,7 +336,9 @@ impl<E: Effects> Log<E> {
         let config: Rc<LogConfig> = self.config();
         let now_ms = self.shard.effects.clock().unix_ms();
         let producers = self.last_of_producers();
-        let mut filter = Filter::new(keys, producers, now_ms, config.compaction.delete_retention_ms);
+        let retention_ms = config.compaction.delete_retention_ms;
+        let mut filter =
+            self.aside(pace, 0, move || Filter::new(keys, producers, now_ms, retention_ms)).await?;
         filter.keeps_tombstones = self.compacted.are_tombstones_held();
         filter.log_start = self.log_start_offset();
         let facts: Vec<SegmentFacts> = segments.iter().map(|segment| facts_of(segment)).collect();
@@ -362,7 +372,14 @@ impl<E: Effects> Log<E> {
         filter.begin(old[0].base);
         for segment in old {
             let mut place = (0, segment.base);
-            while let Some((batches, next)) = self.next_batches(segment, place, pace).await? {
+            loop {
+                // At the end of a segment, `skip` would return a position in the next segment's file.
+                while place.0 < segment.size()
+                    && let Some(next) = filter.skip(place.1)
+                {
+                    place = next;
+                }
+                let Some((batches, next)) = self.next_batches(segment, place, pace).await? else { break };
                 let cleaned = self.aside(pace, batches.len(), move || {
                     let mut out = Vec::new();
                     let cleaned = filter.add(&batches, &mut out);
@@ -393,102 +410,8 @@ impl<E: Effects> Log<E> {
         });
         last.collect()
     }
-
-    /// A close waits for a cleaning, which must not go on for long.
-    fn check_open(&self) -> Result<(), StorageError> {
-        if self.shard.closing.get() || self.is_closed() { Err(StorageError::Closed) } else { Ok(()) }
-    }
-
-    /// The next whole batches of a segment from `place` on, a position and the offset due there, and the place behind them.
-    async fn next_batches(
-        &self,
-        segment: &Rc<LogSegment<E>>,
-        place: (u64, Offset),
-        pace: &mut Pace,
-    ) -> Result<Option<(Bytes, (u64, Offset))>, StorageError> {
-        let (position, _) = place;
-        self.check_open()?;
-        if position >= segment.size() {
-            return Ok(None);
-        }
-        let read = self.read_batches(segment, place, pace).await;
-        self.unless_gone(segment, read).map(Some)
-    }
-
-    async fn read_batches(
-        &self,
-        segment: &Rc<LogSegment<E>>,
-        (position, due): (u64, Offset),
-        pace: &mut Pace,
-    ) -> Result<(Bytes, (u64, Offset)), StorageError> {
-        let (path, file) =
-            (segment.path("log"), self.file_to_read(segment).await?.in_class(IoClass::Compaction));
-        let scan = Scan::patient(&self.shard.effects, &file, &path, segment.size());
-        let mut window = pace.window();
-        loop {
-            let bytes = scan.read(position, window).await?;
-            let (mut length, mut next) = (0, due);
-            let problem = loop {
-                // What is wrong about an offset would be copied, and decide about the records of others.
-                let checked = RecordBatch::parse(&bytes[length..]).and_then(|batch| {
-                    let end = length + batch.size();
-                    let is_last = position + to_u64(end) == segment.size();
-                    check_gap(&batch, next, &bytes[end..], is_last.then(|| segment.next_offset()))?;
-                    Ok((end, batch.next_offset()))
-                });
-                match checked {
-                    Ok(checked) => (length, next) = checked,
-                    Err(error) => break error,
-                }
-            };
-            pace.note_unused(to_u64(bytes.len() - length));
-            if length > 0 {
-                self.shard.stats.borrow_mut().cleaner_read_bytes += to_u64(length);
-                return Ok((bytes.slice(..length), (position + to_u64(length), next)));
-            }
-            match problem {
-                // The window cut the batch off, not the file.
-                model::BatchError::Truncated { needed, .. }
-                    if position + to_u64(needed) <= segment.size() && window < to_u64(needed) =>
-                {
-                    window = to_u64(needed);
-                }
-                error => {
-                    let damage = Damage { at: 0, offset: due, problem: error.to_string() };
-                    return Err(damaged(segment, position, damage));
-                }
-            }
-        }
-    }
-
-    /// Compute on another thread, then wait until the next piece may be read.
-    async fn aside<T: Send + 'static>(
-        &self,
-        pace: &mut Pace,
-        bytes: usize,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, StorageError> {
-        let (shard, clock) = (&self.shard, self.shard.effects.clock());
-        let started = clock.now();
-        let done = shard.effects.compute(work).await;
-        let done = done.map_err(|error| StorageError::io("compact", &self.dir, &error))?;
-        let (now, appended) = (clock.now(), shard.stats.borrow().bytes_appended);
-        let piece =
-            Piece { bytes: to_u64(bytes), computed: now.since(started), is_disk_busy: shard.is_disk_busy() };
-        let end = pace.finish_piece(piece, now, appended, shard.options().cleaner.io_bytes_per_s);
-        while clock.now() < end && !shard.closing.get() {
-            clock.sleep_until(end.min(clock.now() + LOOK_PAUSE)).await;
-        }
-        Ok(done)
-    }
 }
 
 fn facts_of<E: Effects>(segment: &LogSegment<E>) -> SegmentFacts {
     SegmentFacts { base: segment.base, next_offset: segment.next_offset(), size: segment.size() }
-}
-
-fn damaged<E: Effects>(segment: &LogSegment<E>, position: u64, damage: Damage) -> StorageError {
-    let Damage { at, offset, problem } = damage;
-    let (path, position) = (segment.path("log"), position + to_u64(at));
-    StorageError::Corrupt { path, position, offset, message: problem }
 }

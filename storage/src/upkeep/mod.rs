@@ -2,6 +2,7 @@
 //! their end.
 
 pub(crate) mod clean;
+mod clean_pieces;
 pub(crate) mod closing;
 pub(crate) mod maintenance;
 pub(crate) mod producer_expiry;

@@ -43,7 +43,7 @@ pub const MUTANTS: [Mutant; 9] = [
 ];
 
 /// The mutants of what compaction keeps.
-pub const CLEANING_MUTANTS: [Mutant; 15] = [
+pub const CLEANING_MUTANTS: [Mutant; 16] = [
     Mutant::Cleaning(storage::Mutant::RemovesNewest),
     Mutant::Cleaning(storage::Mutant::ExpiresTombstonesAtOnce),
     Mutant::Cleaning(storage::Mutant::NeverExpires),
@@ -59,6 +59,7 @@ pub const CLEANING_MUTANTS: [Mutant; 15] = [
     Mutant::Cleaning(storage::Mutant::SkipsUnindexed),
     Mutant::Cleaning(storage::Mutant::CarriesNoAborts),
     Mutant::Cleaning(storage::Mutant::CarriesAllAborts),
+    Mutant::Cleaning(storage::Mutant::SkipsLiveRecord),
 ];
 
 impl Mutant {
