@@ -195,6 +195,15 @@ class NullBroker(Broker):
                 "--check-crc"]
 
 
+class BareBroker(NullBroker):
+    """The null broker with one direct, durable write before each round of responses: the I/O of a broker that syncs, and nothing else."""
+
+    name = "bare"
+
+    def command(self):
+        return [*super().command(), "--sync-in", str(self.dir)]
+
+
 class Subject:
     """One column of the table: a broker and how its topics are configured."""
 

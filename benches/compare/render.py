@@ -85,7 +85,7 @@ FIGURES += many_partitions("partitions", 10_000, [("≤ 1/20 Kafka", "kafka", 1 
                            [("≤ 1/20 Kafka", "kafka", 1 / 20), ("≤ 3 s", None, 3000)])
 FIGURES += many_partitions("partitions100k", 100_000, [], [])
 COLUMNS = [("kafka", "Kafka 4.4.0, no fsync"), ("kafka-fsync", "Kafka 4.4.0, fsync per append"),
-           ("millrace", "Millrace, fsync before ack"), ("null", "null broker (ceiling)")]
+           ("millrace", "Millrace, fsync before ack"), ("bare", "bare broker, fsync"), ("null", "null broker (ceiling)")]
 
 
 def write(directory):

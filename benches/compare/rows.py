@@ -39,7 +39,7 @@ class Bench:
         return name
 
     def drop(self, subject, name):
-        if subject.key != "null":
+        if subject.key not in REFERENCES:
             self.tools.loadgen_text(["delete-topic", "--bootstrap", subject.broker.bootstrap, "--topic", name])
 
     def timing(self):
@@ -70,7 +70,7 @@ def produce_64k(bench, subject, repeat):
     report = bench.tools.loadgen("produce", subject.broker, [
         "--topic", topic, "--record-size", 1000, "--batch-bytes", "64k", "--connections", 6, "--in-flight", 5,
         *bench.timing()])
-    if repeat == 0 and subject.key != "null":
+    if repeat == 0 and subject.key not in REFERENCES:
         judged = bench.tools.loadgen("consume", subject.broker, [
             "--topic", topic, "--expect-records", report["acked_in_all"], "--in-flight", 6])
         report["verified_records"] = judged["records"]
@@ -381,10 +381,11 @@ COLD_READ_RATE = 100_000
 MANY_TOPICS = 10
 WRITTEN_BEFORE_KILL_S = 5
 BROKERS = {"kafka", "kafka-fsync", "millrace"}
+REFERENCES = {"null", "bare"}
 LOAD_ROWS = [
-    ("produce", "acks=all, 1 KB records, 64 KiB batches, 6 partitions", produce_64k, BROKERS | {"null"}),
-    ("single16", "one record per request, 16 in flight", single(16), BROKERS | {"null"}),
-    ("single1", "one record per request, 1 in flight", single(1), BROKERS | {"null"}),
+    ("produce", "acks=all, 1 KB records, 64 KiB batches, 6 partitions", produce_64k, BROKERS | REFERENCES),
+    ("single16", "one record per request, 16 in flight", single(16), BROKERS | REFERENCES),
+    ("single1", "one record per request, 1 in flight", single(1), BROKERS | REFERENCES),
     ("e2e1000", "end to end at 1,000/s", end_to_end(1000), BROKERS),
     ("e2e10000", "end to end at 10,000/s", end_to_end(10000), BROKERS),
     ("keyed", "200-byte keyed batches, 1,000 partitions, 100 producers", keyed, BROKERS),

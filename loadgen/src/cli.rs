@@ -34,7 +34,7 @@ pub(crate) enum Command {
     DeleteTopic(DeleteTopicArgs),
     /// Wait for the first Metadata response and print how long it took.
     Probe(ProbeArgs),
-    /// Run a broker that acknowledges without storing, to measure the generator's own limit.
+    /// Run a broker that acknowledges without storing, to measure the generator's own limit. It serves only Produce v9.
     NullBroker(NullBrokerArgs),
 }
 
@@ -323,6 +323,9 @@ pub(crate) struct NullBrokerArgs {
     /// Bytes of generated records per partition in a Fetch response, to measure the consumer's limit.
     #[arg(long, default_value = "1m", value_parser = parse_size)]
     pub(crate) fetch_bytes: usize,
+    /// Sync requests to a temporary file of 32 MiB in this directory, with direct I/O, before acknowledging them. Fetches do not read it.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) sync_in: Option<PathBuf>,
 }
 
 impl FromStr for Keys {

@@ -24,6 +24,7 @@ mod fetch_request;
 mod fidelity;
 mod gatherer;
 mod gathering_load;
+mod group_commit;
 mod meter;
 mod null_broker;
 mod omb;
@@ -130,7 +131,7 @@ fn create_topic(args: &CreateTopicArgs) -> Result<ExitCode> {
 
 fn null_broker(args: &NullBrokerArgs) -> Result<ExitCode> {
     let NullBrokerArgs { partitions, check_crc, fetch_bytes, .. } = *args;
-    let spec = NullBrokerSpec { partitions, check_crc, fetch_bytes };
+    let spec = NullBrokerSpec { partitions, check_crc, fetch_bytes, sync_in: args.sync_in.clone() };
     let mut broker = NullBroker::bind(resolve(&args.listen)?, spec)?;
     eprintln!("null broker on {}", broker.address());
     broker.serve()?;

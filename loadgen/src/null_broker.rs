@@ -2,19 +2,24 @@
 //!
 //! It answers what loadgen asks, on one thread: what a run against it reaches is the ceiling of the generator and the
 //! network stack. Every topic exists with the same number of partitions; fetches are answered with made-up batches.
+//!
+//! With a directory to write to, it syncs all produce requests and offset commits of a turn in one write before it responds.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse,
-    InitProducerIdRequest, InitProducerIdResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse, ProducerId, RequestHeader, ResponseHeader,
+    FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse,
+    ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetCommitRequest,
+    OffsetCommitResponse, ProducerId, RequestHeader, ResponseHeader,
 };
 use kafka_protocol::messages::{api_versions_response, create_topics_response, list_offsets_response};
+use kafka_protocol::messages::{find_coordinator_response, offset_commit_response};
 use kafka_protocol::messages::{metadata_response, metadata_response::MetadataResponseTopic};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
@@ -23,6 +28,7 @@ use crate::batch_reader::Batch;
 use crate::clock::{Nanos, SECOND};
 use crate::conn::{Conn, Poller, Received};
 use crate::fetch_request::{FETCH_KEY, FETCH_VERSION};
+use crate::group_commit::GroupCommit;
 use crate::produce_request::{PRODUCE_KEY, PRODUCE_VERSION};
 use crate::wire::{self, Cursor};
 
@@ -35,6 +41,8 @@ pub(crate) struct NullBrokerSpec {
     pub(crate) check_crc: bool,
     /// Bytes of records per partition in a Fetch response.
     pub(crate) fetch_bytes: usize,
+    /// Where to write requests before they are acknowledged.
+    pub(crate) sync_in: Option<PathBuf>,
 }
 
 /// The broker; [`Self::turn`] drives it.
@@ -51,6 +59,7 @@ pub(crate) struct NullBroker {
 struct Peer {
     conn: Conn,
     out: Vec<u8>,
+    is_open: bool,
 }
 
 /// What requests read and change.
@@ -61,6 +70,7 @@ struct State {
     next_offsets: Vec<i64>,
     next_producer_id: i64,
     canned: BatchTemplate,
+    log: Option<GroupCommit>,
 }
 
 impl NullBroker {
@@ -76,6 +86,7 @@ impl NullBroker {
             next_offsets: vec![0; usize::try_from(spec.partitions)?],
             next_producer_id: 0,
             canned: BatchTemplate::new(&shape, &mut fastrand::Rng::with_seed(1)),
+            log: spec.sync_in.as_deref().map(GroupCommit::create_in).transpose()?,
             spec,
         };
         let (peers, ready) = (HashMap::new(), Vec::new());
@@ -102,26 +113,34 @@ impl NullBroker {
         for &token in &ready {
             if token == LISTENER_TOKEN {
                 self.accept()?;
-            } else if let Some(peer) = self.peers.get_mut(&token) {
-                match peer.serve(&mut self.state, &self.poller, token) {
-                    Ok(true) => {}
-                    Ok(false) => drop(self.peers.remove(&token)),
-                    Err(error) => {
-                        eprintln!("null-broker: closing a connection: {error:#}");
-                        self.peers.remove(&token);
-                    }
-                }
             }
+            self.with_peer(token, |peer, state, _| peer.take_requests(state));
+        }
+        if let Some(log) = &mut self.state.log {
+            log.commit()?;
+        }
+        for &token in &ready {
+            self.with_peer(token, |peer, _, poller| peer.respond(poller, token));
         }
         self.ready = ready;
         Ok(())
+    }
+
+    /// Do a step for a peer, and close its connection unless the step returns true.
+    fn with_peer(&mut self, token: u64, step: impl FnOnce(&mut Peer, &mut State, &Poller) -> Result<bool>) {
+        let Some(peer) = self.peers.get_mut(&token) else { return };
+        let stays = step(peer, &mut self.state, &self.poller)
+            .inspect_err(|error| eprintln!("null-broker: closing a connection: {error:#}"));
+        if !stays.unwrap_or(false) {
+            self.peers.remove(&token);
+        }
     }
 
     fn accept(&mut self) -> Result<()> {
         while let Ok((stream, _)) = self.listener.accept() {
             let conn = Conn::new(stream)?;
             self.poller.add(&conn, self.next_token)?;
-            self.peers.insert(self.next_token, Peer { conn, out: Vec::new() });
+            self.peers.insert(self.next_token, Peer { conn, out: Vec::new(), is_open: true });
             self.next_token += 1;
         }
         Ok(())
@@ -129,10 +148,8 @@ impl NullBroker {
 }
 
 impl Peer {
-    /// Answer what has arrived; false when the peer has closed.
-    fn serve(&mut self, state: &mut State, poller: &Poller, token: u64) -> Result<bool> {
-        // A peer that does not read its answers is not read from either.
-        let open = if self.out.is_empty() { self.take_requests(state)? } else { true };
+    /// Send the responses; false when the peer has closed.
+    fn respond(&mut self, poller: &Poller, token: u64) -> Result<bool> {
         let drained = self.conn.send(&self.out)?;
         if drained {
             self.out.clear();
@@ -141,15 +158,25 @@ impl Peer {
             self.conn.output_watched = !drained;
             poller.watch_output(&self.conn, token, !drained)?;
         }
-        Ok(open)
+        Ok(self.is_open)
     }
 
     fn take_requests(&mut self, state: &mut State) -> Result<bool> {
-        let received = self.conn.receive()?;
-        while let Some(place) = self.conn.next_frame()? {
-            state.answer(self.conn.frame(place), &mut self.out)?;
+        // A peer that does not read its answers is not read from either.
+        if !self.out.is_empty() {
+            return Ok(true);
         }
-        Ok(received != Received::Closed)
+        for _ in 0..READS_PER_TURN {
+            let received = self.conn.receive()?;
+            self.is_open = received != Received::Closed;
+            while let Some(place) = self.conn.next_frame()? {
+                state.answer(self.conn.frame(place), &mut self.out)?;
+            }
+            if received != Received::More {
+                break;
+            }
+        }
+        Ok(true)
     }
 }
 
@@ -157,6 +184,9 @@ impl State {
     fn answer(&mut self, frame: &[u8], out: &mut Vec<u8>) -> Result<()> {
         let mut cursor = Cursor::new(frame);
         let (key, version) = (cursor.i16()?, cursor.i16()?);
+        if let (Some(log), PRODUCE_KEY | OffsetCommitRequest::KEY) = (&mut self.log, key) {
+            log.add(frame)?;
+        }
         match (key, version) {
             (PRODUCE_KEY, PRODUCE_VERSION) => self.produce(frame, out),
             (FETCH_KEY, FETCH_VERSION) => self.fetch(frame, out),
@@ -165,6 +195,8 @@ impl State {
             (CreateTopicsRequest::KEY, 2..=7) => self.create_topics(frame, version, out),
             (ListOffsetsRequest::KEY, 1..=7) => Self::list_offsets(frame, version, out),
             (InitProducerIdRequest::KEY, 0..=4) => self.init_producer_id(frame, version, out),
+            (FindCoordinatorRequest::KEY, 4) => self.find_coordinator(frame, version, out),
+            (OffsetCommitRequest::KEY, 2..=9) => offset_commit(frame, version, out),
             _ => bail!("API key {key} version {version} is not served"),
         }
     }
@@ -319,6 +351,18 @@ impl State {
         encode::<ListOffsetsRequest>(&response, correlation, version, out)
     }
 
+    fn find_coordinator(&self, frame: &[u8], version: i16, out: &mut Vec<u8>) -> Result<()> {
+        let (correlation, request) = decode::<FindCoordinatorRequest>(frame, version)?;
+        let coordinators = request.coordinator_keys.into_iter().map(|key| {
+            find_coordinator_response::Coordinator::default()
+                .with_key(key)
+                .with_host(StrBytes::from_string(self.address.ip().to_string()))
+                .with_port(i32::from(self.address.port()))
+        });
+        let response = FindCoordinatorResponse::default().with_coordinators(coordinators.collect());
+        encode::<FindCoordinatorRequest>(&response, correlation, version, out)
+    }
+
     fn init_producer_id(&mut self, frame: &[u8], version: i16, out: &mut Vec<u8>) -> Result<()> {
         let (correlation, _) = decode::<InitProducerIdRequest>(frame, version)?;
         let id = ProducerId(self.next_producer_id);
@@ -366,6 +410,21 @@ fn api_versions(frame: &[u8], version: i16, out: &mut Vec<u8>) -> Result<()> {
     encode::<ApiVersionsRequest>(&response, correlation, if known { version } else { 0 }, out)
 }
 
+fn offset_commit(frame: &[u8], version: i16, out: &mut Vec<u8>) -> Result<()> {
+    let (correlation, request) = decode::<OffsetCommitRequest>(frame, version)?;
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            offset_commit_response::OffsetCommitResponsePartition::default()
+                .with_partition_index(partition.partition_index)
+        });
+        offset_commit_response::OffsetCommitResponseTopic::default()
+            .with_name(topic.name)
+            .with_partitions(partitions.collect())
+    });
+    let response = OffsetCommitResponse::default().with_topics(topics.collect());
+    encode::<OffsetCommitRequest>(&response, correlation, version, out)
+}
+
 fn decode<R: Request>(frame: &[u8], version: i16) -> Result<(i32, R)> {
     let mut bytes = Bytes::copy_from_slice(frame);
     let header = RequestHeader::decode(&mut bytes, R::header_version(version))?;
@@ -390,13 +449,15 @@ fn encode<R: Request>(
 }
 
 const LISTENER_TOKEN: u64 = 0;
+/// For each peer, so that one cannot hold up the others.
+const READS_PER_TURN: usize = 8;
 const CANNED_RECORDS: usize = 64;
 const CANNED_VALUE_LEN: usize = 1_000;
 const _: () = assert!(CANNED_RECORDS * CANNED_VALUE_LEN > HEADER_LEN);
 /// An end that no run reaches.
 const ENDLESS: i64 = 1 << 50;
 /// Key, lowest and highest version of what is answered.
-const SERVED: [(i16, i16, i16); 7] = [
+const SERVED: [(i16, i16, i16); 9] = [
     (PRODUCE_KEY, PRODUCE_VERSION, PRODUCE_VERSION),
     (FETCH_KEY, FETCH_VERSION, FETCH_VERSION),
     (ListOffsetsRequest::KEY, 1, 7),
@@ -404,4 +465,6 @@ const SERVED: [(i16, i16, i16); 7] = [
     (ApiVersionsRequest::KEY, 0, 3),
     (CreateTopicsRequest::KEY, 2, 7),
     (InitProducerIdRequest::KEY, 0, 4),
+    (FindCoordinatorRequest::KEY, 4, 4),
+    (OffsetCommitRequest::KEY, 2, 9),
 ];

@@ -23,7 +23,11 @@ struct Served {
 
 impl Served {
     fn start() -> Self {
-        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 300_000 };
+        Self::syncing_in(None)
+    }
+
+    fn syncing_in(sync_in: Option<std::path::PathBuf>) -> Self {
+        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 300_000, sync_in };
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let (tell, told) = std::sync::mpsc::channel();
@@ -56,6 +60,14 @@ impl Drop for Served {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().unwrap().join().unwrap();
     }
+}
+
+#[test]
+fn a_null_broker_that_syncs_acknowledges_everything() {
+    let served = Served::syncing_in(Some(std::env::current_exe().unwrap().with_file_name("")));
+    let report = served.loadgen("produce --records 6400 --batch-records 64 --connections 4 --in-flight 5");
+    assert!(report.is_clean(), "{}", report.table());
+    assert_eq!(report.meter.produced.records, 6_400);
 }
 
 #[test]

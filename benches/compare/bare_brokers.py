@@ -1,0 +1,37 @@
+"""Bare brokers on the hosts of a cluster: `loadgen null-broker --sync-in`, which does a broker's I/O and nothing else."""
+import concurrent.futures
+import contextlib
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from typing import Any
+
+from suite.broker import binary
+from suite.cluster import Cluster, Node, until
+
+
+@contextlib.contextmanager
+def bare_broker(cluster: Cluster, node: Node) -> Iterator[str]:
+    """The address of a bare broker that runs on the host of a node."""
+    address = f"{node.host.ip}:9094"
+    command = [*node.host.prefix, binary("loadgen"), "null-broker", "--listen", address, "--check-crc", "--sync-in", cluster.home]
+    program = cluster.program("bare", command)
+    until("the bare broker listens", lambda: f"null broker on {address}" in program.err.read_text(), 10)
+    yield address
+    program.stop()
+
+
+def produce_to_each(cluster: Cluster, *arguments: object) -> list[dict[str, Any]]:
+    """The reports of the same load on a bare broker on every host at once.
+
+    That is as many messages and writes as replication takes. But each broker has a generator of its own, and none waits for another.
+    """
+    def produce(address: str) -> dict[str, Any]:
+        command = [binary("loadgen"), "produce", "--json", "--bootstrap", address, "--topic", "bare", "--record-size", 1000, *arguments]
+        return dict(json.loads(subprocess.check_output([str(part) for part in command], timeout=600)))
+
+    with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(len(cluster.nodes)) as pool:
+        addresses = [stack.enter_context(bare_broker(cluster, node)) for node in cluster.nodes.values()]
+        os.sync()
+        return list(pool.map(produce, addresses))
