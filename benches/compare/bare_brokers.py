@@ -7,8 +7,9 @@ import subprocess
 from collections.abc import Iterator
 from typing import Any
 
-from suite.broker import binary
-from suite.cluster import Cluster, Node, until
+# The scripts put tests/conformance on the path. It has no type annotations.
+from suite.broker import binary  # type: ignore[import-not-found]
+from suite.cluster import Cluster, Node, until  # type: ignore[import-not-found]
 
 
 @contextlib.contextmanager

@@ -106,7 +106,10 @@ def timeline_plot(title, periods):
         points = " ".join(f"{x:.1f},{y:.1f}" for x, y in (at(*point) for point in curves[name]))
         parts.append(f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="1.5"/>')
         parts.append(f'<text x="{LEFT + 80 * index}" y="{HEIGHT - 12}" fill="{colour}">{name}</text>')
-    parts.append(f'<text x="{width - RIGHT}" y="{HEIGHT - 12}" text-anchor="end">{end / 60:.1f} minutes</text></svg>')
+    for sixth in range(7):
+        x, y = at(end * sixth / 6, 10 ** low)
+        parts.append(f'<text x="{x:.1f}" y="{y + 16:.1f}" text-anchor="middle">{end * sixth / 360:.3g}</text>')
+    parts.append(f'<text x="{width - RIGHT}" y="{HEIGHT - 12}" text-anchor="end">minutes</text></svg>')
     return "\n".join(parts) + "\n"
 
 
