@@ -1,11 +1,11 @@
 """Bare brokers on the hosts of a cluster: `loadgen null-broker --sync-in`, which does a broker's I/O and nothing else."""
 import concurrent.futures
 import contextlib
-import json
 import os
-import subprocess
 from collections.abc import Iterator
 from typing import Any
+
+from side_by_side import produce_to
 
 # The scripts put tests/conformance on the path. It has no type annotations.
 from suite.broker import binary  # type: ignore[import-not-found]
@@ -28,11 +28,7 @@ def produce_to_each(cluster: Cluster, *arguments: object) -> list[dict[str, Any]
 
     That is as many messages and writes as replication takes. But each broker has a generator of its own, and none waits for another.
     """
-    def produce(address: str) -> dict[str, Any]:
-        command = [binary("loadgen"), "produce", "--json", "--bootstrap", address, "--topic", "bare", "--record-size", 1000, *arguments]
-        return dict(json.loads(subprocess.check_output([str(part) for part in command], timeout=600)))
-
     with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(len(cluster.nodes)) as pool:
         addresses = [stack.enter_context(bare_broker(cluster, node)) for node in cluster.nodes.values()]
         os.sync()
-        return list(pool.map(produce, addresses))
+        return list(pool.map(lambda address: produce_to(address, "bare", *arguments), addresses))

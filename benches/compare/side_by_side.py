@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from typing import Any
 
 import paced_device
 from profiles import profiled
@@ -38,9 +39,13 @@ def watched(cluster, title, node=None):
 
 def produce(cluster, topic, *arguments):
     os.sync()
-    command = [binary("loadgen"), "produce", "--json", "--bootstrap", cluster.nodes[1].address, "--topic", topic, "--record-size", 1000, *arguments]
     with watched(cluster, " ".join(map(str, ["produce", *arguments]))):
-        return json.loads(subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, check=True).stdout)
+        return produce_to(cluster.nodes[1].address, topic, *arguments)
+
+
+def produce_to(address: str, topic: str, *arguments: object) -> dict[str, Any]:
+    command = [binary("loadgen"), "produce", "--json", "--bootstrap", address, "--topic", topic, "--record-size", 1000, *arguments]
+    return json.loads(subprocess.check_output(list(map(str, command)), timeout=600))
 
 
 def topic_on(cluster, replicas=None):
