@@ -12,6 +12,7 @@ use super::dir_sync::sync_dir;
 use super::fd::check;
 use super::file::{UringFile, context};
 use super::helper::Lane;
+use super::mounts::may_have_mounts;
 use super::volume::Volume;
 use crate::effects::{DirContent, DirEntry, Disk, DiskSpace, NewDir, OpenOptions, if_there};
 use crate::io_schedule::{IoClass, PIECE_BYTES};
@@ -208,7 +209,7 @@ fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
 /// One commit of the file system instead of one for each file, if there are many. That writes what others have on the file system,
 /// too, which may be more than a few files are worth.
 fn sync_below(path: &Path) -> io::Result<()> {
-    let are_few = fs::read_dir(path)?.count() <= SYNCED_ONE_BY_ONE_MAX && has_few_files(path)?;
+    let are_few = fs::read_dir(path)?.nth(SYNCED_ONE_BY_ONE_MAX).is_none() && has_few_files(path)?;
     if are_few && sync_each_below(path)? {
         return Ok(());
     }
@@ -259,8 +260,13 @@ fn sync_file_systems(path: &Path) -> io::Result<()> {
 /// A directory of each, by device.
 fn file_systems(path: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
     let mut found = BTreeMap::from([(fs::metadata(path)?.dev(), path.to_owned())]);
+    let may_have_mounts = may_have_mounts(path);
     for entry in fs::read_dir(path)? {
-        let below = entry?.path();
+        let entry = entry?;
+        if !may_have_mounts && entry.file_type().is_ok_and(|kind| !kind.is_symlink()) {
+            continue;
+        }
+        let below = entry.path();
         // One that cannot be opened has nothing of ours.
         if let Ok(kind) = fs::metadata(&below)
             && kind.is_dir()

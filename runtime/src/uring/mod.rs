@@ -13,6 +13,7 @@ mod fd;
 mod features;
 mod file;
 mod helper;
+mod mounts;
 mod nap;
 mod net;
 mod pace;
