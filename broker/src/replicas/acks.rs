@@ -77,8 +77,13 @@ impl AckWaiters {
         wait.remaining.set(wait.remaining.get() + 1);
         let mut line = self.line(acks).borrow_mut();
         // Nearly always at the end; a retried batch waits for an offset further ahead in the line.
-        let place = line.partition_point(|waiter| waiter.offset <= offset);
-        line.insert(place, AckWaiter { offset, slot, wait: Rc::clone(wait) });
+        let waiter = AckWaiter { offset, slot, wait: Rc::clone(wait) };
+        if line.back().is_none_or(|last| last.offset <= offset) {
+            line.push_back(waiter);
+        } else {
+            let place = line.partition_point(|waiter| waiter.offset <= offset);
+            line.insert(place, waiter);
+        }
     }
 
     /// Answer who waits for less than `reached`.

@@ -147,7 +147,7 @@ async fn sort_out<E: Effects>(
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let places = request.topic_data.iter().map(|data| data.partition_data.len()).sum();
     let mut batches = FanOut::with_capacity(places);
-    let repeated = repeated_batches(request);
+    let repeated = if places > 1 { repeated_batches(request) } else { Repeated::default() };
     let (mut place, mut growth) = (0, Growth::default());
     for data in request.topic_data.iter() {
         let topic = named_topic(&image, by_id, (data.name, data.topic_id));
