@@ -208,7 +208,7 @@ impl<E: Effects> LogManager<E> {
         self.shard.pacer.borrow().interval_in_use(self.shard.effects.clock().now()).unwrap_or_default()
     }
 
-    /// Limit [`LogManager::commit_interval`]. Zero switches the pacing of commits off.
+    /// Limit [`LogManager::commit_interval`]. Zero switches the pacing and merging of commits off.
     pub fn limit_commit_interval(&self, interval_max: Duration) {
         self.shard.pacer.borrow_mut().limit(interval_max);
     }

@@ -111,4 +111,12 @@ model::mutants! {
     PacesForEver,
     /// Use a half of the journal again before the segments have what is in it.
     FreesHalfEarly,
+    /// Merge journal entries at a low load too.
+    MergesLowLoad,
+    /// Go on merging although the awaited appends keep coming too late.
+    MergesOpenLoad,
+    /// Go on merging although it costs throughput.
+    MergesAnyThroughput,
+    /// Try merging again right after it has failed.
+    MergesWithoutBackoff,
 }

@@ -140,7 +140,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.checkpoint.bytes", Long, "67108864", "A log's recovery point is written after this much new data.").rule(AtLeast(1_048_576)).low(),
     Definition::broker("millrace.checkpoint.ms", Long, "30000", "Maximum time between recovery points of a log that has changed.").rule(AtLeast(100)).low(),
     Definition::broker("millrace.cluster.id", String, "", "The id that a new cluster gets; random if not set. A new node does not join a cluster with another id. A directory that already has an id keeps it.").null(),
-    Definition::broker("millrace.commit.interval.max.us", Int, "10000", "When an IOPS limit or a CPU quota stalls writes repeatedly, the broker spaces its durable writes to stay within the limit. This is the longest spacing. 0 disables commit pacing.")
+    Definition::broker("millrace.commit.interval.max.us", Int, "10000", "When an IOPS limit or a CPU quota stalls writes repeatedly, the broker spaces its durable writes to stay within the limit. This is the longest spacing. It also limits the wait of up to 1 ms that merges small commits. 0 disables both.")
         .rule(Between(0, 100_000)).cluster_wide().low(),
     Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether a client connection moves to the shard that owns most of its traffic, if that shard has spare CPU time.").cluster_wide().low(),
     Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard.").rule(Cores).high(),

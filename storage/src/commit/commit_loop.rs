@@ -1,11 +1,13 @@
 //! The commit loop of a shard: takes all logs with pending bytes and writes each with one durable write;
 //! while those fly the next group collects. At low load a batch waits for one device write, at high load
-//! writes grow until the device is busy. Groups are spaced only while the device or the machine is throttled ([`super::pacing`]).
+//! writes grow until the device is busy. Groups are spaced only while the device or the machine is throttled ([`super::pacing`]),
+//! or to merge the requests of clients that wait for their responses ([`super::merging`]).
 //!
 //! Each log has at most one write to its segment in flight, and is acknowledged either by that or by entries of the journal,
 //! which are acknowledged in order; so its bytes become durable in order. Logs do not wait for each other, unless they share
 //! an entry.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -46,6 +48,12 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
             }
         }
         if shard.journal.is_due() {
+            let clock = shard.effects.clock();
+            let deadline = shard.journal.merger.borrow().holds_until(clock.now());
+            if let Some(deadline) = deadline {
+                clock.finish_by(deadline, pin!(shard.commit_wake.notified())).await;
+                continue;
+            }
             journal::commit(&shard);
         }
         let interval = shard.pacer.borrow().interval();

@@ -2,5 +2,6 @@
 
 pub(crate) mod commit_loop;
 pub(crate) mod journal;
+pub(crate) mod merging;
 pub(crate) mod pacing;
 pub(crate) mod state;

@@ -193,6 +193,11 @@ impl Pacer {
         self.interval().filter(|_| now.since(self.window.start) < 5 * WINDOW)
     }
 
+    /// How long a group may be held back for another reason: not at all while groups are spaced anyway.
+    pub(crate) fn spare_delay(&self) -> Duration {
+        if self.pacing.is_some() { Duration::ZERO } else { self.interval_max }
+    }
+
     /// Limit the interval. Zero switches pacing off.
     pub(crate) fn limit(&mut self, interval_max: Duration) {
         self.interval_max = interval_max;

@@ -47,6 +47,9 @@ impl<E: Effects> Log<E> {
             }
             self.store(&mut state, &batches, &config, leader_epoch, now_unix_ms)
         };
+        if origin == AppendOrigin::Coordinator && stored.is_ok() {
+            self.shard.journal.merger.borrow_mut().note_coordinated(to_u64(batches.len()));
+        }
         self.stored(stored, &batches)
     }
 
@@ -242,6 +245,9 @@ impl<E: Effects> Log<E> {
         }
         self.shard.spend_space(to_u64(size));
         self.shard.sizes.note_change(self);
+        if self.shard.journal.merger.borrow_mut().note_appends(to_u64(batches)) {
+            self.shard.commit_wake.notify_one();
+        }
         self.queue_commit();
         self.mark_busy();
     }

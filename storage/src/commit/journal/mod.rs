@@ -37,6 +37,7 @@ pub(crate) use crate::commit::journal::emptying::empty;
 use crate::commit::journal::emptying::{empty_half, flush_rounds};
 use crate::commit::journal::entry::{EntryBuilder, EntryId, HISTORY_MAX, LogEnd};
 use crate::commit::journal::replay::FILE_BYTES_MAX;
+use crate::commit::merging::Merger;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
 use crate::segment::tail::to_u64;
@@ -91,6 +92,7 @@ pub(crate) struct Journal<E: Effects> {
     /// Segments that are being written with what the journal has.
     flushes: Cell<usize>,
     builder: RefCell<EntryBuilder>,
+    pub(crate) merger: RefCell<Merger>,
 }
 
 enum Phase<E: Effects> {
@@ -118,6 +120,8 @@ struct Flight<E: Effects> {
     half: usize,
     members: Vec<Member<E>>,
     written: bool,
+    /// When it was started, and the appends since the entry before. `None` if it has no records.
+    load: Option<(Monotonic, u64)>,
 }
 
 /// What an entry has of one log.
@@ -156,6 +160,7 @@ impl<E: Effects> Journal<E> {
             users: [Cell::new(0), Cell::new(0)],
             flushes: Cell::new(0),
             builder: RefCell::default(),
+            merger: RefCell::default(),
         }
     }
 
@@ -174,7 +179,8 @@ impl<E: Effects> Journal<E> {
     /// pipelined requests split into a large and a tiny group, and the tiny one costs a whole write.
     pub(crate) fn is_due(&self) -> bool {
         let ahead = self.in_flight.borrow().front().map_or(0, |flight| flight.members.len());
-        self.lane.borrow().len() >= ahead.max(1) && self.takes_entry()
+        let is_merged = ahead > 0 && self.merger.borrow().is_on();
+        self.lane.borrow().len() >= ahead.max(1) && !is_merged && self.takes_entry()
     }
 
     /// Whether another entry may be under way; beside the first of a half none may, nor is a half begun beside another entry.
@@ -182,6 +188,15 @@ impl<E: Effects> Journal<E> {
         let in_flight = self.in_flight.borrow();
         let begins = self.turning.get() || in_flight.iter().any(|flight| flight.id.sequence == 0);
         in_flight.is_empty() || (in_flight.len() < ENTRIES_IN_FLIGHT_MAX && !begins)
+    }
+
+    /// Unflushed bytes at which a segment is written. Merged entries go one at a time, so every write between them costs throughput.
+    fn flush_bytes(&self) -> u64 {
+        match self.flushes.get() {
+            0 if self.merger.borrow().is_on() => 2 * FLUSH_BYTES,
+            0 => FLUSH_BYTES,
+            _ => FLUSH_URGENT_BYTES,
+        }
     }
 
     pub(crate) fn note_flush_begun(&self) {
@@ -261,7 +276,9 @@ pub(crate) fn commit<E: Effects>(shard: &Rc<StorageShard<E>>) {
     }
     let room = place(shard);
     match &room {
-        Room::Here(place) if place.id.sequence > 0 => note_entered(journal, members),
+        Room::Here(place) if place.id.sequence > 0 => {
+            note_entered(journal, members, shard.effects.clock().now())
+        }
         // There may be hundreds of them: one write more is sooner done than a write for each.
         Room::Here(_) | Room::Later => {
             journal.lane.borrow_mut().extend(members.into_iter().map(|member| member.log))
@@ -274,13 +291,15 @@ pub(crate) fn commit<E: Effects>(shard: &Rc<StorageShard<E>>) {
 }
 
 /// Note what the newest entry has of the logs; they may wait for the next one at once.
-fn note_entered<E: Effects>(journal: &Journal<E>, members: Vec<Member<E>>) {
+fn note_entered<E: Effects>(journal: &Journal<E>, members: Vec<Member<E>>, now: Monotonic) {
     for Member { log, segment, end } in &members {
         segment.state.borrow_mut().entered_size = *end;
         log.commit.enter_entry();
     }
     let mut in_flight = journal.in_flight.borrow_mut();
-    in_flight.back_mut().expect("the entry has been given its place").members = members;
+    let flight = in_flight.back_mut().expect("the entry has been given its place");
+    flight.members = members;
+    flight.load = Some((now, journal.merger.borrow_mut().note_started()));
 }
 
 /// Write an entry that has been given its place, and acknowledge what is whole then.
@@ -457,7 +476,7 @@ fn place<E: Effects>(shard: &Rc<StorageShard<E>>) -> Room<E> {
         stats.journal_bytes += length;
     }
     journal.turning.set(false);
-    let flight = Flight { id, half: area.half, members: Vec::new(), written: false };
+    let flight = Flight { id, half: area.half, members: Vec::new(), written: false, load: None };
     journal.in_flight.borrow_mut().push_back(flight);
     journal.users[area.half].set(journal.users[area.half].get() + 1);
     Room::Here(Place { slice, file: area.file.clone(), position, path: area.path.clone(), id })
@@ -466,7 +485,11 @@ fn place<E: Effects>(shard: &Rc<StorageShard<E>>) -> Room<E> {
 /// Acknowledge what an entry has, if it and all before it were written.
 fn finish<E: Effects>(shard: &Rc<StorageShard<E>>, flight: Flight<E>) {
     let journal = &shard.journal;
-    let Flight { half, members, .. } = flight;
+    let Flight { half, members, load, .. } = flight;
+    if let Some((started, appends)) = load {
+        let (now, limit) = (shard.effects.clock().now(), shard.pacer.borrow().spare_delay());
+        journal.merger.borrow_mut().note_acknowledged(appends, started, now, limit);
+    }
     let left = matches!(&*journal.phase.borrow(), Phase::Ready(area) if area.half != half);
     // Another shard may have seen a failure while this write was under way: then nothing is trusted any more.
     let failed = shard.dir.is_failed();
@@ -494,8 +517,7 @@ fn finish<E: Effects>(shard: &Rc<StorageShard<E>>, flight: Flight<E>) {
             let state = segment.state.borrow();
             state.journaled_size.saturating_sub(state.durable_size)
         };
-        let due_at = if journal.flushes.get() == 0 { FLUSH_BYTES } else { FLUSH_URGENT_BYTES };
-        if unflushed >= due_at || left {
+        if unflushed >= journal.flush_bytes() || left {
             commit_loop::start_flush(&log);
         }
         if log.log_end_offset() > durable_end {
