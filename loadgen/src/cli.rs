@@ -326,6 +326,15 @@ pub(crate) struct NullBrokerArgs {
     /// Sync requests to a temporary file of 32 MiB in this directory, with direct I/O, before acknowledging them. Fetches do not read it.
     #[arg(long, value_name = "DIR")]
     pub(crate) sync_in: Option<PathBuf>,
+    /// Also write each partition to a temporary file that grows to 4 GiB and then starts over. Small appends go to both files, as in Millrace.
+    #[arg(long, requires = "sync_in")]
+    pub(crate) keep_logs: bool,
+    /// Make the writes on a second thread, as a broker does for a partition of another shard.
+    #[arg(long, requires = "sync_in")]
+    pub(crate) hop: bool,
+    /// Send every produce request to these running null brokers too, and wait for their responses. Exits if one disconnects.
+    #[arg(long, requires = "sync_in", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    pub(crate) replicate_to: Vec<String>,
 }
 
 impl FromStr for Keys {

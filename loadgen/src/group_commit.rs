@@ -7,11 +7,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use rustix::fs::{Mode, OFlags};
 
-const PAGE: usize = 4_096;
-/// A larger group takes several writes.
-const WRITE_BYTES_MAX: usize = 2 << 20;
+use crate::direct_file::{WRITE_BYTES_MAX, WriteBuffer, create_in};
+
 const FILE_BYTES: u64 = 32 << 20;
 
 /// A file without a name, and the bytes that wait to be written to it.
@@ -19,50 +17,40 @@ const FILE_BYTES: u64 = 32 << 20;
 pub(crate) struct GroupCommit {
     file: File,
     position: u64,
-    buffer: Vec<u8>,
-    /// The first byte of `buffer` that is aligned for direct I/O.
-    start: usize,
-    waiting: usize,
+    buffer: WriteBuffer,
 }
 
 impl GroupCommit {
     pub(crate) fn create_in(directory: &Path) -> Result<Self> {
-        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::DIRECT | OFlags::DSYNC | OFlags::CLOEXEC;
-        let file = rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)
-            .with_context(|| format!("creating a file for direct I/O in {}", directory.display()))?;
-        let buffer = vec![0x5a; WRITE_BYTES_MAX + PAGE];
-        let start = buffer.as_ptr().align_offset(PAGE);
-        let mut this = Self { file: file.into(), position: 0, buffer, start, waiting: 0 };
+        let mut this = Self { file: create_in(directory)?, position: 0, buffer: WriteBuffer::new() };
+        let filler = vec![0x5a; WRITE_BYTES_MAX];
         while this.position < FILE_BYTES {
-            this.waiting = WRITE_BYTES_MAX;
+            this.add(&filler)?;
             this.commit()?;
         }
         Ok(this)
     }
 
     pub(crate) fn add(&mut self, mut bytes: &[u8]) -> Result<()> {
-        while !bytes.is_empty() {
-            if self.waiting == WRITE_BYTES_MAX {
-                self.commit()?;
+        loop {
+            bytes = self.buffer.fill(bytes);
+            if bytes.is_empty() {
+                return Ok(());
             }
-            let (now, later) = bytes.split_at(bytes.len().min(WRITE_BYTES_MAX - self.waiting));
-            self.buffer[self.start + self.waiting..][..now.len()].copy_from_slice(now);
-            self.waiting += now.len();
-            bytes = later;
+            self.commit()?;
         }
-        Ok(())
     }
 
     /// Return when all that was added is on stable storage. After an error it is still waiting.
     pub(crate) fn commit(&mut self) -> Result<()> {
-        let length = self.waiting.next_multiple_of(PAGE);
-        let pages = &self.buffer[self.start..][..length];
-        let length = u64::try_from(length)?;
+        let pages = self.buffer.pages();
+        let length = u64::try_from(pages.len())?;
         if self.position + length > FILE_BYTES {
             self.position = 0;
         }
         self.file.write_all_at(pages, self.position).context("a durable write")?;
-        (self.position, self.waiting) = (self.position + length, 0);
+        self.position += length;
+        self.buffer.keep_last(0);
         Ok(())
     }
 }
@@ -80,7 +68,7 @@ mod tests {
             log.add(part).unwrap();
         }
         log.commit().unwrap();
-        rustix::fs::fcntl_setfl(&log.file, OFlags::empty()).unwrap();
+        rustix::fs::fcntl_setfl(&log.file, rustix::fs::OFlags::empty()).unwrap();
         let mut read = vec![0; bytes.len()];
         log.file.read_exact_at(&mut read, 0).unwrap();
         assert!(read == bytes);

@@ -10,6 +10,7 @@
 
 mod acked;
 mod backlog;
+mod bare_store;
 mod batch;
 mod batch_reader;
 mod cli;
@@ -19,6 +20,7 @@ mod conn;
 mod connect;
 mod consumer;
 mod control;
+mod direct_file;
 mod engine;
 mod fetch_request;
 mod fidelity;
@@ -29,6 +31,7 @@ mod meter;
 mod null_broker;
 mod omb;
 mod pacer;
+mod partition_log;
 mod partitioner;
 mod payload;
 mod periods;
@@ -50,6 +53,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser;
 
+use crate::bare_store::StoreSpec;
 use crate::cli::{Cli, Command, CreateTopicArgs, NullBrokerArgs, OmbArgs, RunArgs};
 use crate::control::{Control, resolve};
 use crate::null_broker::{NullBroker, NullBrokerSpec};
@@ -131,7 +135,13 @@ fn create_topic(args: &CreateTopicArgs) -> Result<ExitCode> {
 
 fn null_broker(args: &NullBrokerArgs) -> Result<ExitCode> {
     let NullBrokerArgs { partitions, check_crc, fetch_bytes, .. } = *args;
-    let spec = NullBrokerSpec { partitions, check_crc, fetch_bytes, sync_in: args.sync_in.clone() };
+    let store = args.sync_in.clone().map(|directory| StoreSpec {
+        directory,
+        keeps_logs: args.keep_logs,
+        hops: args.hop,
+        followers: args.replicate_to.clone(),
+    });
+    let spec = NullBrokerSpec { partitions, check_crc, fetch_bytes, store };
     let mut broker = NullBroker::bind(resolve(&args.listen)?, spec)?;
     eprintln!("null broker on {}", broker.address());
     broker.serve()?;

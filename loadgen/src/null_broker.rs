@@ -3,12 +3,11 @@
 //! It answers what loadgen asks, on one thread: what a run against it reaches is the ceiling of the generator and the
 //! network stack. Every topic exists with the same number of partitions; fetches are answered with made-up batches.
 //!
-//! With a directory to write to, it syncs all produce requests and offset commits of a turn in one write before it responds.
+//! With a directory to write to, it syncs all produce requests and offset commits of a turn before it responds ([`crate::bare_store`]).
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsFd;
-use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, Bytes};
@@ -23,12 +22,12 @@ use kafka_protocol::messages::{find_coordinator_response, offset_commit_response
 use kafka_protocol::messages::{metadata_response, metadata_response::MetadataResponseTopic};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
+use crate::bare_store::{BareStore, StoreSpec};
 use crate::batch::{BatchShape, BatchTemplate, HEADER_LEN, Keys};
 use crate::batch_reader::Batch;
 use crate::clock::{Nanos, SECOND};
 use crate::conn::{Conn, Poller, Received};
 use crate::fetch_request::{FETCH_KEY, FETCH_VERSION};
-use crate::group_commit::GroupCommit;
 use crate::produce_request::{PRODUCE_KEY, PRODUCE_VERSION};
 use crate::wire::{self, Cursor};
 
@@ -41,8 +40,8 @@ pub(crate) struct NullBrokerSpec {
     pub(crate) check_crc: bool,
     /// Bytes of records per partition in a Fetch response.
     pub(crate) fetch_bytes: usize,
-    /// Where to write requests before they are acknowledged.
-    pub(crate) sync_in: Option<PathBuf>,
+    /// How to write requests before they are acknowledged.
+    pub(crate) store: Option<StoreSpec>,
 }
 
 /// The broker; [`Self::turn`] drives it.
@@ -70,7 +69,7 @@ struct State {
     next_offsets: Vec<i64>,
     next_producer_id: i64,
     canned: BatchTemplate,
-    log: Option<GroupCommit>,
+    store: Option<BareStore>,
 }
 
 impl NullBroker {
@@ -86,7 +85,7 @@ impl NullBroker {
             next_offsets: vec![0; usize::try_from(spec.partitions)?],
             next_producer_id: 0,
             canned: BatchTemplate::new(&shape, &mut fastrand::Rng::with_seed(1)),
-            log: spec.sync_in.as_deref().map(GroupCommit::create_in).transpose()?,
+            store: spec.store.clone().map(BareStore::open).transpose()?,
             spec,
         };
         let (peers, ready) = (HashMap::new(), Vec::new());
@@ -114,10 +113,10 @@ impl NullBroker {
             if token == LISTENER_TOKEN {
                 self.accept()?;
             }
-            self.with_peer(token, |peer, state, _| peer.take_requests(state));
+            self.with_peer(token, |peer, state, _| peer.take_requests(state).map(|()| true));
         }
-        if let Some(log) = &mut self.state.log {
-            log.commit()?;
+        if let Some(store) = &mut self.state.store {
+            store.commit()?;
         }
         for &token in &ready {
             self.with_peer(token, |peer, _, poller| peer.respond(poller, token));
@@ -161,10 +160,10 @@ impl Peer {
         Ok(self.is_open)
     }
 
-    fn take_requests(&mut self, state: &mut State) -> Result<bool> {
+    fn take_requests(&mut self, state: &mut State) -> Result<()> {
         // A peer that does not read its answers is not read from either.
         if !self.out.is_empty() {
-            return Ok(true);
+            return Ok(());
         }
         for _ in 0..READS_PER_TURN {
             let received = self.conn.receive()?;
@@ -176,7 +175,7 @@ impl Peer {
                 break;
             }
         }
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -184,8 +183,8 @@ impl State {
     fn answer(&mut self, frame: &[u8], out: &mut Vec<u8>) -> Result<()> {
         let mut cursor = Cursor::new(frame);
         let (key, version) = (cursor.i16()?, cursor.i16()?);
-        if let (Some(log), PRODUCE_KEY | OffsetCommitRequest::KEY) = (&mut self.log, key) {
-            log.add(frame)?;
+        if let (Some(store), OffsetCommitRequest::KEY) = (&mut self.store, key) {
+            store.add(frame)?;
         }
         match (key, version) {
             (PRODUCE_KEY, PRODUCE_VERSION) => self.produce(frame, out),
@@ -231,6 +230,9 @@ impl State {
         }
         cursor.skip_tags()?;
         out.extend_from_slice(&[0; 5]); // Throttle time and tags.
+        if let Some(store) = &mut self.store {
+            store.replicate(frame, acks != 0);
+        }
         if acks == 0 {
             out.truncate(start);
         } else {
@@ -246,6 +248,9 @@ impl State {
         ensure!(rest.is_empty(), "more than one batch for a partition");
         if self.spec.check_crc && !batch.crc_is_valid() {
             return Ok((2, -1));
+        }
+        if let Some(store) = &mut self.store {
+            store.add_batch(index, records)?;
         }
         let base_offset = *next;
         *next += i64::from(batch.record_count);

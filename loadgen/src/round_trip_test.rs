@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use clap::Parser;
 
 use crate::acked::AckedChecker;
+use crate::bare_store::StoreSpec;
 use crate::cli::{Cli, Command};
 use crate::control::Control;
 use crate::null_broker::{NullBroker, NullBrokerSpec};
@@ -23,11 +24,11 @@ struct Served {
 
 impl Served {
     fn start() -> Self {
-        Self::syncing_in(None)
+        Self::storing(None)
     }
 
-    fn syncing_in(sync_in: Option<std::path::PathBuf>) -> Self {
-        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 300_000, sync_in };
+    fn storing(store: Option<StoreSpec>) -> Self {
+        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 300_000, store };
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let (tell, told) = std::sync::mpsc::channel();
@@ -62,12 +63,19 @@ impl Drop for Served {
     }
 }
 
+fn store() -> StoreSpec {
+    StoreSpec { directory: std::env::current_exe().unwrap().with_file_name(""), ..StoreSpec::default() }
+}
+
 #[test]
 fn a_null_broker_that_syncs_acknowledges_everything() {
-    let served = Served::syncing_in(Some(std::env::current_exe().unwrap().with_file_name("")));
-    let report = served.loadgen("produce --records 6400 --batch-records 64 --connections 4 --in-flight 5");
-    assert!(report.is_clean(), "{}", report.table());
-    assert_eq!(report.meter.produced.records, 6_400);
+    for (keeps_logs, hops) in [(false, false), (true, false), (true, true)] {
+        let served = Served::storing(Some(StoreSpec { keeps_logs, hops, ..store() }));
+        let report =
+            served.loadgen("produce --records 6400 --batch-records 64 --connections 4 --in-flight 5");
+        assert!(report.is_clean(), "{}", report.table());
+        assert_eq!(report.meter.produced.records, 6_400);
+    }
 }
 
 #[test]
