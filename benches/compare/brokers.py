@@ -204,6 +204,15 @@ class BareBroker(NullBroker):
         return [*super().command(), "--sync-in", str(self.dir)]
 
 
+class BareLogs(BareBroker):
+    """The bare broker with a growing file for each partition: it writes the same bytes as Millrace, one file after another."""
+
+    name = "bare-logs"
+
+    def command(self) -> list[str]:
+        return [*super().command(), "--keep-logs"]
+
+
 class Subject:
     """One column of the table: a broker and how its topics are configured."""
 

@@ -85,7 +85,8 @@ FIGURES += many_partitions("partitions", 10_000, [("≤ 1/20 Kafka", "kafka", 1 
                            [("≤ 1/20 Kafka", "kafka", 1 / 20), ("≤ 3 s", None, 3000)])
 FIGURES += many_partitions("partitions100k", 100_000, [], [])
 COLUMNS = [("kafka", "Kafka 4.4.0, no fsync"), ("kafka-fsync", "Kafka 4.4.0, fsync per append"),
-           ("millrace", "Millrace, fsync before ack"), ("bare", "bare broker, fsync"), ("null", "null broker (ceiling)")]
+           ("millrace", "Millrace, fsync before ack"), ("bare", "bare broker, fsync"),
+           ("bare-logs", "bare broker with logs, fsync"), ("null", "null broker (ceiling)")]
 
 
 def write(directory):
@@ -163,16 +164,16 @@ def verdict(medians, more, target):
 
 def device(entries):
     """What the disk does with nothing above it."""
-    kinds = sorted({(e["block_bytes"], e["files"]) for e in entries if e["subject"] == "device"})
+    kinds = sorted({(e.get("grows", False), e["block_bytes"], e["files"]) for e in entries if e["subject"] == "device"})
     if not kinds:
         return []
-    out = ["", "Bare `O_DIRECT|O_DSYNC` appender into prewritten files, the limit for anything that waits for the disk:",
-           "", "| block | files in parallel | MB/s | writes/s | p50 µs | p99 µs |", "|---|---|---|---|---|---|"]
-    for block_bytes, files in kinds:
+    out = ["", "Bare `O_DIRECT|O_DSYNC` appender, the limit for anything that waits for the disk:",
+           "", "| block | files in parallel | blocks | MB/s | writes/s | p50 µs | p99 µs |", "|---|---|---|---|---|---|---|"]
+    for grows, block_bytes, files in kinds:
         row = f"appender-{block_bytes}-{files}"
         figures = [cell(median(entries, row, "device", path), "")
                    for path in ("mb_per_s", "writes_per_s", "p50_us", "p99_us")]
-        out.append(f"| {block_bytes // 1024} KiB | {files} | {' | '.join(figures)} |")
+        out.append(f"| {block_bytes // 1024} KiB | {files} | {'new' if grows else 'written'} | {' | '.join(figures)} |")
     return out
 
 

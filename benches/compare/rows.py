@@ -349,9 +349,11 @@ def many_partitions(bench, subject, row, count):
 
 def appender(bench):
     """The device: single small writes, and blocks as large as a commit group."""
-    for block_bytes, files in ((4096, 1), (65536, 1), (65536, 6), (1048576, 2)):
+    written = [(4096, 1, False), (65536, 1, False), (65536, 6, False), (1048576, 2, False)]
+    # 320 KiB is all that a partition has in flight in the row `produce`.
+    for block_bytes, files, grows in [*written, (163840, 6, True), (327680, 6, True)]:
         for repeat in range(bench.repeats):
-            figures = bench.tools.appender(block_bytes, files, bench.seconds)
+            figures = bench.tools.appender(block_bytes, files, bench.seconds, grows) | {"grows": grows}
             bench.record(f"appender-{block_bytes}-{files}", "bare O_DIRECT|O_DSYNC appender", "device", repeat, figures)
 
 
@@ -381,7 +383,7 @@ COLD_READ_RATE = 100_000
 MANY_TOPICS = 10
 WRITTEN_BEFORE_KILL_S = 5
 BROKERS = {"kafka", "kafka-fsync", "millrace"}
-REFERENCES = {"null", "bare"}
+REFERENCES = {"null", "bare", "bare-logs"}
 LOAD_ROWS = [
     ("produce", "acks=all, 1 KB records, 64 KiB batches, 6 partitions", produce_64k, BROKERS | REFERENCES),
     ("single16", "one record per request, 16 in flight", single(16), BROKERS | REFERENCES),
@@ -391,7 +393,7 @@ LOAD_ROWS = [
     ("keyed", "200-byte keyed batches, 1,000 partitions, 100 producers", keyed, BROKERS),
     ("sticky", "50 producers, 25,000 keyed records/s, sticky", many_producers("--ignore-keys"), {"kafka", "millrace"}),
     ("bykey", "50 producers, 25,000 keyed records/s, by key", many_producers(), {"kafka", "millrace"}),
-    ("sparse", "200 records/s over 1,000 partitions", sparse, {"kafka", "millrace"}),
+    ("sparse", "200 records/s over 1,000 partitions", sparse, {"kafka", "millrace", "bare"}),
     ("compressed", "100,000 records/s in batches of each codec", compressed, {"kafka", "millrace"}),
     ("retention", "50 MB/s while retention deletes", retention, {"kafka", "millrace"}),
     ("fetch", "fetch of hot data", fetch, {"kafka", "millrace", "null"}),

@@ -2,15 +2,20 @@
 
 The broker has two shards, and one of them shares its core with the client. One connection sends one 1 KB record in each request to one partition.
 The kernel chooses the connection's shard, so runs are repeated until there are enough of both kinds. Then the partition
-moves back and forth under 1,000 requests/s, and the pauses are taken from the broker's log. Writes shard-hops.md.
+moves back and forth under 1,000 requests/s, and the pauses are taken from the broker's log. The bare broker
+gets the same loads, with its writes on the thread that receives them and on a second one. Writes shard-hops.md.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
 import collections
+import itertools
+import os
 import re
 import subprocess
 import time
+from typing import Any
 
+from brokers import BareLogs
 from paired import Build, Table, benchmark, parse_timed, parser_for
 
 LOADS = {"1,000/s": ["--rate", 1000], "16 in flight": ["--in-flight", 16]}
@@ -19,11 +24,38 @@ PUBLISHED_SECONDS = 1.1
 TRIES_PER_REPEAT = 8
 
 
+class BareShards(BareLogs):
+    """A bare broker that may write on a second thread."""
+
+    hops = False
+
+    def command(self) -> list[str]:
+        return [*super().command(), *(["--hop"] if self.hops else [])]
+
+
+def produce(broker: Build | BareShards, load: list[object], seconds: float) -> Any:
+    return broker.tools.loadgen("produce", broker, [
+        "--topic", "hop", "--partitions", 1, "--record-size", 1000, "--batch-records", 1, "--warmup", 0.3, "--duration", seconds, *load])
+
+
+def measure_bare(bare: BareShards, repeats: int, seconds: float, table: Table) -> None:
+    for (title, load), _, hops in itertools.product(LOADS.items(), range(repeats), (False, True)):
+        bare.hops = hops
+        with bare.fresh():
+            # As the shards are pinned.
+            threads = sorted(map(int, os.listdir(f"/proc/{bare.pid}/task")))
+            for thread, core in zip(threads, (bare.tools.broker_core, bare.tools.client_core), strict=False):
+                os.sched_setaffinity(thread, {int(core)})
+            report = produce(bare, load, seconds)
+        column = f"bare broker, {'two threads' if hops else 'one thread'}"
+        table.add(f"{title}: CPU for each request, µs", column, 1e6 * report["broker"]["cpu_s"] / report["records"])
+        table.add(f"{title}: requests/s", column, report["records"] / report["elapsed_s"])
+
+
 def run(build: Build, load: list[object], seconds: float) -> tuple[bool, float, float]:
     """Whether the requests crossed shards, the CPU time of each in microseconds, and their rate."""
     before = build.metric("millrace_mesh_messages_total")
-    report = build.tools.loadgen("produce", build, [
-        "--topic", "hop", "--record-size", 1000, "--batch-records", 1, "--warmup", 0.3, "--duration", seconds, *load])
+    report = produce(build, load, seconds)
     time.sleep(PUBLISHED_SECONDS)
     has_crossed = build.metric("millrace_mesh_messages_total") - before > report["records"]
     return has_crossed, 1e6 * report["broker"]["cpu_s"] / report["records"], report["records"] / report["elapsed_s"]
@@ -69,6 +101,7 @@ def main() -> None:
     with benchmark(options, "shard-hops.md") as (builds, table):
         for build in builds:
             measure(build, options.repeats, options.seconds, table)
+        measure_bare(BareShards(builds[0].tools, options.port), options.repeats, options.seconds, table)
 
 
 if __name__ == "__main__":

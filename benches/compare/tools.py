@@ -118,11 +118,11 @@ class Tools:
             print(f"FAILED {broker.name} {what}", file=sys.stderr, flush=True)
             return dict(report, failed=what)
 
-    def appender(self, block_bytes, files, seconds):
+    def appender(self, block_bytes, files, seconds, grows=False):
         """The bare appender's report."""
         directory = self.work_dir / "appender"
         directory.mkdir(exist_ok=True)
         os.sync()
         command = ["taskset", "-c", self.broker_core, str(self.appender_bin), str(directory), str(block_bytes),
-                   str(files), str(seconds)]
+                   str(files), str(seconds), *(["0"] if grows else [])]
         return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout)

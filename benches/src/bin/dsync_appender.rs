@@ -2,6 +2,7 @@
 //!
 //! Each file is prewritten and then overwritten from its start, so neither allocation nor journal commits are in the
 //! way: no log that acknowledges only durable data can be faster with the same block size and parallelism.
+//! With a `FILE_MEGABYTES` of 0, the files start empty and grow instead, as a log does.
 //! Prints one JSON line. Usage: `dsync_appender DIR BLOCK_BYTES FILES SECONDS [FILE_MEGABYTES]`.
 #![forbid(unsafe_code)]
 
@@ -37,7 +38,7 @@ fn main() -> Result<()> {
         spec.block_bytes.is_multiple_of(ALIGNMENT) && spec.block_bytes > 0,
         "blocks are multiples of {ALIGNMENT}"
     );
-    ensure!(spec.file_bytes >= spec.block_bytes, "files are smaller than a block");
+    ensure!(spec.file_bytes == 0 || spec.file_bytes >= spec.block_bytes, "files are smaller than a block");
     let paths: Vec<_> = (0..spec.files).map(|index| dir.join(format!("appender-{index}"))).collect();
     let outcome = run(&paths, spec);
     for path in &paths {
@@ -86,7 +87,7 @@ fn append(file: &File, spec: Spec, start: Instant) -> Result<Vec<Duration>> {
     let block = &buffer[at..at + spec.block_bytes];
     let (mut offset, mut latencies) = (0, Vec::new());
     while start.elapsed() < spec.duration {
-        if offset + spec.block_bytes > spec.file_bytes {
+        if spec.file_bytes > 0 && offset + spec.block_bytes > spec.file_bytes {
             offset = 0;
         }
         let before = Instant::now();
