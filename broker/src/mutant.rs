@@ -91,6 +91,8 @@ model::mutants! {
     KeepsDeferredLog,
     /// Move a connection to the shard with the most visits, however few.
     MovesWithoutMajority,
+    /// Move a replication stream to a shard that owns few of its partitions.
+    MovesSpreadStream,
     /// Move a connection again without a pause.
     MovesWithoutPause,
     /// Move a connection to a shard that is busy.

@@ -142,7 +142,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.cluster.id", String, "", "The id that a new cluster gets; random if not set. A new node does not join a cluster with another id. A directory that already has an id keeps it.").null(),
     Definition::broker("millrace.commit.interval.max.us", Int, "10000", "When an IOPS limit or a CPU quota stalls writes repeatedly, the broker spaces its durable writes to stay within the limit. This is the longest spacing. It also limits the wait of up to 1 ms that merges small commits. 0 disables both.")
         .rule(Between(0, 100_000)).cluster_wide().low(),
-    Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether a client connection moves to the shard that owns most of its traffic, if that shard has spare CPU time.").cluster_wide().low(),
+    Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether connections of clients and followers move to the shard that owns most of their traffic.").cluster_wide().low(),
     Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard.").rule(Cores).high(),
     Definition::broker("millrace.disk.reserve.bytes", Long, "67108864", "Minimum free disk space. Below it, produce requests fail with a retriable error, while fetches and deletions still work.")
         .rule(AtLeast(0)).cluster_wide(),

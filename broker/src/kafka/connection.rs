@@ -4,6 +4,7 @@
 //! overlap with others), the writer sends responses whose turn has come. While acknowledgements are waited for there is a
 //! third, which answers those Produce requests in order: one disk write acknowledges many, and wakes it once.
 
+mod from_broker;
 mod moving;
 
 use std::cell::{Cell, RefCell};
@@ -12,7 +13,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::{Either, select};
 use net::protocol::{ApiKey, RequestHeader, Segment};
 use net::{ExchangeLimits, FrameError, StartedRequest, Turn};
@@ -24,14 +24,12 @@ use runtime::{Clock, Effects, Monotonic};
 use crate::kafka::dispatch::{Handled, Started, dispatch, finish};
 use crate::kafka::inbound_memory::{InTransit, InboundMemory, NextReceive};
 use crate::kafka::outgoing::Outgoing;
-use crate::kafka::peer;
 use crate::kafka::reply::{ExternalPart, Reply};
 use crate::kafka::request::{CloseReason, RequestContext};
 use crate::kafka::response_sender::ResponseSender;
 use crate::listeners::connections::{Connections, OpenConnection};
 use crate::listeners::session::Session;
 use crate::listeners::slots::Slot;
-use crate::peers::PeerConnection;
 use crate::shard::services::ShardServices;
 use crate::transport::Transport;
 use crate::transport::connection_end::{DISCARD_TIME_MAX, discard};
@@ -257,28 +255,6 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             }
         }
         Ok(())
-    }
-
-    /// Go on with another broker, which has said `hello`, until one of the two ends that.
-    async fn serve_peer(&self, turn: Turn, hello: Bytes) {
-        // Whether it is there they find out themselves.
-        self.last_active.set(Monotonic(u64::MAX));
-        let decoder = self.exchange.borrow_mut().take_decoder();
-        let (shard, transport) = (&self.shard, Rc::clone(&self.transport));
-        let serving = pin!(async {
-            let accepted =
-                PeerConnection::accept(shard.effects.clone(), transport, decoder, &shard.identity, hello);
-            let (connection, purpose) = accepted.await?;
-            if let Some(slot) = self.slot.borrow_mut().as_mut() {
-                slot.identify_as_broker();
-            }
-            peer::serve(shard, &self.session, connection, purpose).await
-        });
-        if let Either::Left((Err(reason), _)) = select(serving, pin!(self.session.end_begun())).await {
-            self.note_closing(&reason);
-        }
-        self.exchange.borrow_mut().complete(turn, Vec::new());
-        self.transport.abort();
     }
 
     /// Whether the listener is the one at which brokers reach each other. Others may face clients that are not trusted with that.

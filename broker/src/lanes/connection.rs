@@ -32,7 +32,7 @@ pub trait Dial<E: Effects>: 'static {
 pub(super) const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long the other side may say nothing. A connection whose other end is gone may never tell that.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// Receive the next frame, unless not a byte comes for too long.
 pub(super) async fn receive<E: Effects, T: Transport<E>>(

@@ -1,4 +1,4 @@
-//! Moves a client connection to another shard, for any protocol. [`super::affinity`] decides when.
+//! Moves a connection to another shard, for any protocol. [`super::affinity`] decides when a client's does.
 //!
 //! The protocol moves a connection only between requests, when all responses have been sent. The client notices nothing.
 
@@ -18,6 +18,8 @@ use crate::transport::Plain;
 pub(crate) struct Moving {
     pub(crate) socket: DetachedStream,
     pub(crate) session: MovedSession,
+    /// What it counts as toward the connection limits.
+    pub(crate) kind: Kind,
     pub(crate) address: Option<AddressCount>,
     /// Received bytes that are not yet a request.
     pub(crate) received: Vec<u8>,
@@ -57,9 +59,18 @@ impl Connections {
         shard.call(target, ask).await
     }
 
+    /// Ask another shard whether it takes the connection of a broker. It keeps half of its slots, because other shards may ask at the same time.
+    pub(crate) async fn takes_broker<E: Effects>(shard: &Rc<ShardServices<E>>, target: usize) -> bool {
+        let ask = |shard: Rc<ShardServices<E>>| async move {
+            let has_slots = |there: Rc<Self>| there.slots.is_half_free_for_brokers(there.limits(&shard));
+            !shard.stopping() && Self::of(&shard).is_some_and(has_slots)
+        };
+        shard.call(target, ask).await
+    }
+
     /// Serve a connection that has come from another shard. Its socket is closed if this shard has ended.
     pub(crate) fn adopt<P: Protocol, E: Effects>(shard: &Rc<ShardServices<E>>, moving: Moving) {
-        let Moving { socket, session, address, received } = moving;
+        let Moving { socket, session, kind, address, received } = moving;
         let (Some(socket), Some(this)) = (shard.effects.net().attach(socket), Self::of(shard)) else {
             return;
         };
@@ -68,7 +79,7 @@ impl Connections {
             // It was not here when the others were told to end.
             session.begin_end();
         }
-        let mut slot = this.slots.take(Kind::Client);
+        let mut slot = this.slots.take(kind);
         slot.address = address;
         shard.stats.adopted();
         let transport = Plain::new(shard.effects.clone(), socket);

@@ -42,6 +42,8 @@ pub struct Session {
     pub(super) affinity: RefCell<Affinity>,
     /// The fetch session of its last fetch, or 0.
     pub(crate) fetch_session: Cell<i32>,
+    /// The other end is a broker, and its hello has been answered.
+    pub(crate) is_greeted: Cell<bool>,
     muted_until: Cell<Option<Monotonic>>,
     ending: Cell<bool>,
     end_began: Notify,
@@ -55,6 +57,7 @@ pub(crate) struct MovedSession {
     principal: Principal,
     software: Option<ClientSoftware>,
     affinity: Affinity,
+    is_greeted: bool,
 }
 
 /// Who a client is.
@@ -94,6 +97,7 @@ impl Session {
             share: RefCell::default(),
             affinity: RefCell::default(),
             fetch_session: Cell::new(0),
+            is_greeted: Cell::new(false),
             muted_until: Cell::default(),
             ending: Cell::new(false),
             end_began: Notify::new(),
@@ -121,15 +125,29 @@ impl Session {
             principal: self.principal,
             software: self.software.take(),
             affinity,
+            is_greeted: self.is_greeted.get(),
         }
     }
 
     /// The session of a connection that has come from another shard.
     pub(super) fn moved_in(connection_id: u64, moved: MovedSession) -> Self {
-        let MovedSession { listener, addresses: [local_addr, peer_addr], principal, software, affinity } =
-            moved;
+        let MovedSession {
+            listener,
+            addresses: [local_addr, peer_addr],
+            principal,
+            software,
+            affinity,
+            is_greeted,
+        } = moved;
         let (software, affinity) = (RefCell::new(software), RefCell::new(affinity));
-        Self { principal, software, affinity, ..Self::new(connection_id, listener, local_addr, peer_addr) }
+        let is_greeted = Cell::new(is_greeted);
+        Self {
+            principal,
+            software,
+            affinity,
+            is_greeted,
+            ..Self::new(connection_id, listener, local_addr, peer_addr)
+        }
     }
 
     /// The same client for one of several requests that another broker has handed on at a time.

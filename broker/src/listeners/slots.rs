@@ -82,6 +82,12 @@ impl Slots {
         Ok(self.take(kind))
     }
 
+    /// Whether less than half of the descriptors and of the slots for brokers are in use.
+    pub(crate) fn is_half_free_for_brokers(&self, limits: Limits) -> bool {
+        let total: usize = self.0.iter().map(Cell::get).sum();
+        total < limits.descriptors / 2 && self.count(Kind::Broker) < BROKERS_MAX / 2
+    }
+
     /// Count a connection regardless of the limits.
     pub(crate) fn take(self: &Rc<Self>, kind: Kind) -> Slot {
         self.0[kind as usize].update(|count| count + 1);
@@ -90,6 +96,10 @@ impl Slots {
 }
 
 impl Slot {
+    pub(crate) const fn kind(&self) -> Kind {
+        self.kind
+    }
+
     pub(crate) fn is_client(&self) -> bool {
         self.kind == Kind::Client
     }
@@ -133,6 +143,15 @@ mod tests {
             assert_eq!((taken.len(), reason), (admitted, full));
             assert_eq!(fill(&slots, Kind::InterBroker, limits).0.len(), left);
             assert_eq!(fill(&slots, Kind::Unidentified, limits).0.len(), left.min(UNIDENTIFIED_MAX));
+        }
+    }
+
+    #[test]
+    fn moved_brokers_get_half_of_the_slots() {
+        for (descriptors, moved) in [(64, 32), (10_000, BROKERS_MAX / 2)] {
+            let (slots, limits) = (Rc::<Slots>::default(), Limits { clients: 1, descriptors });
+            let take = || slots.is_half_free_for_brokers(limits).then(|| slots.take(Kind::Broker));
+            assert_eq!(std::iter::from_fn(take).collect::<Vec<_>>().len(), moved);
         }
     }
 

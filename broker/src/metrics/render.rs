@@ -290,7 +290,7 @@ fn shard_extras(out: &mut Exposition, extras: &[ShardExtras]) {
         it.cpu_time.as_secs_f64()
     });
     let name = "millrace_connections_moved_total";
-    out.family(name, Kind::Counter, "Client connections that have moved to another shard.");
+    out.family(name, Kind::Counter, "Connections of clients and followers that have moved to another shard.");
     out.sample(name, &[], extras.iter().map(|it| it.connections_moved).sum::<u64>());
     let name = "millrace_partitions_moved_total";
     out.family(name, Kind::Counter, "Partitions that have moved to another shard.");

@@ -77,11 +77,22 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         me: &Identity,
         hello: Bytes,
     ) -> Result<(Self, Purpose), PeerError> {
-        let (peer, purpose) = me.greeted(None, hello)?;
-        let connection =
-            Self { effects, transport, decoder: RefCell::new(decoder), peer, receives: Cell::new(0) };
+        let (connection, purpose) = Self::identify(effects, transport, decoder, me, hello)?;
         connection.send(vec![me.hello(purpose)]).await?;
         Ok((connection, purpose))
+    }
+
+    /// As [`PeerConnection::accept`], but without responding to the hello.
+    pub(crate) fn identify(
+        effects: E,
+        transport: Rc<T>,
+        decoder: FrameDecoder,
+        me: &Identity,
+        hello: Bytes,
+    ) -> Result<(Self, Purpose), PeerError> {
+        let (peer, purpose) = me.greeted(None, hello)?;
+        let decoder = RefCell::new(decoder);
+        Ok((Self { effects, transport, decoder, peer, receives: Cell::new(0) }, purpose))
     }
 
     /// Greet a broker that has just connected for this `purpose`, and hear who it is.
@@ -126,18 +137,27 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
             if let Some(frame) = self.decoder.borrow_mut().next_frame()? {
                 return Ok(frame);
             }
-            let buffer = self.decoder.borrow_mut().take_buffer(usize::MAX);
-            let (received, buffer) = self.transport.recv(buffer).await;
-            self.decoder.borrow_mut().received(buffer);
-            self.receives.set(self.receives.get() + 1);
-            if received? == 0 {
-                return Err(io::Error::new(
-                    io::ErrorKind::UnexpectedEof,
-                    "the other broker closed the connection",
-                )
-                .into());
-            }
+            self.receive_more().await?;
         }
+    }
+
+    /// Receive some bytes without taking a frame.
+    pub(crate) async fn receive_more(&self) -> Result<(), PeerError> {
+        let buffer = self.decoder.borrow_mut().take_buffer(usize::MAX);
+        let (received, buffer) = self.transport.recv(buffer).await;
+        self.decoder.borrow_mut().received(buffer);
+        self.receives.set(self.receives.get() + 1);
+        if received? == 0 {
+            let closed =
+                io::Error::new(io::ErrorKind::UnexpectedEof, "the other broker closed the connection");
+            return Err(closed.into());
+        }
+        Ok(())
+    }
+
+    /// A copy of the bytes that have been received but not taken as frames.
+    pub(crate) fn unread(&self) -> Vec<u8> {
+        self.decoder.borrow().buffered().to_vec()
     }
 
     /// Send one frame, whose parts are not copied.

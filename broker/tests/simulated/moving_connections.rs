@@ -1,6 +1,8 @@
 //! Proves that a connection moves to the shard of its partition, and that its client notices nothing.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+use std::time::Duration;
+
 use model::{Offset, PartitionId, RecordBatchBuilder};
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use runtime::sim::SimWorld;
@@ -8,7 +10,8 @@ use runtime::sim::SimWorld;
 use crate::elections::client_of;
 use crate::harness::{Broker, Client, in_world};
 use crate::quorum::pause;
-use crate::records::{create_topic, produced, send_produce};
+use crate::records::{create_topic, produce, produced, send_produce};
+use crate::replicated::Cluster;
 
 const SHARDS: usize = 3;
 
@@ -109,4 +112,28 @@ fn a_consumer_keeps_its_fetch_session() {
         let sessions = broker.shard.call_all(|shard| async move { shard.sessions.borrow().len() }).await;
         assert_eq!((sessions[owner], sessions.iter().sum()), (1, 1));
     });
+}
+
+#[test]
+fn replication_streams_move_to_the_shard_of_their_partition() {
+    let moves = (2420..2424).map(|seed| {
+        in_world(seed, async |world| {
+            let mut cluster = Cluster::start(world, SHARDS).await;
+            cluster.pass(Duration::from_millis(300)).await;
+            let leader = &cluster.running[&1];
+            let owner = leader.shard.owner(leader.shard.image().topic("t").unwrap().id, PartitionId(0));
+            assert_eq!(shards_of_connections(leader).await, [owner; 2], "seed {seed}");
+            let moved = leader.shard.call_all(|shard| async move { shard.stats.connections_moved() }).await;
+            let accepted = leader.shard.call_all(|shard| async move { shard.stats.accepted.get() }).await;
+            assert_eq!(accepted.iter().sum::<u64>(), 2, "seed {seed}: a follower had to reconnect");
+            let mut client = cluster.client(1).await;
+            assert_eq!(produce(&mut client, "t", &[0], -1, "x").await, Some(vec![(0, 0)]));
+            cluster.heal().await;
+            for (_, broker) in std::mem::take(&mut cluster.running) {
+                broker.stop().await;
+            }
+            moved[owner]
+        })
+    });
+    assert!(moves.sum::<u64>() > 0, "every stream began on the right shard");
 }

@@ -3,13 +3,13 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use runtime::{Clock, Effects};
+use runtime::{Clock, DetachedStream, Effects};
 
 use super::Connection;
 use crate::kafka::listening::Kafka;
 use crate::listeners::connections::Connections;
 use crate::listeners::moving::Moving;
-use crate::listeners::slots::Slot;
+use crate::listeners::slots::{Kind, Slot};
 use crate::transport::Transport;
 use crate::transport::request_memory::FREE_BYTES;
 
@@ -43,13 +43,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         else {
             return;
         };
-        self.has_moved.set(true);
-        let moving = Moving {
-            socket,
-            session: self.session.move_out(shard.index, target, clock.now()),
-            address: self.slot.borrow_mut().as_mut().and_then(|slot| slot.address.take()),
-            received: self.exchange.borrow_mut().take_decoder().buffered().to_vec(),
-        };
+        let received = self.exchange.borrow_mut().take_decoder().buffered().to_vec();
+        let moving = self.move_out(socket, target, received);
         let id = self.session.fetch_session.get();
         let fetch_session = shard.sessions.borrow_mut().take(id);
         shard
@@ -60,5 +55,18 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 Connections::adopt::<Kafka, E>(shard, moving);
             })
             .await;
+    }
+
+    /// Give up the connection, whose socket has been detached, and return what `target` needs to serve it.
+    pub(super) fn move_out(&self, socket: DetachedStream, target: usize, received: Vec<u8>) -> Moving {
+        self.has_moved.set(true);
+        let mut slot = self.slot.borrow_mut();
+        Moving {
+            socket,
+            session: self.session.move_out(self.shard.index, target, self.shard.effects.clock().now()),
+            kind: slot.as_ref().map_or(Kind::Client, Slot::kind),
+            address: slot.as_mut().and_then(|slot| slot.address.take()),
+            received,
+        }
     }
 }
