@@ -117,6 +117,8 @@ model::mutants! {
     MergesOpenLoad,
     /// Go on merging although it costs throughput.
     MergesAnyThroughput,
+    /// Make a producer wait for the merged appends of coordinators.
+    MergesProducerWithCommits,
     /// Try merging again right after it has failed.
     MergesWithoutBackoff,
 }

@@ -7,11 +7,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use model::Offset;
+use futures_util::future::{join, join_all};
+use model::{LeaderEpoch, Offset};
 use runtime::sim::{Latency, SimEffects, SimWorld};
 use runtime::{Clock, Effects};
-use storage::{Log, LogConfig, LogManagerOptions};
+use storage::{AppendOrigin, Log, LogConfig, LogManagerOptions};
 use support::{Broker, append, batch, pause, read_all, start};
 
 const LOGS: usize = 6;
@@ -75,6 +75,17 @@ impl Clients {
         for sent in (0..).take_while(|sent| SECOND * *sent / rate < time) {
             effects.clock().sleep_until(began + SECOND * sent / rate).await;
             effects.spawn(Rc::clone(self).request(sent as usize));
+        }
+    }
+
+    /// Appends of a coordinator at a fixed rate, for which nobody waits.
+    async fn commits(self: &Rc<Self>, rate: u32, time: Duration) {
+        let (clock, commit) = (self.broker.effects.clock(), batch(0, 1, 100, 1_000));
+        let began = clock.now();
+        for sent in (0..).take_while(|sent| SECOND * *sent / rate < time) {
+            clock.sleep_until(began + SECOND * sent / rate).await;
+            let log = &self.logs[sent as usize % LOGS];
+            log.append(&commit, AppendOrigin::Coordinator, LeaderEpoch(0), 1_000_000).unwrap();
         }
     }
 
@@ -168,22 +179,49 @@ fn spares_quick_clients_beside_slow_ones() -> bool {
     with.appends * 10 > without.appends * 9
 }
 
+fn producer_beside_offset_commits() -> [Report; 2] {
+    without_and_with(async |clients| {
+        join(clients.commits(12_000, 3 * SECOND), clients.open(100, 3 * SECOND)).await;
+    })
+}
+
+fn spares_a_producer_beside_offset_commits() -> bool {
+    let [without, with] = producer_beside_offset_commits();
+    with.p99 < without.p99 * 5 / 4
+}
+
+#[test]
+fn a_producer_that_waits_for_responses_keeps_its_rate_beside_offset_commits() {
+    let [without, with] = without_and_with(async |clients| {
+        join(clients.commits(12_000, 2 * SECOND), clients.closed(&[100], 2 * SECOND)).await;
+    });
+    assert!(with.appends * 10 > without.appends * 9, "{with:?} {without:?}");
+}
+
+#[test]
+fn offset_commits_share_their_writes_even_at_a_fixed_rate() {
+    let [without, with] = producer_beside_offset_commits();
+    assert!(with.entries * 2 < without.entries, "{with:?} {without:?}");
+}
+
 #[test]
 fn merging_costs_little_where_it_cannot_help() {
     assert!(spares_a_low_load());
     assert!(spares_clients_that_send_at_their_own_rate());
     assert!(spares_quick_clients_beside_slow_ones());
+    assert!(spares_a_producer_beside_offset_commits());
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn every_planted_bug_is_noticed() {
     use storage::Mutant;
-    let checks: [(Mutant, fn() -> bool); 4] = [
+    let checks: [(Mutant, fn() -> bool); 5] = [
         (Mutant::MergesLowLoad, spares_a_low_load),
         (Mutant::MergesOpenLoad, spares_clients_that_send_at_their_own_rate),
         (Mutant::MergesWithoutBackoff, spares_clients_that_send_at_their_own_rate),
         (Mutant::MergesAnyThroughput, spares_quick_clients_beside_slow_ones),
+        (Mutant::MergesProducerWithCommits, spares_a_producer_beside_offset_commits),
     ];
     for (mutant, holds) in checks {
         storage::plant(Some(mutant));

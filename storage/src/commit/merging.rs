@@ -2,13 +2,14 @@
 //! Pure: time comes from the caller.
 //!
 //! Clients that send their next request when they get a response split into groups that take turns, and each group costs a write.
-//! Waiting for all of them merges the groups. It is kept only while measurements show that it costs no throughput.
+//! Waiting for all of them merges the groups. It is kept only while measurements show that it costs little or no throughput.
 //!
 //! | state | event | leads to |
 //! |---|---|---|
 //! | off | two windows of many small entries, after the backoff | on, with their throughput as the baseline |
 //! | on | the awaited appends keep coming too late, and few are from coordinators | off, with a long backoff |
-//! | on | the throughput since the start is below the baseline, or nothing is gained | off, with a backoff |
+//! | on | most appends are from coordinators, and a producer or follower appends | on, but the next entry does not wait |
+//! | on | the throughput since the start is too far below the baseline, or nothing is gained | off, with a backoff |
 //! | on | five seconds have passed | off, to measure the baseline again |
 //! | any | a pause in the load, or commit pacing | off, without a backoff |
 
@@ -66,6 +67,10 @@ pub(crate) struct Merger {
     typical: Duration,
     /// Appends since the last entry was started.
     pending: u64,
+    /// Some of them did not come from a coordinator.
+    has_other: bool,
+    /// How many of the appends that are counted next come from a coordinator.
+    coordinated: u64,
 }
 
 /// A stretch of time with merging.
@@ -113,11 +118,15 @@ impl Tally {
 }
 
 impl Phase {
+    /// Whether most appends come from coordinators, as offset commits do.
+    const fn is_coordinated(&self) -> bool {
+        self.last.coordinated * 4 >= self.last.appends * 3
+    }
+
     /// Whether the clients seem to send at their own rate. Those of coordinators are often late even if they wait for responses, because each
     /// has its own connection. Only their throughput tells.
     fn has_open_load(&self) -> bool {
-        let is_coordinated = self.last.coordinated * 4 >= self.last.appends * 3;
-        self.strikes >= STRIKES_MAX && !is_coordinated && !planted(Mutant::MergesOpenLoad)
+        self.strikes >= STRIKES_MAX && !self.is_coordinated() && !planted(Mutant::MergesOpenLoad)
     }
 
     /// The factor for the backoff if merging does not pay.
@@ -128,6 +137,9 @@ impl Phase {
         // Clients that send at their own rate keep their throughput too, but they miss the deadlines.
         let is_punctual = with.timeouts * 8 <= with.entries;
         let saves_writes = with.appends * without.entries * 4 >= without.appends * with.entries * 5;
+        let halves_writes = with.appends * without.entries >= without.appends * with.entries * 2;
+        let others = |it: Tally| it.per_second(it.appends.saturating_sub(it.coordinated));
+        let spares_others = others(with) * 10 >= others(without) * 9;
         match percent(with) {
             _ if planted(Mutant::MergesAnyThroughput) => None,
             ..80 => Some(BACKOFF_FAST),
@@ -135,6 +147,8 @@ impl Phase {
             _ if with.time < TRIAL => None,
             105.. => None,
             95.. if is_punctual && saves_writes => None,
+            // What one shard saves often raises the throughput of other shards instead of its own.
+            90.. if self.is_coordinated() && halves_writes && spares_others => None,
             _ => Some(BACKOFF_SLOW),
         }
     }
@@ -149,20 +163,29 @@ impl Merger {
     /// Until when the next entry has to wait, if at all.
     pub(crate) fn holds_until(&self, now: Monotonic) -> Option<Monotonic> {
         let phase = self.phase.as_ref()?;
-        (phase.awaited > 0 && now < phase.deadline).then_some(phase.deadline)
+        (phase.awaited > 0 && now < phase.deadline && !self.is_urgent()).then_some(phase.deadline)
     }
 
-    /// Count appends. Return whether they were the last that the next entry waits for.
+    /// Whether a producer or follower would have to wait for the clients of coordinators.
+    fn is_urgent(&self) -> bool {
+        self.has_other
+            && self.phase.as_ref().is_some_and(Phase::is_coordinated)
+            && !planted(Mutant::MergesProducerWithCommits)
+    }
+
+    /// Count appends. Return whether they end the wait of the next entry.
     pub(crate) fn note_appends(&mut self, count: u64) -> bool {
         self.pending += count;
+        self.has_other |= std::mem::take(&mut self.coordinated) < count;
         let Some(phase) = self.phase.as_mut().filter(|phase| phase.awaited > 0) else { return false };
         phase.awaited = phase.awaited.saturating_sub(count);
-        phase.awaited == 0
+        phase.awaited == 0 || self.is_urgent()
     }
 
-    /// Note that some of the counted appends came from a coordinator.
+    /// Note that the appends that are counted next come from a coordinator.
     pub(crate) const fn note_coordinated(&mut self, count: u64) {
         self.window.coordinated += count;
+        self.coordinated = count;
     }
 
     /// Note that an entry starts. Return its appends, for [`Merger::note_acknowledged`].
@@ -172,6 +195,7 @@ impl Merger {
             phase.strikes = if is_late { phase.strikes + 1 } else { phase.strikes.saturating_sub(1) };
             self.window.timeouts += u64::from(is_late);
         }
+        self.has_other = false;
         std::mem::take(&mut self.pending)
     }
 
@@ -250,24 +274,33 @@ mod tests {
 
     const STEP: Duration = Duration::from_micros(500);
 
-    /// The share of a minute with merging, if every wait times out. Each step has four appends without merging.
-    fn merged_percent(is_coordinated: bool, appends_with_merging: u64) -> u32 {
-        let (mut merger, mut now, mut merged) = (Merger::default(), Monotonic::default(), 0);
+    /// The share of a minute with merging, if every wait times out. Each step has twenty appends without merging, of which `others` are not from
+    /// coordinators. With merging, an entry takes `steps`, and each step has the appends given by `merged`.
+    fn merged_percent(others: u64, steps: u32, merged: (u64, u64)) -> u32 {
+        let (mut merger, mut now, mut steps_on) = (Merger::default(), Monotonic::default(), 0);
         while now < Monotonic::default() + STEP * 120_000 {
-            let (steps, count) = if merger.is_on() { (3, 3 * appends_with_merging) } else { (1, 4) };
-            merged += if merger.is_on() { steps } else { 0 };
-            merger.note_coordinated(if is_coordinated { count } else { 0 });
+            let (steps, (count, others)) = if merger.is_on() { (steps, merged) } else { (1, (20, others)) };
+            steps_on += if merger.is_on() { steps } else { 0 };
+            merger.note_coordinated((count - others) * u64::from(steps));
             merger.note_started();
             now = now + STEP * steps;
-            merger.note_acknowledged(count, Monotonic(now.0 - 200_000), now, WAIT_MAX);
+            merger.note_acknowledged(count * u64::from(steps), Monotonic(now.0 - 200_000), now, WAIT_MAX);
         }
-        merged / 1_200
+        steps_on / 1_200
     }
 
     #[test]
-    fn late_clients_of_coordinators_are_merged_only_for_more_throughput() {
-        assert!(merged_percent(false, 6) < 5);
-        assert!(merged_percent(true, 6) > 90);
-        assert!(merged_percent(true, 4) < 10);
+    fn late_clients_are_merged_only_if_they_are_those_of_coordinators() {
+        assert!(merged_percent(20, 3, (30, 30)) < 5);
+        assert!(merged_percent(0, 3, (30, 0)) > 90);
+    }
+
+    #[test]
+    fn coordinators_may_lose_a_tenth_of_their_throughput_for_half_the_writes() {
+        assert!(merged_percent(0, 3, (19, 0)) > 90);
+        assert!(merged_percent(4, 3, (19, 4)) > 90);
+        assert!(merged_percent(0, 3, (17, 0)) < 10, "too slow");
+        assert!(merged_percent(0, 2, (19, 0)) < 10, "too many writes");
+        assert!(merged_percent(4, 3, (19, 3)) < 10, "too slow for producers");
     }
 }
