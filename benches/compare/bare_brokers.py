@@ -1,5 +1,8 @@
 """Bare brokers on the hosts of a cluster: `loadgen null-broker --sync-in`, which does a broker's I/O and nothing else."""
 import contextlib
+import pathlib
+import subprocess
+import sys
 from collections.abc import Iterator
 
 # The scripts put tests/conformance on the path. It has no type annotations.
@@ -26,3 +29,16 @@ def bare_replicas(cluster: Cluster) -> Iterator[tuple[str, list[int]]]:
         addresses, pids = zip(*(stack.enter_context(bare_broker(cluster, node, "--keep-logs")) for node in others), strict=True)
         address, pid = stack.enter_context(bare_broker(cluster, first, "--keep-logs", "--replicate-to", ",".join(addresses)))
         yield address, [pid, *pids]
+
+
+@contextlib.contextmanager
+def bare_copy(directory: pathlib.Path, seconds: float, megabytes_per_second: float) -> Iterator[None]:
+    """Do the I/O of a replica that catches up meanwhile."""
+    script = pathlib.Path(__file__).with_name("bare_catch_up.py")
+    command = [sys.executable, script, directory, seconds, megabytes_per_second]
+    with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as work:
+        if work.stdout:
+            work.stdout.readline()
+        yield
+    if work.returncode != 0:
+        raise SystemExit("the bare copy failed")
