@@ -2,6 +2,7 @@
 import argparse
 import collections
 import contextlib
+import functools
 import json
 import os
 import pathlib
@@ -10,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from typing import Any
 
 import paced_device
@@ -65,7 +67,12 @@ def drop(cluster, topic):
 
 
 def steady(cluster, topic, seconds=10):
-    return {key: us / 1000 for key, us in produce(cluster, topic, "--rate", 1000, "--duration", seconds, "--warmup", 1)["produce_latency_us"].items()}
+    return steady_with(functools.partial(produce, cluster, topic), seconds)
+
+
+def steady_with(run: Callable[..., dict[str, Any]], seconds: int = 10) -> dict[str, float]:
+    """Latency percentiles in ms at 1,000 records/s. `run` takes the arguments of the load generator."""
+    return {key: us / 1000 for key, us in run("--rate", 1000, "--duration", seconds, "--warmup", 1)["produce_latency_us"].items()}
 
 
 def compare(name, usage, brokers, subjects, repeated, once, common=None, without_fsync=()):
