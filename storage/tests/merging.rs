@@ -69,24 +69,29 @@ impl Clients {
         *known = offset.plus(1).max(*known);
     }
 
+    async fn paced(&self, rate: u32, time: Duration, send: impl Fn(usize)) {
+        let clock = self.broker.effects.clock();
+        let began = clock.now();
+        for sent in (0..).take_while(|sent| SECOND * *sent / rate < time) {
+            clock.sleep_until(began + SECOND * sent / rate).await;
+            send(sent as usize);
+        }
+    }
+
     /// Requests at a fixed rate, whatever their latency.
     async fn open(self: &Rc<Self>, rate: u32, time: Duration) {
-        let (effects, began) = (&self.broker.effects, self.broker.effects.clock().now());
-        for sent in (0..).take_while(|sent| SECOND * *sent / rate < time) {
-            effects.clock().sleep_until(began + SECOND * sent / rate).await;
-            effects.spawn(Rc::clone(self).request(sent as usize));
-        }
+        self.paced(rate, time, |sent| self.broker.effects.spawn(Rc::clone(self).request(sent))).await;
     }
 
     /// Appends of a coordinator at a fixed rate, for which nobody waits.
     async fn commits(self: &Rc<Self>, rate: u32, time: Duration) {
-        let (clock, commit) = (self.broker.effects.clock(), batch(0, 1, 100, 1_000));
-        let began = clock.now();
-        for sent in (0..).take_while(|sent| SECOND * *sent / rate < time) {
-            clock.sleep_until(began + SECOND * sent / rate).await;
-            let log = &self.logs[sent as usize % LOGS];
-            log.append(&commit, AppendOrigin::Coordinator, LeaderEpoch(0), 1_000_000).unwrap();
-        }
+        let commit = batch(0, 1, 100, 1_000);
+        self.paced(rate, time, |sent| {
+            self.logs[sent % LOGS]
+                .append(&commit, AppendOrigin::Coordinator, LeaderEpoch(0), 1_000_000)
+                .unwrap();
+        })
+        .await;
     }
 
     /// A client for each delay, which sends its next request so many microseconds after a response.
@@ -153,6 +158,10 @@ fn a_client_that_leaves_delays_the_others_once_within_the_limit() {
     assert!(limited.longest < micros(700), "{limited:?}");
 }
 
+fn has_level_tail(without: &Report, with: &Report) -> bool {
+    with.p99 < without.p99 * 5 / 4
+}
+
 fn spares_a_low_load() -> bool {
     let [without, with] = without_and_with(async |clients| {
         for round in 0..200 {
@@ -170,7 +179,7 @@ fn spares_clients_that_send_at_their_own_rate() -> bool {
         clients.latencies.take();
         clients.open(12_000, SECOND).await;
     });
-    with.p99 < without.p99 * 5 / 4
+    has_level_tail(&without, &with)
 }
 
 fn spares_quick_clients_beside_slow_ones() -> bool {
@@ -187,7 +196,7 @@ fn producer_beside_offset_commits() -> [Report; 2] {
 
 fn spares_a_producer_beside_offset_commits() -> bool {
     let [without, with] = producer_beside_offset_commits();
-    with.p99 < without.p99 * 5 / 4
+    has_level_tail(&without, &with)
 }
 
 #[test]
@@ -199,9 +208,9 @@ fn a_producer_that_waits_for_responses_keeps_its_rate_beside_offset_commits() {
 }
 
 #[test]
-fn offset_commits_share_their_writes_even_at_a_fixed_rate() {
+fn offset_commits_at_a_fixed_rate_share_their_writes_and_spare_a_producer() {
     let [without, with] = producer_beside_offset_commits();
-    assert!(with.entries * 2 < without.entries, "{with:?} {without:?}");
+    assert!(with.entries * 2 < without.entries && has_level_tail(&without, &with), "{with:?} {without:?}");
 }
 
 #[test]
@@ -209,7 +218,6 @@ fn merging_costs_little_where_it_cannot_help() {
     assert!(spares_a_low_load());
     assert!(spares_clients_that_send_at_their_own_rate());
     assert!(spares_quick_clients_beside_slow_ones());
-    assert!(spares_a_producer_beside_offset_commits());
 }
 
 #[cfg(feature = "mutants")]

@@ -64,7 +64,7 @@ impl Slots {
 
     /// Count a connection if the limits allow it.
     pub(crate) fn try_take(self: &Rc<Self>, kind: Kind, limits: Limits) -> Result<Slot, Full> {
-        let total: usize = self.0.iter().map(Cell::get).sum();
+        let total = self.total();
         let reserve = (limits.descriptors / 8).min(RESERVE_MAX);
         let kind_max = match kind {
             Kind::Client => limits.clients,
@@ -84,8 +84,11 @@ impl Slots {
 
     /// Whether less than half of the descriptors and of the slots for brokers are in use.
     pub(crate) fn is_half_free_for_brokers(&self, limits: Limits) -> bool {
-        let total: usize = self.0.iter().map(Cell::get).sum();
-        total < limits.descriptors / 2 && self.count(Kind::Broker) < BROKERS_MAX / 2
+        self.total() < limits.descriptors / 2 && self.count(Kind::Broker) < BROKERS_MAX / 2
+    }
+
+    fn total(&self) -> usize {
+        self.0.iter().map(Cell::get).sum()
     }
 
     /// Count a connection regardless of the limits.

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use runtime::Monotonic;
 
+use crate::AppendOrigin;
 use crate::mutant::{Mutant, planted};
 
 /// An entry waits at most this long, and at most [`WAIT_WRITES`] times as long as a typical write.
@@ -69,8 +70,6 @@ pub(crate) struct Merger {
     pending: u64,
     /// Some of them did not come from a coordinator.
     has_other: bool,
-    /// How many of the appends that are counted next come from a coordinator.
-    coordinated: u64,
 }
 
 /// A stretch of time with merging.
@@ -174,18 +173,16 @@ impl Merger {
     }
 
     /// Count appends. Return whether they end the wait of the next entry.
-    pub(crate) fn note_appends(&mut self, count: u64) -> bool {
+    pub(crate) fn note_appends(&mut self, count: u64, origin: AppendOrigin) -> bool {
         self.pending += count;
-        self.has_other |= std::mem::take(&mut self.coordinated) < count;
+        if origin == AppendOrigin::Coordinator {
+            self.window.coordinated += count;
+        } else {
+            self.has_other |= count > 0;
+        }
         let Some(phase) = self.phase.as_mut().filter(|phase| phase.awaited > 0) else { return false };
         phase.awaited = phase.awaited.saturating_sub(count);
         phase.awaited == 0 || self.is_urgent()
-    }
-
-    /// Note that the appends that are counted next come from a coordinator.
-    pub(crate) const fn note_coordinated(&mut self, count: u64) {
-        self.window.coordinated += count;
-        self.coordinated = count;
     }
 
     /// Note that an entry starts. Return its appends, for [`Merger::note_acknowledged`].
@@ -281,7 +278,7 @@ mod tests {
         while now < Monotonic::default() + STEP * 120_000 {
             let (steps, (count, others)) = if merger.is_on() { (steps, merged) } else { (1, (20, others)) };
             steps_on += if merger.is_on() { steps } else { 0 };
-            merger.note_coordinated((count - others) * u64::from(steps));
+            merger.note_appends((count - others) * u64::from(steps), AppendOrigin::Coordinator);
             merger.note_started();
             now = now + STEP * steps;
             merger.note_acknowledged(count * u64::from(steps), Monotonic(now.0 - 200_000), now, WAIT_MAX);

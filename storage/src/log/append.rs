@@ -47,10 +47,7 @@ impl<E: Effects> Log<E> {
             }
             self.store(&mut state, &batches, &config, leader_epoch, now_unix_ms)
         };
-        if origin == AppendOrigin::Coordinator && stored.is_ok() {
-            self.shard.journal.merger.borrow_mut().note_coordinated(to_u64(batches.len()));
-        }
-        self.stored(stored, &batches)
+        self.stored(stored, &batches, origin)
     }
 
     /// Append what a client has sent, as [`Log::append`] does; a batch that is in the log already is only named.
@@ -81,7 +78,7 @@ impl<E: Effects> Log<E> {
             }
             self.store(&mut state, batches, &config, leader_epoch, now_unix_ms)
         };
-        self.stored(stored, batches)
+        self.stored(stored, batches, AppendOrigin::Client)
     }
 
     /// End an append: count it and wake who writes it.
@@ -89,12 +86,13 @@ impl<E: Effects> Log<E> {
         self: &Rc<Self>,
         stored: Result<AppendInfo, AppendError>,
         batches: &[Appendable<'_>],
+        origin: AppendOrigin,
     ) -> Result<AppendInfo, AppendError> {
         if matches!(stored, Err(AppendError::OverBudget)) {
             journal::empty(&self.shard);
         }
         let info = stored?;
-        self.note_appended(batches.len(), total_size(batches));
+        self.note_appended(batches.len(), total_size(batches), origin);
         Ok(info)
     }
 
@@ -231,7 +229,7 @@ impl<E: Effects> Log<E> {
         Ok(())
     }
 
-    pub(crate) fn note_appended(self: &Rc<Self>, batches: usize, size: usize) {
+    pub(crate) fn note_appended(self: &Rc<Self>, batches: usize, size: usize, origin: AppendOrigin) {
         {
             let mut state = self.state.borrow_mut();
             state.last_append_ms = self.shard.now_ms();
@@ -245,7 +243,7 @@ impl<E: Effects> Log<E> {
         }
         self.shard.spend_space(to_u64(size));
         self.shard.sizes.note_change(self);
-        if self.shard.journal.merger.borrow_mut().note_appends(to_u64(batches)) {
+        if self.shard.journal.merger.borrow_mut().note_appends(to_u64(batches), origin) {
             self.shard.commit_wake.notify_one();
         }
         self.queue_commit();

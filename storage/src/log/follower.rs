@@ -47,7 +47,7 @@ impl<E: Effects> Log<E> {
         if count == 0 {
             outcome?;
         }
-        self.note_appended(count, size);
+        self.note_appended(count, size, AppendOrigin::Replication);
         Ok(self.log_end_offset())
     }
 
