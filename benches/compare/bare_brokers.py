@@ -1,8 +1,5 @@
 """Bare brokers on the hosts of a cluster: `loadgen null-broker --sync-in`, which does a broker's I/O and nothing else."""
 import contextlib
-import pathlib
-import subprocess
-import sys
 from collections.abc import Iterator
 
 # The scripts put tests/conformance on the path. It has no type annotations.
@@ -22,23 +19,10 @@ def bare_broker(cluster: Cluster, node: Node, *flags: str) -> Iterator[tuple[str
 
 
 @contextlib.contextmanager
-def bare_replicas(cluster: Cluster) -> Iterator[tuple[str, list[int]]]:
+def bare_replicas(cluster: Cluster, *flags: str) -> Iterator[tuple[str, list[int]]]:
     """The address of a bare leader that has a follower on every other host, and the process ids of all, the leader's first."""
     first, *others = cluster.nodes.values()
     with contextlib.ExitStack() as stack:
-        addresses, pids = zip(*(stack.enter_context(bare_broker(cluster, node, "--keep-logs")) for node in others), strict=True)
-        address, pid = stack.enter_context(bare_broker(cluster, first, "--keep-logs", "--replicate-to", ",".join(addresses)))
+        addresses, pids = zip(*(stack.enter_context(bare_broker(cluster, node, "--keep-logs", *flags)) for node in others), strict=True)
+        address, pid = stack.enter_context(bare_broker(cluster, first, "--keep-logs", *flags, "--replicate-to", ",".join(addresses)))
         yield address, [pid, *pids]
-
-
-@contextlib.contextmanager
-def bare_copy(directory: pathlib.Path, seconds: float, megabytes_per_second: float) -> Iterator[None]:
-    """Do the I/O of a replica that catches up meanwhile."""
-    script = pathlib.Path(__file__).with_name("bare_catch_up.py")
-    command = [sys.executable, script, directory, seconds, megabytes_per_second]
-    with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as work:
-        if work.stdout:
-            work.stdout.readline()
-        yield
-    if work.returncode != 0:
-        raise SystemExit("the bare copy failed")

@@ -7,12 +7,11 @@ about the same disk work, and a loop takes the place of the client, which polls.
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
 import contextlib
-import pathlib
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 
+from background import in_background
 from latency_sweep import device
 from paired import Build, Table, benchmark, parse_timed, parser_for
 from tools import Tools
@@ -109,14 +108,9 @@ def measure_device(tools: Tools, kinds: list[str], seconds: float, table: Table)
     tools.rest()
     add("alone")
     for kind in kinds:
-        script = pathlib.Path(__file__).with_name("bare_background.py")
-        command = ["taskset", "-c", tools.broker_core, sys.executable, script, tools.work_dir, seconds + 2, *DISK_WORK[kind]]
-        with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as work:
-            if work.stdout and work.stdout.readline():
-                time.sleep(WARMUP_SECONDS)
-                add(kind)
-        if work.returncode != 0:
-            raise SystemExit("the bare disk work failed")
+        with in_background("bare_background.py", tools.work_dir, seconds + 2, *DISK_WORK[kind], prefix=["taskset", "-c", tools.broker_core]):
+            time.sleep(WARMUP_SECONDS)
+            add(kind)
         tools.rest()
 
 

@@ -57,21 +57,26 @@ def percentiles(values: list[float]) -> dict[str, float]:
     return {name: 1e6 * ordered[int(len(ordered) * share)] for name, share in shares.items()}
 
 
+def megabytes_per_second(descriptor: int, buffer: memoryview) -> float:
+    written, began = 0, time.monotonic()
+    while (took := time.monotonic() - began) < 1:
+        written += overwrite(descriptor, buffer)
+    return written / took / 1e6
+
+
 def bandwidth(directory: pathlib.Path) -> float:
     """MB/s in durable writes of 1 MiB to written blocks, over one second."""
     with written_file(str(directory / f"bare-device-{os.getpid()}")) as (descriptor, buffer):
-        written, began = 0, time.monotonic()
-        while (took := time.monotonic() - began) < 1:
-            written += overwrite(descriptor, buffer)
-    return written / took / 1e6
+        return megabytes_per_second(descriptor, buffer)
 
 
 def describe(directory: pathlib.Path) -> str:
     """One sentence about the device under a directory, for the top of a benchmark's results. Takes about two seconds."""
     with written_file(str(directory / f"bare-device-{os.getpid()}")) as (descriptor, buffer):
         small = percentiles(latencies(descriptor, buffer, 1000, 1000))
+        large = megabytes_per_second(descriptor, buffer)
     return (f"Bare device, durable writes to written blocks: p50 {small['p50']:.0f} µs and p99 {small['p99']:.0f} µs at 1,000/s, "
-            f"{bandwidth(directory):.0f} MB/s in writes of 1 MiB.")
+            f"{large:.0f} MB/s in writes of 1 MiB.")
 
 
 def main() -> None:

@@ -335,6 +335,9 @@ pub(crate) struct NullBrokerArgs {
     /// Send every produce request to these running null brokers too, and wait for their responses. Exits if one disconnects.
     #[arg(long, requires = "sync_in", value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub(crate) replicate_to: Vec<String>,
+    /// Serve on this many threads, each with one connection at a time and its own files, offsets and connections to followers.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub(crate) threads: Option<u16>,
 }
 
 impl FromStr for Keys {

@@ -44,6 +44,7 @@ mod report;
 #[cfg(test)]
 mod round_trip_test;
 mod run;
+mod threaded_null_broker;
 mod uniform_load;
 mod verify;
 mod wire;
@@ -58,6 +59,7 @@ use crate::cli::{Cli, Command, CreateTopicArgs, NullBrokerArgs, OmbArgs, RunArgs
 use crate::control::{Control, resolve};
 use crate::null_broker::{NullBroker, NullBrokerSpec};
 use crate::report::{Report, write_percentiles};
+use crate::threaded_null_broker::ThreadedNullBroker;
 
 fn main() -> ExitCode {
     // The default slack of 50 us would delay every paced send; a refusal only costs accuracy.
@@ -142,6 +144,11 @@ fn null_broker(args: &NullBrokerArgs) -> Result<ExitCode> {
         followers: args.replicate_to.clone(),
     });
     let spec = NullBrokerSpec { partitions, check_crc, fetch_bytes, store };
+    if let Some(threads) = args.threads {
+        let brokers = ThreadedNullBroker::start(resolve(&args.listen)?, &spec, threads)?;
+        eprintln!("null broker on {}", brokers.address);
+        return Err(brokers.first_error());
+    }
     let mut broker = NullBroker::bind(resolve(&args.listen)?, spec)?;
     eprintln!("null broker on {}", broker.address());
     broker.serve()?;

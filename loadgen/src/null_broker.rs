@@ -6,7 +6,7 @@
 //! With a directory to write to, it syncs all produce requests and offset commits of a turn before it responds ([`crate::bare_store`]).
 
 use std::collections::HashMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -46,7 +46,8 @@ pub(crate) struct NullBrokerSpec {
 
 /// The broker; [`Self::turn`] drives it.
 pub(crate) struct NullBroker {
-    listener: TcpListener,
+    /// `None` if the connections are handed to it.
+    listener: Option<TcpListener>,
     poller: Poller,
     peers: HashMap<u64, Peer>,
     next_token: u64,
@@ -77,11 +78,17 @@ impl NullBroker {
     pub(crate) fn bind(address: SocketAddr, spec: NullBrokerSpec) -> Result<Self> {
         let listener = TcpListener::bind(address).with_context(|| format!("listening on {address}"))?;
         listener.set_nonblocking(true)?;
+        let broker = Self::advertising(listener.local_addr()?, spec)?;
+        broker.poller.add(listener.as_fd(), LISTENER_TOKEN)?;
+        Ok(Self { listener: Some(listener), ..broker })
+    }
+
+    /// A broker for [`Self::serve_connection`].
+    pub(crate) fn advertising(address: SocketAddr, spec: NullBrokerSpec) -> Result<Self> {
         let poller = Poller::new()?;
-        poller.add(listener.as_fd(), LISTENER_TOKEN)?;
         let shape = BatchShape { records: CANNED_RECORDS, value_len: CANNED_VALUE_LEN, keys: Keys::None };
         let state = State {
-            address: listener.local_addr()?,
+            address,
             next_offsets: vec![0; usize::try_from(spec.partitions)?],
             next_producer_id: 0,
             canned: BatchTemplate::new(&shape, &mut fastrand::Rng::with_seed(1)),
@@ -89,7 +96,7 @@ impl NullBroker {
             spec,
         };
         let (peers, ready) = (HashMap::new(), Vec::new());
-        Ok(Self { listener, poller, peers, next_token: LISTENER_TOKEN + 1, state, ready })
+        Ok(Self { listener: None, poller, peers, next_token: LISTENER_TOKEN + 1, state, ready })
     }
 
     /// Where it listens.
@@ -102,6 +109,15 @@ impl NullBroker {
         loop {
             self.turn(SECOND)?;
         }
+    }
+
+    /// Serve one connection until it closes.
+    pub(crate) fn serve_connection(&mut self, stream: TcpStream) -> Result<()> {
+        self.add(stream)?;
+        while !self.peers.is_empty() {
+            self.turn(SECOND)?;
+        }
+        Ok(())
     }
 
     /// Wait at most `timeout` for requests and answer them.
@@ -136,12 +152,17 @@ impl NullBroker {
     }
 
     fn accept(&mut self) -> Result<()> {
-        while let Ok((stream, _)) = self.listener.accept() {
-            let conn = Conn::new(stream)?;
-            self.poller.add(&conn, self.next_token)?;
-            self.peers.insert(self.next_token, Peer { conn, out: Vec::new(), is_open: true });
-            self.next_token += 1;
+        while let Some(Ok((stream, _))) = self.listener.as_ref().map(TcpListener::accept) {
+            self.add(stream)?;
         }
+        Ok(())
+    }
+
+    fn add(&mut self, stream: TcpStream) -> Result<()> {
+        let conn = Conn::new(stream)?;
+        self.poller.add(&conn, self.next_token)?;
+        self.peers.insert(self.next_token, Peer { conn, out: Vec::new(), is_open: true });
+        self.next_token += 1;
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ use crate::cli::{Cli, Command};
 use crate::control::Control;
 use crate::null_broker::{NullBroker, NullBrokerSpec};
 use crate::report::Report;
+use crate::threaded_null_broker::ThreadedNullBroker;
 use crate::{omb, run};
 
 /// A null broker on its own thread, stopped when dropped.
@@ -59,7 +60,7 @@ impl Served {
 impl Drop for Served {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.take().unwrap().join().unwrap();
+        self.thread.take().into_iter().for_each(|thread| thread.join().unwrap());
     }
 }
 
@@ -76,6 +77,21 @@ fn a_null_broker_that_syncs_acknowledges_everything() {
         assert!(report.is_clean(), "{}", report.table());
         assert_eq!(report.meter.produced.records, 6_400);
     }
+}
+
+#[test]
+fn threaded_null_brokers_replicate_every_connection() {
+    let start = |followers| {
+        let store = Some(StoreSpec { keeps_logs: true, followers, ..store() });
+        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 1, store };
+        ThreadedNullBroker::start(SocketAddr::from(([127, 0, 0, 1], 0)), &spec, 3).unwrap()
+    };
+    let follower = start(Vec::new());
+    let leader = start(vec![follower.address.to_string()]);
+    let served = Served { address: leader.address, stop: Arc::default(), thread: None };
+    let report = served.loadgen("produce --records 6400 --batch-records 64 --connections 2 --in-flight 5");
+    assert!(report.is_clean(), "{}", report.table());
+    assert_eq!(report.meter.produced.records, 6_400);
 }
 
 #[test]

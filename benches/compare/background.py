@@ -1,0 +1,18 @@
+"""Runs a bare program beside a measurement."""
+import contextlib
+import pathlib
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+
+
+@contextlib.contextmanager
+def in_background(script: str, *arguments: object, prefix: Sequence[object] = ()) -> Iterator[None]:
+    """Start a script of this directory, enter once it has printed a line, and wait for it to end."""
+    command = [*prefix, sys.executable, pathlib.Path(__file__).with_name(script), *arguments]
+    with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as work:
+        if not (work.stdout and work.stdout.readline()):
+            raise SystemExit(f"{script} did not start")
+        yield
+    if work.returncode != 0:
+        raise SystemExit(f"{script} failed")
