@@ -301,7 +301,9 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
         let (mut pieces, mut batches, mut postponed) = (Vec::new(), Vec::new(), Vec::new());
         let mut reads = self.sender.borrow_mut().next_reads(READS_MAX);
         let mut room = reads.first().map_or(0, |read| FRAME_BYTES.min(read.bytes_max as usize));
-        while let Some(owner) = reads.first().filter(|_| room > 0).map(|read| self.owner(read.key)) {
+        // A shard that got only the end of a frame could be left with that each time. It comes first in the next frame instead.
+        let room_min = room / 2;
+        while let Some(owner) = reads.first().filter(|_| room > room_min).map(|read| self.owner(read.key)) {
             // There may be more.
             self.is_woken.set(true);
             let there: Vec<Read> = reads.extract_if(.., |read| self.owner(read.key) == owner).collect();

@@ -116,8 +116,13 @@ impl<E: Effects> ReplicaManager<E> {
         for read in reads {
             let batches =
                 if bytes_max == 0 { Batches::Postponed } else { self.read_one(read, bytes_max).await };
-            if let Batches::Found(parts, _) = &batches {
-                bytes_max = bytes_max.saturating_sub(parts.iter().map(Bytes::len).sum());
+            if let Batches::Found(parts, end) = &batches {
+                let length: usize = parts.iter().map(Bytes::len).sum();
+                let partition = self.hosted(read.key.topic, read.key.partition);
+                let has_more = partition.is_some_and(|it| *end < it.log.log_end_offset());
+                // What a backlog leaves of the frame would cost the next log a small read, and its follower a small write.
+                bytes_max =
+                    if has_more && length > bytes_max / 2 { 0 } else { bytes_max.saturating_sub(length) };
             }
             found.push((read, batches));
         }

@@ -218,11 +218,14 @@ impl Sender {
         }
     }
 
-    /// Choose whose records to read next, `count_max` at most, if there is room for any. [`Read::bytes_max`] is for all of them together.
+    /// Choose whose records to read next, `count_max` at most, if more than a quarter of the credit is left. [`Read::bytes_max`] is for all of them together.
     /// Each ends with [`Sender::read`], [`Sender::postpone`] or [`Sender::refuse`]; there are no others before that.
     pub fn next_reads(&mut self, count_max: usize) -> Vec<Read> {
         let mut reads = Vec::new();
-        let Some(bytes_max) = u32::try_from(self.room).ok().filter(|room| *room > 0 && self.reading == 0)
+        // The last of the credit would make a small write on the follower. The rest comes back as soon as the follower has appended.
+        let is_worthwhile = |room: &u32| *room > self.room_max / 4;
+        let Some(bytes_max) =
+            u32::try_from(self.room).ok().filter(|room| is_worthwhile(room) && self.reading == 0)
         else {
             return reads;
         };
@@ -366,6 +369,18 @@ mod tests {
         assert_eq!(sender.next_reads(1).pop(), None, "25 bytes are under way");
         sender.progress(piece.bytes, &[acked(5)]).unwrap();
         assert_eq!(sender.next_reads(1).pop().unwrap().from, Offset(5));
+    }
+
+    #[test]
+    fn the_last_quarter_of_the_credit_waits_for_more() {
+        let mut sender = attached();
+        sender.progress(0, &[acked(4)]).unwrap();
+        let read = sender.next_reads(1).pop().unwrap();
+        sender.read(read, 8, Offset(5)).unwrap();
+        sender.appended(KEY, Offset(6));
+        assert_eq!(sender.next_reads(1).pop(), None);
+        sender.progress(8, &[acked(5)]).unwrap();
+        assert_eq!(sender.next_reads(1).pop().unwrap().bytes_max, 10);
     }
 
     #[test]
