@@ -34,7 +34,7 @@ ROOMS = {
         {"config", "logging", "mutant"},
         {"transport"},
         {"metadata", "peers"},
-        {"quotas"},
+        {"quotas", "access"},
         {"metrics"},
         {"replicas"},
         {"coordination"},

@@ -2,6 +2,7 @@
 //! admin HTTP. Wire types stop at the handlers' door; inside, `model` nouns.
 #![forbid(unsafe_code)]
 
+mod access;
 pub mod cli;
 pub mod config;
 pub mod controller;

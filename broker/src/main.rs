@@ -6,14 +6,20 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use broker::cli::{
-    CheckArgs, Cli, Command, ServeArgs, ask_cluster, check, complete, describe_record, diagnose, manual,
+    CheckArgs, Cli, Command, MoreCommands, ServeArgs, ask_cluster, check, complete, describe_record,
+    diagnose, manual,
 };
 use broker::logging::{self, LogFormat};
-use clap::Parser;
+use clap::{FromArgMatches, Subcommand};
 use runtime::signal::Signals;
 
 fn main() -> ExitCode {
-    let mut command = Cli::parse().into_command();
+    let matches = broker::cli::command().get_matches();
+    if matches.subcommand_name().is_some_and(MoreCommands::has_subcommand) {
+        let command = MoreCommands::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        return conclude(command.run(), LogFormat::Text, false);
+    }
+    let mut command = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).into_command();
     if let Command::Serve(args) | Command::Doctor(args) | Command::Check(CheckArgs { serve: args, .. }) =
         &mut command
         && let Err(problem) = args.read_variables()
@@ -24,7 +30,11 @@ fn main() -> ExitCode {
     }
     let format = if let Command::Serve(args) = &command { args.log_format } else { LogFormat::Text };
     let is_serving = matches!(command, Command::Serve(_));
-    let code = match run(command) {
+    conclude(run(command), format, is_serving)
+}
+
+fn conclude(outcome: anyhow::Result<ExitCode>, format: LogFormat, is_serving: bool) -> ExitCode {
+    let code = match outcome {
         Ok(code) => code,
         // The reader of the output has seen enough, as `head` does.
         Err(error) if is_broken_pipe(&error) && !is_serving => ExitCode::SUCCESS,

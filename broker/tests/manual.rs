@@ -4,9 +4,8 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use broker::cli::Cli;
 use broker::kafka::handlers::offered;
-use clap::{Command, CommandFactory};
+use clap::Command;
 
 fn page(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference").join(name)
@@ -34,7 +33,7 @@ fn without_variable_values(command: Command) -> Command {
 
 #[test]
 fn the_command_reference_is_the_help_of_every_command() {
-    let mut command = without_variable_values(Cli::command()).name("millrace");
+    let mut command = without_variable_values(broker::cli::command()).name("millrace");
     command.build();
     let mut text = "# Command line\n\nThe help text of every command. A test compares this page with the code; regenerate it with\n\
         `UPDATE_MANUAL=1 cargo test --test manual`.\n"

@@ -12,7 +12,7 @@ pub(crate) fn parse(text: &str) -> Result<String> {
         |problem: &str| Err(Error::Invalid(format!("cannot use the broker address {text}: {problem}")));
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     if ["SSL", "SASL", "TLS"].iter().any(|word| scheme.to_ascii_uppercase().contains(word)) {
-        return invalid("only PLAINTEXT connections are supported");
+        return invalid("set security.protocol in a file for --command-config");
     }
     if rest.parse::<Ipv6Addr>().is_ok() && rest.rsplit(':').next().is_some_and(|last| last.len() < 4) {
         return Ok(join(rest, DEFAULT_PORT.into()));
@@ -51,7 +51,7 @@ mod tests {
             ("[::1]", Ok("[::1]:9092")),
             ("::1", Ok("[::1]:9092")),
             ("::1:9093", Ok("[::1]:9093")),
-            ("sasl_ssl://h:1", Err("only PLAINTEXT")),
+            ("sasl_ssl://h:1", Err("set security.protocol")),
             ("\"h:1\"", Err("without quotes")),
             ("h:1 # test", Err("without quotes or comments")),
             ("a:1;b:1", Err("commas")),

@@ -3,6 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -11,6 +12,7 @@ use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, List
 use net::protocol::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
+use security::ClientSecurity;
 
 use crate::client::CONNECT_PATIENCE;
 pub use crate::position::{EARLIEST, LATEST, Position, unix_ms};
@@ -230,9 +232,9 @@ impl<'a> Brokers<'a> {
         ids: &BTreeSet<i32>,
         talk: impl Fn(i32, &mut Client) -> Result<T> + Sync,
     ) -> BTreeMap<i32, Result<T>> {
-        let (metadata, talk) = (&self.metadata, &talk);
+        let (metadata, security, talk) = (&self.metadata, self.any.security(), &talk);
         let ask = move |id| {
-            let mut client = open(metadata, id)?;
+            let mut client = open(metadata, security, id)?;
             client.set_timeout(CONNECT_PATIENCE);
             talk(id, &mut client)
         };
@@ -250,7 +252,7 @@ impl<'a> Brokers<'a> {
     /// # Errors
     /// It is down or cannot be reached.
     pub fn open(&self, id: i32) -> Result<Client> {
-        open(&self.metadata, id)
+        open(&self.metadata, self.any.security(), id)
     }
 
     fn find(&mut self, target: Target<'_>) -> Result<&mut Client> {
@@ -268,7 +270,7 @@ impl<'a> Brokers<'a> {
         };
         Ok(match self.connections.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => place.insert(open(&self.metadata, id)?),
+            Entry::Vacant(place) => place.insert(open(&self.metadata, self.any.security(), id)?),
         })
     }
 
@@ -339,9 +341,9 @@ impl<'a> Brokers<'a> {
 }
 
 /// Connect to a broker at the address that it advertises.
-fn open(metadata: &MetadataResponse, id: i32) -> Result<Client> {
+fn open(metadata: &MetadataResponse, security: &Arc<ClientSecurity>, id: i32) -> Result<Client> {
     let broker = metadata.brokers.iter().find(|it| it.node_id == id).ok_or(Error::BrokerDown(id))?;
-    Client::connect(&address::join(&broker.host, broker.port)).map_err(|error| match error {
+    Client::connect_with(&address::join(&broker.host, broker.port), security).map_err(|error| match error {
         Error::Unreachable(reason) => {
             Error::Unreachable(format!("broker {id} at its advertised address {reason}"))
         }

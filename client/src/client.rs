@@ -1,7 +1,8 @@
 //! A connection to a broker for a command that waits for each answer.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::Duration;
 
 use net::protocol::api_versions::{ApiVersion, ApiVersionsRequest};
@@ -15,8 +16,10 @@ use net::protocol::incremental_alter_configs::{
 use net::protocol::{
     ApiKey, Decode, Encode, Request, Response, Segment, decode_response_frame, encode_request,
 };
+use security::ClientSecurity;
 
 use crate::brokers::only;
+use crate::channel::Channel;
 use crate::{Error, Result, address, check};
 
 /// How long a broker may take to accept a connection, and to respond to a request that it need not wait for.
@@ -31,7 +34,8 @@ const FRAME_BYTES_MAX: u32 = 1 << 30;
 /// A connection to one broker.
 #[derive(Debug)]
 pub struct Client {
-    stream: TcpStream,
+    stream: Channel,
+    security: Arc<ClientSecurity>,
     address: String,
     correlation_id: i32,
     timeout: Duration,
@@ -45,11 +49,30 @@ impl Client {
     /// # Errors
     /// None does; each is named with the reason.
     pub fn connect(bootstrap: &str) -> Result<Self> {
+        Self::connect_with(bootstrap, &Arc::default())
+    }
+
+    /// The same with TLS and SASL as `security` says.
+    ///
+    /// # Errors
+    /// As [`Client::connect`], or the login has failed.
+    pub fn connect_with(bootstrap: &str, security: &Arc<ClientSecurity>) -> Result<Self> {
+        let is_secured = security.tls.is_some() || security.sasl.is_some();
         let addresses = bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty());
         let mut reasons = Vec::new();
-        for address in addresses.map(address::parse).collect::<Result<Vec<_>>>()? {
-            match Self::open(&address) {
-                Ok(client) => return Ok(client),
+        for address in addresses
+            .map(|text| {
+                address::parse(text.split_once("://").filter(|_| is_secured).map_or(text, |(_, rest)| rest))
+            })
+            .collect::<Result<Vec<_>>>()?
+        {
+            match Self::open(&address, security) {
+                Ok(mut client) => match security.sasl.iter().try_for_each(|sasl| client.log_in(sasl)) {
+                    Err(Error::Connection { problem, .. }) => {
+                        reasons.push(format!("{address}: it {problem}"))
+                    }
+                    logged_in => return logged_in.map(|()| client),
+                },
                 Err(reason) => reasons.push(format!("{address}: {reason}")),
             }
         }
@@ -60,10 +83,12 @@ impl Client {
     }
 
     /// Connect, and make sure that the other side is a broker that responds.
-    fn open(address: &str) -> Result<Self, String> {
-        let (stream, address) = (connect(address)?, address.to_owned());
+    fn open(address: &str, security: &Arc<ClientSecurity>) -> Result<Self, String> {
+        let (stream, address) =
+            (Channel::new(connect(address)?, address, security.tls.as_ref())?, address.to_owned());
         let mut client = Self {
             stream,
+            security: Arc::clone(security),
             address,
             correlation_id: 0,
             timeout: CONNECT_PATIENCE,
@@ -76,6 +101,12 @@ impl Client {
         })?;
         (client.versions, client.timeout) = (response.api_keys, ANSWER_PATIENCE);
         Ok(client)
+    }
+
+    /// Its TLS and SASL settings, for connections to other brokers.
+    #[must_use]
+    pub const fn security(&self) -> &Arc<ClientSecurity> {
+        &self.security
     }
 
     /// The broker that is asked.
@@ -154,7 +185,7 @@ impl Client {
             .map_err(|error| Error::Invalid(format!("cannot encode the {api} request: {error}")))?;
         let answer = self.exchange(&frame).map_err(|error| {
             // A late response must not be taken for the response to the next request.
-            let _already_closed = self.stream.shutdown(Shutdown::Both);
+            let _already_closed = self.stream.socket.shutdown(Shutdown::Both);
             self.failure(api, &error)
         })?;
         let problem = match decode_response_frame(version, &answer) {
@@ -165,7 +196,7 @@ impl Client {
         Err(Error::Protocol(format!("cannot read the {api} response of {}: {problem}", self.address)))
     }
 
-    fn offers(&self, api: ApiKey, version: i16) -> bool {
+    pub(crate) fn offers(&self, api: ApiKey, version: i16) -> bool {
         self.versions
             .iter()
             .any(|it| it.api_key == api.code() && (it.min_version..=it.max_version).contains(&version))
@@ -188,11 +219,11 @@ impl Client {
     }
 
     fn exchange(&mut self, frame: &[Segment]) -> io::Result<Vec<u8>> {
-        self.stream.set_read_timeout(Some(self.timeout))?;
-        self.stream.set_write_timeout(Some(self.timeout))?;
+        self.stream.socket.set_read_timeout(Some(self.timeout))?;
+        self.stream.socket.set_write_timeout(Some(self.timeout))?;
         for segment in frame {
             if let Segment::Bytes(bytes) = segment {
-                self.stream.write_all(bytes)?;
+                self.stream.send(bytes)?;
             }
         }
         let mut size = [0; 4];
@@ -203,7 +234,7 @@ impl Client {
                 return foreign("speaks HTTP: use the broker's Kafka port, by default 9092");
             }
             [0x15 | 0x16, 3, ..] if self.versions.is_empty() => {
-                return foreign("requires TLS, and only PLAINTEXT connections are supported");
+                return foreign("requires TLS: set security.protocol in a file for --profile");
             }
             _ => u32::from_be_bytes(size),
         };
@@ -212,7 +243,7 @@ impl Client {
         }
         // The buffer grows with the bytes that arrive, not with the size that is announced.
         let mut answer = Vec::new();
-        let received = (&self.stream).take(size.into()).read_to_end(&mut answer)?;
+        let received = (&mut self.stream).take(size.into()).read_to_end(&mut answer)?;
         if u32::try_from(received) == Ok(size) {
             Ok(answer)
         } else {
@@ -251,6 +282,9 @@ const fn needs_controller(api: ApiKey) -> bool {
     matches!(
         api,
         ApiKey::AlterPartitionReassignments
+            | ApiKey::AlterUserScramCredentials
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
             | ApiKey::CreatePartitions
             | ApiKey::CreateTopics
             | ApiKey::DeleteTopics
@@ -280,6 +314,7 @@ fn connect(address: &str) -> Result<TcpStream, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
     use std::net::TcpListener;
 
     use net::protocol::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};

@@ -8,6 +8,7 @@
 
 mod address;
 pub mod brokers;
+mod channel;
 mod client;
 pub mod consumer;
 mod error;

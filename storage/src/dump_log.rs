@@ -23,6 +23,9 @@ pub struct Options {
     pub quiet: bool,
 }
 
+/// If the description of a record ends with this, its key and value are not printed.
+pub const SECRET: &str = "[secret hidden]";
+
 /// What was found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Summary {
@@ -212,7 +215,10 @@ impl<W: Write> Dump<'_, W> {
                         bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(-1))
                     };
                     write!(self.out, " keySize: {} valueSize: {}", size(record.key), size(record.value))?;
-                    if self.options.print_data_log {
+                    let topic = topic_of(path).filter(|_| !batch.is_control());
+                    let meaning = topic.and_then(|topic| (self.describe)(&topic, record.key, record.value));
+                    if self.options.print_data_log && !meaning.as_ref().is_some_and(|it| it.ends_with(SECRET))
+                    {
                         let text = |bytes: Option<&[u8]>| {
                             bytes.map(|bytes| String::from_utf8_lossy(bytes).escape_debug().to_string())
                         };
@@ -224,10 +230,7 @@ impl<W: Write> Dump<'_, W> {
                             value.unwrap_or_default()
                         )?;
                     }
-                    if !batch.is_control()
-                        && let Some(topic) = topic_of(path)
-                        && let Some(meaning) = (self.describe)(&topic, record.key, record.value)
-                    {
+                    if let Some(meaning) = meaning {
                         write!(self.out, " means: {meaning}")?;
                     }
                     writeln!(self.out)?;

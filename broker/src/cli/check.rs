@@ -58,6 +58,9 @@ pub fn check(args: &CheckArgs) -> Checked {
     if let Some(cluster) = describe_cluster(&plan.config, args) {
         let _ = writeln!(text, "cluster  {cluster}");
     }
+    for listener in plan.config.security().describe() {
+        let _ = writeln!(text, "listener {}", logging::Escaped(listener));
+    }
     let _ = writeln!(text, "cores    {}", plan.cores);
     let _ = writeln!(text, "memory   {}", plan.memory);
     let shown: Vec<_> = effective_settings(&plan.config, &settings)
@@ -76,9 +79,9 @@ pub fn check(args: &CheckArgs) -> Checked {
 
 /// The settings as they apply with `--join`, or why a new node could not join the cluster that they describe.
 fn with_cluster(config: BrokerConfig, args: &CheckArgs) -> Result<BrokerConfig, String> {
-    if !args.serve.join.is_empty() {
-        return config.ignoring_quorum().map_err(|error| error.to_string());
-    }
+    let joins = !args.serve.join.is_empty();
+    let config = if joins { config.ignoring_quorum().map_err(|error| error.to_string())? } else { config };
+    config.check_dialing(joins)?;
     match &config.quorum().problem {
         Some(problem) if !has_metadata_log(&config) => Err(problem.clone()),
         _ => Ok(config),

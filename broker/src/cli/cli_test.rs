@@ -1,6 +1,6 @@
 //! Proves that command lines mean what the help says, and that flags, `--set` and the file win in that order.
 
-use clap::{CommandFactory, Parser};
+use clap::Parser;
 
 use super::*;
 use crate::logging::LogFormat;
@@ -18,7 +18,7 @@ fn serve(line: &str) -> ServeArgs {
 
 #[test]
 fn the_definition_is_consistent() {
-    Cli::command().debug_assert();
+    command().debug_assert();
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn listeners_on_the_command_line_may_have_names() {
         assert_eq!(shown(line).as_deref(), Ok(expected), "{line}");
     }
     for (line, word) in [
-        ("millrace --listen SSL://:1", "only PLAINTEXT"),
-        ("millrace --set listener.security.protocol.map=IN:SSL --listen IN://:1", "only PLAINTEXT"),
+        ("millrace --listen SSL://:1", "TLS needs a certificate"),
+        ("millrace --set listener.security.protocol.map=IN:SSL --listen IN://:1", "TLS needs a certificate"),
         ("millrace --listen :1 --listen :2", "a different name"),
         ("millrace --listen IN://:1 --listen OUT://:2 --advertise b:2", "listener names must be"),
         ("millrace --listen :1 --advertise OUT://b:2", "listener names must be"),

@@ -47,6 +47,10 @@ pub fn diagnose(args: &ServeArgs) -> Report {
     match args.settings().check() {
         Ok(config) => {
             findings.extend(place_checks::plan(&config));
+            findings.extend(config.security().describe().map(|listener| Finding::ok("listener", listener)));
+            if let (true, Err(problem)) = (args.join.is_empty(), config.check_dialing(false)) {
+                findings.push(Finding::fail("settings", problem, "`millrace config KEY` explains a setting"));
+            }
             let is_running = place_checks::is_locked(config.metadata_log_dir());
             findings.extend(place_checks::ports(&config, is_running));
             for path in config.all_log_dirs() {

@@ -1,7 +1,9 @@
 //! What the records of internal topics mean, for `dump-log`.
 
 use net::protocol::records::{GroupRecord, MetadataRecord, TransactionRecord};
+use storage::dump_log::SECRET;
 
+use crate::config::is_secret;
 use crate::metadata::CLUSTER_METADATA;
 use crate::metadata::{GROUP_TOPIC, TRANSACTION_TOPIC};
 
@@ -11,10 +13,23 @@ pub fn describe(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Option
     let told = match topic {
         GROUP_TOPIC => GroupRecord::decode(key?, value).map(|record| format!("{record:?}")),
         TRANSACTION_TOPIC => TransactionRecord::decode(key?, value).map(|record| format!("{record:?}")),
-        CLUSTER_METADATA => MetadataRecord::decode(value?).map(|record| format!("{record:?}")),
+        CLUSTER_METADATA => MetadataRecord::decode(value?).map(|record| without_secrets(&record)),
         _ => return None,
     };
     Some(told.unwrap_or_else(|error| format!("cannot decode: {error}")))
+}
+
+fn without_secrets(record: &MetadataRecord) -> String {
+    match record {
+        MetadataRecord::UserScramCredential(it) => {
+            format!("UserScramCredential(name: {:?}, mechanism: {}) {SECRET}", it.name, it.mechanism)
+        }
+        MetadataRecord::DelegationToken(it) => format!("DelegationToken(owner: {:?}) {SECRET}", it.owner),
+        MetadataRecord::Config(it) if is_secret(&it.name) => {
+            format!("Config(resource_name: {:?}, name: {:?}) {SECRET}", it.resource_name, it.name)
+        }
+        _ => format!("{record:?}"),
+    }
 }
 
 #[cfg(test)]

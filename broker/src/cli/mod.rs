@@ -9,10 +9,12 @@ mod internal_topics;
 mod listen_flags;
 mod place_checks;
 mod remote;
+mod security_init;
 mod serve_args;
 pub mod start_plan;
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use std::io::Write;
 
@@ -25,6 +27,8 @@ pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
+pub use remote::{acl::AclArgs, user::UserArgs};
+pub use security_init::SecurityArgs;
 pub use serve_args::ServeArgs;
 
 /// The version, and the commit of a release build.
@@ -103,7 +107,7 @@ pub struct CompletionsArgs {
 #[must_use]
 pub fn complete(shell: clap_complete::Shell) -> Vec<u8> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "millrace", &mut script);
+    clap_complete::generate(shell, &mut command(), "millrace", &mut script);
     script
 }
 
@@ -113,7 +117,7 @@ pub fn complete(shell: clap_complete::Shell) -> Vec<u8> {
 /// None while it is written to memory.
 pub fn manual() -> std::io::Result<Vec<u8>> {
     let mut page = Vec::new();
-    let mut command = Cli::command();
+    let mut command = command();
     clap_mangen::Man::new(command.clone()).render(&mut page)?;
     // One page for all: what each command takes follows.
     command.build();
@@ -166,3 +170,37 @@ impl ConfigArgs {
 
 #[cfg(test)]
 mod cli_test;
+
+/// The commands beside those of [`Command`], which programs may match exhaustively.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum MoreCommands {
+    /// Set up TLS, logins and ACLs for a new cluster.
+    Security(SecurityArgs),
+    /// List, create and delete the users that log in with SCRAM.
+    User(UserArgs),
+    /// List, change and explain ACLs.
+    Acl(AclArgs),
+}
+
+impl MoreCommands {
+    /// Run the command.
+    ///
+    /// # Errors
+    /// It has failed.
+    pub fn run(&self) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Security(args) => args.run().map(|()| ExitCode::SUCCESS),
+            Self::User(args) => args.run().map(|()| ExitCode::SUCCESS),
+            Self::Acl(args) => args.run(),
+        }
+    }
+}
+
+/// The definition of the whole command line: [`Cli`] with [`MoreCommands`].
+#[must_use]
+pub fn command() -> clap::Command {
+    let more = MoreCommands::augment_subcommands(clap::Command::new("more"));
+    // Help lists them after the other commands for a running cluster.
+    Cli::command().subcommands(more.get_subcommands().cloned().map(|command| command.display_order(5)))
+}

@@ -18,6 +18,7 @@ use super::listeners;
 use super::partition_shards::PartitionShards;
 use super::quorum::{self, NodeRole, QuorumSettings};
 use super::read::Reader;
+use super::security::Security;
 use super::value;
 
 /// Declares the typed values of a snapshot: the getter, its type, its key, how the text is read. The getters are not
@@ -66,6 +67,7 @@ typed_settings! {
     delete_topic_enable: bool = "delete.topic.enable" by boolean;
     disk_reserve_bytes: u64 = "millrace.disk.reserve.bytes" by u64;
     disk_timeout: Option<Duration> = "millrace.disk.timeout.ms" by optional_milliseconds;
+    failed_login_delay: Duration = "connection.failed.authentication.delay.ms" by milliseconds;
     fetch_bytes_max: usize = "fetch.max.bytes" by usize;
     fetch_sessions_max: usize = "max.incremental.fetch.session.cache.slots" by usize;
     follower_bytes_per_s: u64 = "follower.replication.throttled.rate" by u64;
@@ -77,6 +79,7 @@ typed_settings! {
     commit_interval_max: Duration = "millrace.commit.interval.max.us" by microseconds;
     journal_bytes_per_shard: u64 = "millrace.journal.bytes.per.shard" by u64;
     leader_bytes_per_s: u64 = "leader.replication.throttled.rate" by u64;
+    login_timeout: Duration = "millrace.login.timeout.ms" by milliseconds;
     max_connections: usize = "max.connections" by usize;
     memory_per_shard_bytes: usize = "millrace.memory.per.shard.bytes" by usize;
     metadata_retention: Option<Duration> = "metadata.max.retention.ms" by optional_milliseconds;
@@ -163,7 +166,7 @@ impl BrokerConfig {
         BrokerConfig::check_static(settings).map_err(|mut mistakes| mistakes.swap_remove(0))
     }
 
-    /// The same, but all mistakes at once; never an empty list.
+    /// The same, but all mistakes at once; never an empty list. Both read the files that security settings name.
     ///
     /// # Errors
     /// All mistakes.
@@ -178,7 +181,9 @@ impl BrokerConfig {
         if !mistakes.is_empty() {
             return Err(mistakes);
         }
-        BrokerConfig::build(Layers { fixed: Arc::new(settings), ..Layers::default() })
+        let mut config = BrokerConfig::build(Layers { fixed: Arc::new(settings), ..Layers::default() })?;
+        config.layers.security = Arc::new(Security::load(&config)?);
+        Ok(config)
     }
 
     /// The snapshot with defaults that depend on the machine.
@@ -232,6 +237,7 @@ impl BrokerConfig {
             dynamic_default: usable(all_brokers, |mode| mode == UpdateMode::ClusterWide),
             dynamic_broker: usable(this_broker, |mode| mode != UpdateMode::ReadOnly),
             ignores_quorum: current.layers.ignores_quorum,
+            security: Arc::clone(current.security()),
         };
         if layers == current.layers {
             return None;
@@ -311,6 +317,38 @@ impl BrokerConfig {
     /// Whether this is the name of the node's controller listener, which accepts other nodes and no clients.
     pub(crate) fn is_controller_listener(&self, name: &str) -> bool {
         self.quorum.listener.as_ref().is_some_and(|listener| listener.name == name)
+    }
+
+    /// Whether other nodes connect to this listener: it is the inter-broker or the controller listener.
+    pub(crate) fn is_for_nodes(&self, name: &str) -> bool {
+        self.listeners[0].name == name || self.is_controller_listener(name)
+    }
+
+    /// What the security settings come to.
+    pub(crate) const fn security(&self) -> &Arc<Security> {
+        &self.layers.security
+    }
+
+    /// The listener at which other nodes of the quorum are usually reached.
+    pub(crate) fn quorum_listener_name(&self) -> String {
+        let names = Reader { layers: &self.layers }.list("controller.listener.names");
+        let named =
+            names.first().filter(|_| !self.quorum.controllers.is_empty()).map(|name| name.to_uppercase());
+        self.quorum
+            .listener
+            .as_ref()
+            .map(|own| own.name.clone())
+            .or(named)
+            .unwrap_or_else(|| self.listeners[0].name.clone())
+    }
+
+    /// Check that a node which `joins` a cluster, or whose settings name one, has what it needs to log in there.
+    pub(crate) fn check_dialing(&self, joins: bool) -> Result<(), String> {
+        if joins || self.quorum.names_other_nodes() {
+            self.security().dialing(&self.quorum_listener_name())?;
+            self.security().dialing(&self.listeners[0].name)?;
+        }
+        Ok(())
     }
 
     /// The node's role, and the controllers that its settings name.
@@ -401,9 +439,17 @@ impl BrokerConfig {
             .collect();
         let is_ignored = |key: &&str| self.layers.ignores_quorum && self.is_set(key);
         let ignored: Vec<&str> = quorum::KEYS.into_iter().filter(is_ignored).collect();
+        let of_authorizer = ["allow.everyone.if.no.acl.found", "super.users"].into_iter();
+        let without_authorizer =
+            of_authorizer.filter(|key| self.is_set(key) && self.security().authorizer.is_none());
         let lists = [
             ("accepted without effect (`millrace config KEY` says why)", without_effect),
             ("ignored because --join is given", ignored),
+            ("ignored without authorizer.class.name", without_authorizer.collect()),
+            (
+                "ignored without the prefix listener.name.LISTENER.MECHANISM.",
+                Vec::from_iter(Some("sasl.jaas.config").filter(|key| self.is_set(key))),
+            ),
         ];
         let lists = lists.into_iter().filter(|(_, keys)| !keys.is_empty());
         let lists = lists.map(|(what, keys)| format!("{what}: {}", keys.join(", ")));

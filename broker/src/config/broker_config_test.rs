@@ -127,20 +127,33 @@ fn what_does_not_fit_is_refused() {
 
 #[test]
 fn security_that_is_not_there_is_not_pretended() {
-    for text in [
-        "listeners=SSL://:9092",
-        "listeners=PLAINTEXT://:9092,SASL_SSL://:9093",
-        "listeners=INTERNAL://:9092\nlistener.security.protocol.map=INTERNAL:SASL_PLAINTEXT",
-        "listeners=INTERNAL://:9092",
-        "ssl.keystore.location=/x",
-        "sasl.enabled.mechanisms=PLAIN",
-        "authorizer.class.name=x",
-        "listener.name.internal.ssl.keystore.location=/x",
-        "super.users=User:x",
-        "security.inter.broker.protocol=SSL",
+    for (text, cause) in [
+        ("listeners=SSL://:9092", "listener SSL: TLS needs a certificate"),
+        (
+            "listeners=PLAINTEXT://:9092,SASL_SSL://:9093\nssl.keystore.location=/x",
+            "ssl.keystore.location /x: No such file",
+        ),
+        (
+            "listeners=IN://:9092\nlistener.security.protocol.map=IN:SASL_PLAINTEXT",
+            "sasl.enabled.mechanisms: name at least one",
+        ),
+        ("listeners=IN://:9092\nlistener.security.protocol.map=IN:TLS", "has the protocol TLS"),
+        ("listeners=INTERNAL://:9092", "No security protocol"),
+        ("listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=GSSAPI", "GSSAPI is not supported"),
+        ("sasl.kerberos.service.name=kafka", "does not support GSSAPI"),
+        ("authorizer.class.name=x", "StandardAuthorizer"),
+        ("listener.name.internal.ssl.client.auth=required", "no listener named internal"),
+        ("ssl.client.aut=required", "did you mean ssl.client.auth?"),
+        ("super.users=User:x,User:y", "write User:NAME;User:NAME"),
+        ("security.inter.broker.protocol=SSL", "which is not in listeners"),
+        ("ssl.key.password=${file:s3cret}", "cannot be replaced"),
+        (
+            "ssl.keystore.key=-----BEGIN PRIVATE KEY----- \\\nMIGH\nAgEAMBMGs3cret+ByqGSM49",
+            "looks like part of a key",
+        ),
     ] {
         let message = build(text).unwrap_err().to_string();
-        assert!(message.contains("PLAINTEXT") || message.contains("no encryption"), "{text}: {message}");
+        assert!(message.contains(cause) && !message.contains("s3cret"), "{text}: {message}");
     }
     let named =
         build("listeners=INTERNAL://:9092\nlistener.security.protocol.map=INTERNAL:PLAINTEXT").unwrap();

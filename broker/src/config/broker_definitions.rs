@@ -79,7 +79,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("initial.broker.registration.timeout.ms", Int, "300000", "How long a new node waits to join a cluster before it exits with an error.").rule(AtLeast(1)),
     Definition::broker("inter.broker.listener.name", String, "", "The listener that brokers use to reach each other. Defaults to the first listener, or to PLAINTEXT if the quorum settings name other nodes.").null(),
     Definition::broker("leader.replication.throttled.rate", Long, "9223372036854775807", "Maximum bytes per second that this broker sends for all replicas in leader.replication.throttled.replicas.").rule(AtLeast(0)).cluster_wide(),
-    Definition::broker("listener.security.protocol.map", String, "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL", "The security protocol of each listener name, such as INTERNAL:PLAINTEXT. Only PLAINTEXT is supported.").low(),
+    Definition::broker("listener.security.protocol.map", String, "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL", "The security protocol of each listener name, such as INTERNAL:SSL. The protocols are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL.").low(),
     Definition::broker("listeners", List, "PLAINTEXT://127.0.0.1:9092", "The addresses to listen on. Each needs its own name and port. An empty host means all interfaces.")
         .rule(Listeners).high(),
     Definition::broker("log.cleaner.backoff.ms", Long, "15000", "How often each shard looks for partitions to compact.").rule(AtLeast(0)).cluster_wide(),
@@ -187,7 +187,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("replica.lag.time.max.ms", Long, "2000", "A follower is removed from the ISR if it has not caught up with its leader for this long, or has made no progress for a quarter of this time.").rule(AtLeast(100)).high(),
     Definition::broker("replica.selector.class", String, "", "Which replica consumers fetch from. With RackAwareReplicaSelector, a consumer that sets client.rack fetches from an in-sync replica with the same broker.rack. Otherwise consumers fetch from the leader.")
         .null().rule(OneOf(&[RACK_AWARE_SELECTOR, "org.apache.kafka.common.replica.LeaderSelector"])),
-    Definition::broker("security.inter.broker.protocol", String, "PLAINTEXT", "The security protocol between brokers. Only PLAINTEXT is supported.").rule(OneOf(&["PLAINTEXT"])),
+    Definition::broker("security.inter.broker.protocol", String, "PLAINTEXT", "Names the listener that brokers use to reach each other, if that is called after its protocol. inter.broker.listener.name takes precedence.").rule(OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
     Definition::broker("socket.listen.backlog.size", Int, "50", "Maximum number of connections waiting to be accepted, per shard.").rule(AtLeast(1)),
     Definition::broker("socket.request.max.bytes", Int, "104857600", "Maximum size of a request. A connection that announces a larger one is closed. If millrace.memory.per.shard.bytes was lowered to fit the machine, the default is a quarter of it.").rule(AtLeast(1)).high(),
     Definition::broker("telemetry.max.bytes", Int, "1048576", "Maximum size of the metrics that a client pushes in one request.").rule(AtLeast(1)).low(),

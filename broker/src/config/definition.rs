@@ -322,6 +322,11 @@ impl Definition {
         self
     }
 
+    pub(super) const fn secret(mut self) -> Definition {
+        self.sensitive = true;
+        self.null()
+    }
+
     pub(super) const fn rule(mut self, rule: Rule) -> Definition {
         self.rule = rule;
         self
@@ -377,6 +382,7 @@ impl Definition {
             Rule::BetweenOr(low, high, other) => format!("{low} to {high}, or {other}"),
             Rule::Fraction => "0 to 1".to_owned(),
             Rule::False(_) => "false".to_owned(),
+            Rule::OneOf(["", words @ ..]) => format!("{}, or empty", words.join(", ")),
             Rule::OneOf(words) | Rule::OneOfIgnoringCase(words) => words.join(", "),
             Rule::EachOf(words) => format!("a list of {}", words.join(", ")),
             Rule::ThrottledReplicas => "* or a list of partition:broker".to_owned(),

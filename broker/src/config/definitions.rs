@@ -3,9 +3,10 @@
 use super::broker_definitions::BROKER;
 use super::definition::{Definition, Scope};
 use super::error::{ConfigError, ConfigErrorKind};
-use super::nearest::nearest;
+use super::nearest::{is_typo, nearest};
 use super::obsolete;
 use super::resource_definitions::{CLIENT_METRICS, GROUP};
+use super::security_definitions::{SECURITY, of_listener};
 use super::stored_broker_definitions::STORED_BROKER;
 use super::topic_definitions::TOPIC;
 
@@ -13,13 +14,15 @@ use super::topic_definitions::TOPIC;
 #[derive(Debug, Clone, Copy)]
 pub struct Definitions;
 
-/// Beginnings of keys that configure encryption, authentication or authorization. None of it is there yet, and a
+/// Beginnings of keys that configure encryption, authentication or authorization. One that is not supported is refused, because a
 /// broker that started without what its file asks for would be open without anybody noticing.
 const SECURITY_PREFIXES: &[&str] = &[
+    "allow.everyone.if.no.acl.found",
     "authorizer.",
     "connection.failed.authentication.",
     "connections.max.reauth.ms",
     "delegation.token.",
+    "java.security.",
     "listener.name.",
     "password.encoder.",
     "principal.builder.class",
@@ -35,9 +38,9 @@ impl Definitions {
         TOPIC.iter()
     }
 
-    /// Every broker setting; those in effect first, each part by name.
+    /// Every broker setting; the general ones, those for security, then those without effect, each part by name.
     pub fn broker() -> impl Iterator<Item = &'static Definition> {
-        BROKER.iter().chain(STORED_BROKER)
+        BROKER.iter().chain(SECURITY).chain(STORED_BROKER)
     }
 
     /// Every setting of this scope.
@@ -45,12 +48,12 @@ impl Definitions {
         Self::parts(scope).into_iter().flatten()
     }
 
-    const fn parts(scope: Scope) -> [&'static [Definition]; 2] {
+    const fn parts(scope: Scope) -> [&'static [Definition]; 3] {
         match scope {
-            Scope::Topic => [TOPIC, &[]],
-            Scope::Broker => [BROKER, STORED_BROKER],
-            Scope::ClientMetrics => [CLIENT_METRICS, &[]],
-            Scope::Group => [GROUP, &[]],
+            Scope::Topic => [TOPIC, &[], &[]],
+            Scope::Broker => [BROKER, SECURITY, STORED_BROKER],
+            Scope::ClientMetrics => [CLIENT_METRICS, &[], &[]],
+            Scope::Group => [GROUP, &[], &[]],
         }
     }
 
@@ -68,6 +71,9 @@ impl Definitions {
             return Ok(definition);
         }
         if scope == Scope::Broker {
+            if let Some((_, definition)) = of_listener(name) {
+                return Ok(definition);
+            }
             refuse_security(name)?;
             refuse_obsolete(name)?;
         }
@@ -79,7 +85,7 @@ impl Definitions {
     pub fn require_anywhere(name: &str) -> Result<Vec<&'static Definition>, ConfigError> {
         let found =
             [Scope::Topic, Scope::Broker].into_iter().filter_map(|scope| Definitions::find(scope, name));
-        let rows: Vec<_> = found.collect();
+        let rows: Vec<_> = found.chain(of_listener(name).map(|(_, row)| row)).collect();
         if rows.is_empty() {
             refuse_security(name)?;
             refuse_obsolete(name)?;
@@ -103,17 +109,49 @@ fn refuse_security(name: &str) -> Result<(), ConfigError> {
     if !is_security(name) {
         return Ok(());
     }
-    let message = format!(
-        "{name} cannot be set: Millrace has no encryption, authentication or authorization, and refuses to \
-         ignore a security setting"
-    );
+    let unsupported = [
+        ("kerberos", "GSSAPI (Kerberos)"),
+        ("gssapi", "GSSAPI (Kerberos)"),
+        ("oauthbearer", "fetching OAuth tokens, only validating them"),
+        ("delegation.token", "delegation tokens"),
+    ];
+    let cause = match (
+        unsupported.iter().find(|(word, _)| name.contains(word)),
+        nearest(name, SECURITY.iter().map(|row| row.name)),
+    ) {
+        (_, Some(known)) if is_typo(name, known) => {
+            format!("there is no such setting (did you mean {known}?)")
+        }
+        (Some((_, feature)), _) => format!("Millrace does not support {feature}"),
+        _ if name.ends_with(".sasl.jaas.config") => {
+            "write listener.name.LISTENER.MECHANISM.sasl.jaas.config, in lower case".to_owned()
+        }
+        _ => "Millrace does not have this setting".to_owned(),
+    };
+    let message = format!("{name} cannot be set: {cause}. A security setting is never ignored.");
     Err(ConfigError::new(ConfigErrorKind::UnknownKey, message))
 }
 
 fn unknown(what: &str, name: &str, rows: impl Iterator<Item = &'static Definition>) -> ConfigError {
+    // A line of a PEM key whose previous line lacks its backslash.
+    if name.len() >= 16
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
+        && name.bytes().any(|byte| byte.is_ascii_uppercase())
+    {
+        let message = format!(
+            "Unknown {what} name that looks like part of a key; end every line of a long value but the last with a backslash"
+        );
+        return ConfigError::new(ConfigErrorKind::UnknownKey, message);
+    }
     let mut message = format!("Unknown {what} name: {name}");
     if let Some(known) = nearest(name, rows.map(|row| row.name)) {
         message.push_str(&format!(" (did you mean {known}?)"));
     }
     ConfigError::new(ConfigErrorKind::UnknownKey, message)
+}
+
+/// Whether the value of a key must not be shown. A key that is not known may be a misspelled secret one.
+pub(crate) fn is_secret(name: &str) -> bool {
+    Definitions::require(Scope::Broker, name)
+        .map_or_else(|_| is_security(name) || name.contains("password"), |row| row.sensitive)
 }

@@ -6,6 +6,9 @@ use super::definitions::Definitions;
 use super::layers::ConfigSource;
 use super::sources::StaticSettings;
 
+/// Stands in place of a secret.
+pub(super) const HIDDEN: &str = "[hidden]";
+
 /// A setting as it counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EffectiveSetting {
@@ -44,6 +47,7 @@ pub fn effective_settings(config: &BrokerConfig, places: &StaticSettings) -> Vec
             };
             let is_default = origin == "default";
             let value = match &found {
+                Some(_) if row.sensitive => HIDDEN.to_owned(),
                 Some(found) if found.factor != 1 => super::read::integer(found).to_string(),
                 Some(found) => found.text.trim().to_owned(),
                 None => String::new(),

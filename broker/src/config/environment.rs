@@ -6,6 +6,7 @@
 //! | `KAFKA_CFG_NUM_PARTITIONS` | `num.partitions` | Bitnami |
 //! | `MILLRACE_NUM_PARTITIONS`, `MILLRACE_CORES` | `num.partitions`, `millrace.cores` | |
 //!
+//! `_` stands for a dot, `__` for an underscore and `___` for a hyphen.
 //! A later row overrides an earlier one. Scripts, clients and Kubernetes use the same prefixes for other purposes, so a variable that
 //! names no setting is ignored.
 
@@ -90,11 +91,15 @@ impl fmt::Debug for Environment {
 }
 
 fn meaning(prefix: &str, name: &str, value: &str) -> Meaning {
-    let key = name[prefix.len()..].to_ascii_lowercase().replace('_', ".");
+    let key =
+        name[prefix.len()..].to_ascii_lowercase().replace('_', ".").replace("...", "-").replace("..", "_");
     let is_known = |key: &str| Definitions::find(Scope::Broker, key).is_some();
     let own = format!("millrace.{key}");
-    // Compose passes an unset variable as an empty one. Only the admin listener has a use for the empty value.
-    if value.trim().is_empty() && !name.ends_with("MILLRACE_ADMIN_LISTEN") {
+    // Compose passes an unset variable as an empty one. Only these two have a use for the empty value.
+    if value.trim().is_empty()
+        && !name.ends_with("MILLRACE_ADMIN_LISTEN")
+        && !name.ends_with("_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM")
+    {
         return Meaning::Unrelated;
     }
     if FLAG_VARIABLES.contains(&name) {
@@ -117,7 +122,7 @@ fn meaning(prefix: &str, name: &str, value: &str) -> Meaning {
         return Meaning::Unrelated;
     }
     if is_security(&key) {
-        return Meaning::Doubtful("encryption and authentication are not supported".to_owned());
+        return Meaning::Doubtful("this security setting is not supported".to_owned());
     }
     if let Some(reason) = obsolete::reason(&key) {
         return Meaning::Doubtful(format!("{key} {reason}"));
@@ -227,7 +232,7 @@ mod tests {
     #[test]
     fn invalid_values_and_broker_security_stop_the_start() {
         for name in
-            ["KAFKA_NUM_PARTITIONS", "KAFKA_AUTHORIZER_CLASS_NAME", "KAFKA_CFG_SASL_ENABLED_MECHANISMS"]
+            ["KAFKA_NUM_PARTITIONS", "KAFKA_AUTHORIZER_CLASS_NAME", "KAFKA_CFG_LISTENER_NAME_A_GADGET"]
         {
             let error = read(&[(name, "x")]).build().unwrap_err().to_string();
             assert!(error.starts_with(&format!("variable {name}: ")), "{error}");

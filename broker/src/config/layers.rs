@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::definition::{Definition, Scope, Synonym};
 use super::definitions::Definitions;
+use super::security::Security;
 
 /// Settings as text, by key.
 pub type Settings = BTreeMap<String, String>;
@@ -53,6 +54,8 @@ pub(super) struct Layers {
     pub(super) dynamic_broker: Settings,
     /// Whether Kafka's quorum settings have no effect, because `--join` names the cluster.
     pub(super) ignores_quorum: bool,
+    /// What the security settings in `fixed` come to.
+    pub(super) security: Arc<Security>,
 }
 
 /// A value found in the layers, in the words it was set with.

@@ -1,5 +1,7 @@
 //! Checks `listeners` and `advertised.listeners` against each other, as Kafka does and in its words.
 
+use security::SecurityProtocol;
+
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::error::{ConfigError, ConfigErrorKind};
@@ -8,6 +10,7 @@ use super::quorum::{NodeRole, QuorumSettings};
 use super::read::Reader;
 
 const INTER_BROKER: &str = "inter.broker.listener.name";
+const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 
@@ -28,11 +31,13 @@ pub(super) fn open(reader: &Reader<'_>, quorum: &QuorumSettings) -> Result<Vec<L
         return Err(ConfigError::invalid_value(LISTENERS, &text, problem));
     }
     // Brokers reach each other at the first one.
-    if let Some(name) = reader.optional_text(INTER_BROKER).filter(|name| !name.is_empty()) {
+    let by_name =
+        reader.optional_text(INTER_BROKER).filter(|name| !name.is_empty()).map(|name| (INTER_BROKER, name));
+    let by_protocol = reader.optional_text(INTER_BROKER_PROTOCOL).filter(|name| name != "PLAINTEXT");
+    if let Some((key, name)) = by_name.or(by_protocol.map(|name| (INTER_BROKER_PROTOCOL, name))) {
         let place = listeners.iter().position(|listener| listener.name.eq_ignore_ascii_case(&name));
-        let unknown = || {
-            refused(format!("{INTER_BROKER} is {name}, which is not in {LISTENERS}: {}", names(&listeners)))
-        };
+        let unknown =
+            || refused(format!("{key} is {name}, which is not in {LISTENERS}: {}", names(&listeners)));
         let place = place.ok_or_else(unknown)?;
         listeners[..=place].rotate_right(1);
     } else if let Some(place) = listeners.iter().position(|listener| listener.name == "PLAINTEXT")
@@ -96,7 +101,7 @@ fn parse(reader: &Reader<'_>, key: &str) -> Result<Vec<Listener>, ConfigError> {
     listener::parse_all(&text).map_err(|problem| ConfigError::invalid_value(key, &text.join(","), problem))
 }
 
-/// Leave out those for a controller; an error where one would have to be encrypted or authenticated.
+/// Leave out those for a controller; an error where one has no known protocol.
 fn for_clients(
     reader: &Reader<'_>,
     key: &str,
@@ -108,9 +113,11 @@ fn for_clients(
     for listener in &listeners {
         let name = &listener.name;
         let problem = match protocol(&protocols, name) {
-            Some(protocol) if protocol.eq_ignore_ascii_case("PLAINTEXT") => continue,
+            Some(protocol) if SecurityProtocol::parse(protocol).is_some() => continue,
             Some(protocol) => {
-                format!("Listener {name} has the protocol {protocol}, but only PLAINTEXT is supported")
+                format!(
+                    "Listener {name} has the protocol {protocol}; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
+                )
             }
             None => format!(
                 "No security protocol defined for listener {name}; add {name}:PLAINTEXT to listener.security.protocol.map"

@@ -30,6 +30,8 @@ mod quorum;
 mod read;
 mod reference;
 mod resource_definitions;
+mod security;
+mod security_definitions;
 mod sources;
 mod stored_broker_definitions;
 mod subscription;
@@ -39,11 +41,13 @@ mod typed_value;
 mod units;
 mod value;
 
+pub(crate) use self::security::{SecuredListener, Security};
 pub use alter::{AlterOp, Alteration, BrokerScope, alter_broker, alter_named, alter_topic};
 pub use broker_config::BrokerConfig;
 pub use cores::parse as parse_cores;
 pub use definition::{Definition, Effect, Importance, Reason, Rule, Scope, Synonym, UpdateMode, ValueType};
 pub use definitions::Definitions;
+pub(crate) use definitions::is_secret;
 pub use describe::{
     ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
@@ -61,6 +65,7 @@ pub(crate) use properties::decode_properties;
 pub use properties::{Property, parse_properties};
 pub(crate) use quorum::NodeRole;
 pub use reference::{explain, reference_page};
+pub(crate) use security_definitions::AUTHORIZER;
 pub use sources::StaticSettings;
 pub use subscription::Subscription;
 pub use topic_config::{TopicConfig, validate_topic_config, validate_topic_configs};

@@ -4,8 +4,11 @@
 //! Settings that Kafka would refuse are a [`QuorumSettings::problem`], not an error. Earlier versions ignored these keys, so a directory
 //! that already has metadata must still start. The node refuses only to initialize a new directory with them.
 
+use security::SecurityProtocol;
+
 use std::net::IpAddr;
 
+use super::definitions::is_security;
 use super::listener::{self, Listener};
 use super::listeners::protocol;
 use super::read::Reader;
@@ -149,9 +152,15 @@ fn controller_listener(reader: &Reader<'_>) -> (Result<Listener, String>, bool) 
         return (Err(problem), has_others);
     };
     let protocols = reader.optional_text("listener.security.protocol.map").unwrap_or_default();
+    // Earlier releases ran without such a listener, and accepted no security settings.
+    let has_settings =
+        reader.layers.fixed.iter().any(|(key, value)| is_security(key) && !value.trim().is_empty());
     let usable = match protocol(&protocols, &first.name) {
-        Some(protocol) if !protocol.eq_ignore_ascii_case("PLAINTEXT") => Err(format!(
-            "the controller listener {} uses {protocol}, but only PLAINTEXT is supported",
+        Some(protocol) if SecurityProtocol::parse(protocol).is_none() => {
+            Err(format!("the controller listener {} has the unknown protocol {protocol}", first.name))
+        }
+        Some(protocol) if !protocol.eq_ignore_ascii_case("PLAINTEXT") && !has_settings => Err(format!(
+            "the controller listener {} uses {protocol}, but there are no ssl.* or sasl.* settings",
             first.name
         )),
         _ if first.port == 0 => Err(format!("the controller listener {} needs a fixed port", first.name)),
@@ -239,7 +248,7 @@ mod tests {
             ([THREE, "", "process.roles=broker"], "node.id 1 is in controller.quorum.voters"),
             ([THREE, BOTH, "process.roles=controller"], "listeners must contain only"),
             ([THREE, "", "process.roles=broker,controller"], "needs a controller listener"),
-            ([THREE, BOTH, ssl], "uses SSL, but only PLAINTEXT"),
+            ([THREE, BOTH, ssl], "uses SSL, but there are no ssl.*"),
             (["controller.quorum.voters=a:9093", "", ""], "'a:9093' is not of the form ID@HOST:PORT"),
             (["controller.quorum.voters=1@a:1,1@b:1", "", ""], "node 1 is listed twice"),
             (["controller.quorum.bootstrap.servers=a", "", ""], "'a' has no port"),

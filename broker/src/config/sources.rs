@@ -6,8 +6,9 @@ use std::io::Read;
 use std::path::Path;
 
 use super::broker_config::BrokerConfig;
-use super::definition::Scope;
-use super::definitions::{Definitions, is_security};
+use super::definition::{Definition, Scope, ValueType};
+use super::definitions::{Definitions, is_secret, is_security};
+use super::effective::HIDDEN;
 use super::environment::{CLUSTER_ID, Environment, Meaning};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::layers::Settings;
@@ -126,6 +127,10 @@ impl StaticSettings {
             }
             match typed_value::expand(&text, &self.environment, &self.providers) {
                 Ok(expanded) => self.add(&key, &expanded, &place),
+                Err(_) if is_secret(&key) => {
+                    let problem = "it contains a ${...} that cannot be replaced; only ${env:NAME} of a variable that is set can be";
+                    self.mistake(ConfigError::invalid_value(&key, HIDDEN, problem).at(place));
+                }
                 Err(problem) => self.mistake(ConfigError::invalid_value(&key, &text, problem).at(place)),
             }
         }
@@ -139,7 +144,8 @@ impl StaticSettings {
 
     /// Take the `KEY=VALUE` of a `--set`.
     pub fn add_assignment(&mut self, assignment: &str) {
-        let place = format!("--set {assignment}");
+        let secret = assignment.split_once('=').map(|(key, _)| key.trim()).filter(|key| is_secret(key));
+        let place = format!("--set {}", secret.unwrap_or(assignment));
         match assignment.split_once('=') {
             Some((key, text)) if !key.trim().is_empty() => self.add(key.trim(), text, &place),
             _ => self.mistake(ConfigError::new(ConfigErrorKind::File, "write KEY=VALUE").at(place)),
@@ -148,11 +154,17 @@ impl StaticSettings {
 
     /// Take one setting; `place` is where it was found. A number may have a unit.
     pub fn add(&mut self, key: &str, text: &str, place: &str) {
-        if is_security(key) && text.trim().is_empty() {
-            // An empty value asks for no security.
+        let is_empty_text = |row: &Definition| {
+            matches!(row.value_type, ValueType::String | ValueType::List) && value::parse(row, "").is_ok()
+        };
+        if is_security(key)
+            && text.trim().is_empty()
+            && !Definitions::require(Scope::Broker, key).is_ok_and(is_empty_text)
+        {
+            // Templates leave settings empty that they do not use.
             return;
         }
-        let pitfall = typed_value::pitfall(text, PATH_KEYS.contains(&key));
+        let pitfall = typed_value::pitfall(text, PATH_KEYS.contains(&key)).filter(|_| !is_secret(key));
         match checked(key, text) {
             Ok(text) => {
                 match pitfall {

@@ -25,7 +25,7 @@ use crate::metadata::decide::{
 use crate::metadata::{
     BrokerImage, ControllerError, Endpoint, MetadataImage, PartitionImage, SupportedFeature,
 };
-use crate::peers::{PeerError, dial};
+use crate::peers::PeerError;
 
 /// The pauses before a broker is dialled whose connection has ended: the kernel closes its listeners a little later.
 const PROBE_PAUSES: [Duration; 3] =
@@ -132,7 +132,8 @@ impl<E: Effects> Controller<E> {
         for pause in PROBE_PAUSES {
             self.effects.clock().sleep(pause).await;
             let Some((name, port)) = self.endpoint_of(node).filter(|_| self.leads()) else { return };
-            let dialled = pin!(dial(&self.effects, &self.me, Purpose::Quorum, (&name, port), Some(node)));
+            let dialled =
+                pin!(self.dialer.dial(&self.effects, &self.me, Purpose::Quorum, (&name, port), Some(node)));
             match self.effects.clock().finish_by(self.effects.clock().now() + LOOK, dialled).await {
                 Some(Ok(connection)) => return connection.end(),
                 Some(Err(PeerError::Io(error))) if error.kind() == ErrorKind::ConnectionRefused => {

@@ -37,6 +37,7 @@ use crate::metadata::{
     ControllerError, ImageBuilder, MetadataImage, MetadataRecord, QuorumMember, Snapshot, SnapshotId,
     VoterRecords, abort_transaction, encode_batch, is_term_start,
 };
+use crate::peers::Dialer;
 
 /// How far the metadata log is, and who has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,6 +96,7 @@ impl<E: Effects> MetadataLog<E> {
     pub(super) async fn load(
         effects: E,
         me: Arc<Identity>,
+        dialer: Rc<Dialer>,
         log: Rc<Log<E>>,
         admitted: Option<Admitted>,
     ) -> anyhow::Result<(Self, MetadataImage, ChangeEnd)> {
@@ -123,25 +125,12 @@ impl<E: Effects> MetadataLog<E> {
             }
         }
         let Replayed { snapshot, bytes, place, entries, .. } = replayed;
+        super::learn_listeners(&dialer, &snapshot.image);
         let has_others = !entries.is_empty();
         let Snapshot { image, voters, last_timestamp, .. } = snapshot;
         let members = members_with(&voters, &me)?;
         let file = snapshots.dir().join(QUORUM_STATE_FILE);
-        let ballot = match read_ballot(effects.disk(), &file).await? {
-            KnownBallot::None => Ballot::default(),
-            KnownBallot::Newest(epoch, vote) => {
-                Ballot { term: term_of(epoch), vote: vote.and_then(VoterId::of) }
-            }
-            KnownBallot::Damaged if is_alone(&members, &me) => {
-                // It has promised nothing to others, and the log has all epochs that count.
-                tracing::warn!(path = %file.display(), "the quorum state file is damaged; rewriting it");
-                Ballot::default()
-            }
-            KnownBallot::Damaged => anyhow::bail!(
-                "{} is damaged: this node has lost the record of its vote, and must not vote again. Remove its log directories and let it rejoin the cluster",
-                file.display()
-            ),
-        };
+        let ballot = recover_ballot(&effects, &file, is_alone(&members, &me)).await?;
         let found = Found {
             ballot,
             checkpoint: Checkpoint { index: place.index, term: place.term, members },
@@ -149,8 +138,15 @@ impl<E: Effects> MetadataLog<E> {
             entries,
             voters: voters.clone(),
         };
-        let quorum =
-            QuorumRunner::start(effects.clone(), me, Rc::clone(&log), Rc::clone(&snapshots), file, found);
+        let quorum = QuorumRunner::start(
+            effects.clone(),
+            me,
+            dialer,
+            Rc::clone(&log),
+            Rc::clone(&snapshots),
+            file,
+            found,
+        );
         let loaded = Self {
             quorum: quorum.await?,
             last_snapshot: Cell::new(effects.clock().now()),
@@ -178,12 +174,13 @@ impl<E: Effects> MetadataLog<E> {
     pub(super) fn propose(
         &self,
         records: &[MetadataRecord],
+        encoded: &[Bytes],
         now_ms: i64,
     ) -> Result<ChangeEnd, ControllerError> {
         if self.quorum.has_failed() {
             return Err(failed());
         }
-        let batch = encode_batch(records, now_ms)
+        let batch = encode_batch(records, encoded, now_ms)
             .map_err(|error| ControllerError::new(ErrorCode::InvalidRequest, error.to_string()))?;
         let place = self.quorum.propose(batch).map_err(|error| self.refusal(&error))?;
         Ok(ChangeEnd { place, timestamp: now_ms })
@@ -528,4 +525,25 @@ fn is_disk_full(error: &anyhow::Error) -> bool {
 pub(super) fn failed() -> ControllerError {
     let message = "The metadata log could not be written; see the broker's log.";
     ControllerError::new(ErrorCode::KafkaStorageError, message)
+}
+
+/// The term and vote in the quorum state file.
+async fn recover_ballot<E: Effects>(
+    effects: &E,
+    file: &std::path::Path,
+    is_alone: bool,
+) -> anyhow::Result<Ballot> {
+    Ok(match read_ballot(effects.disk(), file).await? {
+        KnownBallot::None => Ballot::default(),
+        KnownBallot::Newest(epoch, vote) => Ballot { term: term_of(epoch), vote: vote.and_then(VoterId::of) },
+        KnownBallot::Damaged if is_alone => {
+            // It has promised nothing to others, and the log has all epochs that count.
+            tracing::warn!(path = %file.display(), "the quorum state file is damaged; rewriting it");
+            Ballot::default()
+        }
+        KnownBallot::Damaged => anyhow::bail!(
+            "{} is damaged: this node has lost the record of its vote, and must not vote again. Remove its log directories and let it rejoin the cluster",
+            file.display()
+        ),
+    })
 }

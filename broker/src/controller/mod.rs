@@ -44,6 +44,9 @@ use runtime::sync::{Notify, Permit, Semaphore, oneshot};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 use storage::Log;
 
+use crate::metadata::decide::access::AccessDecision;
+use crate::metadata::{AccessChange, AccessImage};
+use crate::peers::Dialer;
 use crate::peers::RequestLine;
 use brokers::{Heard, Reports};
 pub use membership::{Admission, Admitted};
@@ -110,6 +113,7 @@ pub struct Controller<E: Effects> {
     /// For what clients and partitions want, and for heartbeats, which must not wait behind that.
     leader_line: RequestLine<E>,
     heartbeat_line: RequestLine<E>,
+    pub(crate) dialer: Rc<Dialer>,
     /// Roles that brokers are to get, by what was heard of them.
     due_roles: RefCell<BTreeMap<NodeId, RoleChange>>,
     /// There are some, or a broker has died.
@@ -180,9 +184,21 @@ impl<E: Effects> Controller<E> {
         log: Rc<Log<E>>,
         admitted: Option<Admitted>,
     ) -> anyhow::Result<Rc<Self>> {
+        Self::load_with_dialer(effects, me, Rc::default(), log, admitted).await
+    }
+
+    /// The same for a node whose connections to others may be secured.
+    pub(crate) async fn load_with_dialer(
+        effects: E,
+        me: Arc<Identity>,
+        dialer: Rc<Dialer>,
+        log: Rc<Log<E>>,
+        admitted: Option<Admitted>,
+    ) -> anyhow::Result<Rc<Self>> {
         let [leader_line, heartbeat_line] =
-            [(); 2].map(|()| RequestLine::new(effects.clone(), Arc::clone(&me)));
-        let (log, image, end) = MetadataLog::load(effects.clone(), Arc::clone(&me), log, admitted).await?;
+            [(); 2].map(|()| RequestLine::with_dialer(effects.clone(), Arc::clone(&me), Rc::clone(&dialer)));
+        let (log, image, end) =
+            MetadataLog::load(effects.clone(), Arc::clone(&me), Rc::clone(&dialer), log, admitted).await?;
         Ok(Rc::new(Self {
             effects,
             log,
@@ -197,6 +213,7 @@ impl<E: Effects> Controller<E> {
             me,
             leader_line,
             heartbeat_line,
+            dialer,
             due_roles: RefCell::default(),
             has_due_roles: Notify::new(),
             heard: RefCell::default(),
@@ -234,7 +251,7 @@ impl<E: Effects> Controller<E> {
             while !self.leads() {
                 self.next_committed().await?;
             }
-            let end = self.log.propose(&records, now_ms)?;
+            let end = self.log.propose(&records, &[], now_ms)?;
             self.committed_unpublished(end).await?;
         }
         Ok(outcome)
@@ -262,7 +279,7 @@ impl<E: Effects> Controller<E> {
             self.next_committed().await?;
         }
         for records in records.chunks(UNPUBLISHED_AT_ONCE) {
-            let end = self.log.propose(records, now_ms)?;
+            let end = self.log.propose(records, &[], now_ms)?;
             self.committed_unpublished(end).await?;
         }
         Ok(())
@@ -367,6 +384,18 @@ impl<E: Effects> Controller<E> {
         outcome
     }
 
+    /// Change ACLs or users as `decide` says, on the image that has all changes before this one.
+    pub(crate) async fn change_access<H: ControllerHost<E>, T>(
+        self: &Rc<Self>,
+        host: &H,
+        decide: impl FnOnce(&AccessImage) -> AccessDecision<T>,
+    ) -> Result<T, ControllerError> {
+        self.check_active()?;
+        let turn = self.turn(host, None, &[], false).await?;
+        let (changes, outcome) = decide(turn.image.access())?;
+        self.commit_with_access(host, turn, Vec::new(), changes).await.map(|()| outcome)
+    }
+
     /// Wait for the right to make a change and for names that new topics need, at most until `deadline`: then nothing
     /// will have been done.
     async fn turn<H: ControllerHost<E>>(
@@ -437,13 +466,23 @@ impl<E: Effects> Controller<E> {
         turn: Turn<'_>,
         records: Vec<MetadataRecord>,
     ) -> Result<(), ControllerError> {
+        self.commit_with_access(host, turn, records, Vec::new()).await
+    }
+
+    async fn commit_with_access<H: ControllerHost<E>>(
+        self: &Rc<Self>,
+        host: &H,
+        turn: Turn<'_>,
+        records: Vec<MetadataRecord>,
+        access: Vec<AccessChange>,
+    ) -> Result<(), ControllerError> {
         let answer = {
             let mut in_flight = self.in_flight.borrow_mut();
             if !Arc::ptr_eq(&turn.image, in_flight.newest()) {
                 // While this was decided, what it was decided on has failed.
                 return Err(metadata_log::failed());
             }
-            let (image, end) = match (records.is_empty(), in_flight.newest_end()) {
+            let (image, end) = match (records.is_empty() && access.is_empty(), in_flight.newest_end()) {
                 (true, None) => return Ok(()),
                 (true, Some(end)) => (Arc::clone(&turn.image), end),
                 // Lost, and perhaps won again, since this was decided.
@@ -452,12 +491,13 @@ impl<E: Effects> Controller<E> {
                     return Err(if has_failed { metadata_log::failed() } else { self.log.not_controller() });
                 }
                 (false, _) => {
-                    let image = Arc::new(turn.image.with(&records));
+                    let (image, encoded) = turn.image.with(&records).with_access(access)?;
+                    let image = Arc::new(image);
                     let bytes_max = host.config().memory_per_shard_bytes() / BESIDE_SHARE;
                     if !has_room(&turn.image, &image, &records, bytes_max) {
                         return Err(self.no_room(host.effects().clock().now(), image.bytes(), bytes_max));
                     }
-                    (image, self.log.propose(&records, host.effects().clock().unix_ms())?)
+                    (image, self.log.propose(&records, &encoded, host.effects().clock().unix_ms())?)
                 }
             };
             let removed = removed_names(&turn.image, &records);
@@ -496,6 +536,9 @@ impl<E: Effects> Controller<E> {
                     // Who refused connections was an earlier incarnation; this node may lead only later.
                     self.log.note_alive(broker.id);
                 }
+            }
+            if delta.brokers().next().is_some() {
+                learn_listeners(&self.dialer, &image);
             }
             let removes = delta.removed_topics().next().is_some();
             if waiting.is_none() {
@@ -698,6 +741,13 @@ fn removed_names(before: &MetadataImage, records: &[MetadataRecord]) -> Vec<Arc<
         _ => None,
     });
     removed.map(|topic| Arc::clone(&topic.name)).collect()
+}
+
+fn learn_listeners(dialer: &Dialer, image: &MetadataImage) {
+    image
+        .brokers()
+        .flat_map(|broker| &broker.endpoints)
+        .for_each(|it| dialer.learn(&it.listener, &it.host, it.port));
 }
 
 #[cfg(test)]

@@ -27,7 +27,10 @@ impl<E: Effects> Controller<E> {
     /// Follow the metadata for as long as this broker is no member, and ask to be one when there is a place.
     pub async fn observe(self: Rc<Self>) {
         let clock = self.effects.clock();
-        let (line, mut attempts) = (RequestLine::new(self.effects.clone(), Arc::clone(&self.me)), 0);
+        let (line, mut attempts) = (
+            RequestLine::with_dialer(self.effects.clone(), Arc::clone(&self.me), Rc::clone(&self.dialer)),
+            0,
+        );
         while self.is_observer() && !self.log.has_failed() {
             let (members, image) = (self.members().unwrap_or_default().concat(), self.image());
             let mut ids: Vec<NodeId> = members.iter().map(|member| member.node_id).collect();

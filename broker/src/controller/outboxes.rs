@@ -16,7 +16,7 @@ use runtime::sync::Notify;
 use runtime::{Clock, Effects};
 
 use crate::metadata::QuorumMember;
-use crate::peers::{PeerError, dial};
+use crate::peers::{Dialer, PeerError};
 
 /// Messages that wait for a member; raft has fewer under way.
 const WAITING_MAX: usize = 256;
@@ -32,6 +32,7 @@ const STARTUP_GRACE: Duration = Duration::from_secs(10);
 pub(super) struct Outboxes<E: Effects> {
     effects: E,
     me: Arc<Identity>,
+    dialer: Rc<Dialer>,
     open: RefCell<BTreeMap<VoterId, Rc<Outbox>>>,
     /// Brokers whose machines have refused a connection where they listen.
     refused: Rc<RefCell<BTreeSet<NodeId>>>,
@@ -47,8 +48,8 @@ struct Outbox {
 
 impl<E: Effects> Outboxes<E> {
     /// None yet.
-    pub(super) fn new(effects: E, me: Arc<Identity>) -> Self {
-        Self { effects, me, open: RefCell::default(), refused: Rc::default() }
+    pub(super) fn new(effects: E, me: Arc<Identity>, dialer: Rc<Dialer>) -> Self {
+        Self { effects, me, dialer, open: RefCell::default(), refused: Rc::default() }
     }
 
     /// Have one for each of `members`, and no others.
@@ -70,7 +71,7 @@ impl<E: Effects> Outboxes<E> {
         let (waiting, changed) = (RefCell::default(), Notify::new());
         let outbox = Rc::new(Outbox { member, endpoint, waiting, changed, is_closed: Cell::new(false) });
         let (effects, me, refused) = (self.effects.clone(), Arc::clone(&self.me), Rc::clone(&self.refused));
-        self.effects.spawn(deliver(effects, me, Rc::clone(&outbox), refused));
+        self.effects.spawn(deliver(effects, me, Rc::clone(&self.dialer), Rc::clone(&outbox), refused));
         outbox
     }
 
@@ -95,8 +96,13 @@ impl<E: Effects> Outboxes<E> {
             return Err(io::Error::from(ErrorKind::NotFound).into());
         };
         let (host, port) = &outbox.endpoint;
-        let dialled =
-            dial(&self.effects, &self.me, Purpose::Quorum, (host, *port), Some(outbox.member.node_id));
+        let dialled = self.dialer.dial(
+            &self.effects,
+            &self.me,
+            Purpose::Quorum,
+            (host, *port),
+            Some(outbox.member.node_id),
+        );
         Ok(dialled.await?.send(parts).await?)
     }
 
@@ -140,6 +146,7 @@ impl Outbox {
 async fn deliver<E: Effects>(
     effects: E,
     me: Arc<Identity>,
+    dialer: Rc<Dialer>,
     outbox: Rc<Outbox>,
     refused: Rc<RefCell<BTreeSet<NodeId>>>,
 ) {
@@ -149,7 +156,7 @@ async fn deliver<E: Effects>(
     let mut pause = pause_min;
     let (mut quiet_until, mut has_warned) = (Some(effects.clock().now() + STARTUP_GRACE), false);
     while let Some(first) = outbox.next().await {
-        match dial(&effects, &me, Purpose::Quorum, (host, *port), Some(node)).await {
+        match dialer.dial(&effects, &me, Purpose::Quorum, (host, *port), Some(node)).await {
             Ok(connection) => {
                 if has_warned {
                     tracing::info!(%node, host, port, "quorum member is reachable again");

@@ -37,6 +37,7 @@ use super::outboxes::Outboxes;
 use super::quorum_state::QuorumState;
 use super::snapshots::Snapshots;
 use crate::metadata::{QuorumMember, Snapshot, SnapshotId, VoterRecords, leader_change};
+use crate::peers::Dialer;
 use crate::peers::PeerError;
 
 /// How long an append waits before it looks for memory again.
@@ -151,6 +152,7 @@ impl<E: Effects> QuorumRunner<E> {
     pub(super) async fn start(
         effects: E,
         me: Arc<Identity>,
+        dialer: Rc<Dialer>,
         log: Rc<Log<E>>,
         snapshots: Rc<Snapshots<E>>,
         state_file: PathBuf,
@@ -167,7 +169,7 @@ impl<E: Effects> QuorumRunner<E> {
         let quorum = Quorum::recover(voter, Recovered { ballot, checkpoint, entries })?;
         log.update_high_watermark(end);
         let runner = Rc::new(Self {
-            outboxes: Outboxes::new(effects.clone(), Arc::clone(&me)),
+            outboxes: Outboxes::new(effects.clone(), Arc::clone(&me), dialer),
             effects,
             me,
             log,

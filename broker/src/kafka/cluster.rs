@@ -6,7 +6,9 @@ use std::sync::Arc;
 use model::NodeId;
 use net::protocol::ErrorCode;
 use runtime::Effects;
+use security::acl::Operation;
 
+use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::request::RequestContext;
 use crate::listeners::session::Session;
 use crate::metadata::{BrokerImage, ControllerError, MetadataImage};
@@ -122,5 +124,13 @@ pub(super) const TOPIC_OPERATIONS: i32 =
     (1 << 3) | (1 << 4) | (1 << 5) | (1 << 6) | (1 << 7) | (1 << 8) | (1 << 10) | (1 << 11);
 
 /// The operations on the cluster: CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE.
-pub(super) const CLUSTER_OPERATIONS: i32 =
-    (1 << 5) | (1 << 7) | (1 << 8) | (1 << 9) | (1 << 10) | (1 << 11) | (1 << 12);
+const CLUSTER_OPERATIONS: i32 = (1 << 5) | (1 << 7) | (1 << 8) | (1 << 9) | (1 << 10) | (1 << 11) | (1 << 12);
+
+/// Those that the client may do. They are shown only to a client that may describe the cluster.
+pub(super) fn cluster_operations<E: Effects>(access: &Access<'_, E>) -> i32 {
+    if access.may(Operation::Describe, THE_CLUSTER) {
+        access.operations(THE_CLUSTER, CLUSTER_OPERATIONS)
+    } else {
+        0
+    }
+}

@@ -6,11 +6,13 @@
 
 mod from_broker;
 mod moving;
+mod sasl;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -18,9 +20,11 @@ use net::protocol::{ApiKey, RequestHeader, Segment};
 use net::{ExchangeLimits, FrameError, StartedRequest, Turn};
 use replication::link::is_hello;
 use runtime::hash::HashMap;
-use runtime::sync::{Notify, Permit, Semaphore};
+use runtime::sync::{Notify, Permit, Semaphore, oneshot};
 use runtime::{Clock, Effects, Monotonic};
 
+use self::sasl::Screened;
+use crate::config::SecuredListener;
 use crate::kafka::dispatch::{Handled, Started, dispatch, finish};
 use crate::kafka::inbound_memory::{InTransit, InboundMemory, NextReceive};
 use crate::kafka::outgoing::Outgoing;
@@ -44,6 +48,10 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     session: Rc<Session>,
     /// It came through a controller listener, which serves no clients.
     is_for_nodes_only: bool,
+    /// Its listener, if that requires SASL.
+    sasl: Option<Arc<SecuredListener>>,
+    /// Dropping it ends the deadline for the login.
+    pending_login: RefCell<Option<oneshot::Sender<()>>>,
     exchange: RefCell<net::Exchange>,
     /// Records and file parts of responses that have not been sent, by the token in their segments.
     external: RefCell<HashMap<u64, ExternalPart<E>>>,
@@ -98,6 +106,15 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let memory = InboundMemory::new(Rc::clone(&shard), Rc::clone(&connections), Rc::clone(&session));
         Rc::new(Self {
             is_for_nodes_only: shard.config().is_controller_listener(&session.listener),
+            sasl: shard
+                .current
+                .guard
+                .security
+                .listeners
+                .get(&*session.listener)
+                .filter(|it| it.server.sasl.is_some())
+                .cloned(),
+            pending_login: RefCell::default(),
             shard,
             connections,
             transport: Rc::new(transport),
@@ -139,6 +156,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     pub(crate) async fn serve(self: Rc<Self>) {
         let writer = Rc::clone(&self);
         self.shard.effects.spawn(async move { writer.write().await });
+        if self.sasl.is_some() && !self.is_logged_in() {
+            self.await_login();
+        }
         if let Err(reason) = self.read().await {
             self.note_closing(&reason);
         }
@@ -148,6 +168,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         while !self.closed.get() {
             self.progress.notified().await;
         }
+        self.pending_login.take();
         self.memory.release();
         if !self.aborted.get() && !self.has_moved.get() {
             discard(self.shard.effects.clock(), &*self.transport).await;
@@ -176,6 +197,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 self.memory.stop_growing();
                 self.progress.notified().await;
                 continue;
+            }
+            if let Some(listener) = &self.sasl {
+                self.check_size(listener, self.exchange.borrow().next_request_bytes().unwrap_or(0))?;
             }
             let next = NextReceive::of(&self.exchange.borrow());
             let room_max = self.memory.make_room(next).await;
@@ -210,6 +234,15 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let bytes = frame.len();
         let grant = self.memory.arrived(bytes);
         let started = self.shard.effects.clock().now();
+        if let Some(listener) = self.sasl.as_ref().filter(|_| !self.is_in_session(&frame)) {
+            let screened = Box::pin(self.screen(listener, &frame)).await;
+            if let Screened::Handled(reply, closing) =
+                screened.unwrap_or_else(|reason| Screened::Handled(None, Some(reason)))
+            {
+                self.complete(turn, ApiKey::SaslAuthenticate, started, reply);
+                return closing.map_or(Ok(()), Err);
+            }
+        }
         let (context, body) = match RequestHeader::decode(&frame) {
             Ok(_) if self.is_for_nodes_only => {
                 self.exchange.borrow_mut().complete(turn, Vec::new());
@@ -227,6 +260,13 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         };
         drop(frame);
         self.shard.replicas.up_to_date().await;
+        if self.shard.replicas.may_lag()
+            && context.api_key != ApiKey::ApiVersions
+            && self.shard.current.guard.restriction(&self.session.user()).is_some()
+        {
+            self.exchange.borrow_mut().complete(turn, Vec::new());
+            return Err(CloseReason::AclsUnknown);
+        }
         if context.api_key != ApiKey::Produce {
             self.all_sent().await;
         }

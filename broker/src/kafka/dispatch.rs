@@ -3,12 +3,9 @@
 //!
 //! 1. its version is one that is offered ([`admit`]),
 //! 2. it is read within the limits of its API, and what an answer to so much takes is granted ([`request_limits`]),
-//! 3. its handler answers it,
+//! 3. it is refused if the ACLs deny it as a whole ([`access`](super::access)), or else its handler answers it,
 //! 4. what it has used of its client's quotas is noted, and the answer says for how long the client is throttled ([`throttle`]),
 //! 5. the errors in the answer are counted.
-//!
-//! Whoever the client is ([`Session::principal`](crate::listeners::session::Session)) is allowed everything: its rights would be asked for
-//! between 2 and 3, where what it names is known and nothing has been done.
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;

@@ -1,15 +1,18 @@
 //! Requests that only the active controller can answer: a broker that is not hands them on, and its client notices nothing
 //! (KIP-590). The client is answered when this broker knows of the change, so it finds here what it has just made.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use net::protocol::alter_configs::AlterConfigsRequest;
 use net::protocol::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use net::protocol::{ApiKey, ErrorCode, RequestHeader, Segment, decode_message};
-use replication::link::{LeaderReply, LeaderRequest, RECORDS_API_KEY, RECORDS_API_VERSION, encode};
+use replication::link::{LeaderReply, LeaderRequest, RECORDS_API_KEY, RECORDS_API_VERSION, decode, encode};
 use runtime::{Clock, Effects};
+use security::Principal;
 
 use super::dispatch::{Handled, dispatch_here};
 use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
@@ -20,6 +23,12 @@ use crate::partitions::leader_calls::answer_broker;
 use crate::shard::controller_requests::{FRAME_SIZE_BYTES, response_to};
 use crate::shard::services::ShardServices;
 
+/// Stands in place of the API key if the body begins with an [`Envelope`]. Kafka's request for the same purpose has this number.
+const ENVELOPE_API_KEY: i16 = 58;
+
+/// The API key of a forwarded request, the user name and address of its client, and whether the client's broker enforces ACLs.
+type Envelope = (i16, String, String, bool);
+
 /// Have the active controller answer a request if that is another broker. `None` if it is to be answered here, with a refusal where
 /// nobody could be asked.
 pub(super) async fn forward<E: Effects>(
@@ -27,14 +36,26 @@ pub(super) async fn forward<E: Effects>(
     context: &RequestContext,
     body: &Bytes,
 ) -> Option<Reply<E>> {
+    let (session, security) = (&context.session, &shard.current.guard.security);
+    let (mut api_key, mut body) = (context.api_key.code(), body.clone());
+    // Without security the request stays in the form that earlier releases understand.
+    if *session.user() != Principal::ANONYMOUS || security.authorizer.is_some() || security.audit.is_some() {
+        let envelope: Envelope = (
+            api_key,
+            session.user().name().to_owned(),
+            session.peer_addr.to_string(),
+            security.authorizer.is_some(),
+        );
+        (api_key, body) = (ENVELOPE_API_KEY, [encode(&envelope), body].concat().into());
+    }
     let request = LeaderRequest::Client {
-        api_key: context.api_key.code(),
+        api_key,
         api_version: context.api_version,
         correlation_id: context.correlation_id,
         client_id: context.client_id.as_deref().map(str::to_owned),
         is_of_broker: false,
     };
-    let response = response_to(shard, request, body.clone()).await?;
+    let response = response_to(shard, request, body).await?;
     if let Some(time) = throttle_time(context, &response) {
         context.session.mute_until(shard.effects.clock().now() + time);
     }
@@ -62,8 +83,11 @@ pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool 
         ApiKey::AddRaftVoter
         | ApiKey::AlterClientQuotas
         | ApiKey::AlterPartitionReassignments
+        | ApiKey::AlterUserScramCredentials
+        | ApiKey::CreateAcls
         | ApiKey::CreatePartitions
         | ApiKey::CreateTopics
+        | ApiKey::DeleteAcls
         | ApiKey::DeleteTopics
         | ApiKey::DescribeQuorum
         | ApiKey::ElectLeaders
@@ -96,12 +120,12 @@ pub(crate) async fn answer<E: Effects>(
         }
         LeaderRequest::Client { api_key, api_version, correlation_id, client_id, is_of_broker } => {
             let client_id = client_id.map(Into::into);
-            match ApiKey::try_from(api_key) {
-                Ok(api_key) => {
+            match open_envelope(shard, session, api_key, body) {
+                Some((session, api_key, body)) => {
                     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
                     answer_client(shard, session, (&header, is_of_broker), body).await
                 }
-                Err(_) => (malformed(), None),
+                None => (malformed(), None),
             }
         }
         LeaderRequest::Verify { .. }
@@ -136,16 +160,44 @@ pub(crate) async fn answer<E: Effects>(
     (std::iter::once(encode(&(id, reply))).chain(response).collect(), kept)
 }
 
+/// The client, API and body of a request that has come over the session of another `broker`. Without an envelope the client is anonymous.
+/// `None` if it is malformed, or if it must be authorized and this node has no authorizer yet.
+fn open_envelope<E: Effects>(
+    shard: &ShardServices<E>,
+    broker: &Session,
+    api_key: i16,
+    body: Bytes,
+) -> Option<(Session, ApiKey, Bytes)> {
+    if api_key != ENVELOPE_API_KEY {
+        return Some((broker.for_one_request(), api_key.try_into().ok()?, body));
+    }
+    let ((api_key, user, address, needs_authorizer), body) = decode::<Envelope>(body).ok()?;
+    if needs_authorizer && shard.current.guard.security.authorizer.is_none() {
+        if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
+            tracing::warn!(
+                left_out,
+                "refused a request that a broker with ACLs has forwarded: set authorizer.class.name on this node too"
+            );
+        }
+        return None;
+    }
+    let address: SocketAddr = address.parse().ok()?;
+    let session =
+        Session::new(broker.connection_id, Arc::clone(&broker.listener), broker.local_addr, address);
+    session.login.borrow_mut().principal = Principal::user(&user);
+    Some((session, api_key.try_into().ok()?, body))
+}
+
 async fn answer_client<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    session: &Session,
+    session: Session,
     (header, is_of_broker): (&RequestHeader<'_>, bool),
     body: Bytes,
 ) -> (LeaderReply, Option<Reply<E>>) {
     if !shard.call_controller(|_, controller| async move { controller.leads_with_quorum().await }).await {
         return (LeaderReply::NotController, None);
     }
-    let context = RequestContext::new(&Rc::new(session.for_one_request()), header);
+    let context = RequestContext::new(&Rc::new(session), header);
     let context = RequestContext { is_of_broker, ..context };
     match dispatch_here(shard, &context, body).await {
         Ok(Handled::Replied(reply)) => {

@@ -56,6 +56,13 @@ impl Connections {
         addresses: [SocketAddr; 2],
     ) {
         let slot = self.slots.take(Kind::Client);
-        self.add_admitted::<Kafka, E, T>(shard, transport, listener, addresses, slot, &[]);
+        self.add_admitted::<Kafka, E, T>(
+            shard,
+            (transport, Default::default()),
+            listener,
+            addresses,
+            slot,
+            &[],
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! The Kafka front end: connections, the way of a request to its handler and back, and one handler per API.
 
+mod access;
 mod answer_room;
 pub(crate) mod cluster;
 pub(crate) mod connection;

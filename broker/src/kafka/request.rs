@@ -71,6 +71,12 @@ pub enum CloseReason {
     /// A client has connected to a controller listener.
     #[error("a controller listener does not serve clients; connect to a broker listener")]
     ControllerListener,
+    /// The client has not logged in, or failed to.
+    #[error("{0}")]
+    Login(&'static str),
+    /// ACLs may have changed while this broker was away.
+    #[error("this broker does not have the current ACLs yet, so it serves only super users")]
+    AclsUnknown,
     /// A request without a reply failed; closing is the only way to tell.
     #[error("a produce request with acks=0 failed with {0}")]
     FailedWithoutReply(ErrorCode),

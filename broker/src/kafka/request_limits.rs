@@ -50,6 +50,7 @@ const fn limits(key: ApiKey) -> Limits {
         | ApiKey::DescribeGroups
         | ApiKey::LeaveGroup => (10_000, 1024),
         ApiKey::SyncGroup => (10_000, 0),
+        ApiKey::CreateAcls | ApiKey::AlterUserScramCredentials => (10_000, 1024),
         ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupDescribe
         | ApiKey::DescribeShareGroupOffsets
@@ -87,6 +88,9 @@ const fn writes(key: ApiKey) -> bool {
             | ApiKey::AlterShareGroupOffsets
             | ApiKey::DeleteShareGroupOffsets
             | ApiKey::DeleteGroups
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::AlterUserScramCredentials
             | ApiKey::CreateTopics
             | ApiKey::DeleteTopics
             | ApiKey::CreatePartitions

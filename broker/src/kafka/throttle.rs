@@ -94,7 +94,8 @@ fn limits<E: Effects>(shard: &ShardServices<E>, context: &RequestContext) -> Rc<
     let image = shard.image();
     let (quotas, session) = (image.client_quotas(), &context.session);
     let client_id = context.client_id.as_deref().unwrap_or_default();
-    let names = [session.principal.name(), client_id];
+    let user = session.user();
+    let names = [user.name(), client_id];
     let mut kept = session.quota_limits.borrow_mut();
     if let Some(kept) = kept.as_ref().filter(|kept| kept.are_of(quotas, names)) {
         return Rc::clone(kept);

@@ -9,9 +9,9 @@ use replication::link::{Identity, Purpose};
 use runtime::Effects;
 
 use super::Dial;
-use crate::peers::{PeerConnection, PeerError, dial};
+use crate::peers::{Dialer, PeerConnection, PeerError};
 use crate::replicas::ReplicaManager;
-use crate::transport::Plain;
+use crate::transport::Channel;
 
 /// Dials brokers at the addresses that they have registered.
 pub struct Registered<E: Effects> {
@@ -28,9 +28,9 @@ impl<E: Effects> Registered<E> {
 }
 
 impl<E: Effects> Dial<E> for Registered<E> {
-    type Transport = Plain<E>;
+    type Transport = Channel<E>;
 
-    async fn dial(&self, leader: NodeId) -> Result<PeerConnection<E, Plain<E>>, PeerError> {
+    async fn dial(&self, leader: NodeId) -> Result<PeerConnection<E, Channel<E>>, PeerError> {
         let image = self.replicas.image();
         let endpoint = image.broker(leader).and_then(|broker| broker.endpoints.first());
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("node {leader} is not registered"));
@@ -38,14 +38,17 @@ impl<E: Effects> Dial<E> for Registered<E> {
         let address = (&*endpoint.host, endpoint.port);
         // A directory that has nothing but the metadata is not registered.
         let directory = self.replicas.working_directory().unwrap_or(self.identity.directory);
-        dial(
-            self.replicas.effects(),
-            &Identity { directory, ..Identity::clone(&self.identity) },
-            Purpose::Lane,
-            address,
-            Some(leader),
-        )
-        .await
+        let dialer = Dialer::new(&self.replicas.config());
+        dialer.learn(&endpoint.listener, &endpoint.host, endpoint.port);
+        dialer
+            .dial(
+                self.replicas.effects(),
+                &Identity { directory, ..Identity::clone(&self.identity) },
+                Purpose::Lane,
+                address,
+                Some(leader),
+            )
+            .await
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

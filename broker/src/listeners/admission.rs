@@ -5,6 +5,7 @@
 //! | for clients only | all; while the rate is exceeded, connections wait in the kernel's backlog |
 //! | a separate one for brokers | only the descriptors |
 //! | the only one, for clients and brokers | all, but a connection that would wait or be refused is read from first, and a broker is exempt |
+//! | the only one, with TLS or SASL | as one for clients only |
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,13 +20,15 @@ use futures_util::future::{Either, poll_immediate, select};
 use runtime::sync::{Semaphore, oneshot};
 use runtime::{Clock, Effects, Net, Stream};
 
+use crate::config::SecuredListener;
 use crate::listeners::connections::Connections;
 use crate::listeners::first_bytes::{self, FirstBytes};
+use crate::listeners::login::Login;
 use crate::listeners::protocol::Protocol;
 use crate::listeners::rates::{pace_connection, refuse_connection};
 use crate::listeners::slots::{Kind, Slot};
 use crate::shard::services::ShardServices;
-use crate::transport::Plain;
+use crate::transport::Channel;
 
 type Socket<E> = <<E as Effects>::Net as Net>::Stream;
 
@@ -36,6 +39,7 @@ pub(crate) struct Admission<P, E: Effects> {
     connections: Rc<Connections>,
     listener: Arc<str>,
     serves: Serves,
+    secured: Option<Arc<SecuredListener>>,
     /// Clients of a shared listener take turns to wait for the connection rate.
     rate_turn: Semaphore,
     /// The connections over a limit that are being identified, oldest first. Dropping a sender closes its connection.
@@ -58,8 +62,11 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
         listener: Arc<str>,
     ) -> Rc<Self> {
         let config = shard.config();
+        let secured = config.security().listeners.get(&*listener).cloned();
         let serves = match config.listeners() {
             _ if config.is_controller_listener(&listener) => Serves::Brokers,
+            // The hello of a broker comes only after the handshake and the login.
+            [_] if secured.is_some() => Serves::Clients,
             [only] if only.name == *listener => Serves::Both,
             [first, ..] if first.name == *listener => Serves::Brokers,
             _ => Serves::Clients,
@@ -72,6 +79,7 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
             connections,
             listener,
             serves,
+            secured,
             rate_turn,
             unidentified: RefCell::default(),
             held,
@@ -199,18 +207,27 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
     }
 
     fn serve(&self, socket: Socket<E>, slot: Slot, received: &[u8]) {
-        if !self.shard.stopping() {
-            let addresses = [socket.local_addr(), socket.peer_addr()];
-            let transport = Plain::new(self.shard.effects.clone(), socket);
-            self.connections.add_admitted::<P, E, _>(
-                &self.shard,
-                transport,
-                &self.listener,
-                addresses,
-                slot,
-                received,
-            );
+        if self.shard.stopping() {
+            return;
         }
+        let (shard, connections, listener) = (&self.shard, &self.connections, &self.listener);
+        let addresses = [socket.local_addr(), socket.peer_addr()];
+        let Some(secured) = self.secured.clone().filter(|it| it.server.tls.is_some()) else {
+            let plain = (Channel::new(shard.effects.clone(), socket), Login::default());
+            return connections.add_admitted::<P, E, _>(shard, plain, listener, addresses, slot, received);
+        };
+        let (shard, connections, listener) = (Rc::clone(shard), Rc::clone(connections), Arc::clone(listener));
+        self.shard.effects.spawn(async move {
+            if let Some(tls) = &secured.server.tls
+                && let Some(accepted) = connections
+                    .logins(&shard, &listener)
+                    .accept_tls(&shard, (&listener, tls), connections.next_id(), socket)
+                    .await
+                && !shard.stopping()
+            {
+                connections.add_admitted::<P, E, _>(&shard, accepted, &listener, addresses, slot, &[]);
+            }
+        });
     }
 
     /// Close a connection after `hold`, so that its client does not come back at once. If too many are held, close it now.

@@ -13,6 +13,7 @@ use runtime::{Clock, Effects, Monotonic};
 
 use crate::listeners::address_overrides::AddressOverrides;
 use crate::listeners::affinity::Load;
+use crate::listeners::login::{Login, PendingLogins};
 use crate::listeners::protocol::{Admitted, Protocol};
 use crate::listeners::session::Session;
 use crate::listeners::slots::{Full, Kind, Limits, Slot, Slots};
@@ -51,6 +52,8 @@ pub struct Connections {
     pub(crate) slots: Rc<Slots>,
     pub(crate) overrides: Rc<AddressOverrides>,
     pub(super) load: RefCell<Load>,
+    /// Of clients, and of other nodes, which must not wait behind them.
+    logins: [PendingLogins; 2],
     /// What is logged of connections that are over a limit.
     limit_lines: LineLimit,
     /// What is logged of connections that are closed.
@@ -75,6 +78,7 @@ impl Connections {
             slots: Rc::default(),
             overrides: Rc::default(),
             load: RefCell::default(),
+            logins: [(); 2].map(|()| PendingLogins::new()),
             limit_lines: LineLimit::new(1, LIMIT_LINES_PERIOD),
             closing_lines: LineLimit::new(CLOSING_LINES_MAX, CLOSING_LINES_PERIOD),
             stopping: Notify::new(),
@@ -127,6 +131,11 @@ impl Connections {
 
     fn all(&self) -> Vec<Rc<dyn OpenConnection>> {
         self.open.borrow().values().map(Rc::clone).collect()
+    }
+
+    /// The pending logins among which those of a listener count.
+    pub(crate) fn logins<E: Effects>(&self, shard: &ShardServices<E>, listener: &str) -> &PendingLogins {
+        &self.logins[usize::from(shard.config().is_for_nodes(listener))]
     }
 
     /// A connection has sent its last answer.
@@ -207,13 +216,14 @@ impl Connections {
     pub(crate) fn add_admitted<P: Protocol, E: Effects, T: Transport<E>>(
         self: &Rc<Self>,
         shard: &Rc<ShardServices<E>>,
-        transport: T,
+        (transport, login): (T, Login),
         listener: &Arc<str>,
         [local_addr, peer_addr]: [SocketAddr; 2],
         slot: Slot,
         received: &[u8],
     ) {
         let session = Session::new(self.next_id(), Arc::clone(listener), local_addr, peer_addr);
+        session.login.replace(login);
         shard.stats.connected();
         self.serve::<P, E, T>(shard, Admitted { transport, session, slot, received });
     }

@@ -6,6 +6,7 @@ mod affinity;
 pub mod connections;
 pub(crate) mod first_bytes;
 pub mod listener;
+pub(crate) mod login;
 pub(crate) mod moving;
 pub(crate) mod protocol;
 pub mod rates;

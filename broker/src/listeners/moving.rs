@@ -12,11 +12,12 @@ use super::session::{MovedSession, Session};
 use super::slots::Kind;
 use crate::quotas::AddressCount;
 use crate::shard::services::ShardServices;
-use crate::transport::Plain;
+use crate::transport::{Channel, Encryption};
 
 /// A connection on its way to another shard.
 pub(crate) struct Moving {
     pub(crate) socket: DetachedStream,
+    pub(crate) encryption: Option<Box<Encryption>>,
     pub(crate) session: MovedSession,
     /// What it counts as toward the connection limits.
     pub(crate) kind: Kind,
@@ -70,7 +71,7 @@ impl Connections {
 
     /// Serve a connection that has come from another shard. Its socket is closed if this shard has ended.
     pub(crate) fn adopt<P: Protocol, E: Effects>(shard: &Rc<ShardServices<E>>, moving: Moving) {
-        let Moving { socket, session, kind, address, received } = moving;
+        let Moving { socket, encryption, session, kind, address, received } = moving;
         let (Some(socket), Some(this)) = (shard.effects.net().attach(socket), Self::of(shard)) else {
             return;
         };
@@ -82,7 +83,7 @@ impl Connections {
         let mut slot = this.slots.take(kind);
         slot.address = address;
         shard.stats.adopted();
-        let transport = Plain::new(shard.effects.clone(), socket);
+        let transport = Channel::resume(shard.effects.clone(), socket, encryption);
         this.serve::<P, E, _>(shard, Admitted { transport, session, slot, received: &received });
     }
 }

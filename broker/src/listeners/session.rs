@@ -1,17 +1,22 @@
 //! What is known of a client connection from its acceptance to its end.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use runtime::Monotonic;
 use runtime::sync::{Notify, Permit};
+use security::acl::Operation;
+use security::sasl::Mechanism;
 use storage::AppendLine;
 
 use super::affinity::Affinity;
+use super::login::Login;
 use super::share_session::ShareSession;
+use crate::access::{Client, Decisions, Guard, Resource};
 use crate::quotas::ClientLimits;
 
 /// One client connection, as handlers know it. Lives on the shard that serves the connection.
@@ -25,8 +30,10 @@ pub struct Session {
     pub local_addr: SocketAddr,
     /// The client's own address.
     pub peer_addr: SocketAddr,
-    /// Who the client is.
+    /// Always anonymous. [`Session::user`] says who the client is.
     pub principal: Principal,
+    pub(crate) login: RefCell<Login>,
+    decisions: RefCell<Decisions>,
     /// What it calls itself, in its newest request.
     client_id: RefCell<Option<Rc<str>>>,
     /// What it runs.
@@ -54,13 +61,13 @@ pub struct Session {
 pub(crate) struct MovedSession {
     listener: Arc<str>,
     addresses: [SocketAddr; 2],
-    principal: Principal,
+    login: Login,
     software: Option<ClientSoftware>,
     affinity: Affinity,
     is_greeted: bool,
 }
 
-/// Who a client is.
+/// Who a client is before it authenticates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Principal {
     /// Nobody in particular: it was not asked.
@@ -89,6 +96,8 @@ impl Session {
             local_addr,
             peer_addr,
             principal: Principal::Anonymous,
+            login: RefCell::default(),
+            decisions: RefCell::default(),
             client_id: RefCell::default(),
             software: RefCell::default(),
             in_long_line: Rc::default(),
@@ -102,6 +111,33 @@ impl Session {
             ending: Cell::new(false),
             end_began: Notify::new(),
         }
+    }
+
+    /// Who the client has proved to be.
+    pub fn user(&self) -> Ref<'_, security::Principal> {
+        Ref::map(self.login.borrow(), |login| &login.principal)
+    }
+
+    /// Note a completed SASL login.
+    pub(crate) fn log_in(
+        &self,
+        principal: security::Principal,
+        mechanism: Mechanism,
+        lifetime: Option<(Duration, Monotonic)>,
+    ) {
+        let mut login = self.login.borrow_mut();
+        (login.principal, login.mechanism, login.lifetime) = (principal, Some(mechanism), lifetime);
+        self.decisions.take();
+    }
+
+    /// Call `act` with the client as the guard knows it.
+    pub(crate) fn as_client<T>(&self, act: impl FnOnce(Client<'_>) -> T) -> T {
+        act(Client { principal: &self.user(), address: self.peer_addr })
+    }
+
+    /// Whether the ACLs allow the client something.
+    pub(crate) fn may(&self, guard: &Guard, operation: Operation, resource: Resource<'_>) -> bool {
+        self.as_client(|client| guard.allows(client, &mut self.decisions.borrow_mut(), operation, resource))
     }
 
     /// Note that a request has something for the shard with this number.
@@ -122,7 +158,7 @@ impl Session {
         MovedSession {
             listener,
             addresses,
-            principal: self.principal,
+            login: self.login.take(),
             software: self.software.take(),
             affinity,
             is_greeted: self.is_greeted.get(),
@@ -134,7 +170,7 @@ impl Session {
         let MovedSession {
             listener,
             addresses: [local_addr, peer_addr],
-            principal,
+            login,
             software,
             affinity,
             is_greeted,
@@ -142,7 +178,7 @@ impl Session {
         let (software, affinity) = (RefCell::new(software), RefCell::new(affinity));
         let is_greeted = Cell::new(is_greeted);
         Self {
-            principal,
+            login: RefCell::new(login),
             software,
             affinity,
             is_greeted,
@@ -150,7 +186,7 @@ impl Session {
         }
     }
 
-    /// The same client for one of several requests that another broker has handed on at a time.
+    /// A session for one of several requests that another broker has handed on at a time. It does not have that broker's login.
     #[must_use]
     pub fn for_one_request(&self) -> Self {
         Self::new(self.connection_id, Arc::clone(&self.listener), self.local_addr, self.peer_addr)
@@ -234,7 +270,7 @@ impl Session {
 /// For the log, beside the address.
 impl fmt::Display for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} on {}", self.principal, self.listener)?;
+        write!(f, "{} on {}", self.user(), self.listener)?;
         if let Some(client_id) = &*self.client_id.borrow() {
             write!(f, " as {:?}", shortened(client_id))?;
         }

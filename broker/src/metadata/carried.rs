@@ -1,7 +1,5 @@
-//! What Apache Kafka's controller has recorded and this version has no use for: controllers, rights.
-//!
-//! Nobody here looks at it, but a snapshot stands in place of the log, and Kafka wants all of it back when it opens the
-//! directory again.
+//! Records that go into a snapshot as they stand in the log: ACLs and SCRAM users, which [`super::access`] also reads, and what only Apache
+//! Kafka uses and wants back when it opens the directory again.
 
 use bytes::Bytes;
 use net::protocol::records::MetadataRecord as Wire;
@@ -49,6 +47,15 @@ impl CarriedRecords {
     /// All of them, in an order in which they can be applied.
     pub(super) fn values(&self) -> impl Iterator<Item = &Bytes> {
         self.0.values()
+    }
+
+    /// Whether any is of a kind that only Apache Kafka writes.
+    pub(super) fn has_kafkas(&self) -> bool {
+        // Those that this broker writes too are in the middle of the order.
+        [self.0.first(), self.0.last()]
+            .into_iter()
+            .flatten()
+            .any(|(subject, _)| !matches!(subject, Subject::Right(_) | Subject::Scram(..)))
     }
 
     /// About what they take in memory.

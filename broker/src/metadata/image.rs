@@ -6,15 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::{DirectoryId, NodeId, PartitionId, RecordBatch, TopicId};
+use net::protocol::ErrorCode;
 use net::protocol::records::MetadataRecord as Wire;
 use replication::lane::PartitionKey;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, VectorSync};
 use runtime::hash::MapSeed;
 
+use super::access::{AccessChange, AccessImage};
 use super::alike_names::AlikeNames;
 use super::broker::BrokerImage;
 use super::carried::CarriedRecords;
 use super::client_quotas::ClientQuotas;
+use super::error::ControllerError;
 use super::features::Feature;
 use super::partition::PartitionImage;
 use super::records::{self, LogRecord, MetadataRecord};
@@ -81,6 +84,7 @@ pub struct MetadataImage {
     features: Arc<BTreeMap<String, i16>>,
     next_producer_id: i64,
     carried: CarriedRecords,
+    access: AccessImage,
     bytes: usize,
 }
 
@@ -158,7 +162,7 @@ impl MetadataImage {
         self.removed.by_age()
     }
 
-    /// What is only kept for Apache Kafka, as it stands in the log.
+    /// What goes into a snapshot as it stands in the log.
     pub(super) fn carried_records(&self) -> impl Iterator<Item = &Bytes> {
         self.carried.values()
     }
@@ -166,7 +170,7 @@ impl MetadataImage {
     /// Whether Apache Kafka has written to the log.
     #[must_use]
     pub fn is_of_kafka(&self) -> bool {
-        self.features.contains_key("metadata.version") || self.carried_records().next().is_some()
+        self.features.contains_key("metadata.version") || self.carried.has_kafkas()
     }
 
     /// Dynamic configs of a broker, or of all brokers (`None`).
@@ -276,6 +280,36 @@ impl MetadataImage {
         builder.build()
     }
 
+    /// The ACLs and the SCRAM users.
+    pub(crate) const fn access(&self) -> &AccessImage {
+        &self.access
+    }
+
+    /// The image after these changes, and their records.
+    pub(crate) fn with_access(
+        mut self,
+        changes: Vec<AccessChange>,
+    ) -> Result<(Self, Vec<Bytes>), ControllerError> {
+        let mut values = Vec::with_capacity(changes.len());
+        for record in changes.into_iter().map(AccessChange::into_record) {
+            let value = record
+                .encode(0)
+                .map_err(|error| ControllerError::new(ErrorCode::InvalidRequest, error.to_string()))?;
+            self.carry(record, &value);
+            values.push(value);
+        }
+        Ok((self, values))
+    }
+
+    /// Apply a record that stands in the log as `value`, and is kept in that form.
+    fn carry(&mut self, record: Wire, value: &[u8]) {
+        if let Some(change) = AccessChange::of(&record) {
+            self.access.apply(change);
+        }
+        let (more, less) = self.carried.apply(record, value);
+        self.bytes = self.bytes + more - less;
+    }
+
     /// Check the invariant, for tests: it looks at everything.
     ///
     /// # Panics
@@ -368,10 +402,7 @@ impl ImageBuilder {
             LogRecord::Other(Wire::AbortTransaction(_)) => {
                 self.image = self.before_transaction.take().unwrap_or_else(|| self.image.clone());
             }
-            LogRecord::Other(record) => {
-                let (more, less) = self.image.carried.apply(record, value);
-                self.image.bytes = self.image.bytes + more - less;
-            }
+            LogRecord::Other(record) => self.image.carry(record, value),
         })?;
         Ok(changes)
     }

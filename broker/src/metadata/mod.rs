@@ -3,6 +3,7 @@
 //! Pure: the immutable [`MetadataImage`] that every shard has, the records that change it, and what a command makes of it
 //! ([`decide`]). The controller on shard 0 proposes the records to the metadata log and publishes the images.
 
+mod access;
 mod alike_names;
 mod broker;
 mod carried;
@@ -20,6 +21,7 @@ mod replica_counts;
 mod snapshot;
 mod topic_name;
 
+pub(crate) use access::{AccessChange, AccessImage};
 pub use broker::{BrokerImage, Endpoint, SupportedFeature};
 pub use control::{QuorumMember, VoterRecords};
 pub(crate) use control::{is_term_start, leader_change};

@@ -241,16 +241,20 @@ fn config(resource_type: i8, name: &str, key: &str, value: Option<&str>) -> Resu
     encode_metadata(&record, 0)
 }
 
-/// One batch with all of `records`, to be appended to the metadata log.
+/// One batch with all of `records` and then those that are `encoded` already, to be appended to the metadata log.
 ///
 /// # Errors
 /// A text that is too long for its field.
-pub(crate) fn encode_batch(records: &[MetadataRecord], timestamp: i64) -> Result<Bytes, EncodeError> {
+pub(crate) fn encode_batch(
+    records: &[MetadataRecord],
+    encoded: &[Bytes],
+    timestamp: i64,
+) -> Result<Bytes, EncodeError> {
     let mut builder = RecordBatchBuilder::new(Offset::ZERO);
     for record in records {
         builder = builder.record(timestamp, None, Some(&record.encode()?));
     }
-    Ok(builder.build())
+    Ok(encoded.iter().fold(builder, |builder, value| builder.record(timestamp, None, Some(value))).build())
 }
 
 /// A batch that undoes a transaction which Apache Kafka has not ended.
@@ -346,7 +350,7 @@ mod tests {
             MetadataRecord::Broker(Arc::new(broker)),
             MetadataRecord::RemoveBroker { id: NodeId(1), epoch: BrokerEpoch(5) },
         ];
-        let bytes = encode_batch(&changes, 5).expect("encodes");
+        let bytes = encode_batch(&changes, &[], 5).expect("encodes");
         let batch = RecordBatch::parse(&bytes).expect("a batch");
         let mut read = Vec::new();
         let take = |record, _: &[u8]| match record {

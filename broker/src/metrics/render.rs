@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use storage::{Histogram, LogDirStats};
 
@@ -11,6 +12,7 @@ use super::exposition::{Exposition, Kind, Labels};
 use super::latency_histogram::LatencyHistogram;
 use super::process::ProcessStats;
 use super::shard_stats::{PartitionStats, ShardExtras, ShardStats, TopicStats};
+use crate::config::Security;
 
 /// Topics beyond this many, the last ones by name, are left out of /metrics; `millrace_topics_omitted` counts them.
 pub const TOPICS_MAX: usize = 1000;
@@ -18,7 +20,7 @@ pub const TOPICS_MAX: usize = 1000;
 /// All metrics of the process.
 #[must_use]
 pub fn render_metrics(version: &str, ready: bool, process: ProcessStats, shards: &[ShardStats]) -> String {
-    render_page(version, ready, process, shards, &[])
+    render_page(version, ready, process, shards, &[], &Security::default())
 }
 
 /// As [`render_metrics`], with each shard's further statistics.
@@ -28,6 +30,7 @@ pub(super) fn render_page(
     process: ProcessStats,
     shards: &[ShardStats],
     extras: &[ShardExtras],
+    security: &Security,
 ) -> String {
     let mut out = Exposition::default();
     out.family("millrace_build_info", Kind::Gauge, "The version that is running.");
@@ -86,7 +89,29 @@ pub(super) fn render_page(
     partitions(&mut out, shards);
     lags(&mut out, shards);
     clients(&mut out, shards);
+    security_metrics(&mut out, security);
     out.finish()
+}
+
+fn security_metrics(out: &mut Exposition, security: &Security) {
+    const EXPIRY: &str = "millrace_certificate_expiry_timestamp_seconds";
+    out.family(
+        EXPIRY,
+        Kind::Gauge,
+        "When the certificate chain of a TLS listener expires, in seconds since 1970.",
+    );
+    for (listener, tls) in
+        security.listeners.iter().filter_map(|(name, it)| Some((name, it.server.tls.as_ref()?)))
+    {
+        out.sample(EXPIRY, &[("listener", listener)], tls.expires_unix_s());
+    }
+    for (name, help, count) in [
+        ("millrace_logins_failed_total", "Failed TLS handshakes and SASL logins.", &security.failed_logins),
+        ("millrace_access_denied_total", "Operations that the ACLs have denied.", &security.denials),
+    ] {
+        out.family(name, Kind::Counter, help);
+        out.sample(name, &[], count.load(Ordering::Relaxed));
+    }
 }
 
 fn lags(out: &mut Exposition, shards: &[ShardStats]) {

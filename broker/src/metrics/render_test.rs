@@ -135,7 +135,24 @@ fn whole_process() -> ProcessStats {
 
 /// Every family that can be there, as a line of the table in docs/reference/metrics.md.
 fn families() -> Vec<String> {
-    let text = render_page("0.1.0", true, whole_process(), &[shard(0)], &[ShardExtras::default()]);
+    let issued = security::Authority::new("ca", 1).unwrap().own;
+    let settings = [
+        ("listeners", "SSL://:1"),
+        ("ssl.keystore.key", &issued.key),
+        ("ssl.keystore.certificate.chain", &issued.certificate),
+    ];
+    let config = crate::config::BrokerConfig::from_static(
+        settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+    )
+    .unwrap();
+    let text = render_page(
+        "0.1.0",
+        true,
+        whole_process(),
+        &[shard(0)],
+        &[ShardExtras::default()],
+        config.security(),
+    );
     let mut rows = Vec::new();
     let mut help = "";
     for line in text.lines() {

@@ -11,6 +11,7 @@ use super::health;
 use super::process::ProcessStats;
 use super::render::render_page;
 use super::shard_stats::StatsSource;
+use crate::config::Security;
 
 /// Whether the broker serves clients; shared by the broker, which sets it, and the admin listener, which tells.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +37,17 @@ pub struct AdminServer(Server);
 impl AdminServer {
     /// Listen on `listen` (`host:port`) and serve until dropped.
     pub fn start(listen: &str, stats: Arc<dyn StatsSource>, readiness: Readiness) -> io::Result<AdminServer> {
-        Server::start(listen, Arc::new(Pages { stats, readiness })).map(Self)
+        Self::with_security(listen, stats, readiness, Arc::default())
+    }
+
+    /// The same with the metrics of certificates, logins and ACLs.
+    pub(crate) fn with_security(
+        listen: &str,
+        stats: Arc<dyn StatsSource>,
+        readiness: Readiness,
+        security: Arc<Security>,
+    ) -> io::Result<AdminServer> {
+        Server::start(listen, Arc::new(Pages { stats, readiness, security })).map(Self)
     }
 
     /// The address it listens on, with the port that the kernel chose if it was 0.
@@ -49,6 +60,7 @@ impl AdminServer {
 struct Pages {
     stats: Arc<dyn StatsSource>,
     readiness: Readiness,
+    security: Arc<Security>,
 }
 
 impl Site for Pages {
@@ -59,7 +71,8 @@ impl Site for Pages {
             "/metrics" => {
                 let version = env!("CARGO_PKG_VERSION");
                 let (shards, extras) = (self.stats.snapshot(), self.stats.extras());
-                let body = render_page(version, ready, ProcessStats::read(), &shards, &extras);
+                let body =
+                    render_page(version, ready, ProcessStats::read(), &shards, &extras, &self.security);
                 Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
             }
             "/health/live" => Page::text(200, "live\n"),

@@ -11,9 +11,9 @@ use runtime::{Clock, Effects};
 
 use crate::config::Listener;
 use crate::controller::Controller;
-use crate::peers::{PeerConnection, PeerError, dial};
+use crate::peers::{PeerConnection, PeerError};
 use crate::shard::services::ShardServices;
-use crate::transport::Plain;
+use crate::transport::Channel;
 
 /// The pause before the others are told again.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -75,15 +75,19 @@ pub(super) async fn make_known<E: Effects>(
 async fn connect<E: Effects>(
     services: &ShardServices<E>,
     (host, port): &(String, u16),
-) -> Result<PeerConnection<E, Plain<E>>, PeerError> {
-    dial(&services.effects, &services.identity, Purpose::Requests, (host, *port), None).await
+) -> Result<PeerConnection<E, Channel<E>>, PeerError> {
+    let controller = services.controller.as_ref().expect("shard 0 has the controller");
+    controller
+        .dialer
+        .dial(&services.effects, &services.identity, Purpose::Requests, (host, *port), None)
+        .await
 }
 
 /// Where others reach this broker, as far as its settings say; else by which way it reaches them.
 fn own_address<E: Effects>(
     services: &ShardServices<E>,
     recorded: Option<(String, u16)>,
-    connection: &PeerConnection<E, Plain<E>>,
+    connection: &PeerConnection<E, Channel<E>>,
     port: u16,
 ) -> (String, u16) {
     let config = services.config();

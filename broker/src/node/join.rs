@@ -31,7 +31,7 @@ use crate::node::formatted::Formatted;
 use crate::node::founding::{Address, Next, Seen, decide};
 use crate::node::newcomer::say_new;
 use crate::node::start::StartOptions;
-use crate::peers::{PeerError, dial};
+use crate::peers::{Dialer, PeerError};
 
 /// The pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -109,7 +109,13 @@ pub(super) async fn find_origin<E: Effects>(
         formatted.set_aside(effects).await?;
     }
     let cluster_id = known.as_ref().map(|known| &*known.cluster_id).or(config.cluster_id());
-    let newcomer = Newcomer { me: Identity::new_in(directory), node_id: fixed, cluster_id, contacts };
+    let newcomer = Newcomer {
+        me: Identity::new_in(directory),
+        dialer: Dialer::new(&options.config),
+        node_id: fixed,
+        cluster_id,
+        contacts,
+    };
     let asking = async {
         if is_standalone { Ok(None) } else { ask_until_admitted(effects, options, &newcomer).await }
     };
@@ -160,7 +166,10 @@ async fn check_cluster<E: Effects>(
     let others = options.join.iter().zip(&contacts.is_here).filter(|(_, is_here)| !**is_here);
     let mut answers: FuturesUnordered<_> = others
         .map(|((host, port), _)| async move {
-            let connection = dial(effects, me, Purpose::Join, (host, *port), None).await.ok()?;
+            let connection = Dialer::new(&options.config)
+                .dial(effects, me, Purpose::Join, (host, *port), None)
+                .await
+                .ok()?;
             connection.end();
             Some((connection.peer().cluster_id.clone(), host, port))
         })
@@ -217,6 +226,7 @@ pub(super) async fn forget_joining<E: Effects>(effects: &E, dir: &Path) {
 /// A node that asks to join.
 struct Newcomer<'a> {
     me: Identity,
+    dialer: Dialer,
     /// The id that it must have.
     node_id: Option<NodeId>,
     /// The only cluster that it may join.
@@ -242,7 +252,12 @@ async fn ask_until_admitted<E: Effects>(
     if socket.port() == 0 && advertised.is_none() {
         bail!("a broker that joins a cluster needs a fixed port: give the inter-broker listener one");
     }
-    let saying = pin!(say_new(effects, *socket, newcomer.me.clone(), &bootstrap.first));
+    let mut listeners = options.config.opened_listeners().zip(&options.listen);
+    let secured = listeners
+        .find(|(_, address)| *address == socket)
+        .and_then(|(it, _)| options.config.security().listeners.get(&it.name));
+    let security = (secured.cloned(), options.config.failed_login_delay());
+    let saying = pin!(say_new(effects, *socket, security, newcomer.me.clone(), &bootstrap.first));
     let asking = pin!(ask_all(effects, options, newcomer));
     match select(saying, asking).await {
         Either::Left((Err(error), _)) => Err(error),
@@ -329,7 +344,7 @@ async fn ask<E: Effects>(
     newcomer: &Newcomer<'_>,
     (host, port): &Address,
 ) -> Result<(JoinReply, String, Bytes), PeerError> {
-    let connection = dial(effects, &newcomer.me, Purpose::Join, (host, *port), None).await?;
+    let connection = newcomer.dialer.dial(effects, &newcomer.me, Purpose::Join, (host, *port), None).await?;
     let cluster_id = connection.peer().cluster_id.clone();
     // Before the request, which would leave a member in the other cluster's quorum.
     if let Some(own) = newcomer.cluster_id.filter(|own| !cluster_id.is_empty() && *own != cluster_id) {

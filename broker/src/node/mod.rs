@@ -16,6 +16,7 @@ pub mod process;
 mod publishing;
 mod registration;
 mod replica_places;
+mod securing;
 pub mod shard;
 pub mod simulated;
 pub mod start;

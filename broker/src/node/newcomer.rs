@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -12,8 +13,9 @@ use runtime::sync::Semaphore;
 use runtime::{Clock, Effects, ListenOptions, Listener, Net};
 
 use super::founding::Address;
+use crate::config::SecuredListener;
 use crate::peers::{PeerConnection, PeerError};
-use crate::transport::Plain;
+use crate::transport::Channel;
 
 /// Brokers that are answered at a time; more wait.
 const ASKED_MAX: usize = 16;
@@ -31,6 +33,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn say_new<E: Effects>(
     effects: &E,
     address: SocketAddr,
+    security: ListenerSecurity,
     me: Identity,
     first: &Address,
 ) -> anyhow::Result<Infallible> {
@@ -49,10 +52,11 @@ pub(super) async fn say_new<E: Effects>(
                 continue;
             }
         };
-        let (effects, me, first) = (effects.clone(), Rc::clone(&me), Rc::clone(&first));
+        let (effects, me, first, security) =
+            (effects.clone(), Rc::clone(&me), Rc::clone(&first), security.clone());
         effects.clone().spawn(async move {
-            let (clock, transport) = (effects.clock().clone(), Rc::new(Plain::new(effects.clone(), stream)));
-            let answered = pin!(answer(effects, transport, &me, &first));
+            let clock = effects.clock().clone();
+            let answered = pin!(answer(effects, stream, security, &me, &first));
             if let Some(Err(error)) = clock.finish_by(clock.now() + PATIENCE, answered).await {
                 tracing::debug!(%error, "closed a connection because this node has not joined a cluster yet");
             }
@@ -63,14 +67,25 @@ pub(super) async fn say_new<E: Effects>(
 
 async fn answer<E: Effects>(
     effects: E,
-    transport: Rc<Plain<E>>,
+    stream: <E::Net as Net>::Stream,
+    (secured, delay): ListenerSecurity,
     me: &Identity,
     first: &Address,
 ) -> Result<(), PeerError> {
-    let connection = PeerConnection::greet(effects, transport, me, Purpose::Join).await?;
+    let server = secured.as_ref().map(|listener| &listener.server);
+    let channel = match server.and_then(|it| it.tls.as_ref()) {
+        Some(tls) => Channel::accept(effects.clone(), stream, tls, &Semaphore::new(1)).await?,
+        None => Channel::new(effects.clone(), stream),
+    };
+    let sasl = server.and_then(|it| it.sasl.as_ref()).map(|sasl| (sasl, delay));
+    let connection =
+        PeerConnection::greet_after_login(effects, Rc::new(channel), me, Purpose::Join, sasl).await?;
     let _asked: (JoinRequest, _) = decode(connection.recv().await?).map_err(LinkError::from)?;
     connection.send(vec![encode(&JoinReply::New { first: first.clone() })]).await?;
     // It has read that when it closes its side.
     let _closed = connection.recv().await;
     Ok(())
 }
+
+/// What the listener requires, and the delay after a failed login.
+type ListenerSecurity = (Option<Arc<SecuredListener>>, Duration);

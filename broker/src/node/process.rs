@@ -77,14 +77,15 @@ pub fn serve(
     let read_cache_bytes = memory.read_cache_bytes;
     enough_descriptors(descriptors, cores.list.len()).map_err(anyhow::Error::msg)?;
     let listen = addresses(config)?;
-    warn_of_exposure(&listen);
+    super::securing::start(config, &listen, !join.is_empty())?;
     tell_settings(config);
     let readiness = Readiness::default();
     let board = Arc::new(StatsBoard::new(cores.list.len()));
     let admin = match config.admin_listen() {
         Some(address) => {
             let source = Arc::clone(&board) as Arc<dyn crate::metrics::StatsSource>;
-            let started = AdminServer::start(address, source, readiness.clone());
+            let started =
+                AdminServer::with_security(address, source, readiness.clone(), Arc::clone(config.security()));
             Some(started.with_context(|| format!("cannot listen on {address} for admin HTTP"))?)
         }
         None => None,
@@ -130,6 +131,7 @@ pub fn serve(
     let running = run_shards(options, move |index, effects| run_shard(index, effects, start.clone()))
         .context("cannot start a shard; run `millrace doctor` to check this machine")?;
     running.join();
+    config.security().audit.iter().for_each(|audit| audit.flush());
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
     failure.map_or(Ok(()), Err)
 }
@@ -238,19 +240,6 @@ fn all_interfaces(port: u16) -> SocketAddr {
     let has_v6 = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     let ip = if has_v6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     SocketAddr::new(ip, port)
-}
-
-/// There is no security yet, so whoever reaches a port may do everything.
-fn warn_of_exposure(listen: &[SocketAddr]) {
-    let open: Vec<String> =
-        listen.iter().filter(|address| !address.ip().is_loopback()).map(ToString::to_string).collect();
-    if !open.is_empty() {
-        tracing::warn!(
-            listening = open.join(","),
-            "other machines can connect, and there is no authentication and no encryption: any client that reaches this port can \
-             read, write and delete all data; use it only in a trusted network"
-        );
-    }
 }
 
 /// What somebody, or the machine, has set otherwise than the table of settings.

@@ -27,6 +27,7 @@ use crate::node::join::{Origin, find_origin, forget_joining, warn_of_unused_sett
 use crate::node::presence::be_present;
 use crate::node::shard::{CallPorts, Shard, Shared};
 use crate::node::{dedicated_controller, registration, replica_places};
+use crate::peers::Dialer;
 use crate::shard::services::ShardServices;
 
 /// What every shard is started with.
@@ -158,7 +159,10 @@ async fn open_first<E: Effects>(
         return Err(error).context("the metadata log is damaged, so this node must not vote; restore the directory from a backup or, if the cluster has other nodes, start with an empty directory");
     }
     let has_joined = admitted.is_some();
-    let controller = Controller::load(effects.clone(), Arc::clone(&shared.identity), log, admitted).await?;
+    let dialer = Rc::new(Dialer::new(config));
+    let controller =
+        Controller::load_with_dialer(effects.clone(), Arc::clone(&shared.identity), dialer, log, admitted)
+            .await?;
     if has_joined {
         forget_joining(effects, config.metadata_log_dir()).await;
     }

@@ -12,6 +12,7 @@ use runtime::{Clock, Effects};
 use super::groups::{self, group_error_code};
 use crate::coordination::groups::Request;
 use crate::partitions::transactions::{markers, verification};
+use crate::peers::Dialer;
 use crate::peers::{RequestLine, Traffic};
 use crate::shard::services::ShardServices;
 
@@ -38,9 +39,17 @@ pub(crate) async fn ask_on<E: Effects>(
     request: LeaderRequest,
     body: Vec<Bytes>,
 ) -> Option<(LeaderReply, Bytes)> {
-    let endpoint = shard.image().broker(node)?.endpoints.first().map(|it| (it.host.clone(), it.port));
-    let new = || Rc::new(RequestLine::new(shard.effects.clone(), shard.identity.clone()));
+    let first = shard.image().broker(node)?.endpoints.first().cloned();
+    let new = || {
+        Rc::new(RequestLine::with_dialer(
+            shard.effects.clone(),
+            shard.identity.clone(),
+            Rc::new(Dialer::new(&shard.config())),
+        ))
+    };
     let line = shard.lines.borrow_mut().entry(node).or_insert_with(new).for_traffic(traffic);
+    let endpoint =
+        first.inspect(|it| line.dialer.learn(&it.listener, &it.host, it.port)).map(|it| (it.host, it.port));
     let clock = shard.effects.clock();
     let answer = clock
         .finish_by(clock.now() + PATIENCE, pin!(line.ask_in_parts((node, endpoint), request, body)))

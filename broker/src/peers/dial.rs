@@ -13,11 +13,12 @@ use model::NodeId;
 use net::FrameDecoder;
 use replication::link::{Identity, Purpose};
 use runtime::{Clock, Effects, Net};
+use security::ClientSecurity;
 
 use super::{FRAME_BYTES_MAX, PeerConnection, PeerError, READ_BYTES};
-use crate::transport::Plain;
+use crate::transport::Channel;
 
-/// The timeout for the lookup, the connection and the hello together.
+/// The timeout for the lookup, the connection, the login and the hello together.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an attempt runs alone before the next address is tried as well (RFC 8305).
@@ -35,7 +36,19 @@ pub async fn dial<E: Effects>(
     purpose: Purpose,
     (host, port): (&str, u16),
     expected: Option<NodeId>,
-) -> Result<PeerConnection<E, Plain<E>>, PeerError> {
+) -> Result<PeerConnection<E, Channel<E>>, PeerError> {
+    dial_secured(effects, me, purpose, (host, port), expected, None).await
+}
+
+/// The same with TLS and SASL as `security` says.
+pub(super) async fn dial_secured<E: Effects>(
+    effects: &E,
+    me: &Identity,
+    purpose: Purpose,
+    (host, port): (&str, u16),
+    expected: Option<NodeId>,
+    security: Option<&ClientSecurity>,
+) -> Result<PeerConnection<E, Channel<E>>, PeerError> {
     let clock = effects.clock();
     let deadline = clock.now() + DIAL_TIMEOUT;
     let addresses = match host.parse::<IpAddr>() {
@@ -51,7 +64,9 @@ pub async fn dial<E: Effects>(
     let (mut untried, mut attempts, mut errors) =
         (addresses.into_iter(), FuturesUnordered::new(), Vec::new());
     loop {
-        attempts.extend(untried.next().map(|address| attempt(effects, me, purpose, address, expected)));
+        attempts.extend(
+            untried.next().map(|address| attempt(effects, me, purpose, (host, address), expected, security)),
+        );
         let wait_until = if untried.len() > 0 { clock.now() + delay } else { deadline };
         match clock.finish_by(wait_until, attempts.next()).await {
             Some(Some(Ok(connection))) => return Ok(connection),
@@ -69,17 +84,25 @@ async fn attempt<E: Effects>(
     effects: &E,
     me: &Identity,
     purpose: Purpose,
-    address: SocketAddr,
+    (host, address): (&str, SocketAddr),
     expected: Option<NodeId>,
-) -> Result<PeerConnection<E, Plain<E>>, PeerError> {
+    security: Option<&ClientSecurity>,
+) -> Result<PeerConnection<E, Channel<E>>, PeerError> {
     let stream = effects.net().connect(address).await?;
+    let channel = match security.and_then(|it| it.tls.as_ref()) {
+        Some(tls) => Box::pin(Channel::connect(effects.clone(), stream, tls, host)).await?,
+        None => Channel::new(effects.clone(), stream),
+    };
     let mut connection = PeerConnection {
         effects: effects.clone(),
-        transport: Rc::new(Plain::new(effects.clone(), stream)),
+        transport: Rc::new(channel),
         decoder: RefCell::new(FrameDecoder::new(FRAME_BYTES_MAX, READ_BYTES)),
         peer: me.clone(),
         receives: Cell::new(0),
     };
+    if let Some(sasl) = security.and_then(|it| it.sasl.as_ref()) {
+        Box::pin(connection.log_in(sasl)).await?;
+    }
     connection.send(vec![me.hello(purpose)]).await?;
     let hello = connection.recv().await?;
     (connection.peer, _) = me.greeted(expected, hello)?;

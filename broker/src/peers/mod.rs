@@ -11,13 +11,17 @@ use bytes::Bytes;
 use net::{FrameDecoder, FrameError};
 use replication::link::{Identity, LinkError, Purpose, is_hello};
 use runtime::{Clock, Effects};
+use security::sasl::SaslServer;
 
-use crate::transport::{Plain, Transport};
+use crate::transport::{Channel, Transport};
 
 mod dial;
+mod dialer;
+mod login;
 mod request_line;
 
 pub use dial::dial;
+pub(crate) use dialer::Dialer;
 pub use request_line::RequestLine;
 pub(crate) use request_line::Traffic;
 
@@ -56,7 +60,7 @@ const SEND_PATIENCE: Duration = Duration::from_secs(5);
 /// What one receive takes at most of small frames.
 const READ_BYTES: usize = 256 << 10;
 
-impl<E: Effects> PeerConnection<E, Plain<E>> {
+impl<E: Effects> PeerConnection<E, Channel<E>> {
     /// Our end.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
@@ -105,8 +109,25 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         me: &Identity,
         purpose: Purpose,
     ) -> Result<Self, PeerError> {
+        Self::greet_after_login(effects, transport, me, purpose, None).await
+    }
+
+    /// The same on a listener that may require SASL. A failed login is delayed for the given time.
+    pub(crate) async fn greet_after_login(
+        effects: E,
+        transport: Rc<T>,
+        me: &Identity,
+        purpose: Purpose,
+        sasl: Option<(&SaslServer, Duration)>,
+    ) -> Result<Self, PeerError> {
         let decoder = RefCell::new(FrameDecoder::new(SMALL_FRAME_BYTES_MAX, SMALL_FRAME_BYTES_MAX));
         let mut connection = Self { effects, transport, decoder, peer: me.clone(), receives: Cell::new(0) };
+        if let Some((server, delay)) = sasl
+            && !connection.accept_login(server).await?
+        {
+            connection.effects.clock().sleep(delay).await;
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "its SASL login failed").into());
+        }
         let hello = connection.recv().await?;
         if is_hello(&hello) {
             // Before anything is refused: who has dialled itself finds that out.

@@ -13,8 +13,8 @@ use replication::link::{Identity, LeaderReply, LeaderRequest, LinkError, Purpose
 use runtime::Effects;
 use runtime::sync::oneshot;
 
-use crate::peers::{PeerConnection, PeerError, dial};
-use crate::transport::Plain;
+use crate::peers::{Dialer, PeerConnection, PeerError};
+use crate::transport::Channel;
 
 /// A broker, and where it is if that is known.
 type Peer = (NodeId, Option<(String, u16)>);
@@ -23,6 +23,7 @@ type Peer = (NodeId, Option<(String, u16)>);
 pub struct RequestLine<E: Effects> {
     effects: E,
     me: Arc<Identity>,
+    pub(crate) dialer: Rc<Dialer>,
     current: Mutex<Option<Rc<Line<E>>>>,
     /// Further connections, for traffic that must not delay the requests on this one.
     others: RefCell<BTreeMap<Traffic, Rc<Self>>>,
@@ -38,7 +39,7 @@ pub(crate) enum Traffic {
 
 struct Line<E: Effects> {
     peer: Peer,
-    connection: PeerConnection<E, Plain<E>>,
+    connection: PeerConnection<E, Channel<E>>,
     next_id: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<(LeaderReply, Bytes)>>>,
     sending: Mutex<()>,
@@ -48,7 +49,12 @@ struct Line<E: Effects> {
 impl<E: Effects> RequestLine<E> {
     /// No connection yet.
     pub fn new(effects: E, me: Arc<Identity>) -> Self {
-        Self { effects, me, current: Mutex::new(None), others: RefCell::default() }
+        Self::with_dialer(effects, me, Rc::default())
+    }
+
+    /// The same with the security of the other node's listener.
+    pub(crate) fn with_dialer(effects: E, me: Arc<Identity>, dialer: Rc<Dialer>) -> Self {
+        Self { effects, me, dialer, current: Mutex::new(None), others: RefCell::default() }
     }
 
     /// The line for one kind of traffic. Control requests use this one.
@@ -56,7 +62,9 @@ impl<E: Effects> RequestLine<E> {
         if traffic == Traffic::Control {
             return Rc::clone(self);
         }
-        let new = || Rc::new(Self::new(self.effects.clone(), Arc::clone(&self.me)));
+        let new = || {
+            Rc::new(Self::with_dialer(self.effects.clone(), Arc::clone(&self.me), Rc::clone(&self.dialer)))
+        };
         Rc::clone(self.others.borrow_mut().entry(traffic).or_insert_with(new))
     }
 
@@ -115,7 +123,8 @@ impl<E: Effects> RequestLine<E> {
         }
         let endpoint = peer.1.clone();
         let (host, port) = endpoint.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
-        let dialled = dial(&self.effects, &self.me, Purpose::Requests, (&host, port), Some(peer.0));
+        let dialled =
+            self.dialer.dial(&self.effects, &self.me, Purpose::Requests, (&host, port), Some(peer.0));
         let line = Rc::new(Line {
             peer,
             connection: dialled.await?,

@@ -216,7 +216,7 @@ impl<E: Effects> ReplicaManager<E> {
     }
 
     /// Whether there may be changes of which this broker has not heard since it started.
-    pub(super) fn may_lag(&self) -> bool {
+    pub(crate) fn may_lag(&self) -> bool {
         self.awaited_epoch.get().is_some()
     }
 

@@ -16,6 +16,7 @@ use storage::{LogManagers, RecordChecker};
 
 use super::append_gate::{AppendGate, Pass};
 use super::growth::GrowthMemory;
+use crate::access::Guard;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::controller::producer_ids::ProducerIds;
@@ -99,6 +100,7 @@ pub struct Current {
     /// The shard's connections, whose type belongs to a higher module.
     connections: OnceCell<Weak<dyn Any>>,
     pub(crate) append_gate: AppendGate,
+    pub(crate) guard: Guard,
 }
 
 impl Current {
@@ -106,6 +108,7 @@ impl Current {
     #[must_use]
     pub fn new(config: Arc<BrokerConfig>) -> Self {
         Self {
+            guard: Guard::new(Arc::clone(config.security())),
             image: RefCell::default(),
             image_changed: Notify::default(),
             has_client_quotas: Cell::default(),
@@ -129,6 +132,7 @@ impl Current {
     /// Take over a new image.
     pub fn replace_image(&self, image: Arc<MetadataImage>) {
         self.has_client_quotas.set(!image.client_quotas().is_empty());
+        self.guard.replace_acls(&image.access().acls);
         self.image.replace(image);
         self.image_changed.notify_all();
     }

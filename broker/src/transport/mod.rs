@@ -1,15 +1,22 @@
 //! What a connection's bytes go through between the protocol and the socket. Connections know no socket, and handlers no transport:
 //! what a response is made of, ranges of files among it, is the same for every kind.
 
+mod channel;
 pub(crate) mod connection_end;
 pub mod request_memory;
 pub mod slow_arrivals;
+mod tls;
 
 use std::io;
-use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
-use runtime::{DetachedStream, Disk, Effects, Net, Stream};
+use runtime::{DetachedStream, Disk, Effects};
+
+pub use self::channel::Channel;
+pub use self::tls::Encryption;
+
+/// The name of [`Channel`] in earlier releases.
+pub type Plain<E> = Channel<E>;
 
 /// One client's connection, from the bytes of requests and responses down to the socket. Kinds differ in what they make of the
 /// bytes on the wire; which kind a connection has is settled when it is accepted.
@@ -21,7 +28,7 @@ pub trait Transport<E: Effects>: 'static {
     fn recv(&self, buffer: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)>;
 
     /// Send all parts, one behind the other, but end when nothing is taken until the future that `patience` makes completes.
-    /// Yield how many bytes were taken: those are never sent again; the parts are dropped.
+    /// Yield how many bytes were taken: the next call must go on with the first byte that was not. The parts are dropped.
     ///
     /// # Errors
     /// The connection is gone.
@@ -54,66 +61,13 @@ pub trait Transport<E: Effects>: 'static {
     /// End both directions at once; what is under way completes.
     fn abort(&self);
 
-    /// Make the socket ready to go on at another shard, if this kind can; see [`Net::detach`].
+    /// Make the socket ready to go on at another shard, if this kind can; see [`runtime::Net::detach`].
     fn detach(&self) -> Option<DetachedStream> {
         None
     }
-}
 
-/// Bytes as they are, straight to the socket.
-pub struct Plain<E: Effects> {
-    effects: E,
-    stream: <E::Net as Net>::Stream,
-}
-
-impl<E: Effects> Plain<E> {
-    /// The bytes of `stream`.
-    pub const fn new(effects: E, stream: <E::Net as Net>::Stream) -> Self {
-        Self { effects, stream }
-    }
-
-    /// Our end of the connection.
-    #[must_use]
-    pub fn local_addr(&self) -> SocketAddr {
-        self.stream.local_addr()
-    }
-}
-
-impl<E: Effects> Transport<E> for Plain<E> {
-    fn recv(&self, buffer: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> {
-        self.stream.recv(buffer)
-    }
-
-    fn send_while<F: Future<Output = ()>>(
-        &self,
-        parts: Vec<Bytes>,
-        patience: impl FnMut() -> F,
-    ) -> impl Future<Output = io::Result<usize>> {
-        self.stream.send_while(parts, patience)
-    }
-
-    fn writable(&self) -> impl Future<Output = io::Result<()>> {
-        self.stream.writable()
-    }
-
-    fn send_file(
-        &self,
-        file: &<E::Disk as Disk>::File,
-        position: u64,
-        length: u64,
-    ) -> impl Future<Output = io::Result<()>> {
-        self.effects.send_file(&self.stream, file, position, length)
-    }
-
-    async fn end_sending(&self) {
-        self.stream.shutdown_send();
-    }
-
-    fn abort(&self) {
-        self.stream.shutdown();
-    }
-
-    fn detach(&self) -> Option<DetachedStream> {
-        self.effects.net().detach(&self.stream)
+    /// Give up the TLS state, if there is any, after [`Transport::detach`].
+    fn detach_encryption(&self) -> Option<Box<Encryption>> {
+        None
     }
 }

@@ -3,6 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "a command has no shard")]
 
+pub(super) mod acl;
 pub(super) mod cluster;
 mod consume;
 pub(super) mod group;
@@ -12,12 +13,15 @@ mod profile;
 pub(super) mod settings;
 mod table;
 pub(super) mod topic;
+pub(super) mod user;
 
 use std::fmt::Display;
+use std::sync::Arc;
 
 use ::client::{self, Bootstrap, Client, brokers};
 use anyhow::Context;
 use clap::Args;
+use security::ClientSecurity;
 
 use crate::config::nearest;
 use crate::logging::{self, Escaped, escape_json};
@@ -35,8 +39,9 @@ pub struct Remote {
     #[arg(long, short, value_name = "HOST:PORT", global = true, help_heading = HEADING)]
     #[arg(visible_alias = "bootstrap-server", alias = "bootstrap-servers")]
     pub bootstrap: Option<String>,
-    /// Read bootstrap.servers from ~/.config/millrace/NAME.properties
+    /// Read the brokers and the TLS and SASL settings from ~/.config/millrace/NAME.properties, or from the client properties file with this path.
     #[arg(long, value_name = "NAME", env = "MILLRACE_PROFILE", global = true, help_heading = HEADING)]
+    #[arg(visible_alias = "command-config")]
     pub profile: Option<String>,
     /// Print JSON instead of text
     #[arg(long, global = true, help_heading = HEADING)]
@@ -45,8 +50,9 @@ pub struct Remote {
 
 impl Remote {
     fn connect(&self) -> client::Result<Client> {
-        let servers = self.servers().map_err(|error| client::Error::Invalid(format!("{error:#}")))?;
-        match Client::connect(servers.as_deref().unwrap_or(DEFAULT_BROKER)) {
+        let (servers, security) =
+            self.target().map_err(|error| client::Error::Invalid(format!("{error:#}")))?;
+        match Client::connect_with(servers.as_deref().unwrap_or(DEFAULT_BROKER), &security) {
             Err(client::Error::Unreachable(reason)) if servers.is_none() => Err(client::Error::Unreachable(
                 format!("{reason}; start a broker with `millrace serve`, or name one with -b HOST:PORT"),
             )),
@@ -54,13 +60,14 @@ impl Remote {
         }
     }
 
-    fn servers(&self) -> anyhow::Result<Option<String>> {
+    fn target(&self) -> anyhow::Result<(Option<String>, Arc<ClientSecurity>)> {
         // The profile's security settings apply even if --bootstrap replaces its brokers.
         let profile =
             self.profile.as_deref().filter(|name| !name.is_empty()).map(Profile::load).transpose()?;
+        let security = profile.as_ref().map(|profile| Arc::clone(&profile.security)).unwrap_or_default();
         match &self.bootstrap {
-            Some(bootstrap) => Ok(Some(bootstrap.clone())),
-            None => profile.map(Profile::servers).transpose(),
+            Some(bootstrap) => Ok((Some(bootstrap.clone()), security)),
+            None => Ok((profile.map(Profile::servers).transpose()?, security)),
         }
     }
 
@@ -90,14 +97,25 @@ fn note(text: impl Display) {
 
 /// Flatten an error to one line, whatever the names in it contain.
 fn one_line(error: anyhow::Error) -> anyhow::Error {
-    anyhow::anyhow!("{}", Escaped(format_args!("{error:#}")))
+    let text = format!("{error:#}");
+    let advice = if text.ends_with("_AUTHORIZATION_FAILED)") {
+        "; the broker's log names the missing ACL"
+    } else {
+        ""
+    };
+    anyhow::anyhow!("{}{advice}", Escaped(text))
 }
 
 /// Fail unless the topic exists.
 fn require_topic(brokers: &Brokers<'_>, topic: &str) -> anyhow::Result<()> {
     let names = brokers.metadata.topics.iter().filter_map(|it| it.name.as_deref());
     let found = brokers.topic(topic).map(drop);
-    found.map_err(|error| anyhow::anyhow!("{error}{}", suggestion(topic, names, "millrace topic list")))
+    found.map_err(|error| match nearest(topic, names) {
+        Some(similar) => anyhow::anyhow!("{error}; did you mean {similar}?"),
+        None => {
+            anyhow::anyhow!("{error}; see `millrace topic list`, which omits topics that ACLs hide from you")
+        }
+    })
 }
 
 /// The end of a message about an unknown name: the most similar known name, or the command that lists them.

@@ -1,29 +1,30 @@
-//! Profiles: client properties files under `~/.config/millrace` that name a cluster.
+//! A client's properties file: a saved profile, or a file as Kafka's tools take it with `--command-config`.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
+use security::{ClientSecurity, Properties, SecurityProtocol};
 
 use crate::config::{decode_properties, parse_properties};
 
-/// What a profile says about connecting.
-#[derive(Debug, PartialEq, Eq)]
+/// What the commands use of such a file.
 pub(super) struct Profile {
     path: String,
     servers: Option<String>,
+    pub(super) security: Arc<ClientSecurity>,
 }
 
 impl Profile {
-    /// Read the profile of this name.
-    ///
-    /// # Errors
-    /// It cannot be read, or it asks for encryption or authentication.
+    /// Read `~/.config/millrace/NAME.properties`, or else the file with the path `name`.
     pub(super) fn load(name: &str) -> anyhow::Result<Self> {
         let home = std::env::var_os("XDG_CONFIG_HOME")
             .filter(|home| !home.is_empty())
             .map(PathBuf::from)
             .or_else(|| Some(std::env::home_dir()?.join(".config")));
-        let path = home.unwrap_or_default().join(format!("millrace/{name}.properties"));
+        let saved = home.unwrap_or_default().join(format!("millrace/{name}.properties"));
+        let is_path = !saved.exists() && (name.contains(['/', '.']) || std::path::Path::new(name).is_file());
+        let path = if is_path { name.into() } else { saved };
         let bytes = std::fs::read(&path).with_context(|| {
             format!(
                 "cannot read profile {name} from {}, which should contain bootstrap.servers=HOST:PORT",
@@ -35,27 +36,32 @@ impl Profile {
 
     fn parse(path: String, bytes: &[u8]) -> anyhow::Result<Self> {
         let text = decode_properties(bytes);
-        let properties = parse_properties(&path, &text)?;
+        let lines = parse_properties(&path, &text)?;
         // Keys are compared loosely, so that a slip in one does not lead to an unencrypted connection.
         let normal = |key: &str| key.to_lowercase().replace(['_', '-'], ".");
-        let set = || properties.iter().filter(|it| !it.value.is_empty());
-        let secure = match set().rfind(|it| normal(&it.key).ends_with("security.protocol")) {
-            Some(protocol) => Some(protocol).filter(|it| !it.value.eq_ignore_ascii_case("PLAINTEXT")),
-            None => set().find(|it| {
-                ["sasl.", "ssl.", "security."].iter().any(|start| normal(&it.key).starts_with(start))
-            }),
-        };
-        if let Some(setting) = secure {
+        let set = || lines.iter().filter(|it| !it.value.is_empty());
+        let is_for_security =
+            |key: &str| ["sasl.", "ssl.", "security."].iter().any(|start| normal(key).starts_with(start));
+        let protocol = match (
+            set().rfind(|it| normal(&it.key).ends_with("security.protocol")),
+            set().find(|it| is_for_security(&it.key)),
+        ) {
+            (Some(it), _) => SecurityProtocol::parse(it.value.trim())
+                .with_context(|| format!("{path}:{}: {} must be {PROTOCOLS}", it.line, it.key))?,
             // The value may be a password.
-            bail!(
-                "{path}:{}: {} asks for TLS or SASL, which these commands do not support, so no connection was made; \
-                 for an unencrypted listener set security.protocol=PLAINTEXT",
-                setting.line,
-                setting.key
-            );
-        }
+            (None, Some(it)) => bail!(
+                "{path}:{}: {} needs security.protocol, which must be {PROTOCOLS}; no connection was made",
+                it.line,
+                it.key
+            ),
+            (None, None) => SecurityProtocol::Plaintext,
+        };
+        let properties: Properties = lines.iter().map(|it| (normal(&it.key), it.value.clone())).collect();
+        let security = Arc::new(
+            ClientSecurity::load(protocol, &properties).map_err(|error| anyhow!("{path}: {error}"))?,
+        );
         let servers = set().rfind(|it| normal(&it.key) == "bootstrap.servers").map(|it| it.value.clone());
-        Ok(Self { path, servers })
+        Ok(Self { path, servers, security })
     }
 
     /// The value of `bootstrap.servers`.
@@ -65,31 +71,37 @@ impl Profile {
     }
 }
 
+const PROTOCOLS: &str = "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_that_asks_for_security_is_refused() {
+    fn a_profile_that_asks_for_security_never_connects_without_it() {
         for (rest, expected) in [
-            ("", Ok(())),
-            ("client.id=a\nsasl.mechanism=\n", Ok(())),
-            ("security.protocol=plaintext\nsasl.mechanism=GSSAPI\n", Ok(())),
+            ("", Ok(false)),
+            ("client.id=a\nsasl.mechanism=\n", Ok(false)),
+            ("security.protocol=plaintext\nsasl.mechanism=GSSAPI\n", Ok(false)),
             (
-                "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n",
-                Err("p:2: security.protocol asks for TLS or SASL"),
+                "SECURITY_PROTOCOL = sasl_plaintext\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password=secret",
+                Ok(true),
             ),
-            ("\nSECURITY_PROTOCOL = SSL\n", Err("p:3: SECURITY_PROTOCOL asks")),
-            ("security.protocal=SSL\n", Err("p:2: security.protocal asks")),
-            ("sasl.password=secret\n", Err("p:2: sasl.password asks")),
+            ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n", Err("p: set sasl.jaas.config")),
+            ("security.protocol=TLS\n", Err("p:2: security.protocol must be")),
+            ("security.protocal=SSL\n", Err("p:2: security.protocal needs")),
+            ("sasl.password=secret\n", Err("p:2: sasl.password needs")),
         ] {
             let parsed = Profile::parse("p".to_owned(), format!("bootstrap.servers=h:1\n{rest}").as_bytes());
-            match (parsed.and_then(Profile::servers).map_err(|error| error.to_string()), expected) {
-                (Ok(servers), Ok(())) => assert_eq!(servers, "h:1"),
+            match (parsed.map_err(|error| error.to_string()), expected) {
+                (Ok(profile), Ok(has_sasl)) => {
+                    assert_eq!(profile.security.sasl.is_some(), has_sasl);
+                    assert_eq!(profile.servers().unwrap(), "h:1");
+                }
                 (Err(error), Err(start)) => {
                     assert!(error.starts_with(start) && !error.contains("secret"), "{error}")
                 }
-                (found, _) => panic!("{rest}: {found:?}"),
+                (found, _) => panic!("{rest}: {:?}", found.err()),
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Serves a connection whose first frame is the hello of another broker.
 
+use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -9,8 +10,10 @@ use net::Turn;
 use replication::lane::PartitionKey;
 use replication::link::Purpose;
 use runtime::{Effects, Monotonic};
+use security::acl::{CLUSTER, Operation, ResourceType};
 
 use super::Connection;
+use crate::config::NodeRole;
 use crate::kafka::listening::Kafka;
 use crate::kafka::peer;
 use crate::lanes::{LaneEnd, home_shard};
@@ -36,6 +39,25 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
 
     async fn greet_and_serve(&self, hello: Bytes) -> Result<(), PeerError> {
         let (shard, transport) = (&self.shard, Rc::clone(&self.transport));
+        let (guard, operation, cluster) =
+            (&shard.current.guard, Operation::ClusterAction, (ResourceType::Cluster, CLUSTER));
+        if !self.session.may(guard, operation, cluster) {
+            self.session.as_client(|client| {
+                guard.note_denial(shard.effects.clock(), client, "broker hello", operation, cluster)
+            });
+            return Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                "only a principal with ClusterAction may act as a broker",
+            )
+            .into());
+        }
+        // A controller without a broker never registers, so it cannot tell when it has caught up.
+        let may_lag = shard.replicas.may_lag() && shard.config().quorum().role != NodeRole::Controller;
+        if may_lag && guard.restriction(&self.session.user()).is_some() {
+            let reason =
+                "until this broker has the current ACLs, only a principal in super.users may act as a broker";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason).into());
+        }
         let decoder = self.exchange.borrow_mut().take_decoder();
         let (connection, purpose) = PeerConnection::identify(
             shard.effects.clone(),

@@ -20,7 +20,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     /// The shard that the connection should move to now. What has been received must fit into the memory that needs no grant.
     pub(super) fn wanted_shard(&self) -> Option<usize> {
         let is_small = self.exchange.borrow().buffered_bytes() <= FREE_BYTES;
-        is_small.then(|| self.connections.wanted_shard(&self.shard, &self.session))?
+        let is_settled = self.sasl.is_none() || self.is_logged_in();
+        (is_small && is_settled).then(|| self.connections.wanted_shard(&self.shard, &self.session))?
     }
 
     /// Move to `target`, if it agrees and all responses are sent soon. No receive may be in flight.
@@ -63,6 +64,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let mut slot = self.slot.borrow_mut();
         Moving {
             socket,
+            encryption: self.transport.detach_encryption(),
             session: self.session.move_out(self.shard.index, target, self.shard.effects.clock().now()),
             kind: slot.as_ref().map_or(Kind::Client, Slot::kind),
             address: slot.as_mut().and_then(|slot| slot.address.take()),

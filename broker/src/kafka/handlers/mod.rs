@@ -12,6 +12,7 @@ use self::groups::{join_group, sync_group};
 use self::records::{fetch, produce};
 use self::share::share_fetch;
 use self::topics::metadata;
+use crate::kafka::access::{Access, Guarded};
 use crate::kafka::dispatch::{Handled, admit};
 use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
@@ -51,7 +52,7 @@ macro_rules! handlers {
             context: &RequestContext,
             body: Bytes,
         ) -> Result<Handled<E>, CloseReason> {
-            let repaired = RepairedText::default();
+            let (repaired, access) = (RepairedText::default(), Access::of(shard, context));
             match context.api_key {
                 ApiKey::Produce => {
                     let (request, granted) =
@@ -66,6 +67,9 @@ macro_rules! handlers {
                 ApiKey::ShareFetch => {
                     let (request, granted) =
                         admit(shard, context, share_fetch::VERSIONS, &body, &repaired).await?;
+                    if let Some(refusal) = Guarded::refusal(&request, &access) {
+                        return replied(context, &refusal, granted);
+                    }
                     Box::pin(share_fetch::handle(shard, context, request, granted)).await.map(Handled::Replied)
                 }
                 ApiKey::Metadata => {
@@ -77,12 +81,18 @@ macro_rules! handlers {
                 // Members wait for each other, perhaps for minutes: what they have sent must not stay in memory for so long.
                 ApiKey::JoinGroup => {
                     let (request, _) = admit(shard, context, join_group::VERSIONS, &body, &repaired).await?;
+                    if let Some(refusal) = Guarded::refusal(&request, &access) {
+                        return replied(context, &refusal, Vec::new());
+                    }
                     let join = join_group::read(shard, context, &request);
                     drop((body, repaired));
                     replied(context, &Box::pin(join_group::handle(shard, context, join)).await, Vec::new())
                 }
                 ApiKey::SyncGroup => {
                     let (request, _) = admit(shard, context, sync_group::VERSIONS, &body, &repaired).await?;
+                    if let Some(refusal) = Guarded::refusal(&request, &access) {
+                        return replied(context, &refusal, Vec::new());
+                    }
                     let sync = sync_group::read(&request);
                     drop((body, repaired));
                     replied(context, &Box::pin(sync_group::handle(shard, context, sync)).await, Vec::new())
@@ -90,6 +100,9 @@ macro_rules! handlers {
                 $(key if key == <net::protocol::$module::$request as Request>::API_KEY => {
                     let (request, granted): (net::protocol::$module::$request, _) =
                         admit(shard, context, $subject::$module::VERSIONS, &body, &repaired).await?;
+                    if let Some(refusal) = Guarded::refusal(&request, &access) {
+                        return replied(context, &refusal, granted);
+                    }
                     replied(context, &Box::pin($subject::$module::handle(shard, context, request)).await, granted)
                 })*
                 key => Err(CloseReason::Unsupported { name: key.name(), version: context.api_version }),
@@ -118,6 +131,7 @@ handlers! {
     cluster::alter_partition_reassignments: AlterPartitionReassignmentsRequest,
     cluster::alter_replica_log_dirs: AlterReplicaLogDirsRequest,
     share::alter_share_group_offsets: AlterShareGroupOffsetsRequest,
+    security::alter_user_scram_credentials: AlterUserScramCredentialsRequest,
     cluster::api_versions: ApiVersionsRequest,
     groups::consumer_group_describe: ConsumerGroupDescribeRequest,
     groups::consumer_group_heartbeat: ConsumerGroupHeartbeatRequest,
@@ -160,6 +174,8 @@ handlers! {
     records::offset_for_leader_epoch: OffsetForLeaderEpochRequest,
     cluster::push_telemetry: PushTelemetryRequest,
     cluster::remove_raft_voter: RemoveRaftVoterRequest,
+    security::sasl_authenticate: SaslAuthenticateRequest,
+    security::sasl_handshake: SaslHandshakeRequest,
     share::share_acknowledge: ShareAcknowledgeRequest,
     share::share_group_describe: ShareGroupDescribeRequest,
     share::share_group_heartbeat: ShareGroupHeartbeatRequest,

@@ -471,7 +471,7 @@ proptest! {
         }
         let mut replayed = ImageBuilder::from_image(&first);
         for records in cluster.batches.iter().filter(|records| !records.is_empty()) {
-            let batch = encode_batch(records, 0).expect("encodes");
+            let batch = encode_batch(records, &[], 0).expect("encodes");
             replayed.apply_batch(&model::RecordBatch::parse(&batch).expect("a batch")).expect("decodes");
         }
         prop_assert_eq!(replayed.build(), cluster.image);

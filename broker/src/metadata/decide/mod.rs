@@ -1,6 +1,7 @@
 //! What a command makes of the metadata: records to propose, or a refusal. Pure functions of the image and the
 //! command; ids come in as arguments, and nothing here knows of a clock, a log or a shard.
 
+pub(crate) mod access;
 mod alter_client_quotas;
 mod alter_partitions;
 mod broker_roles;

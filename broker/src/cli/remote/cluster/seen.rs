@@ -58,7 +58,7 @@ impl Seen {
         let topics =
             ask_topics(client, None).with_context(|| format!("cannot list the topics at {address}"))?;
         let mut seen = Self { cluster, quorum, topics, reports: BTreeMap::new() };
-        seen.take_reports(survey(&seen.respondents()));
+        seen.take_reports(survey(&seen.respondents(), client.security()));
         Ok(seen)
     }
 

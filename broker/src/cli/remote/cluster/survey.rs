@@ -1,11 +1,13 @@
 //! What only each broker knows about itself: whether it accepts new replicas, and which of its single-copy partitions it cannot open.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use net::protocol::metadata::MetadataResponsePartition;
+use security::ClientSecurity;
 
 use super::plan::Key;
 use super::seen::ask_topics;
@@ -41,13 +43,13 @@ pub(super) struct Report {
 }
 
 /// Ask the brokers in parallel; return the reports that arrive in time.
-pub(super) fn survey(brokers: &[Respondent]) -> BTreeMap<i32, Report> {
+pub(super) fn survey(brokers: &[Respondent], security: &Arc<ClientSecurity>) -> BTreeMap<i32, Report> {
     let (sender, receiver) = mpsc::channel();
     for some in brokers.chunks(brokers.len().div_ceil(THREADS_MAX).max(1)).map(<[_]>::to_vec) {
-        let sender = sender.clone();
+        let (sender, security) = (sender.clone(), Arc::clone(security));
         std::thread::spawn(move || {
             for broker in some {
-                let _too_late = ask(&broker).map(|report| sender.send((broker.id, report)));
+                let _too_late = ask(&broker, &security).map(|report| sender.send((broker.id, report)));
             }
         });
     }
@@ -57,8 +59,8 @@ pub(super) fn survey(brokers: &[Respondent]) -> BTreeMap<i32, Report> {
         .collect()
 }
 
-fn ask(broker: &Respondent) -> anyhow::Result<Report> {
-    let mut client = Client::connect(&broker.address)?;
+fn ask(broker: &Respondent, security: &Arc<ClientSecurity>) -> anyhow::Result<Report> {
+    let mut client = Client::connect_with(&broker.address, security)?;
     let (name, keys) = (broker.id.to_string(), [DRAINING, CORDONED, LOG_DIRS]);
     let resources = [DescribeConfigsResource {
         resource_type: Scope::Broker as i8,

@@ -9,7 +9,8 @@ use net::protocol::describe_cluster::{
 };
 use runtime::Effects;
 
-use crate::kafka::cluster::{CLUSTER_OPERATIONS, Entrance, OPERATIONS_NOT_ASKED, ReachableBroker};
+use crate::kafka::access::Access;
+use crate::kafka::cluster::{Entrance, OPERATIONS_NOT_ASKED, ReachableBroker, cluster_operations};
 use crate::kafka::request::RequestContext;
 use crate::shard::services::ShardServices;
 
@@ -55,7 +56,7 @@ pub async fn handle<E: Effects>(
         controller_id: shard.identity.node_id.0,
         brokers: asked.filter_map(|broker| entrance.reach(shard, broker)).map(told).collect(),
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            CLUSTER_OPERATIONS
+            cluster_operations(&Access::of(shard, context))
         } else {
             OPERATIONS_NOT_ASKED
         },

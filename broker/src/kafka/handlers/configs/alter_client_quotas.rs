@@ -1,5 +1,6 @@
 //! AlterClientQuotas: sets and removes quotas of clients (KIP-546).
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
@@ -7,7 +8,9 @@ use net::protocol::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, ResponseEntityData, ResponseEntryData,
 };
 use runtime::Effects;
+use serde_json::json;
 
+use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::client_quotas::QuotaEntity;
 use crate::metadata::decide::AlterClientQuotas;
@@ -19,7 +22,7 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=1;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: AlterClientQuotasRequest<'_>,
 ) -> AlterClientQuotasResponse {
     let entries = request.entries.iter().map(|entry| {
@@ -31,7 +34,7 @@ pub async fn handle<E: Effects>(
     });
     let alterations: Vec<_> = entries.collect();
     let entities: Vec<QuotaEntity> = alterations.iter().map(|(entity, _)| entity.clone()).collect();
-    let validate_only = request.validate_only;
+    let (validate_only, asked) = (request.validate_only, BTreeMap::from_iter(alterations.clone()));
     let altered = shard
         .call_controller(move |shard, controller| async move {
             controller.check_active()?;
@@ -41,6 +44,10 @@ pub async fn handle<E: Effects>(
     let altered = altered
         .unwrap_or_else(|error| entities.into_iter().map(|entity| (entity, Err(error.clone()))).collect());
     let entries = altered.into_iter().map(|(entity, outcome)| {
+        if outcome.is_ok() && !validate_only {
+            Access::of(shard, context)
+                .audit("quotas_changed", || json!({"entity": entity, "quotas": asked.get(&entity)}));
+        }
         let error = outcome.err();
         let named = entity.into_iter();
         ResponseEntryData {

@@ -20,7 +20,7 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=2;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: AlterConfigsRequest<'_>,
 ) -> AlterConfigsResponse {
     let times = times_named(request.resources.iter().map(|asked| (asked.resource_type, asked.resource_name)));
@@ -33,7 +33,7 @@ pub async fn handle<E: Effects>(
             value: config.value.map(str::to_owned),
         });
         let change = ConfigChange::Replace(set.collect());
-        let error = alter(shard, named, times[&named], change, request.validate_only).await.err();
+        let error = alter(shard, context, named, times[&named], change, request.validate_only).await.err();
         responses.push(AlterConfigsResourceResponse {
             error_code: error.as_ref().map_or(0, |error| error.code.code()),
             error_message: error.map(|error| error.message),

@@ -5,9 +5,15 @@ use std::rc::Rc;
 use model::NodeId;
 use net::protocol::ErrorCode;
 use runtime::Effects;
+use serde_json::json;
 
-use super::config_resources::{Resource, TYPE_BROKER, TYPE_TOPIC, resource};
+use super::config_resources::{
+    Resource, TYPE_BROKER, TYPE_BROKER_LOGGER, TYPE_GROUP, TYPE_TOPIC, authorize, resource,
+};
 use super::loggers;
+use crate::config::AlterOp;
+use crate::kafka::access::Access;
+use crate::kafka::request::RequestContext;
 use crate::metadata::ControllerError;
 use crate::metadata::decide::{
     AlterBrokerConfigs, AlterNamedConfigs, AlterTopicConfigs, Command, ConfigChange,
@@ -20,6 +26,37 @@ use crate::shard::services::ShardServices;
 /// # Errors
 /// What is wrong with the resource or the values.
 pub(crate) async fn alter<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    (kind, name): (i8, &str),
+    times: usize,
+    change: ConfigChange,
+    validate_only: bool,
+) -> Result<(), ControllerError> {
+    let access = Access::of(shard, context);
+    authorize(&access, kind, name)?;
+    let (ConfigChange::Incremental(changes) | ConfigChange::Replace(changes)) = &change;
+    // Secret settings cannot be changed this way, so none is among the values of a change that succeeds.
+    let audited = changes.iter().map(|it| json!({"name": it.name, "operation": it.op.name(), "value": it.value.as_ref().filter(|_| it.op != AlterOp::Delete)}));
+    let details = json!({"resource_type": type_name(kind), "resource": name, "changes": Vec::from_iter(audited), "replaces_all": matches!(change, ConfigChange::Replace(_))});
+    apply(shard, (kind, name), times, change, validate_only).await?;
+    if !validate_only {
+        access.audit("settings_changed", || details);
+    }
+    Ok(())
+}
+
+const fn type_name(kind: i8) -> &'static str {
+    match kind {
+        TYPE_TOPIC => "Topic",
+        TYPE_BROKER => "Broker",
+        TYPE_GROUP => "Group",
+        TYPE_BROKER_LOGGER => "BrokerLogger",
+        _ => "ClientMetrics",
+    }
+}
+
+async fn apply<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     (kind, name): (i8, &str),
     times: usize,

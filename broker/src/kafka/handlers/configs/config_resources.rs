@@ -2,8 +2,10 @@
 
 use model::NodeId;
 use net::protocol::ErrorCode;
+use runtime::Effects;
 
 use crate::config::Scope;
+use crate::kafka::access::{Access, denied};
 use crate::metadata::{ControllerError, validate_topic_name};
 
 /// Kafka's `ConfigResource.Type`.
@@ -67,4 +69,18 @@ fn logger_resource(name: &str, node: NodeId) -> Result<Resource, ControllerError
         Err(_) => format!("Node id must be an integer, but it is: {name}"),
     };
     Err(ControllerError::new(ErrorCode::InvalidRequest, message))
+}
+
+/// Check that the client may read or change the settings of a resource, as its API does.
+pub(in crate::kafka) fn authorize<E: Effects>(
+    access: &Access<'_, E>,
+    kind: i8,
+    name: &str,
+) -> Result<(), ControllerError> {
+    match kind {
+        TYPE_TOPIC => access.topic(name),
+        TYPE_GROUP => access.group(name),
+        _ => access.cluster(),
+    }
+    .map_err(denied)
 }

@@ -14,11 +14,12 @@ use net::protocol::describe_configs::{
 use net::protocol::{ApiKey, Encode, ErrorCode, Message, Response, Segment, Writer};
 use runtime::Effects;
 
-use super::config_resources::{Resource, resource};
+use super::config_resources::{Resource, authorize, resource};
 use super::loggers;
 use crate::config::{
     ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
+use crate::kafka::access::Access;
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::pace::Pace;
 use crate::kafka::request::RequestContext;
@@ -49,7 +50,8 @@ pub async fn handle<E: Effects>(
     let (image, version) = (shard.image(), context.api_version);
     let mut answer = Answer { image: &image, request: &request, version, room, by_settings: BTreeMap::new() };
     for asked in request.resources.iter() {
-        let described = answer.configs_of(shard, &asked);
+        let allowed = authorize(&Access::of(shard, context), asked.resource_type, asked.resource_name);
+        let described = allowed.and_then(|()| answer.configs_of(shard, &asked));
         pace.worked(1 + described.as_ref().map_or(0, |(_, work)| *work)).await;
         let (resource_type, name) = (asked.resource_type, asked.resource_name.to_owned());
         results.push(DescribedResource {
@@ -201,7 +203,10 @@ fn converted(entry: ConfigEntry, synonyms: bool, documentation: bool) -> Describ
         config_source: entry.source.wire_id(),
         is_sensitive: entry.sensitive,
         synonyms: if synonyms { entry.synonyms.into_iter().map(synonym).collect() } else { Vec::new() },
-        config_type: entry.value_type.wire_id(),
+        config_type: if entry.sensitive { TYPE_PASSWORD } else { entry.value_type.wire_id() },
         documentation: documentation.then_some(entry.documentation),
     }
 }
+
+/// Kafka's type for the value of a secret setting.
+const TYPE_PASSWORD: i8 = 9;

@@ -24,7 +24,7 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=1;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: IncrementalAlterConfigsRequest<'_>,
 ) -> IncrementalAlterConfigsResponse {
     let times = times_named(request.resources.iter().map(|asked| (asked.resource_type, asked.resource_name)));
@@ -33,8 +33,15 @@ pub async fn handle<E: Effects>(
         let named = (asked.resource_type, asked.resource_name);
         let outcome = match alterations(&asked) {
             Ok(changes) => {
-                alter(shard, named, times[&named], ConfigChange::Incremental(changes), request.validate_only)
-                    .await
+                alter(
+                    shard,
+                    context,
+                    named,
+                    times[&named],
+                    ConfigChange::Incremental(changes),
+                    request.validate_only,
+                )
+                .await
             }
             Err(error) => Err(error),
         };

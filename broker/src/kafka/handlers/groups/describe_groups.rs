@@ -9,7 +9,9 @@ use net::protocol::describe_groups::{
 };
 use runtime::Effects;
 
+use super::modern_groups::operations;
 use crate::coordination::groups::{self, DescribedMember, GroupError, Request, Response};
+use crate::kafka::access::Access;
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::cluster::OPERATIONS_NOT_ASKED;
 use crate::kafka::request::RequestContext;
@@ -31,16 +33,25 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: DescribeGroupsRequest<'_>,
 ) -> DescribeGroupsResponse {
-    let operations =
-        if request.include_authorized_operations { GROUP_OPERATIONS } else { OPERATIONS_NOT_ASKED };
+    let access = Access::of(shard, context);
     let mut groups = Vec::with_capacity(request.groups.len());
     let mut room = AnswerRoom::new(shard, context, request.groups.len()).await;
     let mut asked = request.groups.iter();
     while asked.len() > 0 && room.is_left() {
         let piece = || asked.clone().take(GROUPS_AT_ONCE);
-        let replies = ask_about(shard, piece(), Request::Describe).await;
+        let (allowed, refused): (Vec<_>, Vec<_>) = piece().partition(|group| access.group(group).is_ok());
+        let replies = ask_about(shard, allowed.into_iter(), Request::Describe).await;
         let found = replies.into_iter().flat_map(Response::into_describe);
-        let found = found.map(|group| described(group, context.api_version, operations));
+        let found = found.map(|group| {
+            let operations = operations(&access, &group.group_id, request.include_authorized_operations);
+            described(group, context.api_version, operations)
+        });
+        let found = found.chain(refused.into_iter().map(|group| DescribedGroup {
+            error_code: ErrorCode::GroupAuthorizationFailed.code(),
+            group_id: group.to_owned(),
+            authorized_operations: OPERATIONS_NOT_ASKED,
+            ..DescribedGroup::default()
+        }));
         let found = in_order_of(piece(), found.map(|group| (group.group_id.clone(), group)));
         room.take(found.iter().map(size_bytes).sum());
         groups.extend(found);

@@ -6,7 +6,9 @@ use std::rc::Rc;
 use net::protocol::ErrorCode;
 use net::protocol::find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 use runtime::{Clock, Effects};
+use security::acl::ResourceType;
 
+use crate::kafka::access::{Access, denied};
 use crate::kafka::cluster::{Entrance, ReachableBroker};
 use crate::kafka::request::RequestContext;
 use crate::partitions::internal_topics::{ensure, locate};
@@ -33,11 +35,28 @@ pub async fn handle<E: Effects>(
     request: FindCoordinatorRequest<'_>,
 ) -> FindCoordinatorResponse {
     shard.replicas.await_lease().await;
-    let there_is_one = topic_of(shard, request.key_type).await;
-    let is_batch = context.api_version >= VERSION_BATCH;
+    let (access, is_batch) = (Access::of(shard, context), context.api_version >= VERSION_BATCH);
+    let resource_type =
+        if request.key_type == GROUP { ResourceType::Group } else { ResourceType::TransactionalId };
+    let mut keys = request.coordinator_keys.iter().chain((!is_batch).then_some(request.key));
+    // A client that is denied every key must not make the broker create the internal topic.
+    let there_is_one = match request.key_type {
+        GROUP | TRANSACTION if !keys.any(|key| access.has((resource_type, key))) => {
+            Err(ControllerError::new(ErrorCode::CoordinatorNotAvailable, ""))
+        }
+        key_type => topic_of(shard, key_type).await,
+    };
     let entrance = Entrance::of(shard, context);
     let find = |key: &str| {
-        let found = there_is_one.clone().and_then(|topic| coordinator(shard, &entrance, topic, key));
+        let allowed = if matches!(request.key_type, GROUP | TRANSACTION) {
+            access.check((resource_type, key))
+        } else {
+            Ok(())
+        };
+        let found = allowed
+            .map_err(denied)
+            .and(there_is_one.clone())
+            .and_then(|topic| coordinator(shard, &entrance, topic, key));
         let (node_id, host, port, code, problem) = match found {
             Ok(broker) => (broker.id.0, broker.host, broker.port, ErrorCode::None, String::new()),
             Err(error) => (-1, String::new(), -1, error.code, error.message),

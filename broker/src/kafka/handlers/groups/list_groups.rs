@@ -5,8 +5,10 @@ use std::rc::Rc;
 
 use net::protocol::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use runtime::Effects;
+use security::acl::ResourceType;
 
 use crate::coordination::groups::{self, GroupError, ListRequest, Request, Response};
+use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::answer_room::charge_unmeasured;
 use crate::kafka::request::RequestContext;
 use crate::metadata::GROUP_TOPIC;
@@ -49,6 +51,10 @@ pub async fn handle<E: Effects>(
             }
         }
     }
+    let access = Access::of(shard, context);
+    groups.retain(|it: &ListedGroup| {
+        access.has(THE_CLUSTER) || access.has((ResourceType::Group, &it.group_id))
+    });
     // Which coordinator has which group is nobody's concern.
     groups.sort_by(|a: &ListedGroup, b| a.group_id.cmp(&b.group_id));
     ListGroupsResponse { groups, ..ListGroupsResponse::default() }

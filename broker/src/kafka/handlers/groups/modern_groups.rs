@@ -3,8 +3,10 @@
 use std::rc::Rc;
 
 use model::TopicId;
+use net::protocol::ApiKey;
 use net::protocol::ErrorCode;
 use runtime::Effects;
+use security::acl::ResourceType;
 
 use super::describe_groups::GROUP_OPERATIONS;
 use super::join_group::client_host;
@@ -12,6 +14,7 @@ use crate::coordination::groups::{
     Assignment, GroupError, GroupKind, GroupSummary, MemberHeartbeat, MemberSummary, MemberUpdate, Request,
     by_topic,
 };
+use crate::kafka::access::{Access, denied};
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::cluster::OPERATIONS_NOT_ASKED;
 use crate::kafka::request::RequestContext;
@@ -41,10 +44,14 @@ pub(crate) async fn heartbeat<E: Effects>(
     request.profile.client_id = context.client_id.as_deref().unwrap_or_default().to_owned();
     request.profile.client_host = client_host(context.session.peer_addr.ip());
     let (kind, id) = (request.kind, request.group_id.clone());
-    ask(shard, &id, Request::Member(Box::new(request)))
-        .await
-        .into_member()
-        .map_err(|error| refusal(error, kind, &id))
+    let updated = ask(shard, &id, Request::Member(Box::new(request))).await.into_member();
+    let mut update = updated.map_err(|error| refusal(error, kind, &id))?;
+    // A pattern may match topics that the client must not see.
+    update
+        .assignment
+        .iter_mut()
+        .for_each(|assignment| hide_denied(&Access::of(shard, context), &shard.image(), assignment));
+    Ok(update)
 }
 
 fn check(image: &MetadataImage, request: &MemberHeartbeat) -> Result<(), (ErrorCode, &'static str)> {
@@ -119,17 +126,21 @@ pub(crate) fn refusal(error: GroupError, kind: GroupKind, id: &str) -> Refusal {
 /// Describe a group if the answer has room for more.
 pub(in crate::kafka) async fn summary<E: Effects>(
     shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
     room: &mut AnswerRoom,
     kind: GroupKind,
     id: &str,
 ) -> Result<GroupSummary, Refusal> {
+    let (access, as_refusal) =
+        (Access::of(shard, context), |code| (ErrorCode::code(code), Some(denied(code).message)));
+    access.group(id).map_err(as_refusal)?;
     if !room.is_left() {
         return Err((
             ErrorCode::PolicyViolation.code(),
             Some("Too many groups in one request: ask for fewer at a time.".to_owned()),
         ));
     }
-    let group = ask(shard, id, Request::Summary(kind, id.to_owned()))
+    let mut group = ask(shard, id, Request::Summary(kind, id.to_owned()))
         .await
         .into_summary()
         .map_err(|error| (group_error_code(error).code(), Some(explain(error, id))))?;
@@ -137,7 +148,23 @@ pub(in crate::kafka) async fn summary<E: Effects>(
         2 * (it.id.len() + it.profile.bytes()) + 128 * (4 + it.assigned.len() + it.target.len())
     };
     room.take(group.members.iter().map(bytes).sum());
+    let (image, describes_members) = (shard.image(), context.api_key != ApiKey::DescribeShareGroupOffsets);
+    for member in group.members.iter_mut().filter(|_| describes_members && access.is_restricted()) {
+        for assignment in [&mut member.assigned, &mut member.target] {
+            if member.profile.pattern.as_ref().is_some_and(|pattern| !pattern.is_empty()) {
+                hide_denied(&access, &image, assignment);
+            }
+            named(&image, assignment).try_for_each(|(_, name, _)| access.topic(&name)).map_err(as_refusal)?;
+        }
+    }
     Ok(group)
+}
+
+fn hide_denied<E: Effects>(access: &Access<'_, E>, image: &MetadataImage, assignment: &mut Assignment) {
+    if access.is_restricted() {
+        assignment
+            .retain(|key| image.topic_by_id(key.topic).is_none_or(|topic| access.has_topic(&topic.name)));
+    }
 }
 
 /// The partitions of the topics that still exist, with their names.
@@ -149,6 +176,10 @@ pub(crate) fn named(
         .filter_map(|(id, partitions)| Some((id, image.topic_by_id(id)?.name.to_string(), partitions)))
 }
 
-pub(crate) const fn operations(are_asked: bool) -> i32 {
-    if are_asked { GROUP_OPERATIONS } else { OPERATIONS_NOT_ASKED }
+pub(in crate::kafka) fn operations<E: Effects>(access: &Access<'_, E>, group: &str, are_asked: bool) -> i32 {
+    if are_asked {
+        access.operations((ResourceType::Group, group), GROUP_OPERATIONS)
+    } else {
+        OPERATIONS_NOT_ASKED
+    }
 }

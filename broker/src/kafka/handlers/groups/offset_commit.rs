@@ -11,7 +11,8 @@ use net::protocol::offset_commit::{
 use runtime::Effects;
 
 use crate::coordination::groups::{CommitPartition, CommitRequest, CommitTopic, Request};
-use crate::kafka::named_topic::{named_partition, named_topic};
+use crate::kafka::access::Access;
+use crate::kafka::named_topic::named_partition;
 use crate::kafka::request::RequestContext;
 use crate::metadata::GROUP_TOPIC;
 use crate::metadata::TopicImage;
@@ -41,7 +42,7 @@ pub async fn handle<E: Effects>(
     let mut known = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for asked in request.topics.iter() {
-        let topic = named_topic(&image, by_id, (asked.name, asked.topic_id));
+        let topic = Access::of(shard, context).named_topic(&image, by_id, (asked.name, asked.topic_id));
         let partitions = asked.partitions.iter().map(|partition| OffsetCommitResponsePartition {
             partition_index: partition.partition_index,
             error_code: pending(named_partition(topic, partition.partition_index)),

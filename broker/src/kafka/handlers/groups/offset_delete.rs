@@ -10,7 +10,8 @@ use net::protocol::offset_delete::{
 use runtime::Effects;
 
 use crate::coordination::groups::{self, Request};
-use crate::kafka::named_topic::{named_partition, named_topic};
+use crate::kafka::access::Access;
+use crate::kafka::named_topic::named_partition;
 use crate::kafka::request::RequestContext;
 use crate::partitions::groups::{ask, code_of, fill_in, pending};
 use crate::shard::services::ShardServices;
@@ -21,14 +22,14 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=0;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: OffsetDeleteRequest<'_>,
 ) -> OffsetDeleteResponse {
     let image = shard.image();
     let mut known = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for asked in request.topics.iter() {
-        let topic = named_topic(&image, false, (asked.name, TopicId::ZERO));
+        let topic = Access::of(shard, context).named_topic(&image, false, (asked.name, TopicId::ZERO));
         let partitions = asked.partitions.iter().map(|partition| OffsetDeleteResponsePartition {
             partition_index: partition.partition_index,
             error_code: pending(named_partition(topic, partition.partition_index)),

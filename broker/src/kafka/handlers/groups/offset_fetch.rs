@@ -17,6 +17,7 @@ use runtime::Effects;
 use crate::coordination::groups::{
     FetchOffsetsRequest, FetchOffsetsResponse, FetchTopic, FetchedOffset, FetchedTopic, Request,
 };
+use crate::kafka::access::Access;
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::named_topic::named_topic;
 use crate::kafka::request::RequestContext;
@@ -40,8 +41,9 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: OffsetFetchRequest<'_>,
 ) -> OffsetFetchResponse {
+    let access = &Access::of(shard, context);
     if context.api_version < VERSION_BATCH {
-        return one_group(shard, context.api_version, &request).await;
+        return one_group(shard, access, context.api_version, &request).await;
     }
     let by_id = context.api_version >= VERSION_TOPIC_IDS;
     let mut groups = Vec::with_capacity(request.groups.len());
@@ -50,7 +52,7 @@ pub async fn handle<E: Effects>(
     while asked.len() > 0 && room.is_left() {
         let piece = asked.by_ref().take(GROUPS_AT_ONCE);
         let found = join_all(piece.map(|group| async move {
-            many_groups_entry(shard, by_id, request.require_stable, &group).await
+            many_groups_entry(shard, access, by_id, request.require_stable, &group).await
         }));
         let found = found.await;
         room.take(found.iter().map(size_bytes).sum());
@@ -81,11 +83,12 @@ fn size_bytes(group: &OffsetFetchResponseGroup) -> usize {
 /// The old form: one group, topics by name.
 async fn one_group<E: Effects>(
     shard: &Rc<ShardServices<E>>,
+    access: &Access<'_, E>,
     version: i16,
     request: &OffsetFetchRequest<'_>,
 ) -> OffsetFetchResponse {
     let image = shard.image();
-    let asked = request.topics.map(|topics| {
+    let mut asked = request.topics.map(|topics| {
         let topic = |topic: net::protocol::offset_fetch::OffsetFetchRequestTopic<'_>| FetchTopic {
             name: topic.name.to_owned(),
             topic_id: id_of(&image, topic.name),
@@ -93,9 +96,20 @@ async fn one_group<E: Effects>(
         };
         topics.iter().map(topic).collect::<Vec<_>>()
     });
+    if let Err(code) = access.group(request.group_id) {
+        let named = asked.into_iter().flatten().filter(|_| version < VERSION_GROUP_ERROR);
+        let topics = named.map(|topic| single_group_topic(unknown_topic(topic), code.code())).collect();
+        return OffsetFetchResponse {
+            topics,
+            error_code: if version < VERSION_GROUP_ERROR { 0 } else { code.code() },
+            ..Default::default()
+        };
+    }
+    let refused = take_denied(access, asked.as_mut());
     let mut fetched = fetch(shard, request.group_id, None, request.require_stable, asked.clone()).await;
     if asked.is_none() {
         fetched.topics = current_topics(&image, fetched.topics, false);
+        fetched.topics.retain(|topic| access.has_topic(&topic.name));
     }
     let mut partition_error = 0;
     if version < VERSION_GROUP_ERROR
@@ -105,24 +119,10 @@ async fn one_group<E: Effects>(
         partition_error = code_of(Some(error));
         fetched.topics = asked.unwrap_or_default().into_iter().map(unknown_topic).collect();
     }
-    let topics = fetched.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
-        name: topic.name,
-        partitions: topic
-            .partitions
-            .into_iter()
-            .map(|found| OffsetFetchResponsePartition {
-                partition_index: found.partition,
-                committed_offset: found.offset,
-                committed_leader_epoch: found.leader_epoch,
-                metadata: Some(found.metadata),
-                error_code: if found.is_unstable {
-                    ErrorCode::UnstableOffsetCommit.code()
-                } else {
-                    partition_error
-                },
-            })
-            .collect(),
-    });
+    let topics = fetched.topics.into_iter().map(|topic| single_group_topic(topic, partition_error));
+    let refused = refused.into_iter().filter(|_| fetched.error.is_none());
+    let topics = topics
+        .chain(refused.map(|topic| single_group_topic(topic, ErrorCode::TopicAuthorizationFailed.code())));
     OffsetFetchResponse {
         topics: topics.collect(),
         error_code: code_of(fetched.error),
@@ -132,13 +132,21 @@ async fn one_group<E: Effects>(
 
 async fn many_groups_entry<E: Effects>(
     shard: &Rc<ShardServices<E>>,
+    access: &Access<'_, E>,
     by_id: bool,
     require_stable: bool,
     group: &OffsetFetchRequestGroup<'_>,
 ) -> OffsetFetchResponseGroup {
+    if let Err(code) = access.group(group.group_id) {
+        return OffsetFetchResponseGroup {
+            group_id: group.group_id.to_owned(),
+            topics: Vec::new(),
+            error_code: code.code(),
+        };
+    }
     let image = shard.image();
     let mut unknown = Vec::new();
-    let asked = group.topics.map(|topics| {
+    let mut asked = group.topics.map(|topics| {
         let mut known = Vec::new();
         for topic in topics.iter() {
             let partitions: Vec<i32> = topic.partition_indexes.iter().collect();
@@ -159,18 +167,24 @@ async fn many_groups_entry<E: Effects>(
         }
         known
     });
-    let wants_all = asked.is_none();
+    let (wants_all, refused) = (asked.is_none(), take_denied(access, asked.as_mut()));
     let member = Some((group.member_id.unwrap_or_default().to_owned(), group.member_epoch))
         .filter(|(_, epoch)| *epoch >= 0);
     let mut fetched = fetch(shard, group.group_id, member, require_stable, asked).await;
     let found_nothing = fetched.error.is_some();
     if wants_all {
         fetched.topics = current_topics(&image, fetched.topics, by_id);
+        fetched.topics.retain(|topic| access.has_topic(&topic.name));
     }
     let mut topics: Vec<_> = fetched.topics.into_iter().map(|topic| response_topic(topic, 0)).collect();
     if !found_nothing {
         let code = ErrorCode::UnknownTopicId.code();
         topics.extend(unknown.into_iter().map(|topic| response_topic(unknown_topic(topic), code)));
+        topics.extend(
+            refused
+                .into_iter()
+                .map(|topic| response_topic(topic, ErrorCode::TopicAuthorizationFailed.code())),
+        );
     }
     OffsetFetchResponseGroup {
         group_id: group.group_id.to_owned(),
@@ -265,4 +279,37 @@ fn response_topic(topic: FetchedTopic, error_code: i16) -> OffsetFetchResponseTo
             })
             .collect(),
     }
+}
+
+fn single_group_topic(topic: FetchedTopic, partition_error: i16) -> OffsetFetchResponseTopic {
+    OffsetFetchResponseTopic {
+        name: topic.name,
+        partitions: topic
+            .partitions
+            .into_iter()
+            .map(|found| OffsetFetchResponsePartition {
+                partition_index: found.partition,
+                committed_offset: found.offset,
+                committed_leader_epoch: found.leader_epoch,
+                metadata: Some(found.metadata),
+                error_code: if found.is_unstable {
+                    ErrorCode::UnstableOffsetCommit.code()
+                } else {
+                    partition_error
+                },
+            })
+            .collect(),
+    }
+}
+
+/// Remove the topics that the client may not describe from a request, and return them without offsets.
+pub(in crate::kafka) fn take_denied<E: Effects>(
+    access: &Access<'_, E>,
+    asked: Option<&mut Vec<FetchTopic>>,
+) -> Vec<FetchedTopic> {
+    asked
+        .into_iter()
+        .flat_map(|topics| topics.extract_if(.., |topic| access.topic(&topic.name).is_err()))
+        .map(unknown_topic)
+        .collect()
 }

@@ -11,8 +11,10 @@ use net::protocol::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use runtime::{Clock, Effects, Monotonic};
+use serde_json::json;
 
-use crate::kafka::named_topic::{named_partition, named_topic};
+use crate::kafka::access::Access;
+use crate::kafka::named_topic::named_partition;
 use crate::kafka::named_twice::Repeated;
 use crate::kafka::request::RequestContext;
 use crate::metadata::TopicImage;
@@ -33,7 +35,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: DeleteRecordsRequest<'_>,
 ) -> DeleteRecordsResponse {
     let image = shard.image();
@@ -43,7 +45,7 @@ pub async fn handle<E: Effects>(
     // Of a partition that is named several times the last counts, as in Kafka.
     let repeated = &Repeated::of(named);
     let questions = request.topics.iter().flat_map(|asked| {
-        let topic = named_topic(&image, false, (asked.name, TopicId::ZERO));
+        let topic = Access::of(shard, context).named_topic(&image, false, (asked.name, TopicId::ZERO));
         let refused = topic.ok().and_then(|topic| refused(shard, topic));
         asked.partitions.iter().map(move |partition| {
             let known = named_partition(topic, partition.partition_index);
@@ -58,12 +60,22 @@ pub async fn handle<E: Effects>(
     let delete =
         move |partition: Rc<Partition<E>>, offset| async move { delete(&partition, offset, deadline).await };
     let mut answers = ask_owners(shard, questions, delete).await.into_iter();
+    let audit = |topic: &str, partition: i32, outcome: Result<Offset, ErrorCode>| {
+        let details = || json!({"topic": topic, "partition": partition, "before_offset": outcome.ok().map(|start| start.0)});
+        Access::of(shard, context).audit_attempt(
+            "records_deleted",
+            outcome.err().map_or(0, ErrorCode::code),
+            details,
+        );
+    };
     let mut places = 0..;
     let topics = request.topics.iter().map(|asked| {
         let once =
             asked.partitions.iter().zip(&mut places).filter(|(_, place)| !repeated.is_superseded(*place));
-        let partitions =
-            once.zip(&mut answers).map(|((partition, _), outcome)| DeleteRecordsPartitionResult {
+        let partitions = once
+            .zip(&mut answers)
+            .inspect(|((partition, _), outcome)| audit(asked.name, partition.partition_index, *outcome))
+            .map(|((partition, _), outcome)| DeleteRecordsPartitionResult {
                 partition_index: partition.partition_index,
                 low_watermark: outcome.map_or(-1, |start| start.0),
                 error_code: outcome.err().unwrap_or(ErrorCode::None).code(),

@@ -12,7 +12,8 @@ use runtime::Effects;
 use storage::{ReadError, TimestampOffset};
 
 use super::fetch::READ_COMMITTED;
-use crate::kafka::named_topic::{named_partition, named_topic};
+use crate::kafka::access::Access;
+use crate::kafka::named_topic::named_partition;
 use crate::kafka::named_twice::Repeated;
 use crate::kafka::request::RequestContext;
 use crate::partitions::errors::{partition_error_code, read_error_code};
@@ -57,7 +58,7 @@ pub async fn handle<E: Effects>(
     let repeated = &Repeated::of(named);
     let committed_only = request.isolation_level == READ_COMMITTED;
     let questions = request.topics.iter().flat_map(|asked| {
-        let topic = named_topic(&image, false, (asked.name, TopicId::ZERO));
+        let topic = Access::of(shard, context).named_topic(&image, false, (asked.name, TopicId::ZERO));
         asked.partitions.iter().map(move |partition| {
             let question =
                 Question { timestamp: partition.timestamp, version: context.api_version, committed_only };

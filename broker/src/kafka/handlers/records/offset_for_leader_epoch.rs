@@ -10,6 +10,7 @@ use net::protocol::offset_for_leader_epoch::{
 };
 use runtime::Effects;
 
+use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::named_topic::{named_partition, named_topic};
 use crate::kafka::request::RequestContext;
 use crate::partitions::errors::partition_error_code;
@@ -23,12 +24,13 @@ pub const VERSIONS: RangeInclusive<i16> = 2..=4;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: OffsetForLeaderEpochRequest<'_>,
 ) -> OffsetForLeaderEpochResponse {
-    let image = shard.image();
+    let (image, access) = (shard.image(), Access::of(shard, context));
     let questions = request.topics.iter().flat_map(|asked| {
-        let topic = named_topic(&image, false, (asked.topic, TopicId::ZERO));
+        let allowed = if access.has(THE_CLUSTER) { Ok(()) } else { access.topic(asked.topic) };
+        let topic = allowed.and_then(|()| named_topic(&image, false, (asked.topic, TopicId::ZERO)));
         asked.partitions.iter().map(move |partition| PartitionQuestion {
             of: named_partition(topic, partition.partition),
             leader_epoch: LeaderEpoch(partition.current_leader_epoch),

@@ -22,9 +22,10 @@ use replication::lane::PartitionKey;
 use runtime::sync::Permit;
 use runtime::{Clock, Effects};
 
+use crate::kafka::access::Access;
 use crate::kafka::cluster::{ReachableBroker, reachable};
 use crate::kafka::dispatch::Started;
-use crate::kafka::named_topic::{named_partition, named_topic};
+use crate::kafka::named_topic::named_partition;
 use crate::kafka::named_twice::Repeated;
 use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
@@ -148,9 +149,12 @@ async fn sort_out<E: Effects>(
     let places = request.topic_data.iter().map(|data| data.partition_data.len()).sum();
     let mut batches = FanOut::with_capacity(places);
     let repeated = if places > 1 { repeated_batches(request) } else { Repeated::default() };
+    let access = Access::of(shard, context);
+    let in_transaction = request.transactional_id.map_or(Ok(()), |id| access.transactional_id(id));
     let (mut place, mut growth) = (0, Growth::default());
     for data in request.topic_data.iter() {
-        let topic = named_topic(&image, by_id, (data.name, data.topic_id));
+        let topic =
+            in_transaction.and_then(|()| access.named_topic(&image, by_id, (data.name, data.topic_id)));
         let partitions = Vec::with_capacity(data.partition_data.len());
         let config = topic.ok().map(|topic| shard.replicas.topic_config(topic));
         let repacking = config.and_then(|config| Some((config.packing?, config.max_message_bytes)));

@@ -1,29 +1,82 @@
-//! CreateAcls: there are no access rules, and Kafka says so when it has no authorizer.
+//! CreateAcls: adds ACLs. One that exists already counts as added.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use model::Uuid;
 use net::protocol::ErrorCode;
-use net::protocol::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
+use net::protocol::create_acls::{AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use runtime::Effects;
+use security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType, WILDCARD};
 
-use super::describe_acls::NO_AUTHORIZER;
+use super::acl_fields::{audited, known, require_authorizer};
+use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
+use crate::metadata::ControllerError;
+use crate::metadata::decide::access::create_acls;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 1..=3;
 
 /// Answer one request.
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub async fn handle<E: Effects>(
-    _shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
     request: CreateAclsRequest<'_>,
 ) -> CreateAclsResponse {
-    let refused = request.creations.iter().map(|_| AclCreationResult {
-        error_code: ErrorCode::SecurityDisabled.code(),
-        error_message: Some(NO_AUTHORIZER.to_owned()),
+    let read =
+        request.creations.iter().map(|creation| require_authorizer(shard).and_then(|()| acl(&creation)));
+    let read: Vec<_> = read.collect();
+    let acls: Vec<_> =
+        read.iter().flatten().map(|acl| (Uuid::random(|| shard.effects.random()).0, acl.clone())).collect();
+    let created = if acls.is_empty() {
+        Ok(Vec::new())
+    } else {
+        shard
+            .call_controller(move |shard, controller| async move {
+                controller.change_access(&shard, |image| Ok(create_acls(image, acls))).await
+            })
+            .await
+    };
+    for acl in created.iter().flatten() {
+        Access::of(shard, context).audit("acl_created", || audited(acl));
+    }
+    let created = created.map(drop);
+    let results = read.into_iter().map(|acl| match acl.and(created.clone()) {
+        Ok(()) => AclCreationResult { error_code: 0, error_message: None },
+        Err(error) => {
+            AclCreationResult { error_code: error.code.code(), error_message: error.into_message() }
+        }
     });
-    CreateAclsResponse { throttle_time_ms: 0, results: refused.collect() }
+    CreateAclsResponse { throttle_time_ms: 0, results: results.collect() }
+}
+
+fn acl(creation: &AclCreation<'_>) -> Result<Acl, ControllerError> {
+    let acl = Acl {
+        resource_type: known("resource type", ResourceType::from_code(creation.resource_type))?,
+        pattern_type: known("pattern type", PatternType::from_code(creation.resource_pattern_type))?,
+        name: creation.resource_name.to_owned(),
+        principal: creation.principal.to_owned(),
+        host: creation.host.to_owned(),
+        operation: known("operation", Operation::from_code(creation.operation))?,
+        permission: known("permission type", Permission::from_code(creation.permission_type))?,
+    };
+    let problem = if acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER {
+        "The only valid name for the CLUSTER resource is kafka-cluster"
+    } else if acl.name.is_empty() {
+        "Invalid empty resource name"
+    } else if !acl.principal.contains(':') {
+        "A principal has the form User:NAME"
+    } else if acl.host != WILDCARD
+        && acl.host.parse::<IpAddr>().is_err()
+        && (acl.permission == Permission::Deny || acl.host.contains('/'))
+    {
+        // It would match no client, which is dangerous in a rule that denies.
+        "A host is one IP address or *. Host names and address ranges are not supported"
+    } else {
+        return Ok(acl);
+    };
+    Err(ControllerError::new(ErrorCode::InvalidRequest, problem))
 }

@@ -1,15 +1,18 @@
-//! DescribeUserScramCredentials: this version has no users, so none has credentials.
+//! DescribeUserScramCredentials: the mechanisms and iteration counts of users.
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use net::protocol::ErrorCode;
 use net::protocol::describe_user_scram_credentials::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 };
 use runtime::Effects;
+use security::sasl::ScramHash;
 
+use crate::kafka::answer_room::charge_unmeasured;
+use crate::kafka::named_twice::times_named;
 use crate::kafka::request::RequestContext;
 use crate::shard::services::ShardServices;
 
@@ -17,24 +20,49 @@ use crate::shard::services::ShardServices;
 pub const VERSIONS: RangeInclusive<i16> = 0..=0;
 
 /// Answer one request.
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub async fn handle<E: Effects>(
-    _shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
     request: DescribeUserScramCredentialsRequest<'_>,
 ) -> DescribeUserScramCredentialsResponse {
-    let users = request.users.iter().flat_map(|users| users.iter());
-    let unknown = users.map(|user| DescribeUserScramCredentialsResult {
-        user: user.name.to_owned(),
-        error_code: ErrorCode::ResourceNotFound.code(),
-        error_message: Some(format!(
-            "Attempt to describe a user credential that does not exist: {}",
-            user.name
-        )),
-        ..DescribeUserScramCredentialsResult::default()
-    });
-    DescribeUserScramCredentialsResponse {
-        results: unknown.collect(),
-        ..DescribeUserScramCredentialsResponse::default()
+    let image = shard.image();
+    let users = &image.access().users;
+    let mut named = times_named(request.users.unwrap_or_default().iter().map(|user| user.name));
+    if named.is_empty() {
+        charge_unmeasured(shard, context).await;
+        named.extend(users.names().map(|name| (name, 1)));
     }
+    let results = named.into_iter().map(|(user, times)| {
+        let info = |hash| {
+            Some(CredentialInfo {
+                mechanism: hash as i8,
+                iterations: users.get(user, hash)?.iterations.cast_signed(),
+            })
+        };
+        let credential_infos: Vec<_> = ScramHash::VALUES.into_iter().filter_map(info).collect();
+        let (code, problem) = match (times, credential_infos.is_empty()) {
+            (1, false) => {
+                return DescribeUserScramCredentialsResult {
+                    user: user.to_owned(),
+                    error_code: 0,
+                    error_message: None,
+                    credential_infos,
+                };
+            }
+            (1, true) => {
+                (ErrorCode::ResourceNotFound, "Attempt to describe a user credential that does not exist")
+            }
+            _ => (
+                ErrorCode::DuplicateResource,
+                "Cannot describe SCRAM credentials for the same user twice in a single request",
+            ),
+        };
+        DescribeUserScramCredentialsResult {
+            user: user.to_owned(),
+            error_code: code.code(),
+            error_message: Some(format!("{problem}: {user}")),
+            credential_infos: Vec::new(),
+        }
+    });
+    DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }

@@ -1,6 +1,10 @@
-//! The APIs for ACLs and credentials.
+//! The APIs for logins, ACLs and credentials.
 
+mod acl_fields;
+pub mod alter_user_scram_credentials;
 pub mod create_acls;
 pub mod delete_acls;
 pub mod describe_acls;
 pub mod describe_user_scram_credentials;
+pub mod sasl_authenticate;
+pub mod sasl_handshake;

@@ -14,8 +14,9 @@ use runtime::Effects;
 use crate::coordination::groups::{
     CommitPartition, CommitRequest, CommitTopic, GroupError, GroupKind, Request,
 };
+use crate::kafka::access::Access;
 use crate::kafka::handlers::groups::modern_groups::refusal;
-use crate::kafka::named_topic::{named_partition, named_topic};
+use crate::kafka::named_topic::named_partition;
 use crate::kafka::request::RequestContext;
 use crate::partitions::groups::{ask, fill_in, pending};
 use crate::shard::services::ShardServices;
@@ -26,13 +27,13 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=0;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: AlterShareGroupOffsetsRequest<'_>,
 ) -> AlterShareGroupOffsetsResponse {
     let (image, id) = (shard.image(), request.group_id);
     let (mut responses, mut topics) = (Vec::new(), Vec::new());
     for asked in request.topics.iter() {
-        let topic = named_topic(&image, false, (asked.topic_name, TopicId::ZERO));
+        let topic = Access::of(shard, context).named_topic(&image, false, (asked.topic_name, TopicId::ZERO));
         let (name, topic_id) = (asked.topic_name.to_owned(), topic.map_or(TopicId::ZERO, |it| it.id));
         let told = asked.partitions.iter().map(|it| ToldPartition {
             partition_index: it.partition_index,

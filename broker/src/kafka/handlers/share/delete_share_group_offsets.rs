@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use model::TopicId;
 use net::protocol::ErrorCode;
 use net::protocol::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
@@ -12,6 +13,7 @@ use net::protocol::delete_share_group_offsets::{
 use runtime::Effects;
 
 use crate::coordination::groups::{GroupKind, OffsetDeleteRequest, Request};
+use crate::kafka::access::Access;
 use crate::kafka::handlers::groups::modern_groups::refusal;
 use crate::kafka::request::RequestContext;
 use crate::partitions::groups::ask;
@@ -23,12 +25,20 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=0;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest<'_>,
 ) -> DeleteShareGroupOffsetsResponse {
     let (image, id) = (shard.image(), request.group_id);
-    let named: BTreeMap<_, _> =
-        request.topics.iter().map(|it| (it.topic_name, image.topic(it.topic_name))).collect();
+    let named: BTreeMap<_, _> = request
+        .topics
+        .iter()
+        .map(|it| {
+            (
+                it.topic_name,
+                Access::of(shard, context).named_topic(&image, false, (it.topic_name, TopicId::ZERO)),
+            )
+        })
+        .collect();
     let topics = named
         .values()
         .flatten()
@@ -43,7 +53,7 @@ pub async fn handle<E: Effects>(
     let told = named.into_iter().filter(|_| error_code == 0).map(|(name, topic)| ToldTopic {
         topic_name: name.to_owned(),
         topic_id: topic.map(|it| it.id).unwrap_or_default(),
-        error_code: topic.map_or(ErrorCode::UnknownTopicOrPartition.code(), |_| 0),
+        error_code: topic.err().unwrap_or(ErrorCode::None).code(),
         error_message: None,
     });
     DeleteShareGroupOffsetsResponse {

@@ -16,9 +16,10 @@ use replication::link::{LeaderReply, LeaderRequest, ShareState};
 use runtime::Effects;
 
 use crate::coordination::groups::{FetchTopic, GroupKind, keys_of};
+use crate::kafka::access::{Access, denied};
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::handlers::groups::modern_groups::{Refusal, refusal, summary};
-use crate::kafka::handlers::groups::offset_fetch::{current_topics, fetch, id_of};
+use crate::kafka::handlers::groups::offset_fetch::{current_topics, fetch, id_of, take_denied};
 use crate::kafka::request::RequestContext;
 use crate::partitions::brokers::ask_broker;
 use crate::shard::services::ShardServices;
@@ -35,7 +36,7 @@ pub async fn handle<E: Effects>(
     let (mut room, mut groups) = (AnswerRoom::new(shard, context, request.groups.len()).await, Vec::new());
     for asked in request.groups.iter() {
         let group_id = asked.group_id.to_owned();
-        groups.push(match describe(shard, &mut room, &asked).await {
+        groups.push(match describe(shard, context, &mut room, &asked).await {
             Ok(topics) => ToldGroup { group_id, topics, ..Default::default() },
             Err((error_code, error_message)) => {
                 ToldGroup { group_id, topics: Vec::new(), error_code, error_message }
@@ -47,15 +48,16 @@ pub async fn handle<E: Effects>(
 
 async fn describe<E: Effects>(
     shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
     room: &mut AnswerRoom,
     asked: &AskedGroup<'_>,
 ) -> Result<Vec<ToldTopic>, Refusal> {
     let (image, id) = (shard.image(), asked.group_id);
-    let is_shared = match summary(shard, room, GroupKind::Share, id).await {
+    let is_shared = match summary(shard, context, room, GroupKind::Share, id).await {
         Err((code, _)) if code == net::protocol::ErrorCode::GroupIdNotFound.code() => false,
         found => found.map(|_| true)?,
     };
-    let named = asked.topics.map(|topics| {
+    let mut named = asked.topics.map(|topics| {
         topics
             .iter()
             .map(|it| FetchTopic {
@@ -65,11 +67,14 @@ async fn describe<E: Effects>(
             })
             .collect()
     });
+    let access = Access::of(shard, context);
+    let refused = take_denied(&access, named.as_mut());
     let fetched = fetch(shard, id, None, false, named.or((!is_shared).then(Vec::new))).await;
     if let Some(error) = fetched.error {
         return Err(refusal(error, GroupKind::Share, id));
     }
-    let topics = current_topics(&image, fetched.topics, false);
+    let mut topics = current_topics(&image, fetched.topics, false);
+    topics.retain(|topic| access.has_topic(&topic.name));
     room.take(topics.iter().map(|topic| 512 + 128 * topic.partitions.len()).sum());
     let ends = ends(
         shard,
@@ -96,7 +101,18 @@ async fn describe<E: Effects>(
         });
         ToldTopic { partitions: partitions.collect(), topic_name: topic.name, topic_id: topic.topic_id }
     });
-    Ok(told.collect())
+    let code = net::protocol::ErrorCode::TopicAuthorizationFailed;
+    let refused = refused.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|it| ToldPartition {
+            partition_index: it.partition,
+            start_offset: -1,
+            error_code: code.code(),
+            error_message: Some(denied(code).message),
+            ..Default::default()
+        });
+        ToldTopic { partitions: partitions.collect(), topic_name: topic.name, topic_id: model::TopicId::ZERO }
+    });
+    Ok(told.chain(refused).collect())
 }
 
 /// The high watermarks of partitions, as far as their leaders tell them.

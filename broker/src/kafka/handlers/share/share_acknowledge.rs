@@ -49,7 +49,7 @@ pub async fn handle<E: Effects>(
             )
         })
     });
-    let codes = acknowledge(shard, &sharer, said.collect()).await;
+    let codes = acknowledge(shard, context, &sharer, said.collect()).await;
     keep_session(context, session);
     let told = |key: PartitionKey| PartitionData {
         partition_index: key.partition.0,

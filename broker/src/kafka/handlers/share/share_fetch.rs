@@ -16,10 +16,11 @@ use runtime::sync::Permit;
 use runtime::{Clock, Effects};
 
 use super::shares::{
-    Acknowledgements, CLOSE, NO_LEADER, OPEN, acknowledge, add, check_exists, keep_session, leave,
-    read_batches, take_session,
+    Acknowledgements, CLOSE, NO_LEADER, OPEN, acknowledge, add, check_exists, check_readable, keep_session,
+    leave, read_batches, take_session,
 };
 use crate::coordination::groups::keys_of;
+use crate::kafka::access::Access;
 use crate::kafka::handlers::records::fetch::{external_records, positive};
 use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
@@ -83,7 +84,7 @@ pub(crate) async fn handle<E: Effects>(
             )
         })
         .collect();
-    let mut codes = acknowledge(shard, &sharer, said).await;
+    let mut codes = acknowledge(shard, context, &sharer, said).await;
     drop(granted);
     let mut added = Vec::new();
     for (key, _) in named() {
@@ -97,9 +98,19 @@ pub(crate) async fn handle<E: Effects>(
     {
         session.fetched.remove(&key);
     }
+    let (image, access) = (shard.image(), Access::of(shard, context));
+    added.retain(|key| image.topic_by_id(key.topic).is_none_or(|topic| access.has_topic(&topic.name)));
     session.entered.extend(&added);
     add(shard, &sharer, added).await;
-    let found = Box::pin(fetch(shard, context, &request, &mut session, &sharer)).await;
+    let mut found = Box::pin(fetch(shard, context, &request, &mut session, &sharer)).await;
+    // An ACL may have been removed during the wait. The locks of records that are withheld then expire.
+    for (key, delivered) in
+        found.iter_mut().filter(|(_, delivered)| delivered.is_ok() && access.is_restricted())
+    {
+        if let Err(code) = check_readable(&access, &shard.image(), *key) {
+            *delivered = Err(code);
+        }
+    }
     keep_session(context, session);
     respond(shard, context, &sharer, codes, found)
 }
@@ -117,7 +128,8 @@ async fn fetch<E: Effects>(
     let image = shard.image();
     let (mut keys, mut unknown) = (Vec::new(), Found::new());
     session.fetched.retain(|key| {
-        let exists = check_exists(&image, *key);
+        let exists = check_readable(&Access::of(shard, context), &image, *key)
+            .and_then(|()| check_exists(&image, *key));
         exists.map_or_else(|code| unknown.push((*key, Err(code))), |()| keys.push(*key));
         exists.is_ok() || unknown.len() <= UNKNOWN_MAX
     });

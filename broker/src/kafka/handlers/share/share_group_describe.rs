@@ -10,6 +10,7 @@ use net::protocol::share_group_describe::{
 use runtime::Effects;
 
 use crate::coordination::groups::{GroupKind, MemberSummary};
+use crate::kafka::access::Access;
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::handlers::groups::modern_groups::{named, operations, summary};
 use crate::kafka::request::RequestContext;
@@ -38,15 +39,20 @@ pub async fn handle<E: Effects>(
     };
     let (mut room, mut groups) = (AnswerRoom::new(shard, context, request.group_ids.len()).await, Vec::new());
     for group_id in request.group_ids.iter().map(str::to_owned) {
-        groups.push(match summary(shard, &mut room, GroupKind::Share, &group_id).await {
+        groups.push(match summary(shard, context, &mut room, GroupKind::Share, &group_id).await {
             Ok(it) => DescribedGroup {
+                authorized_operations: operations(
+                    &Access::of(shard, context),
+                    &group_id,
+                    request.include_authorized_operations,
+                ),
                 group_id,
                 group_state: it.state.to_owned(),
                 group_epoch: it.epoch,
                 assignment_epoch: it.assignment_epoch,
                 assignor_name: it.assignor.to_owned(),
                 members: it.members.into_iter().map(member).collect(),
-                authorized_operations: operations(request.include_authorized_operations),
+
                 ..Default::default()
             },
             Err((error_code, error_message)) => {

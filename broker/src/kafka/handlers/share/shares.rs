@@ -12,6 +12,7 @@ use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 
 use crate::coordination::shares::{AcknowledgeType, Acknowledgement, Acquirer};
+use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::listeners::share_session::ShareSession;
 use crate::metadata::MetadataImage;
@@ -128,14 +129,24 @@ pub(crate) fn read_batches<'a>(
 /// Have the owners take acknowledgements; yield a code for each partition when they are stored.
 pub(crate) async fn acknowledge<E: Effects>(
     shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
     sharer: &Sharer,
-    all: Acknowledgements,
+    mut all: Acknowledgements,
 ) -> BTreeMap<PartitionKey, ErrorCode> {
+    let (image, access, mut refused) = (shard.image(), Access::of(shard, context), BTreeMap::new());
+    all.retain(|key, _| {
+        check_readable(&access, &image, *key).map_err(|code| refused.insert(*key, code)).is_ok()
+    });
     let codes = at_owners(shard, sharer, all.into_iter(), async |shard, sharer, key, said| {
         check_exists(&shard.image(), key)?;
         sharer.acknowledge(&shard, key, &said.ok_or(ErrorCode::InvalidRequest)?).await
     });
-    codes.await.into_iter().map(|(key, taken)| (key, taken.err().unwrap_or(ErrorCode::None))).collect()
+    codes
+        .await
+        .into_iter()
+        .map(|(key, taken)| (key, taken.err().unwrap_or(ErrorCode::None)))
+        .chain(refused)
+        .collect()
 }
 
 /// Do something for each partition on its shard, for many at a time.
@@ -168,3 +179,12 @@ pub(crate) fn check_exists(image: &MetadataImage, key: PartitionKey) -> Result<(
 
 /// Id and epoch that name no leader: the client asks for metadata.
 pub(crate) const NO_LEADER: (i32, i32) = (-1, LeaderEpoch::NONE.0);
+
+/// Check that the topic of a partition exists, and that the client may read it.
+pub(in crate::kafka) fn check_readable<E: Effects>(
+    access: &Access<'_, E>,
+    image: &MetadataImage,
+    key: PartitionKey,
+) -> Result<(), ErrorCode> {
+    access.named_topic(image, true, ("", key.topic)).map(drop)
+}

@@ -8,7 +8,9 @@ use net::protocol::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 use runtime::{Clock, Effects};
+use serde_json::json;
 
+use crate::kafka::access::{Access, denied};
 use crate::kafka::named_twice::times_named;
 use crate::kafka::request::RequestContext;
 use crate::kafka::throttle::mutate;
@@ -28,7 +30,7 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: CreatePartitionsRequest<'_>,
 ) -> CreatePartitionsResponse {
-    let validate_only = request.validate_only;
+    let (validate_only, access) = (request.validate_only, Access::of(shard, context));
     let started = shard.effects.clock().now();
     let remaining_ms = || {
         let spent_ms = shard.effects.clock().now().since(started).as_millis();
@@ -50,7 +52,11 @@ pub async fn handle<E: Effects>(
             .map(|assignments| assignments.iter().map(|one| one.broker_ids.iter().collect()).collect());
         let known = shard.image().topic(topic.name).map_or(usize::MAX, |topic| topic.partitions.len());
         let more = usize::try_from(count).unwrap_or(0).saturating_sub(known);
-        let outcome = match mutate(shard, context, VERSION_STRICT_QUOTA, more) {
+        let outcome = match access
+            .topic(topic.name)
+            .map_err(denied)
+            .and_then(|()| mutate(shard, context, VERSION_STRICT_QUOTA, more))
+        {
             Ok(()) => shard
                 .call_controller_within(remaining_ms(), move |shard, controller, deadline| async move {
                     let command = CreatePartitions { name, count, assignments };
@@ -60,6 +66,14 @@ pub async fn handle<E: Effects>(
                 .unwrap_or_else(|| Err(ControllerError::timed_out())),
             Err(error) => Err(error),
         };
+        if !validate_only {
+            let code = outcome.as_ref().map_or_else(|error| error.code.code(), |()| 0);
+            access.audit_attempt(
+                "partitions_added",
+                code,
+                || json!({"topic": topic.name, "partitions": count}),
+            );
+        }
         let error = outcome.err();
         results.push(CreatePartitionsTopicResult {
             name: topic.name.to_owned(),

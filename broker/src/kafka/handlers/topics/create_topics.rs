@@ -9,8 +9,11 @@ use net::protocol::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
 use runtime::Effects;
+use security::acl::{Operation, ResourceType};
+use serde_json::json;
 
 use crate::config::describe_topic;
+use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::named_twice::times_named;
 use crate::kafka::pace::Pace;
 use crate::kafka::request::RequestContext;
@@ -30,7 +33,7 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: CreateTopicsRequest<'_>,
 ) -> CreateTopicsResponse {
-    let image = shard.image();
+    let (image, access) = (shard.image(), Access::of(shard, context));
     let names = times_named(request.topics.iter().map(|topic| topic.name));
     let asked: BTreeMap<&str, _> = request.topics.iter().map(|topic| (topic.name, topic)).collect();
     let mut planned = Vec::with_capacity(names.len());
@@ -38,6 +41,9 @@ pub async fn handle<E: Effects>(
     for (topic, count) in asked.values().zip(names.values()) {
         pace.worked(1 + topic.assignments.len() + topic.configs.len()).await;
         planned.push(match count {
+            1 if !access.has(THE_CLUSTER) && access.topic(topic.name).is_err() => {
+                Err(refused(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
+            }
             1 => new_topic(&image, topic, context.is_of_broker).and_then(|topic| {
                 let is_new = image.topic(&topic.name).is_none();
                 let partitions = if is_new { topic.partitions(shard.config().num_partitions()) } else { 0 };
@@ -59,11 +65,27 @@ pub async fn handle<E: Effects>(
     let mut topics = Vec::with_capacity(names.len());
     for (name, planned) in names.keys().zip(planned) {
         let outcome = planned.and_then(|topic| {
-            let created = outcomes.next().expect("one outcome for each topic that was passed on")?;
-            Ok((topic, created))
+            let created = outcomes.next().expect("one outcome for each topic that was passed on");
+            if !validate_only {
+                // Only those of a created topic have been validated.
+                let settings =
+                    || BTreeMap::from_iter(topic.configs.iter().filter(|_| created.is_ok()).cloned());
+                let code = created.as_ref().map_or_else(|error| error.code.code(), |_| 0);
+                access.audit_attempt(
+                    "topic_created",
+                    code,
+                    || json!({"topic": name, "settings": settings()}),
+                );
+            }
+            Ok((topic, created?))
         });
         let with_configs = topics.len() < CONFIGS_TOLD_MAX;
-        topics.push(result(shard, name, outcome, with_configs));
+        let mut result = result(shard, name, outcome, with_configs);
+        if result.error_code == 0 && !access.may(Operation::DescribeConfigs, (ResourceType::Topic, name)) {
+            result.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+            (result.num_partitions, result.replication_factor, result.configs) = (-1, -1, Some(Vec::new()));
+        }
+        topics.push(result);
         pace.worked(if with_configs { CONFIGS_WORK } else { 1 }).await;
     }
     CreateTopicsResponse { throttle_time_ms: 0, topics }

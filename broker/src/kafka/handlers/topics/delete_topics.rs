@@ -7,7 +7,10 @@ use model::TopicId;
 use net::protocol::ErrorCode;
 use net::protocol::delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
 use runtime::Effects;
+use security::acl::{Operation, ResourceType};
+use serde_json::json;
 
+use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::named_twice::times_named;
 use crate::kafka::request::RequestContext;
 use crate::kafka::throttle::mutate;
@@ -32,6 +35,7 @@ pub async fn handle<E: Effects>(
     request: DeleteTopicsRequest<'_>,
 ) -> DeleteTopicsResponse {
     let image = authoritative_image(shard).await;
+    let access = Access::of(shard, context);
     let enabled = shard.config().delete_topic_enable();
     let asked: Vec<(Option<&str>, TopicId)> = if context.api_version >= VERSION_TOPIC_IDS {
         request.topics.iter().map(|topic| (topic.name, topic.topic_id)).collect()
@@ -63,6 +67,15 @@ pub async fn handle<E: Effects>(
                 }
                 _ if times > 1 => refused(ErrorCode::InvalidRequest, "Duplicate topic id."),
                 _ if !enabled => refused(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled."),
+                _ if !may_delete(&access, name, topic.map(|topic| &*topic.name)) => {
+                    let known = topic
+                        .map(|topic| &*topic.name)
+                        .filter(|name| access.may(Operation::Describe, (ResourceType::Topic, name)));
+                    DeletableTopicResult {
+                        name: name.or(known).map(str::to_owned),
+                        ..refused(ErrorCode::TopicAuthorizationFailed, "Topic authorization failed.")
+                    }
+                }
                 None if id.is_zero() => refused(
                     ErrorCode::UnknownTopicOrPartition,
                     "This server does not host this topic-partition.",
@@ -81,22 +94,46 @@ pub async fn handle<E: Effects>(
         })
         .collect();
     refuse_named_both_ways(&mut responses);
-    let ids: Vec<TopicId> =
-        responses.iter().filter(|result| result.error_code == 0).map(|result| result.topic_id).collect();
-    if !ids.is_empty() {
-        let outcome = shard
-            .call_controller_within(request.timeout_ms, move |shard, controller, deadline| async move {
-                controller.change(&shard, DeleteTopics { ids }, false, Some(deadline)).await
-            })
-            .await;
-        if let Err(error) = outcome.unwrap_or_else(|| Err(ControllerError::timed_out())) {
-            for result in responses.iter_mut().filter(|result| result.error_code == 0) {
-                result.error_code = error.code.code();
-                result.error_message = error.clone().into_message();
-            }
-        }
-    }
+    delete(
+        shard,
+        &access,
+        request.timeout_ms,
+        responses.iter_mut().filter(|result| result.error_code == 0).collect(),
+    )
+    .await;
     DeleteTopicsResponse { throttle_time_ms: 0, responses }
+}
+
+/// Delete the topics that have passed all checks, and set their results.
+async fn delete<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    access: &Access<'_, E>,
+    timeout_ms: i32,
+    results: Vec<&mut DeletableTopicResult>,
+) {
+    let ids: Vec<TopicId> = results.iter().map(|result| result.topic_id).collect();
+    if ids.is_empty() {
+        return;
+    }
+    let outcome = shard
+        .call_controller_within(timeout_ms, move |shard, controller, deadline| async move {
+            controller.change(&shard, DeleteTopics { ids }, false, Some(deadline)).await
+        })
+        .await;
+    let outcome = outcome.unwrap_or_else(|| Err(ControllerError::timed_out()));
+    for result in results {
+        if let Err(error) = &outcome {
+            (result.error_code, result.error_message) = (error.code.code(), error.clone().into_message());
+        }
+        access.audit_attempt("topic_deleted", result.error_code, || json!({"topic": result.name}));
+    }
+}
+
+/// Whether the client may delete the `existing` topic, or learn that there is none. `named` is set unless it gave an id.
+fn may_delete<E: Effects>(access: &Access<'_, E>, named: Option<&str>, existing: Option<&str>) -> bool {
+    let may_see = |name| access.require(Operation::Describe, (ResourceType::Topic, name)).is_ok();
+    access.has(THE_CLUSTER)
+        || (existing.is_none_or(|name| access.topic(name).is_ok()) && named.is_none_or(may_see))
 }
 
 /// A topic whose name stands in the request as well as its id is not deleted.

@@ -10,8 +10,10 @@ use net::protocol::describe_topic_partitions::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, ResponseCursor,
 };
 use runtime::Effects;
+use security::acl::ResourceType;
 
 use super::partition_state::PartitionState;
+use crate::kafka::access::Access;
 use crate::kafka::cluster::{Entrance, OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS};
 use crate::kafka::request::RequestContext;
 use crate::metadata::{MetadataImage, TopicImage, validate_topic_name};
@@ -37,27 +39,35 @@ pub async fn handle<E: Effects>(
             request.topics.iter().map(|topic| failed(topic.name, ErrorCode::InvalidRequest)).collect();
         return DescribeTopicPartitionsResponse { topics, ..DescribeTopicPartitionsResponse::default() };
     }
+    let access = Access::of(shard, context);
     let limit = shard.config().request_partitions_max();
     let mut left = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, limit);
     let mut response = DescribeTopicPartitionsResponse::default();
     let names: Box<dyn Iterator<Item = &str>> = if all {
-        Box::new(image.topics_from(first_topic).map(|topic| &*topic.name))
+        Box::new(
+            image.topics_from(first_topic).map(|topic| &*topic.name).filter(|name| access.has_topic(name)),
+        )
     } else {
-        Box::new(asked.range(first_topic..).copied())
+        Box::new(asked.range(first_topic..).copied().filter(|name| access.has_topic(name)))
     };
     for name in names {
         if name != first_topic {
             first_partition = 0;
         }
+        let topic_authorized_operations = access.operations((ResourceType::Topic, name), TOPIC_OPERATIONS);
         let Some(topic) = image.topic(name) else {
-            response.topics.push(unknown(name, shard.replicas.has_lease()));
+            response.topics.push(DescribeTopicPartitionsResponseTopic {
+                topic_authorized_operations,
+                ..unknown(name, shard.replicas.has_lease())
+            });
             continue;
         };
         if left == 0 {
             response.next_cursor = Some(ResponseCursor { topic_name: name.to_owned(), partition_index: 0 });
             break;
         }
-        let (described, next) = describe(shard, &image, &entrance, topic, first_partition, left);
+        let (mut described, next) = describe(shard, &image, &entrance, topic, first_partition, left);
+        described.topic_authorized_operations = topic_authorized_operations;
         left -= described.partitions.len();
         response.topics.push(described);
         if let Some(partition_index) = next {
@@ -65,6 +75,9 @@ pub async fn handle<E: Effects>(
             break;
         }
     }
+    response
+        .topics
+        .extend(asked.range(first_topic..).filter_map(|name| Some(failed(name, access.topic(name).err()?))));
     response
 }
 

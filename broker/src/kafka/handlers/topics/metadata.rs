@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use model::PartitionId;
 use net::protocol::metadata::{
@@ -12,11 +13,14 @@ use net::protocol::metadata::{
 use net::protocol::{Array, ErrorCode, encode_response};
 use runtime::Effects;
 use runtime::sync::Permit;
+use security::acl::{Operation, ResourceType};
+use serde_json::json;
 
 use super::metadata_answers::{AnswerSource, AnswerVariant};
 use super::partition_state::PartitionState;
+use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::cluster::{
-    CLUSTER_OPERATIONS, Entrance, OPERATIONS_NOT_ASKED, ReachableBroker, TOPIC_OPERATIONS,
+    Entrance, OPERATIONS_NOT_ASKED, ReachableBroker, TOPIC_OPERATIONS, cluster_operations,
 };
 use crate::kafka::pace::Pace;
 use crate::kafka::reply::Reply;
@@ -58,8 +62,10 @@ pub(crate) async fn handle<E: Effects>(
     granted: Option<Permit>,
 ) -> Result<Reply<E>, CloseReason> {
     shard.replicas.await_lease().await;
+    let access = &Access::of(shard, context);
     let asked = match request.topics {
         Some(topics) if context.api_version >= VERSION_NULLABLE || !topics.is_empty() => topics,
+        _ if access.is_restricted() => return visible_topics(shard, context, &request, granted).await,
         _ => return all_topics(shard, context, &request).await,
     };
     if context.api_version < VERSION_TOPIC_IDS
@@ -71,17 +77,23 @@ pub(crate) async fn handle<E: Effects>(
     let missing: Vec<String> = {
         let image = shard.image();
         let names = asked.iter().filter(|topic| topic.topic_id.is_zero()).filter_map(|topic| topic.name);
-        names.filter(|name| image.topic(name).is_none()).map(str::to_owned).collect()
+        names
+            .filter(|name| image.topic(name).is_none() && access.has_topic(name))
+            .map(str::to_owned)
+            .collect()
     };
     let mut refused_names = BTreeMap::new();
     let has_lease = shard.replicas.has_lease();
     if !missing.is_empty() && has_lease && may_create && shard.config().auto_create_topics() {
-        refused_names = create_missing(shard, missing).await;
+        refused_names = create_missing(shard, access, missing).await;
     }
     let image = shard.image();
     let variant = variant(shard, context, &request);
-    let topics_of = Describer { shard, image: &image, variant: &variant, has_lease };
-    let memory = for_partitions(shard, &image, &asked, granted).await;
+    let topics_of = Describer { shard, image: &image, access, variant: &variant, has_lease };
+    let known = asked.iter().filter_map(|topic| {
+        topic.name.map_or_else(|| image.topic_by_id(topic.topic_id), |name| image.topic(name))
+    });
+    let memory = for_partitions(shard, known, granted).await;
     let (mut named, mut topics, mut pace) = (BTreeSet::new(), Vec::new(), Pace::default());
     for topic in asked.iter().filter(|topic| named.insert((topic.topic_id, topic.name))) {
         let topic = topics_of.asked(topic, &refused_names);
@@ -95,14 +107,9 @@ pub(crate) async fn handle<E: Effects>(
 /// Wait for memory for the partitions of the topics, which may have very many, in addition to what was `granted`.
 async fn for_partitions<E: Effects>(
     shard: &ShardServices<E>,
-    image: &MetadataImage,
-    asked: &Array<'_, MetadataRequestTopic<'_>>,
+    topics: impl Iterator<Item = &Arc<TopicImage>>,
     granted: Option<Permit>,
 ) -> Option<Permit> {
-    let topics = asked.iter().filter_map(|topic| match topic.name {
-        Some(name) => image.topic(name),
-        None => image.topic_by_id(topic.topic_id),
-    });
     let bytes = topics.map(|topic| topic.partitions.len() * PARTITION_BYTES).sum();
     if bytes > FREE_BYTES { Some(shard.request_memory.building_more(granted, bytes).await) } else { granted }
 }
@@ -122,7 +129,9 @@ async fn all_topics<E: Effects>(
     let variant = variant(shard, context, request);
     let make = async |image: &MetadataImage| {
         let (mut topics, mut pace) = (Vec::new(), Pace::default());
-        let topics_of = Describer { shard, image, variant: &variant, has_lease: shard.replicas.has_lease() };
+        let access = &Access::of(shard, context);
+        let topics_of =
+            Describer { shard, image, access, variant: &variant, has_lease: shard.replicas.has_lease() };
         for topic in image.topics() {
             pace.worked(1 + topic.partitions.len()).await;
             topics.push(topics_of.describe(topic));
@@ -151,6 +160,7 @@ fn variant<E: Effects>(
 struct Describer<'a, E: Effects> {
     shard: &'a ShardServices<E>,
     image: &'a MetadataImage,
+    access: &'a Access<'a, E>,
     variant: &'a AnswerVariant,
     /// Without a lease the image may be out of date, and clients are sent to other brokers.
     has_lease: bool,
@@ -159,7 +169,7 @@ struct Describer<'a, E: Effects> {
 impl<E: Effects> Describer<'_, E> {
     /// The answer with these topics.
     fn response(&self, topics: Vec<MetadataResponseTopic>) -> MetadataResponse {
-        let Self { shard, image, variant, has_lease } = self;
+        let Self { shard, image, access, variant, has_lease } = self;
         let serving = image.brokers().filter(|broker| !broker.is_fenced);
         let brokers = serving.filter_map(|broker| variant.entrance.reach(shard, broker));
         let told = |broker: ReachableBroker| MetadataResponseBroker {
@@ -174,7 +184,7 @@ impl<E: Effects> Describer<'_, E> {
             controller_id: shard.identity.node_id.0,
             topics,
             cluster_authorized_operations: if variant.cluster_operations {
-                CLUSTER_OPERATIONS
+                cluster_operations(access)
             } else {
                 OPERATIONS_NOT_ASKED
             },
@@ -193,7 +203,10 @@ impl<E: Effects> Describer<'_, E> {
     ) -> MetadataResponseTopic {
         match (asked.topic_id.is_zero(), asked.name) {
             (false, _) => match self.image.topic_by_id(asked.topic_id) {
-                Some(topic) => self.describe(topic),
+                Some(topic) => match self.access.topic(&topic.name) {
+                    Ok(()) => self.describe(topic),
+                    Err(code) => MetadataResponseTopic { topic_id: asked.topic_id, ..unknown(None, code) },
+                },
                 None => MetadataResponseTopic {
                     topic_id: asked.topic_id,
                     ..unknown(None, ErrorCode::UnknownTopicId)
@@ -205,6 +218,9 @@ impl<E: Effects> Describer<'_, E> {
     }
 
     fn by_name(&self, name: &str, refused: &BTreeMap<String, ErrorCode>) -> MetadataResponseTopic {
+        if let Err(code) = self.access.topic(name) {
+            return MetadataResponseTopic { is_internal: false, ..unknown(Some(name.to_owned()), code) };
+        }
         if let Some(topic) = self.image.topic(name) {
             return self.describe(topic);
         }
@@ -215,7 +231,18 @@ impl<E: Effects> Describer<'_, E> {
             None if !self.has_lease => ErrorCode::LeaderNotAvailable,
             None => ErrorCode::UnknownTopicOrPartition,
         };
-        unknown(Some(name.to_owned()), code)
+        MetadataResponseTopic {
+            topic_authorized_operations: self.operations(name),
+            ..unknown(Some(name.to_owned()), code)
+        }
+    }
+
+    fn operations(&self, topic: &str) -> i32 {
+        if self.variant.topic_operations {
+            self.access.operations((ResourceType::Topic, topic), TOPIC_OPERATIONS)
+        } else {
+            OPERATIONS_NOT_ASKED
+        }
     }
 
     fn describe(&self, topic: &TopicImage) -> MetadataResponseTopic {
@@ -233,13 +260,13 @@ impl<E: Effects> Describer<'_, E> {
                 offline_replicas: state.offline,
             }
         };
-        let operations = self.variant.topic_operations;
+
         MetadataResponseTopic {
             name: Some(topic.name.to_string()),
             topic_id: topic.id,
             is_internal: topic.internal,
             partitions: topic.partition_ids().zip(&topic.partitions).map(describe).collect(),
-            topic_authorized_operations: if operations { TOPIC_OPERATIONS } else { OPERATIONS_NOT_ASKED },
+            topic_authorized_operations: self.operations(&topic.name),
             ..MetadataResponseTopic::default()
         }
     }
@@ -277,11 +304,20 @@ fn refused(topics: &Array<'_, MetadataRequestTopic<'_>>) -> MetadataResponse {
 /// Create the topics that clients asked for; yield the names that were refused, with the reason.
 async fn create_missing<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    names: Vec<String>,
+    access: &Access<'_, E>,
+    mut names: Vec<String>,
 ) -> BTreeMap<String, ErrorCode> {
+    let mut refused = BTreeMap::new();
+    if !access.may(Operation::Create, THE_CLUSTER) {
+        names.retain(|name| {
+            access
+                .require(Operation::Create, (ResourceType::Topic, name))
+                .map_err(|code| refused.insert(name.clone(), code))
+                .is_ok()
+        });
+    }
     let may_be = |name: &String| validate_topic_name(name).is_ok() && !is_reserved(name);
     let valid: Vec<String> = names.into_iter().filter(may_be).take(CREATED_MAX).collect();
-    let mut refused = BTreeMap::new();
     if valid.is_empty() {
         return refused;
     }
@@ -293,7 +329,7 @@ async fn create_missing<E: Effects>(
     let outcomes = topic_creation::create(shard, topics.collect()).await;
     for (name, outcome) in valid.into_iter().zip(outcomes) {
         match outcome {
-            Ok(()) => {}
+            Ok(()) => access.audit("topic_created", || json!({"topic": name})),
             // A name too much like another's stays unknown, as in Kafka.
             Err(error)
                 if matches!(error.code, ErrorCode::TopicAlreadyExists | ErrorCode::InvalidTopicException) => {
@@ -313,4 +349,30 @@ fn unknown(name: Option<String>, code: ErrorCode) -> MetadataResponseTopic {
         topic_authorized_operations: OPERATIONS_NOT_ASKED,
         ..MetadataResponseTopic::default()
     }
+}
+
+/// All topics that the client may describe. Unlike [`all_topics`], this response is not shared with other clients.
+async fn visible_topics<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    request: &MetadataRequest<'_>,
+    granted: Option<Permit>,
+) -> Result<Reply<E>, CloseReason> {
+    let (image, access, variant) =
+        (shard.image(), &Access::of(shard, context), &variant(shard, context, request));
+    let (mut visible, mut pace) = (Vec::new(), Pace::default());
+    for topic in image.topics() {
+        pace.worked(1).await;
+        visible.extend(access.has_topic(&topic.name).then_some(topic));
+    }
+    let memory = for_partitions(shard, visible.iter().copied(), granted).await;
+    let (topics_of, mut topics) = (
+        Describer { shard, image: &image, access, variant, has_lease: shard.replicas.has_lease() },
+        Vec::new(),
+    );
+    for topic in visible {
+        pace.worked(topic.partitions.len()).await;
+        topics.push(topics_of.describe(topic));
+    }
+    Ok(Reply::encode(context, &topics_of.response(topics))?.keeping(memory.into_iter().collect()))
 }

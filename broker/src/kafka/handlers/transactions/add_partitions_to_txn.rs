@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use model::{PartitionId, Producer, TopicPartition};
+use model::{Producer, TopicId, TopicPartition};
 use net::protocol::ErrorCode;
 use net::protocol::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -11,7 +11,10 @@ use net::protocol::add_partitions_to_txn::{
 };
 use runtime::Effects;
 
+use crate::kafka::access::Access;
+use crate::kafka::named_topic::{named_partition, named_topic};
 use crate::kafka::request::RequestContext;
+use crate::metadata::is_internal;
 use crate::partitions::transactions::{add, client_error_code};
 use crate::shard::services::ShardServices;
 
@@ -38,10 +41,11 @@ pub async fn handle<E: Effects>(
             verify_only: false,
             topics: request.v3_and_below_topics,
         };
-        response.results_by_topic_v3_and_below = add_all(shard, &only, knows_fenced).await;
+        response.results_by_topic_v3_and_below =
+            add_all(shard, Some(Access::of(shard, context)), &only, knows_fenced).await;
     }
     for asked in request.transactions.iter() {
-        let topic_results = add_all(shard, &asked, knows_fenced).await;
+        let topic_results = add_all(shard, None, &asked, knows_fenced).await;
         response.results_by_transaction.push(AddPartitionsToTxnResult {
             transactional_id: asked.transactional_id.to_owned(),
             topic_results,
@@ -53,23 +57,30 @@ pub async fn handle<E: Effects>(
 /// Add all partitions, or none if one is not there.
 async fn add_all<E: Effects>(
     shard: &Rc<ShardServices<E>>,
+    client: Option<Access<'_, E>>,
     asked: &AddPartitionsToTxnTransaction<'_>,
     knows_fenced: bool,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let image = shard.image();
-    let find = |name, id| {
-        image
-            .topic(name)
-            .filter(|topic| topic.has_partition(id))
-            .map(|topic| TopicPartition::new(topic.name.clone(), id))
+    let access = client.filter(Access::is_checked);
+    let in_transaction =
+        access.as_ref().map_or(Ok(()), |access| access.transactional_id(asked.transactional_id));
+    let allowed = |name| match &access {
+        Some(_) if is_internal(name) => Err(ErrorCode::TopicAuthorizationFailed),
+        Some(access) => access.topic(name),
+        None => Ok(()),
     };
-    let found: Vec<_> = asked
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |index| find(topic.name, PartitionId(index))))
-        .collect();
+    let mut found = Vec::new();
+    for named in asked.topics.iter() {
+        let topic = in_transaction
+            .and_then(|()| allowed(named.name))
+            .and_then(|()| named_topic(&image, false, (named.name, TopicId::ZERO)));
+        found.extend(named.partitions.iter().map(|index| {
+            named_partition(topic, index).and_then(|(_, id)| Ok(TopicPartition::new(topic?.name.clone(), id)))
+        }));
+    }
     let outcomes = match found.iter().cloned().collect() {
-        Some(all) => {
+        Ok(all) => {
             add(
                 shard,
                 asked.transactional_id,
@@ -79,16 +90,7 @@ async fn add_all<E: Effects>(
             )
             .await
         }
-        None => found
-            .iter()
-            .map(|it| {
-                Err(if it.is_some() {
-                    ErrorCode::OperationNotAttempted
-                } else {
-                    ErrorCode::UnknownTopicOrPartition
-                })
-            })
-            .collect(),
+        Err(_) => found.into_iter().map(|it| it.and(Err(ErrorCode::OperationNotAttempted))).collect(),
     };
     let mut codes = outcomes.into_iter().map(|outcome| client_error_code(outcome, knows_fenced));
     let result = |(partition_index, partition_error_code)| AddPartitionsToTxnPartitionResult {

@@ -11,6 +11,7 @@ use net::protocol::describe_producers::{
 use runtime::Effects;
 use storage::ActiveProducer;
 
+use crate::kafka::access::Access;
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::named_topic::{named_partition, named_topic};
 use crate::kafka::request::RequestContext;
@@ -35,12 +36,13 @@ pub async fn handle<E: Effects>(
     let mut room = AnswerRoom::new(shard, context, named).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for asked in request.topics.iter() {
-        let invalid = validate_topic_name(asked.name).err();
+        let invalid = validate_topic_name(asked.name).err().map(|_| ErrorCode::InvalidTopicException);
+        let invalid = invalid.or_else(|| Access::of(shard, context).topic(asked.name).err());
         let mut partitions = Vec::with_capacity(asked.partition_indexes.len());
         for partition_index in asked.partition_indexes.iter() {
             let told = match &invalid {
                 // Without the sentence, which has the name in it, once for each partition.
-                Some(_) => Err((ErrorCode::InvalidTopicException, None)),
+                Some(code) => Err((*code, None)),
                 None => ask(shard, asked.name, partition_index, room.left_bytes() / PRODUCER_BYTES).await,
             };
             let mut response = PartitionResponse { partition_index, ..PartitionResponse::default() };

@@ -11,6 +11,7 @@ use net::protocol::describe_transactions::{
 use runtime::Effects;
 
 use crate::coordination::transactions::{Request, Response, TransactionError};
+use crate::kafka::access::Access;
 use crate::kafka::answer_room::charge_unmeasured;
 use crate::kafka::request::RequestContext;
 use crate::partitions::transactions::{ask, code_of};
@@ -28,11 +29,15 @@ pub async fn handle<E: Effects>(
     if request.transactional_ids.len() > 1 {
         charge_unmeasured(shard, context).await;
     }
-    let mut is_loading = false;
+    let (access, mut is_loading) = (Access::of(shard, context), false);
     // Each once, so that the answer is no larger than what coordinators have.
     let (mut seen, mut transaction_states) = (BTreeSet::new(), Vec::new());
     for id in request.transactional_ids.iter().filter(|id| seen.insert(*id)) {
         let named = TransactionState { transactional_id: id.to_owned(), ..Default::default() };
+        if let Err(code) = access.transactional_id(id) {
+            transaction_states.push(TransactionState { error_code: code.code(), ..named });
+            continue;
+        }
         // Other answers wait for this one, so a coordinator that loads is waited for once.
         let told = if is_loading {
             Err(TransactionError::Loading)
@@ -50,6 +55,7 @@ pub async fn handle<E: Effects>(
                 topics: known
                     .topics()
                     .into_iter()
+                    .filter(|(topic, _)| access.has_topic(topic))
                     .map(|(topic, partitions)| TopicData { topic, partitions })
                     .collect(),
                 ..named

@@ -11,9 +11,11 @@ use model::ProducerId;
 use net::protocol::ErrorCode;
 use net::protocol::list_transactions::{ListTransactionsRequest, ListTransactionsResponse, TransactionState};
 use runtime::{Clock, Effects};
+use security::acl::ResourceType;
 
 use crate::config::{Matcher, PatternError};
 use crate::coordination::transactions::{self, ListFilter, Request, Response, TransactionError};
+use crate::kafka::access::Access;
 use crate::kafka::answer_room::charge_unmeasured;
 use crate::kafka::request::RequestContext;
 use crate::shard::services::ShardServices;
@@ -72,6 +74,9 @@ pub async fn handle<E: Effects>(
             _ => {}
         }
     }
+    let access = Access::of(shard, context);
+    transaction_states
+        .retain(|it: &TransactionState| access.has((ResourceType::TransactionalId, &it.transactional_id)));
     if let Some(pattern) = pattern {
         let (clock, matching) = (shard.effects.clock(), pin!(matching(shard, pattern, transaction_states)));
         let Some(Some(matching)) = clock.finish_by(clock.now() + MATCHING_TIME_MAX, matching).await else {

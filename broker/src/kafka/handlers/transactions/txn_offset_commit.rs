@@ -13,7 +13,8 @@ use replication::lane::PartitionKey;
 use runtime::Effects;
 
 use crate::coordination::groups::{CommitPartition, CommitRequest, CommitTopic, Request};
-use crate::kafka::named_topic::{named_partition, named_topic};
+use crate::kafka::access::Access;
+use crate::kafka::named_topic::named_partition;
 use crate::kafka::request::RequestContext;
 use crate::metadata::GROUP_TOPIC;
 use crate::partitions::groups::{PENDING, ask, fill_in, pending};
@@ -40,7 +41,7 @@ pub async fn handle<E: Effects>(
     let (image, by_id) = (shard.image(), context.api_version >= VERSION_TOPIC_IDS);
     let (mut known, mut topics) = (Vec::new(), Vec::new());
     for asked in request.topics.iter() {
-        let topic = named_topic(&image, by_id, (asked.name, asked.topic_id));
+        let topic = Access::of(shard, context).named_topic(&image, by_id, (asked.name, asked.topic_id));
         let told = asked.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
             partition_index: it.partition_index,
             error_code: pending(named_partition(topic, it.partition_index)),

@@ -12,7 +12,7 @@ use futures_util::future::{Either, join_all, select};
 use net::protocol::ErrorCode;
 use runtime::{Clock, Effects, Monotonic};
 
-use crate::kafka::handlers::records::fetch::owners::{Asked, Item, Owners};
+use crate::kafka::handlers::records::fetch::owners::{Item, Owners, Permitted};
 use crate::listeners::session::Session;
 use crate::partitions::read::fetched::{Fetched, Limits, enough, is_starved};
 use crate::partitions::read::visit::{Poll, Stay, Visited, visit};
@@ -23,7 +23,7 @@ use crate::shard::services::ShardServices;
 pub(super) async fn fetch_until<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     session: &Session,
-    asked: &Asked<'_>,
+    asked: &Permitted<'_, E>,
     limits: Limits,
     deadline: Monotonic,
 ) -> Vec<Fetched<E>> {
@@ -34,7 +34,7 @@ pub(super) async fn fetch_until<E: Effects>(
         by_shard.groups().iter().for_each(|(owner, _)| session.visit(*owner));
         let failed = none.iter().map(|(slot, code)| Fetched {
             urgent: if first_round {
-                asked.is_news(*slot, *code, by_shard.groups().is_empty())
+                asked.asked.is_news(*slot, *code, by_shard.groups().is_empty())
             } else {
                 !without_owner.contains(&(*slot, *code))
             },
@@ -43,7 +43,7 @@ pub(super) async fn fetch_until<E: Effects>(
         let mut fetched: Vec<Fetched<E>> = failed.collect();
         without_owner = none;
         let is_last =
-            is_over(shard, session, deadline) || enough(&fetched, limits) || asked.wishes.is_empty();
+            is_over(shard, session, deadline) || enough(&fetched, limits) || asked.asked.wishes.is_empty();
         let answers = match by_shard.groups() {
             owners if is_last => read_once(shard, owners, poll).await,
             [owner] if without_owner.is_empty() => wait_at_owner(shard, session, owner, poll).await,
@@ -67,7 +67,7 @@ fn is_over<E: Effects>(shard: &ShardServices<E>, session: &Session, deadline: Mo
 }
 
 /// Say of partitions that went away during the wait what the metadata says of them by now.
-fn name_reasons<E: Effects>(shard: &ShardServices<E>, asked: &Asked<'_>, fetched: &mut [Fetched<E>]) {
+fn name_reasons<E: Effects>(shard: &ShardServices<E>, asked: &Permitted<'_, E>, fetched: &mut [Fetched<E>]) {
     let is_unknown = |answer: &&mut Fetched<E>| answer.error == ErrorCode::UnknownTopicOrPartition;
     let mut unknown = fetched.iter_mut().filter(is_unknown).peekable();
     if unknown.peek().is_none() {
@@ -115,7 +115,7 @@ async fn wait_at_owner<E: Effects>(
 struct WaitEnd<'a, E: Effects> {
     shard: &'a ShardServices<E>,
     session: &'a Session,
-    asked: &'a Asked<'a>,
+    asked: &'a Permitted<'a, E>,
     /// The partitions that had no owner when the wait began.
     without_owner: &'a [(usize, ErrorCode)],
 }

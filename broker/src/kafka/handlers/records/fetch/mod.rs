@@ -6,7 +6,7 @@ pub mod owners;
 mod racks;
 pub mod session;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,9 +22,10 @@ use net::protocol::{ErrorCode, Records, RecordsPart};
 use runtime::hash::{HashMap, MapSeed};
 use runtime::{Clock, Effects};
 
+use crate::kafka::access::Access;
 use crate::kafka::cluster::{ReachableBroker, reachable};
 use crate::kafka::handlers::records::fetch::long_poll::fetch_until;
-use crate::kafka::handlers::records::fetch::owners::Asked;
+use crate::kafka::handlers::records::fetch::owners::{Asked, Permitted};
 use crate::kafka::handlers::records::fetch::racks::brokers_near;
 use crate::kafka::handlers::records::fetch::session::{
     FetchScope, FetchWish, NEW_SESSION, NO_SESSION, PartitionKey, SessionRequest,
@@ -70,7 +71,15 @@ pub async fn handle<E: Effects>(
         NEW_SESSION if quota_bytes_max.is_none() => NO_SESSION,
         epoch => epoch,
     };
-    let session = SessionRequest { id: request.session_id, epoch, by_id };
+    let is_foreign = shard
+        .sessions
+        .borrow_mut()
+        .get_mut(request.session_id)
+        .is_some_and(|it| it.owner != *context.session.user());
+    if is_foreign && ![NEW_SESSION, NO_SESSION].contains(&epoch) {
+        return refuse(context, ErrorCode::FetchSessionIdNotFound);
+    }
+    let session = SessionRequest { id: if is_foreign { 0 } else { request.session_id }, epoch, by_id };
     let elements = elements(&request) + shard.sessions.borrow().partitions_of(session.id);
     let Some(_room) = shard.fetch_elements.admit(elements).await else {
         return refuse(context, ErrorCode::InvalidRequest);
@@ -83,6 +92,11 @@ pub async fn handle<E: Effects>(
         Ok(begun) => begun,
         Err(code) => return refuse(context, code),
     };
+    if let FetchScope::Full { id } = scope
+        && let Some(begun) = shard.sessions.borrow_mut().get_mut(id)
+    {
+        begun.owner = context.session.user().clone();
+    }
     if by_id && let FetchScope::Incremental { id } = scope {
         name_topics(shard, id, &mut wishes);
     }
@@ -96,20 +110,29 @@ pub async fn handle<E: Effects>(
         min_bytes: positive(request.min_bytes).min(max_bytes),
         committed_only: request.isolation_level == READ_COMMITTED,
         knows_zstd: context.api_version >= 10,
-        takes_file_ranges: true,
+        takes_file_ranges: !context.session.login.borrow().is_encrypted,
         // Nobody else was ever sent to a follower: they have missed who leads.
         from_followers: !request.rack_id.is_empty()
             || [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_REPLICA),
     };
     let deadline = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let access = Access::of(shard, context);
     let fetched = if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
         // Followers are served over lanes, not by Fetch.
-        (0..wishes.len()).map(|slot| Fetched::failed(slot, ErrorCode::NotLeaderOrFollower)).collect()
+        let code =
+            access.cluster().map_or(ErrorCode::TopicAuthorizationFailed, |()| ErrorCode::NotLeaderOrFollower);
+        (0..wishes.len()).map(|slot| Fetched::failed(slot, code)).collect()
     } else {
         let again = matches!(scope, FetchScope::Incremental { .. });
         let near = brokers_near(shard, context, request.rack_id);
         let asked = Asked { wishes: &wishes, by_id, again, near: near.as_ref() };
-        fetch_until(shard, &context.session, &asked, limits, deadline).await
+        let mut fetched =
+            fetch_until(shard, &context.session, &Permitted { asked, access: &access }, limits, deadline)
+                .await;
+        if access.is_restricted() {
+            withhold_denied(&access, &shard.image(), &wishes, &mut fetched);
+        }
+        fetched
     };
     respond(shard, context, &scope, &wishes, trim(fetched, limits.max_bytes), limits.committed_only)
 }
@@ -327,3 +350,23 @@ pub(crate) fn external_records<E: Effects>(
 
 /// What tools call themselves that compare replicas.
 const DEBUGGING_REPLICA: i32 = -2;
+
+/// Check each topic again after the wait, during which an ACL may have been removed. This check logs the denials, once for each topic.
+fn withhold_denied<E: Effects>(
+    access: &Access<'_, E>,
+    image: &MetadataImage,
+    wishes: &[FetchWish],
+    fetched: &mut [Fetched<E>],
+) {
+    let mut checked = BTreeMap::new();
+    for answer in fetched.iter_mut().filter(|answer| answer.error != ErrorCode::UnknownTopicId) {
+        let wish = &wishes[answer.slot];
+        let name = image
+            .topic_by_id(wish.topic_id)
+            .filter(|_| wish.topic.is_empty())
+            .map_or(&wish.topic, |topic| &topic.name);
+        if let Err(code) = *checked.entry(name).or_insert_with(|| access.topic(name)) {
+            *answer = Fetched::failed(answer.slot, code);
+        }
+    }
+}

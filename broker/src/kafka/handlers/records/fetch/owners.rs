@@ -6,6 +6,7 @@ use model::{LeaderEpoch, NodeId, Offset, TopicId};
 use net::protocol::ErrorCode;
 use runtime::Effects;
 
+use crate::kafka::access::Access;
 use crate::kafka::handlers::records::fetch::session::{FetchWish, Trouble};
 use crate::mesh::fan_out::ByShard;
 use crate::metadata::MetadataImage;
@@ -37,10 +38,18 @@ pub struct Owners {
 impl Asked<'_> {
     /// Find the owner of every partition.
     pub fn find_owners<E: Effects>(&self, shard: &ShardServices<E>) -> Owners {
+        self.find_permitted(shard, |_| true)
+    }
+
+    fn find_permitted<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        may_read: impl Fn(&str) -> bool,
+    ) -> Owners {
         let image = shard.image();
         let mut owners = Owners::default();
         for (slot, wish) in self.wishes.iter().enumerate() {
-            let topic_id = match self.topic(&image, wish) {
+            let topic_id = match self.topic(&image, wish, &may_read) {
                 Ok(topic_id) => topic_id,
                 Err(code) => {
                     owners.none.push((slot, code));
@@ -65,7 +74,12 @@ impl Asked<'_> {
 
     /// The topic that has the partition. A session remembers the name of a topic that is gone: whoever has the name now is
     /// another topic.
-    fn topic(&self, image: &MetadataImage, wish: &FetchWish) -> Result<TopicId, ErrorCode> {
+    fn topic(
+        &self,
+        image: &MetadataImage,
+        wish: &FetchWish,
+        may_read: impl Fn(&str) -> bool,
+    ) -> Result<TopicId, ErrorCode> {
         let (topic, otherwise) = if self.by_id {
             match image.topic_by_id(wish.topic_id) {
                 Some(topic) => (Some(topic), ErrorCode::None),
@@ -75,6 +89,9 @@ impl Asked<'_> {
         } else {
             (image.topic(&wish.topic), ErrorCode::None)
         };
+        if !may_read(topic.map_or(&wish.topic, |topic| &topic.name)) {
+            return Err(ErrorCode::TopicAuthorizationFailed);
+        }
         let topic = topic.filter(|topic| topic.has_partition(wish.partition));
         match (topic, otherwise) {
             (None, _) => Err(ErrorCode::UnknownTopicOrPartition),
@@ -88,5 +105,18 @@ impl Asked<'_> {
     /// the client asks for it as fast as it can.
     pub fn is_news(&self, slot: usize, code: ErrorCode, is_alone: bool) -> bool {
         if self.again { self.wishes[slot].told != Some(Trouble::Error(code)) } else { is_alone }
+    }
+}
+
+/// What a fetch asks for, and what its client may read.
+pub(super) struct Permitted<'a, E: Effects> {
+    pub(super) asked: Asked<'a>,
+    pub(super) access: &'a Access<'a, E>,
+}
+
+impl<E: Effects> Permitted<'_, E> {
+    /// As [`Asked::find_owners`]. The ACLs are checked each time, because a topic may appear while the fetch waits.
+    pub(super) fn find_owners(&self, shard: &ShardServices<E>) -> Owners {
+        self.asked.find_permitted(shard, |topic| self.access.has_topic(topic))
     }
 }

@@ -9,6 +9,7 @@ use model::{PartitionId, TopicId};
 use net::protocol::ErrorCode;
 use runtime::Monotonic;
 use runtime::hash::HashMap;
+use security::Principal;
 
 use crate::config::BrokerConfig;
 pub use crate::partitions::read::item::Trouble;
@@ -73,6 +74,8 @@ impl PartitionKey {
 /// One session.
 #[derive(Debug)]
 pub struct FetchSession {
+    /// No other user can continue or close it.
+    pub(super) owner: Principal,
     epoch: i32,
     by_id: bool,
     last_used: Monotonic,
@@ -87,6 +90,7 @@ pub struct FetchSession {
 impl FetchSession {
     fn new(by_id: bool, now: Monotonic) -> Self {
         Self {
+            owner: Principal::ANONYMOUS,
             epoch: 1,
             by_id,
             last_used: now,

@@ -1,0 +1,178 @@
+//! Authorization of Kafka requests. [`table`] says what each API needs. Dispatch refuses whole requests ([`Guarded`]), and handlers check the
+//! resources that have a result of their own.
+
+mod refusals;
+mod table;
+
+use std::sync::Arc;
+
+use model::TopicId;
+use net::protocol::ErrorCode;
+use runtime::Effects;
+use security::acl::{CLUSTER, Operation, ResourceType};
+use serde_json::Value;
+
+pub(super) use self::refusals::Guarded;
+use crate::access::{Guard, Resource};
+use crate::kafka::named_topic::named_topic;
+use crate::kafka::request::RequestContext;
+use crate::metadata::{ControllerError, MetadataImage, TopicImage};
+use crate::shard::services::ShardServices;
+
+/// What the client of one request may do.
+pub(super) struct Access<'a, E: Effects> {
+    shard: &'a ShardServices<E>,
+    context: &'a RequestContext,
+}
+
+pub(super) const THE_CLUSTER: Resource<'static> = (ResourceType::Cluster, CLUSTER);
+
+impl<'a, E: Effects> Access<'a, E> {
+    pub(super) const fn of(shard: &'a ShardServices<E>, context: &'a RequestContext) -> Self {
+        Self { shard, context }
+    }
+
+    const fn guard(&self) -> &Guard {
+        &self.shard.current.guard
+    }
+
+    /// Whether ACLs apply. What a broker asks on its own has been authorized where it began.
+    pub(super) fn is_checked(&self) -> bool {
+        self.guard().security.authorizer.is_some() && !self.context.is_of_broker
+    }
+
+    /// Whether something may be denied to this client.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.is_checked() && self.guard().restriction(&self.context.session.user()).is_some()
+    }
+
+    /// Whether the client may do something. A denial is not logged.
+    pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        !self.is_checked() || self.context.session.may(self.guard(), operation, resource)
+    }
+
+    /// Whether the client has what this API needs on a resource. A denial is not logged, because it only hides something or has an alternative.
+    pub(super) fn has(&self, resource: Resource<'_>) -> bool {
+        !self.is_checked() || self.needed(resource.0).is_some_and(|operation| self.may(operation, resource))
+    }
+
+    /// [`Access::has`] for a topic.
+    pub(super) fn has_topic(&self, name: &str) -> bool {
+        self.has((ResourceType::Topic, name))
+    }
+
+    /// Require an operation that is not in the table.
+    pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        if self.may(operation, resource) {
+            return Ok(());
+        }
+        let (clock, api) = (self.shard.effects.clock(), self.context.api_key.name());
+        self.context
+            .session
+            .as_client(|client| self.guard().note_denial(clock, client, api, operation, resource));
+        Err(denial(resource.0))
+    }
+
+    /// Require what this API needs on a resource.
+    pub(super) fn check(&self, resource: Resource<'_>) -> Result<(), ErrorCode> {
+        if !self.is_checked() {
+            return Ok(());
+        }
+        self.require(self.needed(resource.0).ok_or_else(|| denial(resource.0))?, resource)
+    }
+
+    pub(super) fn cluster(&self) -> Result<(), ErrorCode> {
+        self.check(THE_CLUSTER)
+    }
+
+    pub(super) fn topic(&self, name: &str) -> Result<(), ErrorCode> {
+        self.check((ResourceType::Topic, name))
+    }
+
+    pub(super) fn group(&self, id: &str) -> Result<(), ErrorCode> {
+        self.check((ResourceType::Group, id))
+    }
+
+    pub(super) fn transactional_id(&self, id: &str) -> Result<(), ErrorCode> {
+        self.check((ResourceType::TransactionalId, id))
+    }
+
+    /// As [`named_topic`], if the client has what this API needs. A denied name does not show whether its topic exists.
+    pub(super) fn named_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        by_id: bool,
+        (name, id): (&str, TopicId),
+    ) -> Result<&'i Arc<TopicImage>, ErrorCode> {
+        let found = named_topic(image, by_id, (name, id));
+        self.topic(if by_id { &found?.name } else { name })?;
+        found
+    }
+
+    /// Whether the client may write to at least one topic.
+    fn may_write_any_topic(&self) -> bool {
+        self.context
+            .session
+            .as_client(|client| self.guard().allows_any(client, Operation::Write, ResourceType::Topic))
+    }
+
+    /// Those of the `supported` operations on a resource that the client may do, as a bit for each.
+    pub(super) fn operations(&self, resource: Resource<'_>, supported: i32) -> i32 {
+        if !self.is_checked() {
+            return supported;
+        }
+        let bits = Operation::VALUES.iter().map(|operation| (*operation, 1 << *operation as u8));
+        bits.filter(|(operation, bit)| supported & bit != 0 && self.may(*operation, resource))
+            .map(|(_, bit)| bit)
+            .sum()
+    }
+
+    /// Add a change that the client has made to the audit log.
+    pub(super) fn audit(&self, event: &str, details: impl FnOnce() -> Value) {
+        if !self.context.is_of_broker {
+            self.context
+                .session
+                .as_client(|client| self.guard().audit(self.shard.effects.clock(), client, event, details));
+        }
+    }
+
+    /// The same for a change that ended with this error code. One that has timed out or lost its controller may still take effect.
+    pub(super) fn audit_attempt(&self, event: &str, code: i16, details: impl FnOnce() -> Value) {
+        if code == 0 {
+            self.audit(event, details);
+        } else if [ErrorCode::RequestTimedOut, ErrorCode::NotController].iter().any(|it| it.code() == code) {
+            self.audit(event, || {
+                let mut details = details();
+                details["outcome"] = "unknown".into();
+                details
+            });
+        }
+    }
+
+    fn needed(&self, resource_type: ResourceType) -> Option<Operation> {
+        let row = table::needs(self.context.api_key).unwrap_or_default();
+        let found = row.iter().find(|(known, _)| *known == resource_type);
+        debug_assert!(found.is_some(), "the row of {:?} has no {resource_type}", self.context.api_key);
+        found.map(|(_, operation)| *operation)
+    }
+}
+
+const fn denial(resource_type: ResourceType) -> ErrorCode {
+    match resource_type {
+        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        _ => ErrorCode::ClusterAuthorizationFailed,
+    }
+}
+
+/// A denial with Kafka's message for it.
+pub(super) fn denied(code: ErrorCode) -> ControllerError {
+    let what = match code {
+        ErrorCode::TopicAuthorizationFailed => "Topic",
+        ErrorCode::GroupAuthorizationFailed => "Group",
+        ErrorCode::TransactionalIdAuthorizationFailed => "Transactional Id",
+        _ => "Cluster",
+    };
+    ControllerError::new(code, format!("{what} authorization failed."))
+}

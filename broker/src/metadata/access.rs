@@ -1,0 +1,108 @@
+//! ACLs and SCRAM users in the metadata, and changes to them. Their records are Kafka's, which earlier releases keep without reading them.
+
+use std::sync::Arc;
+
+use model::Uuid;
+use net::protocol::records::MetadataRecord as Wire;
+use net::protocol::records::access_control_entry_record::AccessControlEntryRecord;
+use net::protocol::records::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use net::protocol::records::remove_user_scram_credential_record::RemoveUserScramCredentialRecord;
+use net::protocol::records::user_scram_credential_record::UserScramCredentialRecord;
+use security::acl::{Acl, AclId, Acls, Operation, PatternType, Permission, ResourceType};
+use security::sasl::{ScramCredential, ScramHash, ScramUsers};
+
+/// Images share each part until it changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct AccessImage {
+    pub(crate) acls: Arc<Acls>,
+    pub(crate) users: Arc<ScramUsers>,
+}
+
+/// One change of an [`AccessImage`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum AccessChange {
+    AddAcl(AclId, Acl),
+    RemoveAcl(AclId),
+    /// `None` removes the credential.
+    Credential(String, ScramHash, Option<ScramCredential>),
+}
+
+impl AccessImage {
+    pub(crate) fn apply(&mut self, change: AccessChange) {
+        match change {
+            AccessChange::AddAcl(id, acl) => Arc::make_mut(&mut self.acls).insert(id, acl),
+            AccessChange::RemoveAcl(id) => Arc::make_mut(&mut self.acls).remove(id),
+            AccessChange::Credential(user, hash, credential) => {
+                Arc::make_mut(&mut self.users).set(&user, hash, credential)
+            }
+        }
+    }
+}
+
+impl AccessChange {
+    /// What a record changes. `None` for other records, and for those with a type, operation or mechanism that no request here uses.
+    pub(super) fn of(record: &Wire) -> Option<Self> {
+        Some(match record {
+            Wire::AccessControlEntry(it) => {
+                let acl = Acl {
+                    resource_type: ResourceType::from_code(it.resource_type)?,
+                    pattern_type: PatternType::from_code(it.pattern_type)?,
+                    name: it.resource_name.clone(),
+                    principal: it.principal.clone(),
+                    host: it.host.clone(),
+                    operation: Operation::from_code(it.operation)?,
+                    permission: Permission::from_code(it.permission_type)?,
+                };
+                Self::AddAcl(it.id.0, acl)
+            }
+            Wire::RemoveAccessControlEntry(it) => Self::RemoveAcl(it.id.0),
+            Wire::UserScramCredential(it) => {
+                let (salt, stored_key, server_key) =
+                    (it.salt.to_vec(), it.stored_key.to_vec(), it.server_key.to_vec());
+                let credential = ScramCredential {
+                    salt,
+                    stored_key,
+                    server_key,
+                    iterations: it.iterations.cast_unsigned(),
+                };
+                Self::Credential(it.name.clone(), ScramHash::from_code(it.mechanism)?, Some(credential))
+            }
+            Wire::RemoveUserScramCredential(it) => {
+                Self::Credential(it.name.clone(), ScramHash::from_code(it.mechanism)?, None)
+            }
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn into_record(self) -> Wire {
+        match self {
+            Self::AddAcl(id, acl) => Wire::AccessControlEntry(AccessControlEntryRecord {
+                id: Uuid(id),
+                resource_type: acl.resource_type as i8,
+                resource_name: acl.name,
+                pattern_type: acl.pattern_type as i8,
+                principal: acl.principal,
+                host: acl.host,
+                operation: acl.operation as i8,
+                permission_type: acl.permission as i8,
+            }),
+            Self::RemoveAcl(id) => {
+                Wire::RemoveAccessControlEntry(RemoveAccessControlEntryRecord { id: Uuid(id) })
+            }
+            Self::Credential(name, hash, Some(it)) => Wire::UserScramCredential(UserScramCredentialRecord {
+                name,
+                mechanism: hash as i8,
+                salt: it.salt.into(),
+                stored_key: it.stored_key.into(),
+                server_key: it.server_key.into(),
+                iterations: it.iterations.cast_signed(),
+            }),
+            Self::Credential(name, hash, None) => {
+                Wire::RemoveUserScramCredential(RemoveUserScramCredentialRecord {
+                    name,
+                    mechanism: hash as i8,
+                })
+            }
+        }
+    }
+}

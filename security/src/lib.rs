@@ -1,0 +1,37 @@
+//! Who a client is and what it may do: certificates, users, ACLs and the audit log.
+//!
+//! This crate knows no wire protocol and opens no socket. Its settings have Kafka's names.
+#![forbid(unsafe_code)]
+
+pub mod acl;
+mod audit;
+mod authority;
+mod endpoint;
+mod principal;
+mod properties;
+pub mod sasl;
+pub mod tls;
+
+pub use audit::AuditLog;
+pub use authority::{Authority, Issued};
+pub use endpoint::{ClientSecurity, SecurityProtocol, ServerSecurity};
+pub use principal::Principal;
+pub use properties::{Error, Properties};
+
+/// Bytes from the operating system's random number generator.
+///
+/// # Panics
+/// If the kernel has none.
+#[must_use]
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    use ring::rand::{SecureRandom, SystemRandom};
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the kernel provides random numbers");
+    bytes
+}
+
+/// A random text of 32 letters, digits, `-` and `_`, for a password or a nonce.
+#[must_use]
+pub fn random_text() -> String {
+    base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, random_bytes::<24>())
+}

@@ -1,0 +1,211 @@
+//! TLS settings for rustls, made from Kafka's key stores and trust stores, and reloaded when their files change.
+
+mod certificate;
+mod jks;
+mod mapping;
+mod pem;
+mod reloading;
+mod stores;
+#[cfg(test)]
+mod tls_test;
+mod verify;
+
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::SingleCertAndKey;
+use rustls::{
+    ClientConfig, ClientConnection, ServerConfig, ServerConnection, SupportedProtocolVersion, version,
+};
+
+use self::mapping::MappingRules;
+use self::reloading::Reloading;
+pub(crate) use self::stores::trusted_by_system;
+use self::verify::{ClientVerifier, ServerVerifier};
+use crate::{Error, Principal, Properties};
+
+/// The TLS side of a listener.
+pub struct TlsServer {
+    current: Reloading<Served>,
+    rules: MappingRules,
+    requires_certificates: bool,
+}
+
+#[derive(Clone)]
+struct Served {
+    config: Arc<ServerConfig>,
+    expires_unix_s: i64,
+}
+
+impl TlsServer {
+    pub(crate) fn load(properties: &Properties) -> Result<Self, Error> {
+        Ok(Self {
+            current: Reloading::new(properties, served)?,
+            rules: MappingRules::parse(properties.get(mapping::KEY).unwrap_or("DEFAULT"))?,
+            requires_certificates: client_auth(properties)? == Some(true),
+        })
+    }
+
+    /// The state for a new connection.
+    ///
+    /// # Errors
+    /// None in practice.
+    pub fn accept(&self) -> Result<ServerConnection, rustls::Error> {
+        ServerConnection::new(self.current.get().config)
+    }
+
+    /// Who a client is, by the verified certificates that it has sent.
+    ///
+    /// # Errors
+    /// No rule of `ssl.principal.mapping.rules` applies.
+    pub fn principal(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Principal, Error> {
+        let Some(own) = chain.and_then(<[_]>::first) else { return Ok(Principal::ANONYMOUS) };
+        let subject = certificate::subject(&certificate::parse(own)?);
+        self.rules.apply(&subject).map(|name| Principal::user(&name))
+    }
+
+    /// Read the stores again if their files have changed, and say whether they had. Existing connections are not affected.
+    ///
+    /// # Errors
+    /// The new files cannot be used, so the old stores stay. It is reported once for each change.
+    pub fn reload(&self) -> Result<bool, Error> {
+        self.current.reload()
+    }
+
+    /// When the listener's certificate expires, in seconds since 1970.
+    #[must_use]
+    pub fn expires_unix_s(&self) -> i64 {
+        self.current.get().expires_unix_s
+    }
+
+    pub(crate) const fn requires_certificates(&self) -> bool {
+        self.requires_certificates
+    }
+}
+
+/// Whether a client certificate is required, or `None` if none is asked for.
+fn client_auth(properties: &Properties) -> Result<Option<bool>, Error> {
+    match &*properties.get("ssl.client.auth").unwrap_or("none").to_lowercase() {
+        "none" => Ok(None),
+        "requested" => Ok(Some(false)),
+        "required" => Ok(Some(true)),
+        _ => Err(Error::at("ssl.client.auth", "expected required, requested or none")),
+    }
+}
+
+fn served(properties: &Properties) -> Result<Served, Error> {
+    let provider = provider(properties)?;
+    let missing = || {
+        Error("TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".to_owned())
+    };
+    let (key, expires_unix_s) = stores::own_key(properties, &provider)?.ok_or_else(missing)?;
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&versions(properties)?)?;
+    let builder = match client_auth(properties)? {
+        Some(is_required) => {
+            let missing = || {
+                Error::at(
+                    "ssl.client.auth",
+                    "set ssl.truststore.location or ssl.truststore.certificates to say whom to trust",
+                )
+            };
+            let trusted = stores::trusted(properties)?.ok_or_else(missing)?;
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(trusted, is_required, provider)))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+    // A resumed session would not be checked against the current trust store.
+    (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+    // Clients tend to put AES-256 first, which is slower. This order is that of `provider`.
+    config.ignore_client_order = true;
+    Ok(Served { config: Arc::new(config), expires_unix_s })
+}
+
+/// The TLS side of a client.
+pub struct TlsClient(Reloading<Arc<ClientConfig>>);
+
+impl TlsClient {
+    pub(crate) fn load(properties: &Properties) -> Result<Self, Error> {
+        Reloading::new(properties, client_config).map(Self)
+    }
+
+    /// The state for a new connection to this host name or address.
+    ///
+    /// # Errors
+    /// It is neither.
+    pub fn connect(&self, host: &str) -> Result<ClientConnection, Error> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+            .map_err(|error| Error::at(host, error))?;
+        Ok(ClientConnection::new(self.0.get(), name)?)
+    }
+
+    /// As [`TlsServer::reload`].
+    ///
+    /// # Errors
+    /// The new files cannot be used.
+    pub fn reload(&self) -> Result<bool, Error> {
+        self.0.reload()
+    }
+}
+
+fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, Error> {
+    const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
+    let skips_name = properties.is_set_to_empty(NAME_CHECK)
+        || properties.get(NAME_CHECK).is_some_and(|it| it.eq_ignore_ascii_case("none"));
+    let provider = provider(properties)?;
+    let trusted = stores::trusted(properties)?.map_or_else(trusted_by_system, Ok)?;
+    let verifier = ServerVerifier::new(trusted, !skips_name, &provider);
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&versions(properties)?)?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match stores::own_key(properties, &provider)? {
+        Some((key, _)) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        None => builder.with_no_client_auth(),
+    };
+    config.resumption = rustls::client::Resumption::disabled();
+    Ok(Arc::new(config))
+}
+
+/// The cipher suites of `ssl.cipher.suites` in its order, or else all, with AES-128 first.
+pub(crate) fn provider(properties: &Properties) -> Result<Arc<CryptoProvider>, Error> {
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but the provider that has one takes minutes to build"
+    )]
+    let mut provider = rustls::crypto::ring::default_provider();
+    let name = |suite: &rustls::SupportedCipherSuite| {
+        suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
+    };
+    provider.cipher_suites.sort_by_key(|suite| !name(suite).contains("AES_128"));
+    if properties.get("ssl.cipher.suites").is_some() {
+        let all = std::mem::take(&mut provider.cipher_suites);
+        provider.cipher_suites.extend(
+            properties
+                .list("ssl.cipher.suites")
+                .filter_map(|wanted| all.iter().find(|it| name(it) == wanted)),
+        );
+        if provider.cipher_suites.is_empty() {
+            let names: Vec<String> = all.iter().map(name).collect();
+            return Err(Error::at("ssl.cipher.suites", format!("name at least one of {}", names.join(", "))));
+        }
+    }
+    Ok(Arc::new(provider))
+}
+
+fn versions(properties: &Properties) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
+    const KEY: &str = "ssl.enabled.protocols";
+    let is_enabled = |name| properties.get(KEY).is_none() || properties.list(KEY).any(|it| it == name);
+    let all = [("TLSv1.3", &version::TLS13), ("TLSv1.2", &version::TLS12)];
+    let enabled: Vec<_> =
+        all.into_iter().filter(|(name, _)| is_enabled(*name)).map(|(_, version)| version).collect();
+    if enabled.is_empty() { Err(Error::at(KEY, "name TLSv1.2, TLSv1.3 or both")) } else { Ok(enabled) }
+}
+
+impl From<rustls::Error> for Error {
+    fn from(error: rustls::Error) -> Self {
+        Self::at("TLS", error)
+    }
+}
