@@ -278,7 +278,8 @@ mod tests {
         while now < Monotonic::default() + STEP * 120_000 {
             let (steps, (count, others)) = if merger.is_on() { (steps, merged) } else { (1, (20, others)) };
             steps_on += if merger.is_on() { steps } else { 0 };
-            merger.note_appends((count - others) * u64::from(steps), AppendOrigin::Coordinator);
+            // Not through `note_appends`, which would end the wait before its deadline.
+            merger.window.coordinated += (count - others) * u64::from(steps);
             merger.note_started();
             now = now + STEP * steps;
             merger.note_acknowledged(count * u64::from(steps), Monotonic(now.0 - 200_000), now, WAIT_MAX);
