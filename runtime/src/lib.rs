@@ -1,4 +1,4 @@
-//! The machine under a shard: pinned thread, executor, io_uring, timers, aligned buffers, the mesh
+//! The machine under a shard: pinned thread, executor, io_uring or epoll, timers, aligned buffers, the mesh
 //! between shards, the stall detector; the effect traits and their simulated forms.
 //!
 //! Invariants: all `unsafe` of the project is in this crate; only `uring`, `signal`, `probe`, `resolver`, `buffer`, `descriptors` and `new_files` call the kernel;
@@ -13,6 +13,7 @@
 //! ```
 
 mod atomic;
+mod backend;
 pub mod budget;
 pub mod buffer;
 mod descriptors;
@@ -38,6 +39,7 @@ pub mod time;
 pub mod uring;
 mod waker_cell;
 
+pub use backend::{Backend, BackendChoice};
 pub use descriptors::raise_descriptor_limit;
 pub use effects::{
     Clock, DetachedStream, DirContent, DirEntry, Disk, DiskSpace, Effects, File, ListenOptions, Listener,
@@ -48,7 +50,7 @@ pub use injector::{Injector, InjectorPort, injector};
 pub use io_schedule::IoClass;
 pub use mesh::{MeshPort, mesh};
 pub use new_files::keep_new_files_private;
-pub use shards::{RunningShards, ShardOptions, run_shards};
+pub use shards::{RunningShards, ShardOptions, run_shards, run_shards_on};
 pub use stats::RuntimeStats;
 pub use time::Monotonic;
 pub use uring::{DurableWrite, UringEffects, wait_for_port};

@@ -5,6 +5,8 @@ use std::sync::mpsc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+use crate::backend::{Backend, BackendChoice};
+use crate::probe;
 use crate::uring::{DurableWrite, Features, PreparedShard, UringEffects};
 
 /// The process's exit code after a panic on a shard, where panics unwind: its siblings must not serve on without it. In a
@@ -58,7 +60,7 @@ impl RunningShards {
 }
 
 /// Start one thread per element of `options` and run `main(shard, effects)` on each until it ends. Return
-/// when all of them are ready.
+/// when all of them are ready. They use io_uring if possible, and otherwise epoll.
 ///
 /// # Errors
 /// If a thread, its ring or its place on a core cannot be had; no `main` has run then.
@@ -67,6 +69,53 @@ where
     F: Fn(usize, UringEffects) -> Fut + Send + Clone + 'static,
     Fut: Future<Output = ()> + 'static,
 {
+    run_shards_on(None, options, main)
+}
+
+/// As [`run_shards`], with the backend that is `wanted`, if any. [`BackendChoice::in_use`] has the result.
+///
+/// # Errors
+/// As [`run_shards`].
+pub fn run_shards_on<F, Fut>(
+    wanted: Option<Backend>,
+    options: Vec<ShardOptions>,
+    main: F,
+) -> io::Result<RunningShards>
+where
+    F: Fn(usize, UringEffects) -> Fut + Send + Clone + 'static,
+    Fut: Future<Output = ()> + 'static,
+{
+    let start = |backend, fallback| start_shards(BackendChoice { backend, fallback }, options.clone(), &main);
+    if wanted == Some(Backend::Epoll) {
+        return start(Backend::Epoll, None);
+    }
+    match (probe::ring_refusal(), wanted) {
+        (Some(refusal), Some(_)) => Err(io::Error::other(format!("cannot set up io_uring\n{refusal}"))),
+        (Some(refusal), None) => start(Backend::Epoll, Some(refusal)),
+        (None, _) => start(Backend::IoUring, None).or_else(|error| {
+            // The limit on locked memory can allow the probe's ring, but not one for each shard.
+            let refusal = probe::too_little_locked_memory();
+            match (error.kind(), wanted) {
+                (io::ErrorKind::OutOfMemory, None) => start(Backend::Epoll, Some(refusal)),
+                (io::ErrorKind::OutOfMemory, Some(_)) => {
+                    Err(io::Error::new(error.kind(), format!("{error}\n{refusal}")))
+                }
+                _ => Err(error),
+            }
+        }),
+    }
+}
+
+fn start_shards<F, Fut>(
+    choice: BackendChoice,
+    options: Vec<ShardOptions>,
+    main: &F,
+) -> io::Result<RunningShards>
+where
+    F: Fn(usize, UringEffects) -> Fut + Send + Clone + 'static,
+    Fut: Future<Output = ()> + 'static,
+{
+    let backend = choice.backend;
     let mut threads = Vec::new();
     let mut starts = Vec::new();
     for (shard, options) in options.into_iter().enumerate() {
@@ -75,7 +124,7 @@ where
         let (start, may_start) = mpsc::channel::<()>();
         let work = move || {
             let _guard = AbortOnPanic;
-            match prepare(&options) {
+            match prepare(backend, &options) {
                 Ok(prepared) => {
                     // Both ends fail only if the starting thread has given up; then nothing is to be done.
                     if ready.send(Ok(())).is_ok() && may_start.recv().is_ok() {
@@ -89,24 +138,19 @@ where
         is_ready.recv().map_err(|_| io::Error::other("a shard thread exited during setup"))??;
         starts.push(start);
     }
+    choice.publish();
     for start in starts {
         start.send(()).map_err(|_| io::Error::other("a shard thread exited before it was started"))?;
     }
     Ok(RunningShards { threads })
 }
 
-fn prepare(options: &ShardOptions) -> io::Result<PreparedShard> {
+fn prepare(backend: Backend, options: &ShardOptions) -> io::Result<PreparedShard> {
     if let Some(core) = options.core {
         crate::uring::pin_to_core(core)?;
     }
-    PreparedShard::new(options, Features::usable()?).map_err(|error| explain(&error))
-}
-
-/// Add what the checks of the machine have to say.
-fn explain(error: &io::Error) -> io::Error {
-    let findings: Vec<_> = crate::probe::start().iter().map(ToString::to_string).collect();
-    let message = format!("cannot set up io_uring: {error}\n{}", findings.join("\n"));
-    io::Error::new(error.kind(), message.trim_end().to_owned())
+    PreparedShard::new(backend, options, Features::usable(backend)?)
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot set up {}: {error}", backend.name())))
 }
 
 /// Ends the process when it is dropped by a panic. With `panic = "abort"` the panic itself does.

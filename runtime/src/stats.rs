@@ -11,7 +11,7 @@ pub struct RuntimeStats {
     pub sqes: u64,
     /// Completions taken.
     pub cqes: u64,
-    /// Calls of io_uring_enter.
+    /// Calls of io_uring_enter or epoll_wait.
     pub enters: u64,
     /// Wake-ups by other threads.
     pub wakes: u64,

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use runtime::BackendChoice;
 use runtime::probe::{DirectoryFacts, directory_facts, register_directory};
 
 use super::allowed_cores::Cores;
@@ -104,6 +105,7 @@ impl Banner {
             version = self.version,
             cores = %self.cores,
             memory = %self.memory,
+            io = BackendChoice::in_use().map(ToString::to_string),
             data = self.data.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
             listening = self.listeners.join(","),
             admin = self.admin.as_deref().unwrap_or("off"),
@@ -117,6 +119,9 @@ impl fmt::Display for Banner {
         writeln!(formatter, "Millrace {}", self.version)?;
         writeln!(formatter, "  cores      {}", self.cores)?;
         writeln!(formatter, "  memory     {}", self.memory)?;
+        if let Some(choice) = BackendChoice::in_use() {
+            writeln!(formatter, "  I/O        {choice}")?;
+        }
         for place in &self.data {
             writeln!(formatter, "  data       {place}")?;
         }

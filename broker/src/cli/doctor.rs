@@ -43,8 +43,9 @@ impl fmt::Display for Report {
 /// or will be and leaves nothing behind.
 #[must_use]
 pub fn diagnose(args: &ServeArgs) -> Report {
-    let mut findings = probe::machine();
-    match args.settings().check() {
+    let checked = args.settings().check();
+    let mut findings = probe::machine_for(checked.as_ref().ok().and_then(|config| config.io_backend()));
+    match checked {
         Ok(config) => {
             findings.extend(place_checks::plan(&config));
             findings.extend(config.security().describe().map(|listener| Finding::ok("listener", listener)));

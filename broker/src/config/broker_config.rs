@@ -113,6 +113,7 @@ typed_settings! {
     request_partitions_max: usize = "max.request.partition.size.limit" by usize;
     retention_check_interval: Duration = "log.retention.check.interval.ms" by milliseconds;
     sealed_read: SealedRead = "millrace.fetch.sealed" by sealed_read;
+    io_backend: Option<runtime::Backend> = "millrace.io.backend" by io_backend;
     socket_backlog: u32 = "socket.listen.backlog.size" by u32;
     socket_request_bytes_max: usize = "socket.request.max.bytes" by usize;
     spin: Duration = "millrace.spin.us" by microseconds;

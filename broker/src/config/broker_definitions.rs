@@ -149,6 +149,8 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.disk.timeout.ms", Long, "3000", "A broker hands its leaderships to other brokers when a log directory has pending writes and completes none of them for this long. -1 turns this off.").rule(BetweenOr(500, i64::MAX, -1)).cluster_wide(),
     Definition::broker("millrace.fetch.sealed", String, "direct", "How closed segments are sent to consumers: sendfile through the page cache, or direct reads with checksums verified.")
         .rule(OneOf(&["sendfile", "direct"])),
+    Definition::broker("millrace.io.backend", String, "auto", "The kernel interface for sockets and files. With auto, the broker uses io_uring, and falls back to epoll where that is refused. Durability is the same with both.")
+        .rule(OneOf(&["auto", "io_uring", "epoll"])),
     Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "Size of each shard's journal, which makes small appends to any number of logs durable with one write. The file is created when two logs are first written at the same time. 0 disables the journal.")
         .rule(AtLeast(0)).low(),
     Definition::broker("millrace.memory.per.shard.bytes", Long, "268435456", "Memory budget of each shard. Up to half holds pending and cached appends, and a quarter holds incoming requests. The default is lowered if all shards together would use more than half of the machine's or the cgroup's memory.").rule(AtLeast(16_777_216)).high(),

@@ -108,6 +108,10 @@ impl Reader<'_> {
         self.optional_text(key).as_deref() == Some(RACK_AWARE_SELECTOR)
     }
 
+    pub(super) fn io_backend(&self, key: &str) -> Option<runtime::Backend> {
+        runtime::Backend::named(&self.optional_text(key)?)
+    }
+
     pub(super) fn sealed_read(&self, key: &str) -> SealedRead {
         match self.optional_text(key).as_deref() {
             Some("sendfile") => SealedRead::Sendfile,

@@ -35,6 +35,7 @@ pub(super) fn render_page(
     let mut out = Exposition::default();
     out.family("millrace_build_info", Kind::Gauge, "The version that is running.");
     out.sample("millrace_build_info", &[("version", &version)], 1);
+    io_backend(&mut out);
     out.family("millrace_ready", Kind::Gauge, "Whether the broker serves clients and has opened all logs.");
     out.sample("millrace_ready", &[], u8::from(ready));
     out.family("millrace_shards", Kind::Gauge, "Shards of this broker.");
@@ -91,6 +92,19 @@ pub(super) fn render_page(
     clients(&mut out, shards);
     security_metrics(&mut out, security);
     out.finish()
+}
+
+fn io_backend(out: &mut Exposition) {
+    let choice = runtime::BackendChoice::in_use();
+    out.family("millrace_io_backend", Kind::Gauge, "Whether this I/O backend is in use.");
+    for backend in [runtime::Backend::IoUring, runtime::Backend::Epoll] {
+        let is_used = choice.is_some_and(|choice| choice.backend == backend);
+        out.sample("millrace_io_backend", &[("backend", &backend.name())], u8::from(is_used));
+    }
+    let help =
+        "Whether the broker uses epoll because io_uring is refused. `millrace doctor` says how to allow it.";
+    out.family("millrace_io_backend_fallback", Kind::Gauge, help);
+    out.sample("millrace_io_backend_fallback", &[], u8::from(choice.is_some_and(|it| it.fallback.is_some())));
 }
 
 fn security_metrics(out: &mut Exposition, security: &Security) {

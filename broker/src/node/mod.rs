@@ -22,3 +22,4 @@ pub mod simulated;
 pub mod start;
 pub mod stats_publisher;
 pub mod stop;
+mod supervisor;

@@ -13,7 +13,7 @@ use runtime::injector::{Injector, InjectorPort, injector};
 use runtime::probe::Resources;
 use runtime::signal::{Signal, Signals};
 use runtime::{
-    Clock, Effects, ShardOptions, UringEffects, raise_descriptor_limit, run_shards, wait_for_port,
+    Clock, Effects, ShardOptions, UringEffects, raise_descriptor_limit, run_shards_on, wait_for_port,
 };
 
 use crate::cli::start_plan::{StartPlan, has_metadata_log};
@@ -26,6 +26,7 @@ use crate::node::shard::Shard;
 use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first_unless, start_other};
 use crate::node::stats_publisher::{announce_ready, publish};
 use crate::node::stop::take_down;
+use crate::node::supervisor;
 
 /// Messages that one shard may have on their way to another; a full ring holds back the sender. Each takes some 90 bytes of the
 /// ring, and every pair of shards has two rings.
@@ -128,8 +129,10 @@ pub fn serve(
     let (stop, stopped) = injector(1);
     *start.stop.lock().unwrap_or_else(PoisonError::into_inner) = Some(stopped);
     std::thread::Builder::new().name("signals".into()).spawn(move || pass_on(&signals, &stop))?;
-    let running = run_shards(options, move |index, effects| run_shard(index, effects, start.clone()))
-        .context("cannot start a shard; run `millrace doctor` to check this machine")?;
+    let running = run_shards_on(config.io_backend(), options, move |index, effects| {
+        run_shard(index, effects, start.clone())
+    })
+    .context("cannot start a shard; run `millrace doctor` to check this machine")?;
     running.join();
     config.security().audit.iter().for_each(|audit| audit.flush());
     let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -300,6 +303,7 @@ async fn run_first(
                 LogFormat::Json => banner.log(),
             }
             announce_ready(&shard.services, &start.board, &start.readiness).await;
+            supervisor::notify("READY=1");
             let controller = shard.services.controller.as_ref().expect("shard 0 has the controller");
             match select(pin!(stop.recv()), pin!(controller.left_behind())).await {
                 Either::Left((signal, _)) => {
@@ -314,6 +318,7 @@ async fn run_first(
         Err(error) => Err(error),
     };
     start.readiness.set(false);
+    supervisor::notify("STOPPING=1");
     let began = shard.services.effects.clock().now();
     take_down(&shard).await;
     tracing::info!(took_ms = shard.services.effects.clock().now().since(began).as_millis(), "shut down");

@@ -11,6 +11,9 @@ use std::path::Path;
 pub use control_groups::{GroupLimit, GroupLimits};
 pub use directory::{DirectoryFacts, directory_facts, register_directory};
 pub use resources::Resources;
+pub(crate) use system::{ring_refusal, too_little_locked_memory};
+
+use crate::backend::Backend;
 
 /// How a check ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +76,13 @@ impl fmt::Display for Finding {
 /// The machine's checks.
 #[must_use]
 pub fn machine() -> Vec<Finding> {
-    system::all()
+    machine_for(None)
+}
+
+/// The machine's checks for shards with the backend that is `wanted`, as in [`crate::run_shards_on`].
+#[must_use]
+pub fn machine_for(wanted: Option<Backend>) -> Vec<Finding> {
+    system::all(wanted)
 }
 
 /// The checks of `directory`, which must exist, for a broker that stops taking records when less than `reserve_bytes` are
@@ -86,7 +95,7 @@ pub fn directory(directory: &Path, reserve_bytes: u64) -> Vec<Finding> {
 /// The checks without which no shard can start; only those that failed. Quick.
 #[must_use]
 pub fn start() -> Vec<Finding> {
-    let mut findings = system::all();
+    let mut findings = machine();
     findings.retain(|finding| finding.status == Status::Fail);
     findings
 }

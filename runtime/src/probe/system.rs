@@ -4,7 +4,8 @@ use std::io;
 
 use io_uring::{IoUring, opcode};
 
-use super::Finding;
+use super::{Finding, Status};
+use crate::backend::Backend;
 use crate::buffer::system_page_size;
 use crate::uring::{DISABLE_VARIABLE, Feature, Features, has_required_features};
 
@@ -14,14 +15,31 @@ const MEMLOCK_MIN: u64 = 8 << 20;
 /// Descriptors that a small broker needs: connections and log segments.
 const NOFILE_MIN: u64 = 10_000;
 
-pub(super) fn all() -> Vec<Finding> {
-    let ring = ring();
-    // Without a ring, every probe fails for that one reason.
-    let optional = (ring.status != super::Status::Fail).then(|| match Features::disabled() {
-        Ok(disabled) => optional_features(Features::supported(), disabled),
+pub(super) fn all(wanted: Option<Backend>) -> Vec<Finding> {
+    // A seccomp filter may kill the process for trying io_uring.
+    let (backend, ring) = match (wanted != Some(Backend::Epoll)).then(ring) {
+        None => (Backend::Epoll, Finding::ok("io_uring", "not used: the backend is set to epoll")),
+        Some(ring) if ring.status != Status::Fail => (Backend::IoUring, ring),
+        Some(ring) if wanted.is_some() => (Backend::Epoll, ring),
+        Some(Finding { name, detail, fix, .. }) => {
+            (Backend::Epoll, Finding::warn(name, format!("{detail}; the broker falls back to epoll"), fix))
+        }
+    };
+    let optional = match Features::disabled() {
+        Ok(disabled) => optional_features(backend, Features::supported(backend), disabled),
         Err(error) => Finding::fail(OPTIONAL, error.to_string(), "correct or unset the variable"),
-    });
-    [kernel(), ring].into_iter().chain(optional).chain([memlock(), nofile()]).collect()
+    };
+    let memlock = (backend == Backend::IoUring).then(memlock);
+    [kernel(), ring, optional].into_iter().chain(memlock).chain([nofile()]).collect()
+}
+
+/// Why io_uring cannot be used, if it cannot.
+pub(crate) fn ring_refusal() -> Option<Finding> {
+    Some(ring()).filter(|ring| ring.status == Status::Fail)
+}
+
+pub(crate) fn too_little_locked_memory() -> Finding {
+    refused(&io::Error::from_raw_os_error(libc::ENOMEM))
 }
 
 /// The version decides nothing, because distributions backport features. The probes do.
@@ -32,8 +50,8 @@ fn kernel() -> Finding {
 
 const OPTIONAL: &str = "optional kernel features";
 
-fn optional_features(supported: Features, disabled: Features) -> Finding {
-    let probed = || Feature::ALL.into_iter().filter(|feature| !feature.is_per_directory());
+fn optional_features(backend: Backend, supported: Features, disabled: Features) -> Finding {
+    let probed = || Feature::ALL.into_iter().filter(|it| it.applies_to(backend) && !it.is_per_directory());
     let missing: Vec<_> = probed().filter(|feature| !supported.has(*feature)).collect();
     let absent = missing.iter().map(|feature| format!("{} (Linux {})", feature.name(), feature.since()));
     let off = Feature::ALL.into_iter().filter(|feature| disabled.has(*feature) && !missing.contains(feature));
@@ -52,7 +70,8 @@ fn optional_features(supported: Features, disabled: Features) -> Finding {
 }
 
 fn ring() -> Finding {
-    match IoUring::new(64) {
+    // A seccomp profile may allow io_uring_setup and refuse io_uring_enter.
+    match IoUring::new(64).and_then(|ring| ring.submit().map(|_| ring)) {
         Ok(ring) if has_required_features(&ring) => opcodes(&ring),
         Ok(_) => Finding::fail("io_uring", "too old: it lacks EXT_ARG or NODROP", "use Linux 5.11 or newer"),
         Err(error) => refused(&error),
@@ -74,8 +93,7 @@ fn refused(error: &io::Error) -> Finding {
         (Some(libc::EPERM | libc::EACCES), _) => Finding::fail(
             NAME,
             "refused by a security policy, most likely a container's seccomp profile",
-            "allow io_uring_setup, io_uring_enter and io_uring_register; Docker: \
-             `--security-opt seccomp=unconfined` or a profile with these three calls",
+            "use a seccomp profile that allows io_uring_setup, io_uring_enter and io_uring_register",
         ),
         (Some(libc::ENOSYS), _) => Finding::fail(
             NAME,
@@ -155,7 +173,6 @@ fn nofile() -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::probe::Status;
 
     #[test]
     fn missing_and_disabled_features_are_named() {
@@ -167,7 +184,7 @@ mod tests {
             (none, none, Status::Warn, "poll-first (Linux 5.19)"),
             (all, only(Feature::PollFirst), Status::Warn, "used for poll-first (disabled)"),
         ] {
-            let finding = optional_features(supported, disabled);
+            let finding = optional_features(Backend::IoUring, supported, disabled);
             assert!(finding.status == status && finding.detail.contains(words), "{finding}");
         }
     }

@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn turns_wait_for_a_commit_to_end_and_leave_nothing_behind() {
-        let reactor = Reactor::new(8, Features::usable().unwrap()).unwrap();
+        let backend = crate::Backend::IoUring;
+        let reactor = Reactor::new(backend, 8, Features::usable(backend).unwrap()).unwrap();
         let (device, other) = (Device::default(), Device::default());
         let mut context = Context::from_waker(Waker::noop());
         // In the future, so that it stays recent however slowly this test runs.

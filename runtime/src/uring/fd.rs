@@ -2,8 +2,9 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use super::epoll::Epoll;
 use super::helper::Lane;
 use super::volume::Volume;
 
@@ -13,18 +14,32 @@ pub(crate) struct Descriptor {
     fd: Option<OwnedFd>,
     /// The directory of a file, whose helper threads close it.
     volume: Option<&'static Volume>,
+    watched_by: OnceLock<Arc<Epoll>>,
 }
 
 impl Descriptor {
     /// A socket or the like.
     pub(crate) const fn new(fd: OwnedFd) -> Self {
-        Self { fd: Some(fd), volume: None }
+        Self { fd: Some(fd), volume: None, watched_by: OnceLock::new() }
     }
 
     /// A file: closing the last descriptor of an unlinked file frees its blocks, which takes long enough for
     /// a helper thread to do it.
     pub(crate) const fn of_file(fd: OwnedFd, volume: &'static Volume) -> Self {
-        Self { fd: Some(fd), volume: Some(volume) }
+        Self { fd: Some(fd), volume: Some(volume), watched_by: OnceLock::new() }
+    }
+
+    pub(super) const fn volume(&self) -> Option<&'static Volume> {
+        self.volume
+    }
+
+    /// Have `epoll` report `events` for as long as the descriptor lives. Returns false if it already does.
+    pub(super) fn watch(&self, epoll: &Arc<Epoll>, events: libc::c_int) -> io::Result<bool> {
+        if self.watched_by.get().is_some() {
+            return Ok(false);
+        }
+        epoll.add(self.as_raw_fd(), events)?;
+        Ok(self.watched_by.set(Arc::clone(epoll)).is_ok())
     }
 }
 
@@ -36,10 +51,14 @@ impl AsRawFd for Descriptor {
 
 impl Drop for Descriptor {
     fn drop(&mut self) {
+        // Closing is not enough: epoll goes on reporting a socket that has moved to another shard as a duplicate.
+        if let Some(epoll) = self.watched_by.take() {
+            epoll.remove(self.as_raw_fd());
+        }
         if let Some(fd) = self.fd.take()
             && let Some(volume) = self.volume
         {
-            volume.helper(Lane::Bulk).close(fd);
+            volume.helper(Lane::Bulk).detach(move || drop(fd));
         }
     }
 }
@@ -54,6 +73,17 @@ pub(crate) fn own(result: libc::c_int) -> io::Result<OwnedFd> {
     let fd = check(result)?;
     // SAFETY: the kernel has just opened this descriptor for us; nobody else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
+}
+
+pub(super) fn eventfd(flags: libc::c_int) -> io::Result<OwnedFd> {
+    // SAFETY: no memory is involved.
+    own(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | flags) })
+}
+
+pub(super) fn signal_eventfd(eventfd: &impl AsRawFd) {
+    let one = 1_u64.to_ne_bytes();
+    // SAFETY: the buffer is eight readable bytes. It fails only if the 64-bit counter is full.
+    let _ignored = unsafe { libc::write(eventfd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
 }
 
 /// The cores that the process may use, as its first thread to be pinned had found it.
@@ -104,10 +134,14 @@ pub(crate) fn unpin() {
 
 /// How many cores the process may use, although the current thread may be pinned to one.
 pub(crate) fn cores() -> usize {
+    // Asking reads the files of the control group.
+    static UNPINNED: OnceLock<usize> = OnceLock::new();
     match FREE.get() {
         // SAFETY: the set is a valid one.
         Some(Affinity(free)) => unsafe { libc::CPU_COUNT(free) }.unsigned_abs() as usize,
-        None => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+        None => {
+            *UNPINNED.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
+        }
     }
 }
 

@@ -24,6 +24,7 @@ use io_uring::{IoUring, opcode, types};
 use super::page_cache::has_cachestat;
 use super::payload::POLL_FIRST;
 use super::ring::build_ring;
+use crate::backend::Backend;
 
 /// The environment variable that disables features: their names separated by commas, or `all`.
 pub(crate) const DISABLE_VARIABLE: &str = "MILLRACE_KERNEL_DISABLE";
@@ -87,6 +88,10 @@ impl Feature {
         matches!(self, Self::StatxAlignment | Self::DirectIo)
     }
 
+    pub(crate) const fn applies_to(self, backend: Backend) -> bool {
+        matches!(backend, Backend::IoUring) || matches!(self, Self::Cachestat) || self.is_per_directory()
+    }
+
     fn probe(self) -> bool {
         match self {
             Self::SubmitAll | Self::CoopTaskrun | Self::DeferTaskrun => {
@@ -109,17 +114,18 @@ impl Features {
     ///
     /// # Errors
     /// As [`Features::disabled`].
-    pub(crate) fn usable() -> io::Result<Self> {
-        Ok(Self::supported().without(Self::disabled()?))
+    pub(crate) fn usable(backend: Backend) -> io::Result<Self> {
+        Ok(Self::supported(backend).without(Self::disabled()?))
     }
 
     /// The features of this kernel, probed once. A disabled feature counts as supported and is not probed, because the probe
     /// could hit the kernel bug or seccomp filter that the operator wants to avoid.
-    pub(crate) fn supported() -> Self {
-        static SUPPORTED: OnceLock<Features> = OnceLock::new();
-        *SUPPORTED.get_or_init(|| {
+    pub(crate) fn supported(backend: Backend) -> Self {
+        static SUPPORTED: [OnceLock<Features>; 2] = [const { OnceLock::new() }; 2];
+        *SUPPORTED[backend as usize].get_or_init(|| {
             let disabled = Self::disabled().unwrap_or_default();
-            Feature::ALL.into_iter().filter(|feature| disabled.has(*feature) || feature.probe()).collect()
+            let relevant = Feature::ALL.into_iter().filter(|feature| feature.applies_to(backend));
+            relevant.filter(|feature| disabled.has(*feature) || feature.probe()).collect()
         })
     }
 
@@ -208,7 +214,10 @@ mod tests {
         };
         let running = version(&std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap());
         for feature in Feature::ALL.into_iter().filter(|feature| *feature != Feature::Cachestat) {
-            assert!(Features::supported().has(feature) || running < version(feature.since()), "{feature:?}");
+            assert!(
+                Features::supported(Backend::IoUring).has(feature) || running < version(feature.since()),
+                "{feature:?}"
+            );
         }
     }
 }

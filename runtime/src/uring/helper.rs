@@ -11,14 +11,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 use super::fd::{cores, unpin};
 
-/// Jobs that wait in a lane; closing descriptors may exceed it, since a destructor cannot wait.
+/// Jobs that wait in a lane; [`Helper::detach`] may exceed it.
 const JOBS_MAX: usize = 256;
 
 /// What kind of work a job is.
@@ -31,6 +30,10 @@ pub(crate) enum Lane {
     Change,
     /// What nobody waits for: zeros, removals, closing.
     Bulk,
+    /// Reads of the epoll backend.
+    Read,
+    /// Writes and syncs of the epoll backend.
+    Write,
 }
 
 /// How many threads a lane may have.
@@ -39,6 +42,8 @@ pub(crate) enum Threads {
     Fixed(usize),
     /// One for so many cores of the process, since the shards should have most of them.
     PerCores(usize),
+    /// So many for each core of the process.
+    EachCore(usize),
 }
 
 /// The threads for work that only computes, and takes longer than a shard may be held.
@@ -65,7 +70,7 @@ struct Queue {
 }
 
 /// Lock although a job may have panicked: the queue is never left half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -79,6 +84,7 @@ impl Helper {
         match self.threads_max {
             Threads::Fixed(threads) => threads,
             Threads::PerCores(each) => cores().div_ceil(each),
+            Threads::EachCore(threads) => cores() * threads,
         }
     }
 
@@ -98,9 +104,9 @@ impl Helper {
         Caller::new(self, true).run(job).await
     }
 
-    /// Close a descriptor on one of the threads.
-    pub(crate) fn close(&'static self, fd: OwnedFd) {
-        self.push(&mut lock(&self.queue), NO_CALLER, Box::new(move || drop(fd)));
+    /// Queue `job` even if the queue is full. For callers that cannot wait, and whose descriptors or buffers bound their jobs.
+    pub(crate) fn detach(&'static self, job: impl FnOnce() + Send + 'static) {
+        self.push(lock(&self.queue), NO_CALLER, Box::new(job));
     }
 
     /// Jobs that wait.
@@ -132,7 +138,7 @@ impl Helper {
         }
     }
 
-    fn push(&'static self, queue: &mut Queue, ticket: u64, job: Job) {
+    fn push(&'static self, mut queue: MutexGuard<'_, Queue>, ticket: u64, job: Job) {
         queue.jobs.push_back((ticket, job));
         if queue.jobs.len() > queue.idle && queue.threads < self.threads_max() {
             let started = std::thread::Builder::new().name(self.name.to_owned()).spawn(|| self.work());
@@ -142,6 +148,8 @@ impl Helper {
         }
         // One that works looks for the next job by itself, and to wake nobody is a system call, too.
         if queue.idle > 0 {
+            // A thread that is woken on this core would otherwise find the queue locked.
+            drop(queue);
             self.arrived.notify_one();
         }
     }
@@ -213,7 +221,7 @@ impl Caller {
             }
             queue.waiting.remove(&self.ticket);
             if let Some(job) = job.take() {
-                self.helper.push(&mut queue, self.ticket, job);
+                self.helper.push(queue, self.ticket, job);
             }
             Poll::Ready(())
         })

@@ -1,4 +1,4 @@
-//! The real effects: a thin reactor on io_uring, one ring per shard.
+//! The real effects: a thin reactor on io_uring, one ring per shard. Where io_uring is refused, [`epoll`] runs the same operations.
 //!
 //! Invariants: no borrowed memory ever reaches the ring ([`payload`]); a slot outlives its operation
 //! ([`reactor`]); what may block runs on helper threads ([`helper`]).
@@ -9,6 +9,7 @@ mod device;
 mod dir_sync;
 mod disk;
 mod durable_write;
+mod epoll;
 mod fd;
 mod features;
 mod file;
@@ -20,6 +21,7 @@ mod pace;
 mod page_cache;
 mod payload;
 mod port;
+mod queue;
 mod reactor;
 mod ring;
 mod send_file;
@@ -49,6 +51,7 @@ pub use reactor::Sleep;
 pub(crate) use ring::has_required_features;
 pub(crate) use volume::Volume;
 
+use crate::backend::Backend;
 use crate::buffer::BufferPool;
 use crate::effects::Effects;
 use crate::executor::{self, Executor};
@@ -165,10 +168,14 @@ pub(crate) struct PreparedShard {
 
 impl PreparedShard {
     /// Set up the ring of the current thread.
-    pub(crate) fn new(options: &ShardOptions, features: Features) -> io::Result<Self> {
-        let reactor = Reactor::new(options.ring_entries, features)?;
+    pub(crate) fn new(backend: Backend, options: &ShardOptions, features: Features) -> io::Result<Self> {
+        let reactor = Reactor::new(backend, options.ring_entries, features)?;
         let executor = Executor::new(reactor.unparker(), options.stall_threshold);
-        let durable = Rc::new(DurableChooser::new(options.durable_write));
+        let durable = Rc::new(DurableChooser::new(match (backend, options.durable_write) {
+            // A blocking call syncs on its own thread, so a second call has nothing to gain.
+            (Backend::Epoll, DurableWrite::Adaptive) => DurableWrite::Dsync,
+            (_, setting) => setting,
+        }));
         let context = file::DiskContext { reactor: Rc::clone(&reactor), durable, pace: Rc::default() };
         file::set_context(Some(context));
         let shard = Shard {

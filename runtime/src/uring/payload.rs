@@ -18,7 +18,12 @@ use crate::buffer::{AlignedBuf, ChunkSlice};
 const IOV_MAX: usize = 1024;
 
 /// The most bytes in one call: below the kernel's own limit of 2 GiB less a page, and page-aligned.
-const BYTES_MAX: usize = 1 << 30;
+pub(super) const BYTES_MAX: usize = 1 << 30;
+
+/// What the socket does not take at once is the sender's to decide: it may not want to lend memory for long.
+pub(super) const SEND_FLAGS: libc::c_int = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
+
+pub(super) const ACCEPT_FLAGS: libc::c_int = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
 
 /// `IORING_RECVSEND_POLL_FIRST`: do not try to receive before something is there.
 pub(super) const POLL_FIRST: u16 = 1;
@@ -88,13 +93,23 @@ impl Parts {
         }
     }
 
-    fn count(&self) -> u32 {
+    pub(super) const fn as_ptr(&self) -> *const libc::iovec {
+        self.0.as_ptr()
+    }
+
+    pub(super) fn count(&self) -> u32 {
         u32::try_from(self.0.len()).expect("at most IOV_MAX parts")
     }
 }
 
 /// A message header without an address, pointing to [`Parts`].
 pub(crate) struct Header(libc::msghdr);
+
+impl Header {
+    pub(super) const fn as_ptr(&self) -> *const libc::msghdr {
+        &raw const self.0
+    }
+}
 
 impl Default for Header {
     fn default() -> Self {
@@ -120,6 +135,35 @@ fn target(fd: &impl AsRawFd) -> types::Fd {
 }
 
 impl Payload {
+    pub(super) fn descriptor(&self) -> RawFd {
+        match self {
+            Self::Wake { eventfd: file, .. }
+            | Self::Read { file, .. }
+            | Self::Write { file, .. }
+            | Self::Sync { file } => file.as_raw_fd(),
+            Self::Recv { socket, .. }
+            | Self::Send { socket, .. }
+            | Self::Accept { socket, .. }
+            | Self::Connect { socket, .. }
+            | Self::Poll { fd: socket, .. } => socket.as_raw_fd(),
+        }
+    }
+
+    /// List what is left to write or send. This comes before each submission.
+    pub(super) fn list_parts(&mut self) {
+        match self {
+            Self::Write { slices, done, piece, parts, .. } => {
+                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done, *piece);
+            }
+            Self::Send { slices, done, piece, parts, header, .. } => {
+                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done, *piece);
+                header.0.msg_iov = parts.0.as_mut_ptr();
+                header.0.msg_iovlen = parts.0.len();
+            }
+            _ => {}
+        }
+    }
+
     /// The entry that asks the kernel for this operation. Points into `self`'s heap memory only.
     pub(crate) fn entry(&mut self) -> squeue::Entry {
         match self {
@@ -133,9 +177,8 @@ impl Payload {
                 let read = opcode::Read::new(target(&**file), address, len);
                 read.offset(*offset + *start as u64).build().flags(by_worker(*worker))
             }
-            Self::Write { file, slices, done, piece, offset, flags, worker, parts } => {
-                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done, *piece);
-                opcode::Writev::new(target(&**file), parts.0.as_ptr(), parts.count())
+            Self::Write { file, done, offset, flags, worker, parts, .. } => {
+                opcode::Writev::new(target(&**file), parts.as_ptr(), parts.count())
                     .offset(*offset + *done as u64)
                     .rw_flags(*flags)
                     .build()
@@ -151,18 +194,12 @@ impl Payload {
                     .ioprio(if *poll_first { POLL_FIRST } else { 0 })
                     .build()
             }
-            Self::Send { socket, slices, done, piece, parts, header } => {
-                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done, *piece);
-                header.0.msg_iov = parts.0.as_mut_ptr();
-                header.0.msg_iovlen = parts.0.len();
-                // What the socket does not take at once is the sender's to decide: it may not want to lend memory for long.
-                let flags = u32::try_from(libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT).expect("small constants");
-                opcode::SendMsg::new(target(&**socket), &raw const header.0).flags(flags).build()
-            }
+            Self::Send { socket, header, .. } => opcode::SendMsg::new(target(&**socket), header.as_ptr())
+                .flags(SEND_FLAGS.cast_unsigned())
+                .build(),
             Self::Accept { socket, address } => {
-                let flags = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
                 let (name, len) = address.room();
-                opcode::Accept::new(target(&**socket), name, len).flags(flags).build()
+                opcode::Accept::new(target(&**socket), name, len).flags(ACCEPT_FLAGS).build()
             }
             Self::Connect { socket, address } => {
                 let (name, len) = address.filled();

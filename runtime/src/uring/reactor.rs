@@ -8,29 +8,26 @@ use std::cell::{Cell, RefCell};
 use std::fs;
 use std::future::Future;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use io_uring::{opcode, squeue};
+use io_uring::squeue;
 
 use super::clock;
 use super::device::RECENT;
-use super::fd::{Descriptor, own};
+use super::fd::{Descriptor, eventfd, signal_eventfd};
 use super::features::{Feature, Features};
 use super::nap::{Naps, sleep_precisely};
 use super::payload::Payload;
-use super::ring::Ring;
+use super::queue::{Completion, Queue};
 use super::slots::{Key, Slots};
 use super::timers::Timers;
+use crate::backend::Backend;
 use crate::executor::{Driver, Unpark};
 use crate::time::Monotonic;
-
-/// User data of entries whose completion interests nobody.
-const IGNORED: u64 = 0;
 
 /// The most bytes of one send while the shard has small commits.
 const SEND_PIECE_BYTES: usize = 128 << 10;
@@ -40,7 +37,9 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
 /// The machine behind the futures of one shard.
 pub(crate) struct Reactor {
-    ring: RefCell<Ring>,
+    queue: RefCell<Queue>,
+    /// The files of [`Reactor::hold_open`], where there is no ring to hold them.
+    held: RefCell<Vec<Arc<fs::File>>>,
     /// The optional kernel features that this shard uses.
     pub(super) features: Features,
     pub(super) slots: RefCell<Slots>,
@@ -49,7 +48,7 @@ pub(crate) struct Reactor {
     /// When the last commit of this shard began, and its bytes.
     pub(super) last_commit: Cell<(Monotonic, usize)>,
     eventfd: Arc<Descriptor>,
-    completions: RefCell<Vec<(u64, i32, u32)>>,
+    completions: RefCell<Vec<Completion>>,
     wake_key: Cell<Option<Key>>,
     pub(super) cqes: Cell<u64>,
     pub(super) wakes: Cell<u64>,
@@ -65,12 +64,12 @@ pub(crate) struct Outcome {
 
 impl Reactor {
     /// The reactor of the current thread.
-    pub(crate) fn new(ring_entries: u32, features: Features) -> io::Result<Rc<Self>> {
-        let ring = Ring::new(ring_entries, features)?;
-        // SAFETY: no memory is involved.
-        let eventfd = own(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) })?;
+    pub(crate) fn new(backend: Backend, ring_entries: u32, features: Features) -> io::Result<Rc<Self>> {
+        let queue = Queue::new(backend, ring_entries, features)?;
+        let eventfd = eventfd(if backend == Backend::Epoll { libc::EFD_NONBLOCK } else { 0 })?;
         let reactor = Rc::new(Self {
-            ring: RefCell::new(ring),
+            queue: RefCell::new(queue),
+            held: RefCell::default(),
             features,
             slots: RefCell::default(),
             timers: RefCell::default(),
@@ -107,9 +106,10 @@ impl Reactor {
                 || !matches!(payload, Payload::Recv { poll_first: true, .. }),
             "a kernel without POLL_FIRST rejects this receive"
         );
-        let (key, entry) = self.slots.borrow_mut().insert(payload);
-        // SAFETY: the entry names only what its slot owns, and the slot keeps it until the last completion.
-        unsafe { self.ring.borrow_mut().push(entry.flags(flags)) };
+        let mut slots = self.slots.borrow_mut();
+        let key = slots.insert(payload);
+        // SAFETY: the slot keeps the payload until the last completion.
+        unsafe { self.queue.borrow_mut().push(key, slots.payload(key), flags) };
         key
     }
 
@@ -136,16 +136,17 @@ impl Reactor {
         first: Payload,
         then: Payload,
     ) -> (Outcome, Option<io::Result<usize>>) {
-        if !self.ring.borrow_mut().has_room(2) {
+        if !self.queue.borrow_mut().ring().is_some_and(|ring| ring.has_room(2)) {
             return (self.submit(first).await, None);
         }
-        let cuts = self.ring.borrow().cuts;
+        let cuts = || self.queue.borrow_mut().ring().map(|ring| ring.cuts);
+        let cuts_before = cuts();
         let key = self.start_flagged(first, squeue::Flags::IO_LINK);
         let first = Operation { reactor: Rc::clone(self), key: Some(key) };
         let then = self.submit(then).await.result;
         let first = first.await;
         let then = match then {
-            Ok(_) if self.ring.borrow().cuts != cuts => None,
+            Ok(_) if cuts() != cuts_before => None,
             Err(error) if error.raw_os_error() == Some(libc::ECANCELED) => None,
             ended => Some(ended),
         };
@@ -161,19 +162,22 @@ impl Reactor {
 
     /// Have the ring itself hold files, see [`crate::Effects::hold_open`].
     pub(super) fn hold_open(&self, files: &[Arc<fs::File>]) -> io::Result<()> {
-        self.ring.borrow().hold_open(files)
+        if let Some(ring) = self.queue.borrow_mut().ring() {
+            return ring.hold_open(files);
+        }
+        // A killed process keeps its descriptors until its last thread has left its system call.
+        self.held.borrow_mut().extend_from_slice(files);
+        Ok(())
     }
 
     fn cancel(&self, key: Key) {
-        let entry = opcode::AsyncCancel::new(key.user_data()).build().user_data(IGNORED);
-        // SAFETY: the entry names no memory and no descriptor.
-        unsafe { self.ring.borrow_mut().push(entry) };
+        self.queue.borrow_mut().cancel(key, self.slots.borrow_mut().payload(key));
     }
 
     /// Take completions and fire timers.
     fn dispatch(&self) {
         let mut completions = self.completions.take();
-        self.ring.borrow_mut().reap(&mut completions);
+        self.queue.borrow_mut().reap(&mut completions);
         self.cqes.set(self.cqes.get() + completions.len() as u64);
         for (user_data, result, flags) in completions.drain(..) {
             let Some(key) = Key::from_user_data(user_data) else { continue };
@@ -210,12 +214,12 @@ impl Reactor {
 
     fn enter(&self, wait: Option<Option<Duration>>) {
         let entered = match wait {
-            None => self.ring.borrow_mut().turn(),
-            Some(limit) => self.ring.borrow_mut().wait(limit),
+            None => self.queue.borrow_mut().turn(),
+            Some(limit) => self.queue.borrow_mut().wait(limit),
         };
         if let Err(error) = entered {
-            // The ring itself is broken: no operation of this shard will ever complete.
-            panic!("io_uring_enter failed: {error}");
+            // The queue itself is broken: no operation of this shard will ever complete.
+            panic!("io_uring_enter or epoll_wait failed: {error}");
         }
         self.dispatch();
     }
@@ -248,8 +252,7 @@ impl Reactor {
     }
 
     pub(super) fn ring_counters(&self) -> (u64, u64) {
-        let ring = self.ring.borrow();
-        (ring.sqes, ring.enters)
+        self.queue.borrow().counters()
     }
 }
 
@@ -257,7 +260,7 @@ impl Drop for Reactor {
     fn drop(&mut self) {
         // The kernel may still use what slots in flight own: better lost than freed.
         if self.slots.get_mut().in_flight() > 0 {
-            std::mem::forget(self.slots.take());
+            std::mem::forget((self.slots.take(), self.held.take()));
         }
     }
 }
@@ -290,10 +293,7 @@ struct Unparker(Arc<Descriptor>);
 
 impl Unpark for Unparker {
     fn unpark(&self) {
-        let one = 1_u64.to_ne_bytes();
-        // SAFETY: the buffer is eight readable bytes. It fails only if the counter is full, and then the
-        // other side is awake.
-        let _ignored = unsafe { libc::write(self.0.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+        signal_eventfd(&*self.0);
     }
 }
 

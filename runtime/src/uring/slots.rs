@@ -2,8 +2,6 @@
 
 use std::task::Waker;
 
-use io_uring::squeue;
-
 use super::fd::own;
 use super::payload::Payload;
 
@@ -76,9 +74,8 @@ pub(crate) struct Abandoned {
 }
 
 impl Slots {
-    /// Take over a payload and return the queue entry that starts its operation.
-    pub(crate) fn insert(&mut self, mut payload: Payload) -> (Key, squeue::Entry) {
-        let entry = payload.entry();
+    /// Take over the payload of an operation that is about to start.
+    pub(crate) fn insert(&mut self, payload: Payload) -> Key {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { generation: 1, state: State::Free });
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 operations fit into memory")
@@ -86,8 +83,15 @@ impl Slots {
         let slot = &mut self.slots[index as usize];
         slot.state = State::Waiting { payload, waker: None };
         self.in_flight += 1;
-        let key = Key { index, generation: slot.generation };
-        (key, entry.user_data(key.user_data()))
+        Key { index, generation: slot.generation }
+    }
+
+    /// The payload of an operation in flight.
+    pub(crate) fn payload(&mut self, key: Key) -> &mut Payload {
+        match self.slot(key).map(|slot| &mut slot.state) {
+            Some(State::Waiting { payload, .. } | State::Orphan { payload }) => payload,
+            _ => unreachable!("the operation is in flight"),
+        }
     }
 
     fn slot(&mut self, key: Key) -> Option<&mut Slot> {

@@ -30,14 +30,73 @@ where
 {
     // A ring that is often full.
     let options = ShardOptions { ring_entries: 8, buffer_budget_bytes: 64 << 20, ..options };
-    let features = Features::usable().unwrap().without(DISABLED.get());
-    let thread = std::thread::spawn(move || PreparedShard::new(&options, features).unwrap().run(main));
+    let backend = BACKEND.get();
+    let features = Features::usable(backend).unwrap().without(DISABLED.get());
+    let thread =
+        std::thread::spawn(move || PreparedShard::new(backend, &options, features).unwrap().run(main));
     thread.join().unwrap()
 }
 
 thread_local! {
     /// The features that the shards of the current test must not use.
     static DISABLED: Cell<Features> = Cell::default();
+    static BACKEND: Cell<Backend> = const { Cell::new(Backend::IoUring) };
+}
+
+macro_rules! also_with_epoll {
+    ($($test:ident,)*) => {
+        mod with_epoll {
+            $(#[test]
+            fn $test() {
+                super::BACKEND.set(super::Backend::Epoll);
+                super::$test();
+            })*
+        }
+    };
+}
+
+also_with_epoll!(
+    a_refused_connection_is_an_error,
+    a_direct_file_gives_back_what_was_written,
+    a_write_that_finds_no_room_fails,
+    large_reads_behind_a_write_are_whole,
+    a_napping_shard_still_notices_other_threads_and_timers,
+    a_large_message_is_echoed,
+    a_dropped_receive_is_cancelled,
+    a_storm_of_dying_connections_is_survived,
+    a_file_is_sent,
+    timers_end_in_order,
+    a_ring_holds_locks_as_long_as_it_lives,
+    an_end_that_arrives_with_data_is_noticed,
+    a_connection_can_move_back_and_forth,
+);
+
+/// epoll reports both in one event.
+#[test]
+fn an_end_that_arrives_with_data_is_noticed() {
+    on_shard(async |effects| {
+        let (client, server) = pair(&effects).await;
+        let receive = async || server.recv(BytesMut::with_capacity(100)).await.0.unwrap();
+        client.send(vec![Bytes::from_static(b"a")]).await.unwrap();
+        assert_eq!(receive().await, 1);
+        client.send(vec![Bytes::from_static(b"bc")]).await.unwrap();
+        client.shutdown_send();
+        effects.sleep(Duration::from_millis(2)).await;
+        assert_eq!([receive().await, receive().await, receive().await], [2, 0, 0]);
+    });
+}
+
+/// The socket gets descriptor numbers that it has had before.
+#[test]
+fn a_connection_can_move_back_and_forth() {
+    on_shard(async |effects| {
+        let (client, mut server) = pair(&effects).await;
+        for _ in 0..20 {
+            client.send(vec![Bytes::from_static(b"a")]).await.unwrap();
+            server = effects.net().attach(effects.net().detach(&server).unwrap()).unwrap();
+            assert_eq!(server.recv(BytesMut::with_capacity(100)).await.0.unwrap(), 1);
+        }
+    });
 }
 
 /// Sockets, files, timers and cancellation work without each optional feature, and without all of them as on Linux 5.15.

@@ -19,7 +19,7 @@ static OTHER: Volume = Volume::new();
 /// One log directory.
 pub(crate) struct Volume {
     /// In the order of [`Lane`].
-    helpers: [Helper; 3],
+    helpers: [Helper; 5],
     has_direct_io: AtomicBool,
     device: OnceLock<&'static Device>,
 }
@@ -30,6 +30,8 @@ impl Volume {
             Helper::new("urgent", Threads::Fixed(16)),
             Helper::new("change", Threads::Fixed(8)),
             Helper::new("bulk", Threads::Fixed(2)),
+            Helper::new("read", Threads::EachCore(8)),
+            Helper::new("write", Threads::EachCore(32)),
         ];
         Self { helpers, has_direct_io: AtomicBool::new(true), device: OnceLock::new() }
     }
