@@ -15,6 +15,10 @@ pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// Read the TLS and SASL settings, and the default of --bootstrap, from this client properties file or from
+    /// ~/.config/millrace/NAME.properties.
+    #[arg(long, visible_alias = "profile", value_name = "FILE|NAME", global = true)]
+    pub(crate) command_config: Option<String>,
 }
 
 /// The subcommands.
@@ -34,6 +38,8 @@ pub(crate) enum Command {
     DeleteTopic(DeleteTopicArgs),
     /// Wait for the first Metadata response and print how long it took.
     Probe(ProbeArgs),
+    /// Open connections at a fixed rate, each for its TLS handshake, ApiVersions and login, and print the achieved rate.
+    Handshakes(HandshakeArgs),
     /// Run a broker that acknowledges without storing, to measure the generator's own limit. It serves only Produce v9.
     NullBroker(NullBrokerArgs),
 }
@@ -306,6 +312,23 @@ pub(crate) struct ProbeArgs {
     /// Give up after this many seconds.
     #[arg(long, default_value_t = 60.0)]
     pub(crate) timeout: f64,
+}
+
+/// `handshakes`.
+#[derive(Debug, Args)]
+pub(crate) struct HandshakeArgs {
+    /// Broker.
+    #[arg(long, default_value = "127.0.0.1:9092")]
+    pub(crate) bootstrap: String,
+    /// Connections per second.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rate: u32,
+    /// Seconds.
+    #[arg(long, default_value_t = 10.0)]
+    pub(crate) duration: f64,
+    /// Connections that may be open at once, each on its own thread.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub(crate) connections: u16,
 }
 
 /// `null-broker`.

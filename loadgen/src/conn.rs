@@ -9,13 +9,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rustix::event::{Timespec, epoll};
 
+use crate::channel::Channel;
+use crate::client_config;
 use crate::clock::{Nanos, SECOND};
+use crate::control::Control;
 use crate::wire::FRAME_BYTES_MAX;
 
 /// One connection. Frames are read into one buffer that grows to the largest frame.
 #[derive(Debug)]
 pub(crate) struct Conn {
-    stream: TcpStream,
+    stream: Channel,
     inbox: Vec<u8>,
     start: usize,
     end: usize,
@@ -38,6 +41,9 @@ pub(crate) enum Received {
 impl Conn {
     /// Connect and switch to non-blocking.
     pub(crate) fn connect(address: SocketAddr) -> Result<Self> {
+        if client_config::is_secured() {
+            return Self::over(Control::connect(address)?.into_channel());
+        }
         let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
             .with_context(|| format!("connecting to {address}"))?;
         Self::new(stream)
@@ -45,8 +51,12 @@ impl Conn {
 
     /// Take over a connected socket.
     pub(crate) fn new(stream: TcpStream) -> Result<Self> {
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
+        Self::over(Channel::plain(stream))
+    }
+
+    fn over(stream: Channel) -> Result<Self> {
+        stream.socket.set_nodelay(true)?;
+        stream.socket.set_nonblocking(true)?;
         Ok(Self { stream, inbox: vec![0; INBOX_BYTES], start: 0, end: 0, written: 0, output_watched: false })
     }
 
@@ -94,6 +104,10 @@ impl Conn {
                 Err(error) => return Err(error).context("writing to the broker"),
             }
         }
+        match self.stream.flush() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+            flushed => flushed.context("writing to the broker")?,
+        }
         self.written = 0;
         Ok(true)
     }
@@ -125,7 +139,7 @@ impl Conn {
 
 impl AsFd for Conn {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.stream.as_fd()
+        self.stream.socket.as_fd()
     }
 }
 

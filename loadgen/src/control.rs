@@ -10,18 +10,22 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
     ApiVersionsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest, InitProducerIdRequest,
-    ListOffsetsRequest, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader, TopicName,
+    ListOffsetsRequest, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader,
+    SaslAuthenticateRequest, SaslHandshakeRequest, TopicName,
 };
 use kafka_protocol::messages::{create_topics_request, list_offsets_request, metadata_request};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use security::sasl::SaslClient;
 
 use crate::batch::ProducerIdentity;
+use crate::channel::Channel;
+use crate::client_config;
 use crate::wire::{self, FRAME_BYTES_MAX};
 
 /// A blocking connection to one broker that knows which versions it speaks.
 #[derive(Debug)]
 pub(crate) struct Control {
-    stream: TcpStream,
+    stream: Channel,
     address: SocketAddr,
     versions: HashMap<i16, (i16, i16)>,
     correlation: i32,
@@ -44,19 +48,47 @@ pub(crate) enum LogEnd {
 }
 
 impl Control {
-    /// Connect and ask for the versions.
+    /// Connect, ask for the versions, and log in if the client properties have a user.
     pub(crate) fn connect(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT)
             .with_context(|| format!("connecting to {address}"))?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
+        let stream = match client_config::tls_session(address)? {
+            Some(session) => Channel::encrypted(stream, session)
+                .with_context(|| format!("TLS handshake with {address}"))?,
+            None => Channel::plain(stream),
+        };
         let mut control = Self { stream, address, versions: HashMap::new(), correlation: 0 };
         let response = control.call(0, &ApiVersionsRequest::default())?;
         check(response.error_code, "ApiVersions")?;
         let keys = response.api_keys.iter();
         control.versions = keys.map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+        if let Some(sasl) = client_config::sasl() {
+            control.log_in(sasl).with_context(|| format!("logging in to {address}"))?;
+        }
         Ok(control)
+    }
+
+    /// The connection, for other requests.
+    pub(crate) fn into_channel(self) -> Channel {
+        self.stream
+    }
+
+    fn log_in(&mut self, sasl: &SaslClient) -> Result<()> {
+        let mechanism = sasl.mechanism().name();
+        self.require(SaslHandshakeRequest::KEY, "SaslHandshake", 1)?;
+        let handshake = self.call(1, &SaslHandshakeRequest::default().with_mechanism(text(mechanism)))?;
+        check(handshake.error_code, mechanism)?;
+        let (mut login, first) = sasl.begin();
+        let mut next = Some(first);
+        while let Some(message) = next {
+            let reply = self.call(1, &SaslAuthenticateRequest::default().with_auth_bytes(message.into()))?;
+            check(reply.error_code, mechanism)?;
+            next = login.step(&reply.auth_bytes)?;
+        }
+        Ok(())
     }
 
     /// Fail with a clear text unless the broker speaks `version` of the API.
@@ -131,9 +163,9 @@ impl Control {
             CreateTopicsRequest::default().with_topics(vec![creatable]).with_timeout_ms(CREATE_TIMEOUT_MS);
         let version = self.pick::<CreateTopicsRequest>("CreateTopics", 7)?;
         // Thousands of partitions may take a broker minutes.
-        self.stream.set_read_timeout(Some(CREATE_TIMEOUT))?;
+        self.stream.socket.set_read_timeout(Some(CREATE_TIMEOUT))?;
         let response = self.call(version, &request)?;
-        self.stream.set_read_timeout(Some(TIMEOUT))?;
+        self.stream.socket.set_read_timeout(Some(TIMEOUT))?;
         let created = response.topics.first().context("the CreateTopics response has no topic")?;
         let detail = created.error_message.as_ref().map(|message| format!(" ({})", message.as_str()));
         let created = check(created.error_code, &format!("creating topic {topic}"));
@@ -235,7 +267,10 @@ impl Control {
         request.encode(&mut frame, version)?;
         let mut message = wire::len_u32(frame.len()).to_be_bytes().to_vec();
         message.extend_from_slice(&frame);
-        self.stream.write_all(&message).with_context(|| format!("writing to {}", self.address))?;
+        self.stream
+            .write_all(&message)
+            .and_then(|()| self.stream.flush())
+            .with_context(|| format!("writing to {}", self.address))?;
         let mut response = self.read_frame().with_context(|| format!("reading from {}", self.address))?;
         let header = ResponseHeader::decode(&mut response, R::Response::header_version(version))?;
         ensure!(header.correlation_id == self.correlation, "response out of order");
@@ -245,6 +280,10 @@ impl Control {
     fn read_frame(&mut self) -> Result<Bytes> {
         let mut size = [0; 4];
         self.stream.read_exact(&mut size)?;
+        ensure!(
+            !size.starts_with(&TLS_ALERT),
+            "the broker uses TLS: name its client properties with --command-config"
+        );
         let len = usize::try_from(i32::from_be_bytes(size)).context("negative frame length")?;
         ensure!(len <= FRAME_BYTES_MAX, "frame of {len} bytes");
         let mut frame = vec![0; len];
@@ -283,7 +322,9 @@ impl TopicLeaders {
 pub(crate) fn resolve(bootstrap: &str) -> Result<SocketAddr> {
     let first = bootstrap.split(',').next().unwrap_or(bootstrap).trim();
     let mut addresses = first.to_socket_addrs().with_context(|| format!("resolving {first} (HOST:PORT)"))?;
-    addresses.next().with_context(|| format!("{first} has no address"))
+    let address = addresses.next().with_context(|| format!("{first} has no address"))?;
+    client_config::note_host(address, first.rsplit_once(':').map_or(first, |(host, _)| host));
+    Ok(address)
 }
 
 /// A Kafka error code in words.
@@ -306,6 +347,8 @@ fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }
 
+/// How a TLS alert record begins.
+const TLS_ALERT: [u8; 2] = [21, 3];
 const TIMEOUT: Duration = Duration::from_secs(30);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(300);
 const CREATE_TIMEOUT_MS: i32 = 300_000;

@@ -4,7 +4,8 @@
 //! `producer` and `consumer` speak for one each. What a producer sends is its load: `uniform_load` repeats one request,
 //! `gathering_load` makes batches of single records as Kafka's producer does. Everything that decides (`pacer`, `gatherer`,
 //! `partitioner`, `verify`, `acked`, `meter`) is handed the time and tested with a made-up one. Control requests use the
-//! `kafka-protocol` crate, the hot path patches templates. It shares no code with the broker that it judges.
+//! `kafka-protocol` crate, the hot path patches templates. It shares only TLS, SASL and the reading of client properties
+//! with the broker that it judges.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_types, reason = "it stands alone, and runs in real time only")]
 
@@ -13,7 +14,9 @@ mod backlog;
 mod bare_store;
 mod batch;
 mod batch_reader;
+mod channel;
 mod cli;
+mod client_config;
 mod clock;
 mod codec;
 mod conn;
@@ -27,6 +30,7 @@ mod fidelity;
 mod gatherer;
 mod gathering_load;
 mod group_commit;
+mod handshakes;
 mod meter;
 mod null_broker;
 mod omb;
@@ -52,10 +56,9 @@ mod wire;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::Parser;
 
 use crate::bare_store::StoreSpec;
-use crate::cli::{Cli, Command, CreateTopicArgs, NullBrokerArgs, OmbArgs, RunArgs};
+use crate::cli::{Command, CreateTopicArgs, NullBrokerArgs, OmbArgs, RunArgs};
 use crate::control::{Control, resolve};
 use crate::null_broker::{NullBroker, NullBrokerSpec};
 use crate::report::{Report, write_percentiles};
@@ -64,7 +67,7 @@ use crate::threaded_null_broker::ThreadedNullBroker;
 fn main() -> ExitCode {
     // The default slack of 50 us would delay every paced send; a refusal only costs accuracy.
     let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1));
-    match execute(Cli::parse().command) {
+    match client_config::parse_command().and_then(execute) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("loadgen: {error:#}");
@@ -87,6 +90,10 @@ fn execute(command: Command) -> Result<ExitCode> {
         }
         Command::Probe(args) => {
             println!("{:.3}", probe::probe(&args)?);
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Handshakes(args) => {
+            println!("{:.1}", handshakes::run(&args)?);
             Ok(ExitCode::SUCCESS)
         }
         Command::NullBroker(args) => null_broker(&args),

@@ -7,8 +7,11 @@ pub mod acl;
 mod audit;
 mod authority;
 mod endpoint;
+mod one_step;
 mod principal;
+mod profile;
 mod properties;
+pub mod properties_file;
 pub mod sasl;
 pub mod tls;
 
@@ -16,6 +19,7 @@ pub use audit::AuditLog;
 pub use authority::{Authority, Issued};
 pub use endpoint::{ClientSecurity, SecurityProtocol, ServerSecurity};
 pub use principal::Principal;
+pub use profile::Profile;
 pub use properties::{Error, Properties};
 
 /// Bytes from the operating system's random number generator.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
+use std::path::Path;
 
 /// A setting that cannot be used. The message names the setting or file and the cause, and never contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,15 +45,18 @@ impl Properties {
         if path.contains("-----") {
             return Err(Error::at(key, "expected the path of a file, but found PEM text"));
         }
-        let (place, mut content) = (format!("{key} {path}"), Vec::new());
-        match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)) {
-            Ok(size) if size as u64 > FILE_BYTES_MAX => {
-                Err(Error::at(place, "the file is larger than 8 MiB"))
-            }
-            Ok(_) => Ok(Some((place, content))),
-            Err(error) => Err(Error::at(place, error)),
-        }
+        let place = format!("{key} {path}");
+        let content = read_limited(path.as_ref()).map_err(|error| Error::at(&place, error))?;
+        Ok(Some((place, content)))
     }
+}
+
+pub(crate) fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)? as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other("the file is larger than 8 MiB"));
+    }
+    Ok(content)
 }
 
 /// A later value replaces an earlier one.

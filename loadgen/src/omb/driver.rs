@@ -150,7 +150,9 @@ impl ClientSettings {
 fn common_setting(settings: &mut ClientSettings, key: &str, value: &str) -> Result<Fate> {
     match key {
         "bootstrap.servers" => value.clone_into(&mut settings.bootstrap),
-        "security.protocol" => ensure!(value == "PLAINTEXT", "loadgen speaks PLAINTEXT only"),
+        "security.protocol" => {
+            ensure!(value == "PLAINTEXT", "move the TLS and SASL settings to a file for --command-config")
+        }
         "request.timeout.ms" | "default.api.timeout.ms" => {
             return Ok(Fate::Told("loadgen waits 30 s for a control request and 60 s for a silent broker"));
         }

@@ -9,7 +9,6 @@ mod consume;
 pub(super) mod group;
 mod lines;
 mod produce;
-mod profile;
 pub(super) mod settings;
 mod table;
 pub(super) mod topic;
@@ -21,12 +20,11 @@ use std::sync::Arc;
 use ::client::{self, Bootstrap, Client, brokers};
 use anyhow::Context;
 use clap::Args;
-use security::ClientSecurity;
+use security::{ClientSecurity, Profile};
 
 use crate::config::nearest;
 use crate::logging::{self, Escaped, escape_json};
 use brokers::Brokers;
-use profile::Profile;
 use table::Table;
 
 const HEADING: &str = "Connection and output";

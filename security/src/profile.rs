@@ -3,21 +3,24 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail};
-use security::{ClientSecurity, Properties, SecurityProtocol};
+use crate::properties::read_limited;
+use crate::properties_file::{decode_properties, parse_properties};
+use crate::{ClientSecurity, Error, Properties, SecurityProtocol};
 
-use crate::config::{decode_properties, parse_properties};
-
-/// What the commands use of such a file.
-pub(super) struct Profile {
+/// What the commands and loadgen use of such a file.
+pub struct Profile {
     path: String,
     servers: Option<String>,
-    pub(super) security: Arc<ClientSecurity>,
+    /// Its TLS and SASL settings.
+    pub security: Arc<ClientSecurity>,
 }
 
 impl Profile {
     /// Read `~/.config/millrace/NAME.properties`, or else the file with the path `name`.
-    pub(super) fn load(name: &str) -> anyhow::Result<Self> {
+    ///
+    /// # Errors
+    /// The file cannot be read, or one of its security settings cannot be used.
+    pub fn load(name: &str) -> Result<Self, Error> {
         let home = std::env::var_os("XDG_CONFIG_HOME")
             .filter(|home| !home.is_empty())
             .map(PathBuf::from)
@@ -25,16 +28,14 @@ impl Profile {
         let saved = home.unwrap_or_default().join(format!("millrace/{name}.properties"));
         let is_path = !saved.exists() && (name.contains(['/', '.']) || std::path::Path::new(name).is_file());
         let path = if is_path { name.into() } else { saved };
-        let bytes = std::fs::read(&path).with_context(|| {
-            format!(
-                "cannot read profile {name} from {}, which should contain bootstrap.servers=HOST:PORT",
-                path.display()
-            )
+        let bytes = read_limited(&path).map_err(|error| {
+ Error(format!(
+                "cannot read profile {name} from {}, which should contain bootstrap.servers=HOST:PORT: {error}", path.display()))
         })?;
         Self::parse(path.display().to_string(), &bytes)
     }
 
-    fn parse(path: String, bytes: &[u8]) -> anyhow::Result<Self> {
+    fn parse(path: String, bytes: &[u8]) -> Result<Self, Error> {
         let text = decode_properties(bytes);
         let lines = parse_properties(&path, &text)?;
         // Keys are compared loosely, so that a slip in one does not lead to an unencrypted connection.
@@ -47,27 +48,30 @@ impl Profile {
             set().find(|it| is_for_security(&it.key)),
         ) {
             (Some(it), _) => SecurityProtocol::parse(it.value.trim())
-                .with_context(|| format!("{path}:{}: {} must be {PROTOCOLS}", it.line, it.key))?,
+                .ok_or_else(|| Error(format!("{path}:{}: {} must be {PROTOCOLS}", it.line, it.key)))?,
             // The value may be a password.
-            (None, Some(it)) => bail!(
-                "{path}:{}: {} needs security.protocol, which must be {PROTOCOLS}; no connection was made",
-                it.line,
-                it.key
-            ),
+            (None, Some(it)) => {
+                return Err(Error(format!(
+                    "{path}:{}: {} needs security.protocol, which must be {PROTOCOLS}; no connection was made",
+                    it.line, it.key
+                )));
+            }
             (None, None) => SecurityProtocol::Plaintext,
         };
         let properties: Properties = lines.iter().map(|it| (normal(&it.key), it.value.clone())).collect();
-        let security = Arc::new(
-            ClientSecurity::load(protocol, &properties).map_err(|error| anyhow!("{path}: {error}"))?,
-        );
+        let security =
+            Arc::new(ClientSecurity::load(protocol, &properties).map_err(|error| Error::at(&path, error))?);
         let servers = set().rfind(|it| normal(&it.key) == "bootstrap.servers").map(|it| it.value.clone());
         Ok(Self { path, servers, security })
     }
 
     /// The value of `bootstrap.servers`.
-    pub(super) fn servers(self) -> anyhow::Result<String> {
+    ///
+    /// # Errors
+    /// It is not set.
+    pub fn servers(self) -> Result<String, Error> {
         self.servers
-            .with_context(|| format!("{} names no brokers: add bootstrap.servers=HOST:PORT", self.path))
+            .ok_or_else(|| Error(format!("{} names no brokers: add bootstrap.servers=HOST:PORT", self.path)))
     }
 }
 
