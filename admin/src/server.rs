@@ -12,15 +12,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio_rustls::TlsAcceptor;
 
-use crate::{Page, Site};
+use crate::gate::{Entrance, View};
+use crate::{Caller, Gate, Page, Refusal, Site};
 
 /// A running server. Dropping it closes its port and stops its threads.
 #[derive(Debug)]
@@ -29,12 +32,20 @@ pub struct Server {
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
+/// What all connections share.
+struct Service {
+    site: Arc<dyn Site>,
+    entrance: Option<Entrance>,
+}
+
 /// Connections served at the same time. Further ones wait in the listen queue.
 const CONNECTIONS_MAX: usize = 32;
 /// Pages rendered at the same time.
 const WORKERS_MAX: usize = 4;
 /// A longer request head gets status 431.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
+/// A connection that has not completed its TLS handshake by then is closed.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection that has not sent its request head by then is closed.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection that has not taken its response by then is closed.
@@ -48,6 +59,15 @@ impl Server {
     /// # Errors
     /// The address cannot be listened on, or a thread cannot be started.
     pub fn start(listen: &str, site: Arc<dyn Site>) -> io::Result<Self> {
+        Self::with_gate(listen, site, None)
+    }
+
+    /// The same with the TLS settings and the access decisions of `gate`, if there is one.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub fn with_gate(listen: &str, site: Arc<dyn Site>, gate: Option<Arc<dyn Gate>>) -> io::Result<Self> {
+        let service = Arc::new(Service { site, entrance: gate.map(Entrance::new) });
         let listener = std::net::TcpListener::bind(listen)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
@@ -62,7 +82,7 @@ impl Server {
         };
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
-            runtime.spawn(accept(listener, site));
+            runtime.spawn(accept(listener, service));
             let _sender_dropped = runtime.block_on(stopped);
         })?;
         Ok(Self { address, running: Some((stop, thread)) })
@@ -84,11 +104,13 @@ impl Drop for Server {
     }
 }
 
-async fn accept(listener: TcpListener, site: Arc<dyn Site>) {
+async fn accept(listener: TcpListener, service: Arc<Service>) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(place) = Arc::clone(&places).acquire_owned().await {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(serve(stream, Arc::clone(&site), Arc::new(place)))),
+            Ok((stream, address)) => {
+                drop(tokio::spawn(open(stream, address, Arc::clone(&service), Arc::new(place))))
+            }
             Err(error) => {
                 tracing::debug!(%error, "the admin listener cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -97,8 +119,38 @@ async fn accept(listener: TcpListener, site: Arc<dyn Site>) {
     }
 }
 
-async fn serve(stream: TcpStream, site: Arc<dyn Site>, place: Arc<OwnedSemaphorePermit>) {
-    let service = service_fn(move |request| respond(request, Arc::clone(&site), Arc::clone(&place)));
+/// Serve a connection, after a TLS handshake if the gate requires one.
+async fn open(
+    stream: TcpStream,
+    address: SocketAddr,
+    service: Arc<Service>,
+    place: Arc<OwnedSemaphorePermit>,
+) {
+    let caller = Caller { address, certificates: None, authorization: None };
+    let Some((gate, tls)) = service.entrance.as_ref().and_then(|it| Some((&it.gate, it.gate.tls()?))) else {
+        return serve(stream, caller, service, place).await;
+    };
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream));
+    match handshake.await.map_err(io::Error::from).flatten() {
+        Ok(stream) => {
+            let certificates = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+            serve(stream, Caller { certificates, ..caller }, service, place).await;
+        }
+        // TCP probes connect and leave.
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {}
+        Err(error) => gate.handshake_failed(address, &error),
+    }
+}
+
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    caller: Caller,
+    service: Arc<Service>,
+    place: Arc<OwnedSemaphorePermit>,
+) {
+    let service =
+        service_fn(move |request| respond(request, caller.clone(), Arc::clone(&service), Arc::clone(&place)));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
@@ -112,22 +164,53 @@ async fn serve(stream: TcpStream, site: Arc<dyn Site>, place: Arc<OwnedSemaphore
     }
 }
 
-/// The worker keeps the connection's `place`, so pages of closed connections cannot pile up.
 async fn respond(
     request: Request<Incoming>,
-    site: Arc<dyn Site>,
+    caller: Caller,
+    service: Arc<Service>,
     place: Arc<OwnedSemaphorePermit>,
 ) -> Result<Response<Full<Bytes>>, hyper::http::Error> {
     let mut response = Response::builder().header(X_CONTENT_TYPE_OPTIONS, "nosniff");
     let page = if matches!(*request.method(), Method::GET | Method::HEAD) {
-        let path = request.uri().path().to_owned();
-        let rendered = tokio::task::spawn_blocking(move || (site.page(&path), place)).await;
-        rendered.map_or_else(|_| Page::text(500, "The page could not be rendered.\n"), |(page, _)| page)
+        let authorization = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes().to_vec());
+        match render(request.uri().path().to_owned(), Caller { authorization, ..caller }, service, place)
+            .await
+        {
+            Ok(page) => page,
+            Err(refusal) => {
+                for challenge in refusal.challenges {
+                    response = response.header(WWW_AUTHENTICATE, challenge);
+                }
+                refusal.page
+            }
+        }
     } else {
         response = response.header(ALLOW, "GET, HEAD");
         Page::text(405, "Only GET is served here.\n")
     };
     response.status(page.status).header(CONTENT_TYPE, page.content_type).body(Full::from(page.body))
+}
+
+/// The worker keeps the connection's `place`, so pages of closed connections cannot pile up.
+async fn render(
+    path: String,
+    caller: Caller,
+    service: Arc<Service>,
+    place: Arc<OwnedSemaphorePermit>,
+) -> Result<Page, Refusal> {
+    let view = match &service.entrance {
+        Some(entrance) => entrance.check(caller, &path).await?,
+        None => View::Whole,
+    };
+    let rendered = tokio::task::spawn_blocking(move || (service.site.page(&path), place)).await;
+    let mut page =
+        rendered.map_or_else(|_| Page::text(500, "The page could not be rendered.\n"), |(page, _)| page);
+    if view == View::FirstLine
+        && let Some(end) = page.body.find('\n')
+    {
+        page.body.truncate(end + 1);
+    }
+    Ok(page)
 }
 
 #[cfg(test)]
@@ -203,6 +286,50 @@ mod tests {
         let silent: Vec<_> = (0..CONNECTIONS_MAX).map(|_| send(&server, b"")).collect();
         assert!(response(send(&server, b"GET /next HTTP/1.1\r\n\r\n")).ends_with("/next"));
         drop(silent);
+    }
+
+    /// Refuses every caller with a delay that outlasts the test, and reports each check.
+    struct Closed(mpsc::Sender<()>);
+
+    impl Gate for Closed {
+        fn tls(&self) -> Option<Arc<tokio_rustls::rustls::ServerConfig>> {
+            None
+        }
+
+        fn handshake_failed(&self, _: SocketAddr, error: &io::Error) {
+            panic!("{error}");
+        }
+
+        fn is_public(&self, path: &str) -> bool {
+            path == "/health"
+        }
+
+        fn admit(&self, _: &Caller) -> Result<(), Refusal> {
+            self.0.send(()).unwrap();
+            Err(Refusal { delay: Duration::from_hours(1), ..Refusal::new(401, "") })
+        }
+    }
+
+    struct TwoLines;
+
+    impl Site for TwoLines {
+        fn page(&self, _: &str) -> Page {
+            Page::text(200, "summary\ndetails\n")
+        }
+    }
+
+    #[test]
+    fn failed_logins_keep_their_turns_while_probes_get_a_first_line() {
+        let (checked, checks) = mpsc::channel();
+        let server =
+            Server::with_gate("127.0.0.1:0", Arc::new(TwoLines), Some(Arc::new(Closed(checked)))).unwrap();
+        for _ in 0..crate::gate::TURNS {
+            let _closed_after_its_check = send(&server, b"GET /a HTTP/1.1\r\n\r\n");
+            checks.recv().unwrap();
+        }
+        assert!(response(send(&server, b"GET /a HTTP/1.1\r\n\r\n")).starts_with("HTTP/1.1 429 "));
+        assert!(response(send(&server, b"GET /health HTTP/1.1\r\n\r\n")).ends_with("\r\n\r\nsummary\n"));
+        assert!(checks.try_recv().is_err());
     }
 
     #[test]

@@ -127,6 +127,7 @@ impl fmt::Display for Banner {
         }
         writeln!(formatter, "  listening  {}", self.listeners.join(", "))?;
         match &self.admin {
+            Some(url) if url.contains("://") => writeln!(formatter, "  admin      {url}/"),
             Some(address) => writeln!(formatter, "  admin      http://{address}/"),
             None => writeln!(formatter, "  admin      off"),
         }

@@ -384,6 +384,15 @@ impl BrokerConfig {
         self.advertised_listeners.iter().chain(&*self.implied_addresses).find(|told| told.name == listener)
     }
 
+    /// The admin port's name in per-listener settings, logs and metrics.
+    pub(crate) const ADMIN_LISTENER: &str = "ADMIN_HTTP";
+
+    /// `millrace.admin.security.protocol`.
+    pub(crate) fn admin_protocol(&self) -> security::SecurityProtocol {
+        let name = Reader { layers: &self.layers }.optional_text("millrace.admin.security.protocol");
+        name.as_deref().and_then(security::SecurityProtocol::parse).unwrap_or_default()
+    }
+
     /// `millrace.admin.listen`; `None` is off.
     #[must_use]
     pub fn admin_listen(&self) -> Option<&str> {

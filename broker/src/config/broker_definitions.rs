@@ -1,7 +1,8 @@
 //! The settings of a broker that Millrace acts on.
 
 use super::definition::Rule::{
-    AtLeast, Between, BetweenOr, Cores, EachOf, Fraction, HostPortOrEmpty, Listeners, OneOf, PartitionShards,
+    AtLeast, Between, BetweenOr, Cores, EachOf, Fraction, HostPortOrEmpty, Listeners, OneOf,
+    OneOfIgnoringCase, PartitionShards,
 };
 use super::definition::ValueType::{Boolean, Double, Int, List, Long, Short, String};
 use super::definition::{Definition, same};
@@ -136,6 +137,8 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("metadata.max.retention.ms", Long, "604800000", "Metadata snapshots older than this are deleted. The newest two are always kept. A negative value means no limit.").high(),
     Definition::broker("millrace.admin.listen", String, "127.0.0.1:9644", "Where the admin HTTP server listens (/metrics, /health/live, /health/ready).")
         .rule(HostPortOrEmpty),
+    Definition::broker("millrace.admin.security.protocol", String, "PLAINTEXT", "Whether the admin HTTP server uses TLS and requires a login. It reads the ssl.* and sasl.* settings as a listener named ADMIN_HTTP does. The health routes need no credentials.")
+        .rule(OneOfIgnoringCase(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
     Definition::broker("millrace.broker.draining", Boolean, "false", "A draining broker gets no new replicas and hands its leaderships to other in-sync replicas. Applies only as a dynamic setting, which `millrace cluster drain` and `undrain` change.").per_broker().low(),
     Definition::broker("millrace.checkpoint.bytes", Long, "67108864", "A log's recovery point is written after this much new data.").rule(AtLeast(1_048_576)).low(),
     Definition::broker("millrace.checkpoint.ms", Long, "30000", "Maximum time between recovery points of a log that has changed.").rule(AtLeast(100)).low(),

@@ -113,7 +113,6 @@ fn refuse_security(name: &str) -> Result<(), ConfigError> {
         ("kerberos", "GSSAPI (Kerberos)"),
         ("gssapi", "GSSAPI (Kerberos)"),
         ("oauthbearer", "fetching OAuth tokens, only validating them"),
-        ("delegation.token", "delegation tokens"),
     ];
     let cause = match (
         unsupported.iter().find(|(word, _)| name.contains(word)),

@@ -1,11 +1,12 @@
 //! The admin HTTP listener: /metrics for Prometheus, /health/live and /health/ready.
 //!
-//! It runs on threads of its own and never waits for a shard. Admin reads statistics, it never changes them. It is
-//! meant for the loopback interface or a trusted network: it has no authentication.
+//! It runs on threads of its own and never waits for a shard. Admin reads statistics, it never changes them. It has
+//! TLS and authentication only if `millrace.admin.security.protocol` asks for them.
 
 mod client_stats;
 mod cluster_stats;
 mod exposition;
+mod gate;
 mod health;
 mod latency_histogram;
 mod process;
@@ -14,6 +15,7 @@ mod server;
 mod shard_stats;
 pub mod stats;
 mod stats_board;
+mod thread_clock;
 
 pub use client_stats::{GroupLag, Sample};
 pub use cluster_stats::{ClusterStats, FollowerStats, ReplicationStats};

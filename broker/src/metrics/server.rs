@@ -5,13 +5,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use admin::{Page, Server, Site};
+use admin::{Gate, Page, Server, Site};
 
+use super::gate::AdminGate;
 use super::health;
 use super::process::ProcessStats;
 use super::render::render_page;
 use super::shard_stats::StatsSource;
-use crate::config::Security;
+use super::stats_board::StatsBoard;
+use crate::config::{BrokerConfig, Security};
 
 /// Whether the broker serves clients; shared by the broker, which sets it, and the admin listener, which tells.
 #[derive(Debug, Clone, Default)]
@@ -37,17 +39,19 @@ pub struct AdminServer(Server);
 impl AdminServer {
     /// Listen on `listen` (`host:port`) and serve until dropped.
     pub fn start(listen: &str, stats: Arc<dyn StatsSource>, readiness: Readiness) -> io::Result<AdminServer> {
-        Self::with_security(listen, stats, readiness, Arc::default())
+        Server::start(listen, Arc::new(Pages { stats, readiness, security: Arc::default() })).map(Self)
     }
 
-    /// The same with the metrics of certificates, logins and ACLs.
+    /// The same with the security that `config` asks for, and with the metrics of certificates, logins and ACLs.
     pub(crate) fn with_security(
         listen: &str,
-        stats: Arc<dyn StatsSource>,
+        board: Arc<StatsBoard>,
         readiness: Readiness,
-        security: Arc<Security>,
+        config: &BrokerConfig,
     ) -> io::Result<AdminServer> {
-        Server::start(listen, Arc::new(Pages { stats, readiness, security })).map(Self)
+        let gate = AdminGate::of(config, &board).map(|gate| Arc::new(gate) as Arc<dyn Gate>);
+        let pages = Pages { stats: board, readiness, security: Arc::clone(config.security()) };
+        Server::with_gate(listen, Arc::new(pages), gate).map(Self)
     }
 
     /// The address it listens on, with the port that the kernel chose if it was 0.
@@ -96,7 +100,6 @@ mod tests {
     use std::net::TcpStream;
 
     use super::*;
-    use crate::metrics::StatsBoard;
 
     fn ask(server: &AdminServer, request: &[u8]) -> String {
         let mut stream = TcpStream::connect(server.local_addr()).unwrap();

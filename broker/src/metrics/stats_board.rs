@@ -3,6 +3,7 @@
 use std::sync::{Mutex, PoisonError, TryLockError};
 
 use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
+use crate::metadata::AccessImage;
 
 /// One slot per shard. A shard publishes a copy now and then and never waits: it skips its turn while an admin thread
 /// reads the slot.
@@ -10,6 +11,16 @@ use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
 pub struct StatsBoard {
     slots: Vec<Mutex<ShardStats>>,
     extras: Vec<Mutex<ShardExtras>>,
+    /// Locked only to copy a few pointers.
+    access: Mutex<KnownAccess>,
+}
+
+/// The users and ACLs that decide who may read the statistics.
+#[derive(Debug, Clone, Default)]
+pub(super) struct KnownAccess {
+    pub(super) image: AccessImage,
+    /// Whether the node has caught up with the changes that it missed while it was down.
+    pub(super) is_current: bool,
 }
 
 impl StatsBoard {
@@ -18,7 +29,16 @@ impl StatsBoard {
     pub fn new(shards: usize) -> StatsBoard {
         let slot = |shard| Mutex::new(ShardStats { shard, ..ShardStats::default() });
         let extras = (0..shards).map(|_| Mutex::default()).collect();
-        StatsBoard { slots: (0..shards).map(slot).collect(), extras }
+        StatsBoard { slots: (0..shards).map(slot).collect(), extras, access: Mutex::default() }
+    }
+
+    /// Replace the users and ACLs.
+    pub(crate) fn publish_access(&self, image: AccessImage, is_current: bool) {
+        *self.access.lock().unwrap_or_else(PoisonError::into_inner) = KnownAccess { image, is_current };
+    }
+
+    pub(super) fn access(&self) -> KnownAccess {
+        self.access.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replace a shard's further statistics, unless they are being read.

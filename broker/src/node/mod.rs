@@ -1,6 +1,7 @@
 //! A node from its start to its stop: what it may use, its process, its shards.
 
 mod address;
+mod admin_access;
 mod cluster_view;
 mod contacts;
 mod cordon;

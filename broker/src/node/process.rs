@@ -84,9 +84,7 @@ pub fn serve(
     let board = Arc::new(StatsBoard::new(cores.list.len()));
     let admin = match config.admin_listen() {
         Some(address) => {
-            let source = Arc::clone(&board) as Arc<dyn crate::metrics::StatsSource>;
-            let started =
-                AdminServer::with_security(address, source, readiness.clone(), Arc::clone(config.security()));
+            let started = AdminServer::with_security(address, Arc::clone(&board), readiness.clone(), config);
             Some(started.with_context(|| format!("cannot listen on {address} for admin HTTP"))?)
         }
         None => None,
@@ -97,7 +95,7 @@ pub fn serve(
         memory: memory.clone(),
         data: data_places(config).map_err(anyhow::Error::msg)?,
         listeners: Vec::new(),
-        admin: admin.as_ref().map(|admin| admin.local_addr().to_string()),
+        admin: admin.as_ref().map(|admin| super::admin_access::shown_address(config, admin.local_addr())),
     };
     let shards = cores.list.len();
     let ports = shard_ports(shards, MESH_CAPACITY).into_iter().map(Some).collect();

@@ -43,6 +43,7 @@ pub async fn announce_ready<E: Effects>(
     readiness: &Readiness,
 ) {
     let Some(controller) = shard.controller.clone() else { return };
+    super::admin_access::start_publishing(shard, board);
     let is_alone = controller.is_alone();
     let deferred = shard.call_all(|shard| async move { shard.replicas.deferred_count() }).await;
     let is_ready = is_alone && deferred.iter().all(|count| *count == 0);

@@ -42,10 +42,25 @@ struct Served {
 impl TlsServer {
     pub(crate) fn load(properties: &Properties) -> Result<Self, Error> {
         Ok(Self {
-            current: Reloading::new(properties, served)?,
+            current: Reloading::new(properties, |it| served(it, true))?,
             rules: MappingRules::parse(properties.get(mapping::KEY).unwrap_or("DEFAULT"))?,
             requires_certificates: client_auth(properties)? == Some(true),
         })
+    }
+
+    /// The same, except that a client without a certificate completes its handshake. The protocol above must then enforce
+    /// [`TlsServer::requires_certificates`]. A certificate that is sent is still verified.
+    ///
+    /// # Errors
+    /// A store cannot be used.
+    pub fn deferring_requirement(self, properties: &Properties) -> Result<Self, Error> {
+        Ok(Self { current: Reloading::new(properties, |it| served(it, false))?, ..self })
+    }
+
+    /// The settings for a new connection.
+    #[must_use]
+    pub fn config(&self) -> Arc<ServerConfig> {
+        self.current.get().config
     }
 
     /// The state for a new connection.
@@ -53,7 +68,7 @@ impl TlsServer {
     /// # Errors
     /// None in practice.
     pub fn accept(&self) -> Result<ServerConnection, rustls::Error> {
-        ServerConnection::new(self.current.get().config)
+        ServerConnection::new(self.config())
     }
 
     /// Who a client is, by the verified certificates that it has sent.
@@ -80,7 +95,9 @@ impl TlsServer {
         self.current.get().expires_unix_s
     }
 
-    pub(crate) const fn requires_certificates(&self) -> bool {
+    /// Whether `ssl.client.auth` is `required`.
+    #[must_use]
+    pub const fn requires_certificates(&self) -> bool {
         self.requires_certificates
     }
 }
@@ -95,7 +112,7 @@ fn client_auth(properties: &Properties) -> Result<Option<bool>, Error> {
     }
 }
 
-fn served(properties: &Properties) -> Result<Served, Error> {
+fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
     let provider = provider(properties)?;
     let missing = || {
         Error("TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".to_owned())
@@ -112,7 +129,11 @@ fn served(properties: &Properties) -> Result<Served, Error> {
                 )
             };
             let trusted = stores::trusted(properties)?.ok_or_else(missing)?;
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(trusted, is_required, provider)))
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
+                trusted,
+                is_required && enforces,
+                provider,
+            )))
         }
         None => builder.with_no_client_auth(),
     };
