@@ -136,6 +136,22 @@ impl Guard {
         self.audit(clock, client, "login", || json!({"listener": listener, "mechanism": mechanism}));
     }
 
+    pub(crate) fn note_token_login(
+        &self,
+        clock: &impl Clock,
+        client: Client<'_>,
+        listener: &str,
+        mechanism: &str,
+        token_id: &str,
+    ) {
+        self.audit(
+            clock,
+            client,
+            "login",
+            || json!({"listener": listener, "mechanism": mechanism, "token_id": token_id}),
+        );
+    }
+
     /// Add an event to the audit log, if there is one. `details` makes a JSON object.
     pub(crate) fn audit(
         &self,

@@ -1,6 +1,8 @@
 //! What the security settings come to once their files are read: what each listener requires, how to log in to other nodes, and who decides
 //! on access. All shards share it.
 
+mod admin_port;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +10,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, UNIX_EPOCH};
 
 use security::acl::Authorizer;
-use security::sasl::SaslServer;
+use security::sasl::delegation::TokenIssuer;
+use security::sasl::{Mechanism, SaslServer};
 use security::{AuditLog, ClientSecurity, Properties, SecurityProtocol, ServerSecurity};
 
 use super::broker_config::BrokerConfig;
@@ -22,6 +25,9 @@ use super::security_definitions::of_listener;
 /// The largest frame before a login. It needs no memory grant, and leaves room for a large token.
 const LOGIN_FRAME_BYTES_MAX: usize = 32 << 10;
 
+/// A century is as good as longer, and cannot overflow a deadline.
+const INTERVAL_MAX: Duration = Duration::from_hours(876_000);
+
 /// The default is no security at all.
 #[derive(Default)]
 pub(crate) struct Security {
@@ -30,6 +36,9 @@ pub(crate) struct Security {
     /// How to connect to another node's listener of this name, or which setting is missing for that. `None` is plaintext.
     dialing: BTreeMap<String, Option<Result<Arc<ClientSecurity>, String>>>,
     pub(crate) authorizer: Option<Authorizer>,
+    /// `None` if delegation tokens are not enabled.
+    pub(crate) token_issuer: Option<Arc<TokenIssuer>>,
+    pub(crate) token_check_interval: Duration,
     pub(crate) audit: Option<Arc<AuditLog>>,
     pub(crate) failed_logins: AtomicU64,
     pub(crate) denials: AtomicU64,
@@ -38,8 +47,8 @@ pub(crate) struct Security {
 /// A listener with TLS or SASL.
 pub(crate) struct SecuredListener {
     pub(crate) server: ServerSecurity,
-    /// `connections.max.reauth.ms`.
-    pub(crate) session_lifetime: Option<Duration>,
+    /// `connections.max.reauth.ms`, for the mechanisms that have a limit.
+    session_lifetimes: Vec<(Mechanism, Duration)>,
     pub(crate) login_frame_bytes_max: usize,
 }
 
@@ -85,6 +94,7 @@ impl Security {
                 }
             }
         }
+        problems.extend(loaded.load_admin_port(config).err());
         // A misspelled name would leave the listener without the setting.
         let is_known =
             |name: &str| loaded.dialing.contains_key(&name.to_uppercase()) || protocol(&map, name).is_some();
@@ -101,6 +111,7 @@ impl Security {
             Err(error) => problems.push(error.to_string()),
         }
         loaded.audit = text("millrace.audit.log").map(|path| Arc::new(AuditLog::new(path.into())));
+        loaded.load_token_settings(&reader);
         if problems.is_empty() {
             return Ok(loaded);
         }
@@ -108,6 +119,15 @@ impl Security {
             .into_iter()
             .map(|problem| ConfigError::new(ConfigErrorKind::InvalidValue, problem))
             .collect())
+    }
+
+    fn load_token_settings(&mut self, reader: &Reader<'_>) {
+        let key = reader.optional_text("delegation.token.secret.key").filter(|key| !key.is_empty());
+        let lifetime_ms = reader.i64("delegation.token.max.lifetime.ms");
+        let renewal_ms = reader.i64("delegation.token.expiry.time.ms");
+        self.token_issuer = key.map(|key| Arc::new(TokenIssuer::new(&key, lifetime_ms, renewal_ms)));
+        self.token_check_interval =
+            reader.milliseconds("delegation.token.expiry.check.interval.ms").min(INTERVAL_MAX);
     }
 
     /// Whether this node has a listener of that name, or knows it as a controller listener.
@@ -172,15 +192,23 @@ impl Security {
 }
 
 impl SecuredListener {
+    /// How long a login with this mechanism is valid, if the settings limit that.
+    pub(crate) fn session_lifetime(&self, mechanism: Mechanism) -> Option<Duration> {
+        self.session_lifetimes.iter().find(|(known, _)| *known == mechanism).map(|(_, lifetime)| *lifetime)
+    }
+
     fn new(server: ServerSecurity, properties: &Properties) -> Self {
-        let lifetime_ms = properties.get("connections.max.reauth.ms").and_then(|text| text.parse().ok());
+        const LIFETIME: &str = "connections.max.reauth.ms";
+        let lifetimes = server.sasl.iter().flat_map(SaslServer::mechanisms).filter_map(|mechanism| {
+            let own = properties.get(&format!("{mechanism}.{LIFETIME}").to_lowercase());
+            let ms = own.or_else(|| properties.get(LIFETIME))?.parse().ok().filter(|ms| *ms > 0)?;
+            Some((*mechanism, Duration::from_millis(ms).min(INTERVAL_MAX)))
+        });
+        let session_lifetimes = lifetimes.collect();
         let frame_bytes = properties.get("sasl.server.max.receive.size").and_then(|text| text.parse().ok());
         Self {
             server,
-            // A century is as good as longer, and cannot overflow a deadline.
-            session_lifetime: lifetime_ms
-                .filter(|ms| *ms > 0)
-                .map(|ms| Duration::from_millis(ms).min(Duration::from_hours(876_000))),
+            session_lifetimes,
             login_frame_bytes_max: frame_bytes.unwrap_or(usize::MAX).min(LOGIN_FRAME_BYTES_MAX),
         }
     }

@@ -17,6 +17,10 @@ pub(super) static SECURITY: &[Definition] = &[
     Definition::broker("authorizer.class.name", String, "", "Set this to Kafka's StandardAuthorizer to enforce ACLs.").rule(OneOf(&["", AUTHORIZER])).high(),
     Definition::broker("connection.failed.authentication.delay.ms", Int, "100", "How long the response to a failed SASL login is delayed.").rule(AtLeast(0)).low(),
     Definition::broker("connections.max.reauth.ms", Long, "0", "How long a SASL login is valid, or 0 for no limit. A client that does not log in again in time is disconnected.").rule(AtLeast(0)),
+    Definition::broker("delegation.token.expiry.check.interval.ms", Long, "3600000", "How often the controller removes expired delegation tokens.").rule(AtLeast(1)).low(),
+    Definition::broker("delegation.token.expiry.time.ms", Long, "86400000", "How long a delegation token is valid after it is created or renewed.").rule(AtLeast(1)),
+    Definition::broker("delegation.token.max.lifetime.ms", Long, "604800000", "The age beyond which a delegation token cannot be renewed.").rule(AtLeast(1)),
+    Definition::broker("delegation.token.secret.key", String, "", "Enables delegation tokens, whose secrets are derived from it. It must be the same on all nodes.").secret(),
     Definition::broker("java.security.auth.login.config", String, "", "A JAAS file with a KafkaServer section, for mechanisms that have no sasl.jaas.config.").null().low(),
     Definition::broker("millrace.audit.log", String, "", "The file for the audit log, or empty for none."),
     Definition::broker("millrace.login.timeout.ms", Int, "10000", "How long a new connection has for the TLS handshake, and again for the SASL login.").rule(AtLeast(1)).low(),
@@ -80,6 +84,7 @@ pub(super) fn of_listener(key: &str) -> Option<(&str, &'static Definition)> {
         let without_mechanism = mechanisms.into_iter().find_map(|mechanism| scope.strip_suffix(mechanism));
         let listener = match row.name {
             "sasl.jaas.config" | "sasl.server.callback.handler.class" => without_mechanism?,
+            "connections.max.reauth.ms" => without_mechanism.unwrap_or(scope),
             name if name.starts_with("sasl.oauthbearer.") => {
                 scope.strip_suffix(".oauthbearer").unwrap_or(scope)
             }

@@ -10,6 +10,7 @@
 mod availability;
 mod brokers;
 mod departures;
+mod expired_tokens;
 mod in_flight;
 mod leases;
 mod membership;
@@ -384,7 +385,7 @@ impl<E: Effects> Controller<E> {
         outcome
     }
 
-    /// Change ACLs or users as `decide` says, on the image that has all changes before this one.
+    /// Change ACLs, users or tokens as `decide` says, on the image that has all changes before this one.
     pub(crate) async fn change_access<H: ControllerHost<E>, T>(
         self: &Rc<Self>,
         host: &H,
@@ -519,6 +520,9 @@ impl<E: Effects> Controller<E> {
 
     /// Publish what is committed, whoever has decided it, as long as the log can be written.
     pub async fn run<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
+        if host.config().security().token_issuer.is_some() {
+            self.effects.spawn(Rc::clone(&self).remove_expired_tokens(host.clone()));
+        }
         loop {
             let committed = match self.next_committed().await {
                 Ok(Some(committed)) => committed,

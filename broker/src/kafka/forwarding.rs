@@ -95,6 +95,10 @@ pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool 
         | ApiKey::RemoveRaftVoter
         | ApiKey::UnregisterBroker
         | ApiKey::UpdateFeatures => true,
+        // Only this broker knows how the client has logged in, so it refuses the others itself.
+        ApiKey::CreateDelegationToken | ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => {
+            context.session.may_manage_tokens()
+        }
         ApiKey::AlterConfigs => decode_message::<AlterConfigsRequest<'_>>(version, body)
             .is_ok_and(|request| request.resources.iter().all(|it| is_shared(it.resource_type))),
         ApiKey::IncrementalAlterConfigs => {

@@ -31,6 +31,8 @@ pub(crate) struct Login {
     pub(crate) is_encrypted: bool,
     /// The mechanism of its completed SASL login.
     pub(crate) mechanism: Option<Mechanism>,
+    /// That login used a delegation token.
+    pub(crate) used_token: bool,
     /// How long its login is valid, and when that ends.
     pub(crate) lifetime: Option<(Duration, Monotonic)>,
     /// A SASL login in progress, and whether its messages come without request headers.
@@ -88,6 +90,23 @@ impl PendingLogins {
             Some(Either::Right(_)) => Err("too many connections are logging in"),
             None => Err("it took longer than millrace.login.timeout.ms"),
         }
+    }
+
+    /// Do the slow part of a SASL login's next step on a worker thread, if it has one. `None` if the worker fails.
+    pub(crate) async fn derive_keys<E: Effects>(
+        &self,
+        effects: &E,
+        mut login: Box<ServerLogin>,
+    ) -> Option<Box<ServerLogin>> {
+        if !login.needs_keys() {
+            return Some(login);
+        }
+        let _turn = self.handshake_turns.acquire(1).await;
+        let derived = effects.compute(move || {
+            login.derive_keys();
+            login
+        });
+        derived.await.ok()
     }
 
     /// Do the TLS handshake of a new connection. `None` if it fails.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use runtime::Monotonic;
 use runtime::sync::{Notify, Permit};
 use security::acl::Operation;
-use security::sasl::Mechanism;
+use security::sasl::ServerLogin;
 use storage::AppendLine;
 
 use super::affinity::Affinity;
@@ -122,12 +122,19 @@ impl Session {
     pub(crate) fn log_in(
         &self,
         principal: security::Principal,
-        mechanism: Mechanism,
+        completed: &ServerLogin,
         lifetime: Option<(Duration, Monotonic)>,
     ) {
         let mut login = self.login.borrow_mut();
-        (login.principal, login.mechanism, login.lifetime) = (principal, Some(mechanism), lifetime);
+        (login.principal, login.mechanism, login.lifetime) =
+            (principal, Some(completed.mechanism()), lifetime);
+        login.used_token = completed.token_id().is_some();
         self.decisions.take();
+    }
+
+    /// Whether the client has authenticated, and not with a delegation token. Otherwise a token could create its own successor.
+    pub(crate) fn may_manage_tokens(&self) -> bool {
+        *self.user() != security::Principal::ANONYMOUS && !self.login.borrow().used_token
     }
 
     /// Call `act` with the client as the guard knows it.

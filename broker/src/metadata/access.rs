@@ -1,14 +1,17 @@
-//! ACLs and SCRAM users in the metadata, and changes to them. Their records are Kafka's, which earlier releases keep without reading them.
+//! ACLs, SCRAM users and delegation tokens in the metadata, and changes to them. Their records are Kafka's, which earlier releases keep without reading them.
 
 use std::sync::Arc;
 
 use model::Uuid;
 use net::protocol::records::MetadataRecord as Wire;
 use net::protocol::records::access_control_entry_record::AccessControlEntryRecord;
+use net::protocol::records::delegation_token_record::DelegationTokenRecord;
 use net::protocol::records::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use net::protocol::records::remove_delegation_token_record::RemoveDelegationTokenRecord;
 use net::protocol::records::remove_user_scram_credential_record::RemoveUserScramCredentialRecord;
 use net::protocol::records::user_scram_credential_record::UserScramCredentialRecord;
 use security::acl::{Acl, AclId, Acls, Operation, PatternType, Permission, ResourceType};
+use security::sasl::delegation::{Token, Tokens};
 use security::sasl::{ScramCredential, ScramHash, ScramUsers};
 
 /// Images share each part until it changes.
@@ -16,6 +19,7 @@ use security::sasl::{ScramCredential, ScramHash, ScramUsers};
 pub(crate) struct AccessImage {
     pub(crate) acls: Arc<Acls>,
     pub(crate) users: Arc<ScramUsers>,
+    pub(crate) tokens: Arc<Tokens>,
 }
 
 /// One change of an [`AccessImage`].
@@ -25,6 +29,9 @@ pub(crate) enum AccessChange {
     RemoveAcl(AclId),
     /// `None` removes the credential.
     Credential(String, ScramHash, Option<ScramCredential>),
+    /// Creates a token, or changes its expiry.
+    Token(Token),
+    RemoveToken(String),
 }
 
 impl AccessImage {
@@ -32,6 +39,8 @@ impl AccessImage {
         match change {
             AccessChange::AddAcl(id, acl) => Arc::make_mut(&mut self.acls).insert(id, acl),
             AccessChange::RemoveAcl(id) => Arc::make_mut(&mut self.acls).remove(id),
+            AccessChange::Token(token) => Arc::make_mut(&mut self.tokens).insert(token),
+            AccessChange::RemoveToken(id) => Arc::make_mut(&mut self.tokens).remove(&id),
             AccessChange::Credential(user, hash, credential) => {
                 Arc::make_mut(&mut self.users).set(&user, hash, credential)
             }
@@ -70,6 +79,16 @@ impl AccessChange {
             Wire::RemoveUserScramCredential(it) => {
                 Self::Credential(it.name.clone(), ScramHash::from_code(it.mechanism)?, None)
             }
+            Wire::DelegationToken(it) => Self::Token(Token {
+                id: it.token_id.clone(),
+                owner: it.owner.clone(),
+                requester: it.requester.clone(),
+                renewers: it.renewers.clone(),
+                issued_ms: it.issue_timestamp,
+                expiry_ms: it.expiration_timestamp,
+                max_ms: it.max_timestamp,
+            }),
+            Wire::RemoveDelegationToken(it) => Self::RemoveToken(it.token_id.clone()),
             _ => return None,
         })
     }
@@ -88,6 +107,18 @@ impl AccessChange {
             }),
             Self::RemoveAcl(id) => {
                 Wire::RemoveAccessControlEntry(RemoveAccessControlEntryRecord { id: Uuid(id) })
+            }
+            Self::Token(it) => Wire::DelegationToken(DelegationTokenRecord {
+                token_id: it.id,
+                owner: it.owner,
+                requester: it.requester,
+                renewers: it.renewers,
+                issue_timestamp: it.issued_ms,
+                expiration_timestamp: it.expiry_ms,
+                max_timestamp: it.max_ms,
+            }),
+            Self::RemoveToken(token_id) => {
+                Wire::RemoveDelegationToken(RemoveDelegationTokenRecord { token_id })
             }
             Self::Credential(name, hash, Some(it)) => Wire::UserScramCredential(UserScramCredentialRecord {
                 name,

@@ -1,4 +1,4 @@
-//! Records that go into a snapshot as they stand in the log: ACLs and SCRAM users, which [`super::access`] also reads, and what only Apache
+//! Records that go into a snapshot as they stand in the log: ACLs, SCRAM users and delegation tokens, which [`super::access`] also reads, and what only Apache
 //! Kafka uses and wants back when it opens the directory again.
 
 use bytes::Bytes;
@@ -52,10 +52,9 @@ impl CarriedRecords {
     /// Whether any is of a kind that only Apache Kafka writes.
     pub(super) fn has_kafkas(&self) -> bool {
         // Those that this broker writes too are in the middle of the order.
-        [self.0.first(), self.0.last()]
-            .into_iter()
-            .flatten()
-            .any(|(subject, _)| !matches!(subject, Subject::Right(_) | Subject::Scram(..)))
+        [self.0.first(), self.0.last()].into_iter().flatten().any(|(subject, _)| {
+            !matches!(subject, Subject::Right(_) | Subject::Scram(..) | Subject::DelegationToken(_))
+        })
     }
 
     /// About what they take in memory.

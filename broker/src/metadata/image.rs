@@ -280,7 +280,12 @@ impl MetadataImage {
         builder.build()
     }
 
-    /// The ACLs and the SCRAM users.
+    /// Whether `metadata.version` has the records of delegation tokens, which came with Kafka's 3.6-IV2.
+    pub(crate) fn supports_tokens(&self) -> bool {
+        self.features.get("metadata.version").is_none_or(|level| *level >= 14)
+    }
+
+    /// The ACLs, the SCRAM users and the delegation tokens.
     pub(crate) const fn access(&self) -> &AccessImage {
         &self.access
     }

@@ -12,6 +12,8 @@ pub struct SaslClient {
     pub(super) mechanism: Mechanism,
     pub(super) user: String,
     pub(super) password: String,
+    /// The user and password are the id and HMAC of a delegation token.
+    is_token: bool,
 }
 
 /// One login in progress.
@@ -29,7 +31,12 @@ impl SaslClient {
         if let (Some(user), Some(password)) =
             (properties.get("sasl.username"), properties.get("sasl.password"))
         {
-            return Ok(Self { mechanism, user: user.to_owned(), password: password.to_owned() });
+            return Ok(Self {
+                mechanism,
+                user: user.to_owned(),
+                password: password.to_owned(),
+                is_token: false,
+            });
         }
         let missing = || {
             Error(
@@ -44,13 +51,24 @@ impl SaslClient {
         let mechanism = mechanism("sasl.mechanism.inter.broker.protocol", properties)?;
         let key = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_lowercase();
         let missing =
-            || Error::at(key, "a broker needs a username and a password here to log in to other nodes");
-        Self::from_options(mechanism, jaas::of_broker(listener, mechanism, properties)?).ok_or_else(missing)
+            || Error::at(&key, "a broker needs a username and a password here to log in to other nodes");
+        let client = Self::from_options(mechanism, jaas::of_broker(listener, mechanism, properties)?)
+            .ok_or_else(missing)?;
+        if client.is_token {
+            return Err(Error::at(key, "a broker cannot log in with a delegation token"));
+        }
+        Ok(client)
     }
 
     fn from_options(mechanism: Mechanism, options: Option<jaas::Options>) -> Option<Self> {
         let mut options = options?;
-        Some(Self { mechanism, user: options.remove("username")?, password: options.remove("password")? })
+        let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        Some(Self {
+            mechanism,
+            user: options.remove("username")?,
+            password: options.remove("password")?,
+            is_token,
+        })
     }
 
     /// The mechanism to ask for.
@@ -106,7 +124,8 @@ impl ClientLogin {
     }
 
     fn first_bare(&self) -> String {
-        format!("n={},r={}", self.client.user.replace('=', "=3D").replace(',', "=2C"), self.nonce)
+        let extension = if self.client.is_token { ",tokenauth=true" } else { "" };
+        format!("n={},r={}{extension}", self.client.user.replace('=', "=3D").replace(',', "=2C"), self.nonce)
     }
 
     fn prove(&mut self, hash: ScramHash, challenge: &str) -> Option<String> {

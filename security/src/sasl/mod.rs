@@ -1,6 +1,9 @@
 //! SASL logins with PLAIN (RFC 4616) and SCRAM (RFC 5802), as state machines for both sides, and with OAUTHBEARER for the server.
 
 mod client;
+pub mod delegation;
+#[cfg(test)]
+mod delegation_test;
 mod jaas;
 mod jwt;
 mod oauth;

@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD as BASE64;
 use ring::digest::{Digest, SHA256, digest};
 use subtle::ConstantTimeEq;
 
+use super::delegation::TokenLogins;
 use super::oauth::TokenValidator;
 use super::{ITERATIONS, Mechanism, SaslClient, ScramCredential, ScramHash, ScramUsers, jaas};
 use crate::{Error, Principal, Properties};
@@ -34,12 +35,16 @@ pub struct ServerLogin {
     challenge: Option<Challenge>,
     /// Why a token was refused. The login fails when the client has acknowledged that.
     refusal: Option<&'static str>,
+    /// The delegation token of a completed login.
+    token_id: Option<String>,
 }
 
 /// What SCRAM remembers between its two steps.
 struct Challenge {
     user: String,
     credential: ScramCredential,
+    /// Set if `user` is the id of a delegation token. The credential has no keys until they are derived from this.
+    token_password: Option<String>,
     header: String,
     nonce: String,
     /// The two first messages, as `AuthMessage` begins.
@@ -70,6 +75,8 @@ pub struct LoginFailure {
 
 const MALFORMED: LoginFailure = LoginFailure { user: None, cause: "malformed message" };
 const UNKNOWN_USER: LoginFailure = LoginFailure { user: None, cause: "unknown user" };
+const NO_TOKENS: LoginFailure = LoginFailure { user: None, cause: "delegation tokens are not enabled" };
+const UNKNOWN_TOKEN: LoginFailure = LoginFailure { user: None, cause: "unknown delegation token" };
 const OTHER_USER: LoginFailure =
     LoginFailure { user: None, cause: "the authorization id is not the user name" };
 
@@ -103,7 +110,7 @@ impl SaslServer {
         }
         let mut brokers = ScramUsers::default();
         if is_for_nodes
-            && let Ok(SaslClient { mechanism: Mechanism::Scram(hash), user, password }) =
+            && let Ok(SaslClient { mechanism: Mechanism::Scram(hash), user, password, .. }) =
                 SaslClient::of_broker(listener, properties)
         {
             let (salt, iterations) = (crate::random_bytes::<24>(), *ITERATIONS.start());
@@ -135,7 +142,7 @@ impl SaslServer {
     #[must_use]
     pub fn begin(&self, name: &str) -> Option<ServerLogin> {
         let mechanism = *self.mechanisms.iter().find(|mechanism| mechanism.name() == name)?;
-        Some(ServerLogin { mechanism, challenge: None, refusal: None })
+        Some(ServerLogin { mechanism, challenge: None, refusal: None, token_id: None })
     }
 
     fn credential<'a>(
@@ -170,6 +177,7 @@ impl SaslServer {
         &self,
         hash: ScramHash,
         users: &ScramUsers,
+        tokens: Option<TokenLogins<'_>>,
         message: &str,
     ) -> Result<(Challenge, String), LoginFailure> {
         let ["n" | "y", acts_as, bare] = message.splitn(3, ',').collect::<Vec<_>>()[..] else {
@@ -190,17 +198,36 @@ impl SaslServer {
         if !acts_as.is_empty() && acts_as.strip_prefix("a=") != Some(name) {
             return Err(OTHER_USER);
         }
-        if fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
-            return Err(LoginFailure { user: None, cause: "delegation tokens are not supported" });
-        }
+        let is_token = fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"));
         let user = name.replace("=2C", ",").replace("=3D", "=");
-        // Computed for known users too, so that both take the same time.
-        let decoy = users.decoy(&user, hash);
-        let credential = self.credential(users, &user, hash).cloned().unwrap_or(decoy);
+        let (credential, token_password) = if is_token {
+            // The token is looked up only after the proof, so that nothing shows whether it exists.
+            let credential = ScramCredential {
+                salt: crate::random_bytes::<24>().into(),
+                stored_key: Vec::new(),
+                server_key: Vec::new(),
+                iterations: *ITERATIONS.start(),
+            };
+            (credential, Some(tokens.ok_or(NO_TOKENS)?.issuer.password(&user)))
+        } else {
+            // Computed for known users too, so that both take the same time.
+            let decoy = users.decoy(&user, hash);
+            (self.credential(users, &user, hash).cloned().unwrap_or(decoy), None)
+        };
         let nonce = format!("{nonce}{}", crate::random_text());
         let reply = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
         let header = BASE64.encode(&message[..message.len() - bare.len()]);
-        Ok((Challenge { user, credential, header, nonce, transcript: format!("{bare},{reply}") }, reply))
+        Ok((
+            Challenge {
+                user,
+                credential,
+                token_password,
+                header,
+                nonce,
+                transcript: format!("{bare},{reply}"),
+            },
+            reply,
+        ))
     }
 }
 
@@ -217,7 +244,32 @@ impl ServerLogin {
         self.refusal
     }
 
-    /// Take the next message of the client.
+    /// The delegation token with which the client has logged in, if any.
+    #[must_use]
+    pub fn token_id(&self) -> Option<&str> {
+        self.token_id.as_deref()
+    }
+
+    /// Whether the next step takes milliseconds, unless [`Self::derive_keys`] is called first.
+    #[must_use]
+    pub fn needs_keys(&self) -> bool {
+        self.challenge
+            .as_ref()
+            .is_some_and(|it| it.token_password.is_some() && it.credential.stored_key.is_empty())
+    }
+
+    /// Compute the SCRAM keys of a delegation token, if they are needed. They are not stored, unlike a user's.
+    pub fn derive_keys(&mut self) {
+        if self.needs_keys()
+            && let Mechanism::Scram(hash) = self.mechanism
+            && let Some(Challenge { credential, token_password: Some(password), .. }) = &mut self.challenge
+        {
+            let salted = hash.salted_password(password, &credential.salt, credential.iterations);
+            *credential = ScramCredential::new(hash, &salted, &credential.salt, credential.iterations);
+        }
+    }
+
+    /// Take the next message of the client. Delegation tokens are refused.
     ///
     /// # Errors
     /// The login has failed, and must not be continued.
@@ -227,7 +279,22 @@ impl ServerLogin {
         users: &ScramUsers,
         message: &[u8],
     ) -> Result<Step, LoginFailure> {
+        self.step_with_tokens(server, users, None, message)
+    }
+
+    /// As [`Self::step`], and accept delegation tokens if `tokens` is given.
+    ///
+    /// # Errors
+    /// The login has failed, and must not be continued.
+    pub fn step_with_tokens(
+        &mut self,
+        server: &SaslServer,
+        users: &ScramUsers,
+        tokens: Option<TokenLogins<'_>>,
+        message: &[u8],
+    ) -> Result<Step, LoginFailure> {
         let message = str::from_utf8(message).map_err(|_| MALFORMED)?;
+        self.derive_keys();
         match (self.mechanism, self.challenge.take()) {
             (Mechanism::Plain, _) => server.check_plain(message),
             (Mechanism::OAuthBearer, _) => match (self.refusal, &server.tokens) {
@@ -242,6 +309,11 @@ impl ServerLogin {
                 }),
                 (refusal, _) => Err(refusal.map_or(MALFORMED, |cause| LoginFailure { user: None, cause })),
             },
+            (Mechanism::Scram(hash), Some(challenge)) if challenge.token_password.is_some() => {
+                let step = challenge.check_token(hash, tokens.ok_or(NO_TOKENS)?, message)?;
+                self.token_id = Some(challenge.user);
+                Ok(step)
+            }
             (Mechanism::Scram(hash), Some(challenge)) => {
                 // The user may have been changed or removed since the first step.
                 let is_current =
@@ -251,7 +323,7 @@ impl ServerLogin {
                     .and_then(|step| if is_current { Ok(step) } else { Err(UNKNOWN_USER) })
             }
             (Mechanism::Scram(hash), None) => {
-                let (challenge, reply) = server.challenge(hash, users, message)?;
+                let (challenge, reply) = server.challenge(hash, users, tokens, message)?;
                 self.challenge = Some(challenge);
                 Ok(Step { reply: reply.into_bytes(), principal: None, lifetime: None })
             }
@@ -260,8 +332,27 @@ impl ServerLogin {
 }
 
 impl Challenge {
+    /// As [`Self::check`], for a delegation token. The client becomes the token's owner.
+    fn check_token(
+        &self,
+        hash: ScramHash,
+        logins: TokenLogins<'_>,
+        message: &str,
+    ) -> Result<Step, LoginFailure> {
+        let proved = self.check(hash, message);
+        let token = logins.tokens.get(&self.user).ok_or(UNKNOWN_TOKEN)?;
+        let owner = token.owner.strip_prefix("User:").ok_or(UNKNOWN_TOKEN)?;
+        let failure = |cause| LoginFailure { user: Some(owner.to_owned()), cause };
+        let step = proved.map_err(|_| failure("wrong password for a delegation token"))?;
+        let left =
+            token.time_left(logins.now_ms).ok_or_else(|| failure("the delegation token has expired"))?;
+        // A longer time could overflow a deadline.
+        let lifetime = Some(left.min(Duration::from_secs(u32::MAX.into())));
+        Ok(Step { principal: Some(Principal::user(owner)), lifetime, ..step })
+    }
+
     /// Read `client-final-message`, and make `server-final-message`.
-    fn check(self, hash: ScramHash, message: &str) -> Result<Step, LoginFailure> {
+    fn check(&self, hash: ScramHash, message: &str) -> Result<Step, LoginFailure> {
         let (signed, proof) = message.rsplit_once(",p=").ok_or(MALFORMED)?;
         let (mut fields, proof) = (signed.split(','), BASE64.decode(proof).map_err(|_| MALFORMED)?);
         let mut field = |name| fields.next().and_then(|field| field.strip_prefix(name)).ok_or(MALFORMED);

@@ -2,6 +2,8 @@
 //! resources that have a result of their own.
 
 mod refusals;
+#[cfg(debug_assertions)]
+mod removed_checks;
 mod table;
 
 use std::sync::Arc;
@@ -47,21 +49,34 @@ impl<'a, E: Effects> Access<'a, E> {
     }
 
     /// Whether the client may do something. A denial is not logged.
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        !self.is_checked() || self.context.session.may(self.guard(), operation, resource)
+        !self.is_checked()
+            || self.context.session.may(self.guard(), operation, resource)
+            || self.is_removed(resource.0)
+    }
+
+    /// A release build has no way to remove a check.
+    #[cfg(not(debug_assertions))]
+    const fn is_removed(&self, _: ResourceType) -> bool {
+        false
     }
 
     /// Whether the client has what this API needs on a resource. A denial is not logged, because it only hides something or has an alternative.
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn has(&self, resource: Resource<'_>) -> bool {
-        !self.is_checked() || self.needed(resource.0).is_some_and(|operation| self.may(operation, resource))
+        !self.is_checked()
+            || matches!(self.needed(resource.0), Some(operation) if self.may(operation, resource))
     }
 
     /// [`Access::has`] for a topic.
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn has_topic(&self, name: &str) -> bool {
         self.has((ResourceType::Topic, name))
     }
 
     /// Require an operation that is not in the table.
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         if self.may(operation, resource) {
             return Ok(());
@@ -74,6 +89,7 @@ impl<'a, E: Effects> Access<'a, E> {
     }
 
     /// Require what this API needs on a resource.
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn check(&self, resource: Resource<'_>) -> Result<(), ErrorCode> {
         if !self.is_checked() {
             return Ok(());
@@ -81,23 +97,28 @@ impl<'a, E: Effects> Access<'a, E> {
         self.require(self.needed(resource.0).ok_or_else(|| denial(resource.0))?, resource)
     }
 
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn cluster(&self) -> Result<(), ErrorCode> {
         self.check(THE_CLUSTER)
     }
 
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn topic(&self, name: &str) -> Result<(), ErrorCode> {
         self.check((ResourceType::Topic, name))
     }
 
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn group(&self, id: &str) -> Result<(), ErrorCode> {
         self.check((ResourceType::Group, id))
     }
 
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn transactional_id(&self, id: &str) -> Result<(), ErrorCode> {
         self.check((ResourceType::TransactionalId, id))
     }
 
     /// As [`named_topic`], if the client has what this API needs. A denied name does not show whether its topic exists.
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn named_topic<'i>(
         &self,
         image: &'i MetadataImage,
@@ -110,21 +131,28 @@ impl<'a, E: Effects> Access<'a, E> {
     }
 
     /// Whether the client may write to at least one topic.
+    #[cfg_attr(debug_assertions, track_caller)]
     fn may_write_any_topic(&self) -> bool {
         self.context
             .session
             .as_client(|client| self.guard().allows_any(client, Operation::Write, ResourceType::Topic))
+            || self.is_removed(ResourceType::Topic)
     }
 
     /// Those of the `supported` operations on a resource that the client may do, as a bit for each.
+    #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn operations(&self, resource: Resource<'_>, supported: i32) -> i32 {
         if !self.is_checked() {
             return supported;
         }
         let bits = Operation::VALUES.iter().map(|operation| (*operation, 1 << *operation as u8));
-        bits.filter(|(operation, bit)| supported & bit != 0 && self.may(*operation, resource))
-            .map(|(_, bit)| bit)
-            .sum()
+        let mut allowed = 0;
+        for (operation, bit) in bits {
+            if supported & bit != 0 && self.may(operation, resource) {
+                allowed |= bit;
+            }
+        }
+        allowed
     }
 
     /// Add a change that the client has made to the audit log.
@@ -162,6 +190,7 @@ const fn denial(resource_type: ResourceType) -> ErrorCode {
         ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
         ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
         ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        ResourceType::User | ResourceType::DelegationToken => ErrorCode::DelegationTokenAuthorizationFailed,
         _ => ErrorCode::ClusterAuthorizationFailed,
     }
 }

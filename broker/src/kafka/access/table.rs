@@ -2,10 +2,10 @@
 
 use net::protocol::ApiKey;
 use security::acl::Operation::{
-    self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
-    Read, Write,
+    self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
+    DescribeTokens, IdempotentWrite, Read, Write,
 };
-use security::acl::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
+use security::acl::ResourceType::{self, Cluster, DelegationToken, Group, Topic, TransactionalId, User};
 
 /// The operation that an API needs on each type of resource that its requests name. `None` for an API that is not offered.
 ///
@@ -65,6 +65,13 @@ pub(super) const fn needs(api: ApiKey) -> Option<&'static [(ResourceType, Operat
         }
         Api::DescribeClientQuotas | Api::ListConfigResources => &[(Cluster, DescribeConfigs)],
         Api::AlterClientQuotas => &[(Cluster, AlterConfigs)],
+
+        // Only for a token whose owner is another user.
+        Api::CreateDelegationToken => &[(User, CreateTokens)],
+        // Either one is enough. The token's owner, requester and renewers need neither.
+        Api::DescribeDelegationToken => &[(DelegationToken, Describe), (User, DescribeTokens)],
+        // Only the token's owner and renewers may, whatever the ACLs say.
+        Api::RenewDelegationToken | Api::ExpireDelegationToken => &[],
 
         Api::DescribeAcls
         | Api::DescribeUserScramCredentials

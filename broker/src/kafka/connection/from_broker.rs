@@ -51,6 +51,11 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             )
             .into());
         }
+        // A broker's connection outlasts its session, and may forward requests in any user's name.
+        if self.session.login.borrow().used_token {
+            let reason = "a client with a delegation token may not act as a broker";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason).into());
+        }
         // A controller without a broker never registers, so it cannot tell when it has caught up.
         let may_lag = shard.replicas.may_lag() && shard.config().quorum().role != NodeRole::Controller;
         if may_lag && guard.restriction(&self.session.user()).is_some() {

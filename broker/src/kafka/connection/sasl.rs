@@ -1,15 +1,18 @@
 //! The SASL login of a connection, and what may be sent before and after it (KIP-43, KIP-152, KIP-368).
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
+use futures_util::future::{Either, select};
 use net::protocol::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use net::protocol::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use net::protocol::{ApiKey, ErrorCode, RequestHeader, Response, decode_message};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 use security::Principal;
+use security::sasl::delegation::TokenLogins;
 use security::sasl::{INVALID_TOKEN, Mechanism, SaslServer, ServerLogin};
 
 use super::Connection;
@@ -106,6 +109,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 let (mut response, mut closing) = (SaslAuthenticateResponse::default(), None);
                 match self.step(listener, server, exchange, request.auth_bytes).await {
                     Ok(token) => response.auth_bytes = token.into(),
+                    Err(None) if self.session.is_ending() => return Ok(closed(NOT_LOGGED_IN)),
                     Err(None) => return Err(CloseReason::AclsUnknown),
                     Err(message) => {
                         (response.error_code, response.error_message) =
@@ -163,11 +167,17 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         &self,
         listener: &SecuredListener,
         server: &SaslServer,
-        (mut login, is_raw): (Box<ServerLogin>, bool),
+        (login, is_raw): (Box<ServerLogin>, bool),
         message: &[u8],
     ) -> Result<Vec<u8>, Option<String>> {
         let (shard, session, mechanism) = (&self.shard, &self.session, login.mechanism());
         let (guard, clock, address) = (&shard.current.guard, shard.effects.clock(), session.peer_addr);
+        // A connection that is closed while it waits for a worker leaves the queue.
+        let deriving = self.connections.logins(shard, &session.listener).derive_keys(&shard.effects, login);
+        let Either::Left((Some(mut login), _)) = select(pin!(deriving), pin!(session.end_begun())).await
+        else {
+            return Err(None);
+        };
         // Other nodes must be able to log in before this one has caught up, because they bring it the metadata.
         let is_stored = matches!(mechanism, Mechanism::Scram(_));
         if is_stored && !shard.config().is_for_nodes(&session.listener) {
@@ -187,8 +197,11 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             );
             clock.sleep(shard.config().failed_login_delay()).await;
         };
+        let (stored, issuer) = (shard.image().access().clone(), guard.security.token_issuer.as_deref());
+        let tokens =
+            issuer.map(|issuer| TokenLogins { issuer, tokens: &stored.tokens, now_ms: clock.unix_ms() });
         let (principal, cause) = match login
-            .step(server, &shard.image().access().users, message)
+            .step_with_tokens(server, &stored.users, tokens, message)
             .map(|step| (step.principal, step.reply, step.lifetime))
         {
             Ok((None, reply, _)) => {
@@ -200,26 +213,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 return Ok(reply);
             }
             Ok((Some(principal), reply, valid_for)) if may_become(&principal) => {
-                guard.note_login(
-                    clock,
-                    Client { principal: &principal, address },
-                    &session.listener,
-                    mechanism.name(),
-                );
-                // The stored credential may have been removed while this broker was away. Such a login is good only for a hello.
-                let is_super_user =
-                    guard.security.authorizer.as_ref().is_some_and(|it| it.is_super_user(&principal));
-                let is_stale = is_stored && shard.replicas.may_lag() && !is_super_user;
-                let lifetime = [is_stale.then_some(Duration::ZERO), listener.session_lifetime, valid_for]
-                    .into_iter()
-                    .flatten()
-                    .min();
-                session.log_in(
-                    principal,
-                    mechanism,
-                    lifetime.map(|lifetime| (lifetime, clock.now() + lifetime)),
-                );
-                self.pending_login.take();
+                self.start_session(listener, &login, principal, valid_for);
                 return Ok(reply);
             }
             Ok((Some(principal), ..)) => (principal, "the connection belongs to another user"),
@@ -229,6 +223,31 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             fail(&principal, cause).await;
         }
         Err((!session.login.borrow().saw_old_users).then(|| failure_message(mechanism)))
+    }
+
+    /// Record a completed login, whose credential is `valid_for` so long.
+    fn start_session(
+        &self,
+        listener: &SecuredListener,
+        login: &ServerLogin,
+        principal: Principal,
+        valid_for: Option<Duration>,
+    ) {
+        let (shard, session, mechanism) = (&self.shard, &self.session, login.mechanism());
+        let (guard, clock) = (&shard.current.guard, shard.effects.clock());
+        let client = Client { principal: &principal, address: session.peer_addr };
+        match login.token_id() {
+            Some(id) => guard.note_token_login(clock, client, &session.listener, mechanism.name(), id),
+            None => guard.note_login(clock, client, &session.listener, mechanism.name()),
+        }
+        // The stored credential may have been removed while this broker was away. Such a login is good only for a hello.
+        let is_exempt = login.token_id().is_none()
+            && guard.security.authorizer.as_ref().is_some_and(|it| it.is_super_user(&principal));
+        let is_stale = matches!(mechanism, Mechanism::Scram(_)) && shard.replicas.may_lag() && !is_exempt;
+        let limits = [is_stale.then_some(Duration::ZERO), listener.session_lifetime(mechanism), valid_for];
+        let lifetime = limits.into_iter().flatten().min();
+        session.log_in(principal, login, lifetime.map(|lifetime| (lifetime, clock.now() + lifetime)));
+        self.pending_login.take();
     }
 }
 

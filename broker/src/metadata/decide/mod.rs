@@ -25,6 +25,7 @@ mod recover_partitions;
 mod register_broker;
 #[cfg(test)]
 mod test_image;
+pub(crate) mod tokens;
 mod update_features;
 
 use std::sync::Arc;

@@ -181,6 +181,7 @@ pub(crate) fn check_exists(image: &MetadataImage, key: PartitionKey) -> Result<(
 pub(crate) const NO_LEADER: (i32, i32) = (-1, LeaderEpoch::NONE.0);
 
 /// Check that the topic of a partition exists, and that the client may read it.
+#[cfg_attr(debug_assertions, track_caller)]
 pub(in crate::kafka) fn check_readable<E: Effects>(
     access: &Access<'_, E>,
     image: &MetadataImage,
