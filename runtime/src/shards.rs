@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::backend::{Backend, BackendChoice};
 use crate::probe;
-use crate::uring::{DurableWrite, Features, PreparedShard, UringEffects};
+use crate::uring::{DurableWrite, Features, PreparedShard, UringEffects, Volume};
 
 /// The process's exit code after a panic on a shard, where panics unwind: its siblings must not serve on without it. In a
 /// release build a panic aborts the process at once.
@@ -137,6 +137,9 @@ where
         threads.push(Builder::new().name(format!("shard-{shard}")).spawn(work)?);
         is_ready.recv().map_err(|_| io::Error::other("a shard thread exited during setup"))??;
         starts.push(start);
+    }
+    if backend == Backend::Epoll {
+        Volume::reserve_threads()?;
     }
     choice.publish();
     for start in starts {

@@ -128,11 +128,8 @@ fn opcodes(ring: &IoUring) -> Finding {
     ];
     let mut probe = io_uring::Probe::new();
     if let Err(error) = ring.submitter().register_probe(&mut probe) {
-        return Finding::warn(
-            NAME,
-            format!("cannot list the supported operations: {error}"),
-            "use Linux 5.11 or newer",
-        );
+        // The directory locks need io_uring_register too.
+        return refused(&error);
     }
     let missing: Vec<_> =
         needed.iter().filter(|(_, code)| !probe.is_supported(*code)).map(|(name, _)| *name).collect();

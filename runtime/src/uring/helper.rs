@@ -14,8 +14,14 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
+use super::clock;
 use super::fd::{cores, unpin};
+use crate::time::Monotonic;
+
+/// How long a pool waits before it asks again for a thread that was refused.
+const SPAWN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Jobs that wait in a lane; [`Helper::detach`] may exceed it.
 const JOBS_MAX: usize = 256;
@@ -42,8 +48,6 @@ pub(crate) enum Threads {
     Fixed(usize),
     /// One for so many cores of the process, since the shards should have most of them.
     PerCores(usize),
-    /// So many for each core of the process.
-    EachCore(usize),
 }
 
 /// The threads for work that only computes, and takes longer than a shard may be held.
@@ -67,6 +71,8 @@ struct Queue {
     threads: usize,
     /// Threads that wait for a job.
     idle: usize,
+    /// When the kernel last refused another thread.
+    refused_at: Option<Monotonic>,
 }
 
 /// Lock although a job may have panicked: the queue is never left half changed.
@@ -76,7 +82,8 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Helper {
     pub(super) const fn new(name: &'static str, threads_max: Threads) -> Self {
-        let queue = Queue { jobs: VecDeque::new(), waiting: BTreeMap::new(), threads: 0, idle: 0 };
+        let queue =
+            Queue { jobs: VecDeque::new(), waiting: BTreeMap::new(), threads: 0, idle: 0, refused_at: None };
         Self { name, threads_max, queue: Mutex::new(queue), arrived: Condvar::new() }
     }
 
@@ -84,7 +91,6 @@ impl Helper {
         match self.threads_max {
             Threads::Fixed(threads) => threads,
             Threads::PerCores(each) => cores().div_ceil(each),
-            Threads::EachCore(threads) => cores() * threads,
         }
     }
 
@@ -107,6 +113,18 @@ impl Helper {
     /// Queue `job` even if the queue is full. For callers that cannot wait, and whose descriptors or buffers bound their jobs.
     pub(crate) fn detach(&'static self, job: impl FnOnce() + Send + 'static) {
         self.push(lock(&self.queue), NO_CALLER, Box::new(job));
+    }
+
+    /// Start the first thread now, before other pools can use up the process's limit on threads.
+    pub(super) fn reserve_thread(&'static self) -> io::Result<()> {
+        let mut queue = lock(&self.queue);
+        if queue.threads == 0 { self.start_thread(&mut queue) } else { Ok(()) }
+    }
+
+    fn start_thread(&'static self, queue: &mut Queue) -> io::Result<()> {
+        std::thread::Builder::new().name(self.name.to_owned()).spawn(|| self.work())?;
+        queue.threads += 1;
+        Ok(())
     }
 
     /// Jobs that wait.
@@ -140,11 +158,14 @@ impl Helper {
 
     fn push(&'static self, mut queue: MutexGuard<'_, Queue>, ticket: u64, job: Job) {
         queue.jobs.push_back((ticket, job));
-        if queue.jobs.len() > queue.idle && queue.threads < self.threads_max() {
-            let started = std::thread::Builder::new().name(self.name.to_owned()).spawn(|| self.work());
+        if queue.jobs.len() > queue.idle
+            && queue.threads < self.threads_max()
+            && queue.refused_at.is_none_or(|at| clock::now().since(at) >= SPAWN_PAUSE)
+            && let Err(error) = self.start_thread(&mut queue)
+        {
             // Where no further thread can be had, those that are there do the work.
-            assert!(started.is_ok() || queue.threads > 0, "cannot start a thread: {:?}", started.err());
-            queue.threads += usize::from(started.is_ok());
+            assert!(queue.threads > 0, "cannot start a thread: {error}");
+            queue.refused_at = Some(clock::now());
         }
         // One that works looks for the next job by itself, and to wake nobody is a system call, too.
         if queue.idle > 0 {

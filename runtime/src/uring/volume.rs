@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, PoisonError, RwLock};
 
 use super::device::Device;
-use super::helper::{Helper, Lane, Threads};
+use super::helper::{COMPUTE, Helper, Lane, Threads};
 
 /// The registered directories. They live as long as the process.
 static VOLUMES: RwLock<Vec<(PathBuf, &'static Volume)>> = RwLock::new(Vec::new());
@@ -30,8 +30,8 @@ impl Volume {
             Helper::new("urgent", Threads::Fixed(16)),
             Helper::new("change", Threads::Fixed(8)),
             Helper::new("bulk", Threads::Fixed(2)),
-            Helper::new("read", Threads::EachCore(8)),
-            Helper::new("write", Threads::EachCore(32)),
+            Helper::new("read", Threads::Fixed(32)),
+            Helper::new("write", Threads::Fixed(128)),
         ];
         Self { helpers, has_direct_io: AtomicBool::new(true), device: OnceLock::new() }
     }
@@ -70,6 +70,13 @@ impl Volume {
 
     pub(crate) const fn helper(&self, lane: Lane) -> &Helper {
         &self.helpers[lane as usize]
+    }
+
+    /// Give each pool of the registered directories its first thread, and the pool for computations too.
+    pub(crate) fn reserve_threads() -> std::io::Result<()> {
+        let volumes = VOLUMES.read().unwrap_or_else(PoisonError::into_inner);
+        let helpers = volumes.iter().flat_map(|&(_, volume)| &volume.helpers);
+        helpers.chain([&COMPUTE]).try_for_each(Helper::reserve_thread)
     }
 
     /// Jobs that wait, in all directories.

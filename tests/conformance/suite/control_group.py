@@ -7,7 +7,7 @@ from .report import Skipped
 
 GROUPS = pathlib.Path("/sys/fs/cgroup")
 # Where a controller's limit stands in version 1 and in version 2: bytes, microseconds of each 100,000.
-LIMITS = {"memory": ("memory.limit_in_bytes", "memory.max"), "cpu": ("cpu.cfs_quota_us", "cpu.max")}
+LIMITS = {"memory": ("memory.limit_in_bytes", "memory.max"), "cpu": ("cpu.cfs_quota_us", "cpu.max"), "pids": ("pids.max", "pids.max")}
 
 
 def _place(controller):
