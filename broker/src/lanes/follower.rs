@@ -301,7 +301,12 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 let replicas = &self.lane.replicas;
                 replicas.effects().clock().sleep(replicas.charge(Throttle::Follower, batches.len())).await;
             }
+            let has_records = !batches.is_empty();
             let received = self.receiver.borrow_mut().receive(frame, batches)?;
+            if has_records && received.is_empty() {
+                // They were for detached partitions. The leader may be waiting for their credit.
+                self.wake_speaker();
+            }
             if let (Some((at, state)), Some((key, _))) = (producers, received.first()) {
                 self.producers.receive(*key, at, state);
             }
@@ -435,9 +440,14 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         loop {
             clock.sleep(PING_INTERVAL).await;
             self.answers.borrow_mut().push(FollowerFrame::Ping);
-            let any = self.lane.partitions.borrow().keys().next().copied();
-            any.into_iter().for_each(|key| self.lane.changes.note(key));
+            self.wake_speaker();
         }
+    }
+
+    /// Have [`Self::speak`] send what is pending, although no partition has changed.
+    fn wake_speaker(&self) {
+        let any = self.lane.partitions.borrow().keys().next().copied();
+        any.into_iter().for_each(|key| self.lane.changes.note(key));
     }
 
     /// Attach those again whose pause is over.
