@@ -1,0 +1,18 @@
+# docker build -t localhost/millrace:0.1.0 .
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN scripts/package rootfs --out /out
+
+# `scripts/package image` runs this stage too.
+FROM scratch
+LABEL org.opencontainers.image.title="Millrace" org.opencontainers.image.licenses="Apache-2.0"
+COPY --from=build /out/rootfs/ /
+COPY --from=build --chown=10001:10001 /out/rootfs/var/empty/ /var/lib/millrace/
+USER 10001:10001
+# The default data directory is millrace-data in here. A variable for it would override log.dirs in a settings file.
+WORKDIR /var/lib/millrace
+VOLUME /var/lib/millrace
+EXPOSE 9092
+ENTRYPOINT ["/usr/bin/millrace"]
+CMD ["serve"]

@@ -1,0 +1,88 @@
+"""The SBOM, and the ways to get Millrace that need a build of their own."""
+import json
+import os
+import pathlib
+
+from .. import families
+from ..broker import ROOT
+from ..report import check, check_equal
+from ..secured import run
+from .common import (
+    VERSION,
+    build,
+    from_conda,
+    name_server,
+    need_name_server,
+    need_root,
+    package,
+    private_network,
+    python,
+    serves,
+    with_file,
+)
+
+LIBRARIES = ("model", "runtime", "net", "storage", "replication", "security", "client", "admin")
+AARCH64, CROSS_RUST = "aarch64-unknown-linux-gnu", "1.94.0"
+VALIDATE_SBOM = """
+import sys
+from cyclonedx.schema import SchemaVersion
+from cyclonedx.validation.json import JsonStrictValidator
+sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(sys.stdin.read()))
+"""
+
+
+def cargo(home, *arguments, **environment):
+    """Returns the target directory. Each run has a new one, because cargo assumes that a packaged version never changes."""
+    target = home.parent / "target"
+    build("cargo", *arguments, "--locked", "--target-dir", target, CARGO_PROFILE_DEV_DEBUG="0", CARGO_INCREMENTAL="0", **environment)
+    return target
+
+
+def sbom(home):
+    path = package(home, "sbom", "*.cdx.json")
+    run(python(), "-c", VALIDATE_SBOM, stdin=path.read_text())
+    run("env", "-C", path.parent, "sha256sum", "--check", "SHA256SUMS")
+    document = json.loads(path.read_text())
+    references = {it["name"]: it["bom-ref"] for it in document["components"]}
+    check_equal({"io-uring", "zstd-sys", *(f"millrace-{it}" for it in LIBRARIES)} - set(references), set(), "missing crates")
+    check_equal({"proptest", "kafka-protocol", "cc"} & set(references), set(), "crates that are not linked")
+    edges = {it["ref"]: it["dependsOn"] for it in document["dependencies"]}
+    check(references["ring"] in edges[references["rustls"]], "rustls does not depend on ring")
+
+
+def tarball(home):
+    need_root()
+    need_name_server()
+    prebuilt = os.environ.get("MILLRACE_STATIC_BIN")
+    archive = package(home, "tarball", "*64.tar.gz", *(["--static-binary", os.path.abspath(prebuilt)] if prebuilt else []))
+    run("tar", "-xf", archive, "--strip-components=1", "-C", home)
+    check(VERSION in run("chroot", home, "/bin/millrace", "--version"), "the version, in a root without libraries")
+    # Names must resolve whichever modules the machine names.
+    (home / "nsswitch.conf").write_text("hosts: absent\n")
+    with private_network(0), name_server(home, [("127.0.0.1", "broker.test")]) as resolver:
+        prefix = with_file(home / "nsswitch.conf", "/etc/nsswitch.conf") + with_file(resolver, "/etc/resolv.conf")
+        serves(home, home / "bin/millrace", prefix, "broker.test")
+
+
+def cargo_install(home):
+    """Installs the last commit."""
+    cargo(home, "install", "--debug", "--git", ROOT.as_uri(), "--root", home, "millrace")
+    serves(home, home / "bin/millrace")
+
+
+def cargo_package(home):
+    """Cargo verifies each archive by building it against the other archives."""
+    (home.parent / "target/debug/millrace").unlink(missing_ok=True)
+    target = cargo(home, "package", "--allow-dirty", "-pmillrace", *(f"-pmillrace-{it}" for it in LIBRARIES))
+    serves(home, target / "debug/millrace")
+
+
+def aarch64(home):
+    """qemu-user has no io_uring, so the broker falls back to epoll."""
+    linker = families.need("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross")
+    qemu, path = families.need("qemu-aarch64", "qemu-user"), os.environ["PATH"]
+    if not pathlib.Path(run("rustc", "--print=target-libdir", "--target", AARCH64).strip()).exists():
+        parts = ("rust", "rust-std-x86_64-unknown-linux-gnu", f"rust-std-{AARCH64}")
+        path = f"{from_conda('rust-aarch64', *(f'{it}={CROSS_RUST}' for it in parts))}:{path}"
+    target = cargo(home, "build", "-pmillrace", "--target", AARCH64, PATH=path, CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=linker)
+    serves(home, target / AARCH64 / "debug/millrace", [qemu, "-L", "/usr/aarch64-linux-gnu"])
