@@ -109,6 +109,7 @@ def forwarded_requests(home, nodes, admin, temp):
     """Two of the brokers forward these to the controller, which must go by the client's rights and not by theirs."""
     for node in nodes:
         check("FAILED); the broker's log" in run(binary(), "topic", "create", "other", *temp, "-b", node.address, status=1), "a topic without an ACL")
+    check("no request needs" in run(binary(), "acl", "allow", "temp", "write", "--group", "g", *admin, status=1), "a useless ACL")
     run(binary(), "acl", "allow", "temp", "create,describe", "--topic", "temp", "--prefix", *admin)
     for at, node in enumerate(nodes):
         run(binary(), "topic", "create", f"temp{at}", *temp, "-b", node.address)

@@ -241,6 +241,12 @@ fn create(client: &mut Client, rule: &RuleArgs, permission: Permission) -> anyho
         !acls.iter().any(is_glob),
         "* stands for all only as a whole name; for names that begin alike, leave it out and add --prefix"
     );
+    for Acl { operation, resource_type, .. } in &acls {
+        ensure!(
+            has_effect(*operation, *resource_type),
+            "no request needs {operation} on a {resource_type}; check the operation and the resource"
+        );
+    }
     let creations = acls.iter().map(|acl| AclCreation {
         resource_type: acl.resource_type as i8,
         resource_name: &acl.name,
@@ -257,6 +263,20 @@ fn create(client: &mut Client, rule: &RuleArgs, permission: Permission) -> anyho
         .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
         .context("cannot add the ACLs")?;
     Ok(acls)
+}
+
+const fn has_effect(operation: Operation, on: ResourceType) -> bool {
+    use ResourceType::{Cluster, Group, Topic, TransactionalId};
+    match operation {
+        Operation::Read => matches!(on, Topic | Group),
+        Operation::Write => matches!(on, Topic | TransactionalId),
+        Operation::Create | Operation::Alter => matches!(on, Topic | Cluster),
+        Operation::Delete | Operation::DescribeConfigs | Operation::AlterConfigs => {
+            matches!(on, Topic | Group | Cluster)
+        }
+        Operation::ClusterAction | Operation::IdempotentWrite => matches!(on, Cluster),
+        _ => true,
+    }
 }
 
 fn remove(client: &mut Client, rule: &RuleArgs) -> anyhow::Result<Vec<Acl>> {

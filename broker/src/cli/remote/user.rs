@@ -1,6 +1,6 @@
 //! `millrace user`: the users that log in with SCRAM.
 
-use std::io::{BufRead, Read};
+use std::io::{BufRead, Read, Write};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
@@ -63,6 +63,9 @@ impl UserArgs {
                 ensure!(!name.starts_with("User:"), "write the name without User:");
                 let password = if *password_stdin { read_password()? } else { security::random_text() };
                 set(client, name, &password).with_context(|| format!("cannot set the password of {name}"))?;
+                if name == "admin" {
+                    note("a password from `millrace security init` stays valid until you change user_admin in each broker's settings");
+                }
                 Table::list(
                     &["user", "password"],
                     [vec![json!(name), json!((!password_stdin).then_some(password))]],
@@ -70,10 +73,15 @@ impl UserArgs {
             }
             Verb::Delete { name } => {
                 delete(client, name).with_context(|| format!("cannot delete user {name}"))?;
+                note("the user's ACLs and open connections stay; see `millrace acl list`");
                 Table::list(&["deleted"], [vec![json!(name)]])
             }
         })
     }
+}
+
+fn note(text: &str) {
+    let _unread = writeln!(std::io::stderr(), "note: {text}");
 }
 
 fn read_password() -> anyhow::Result<String> {
