@@ -2,6 +2,7 @@
 
 Commands: `start` {topic, partitions, rate, readers}; `look` tells how many records of each partition are acknowledged; `stall` the longest
 that one has waited since it was last asked; `finish` ends the load, reads everything once more and names what is wrong.
+`configure` {settings}, before `start`, adds librdkafka settings.
 """
 import itertools
 import json
@@ -26,6 +27,11 @@ class Load:
 
     def hello(self):
         return {"client": f"librdkafka {libversion()[0]}", "cannot": []}
+
+    def configure(self, settings):
+        COMMON.update(settings)
+        READER.update(settings)
+        return {}
 
     def start(self, topic, partitions, rate, readers=True):
         self.topic, self.acked = topic, [[] for _ in range(partitions)]

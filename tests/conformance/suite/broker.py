@@ -81,10 +81,13 @@ class Broker:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         return started
 
+    def client(self, timeout_s=10):
+        return wire.Connection(self.address, timeout_s)
+
     def until_answering(self, started):
         while True:
             try:
-                with wire.Connection(self.address, timeout_s=5) as connection:
+                with self.client(timeout_s=5) as connection:
                     connection.metadata([])
                     return (time.monotonic() - started) * 1000
             except (OSError, ValueError) as error:

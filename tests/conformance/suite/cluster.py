@@ -111,6 +111,9 @@ class Program:
 class Cluster:
     """Invariant: `close` leaves no process, mount or file."""
 
+    # The options with which the `millrace` commands log in.
+    login = ()
+
     def __init__(self, count, kind=Node, settings=None, disk_mib=0, hosts_before=0):
         """`hosts_before` leaves so many addresses to other clusters."""
         self.hosts_before = hosts_before
@@ -167,7 +170,7 @@ class Cluster:
         return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=300).stdout.splitlines()
 
     def command(self, noun, *arguments, at=None, text=""):
-        command = [binary(), noun, "--json", "--bootstrap", at.address if at else self.bootstrap, *map(str, arguments)]
+        command = [binary(), noun, "--json", "--bootstrap", at.address if at else self.bootstrap, *self.login, *map(str, arguments)]
         done = subprocess.run(command, input=text, capture_output=True, text=True, check=False, timeout=300)
         check(done.stdout, f"millrace {noun} {arguments}: {done.stderr}")
         return json.loads(done.stdout)
@@ -195,7 +198,7 @@ class Cluster:
         return "\n".join(f"---- broker {node.id}\n{node.log_tail(12)}" for node in self.nodes.values())
 
     def create_topic(self, topic, partitions, configs=None):
-        with wire.Connection(next(iter(self.nodes.values())).address, timeout_s=120) as connection:
+        with next(iter(self.nodes.values())).client(timeout_s=120) as connection:
             check_equal(connection.create_topic(topic, partitions, configs, min(len(self.nodes), 3)), 0, f"creation of {topic}")
         until(f"{topic} everywhere", lambda: all(self.ask("partitions", "--topic", topic, at=node) for node in self.nodes.values()))
 
@@ -212,7 +215,7 @@ class Cluster:
         """All replicas come to have the same bytes; nobody writes any more."""
         def content(node, partition):
             batches, offset = [], 0
-            with wire.Connection(self.nodes[node].address) as connection:
+            with self.nodes[node].client() as connection:
                 while more := list(wire.parse_batches(connection.fetch(topic, partition, offset, wait_ms=0, replica_id=DEBUGGING_REPLICA)[2])):
                     batches += [bytes(batch) for *_, batch in more]
                     offset = more[-1][0] + more[-1][1]
