@@ -67,7 +67,7 @@ def kcat():
     return [sys.executable, str(DRIVERS / "kcat_driver.py")]
 
 
-def kafkajs():
+def kafkajs(driver="driver.js"):
     source, target = DRIVERS / "kafkajs", CACHE / "kafkajs"
 
     def install():
@@ -79,8 +79,8 @@ def kafkajs():
         run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=target)
     once(target / ".installed", [source / "package-lock.json"], install)
     # The driver is started from beside its modules, because that is where node looks for them.
-    shutil.copy(source / "driver.js", target / "driver.js")
-    return ["node", str(target / "driver.js")]
+    shutil.copy(source / driver, target / driver)
+    return ["node", str(target / driver)]
 
 
 def go_command():
@@ -137,6 +137,14 @@ def kafka_go_suite():
         run([go_command(), "test", "-mod=mod", "-vet=off", "-c", "-o", target / "tests"], cwd=target / "source")
     once(target / ".installed", [], install)
     return target / "tests", target / "source"
+
+
+def kafka_go_sasl_suite():
+    """The program of the tests of kafka-go's package `sasl`."""
+    source = kafka_go_suite()[1]
+    tests = source.with_name("sasl-tests")
+    once(tests.with_suffix(".installed"), [], lambda: run([go_command(), "test", "-mod=mod", "-vet=off", "-c", "-o", tests, "./sasl"], cwd=source))
+    return tests
 
 
 def kafka_python_suite():
