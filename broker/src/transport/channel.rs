@@ -46,8 +46,9 @@ impl<E: Effects> Channel<E> {
         tls: &TlsServer,
         turns: &Semaphore,
     ) -> io::Result<Self> {
-        let session = tls.accept().map_err(io::Error::other)?;
-        let encryption = Encryption::handshake(&effects, &stream, session.into(), turns).await?;
+        let hello = Encryption::receive_flight(&stream).await?;
+        let session = tls.accept_after(&hello).map_err(io::Error::other)?;
+        let encryption = Encryption::handshake(&effects, &stream, session.into(), hello, turns).await?;
         Ok(Self::resume(effects, stream, Some(encryption)))
     }
 
@@ -59,7 +60,9 @@ impl<E: Effects> Channel<E> {
         host: &str,
     ) -> io::Result<Self> {
         let session = tls.connect(host).map_err(io::Error::other)?;
-        let encryption = Encryption::handshake(&effects, &stream, session.into(), &Semaphore::new(1)).await?;
+        let encryption =
+            Encryption::handshake(&effects, &stream, session.into(), BytesMut::new(), &Semaphore::new(1))
+                .await?;
         Ok(Self::resume(effects, stream, Some(encryption)))
     }
 

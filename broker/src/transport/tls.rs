@@ -28,22 +28,17 @@ pub struct Encryption {
 }
 
 impl Encryption {
-    /// Complete a handshake. Its computations run on worker threads, one for each permit of `turns`.
+    /// Complete a handshake, of which `inbound` has been received. Its computations run on worker threads, one for each permit of `turns`.
     pub(super) async fn handshake<E: Effects>(
         effects: &E,
         stream: &impl Stream,
         mut session: rustls::Connection,
-
+        inbound: BytesMut,
         turns: &Semaphore,
     ) -> io::Result<Box<Self>> {
         session.set_buffer_limit(None);
-        let mut this = Box::new(Self {
-            session,
-            inbound: BytesMut::new(),
-            outbound: Bytes::new(),
-            ahead: 0,
-            is_sending: false,
-        });
+        let mut this =
+            Box::new(Self { session, inbound, outbound: Bytes::new(), ahead: 0, is_sending: false });
         let mut outcome = Ok(());
         loop {
             // After an error, this is the alert that tells the peer why.
@@ -54,18 +49,23 @@ impl Encryption {
                 return Ok(this);
             }
             if this.inbound.is_empty() {
-                let received;
-                (received, this.inbound) = stream.recv(BytesMut::with_capacity(4 * RECEIVE_BYTES_MIN)).await;
-                if received? == 0 {
-                    return Err(io::Error::new(
-                        io::ErrorKind::UnexpectedEof,
-                        "the connection was closed during the TLS handshake",
-                    ));
-                }
+                this.inbound = Self::receive_flight(stream).await?;
             }
             let _turn = turns.acquire(1).await;
             (outcome, this) = effects.compute(move || (this.advance_handshake(), this)).await?;
         }
+    }
+
+    /// The next bytes of a handshake.
+    pub(super) async fn receive_flight(stream: &impl Stream) -> io::Result<BytesMut> {
+        let (received, bytes) = stream.recv(BytesMut::with_capacity(4 * RECEIVE_BYTES_MIN)).await;
+        if received? == 0 {
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                "the connection was closed during the TLS handshake",
+            ));
+        }
+        Ok(bytes)
     }
 
     fn advance_handshake(&mut self) -> io::Result<()> {

@@ -14,10 +14,12 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{Acceptor, NoClientAuth, NoServerSessionStorage};
 use rustls::sign::SingleCertAndKey;
 use rustls::{
-    ClientConfig, ClientConnection, ServerConfig, ServerConnection, SupportedProtocolVersion, version,
+    ClientConfig, ClientConnection, NamedGroup, ServerConfig, ServerConnection, SupportedProtocolVersion,
+    version,
 };
 
 use self::mapping::MappingRules;
@@ -36,6 +38,7 @@ pub struct TlsServer {
 #[derive(Clone)]
 struct Served {
     config: Arc<ServerConfig>,
+    without_p384: Arc<ServerConfig>,
     expires_unix_s: i64,
 }
 
@@ -69,6 +72,20 @@ impl TlsServer {
     /// None in practice.
     pub fn accept(&self) -> Result<ServerConnection, rustls::Error> {
         ServerConnection::new(self.config())
+    }
+
+    /// The same with the key exchange that the client prefers. `received` is its first bytes, which the connection must still be given.
+    ///
+    /// rustls alone chooses P-384 whenever a client supports it, which makes a handshake several times as expensive.
+    ///
+    /// # Errors
+    /// None in practice.
+    pub fn accept_after(&self, received: &[u8]) -> Result<ServerConnection, rustls::Error> {
+        let served = self.current.get();
+        ServerConnection::new(match preferred_group(received, served.config.crypto_provider()) {
+            None | Some(NamedGroup::secp384r1) => served.config,
+            Some(_) => served.without_p384,
+        })
     }
 
     /// Who a client is, by the verified certificates that it has sent.
@@ -118,9 +135,7 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
         Error("TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".to_owned())
     };
     let (key, expires_unix_s) = stores::own_key(properties, &provider)?.ok_or_else(missing)?;
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&versions(properties)?)?;
-    let builder = match client_auth(properties)? {
+    let verifier: Arc<dyn ClientCertVerifier> = match client_auth(properties)? {
         Some(is_required) => {
             let missing = || {
                 Error::at(
@@ -129,20 +144,34 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
                 )
             };
             let trusted = stores::trusted(properties)?.ok_or_else(missing)?;
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
-                trusted,
-                is_required && enforces,
-                provider,
-            )))
+            Arc::new(ClientVerifier::new(trusted, is_required && enforces, Arc::clone(&provider)))
         }
-        None => builder.with_no_client_auth(),
+        None => Arc::new(NoClientAuth),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-    // A resumed session would not be checked against the current trust store.
-    (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
-    // Clients tend to put AES-256 first, which is slower. This order is that of `provider`.
-    config.ignore_client_order = true;
-    Ok(Served { config: Arc::new(config), expires_unix_s })
+    let key = Arc::new(SingleCertAndKey::from(key));
+    let build = |provider| -> Result<_, Error> {
+        let builder =
+            ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions(properties)?)?;
+        let mut config =
+            builder.with_client_cert_verifier(Arc::clone(&verifier)).with_cert_resolver(key.clone());
+        // A resumed session would not be checked against the current trust store.
+        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        // Clients tend to put AES-256 first, which is slower. This order is that of `provider`.
+        config.ignore_client_order = true;
+        Ok(Arc::new(config))
+    };
+    let mut narrowed = CryptoProvider::clone(&provider);
+    narrowed.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+    Ok(Served { config: build(provider)?, without_p384: build(Arc::new(narrowed))?, expires_unix_s })
+}
+
+/// The client's first choice among our key exchange groups, if `received` has its whole hello.
+fn preferred_group(mut received: &[u8], provider: &CryptoProvider) -> Option<NamedGroup> {
+    let mut acceptor = Acceptor::default();
+    acceptor.read_tls(&mut received).ok()?;
+    let accepted = acceptor.accept().ok()??;
+    let is_ours = |group: &NamedGroup| provider.kx_groups.iter().any(|it| it.name() == *group);
+    accepted.client_hello().named_groups()?.iter().copied().find(is_ours)
 }
 
 /// The TLS side of a client.
@@ -197,6 +226,8 @@ pub(crate) fn provider(properties: &Properties) -> Result<Arc<CryptoProvider>, E
         reason = "ring has no post-quantum key exchange, but the provider that has one takes minutes to build"
     )]
     let mut provider = rustls::crypto::ring::default_provider();
+    // The slowest key exchange goes last.
+    provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
     let name = |suite: &rustls::SupportedCipherSuite| {
         suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
     };

@@ -180,3 +180,34 @@ fn damaged_stores_are_errors_or_harmless() {
     }
     assert!(errors > 3_000, "{errors}");
 }
+
+#[test]
+fn the_key_exchange_is_the_one_that_the_client_prefers() {
+    use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    let issued = Authority::new("ours", 9).unwrap().issue("b1", &["b1"], 9).unwrap();
+    let server = TlsServer::load(&settings(&inline(&issued))).unwrap();
+    let ours = provider(&Properties::default()).unwrap();
+    for (kx_groups, seen_bytes, expected) in [
+        (ours.kx_groups.clone(), usize::MAX, X25519),
+        (vec![SECP256R1, SECP384R1], usize::MAX, SECP256R1),
+        (vec![SECP384R1, X25519], usize::MAX, SECP384R1),
+        (vec![SECP384R1], 9, SECP384R1),
+    ] {
+        let builder =
+            ClientConfig::builder_with_provider(Arc::new(CryptoProvider { kx_groups, ..(*ours).clone() }));
+        let config = builder
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(rustls::RootCertStore::empty())
+            .with_no_client_auth();
+        let mut hello = Vec::new();
+        ClientConnection::new(Arc::new(config), "b1".try_into().unwrap())
+            .unwrap()
+            .write_tls(&mut hello)
+            .unwrap();
+        let mut session = server.accept_after(&hello[..seen_bytes.min(hello.len())]).unwrap();
+        session.read_tls(&mut &hello[..]).unwrap();
+        session.process_new_packets().unwrap();
+        assert_eq!(session.negotiated_key_exchange_group().map(|it| it.name()), Some(expected.name()));
+    }
+}
