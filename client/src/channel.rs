@@ -48,8 +48,13 @@ fn explained(error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::InvalidData {
         return error;
     }
-    let is_untrusted = error.to_string().contains("UnknownIssuer");
-    let advice = if is_untrusted { "; set ssl.truststore.location to the CA that signed it" } else { "" };
+    let advice = match error.to_string() {
+        text if text.contains("UnknownIssuer") => "; set ssl.truststore.location to the CA that signed it",
+        text if text.contains("CertificateRequired") => {
+            "; set ssl.keystore.location to your key and certificate"
+        }
+        _ => "",
+    };
     io::Error::new(error.kind(), format!("could not be used over TLS: {error}{advice}"))
 }
 

@@ -234,7 +234,9 @@ impl Client {
                 return foreign("speaks HTTP: use the broker's Kafka port, by default 9092");
             }
             [0x15 | 0x16, 3, ..] if self.versions.is_empty() => {
-                return foreign("requires TLS: set security.protocol in a file for --profile");
+                return foreign(
+                    "requires TLS: set security.protocol to SSL or SASL_SSL in a file for --profile",
+                );
             }
             _ => u32::from_be_bytes(size),
         };
