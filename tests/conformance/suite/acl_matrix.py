@@ -1,7 +1,9 @@
 """Sends every API to Apache Kafka and to Millrace as users with different ACLs, and compares error codes, names and authorized operations.
 
-For each type of resource and operation, one user has only that and another has all but that. So each check decides at least one response.
+For each type of resource and operation, one user has only that and another has all but that.
+../removed-checks verifies that each check decides at least one response.
 """
+import contextlib
 import hashlib
 import json
 
@@ -10,13 +12,13 @@ from .cluster import until
 from .report import check, check_equal
 from .schemas import call, log_in
 
-TOPIC, GROUP, CLUSTER, TRANSACTION = 2, 3, 4, 5
+TOPIC, GROUP, CLUSTER, TRANSACTION, TOKEN, USER = 2, 3, 4, 5, 6, 7
 OPERATIONS = {"All": 2, "Read": 3, "Write": 4, "Create": 5, "Delete": 6, "Alter": 7, "Describe": 8, "ClusterAction": 9, "DescribeConfigs": 10,
-              "AlterConfigs": 11, "IdempotentWrite": 12}
+              "AlterConfigs": 11, "IdempotentWrite": 12, "CreateTokens": 13, "DescribeTokens": 14}
 USED = {TOPIC: "Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs", GROUP: "Read Delete Describe DescribeConfigs AlterConfigs",
         CLUSTER: "Create Delete Alter Describe ClusterAction DescribeConfigs AlterConfigs IdempotentWrite", TRANSACTION: "Write Describe"}
-DENIALS = {29, 30, 31, 53}
-COMPARED = {"Name", "Topic", "TopicName", "GroupId", "TransactionalId", "ResourceName", "Key", "User", "Principal"}
+DENIALS = {29, 30, 31, 53, 65}
+COMPARED = {"Name", "Topic", "TopicName", "GroupId", "TransactionalId", "ResourceName", "Key", "User", "Principal", "PrincipalName"}
 # Resources whose names begin with this are those that the ACLs are about.
 OWN = "own"
 PASSWORD = "matrix"
@@ -35,6 +37,9 @@ USERS = {
     "literal": [rule(kind, "All", ResourceName=OWN, ResourcePatternType=3) for kind in (TOPIC, GROUP, TRANSACTION)],
     "here": [rule(kind, "All", Host="127.0.0.1") for kind in USED],
     "elsewhere": [rule(kind, "All", Host="192.0.2.1") for kind in USED],
+    "creator": [rule(USER, "CreateTokens", ResourceName="User:owner")],
+    "describer": [rule(USER, "DescribeTokens", ResourceName="User:owner")],
+    "auditor": [rule(TOKEN, "Describe", ResourceName="*", ResourcePatternType=3)],
     **{f"only{kind}{it}": [rule(kind, it)] for kind, used in USED.items() for it in used.split()},
     **{f"but{kind}{it}": [*EVERYTHING, rule(kind, it, 2)] for kind, used in USED.items() for it in used.split()},
 }
@@ -53,8 +58,18 @@ def errors(value):
     return []
 
 
-def prepare(address):
-    """Creates topics, offsets, members, a transaction and the ACLs as a super user. Returns the ids of the topics."""
+@contextlib.contextmanager
+def logged_in(address, user):
+    with wire.Connection(address, 60) as connection:
+        check_equal(log_in(connection, user, PASSWORD)["ErrorCode"], 0, f"the login of {user}")
+        yield connection
+
+
+def prepare(address, users):
+    """Creates tokens, and as a super user topics, offsets, members, a transaction and the ACLs. Returns the ids of the topics."""
+    for user in ("owner", "nobody"):
+        with logged_in(users, user) as connection:
+            check_equal(errors(call(connection, "CreateDelegationToken", 3)), [], "creating a token")
     with wire.Connection(address, 60) as admin:
         def succeed(api, version, accept=lambda _: True, **fields):
             return until(f"{api} succeeds", lambda: (it := call(admin, api, version, **fields)) and not errors(it) and accept(it) and it, 60)
@@ -110,7 +125,7 @@ def reads(ids):
     yield "CreatePartitions", 3, {"Topics": [{"Name": it, "Count": 2, "Assignments": None} for it in names], "TimeoutMs": 30_000, "ValidateOnly": True}
     resources = [{"ResourceType": kind, "ResourceName": name} for kind, some in [(2, names), (4, ["1"]), (32, groups), (16, ["s"])] for name in some]
     yield "DescribeConfigs", 4, {"Resources": [{**it, "ConfigurationKeys": ["retention.ms"]} for it in [*resources, {"ResourceType": 8, "ResourceName": "1"}]]}
-    yield "AlterConfigs", 2, {"Resources": resources[:5], "ValidateOnly": True}
+    yield "AlterConfigs", 2, {"Resources": resources[:7], "ValidateOnly": True}
     yield "IncrementalAlterConfigs", 1, {"Resources": [*resources, {"ResourceType": 8, "ResourceName": "1"}], "ValidateOnly": True}
     yield "ListConfigResources", 1, {"ResourceTypes": [2]}
     for kind in (0, 1):
@@ -168,13 +183,15 @@ def administration(named):
     yield from (("DescribeAcls", 3, {**selected, "PatternTypeFilter": pattern}) for pattern in (1, 2, 3, 4))
     yield "DeleteAcls", 3, {"Filters": [{**selected, "PatternTypeFilter": 1, "PrincipalFilter": "User:missing"}]}
     yield "CreateAcls", 3, {"Creations": [{**rule(TOPIC, "All"), "Principal": "User:owner"}, {**rule(CLUSTER, "All", ResourceName="other"), "Principal": "User:u"}]}
+    yield "DescribeDelegationToken", 3, {"Owners": None}
+    yield from ((api, 2, {"Hmac": b"missing"}) for api in ("RenewDelegationToken", "ExpireDelegationToken"))
     yield "GetTelemetrySubscriptions", 0, {}
     yield "PushTelemetry", 0, {}
     yield "SaslHandshake", 0, {"Mechanism": "PLAIN"}
 
 
 def changes(ids, user):
-    """Requests that change what there is. Only their denials are compared, because their other results depend on timing."""
+    """Requests that change what there is. Except for DeleteTopics, only denials are compared, because other results depend on timing."""
     topics, group = [{"TopicId": ids[it], "Partitions": [{}]} for it in (OWN, "hidden")], f"{OWN}-share-{user}"
     session = {"GroupId": group, "MemberId": "AAAAAAAAAAAAAAAAAAAAAQ"}
     yield "Metadata", 12, {"Topics": [{"Name": f"{OWN}-auto-{user}"}, {"Name": f"auto-{user}"}]}
@@ -188,6 +205,8 @@ def changes(ids, user):
     yield "ShareFetch", 1, {**session, "MaxRecords": 1, "BatchSize": 1, "MaxWaitMs": 1, "Topics": topics}
     acknowledged = [{**it, "Partitions": [{"AcknowledgementBatches": [{"AcknowledgeTypes": [1]}]}]} for it in topics]
     yield "ShareAcknowledge", 1, {**session, "ShareSessionEpoch": 1, "Topics": acknowledged}
+    yield "ShareFetch", 1, {**session, "ShareSessionEpoch": 2, "MaxRecords": 1, "BatchSize": 1, "MaxWaitMs": 1, "Topics": acknowledged}
+    yield "CreateDelegationToken", 3, {"OwnerPrincipalType": "User", "OwnerPrincipalName": "owner"}
 
 
 def view(value, only_denials):
@@ -209,31 +228,44 @@ def view(value, only_denials):
 ONLY_DENIALS = {"AddRaftVoter", "RemoveRaftVoter", "UpdateFeatures", "PushTelemetry"}
 
 
+PHASES = [lambda ids, _: reads(ids), changes]
+
+
+def response(connection, phase, request, **options):
+    api, version, fields = request
+    return view(call(connection, api, version, **options, **fields), (phase == 1 and api != "DeleteTopics") or api in ONLY_DENIALS)
+
+
+def responses_of_phase(address, ids, phase):
+    """Yields (API, version, (phase, number of the request), user) with each response."""
+    for user in USERS:
+        with logged_in(address, user) as connection:
+            for number, request in enumerate(PHASES[phase](ids, user)):
+                yield (*request[:2], (phase, number), user), response(connection, phase, request)
+
+
 def responses(address, ids):
-    found = {}
-    for phase, requests in enumerate([lambda _: reads(ids), lambda user: changes(ids, user)]):
-        for user in USERS:
-            with wire.Connection(address, 60) as connection:
-                check_equal(log_in(connection, user, PASSWORD)["ErrorCode"], 0, f"the login of {user}")
-                for number, (api, version, fields) in enumerate(requests(user)):
-                    found[api, version, f"{phase}.{number}", user] = view(call(connection, api, version, **fields), phase == 1 or api in ONLY_DENIALS)
-    return found
+    return {key: found for phase in range(len(PHASES)) for key, found in responses_of_phase(address, ids, phase)}
 
 
 def compare(kafka, millrace):
     """Each is the address for a super user and the one for PLAIN. Returns the number of responses."""
-    theirs, ours = (responses(users, prepare(admin)) for admin, users in (kafka, millrace))
+    theirs, ours = (responses(users, prepare(admin, users)) for admin, users in (kafka, millrace))
     with wire.Connection(millrace[0]) as connection:
         offered = len(call(connection, "ApiVersions", 0)["ApiKeys"])
     check_equal(len({api for api, *_ in ours} | {"ApiVersions", "SaslAuthenticate"}), offered, "APIs in the matrix")
+    check_same(theirs, ours)
+    return len(ours)
+
+
+def check_same(theirs, ours):
     differences = {}
-    for key, expected in theirs.items():
-        if ours[key] != expected:
+    for key, found in ours.items():
+        if found != theirs[key]:
             differences.setdefault(key[:3], []).append(key[3])
     lines = [f"{request} for {len(users)} users such as {users[0]}:\n  Kafka    {str(theirs[*request, users[0]])[:900]}\n  Millrace {str(ours[*request, users[0]])[:900]}"
              for request, users in differences.items()]
     check(not lines, "\n" + "\n".join(lines))
-    return len(ours)
 
 
 def add_scram_user(address, user, password):

@@ -103,10 +103,10 @@ def default(field):
     return [] if kind.startswith("[]") else text
 
 
-def frame(api, version, **fields):
+def frame(api, version, client_id="raw", **fields):
     request = Codec(f"{api}Request", version)
     body = b"\0" * request.is_flexible + request.encode(api, request.schema["fields"] or [{"name": "", "versions": "none"}], fields)
-    return wire.request_bytes(request.schema["apiKey"], version, 1, body)
+    return wire.request_bytes(request.schema["apiKey"], version, 1, body, client_id)
 
 
 def receive(connection, api, version):

@@ -1,0 +1,116 @@
+"""Cases for the ACL checks that one response does not show, because they prevent a side effect or repeat another check after a wait.
+
+Each takes a broker from beside_kafka and a client id, and returns whether the ACLs held.
+"""
+import contextlib
+import time
+import uuid
+
+from . import wire
+from .acl_matrix import OWN, TOPIC, errors, logged_in, member, rule
+from .cluster import until
+from .report import check_equal
+from .schemas import call, frame, receive
+
+
+def new_name():
+    return f"{OWN}-{uuid.uuid4()}"
+
+
+def as_admin(node, api, version, **fields):
+    with wire.Connection(node.address, 60) as admin:
+        response = call(admin, api, version, **fields)
+    check_equal(errors(response), [], api)
+    return response
+
+
+def topic_ids(node):
+    return {it["Name"]: it["TopicId"] for it in as_admin(node, "Metadata", 12, Topics=None)["Topics"]}
+
+
+def creates_no_topic(node, user, api, version, **fields):
+    before = topic_ids(node)
+    with logged_in(node.users, user) as connection:
+        call(connection, api, version, **fields)
+    return topic_ids(node) == before
+
+
+def no_offsets_topic(node, client_id):
+    return creates_no_topic(node, "nobody", "FindCoordinator", 3, client_id=client_id, KeyType=0, Key=OWN)
+
+
+def no_transaction_topic(node, client_id):
+    return creates_no_topic(node, "nobody", "FindCoordinator", 3, client_id=client_id, KeyType=1, Key=OWN)
+
+
+def no_topic_without_describe(node, client_id):
+    return creates_no_topic(node, f"only{TOPIC}Create", "Metadata", 12, client_id=client_id, Topics=[{"Name": new_name()}])
+
+
+def pattern_hides_topics(node, client_id):
+    """From the member, and from a client that describes its group."""
+    group, own = new_name(), topic_ids(node)[OWN]
+    joining = member(group, [], SubscribedTopicRegex=f"{OWN}|hidden", RebalanceTimeoutMs=60_000, TopicPartitions=[])
+    with logged_in(node.users, "owner") as connection:
+        def assigned():
+            return (call(connection, "ConsumerGroupHeartbeat", 1, client_id=client_id, **joining)["Assignment"] or {}).get("TopicPartitions")
+        topics = [it["TopicId"] for it in until("an assignment", assigned, 60)]
+        described = call(connection, "ConsumerGroupDescribe", 1, client_id=client_id, GroupIds=[group])
+    return topics == [own] and not errors(described) and "'hidden'" not in str(described)
+
+
+def denied_fetch_does_not_wait(node, client_id):
+    """If it did, the time of its response would show when the topic is written."""
+    topics = [{"Topic": "hidden", "Partitions": [{"PartitionMaxBytes": 1 << 20}]}]
+    with logged_in(node.users, "owner") as connection, contextlib.suppress(TimeoutError):
+        connection.socket.settimeout(10)
+        return errors(call(connection, "Fetch", 12, client_id=client_id, MaxWaitMs=600_000, MinBytes=1 << 19, Topics=topics)) == [29]
+    return False
+
+
+def share_fetch(node, topic):
+    """The fields of the first fetch of a new share group."""
+    joining = member(new_name(), [OWN])
+    as_admin(node, "ShareGroupHeartbeat", 1, **joining)
+    return {"GroupId": joining["GroupId"], "MemberId": joining["MemberId"], "MaxRecords": 1, "BatchSize": 1, "MinBytes": 1,
+            "Topics": [{"TopicId": topic_ids(node)[topic], "Partitions": [{}]}]}
+
+
+def no_share_state(node, client_id):
+    fields = share_fetch(node, "hidden")
+    with logged_in(node.users, "owner") as connection:
+        fetched = call(connection, "ShareFetch", 1, client_id=client_id, **fields)
+        offsets = as_admin(node, "DescribeShareGroupOffsets", 0, Groups=[{"GroupId": fields["GroupId"], "Topics": None}])
+    return errors(fetched) == [29] and "hidden" not in str(offsets)
+
+
+@contextlib.contextmanager
+def revoked_afterwards(node):
+    """Yields a new topic for a request to wait on. Then denies reading it, and writes a record."""
+    topic = new_name()
+    as_admin(node, "CreateTopics", 7, Topics=[{"Name": topic, "NumPartitions": 1, "ReplicationFactor": 1}], timeoutMs=60_000)
+    yield topic
+    # If the request is not waiting by then, an earlier check denies it, and the case still holds.
+    time.sleep(0.5)
+    as_admin(node, "CreateAcls", 3, Creations=[rule(TOPIC, "Read", 2, ResourceName=topic, Principal="User:owner")])
+    data = [{"Name": topic, "PartitionData": [{"Records": wire.record_batch([(b"k", b"v")])}]}]
+    as_admin(node, "Produce", 9, Acks=-1, TimeoutMs=30_000, TopicData=data)
+
+
+def waiting_fetch(node, client_id):
+    with logged_in(node.users, "owner") as connection:
+        with revoked_afterwards(node) as topic:
+            topics = [{"Topic": topic, "Partitions": [{"PartitionMaxBytes": 1000}]}]
+            connection.send(frame("Fetch", 12, client_id, MaxWaitMs=30_000, MinBytes=1, Topics=topics))
+        return errors(receive(connection, "Fetch", 12)) == [29]
+
+
+def waiting_share_fetch(node, client_id):
+    with logged_in(node.users, "owner") as connection:
+        with revoked_afterwards(node) as topic:
+            connection.send(frame("ShareFetch", 1, client_id, MaxWaitMs=30_000, **share_fetch(node, topic)))
+        return errors(receive(connection, "ShareFetch", 1)) == [29]
+
+
+ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic]
+AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch]
