@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use futures_util::future::{Either, select};
+use net::protocol::metadata::{MetadataRequest, MetadataResponse};
 use net::protocol::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use net::protocol::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-use net::protocol::{ApiKey, ErrorCode, RequestHeader, Response, decode_message};
+use net::protocol::{ApiKey, ErrorCode, RepairedText, Request, RequestHeader, Response, decode_message};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 use security::Principal;
@@ -19,6 +20,7 @@ use super::Connection;
 use crate::access::Client;
 use crate::config::{SecuredListener, millis};
 use crate::kafka::handlers::security::{sasl_authenticate, sasl_handshake};
+use crate::kafka::handlers::topics::metadata;
 use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
 use crate::listeners::connections::OpenConnection;
@@ -136,6 +138,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 let request: SaslHandshakeRequest<'_> = decode_message(version, body)?;
                 self.begin(server, &context, request.mechanism)
             }
+            (ApiKey::Metadata, Some(_)) if metadata::VERSIONS.contains(&version) => {
+                refuse_metadata(&context, body)
+            }
             (ApiKey::ApiVersions, None) if !has_logged_in => Ok(Screened::Passed),
             (_, None) if has_logged_in && self.shard.replicas.may_lag() => Err(CloseReason::AclsUnknown),
             (_, None) if has_logged_in => Ok(closed("its SASL session has expired")),
@@ -249,6 +254,15 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         session.log_in(principal, login, lifetime.map(|lifetime| (lifetime, clock.now() + lifetime)));
         self.pending_login.take();
     }
+}
+
+/// Kafka's response to Metadata during a login. It is how KafkaJS learns that its OAuth token was refused.
+fn refuse_metadata<E: Effects>(context: &RequestContext, body: &[u8]) -> Result<Screened<E>, CloseReason> {
+    const TOPICS_MAX: usize = 1_000;
+    let (repaired, code) = (RepairedText::default(), ErrorCode::IllegalSaslState);
+    let (request, _) = MetadataRequest::decode_within(context.api_version, body, TOPICS_MAX, &repaired)?;
+    let response = metadata::refused(&request.topics.unwrap_or_default(), code);
+    answered(context, &MetadataResponse { error_code: code.code(), ..response }, Some(NOT_LOGGED_IN))
 }
 
 fn failure_message(mechanism: Mechanism) -> String {

@@ -71,7 +71,7 @@ pub(crate) async fn handle<E: Effects>(
     if context.api_version < VERSION_TOPIC_IDS
         && asked.iter().any(|topic| topic.name.is_none() || !topic.topic_id.is_zero())
     {
-        return Reply::encode(context, &refused(&asked));
+        return Reply::encode(context, &refused(&asked, ErrorCode::InvalidRequest));
     }
     let may_create = context.api_version < VERSION_AUTO_CREATE || request.allow_auto_topic_creation;
     let missing: Vec<String> = {
@@ -293,10 +293,14 @@ fn leave_out(response: &mut MetadataResponse, here: i32) {
     }
 }
 
-fn refused(topics: &Array<'_, MetadataRequestTopic<'_>>) -> MetadataResponse {
+/// A response with this error for each topic, and nothing about the cluster.
+pub(in crate::kafka) fn refused(
+    topics: &Array<'_, MetadataRequestTopic<'_>>,
+    code: ErrorCode,
+) -> MetadataResponse {
     let refused = |topic: MetadataRequestTopic<'_>| MetadataResponseTopic {
         topic_id: topic.topic_id,
-        ..unknown(Some(topic.name.unwrap_or_default().to_owned()), ErrorCode::InvalidRequest)
+        ..unknown(Some(topic.name.unwrap_or_default().to_owned()), code)
     };
     MetadataResponse { topics: topics.iter().map(refused).collect(), ..MetadataResponse::default() }
 }
