@@ -13,6 +13,7 @@ controllers: 3
 clusterDomain: cluster.local
 
 # Broker settings, such as `log.retention.ms: 3d`. They override those of the chart.
+# They are stored in a ConfigMap, so pass passwords through `env`, from a Secret.
 settings: {}
 # Further environment variables, in Kubernetes' form. A setting can refer to one as ${env:NAME}.
 env: []
@@ -50,6 +51,7 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
-# RollingUpdate gives each restarted broker minReadySeconds to catch up. With OnDelete, you restart the pods yourself.
+# With OnDelete, you restart the pods yourself.
 updateStrategy: RollingUpdate
-minReadySeconds: 30
+# A pod is not ready for this long after its start, so that its replicas can catch up before the next pod stops.
+catchUpSeconds: 30

@@ -13,8 +13,8 @@ ssl.truststore.location: /etc/millrace/tls/ca.crt
 {{- end }}
 node.id: ${env:POD_INDEX}
 controller.quorum.voters: {{ join "," $voters }}
-default.replication.factor: {{ min .Values.controllers 3 }}
-min.insync.replicas: {{ min .Values.controllers 2 }}
+default.replication.factor: {{ min .Values.replicas 3 }}
+min.insync.replicas: {{ ge (int .Values.replicas) 3 | ternary 2 1 }}
 listeners: CLIENT://:9092,BROKER://:9093,CONTROLLER://:9094
 advertised.listeners: CLIENT://{{ $host }}:9092,BROKER://{{ $host }}:9093,CONTROLLER://{{ $host }}:9094
 listener.security.protocol.map: CLIENT:SASL_SSL,BROKER:SSL,CONTROLLER:SSL

@@ -14,7 +14,6 @@ spec:
   replicas: {{ .Values.replicas }}
   # A new cluster forms only when all its controllers run.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
   updateStrategy:
     type: {{ .Values.updateStrategy }}
   selector: {{ toJson $selector }}
@@ -91,6 +90,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /health/ready, port: admin, scheme: {{ $scheme }}}
+            # Not minReadySeconds, which updates of a Parallel StatefulSet can ignore.
+            initialDelaySeconds: {{ .Values.catchUpSeconds }}
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{ toJson .Values.resources }}

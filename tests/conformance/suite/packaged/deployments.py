@@ -155,9 +155,11 @@ def chart_variants(home):
     """Invalid values, then a cluster with Secrets of the operator's and a broker that does not vote."""
     for value, error in (("replicas=2", "controllers=1"), ("controllers=2", "controllers"), ("tls.secret=x", "secret")):
         check(error in run(tool("helm"), "template", CHART, "--set", value, status=1), f"the error for {value} lacks {error}")
-    first = render(home, {"settings": {"millrace.admin.security.protocol": "SSL"}})
+    first = render(home, {"controllers": 1, "settings": {"millrace.admin.security.protocol": "SSL"}})
     [spec] = first["StatefulSet", "millrace"]["spec"]["template"]["spec"]["containers"]
     check_equal(spec["readinessProbe"]["httpGet"]["scheme"], "HTTPS", "the probe of an admin port with TLS")
+    settings = first["ConfigMap", "millrace"]["data"]["server.properties"].splitlines()
+    check({"default.replication.factor=3", "min.insync.replicas=2"} <= set(settings), settings)
     objects = render(home, {
         "replicas": 4, "tls": {"existingSecret": "keys"}, "admin": {"existingSecret": "login"}, "antiAffinity": {"required": False},
         "settings": {"log.retention.bytes": 10_000_000_000, "auto.create.topics.enable": False, "broker.rack": "${env:ZONE}"},
