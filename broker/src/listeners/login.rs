@@ -12,7 +12,7 @@ use futures_util::future::{Either, select};
 use runtime::sync::{Semaphore, oneshot};
 use runtime::{Clock, Effects, Monotonic, Net, Stream};
 use security::Principal;
-use security::sasl::{Mechanism, ServerLogin};
+use security::sasl::{Mechanism, ScramCredential, ServerLogin};
 use security::tls::TlsServer;
 
 use crate::access::Client;
@@ -39,6 +39,8 @@ pub(crate) struct Login {
     pub(crate) exchange: Option<(Box<ServerLogin>, bool)>,
     /// The login in progress has used stored users that may be out of date.
     pub(crate) saw_old_users: bool,
+    /// The stored credential at the time of a SCRAM login, until the broker has caught up and found it unchanged.
+    pub(crate) unconfirmed: Option<Box<ScramCredential>>,
 }
 
 impl fmt::Debug for Login {

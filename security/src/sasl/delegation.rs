@@ -124,13 +124,14 @@ impl Tokens {
         self.by_id.values()
     }
 
-    /// Check that a new token fits, if all tokens together may take `bytes_max`.
+    /// Check that a new token fits, if all tokens together may take `bytes_max`. A requester that has half of that gets no more.
     ///
     /// # Errors
     /// It does not.
     pub fn check_limit(&self, new: &Token, bytes_max: usize) -> Result<(), TokenError> {
         let fits = new.bytes() <= TOKEN_BYTES_MAX.min(bytes_max.saturating_sub(self.bytes));
-        if fits { Ok(()) } else { Err(TokenError::OverLimit) }
+        let own: usize = self.iter().filter(|it| it.requester == new.requester).map(Token::bytes).sum();
+        if fits && own < bytes_max / 2 { Ok(()) } else { Err(TokenError::OverLimit) }
     }
 }
 

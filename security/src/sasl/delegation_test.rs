@@ -74,6 +74,9 @@ fn the_memory_of_tokens_is_limited() {
     tokens.insert(token());
     tokens.insert(token());
     assert_eq!(tokens.check_limit(&token(), 500), Err(OverLimit));
+    tokens.insert(Token { owner: "x".repeat(1_000), ..token() });
+    assert_eq!(tokens.check_limit(&token(), 2_000), Err(OverLimit));
+    assert_eq!(tokens.check_limit(&Token { requester: "User:other".into(), ..token() }, 2_000), Ok(()));
     tokens.remove("id");
     assert_eq!(tokens, Tokens::default());
 }

@@ -1,5 +1,8 @@
 """Sends any Kafka request as a dict, by the message schemas in Kafka's client jar. Fields that are left out get their defaults."""
+import base64
 import functools
+import hashlib
+import hmac
 import json
 import pathlib
 import re
@@ -126,3 +129,18 @@ def log_in(connection, user, password):
     """With PLAIN. Returns the response to SaslAuthenticate."""
     call(connection, "SaslHandshake", 1, Mechanism="PLAIN")
     return call(connection, "SaslAuthenticate", 2, AuthBytes=f"\0{user}\0{password}")
+
+
+def log_in_with_scram(connection, user, password, extensions=""):
+    """With SCRAM-SHA-256. Returns the last response."""
+    call(connection, "SaslHandshake", 1, Mechanism="SCRAM-SHA-256")
+    first = f"n={user},r=nonce{extensions}"
+    reply = call(connection, "SaslAuthenticate", 2, AuthBytes=f"n,,{first}")
+    if reply["ErrorCode"]:
+        return reply
+    challenge = reply["AuthBytes"].decode()
+    nonce, salt, iterations = (field[2:] for field in challenge.split(","))
+    key = hmac.digest(hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(salt), int(iterations)), b"Client Key", "sha256")
+    signature = hmac.digest(hashlib.sha256(key).digest(), f"{first},{challenge},c=biws,r={nonce}".encode(), "sha256")
+    proof = base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True))).decode()
+    return call(connection, "SaslAuthenticate", 2, AuthBytes=f"c=biws,r={nonce},p={proof}")

@@ -73,7 +73,7 @@ impl UserArgs {
             }
             Verb::Delete { name } => {
                 delete(client, name).with_context(|| format!("cannot delete user {name}"))?;
-                note("the user's ACLs and open connections stay; see `millrace acl list`");
+                note("the user's ACLs, delegation tokens and open connections stay; see `millrace acl list`");
                 Table::list(&["deleted"], [vec![json!(name)]])
             }
         })

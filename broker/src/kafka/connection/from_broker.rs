@@ -28,7 +28,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         // Brokers have their own timeouts, so the idle limit does not apply.
         self.last_active.set(Monotonic(u64::MAX));
         let serving = pin!(self.greet_and_serve(hello));
-        if let Either::Left((Err(reason), _)) = select(serving, pin!(self.session.end_begun())).await {
+        let (ended, revoked) = (pin!(self.session.end_begun()), pin!(self.revocation()));
+        if let Either::Left((Err(reason), _)) = select(serving, select(ended, revoked)).await {
             self.note_closing(&reason);
         }
         self.exchange.borrow_mut().complete(turn, Vec::new());

@@ -14,7 +14,7 @@ use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 use security::Principal;
 use security::sasl::delegation::TokenLogins;
-use security::sasl::{INVALID_TOKEN, Mechanism, SaslServer, ServerLogin};
+use security::sasl::{INVALID_TOKEN, Mechanism, SaslServer, ScramCredential, ServerLogin};
 
 use super::Connection;
 use crate::access::Client;
@@ -25,6 +25,9 @@ use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
 use crate::listeners::connections::OpenConnection;
 use crate::transport::Transport;
+
+/// How often the connection of another broker is checked for a [revoked login](Connection::is_revoked).
+const REVOCATION_POLL: Duration = Duration::from_millis(100);
 
 /// What becomes of a frame on a SASL listener.
 pub(super) enum Screened<E: Effects> {
@@ -72,13 +75,44 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
 
     /// Whether a frame is an ordinary request of a valid session. It decides nearly all frames without [`Self::screen`].
     pub(super) fn is_in_session(&self, frame: &[u8]) -> bool {
-        let has_expired = self
-            .session
-            .login
-            .borrow()
-            .lifetime
-            .is_some_and(|(_, end)| self.shard.effects.clock().now() >= end);
-        self.is_logged_in() && !has_expired && !frame.starts_with(&ApiKey::SaslHandshake.code().to_be_bytes())
+        self.is_logged_in()
+            && !self.has_expired()
+            && !self.is_revoked()
+            && !frame.starts_with(&ApiKey::SaslHandshake.code().to_be_bytes())
+    }
+
+    fn has_expired(&self) -> bool {
+        self.session.login.borrow().lifetime.is_some_and(|(_, end)| self.shard.effects.clock().now() >= end)
+    }
+
+    fn stored_credential(&self) -> Option<Box<ScramCredential>> {
+        let login = self.session.login.borrow();
+        let Some(Mechanism::Scram(hash)) = login.mechanism else { return None };
+        self.shard.image().access().users.get(login.principal.name(), hash).cloned().map(Box::new)
+    }
+
+    /// Whether it logged in before this broker had caught up, with a password that has turned out to be changed or deleted.
+    fn is_revoked(&self) -> bool {
+        if self.session.login.borrow().unconfirmed.is_none() {
+            return false;
+        }
+        let (stored, mut login) = (self.stored_credential(), self.session.login.borrow_mut());
+        let is_revoked = stored != login.unconfirmed;
+        if !is_revoked && !self.shard.replicas.may_lag() {
+            login.unconfirmed = None;
+        }
+        is_revoked
+    }
+
+    /// Complete if the login [is revoked](Self::is_revoked). For the connection of a broker, whose frames are not screened.
+    pub(super) async fn revocation(&self) {
+        while !self.is_revoked() {
+            if self.session.login.borrow().unconfirmed.is_none() {
+                return std::future::pending().await;
+            }
+            self.shard.effects.clock().sleep(REVOCATION_POLL).await;
+        }
+        self.note_closing(&REVOKED);
     }
 
     /// Decide on a frame that is not [in a session](Self::is_in_session).
@@ -89,8 +123,15 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     ) -> Result<Screened<E>, CloseReason> {
         let Some(server) = &listener.server.sasl else { return Ok(Screened::Passed) };
         self.check_size(listener, frame.len())?;
-        // Brokers have their own rules for how long a connection lasts.
-        if self.is_logged_in() && replication::link::is_hello(frame) {
+        if self.is_revoked() {
+            return Ok(closed(REVOKED));
+        }
+        // A login before the catch-up is good only for a hello, and a stream that moves to another shard repeats its hello.
+        let is_for_hello = self.session.login.borrow().lifetime.is_some_and(|(length, _)| length.is_zero());
+        if self.is_logged_in()
+            && replication::link::is_hello(frame)
+            && (is_for_hello || self.session.is_greeted.get())
+        {
             return Ok(Screened::Passed);
         }
         let (exchange, has_logged_in, expires) = {
@@ -252,6 +293,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let limits = [is_stale.then_some(Duration::ZERO), listener.session_lifetime(mechanism), valid_for];
         let lifetime = limits.into_iter().flatten().min();
         session.log_in(principal, login, lifetime.map(|lifetime| (lifetime, clock.now() + lifetime)));
+        let unconfirmed = self.stored_credential().filter(|_| shard.replicas.may_lag());
+        session.login.borrow_mut().unconfirmed = unconfirmed;
         self.pending_login.take();
     }
 }
@@ -275,6 +318,7 @@ fn failure_message(mechanism: Mechanism) -> String {
     }
 }
 
+const REVOKED: &str = "its password was changed while this broker was down";
 const FAILED: &str = "its SASL login failed";
 const NOT_LOGGED_IN: &str = "this listener requires a SASL login first";
 
