@@ -5,7 +5,9 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -38,6 +40,12 @@ struct Service {
     entrance: Option<Entrance>,
 }
 
+/// One of the [`CONNECTIONS_MAX`] connections.
+struct Place {
+    permit: OwnedSemaphorePermit,
+    has_request: AtomicBool,
+}
+
 /// Connections served at the same time. Further ones wait in the listen queue.
 const CONNECTIONS_MAX: usize = 32;
 /// Pages rendered at the same time.
@@ -48,6 +56,8 @@ const HEAD_BYTES_MAX: usize = 8 * 1024;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection that has not sent its request head by then is closed.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for both while all places are taken, so that silent connections cannot make health probes time out.
+const CROWDED_TIMEOUT: Duration = Duration::from_millis(250);
 /// A connection that has not taken its response by then is closed.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after an accept error, which mostly means that descriptors have run out.
@@ -106,10 +116,12 @@ impl Drop for Server {
 
 async fn accept(listener: TcpListener, service: Arc<Service>) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+    while let Ok(permit) = Arc::clone(&places).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, address)) => {
-                drop(tokio::spawn(open(stream, address, Arc::clone(&service), Arc::new(place))))
+                let place = Arc::new(Place { permit, has_request: AtomicBool::new(false) });
+                let connection = open(stream, address, Arc::clone(&service), Arc::clone(&place));
+                tokio::spawn(unless_crowded_out(connection, place));
             }
             Err(error) => {
                 tracing::debug!(%error, "the admin listener cannot accept a connection");
@@ -119,13 +131,21 @@ async fn accept(listener: TcpListener, service: Arc<Service>) {
     }
 }
 
+async fn unless_crowded_out(connection: impl Future<Output = ()>, place: Arc<Place>) {
+    let mut connection = pin!(connection);
+    let is_crowded = || place.permit.semaphore().available_permits() == 0;
+    // Connections that give way free their places, which must not spare those that were just as silent.
+    let mut was_crowded = is_crowded();
+    while tokio::time::timeout(CROWDED_TIMEOUT, &mut connection).await.is_err() {
+        was_crowded |= is_crowded();
+        if was_crowded && !place.has_request.load(Ordering::Relaxed) {
+            return;
+        }
+    }
+}
+
 /// Serve a connection, after a TLS handshake if the gate requires one.
-async fn open(
-    stream: TcpStream,
-    address: SocketAddr,
-    service: Arc<Service>,
-    place: Arc<OwnedSemaphorePermit>,
-) {
+async fn open(stream: TcpStream, address: SocketAddr, service: Arc<Service>, place: Arc<Place>) {
     let caller = Caller { address, certificates: None, authorization: None };
     let Some((gate, tls)) = service.entrance.as_ref().and_then(|it| Some((&it.gate, it.gate.tls()?))) else {
         return serve(stream, caller, service, place).await;
@@ -147,7 +167,7 @@ async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     caller: Caller,
     service: Arc<Service>,
-    place: Arc<OwnedSemaphorePermit>,
+    place: Arc<Place>,
 ) {
     let service =
         service_fn(move |request| respond(request, caller.clone(), Arc::clone(&service), Arc::clone(&place)));
@@ -168,8 +188,9 @@ async fn respond(
     request: Request<Incoming>,
     caller: Caller,
     service: Arc<Service>,
-    place: Arc<OwnedSemaphorePermit>,
+    place: Arc<Place>,
 ) -> Result<Response<Full<Bytes>>, hyper::http::Error> {
+    place.has_request.store(true, Ordering::Relaxed);
     let mut response = Response::builder().header(X_CONTENT_TYPE_OPTIONS, "nosniff");
     let page = if matches!(*request.method(), Method::GET | Method::HEAD) {
         let authorization = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes().to_vec());
@@ -196,7 +217,7 @@ async fn render(
     path: String,
     caller: Caller,
     service: Arc<Service>,
-    place: Arc<OwnedSemaphorePermit>,
+    place: Arc<Place>,
 ) -> Result<Page, Refusal> {
     let view = match &service.entrance {
         Some(entrance) => entrance.check(caller, &path).await?,
@@ -286,6 +307,24 @@ mod tests {
         let silent: Vec<_> = (0..CONNECTIONS_MAX).map(|_| send(&server, b"")).collect();
         assert!(response(send(&server, b"GET /next HTTP/1.1\r\n\r\n")).ends_with("/next"));
         drop(silent);
+    }
+
+    #[test]
+    fn only_a_silent_connection_of_a_full_server_is_closed_early() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        for (places, has_request, is_served) in [(1, false, false), (1, true, true), (2, false, true)] {
+            let permit = Arc::new(Semaphore::new(places)).try_acquire_owned().unwrap();
+            let place = Arc::new(Place { permit, has_request: has_request.into() });
+            let mut has_ended = false;
+            let connection = async {
+                for _ in 0..3 {
+                    tokio::time::sleep(CROWDED_TIMEOUT).await;
+                }
+                has_ended = true;
+            };
+            runtime.block_on(unless_crowded_out(connection, place));
+            assert_eq!(has_ended, is_served);
+        }
     }
 
     /// Refuses every caller with a delay that outlasts the test, and reports each check.
