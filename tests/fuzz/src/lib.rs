@@ -41,6 +41,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "config", case: targets::config::case, cost: 100 },
     Target { name: "metadata_log", case: targets::metadata_log::case, cost: 1 },
     Target { name: "coordinator", case: targets::coordinator::case, cost: 5 },
+    Target { name: "login", case: targets::login::case, cost: 40 },
+    Target { name: "security_settings", case: targets::security_settings::case, cost: 10 },
 ];
 
 /// Run `cases` cases of a target, from `seed` on.

@@ -71,3 +71,13 @@ fn metadata_log() {
 fn coordinator() {
     smoke("coordinator", 3_000);
 }
+
+#[test]
+fn login() {
+    smoke("login", 200);
+}
+
+#[test]
+fn security_settings() {
+    smoke("security_settings", 1_000);
+}

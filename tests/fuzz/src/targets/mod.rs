@@ -9,12 +9,14 @@ mod data_directory;
 pub(crate) mod dump_log;
 pub(crate) mod journal;
 pub(crate) mod log_directory;
+pub(crate) mod login;
 pub(crate) mod metadata_log;
 pub(crate) mod record;
 pub(crate) mod record_batch;
 pub(crate) mod record_walk;
 pub(crate) mod request;
 pub(crate) mod response;
+pub(crate) mod security_settings;
 
 use std::sync::LazyLock;
 
