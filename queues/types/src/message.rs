@@ -1,0 +1,125 @@
+//! A message, in the one form in which it is routed, stored and sent between brokers.
+//!
+//! | Bytes | Field |
+//! |---|---|
+//! | 1 | Flags: bit 0 for a priority, bit 1 for a TTL. The others are zero, which means AMQP 0-9-1 properties. |
+//! | 1, 1 | Lengths of the exchange name and of the routing key |
+//! | 4 | Length of the properties, little-endian |
+//! | 0 or 1 | Priority |
+//! | 0 or 8 | TTL in milliseconds, little-endian |
+//! | the rest | Exchange name, routing key, properties, body |
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+const HAS_PRIORITY: u8 = 1;
+const HAS_TTL: u8 = 2;
+const FIXED_BYTES: usize = 7;
+
+/// An encoded message. Cloning it copies no bytes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Bytes")]
+pub struct Message(Bytes);
+
+/// Everything in a message but its body.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Envelope<'a> {
+    /// The exchange that it was published to, at most 255 bytes.
+    pub exchange: &'a [u8],
+    /// At most 255 bytes.
+    pub routing_key: &'a [u8],
+    /// The property flags and property list of an AMQP content header, as they arrived.
+    pub properties: &'a [u8],
+    /// The priority that the publisher asked for.
+    pub priority: Option<u8>,
+    /// The time to live that the publisher asked for.
+    pub ttl_ms: Option<u64>,
+}
+
+/// Bytes that are not an encoded message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("malformed message")]
+pub struct MalformedMessage;
+
+impl<'a> Envelope<'a> {
+    /// An upper bound on its encoded size.
+    #[must_use]
+    pub const fn bytes_max(&self) -> usize {
+        FIXED_BYTES + 9 + self.exchange.len() + self.routing_key.len() + self.properties.len()
+    }
+
+    /// Append the start of a message to `out`. The body follows it directly.
+    ///
+    /// # Panics
+    /// If a name is longer than 255 bytes.
+    pub fn encode(&self, out: &mut BytesMut) {
+        out.put_u8(self.priority.map_or(0, |_| HAS_PRIORITY) | self.ttl_ms.map_or(0, |_| HAS_TTL));
+        out.put_u8(u8::try_from(self.exchange.len()).expect("names are short strings"));
+        out.put_u8(u8::try_from(self.routing_key.len()).expect("routing keys are short strings"));
+        out.put_u32_le(u32::try_from(self.properties.len()).expect("properties fit into a frame"));
+        if let Some(priority) = self.priority {
+            out.put_u8(priority);
+        }
+        if let Some(ttl_ms) = self.ttl_ms {
+            out.put_u64_le(ttl_ms);
+        }
+        out.put_slice(self.exchange);
+        out.put_slice(self.routing_key);
+        out.put_slice(self.properties);
+    }
+
+    #[inline]
+    fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let (&[flags, exchange, routing_key, properties @ ..], mut rest) =
+            bytes.split_first_chunk::<FIXED_BYTES>()?;
+        if flags & !(HAS_PRIORITY | HAS_TTL) != 0 {
+            return None;
+        }
+        let mut take = |length: usize| rest.split_off(..length);
+        let envelope = Self {
+            priority: if flags & HAS_PRIORITY == 0 { None } else { Some(take(1)?[0]) },
+            ttl_ms: if flags & HAS_TTL == 0 {
+                None
+            } else {
+                Some(u64::from_le_bytes(take(8)?.try_into().ok()?))
+            },
+            exchange: take(exchange.into())?,
+            routing_key: take(routing_key.into())?,
+            properties: take(u32::from_le_bytes(properties) as usize)?,
+        };
+        Some((envelope, rest))
+    }
+}
+
+impl Message {
+    /// Encode a message into a buffer of its own.
+    #[must_use]
+    pub fn new(envelope: &Envelope<'_>, body: &[u8]) -> Self {
+        let mut out = BytesMut::with_capacity(envelope.bytes_max() + body.len());
+        envelope.encode(&mut out);
+        out.put_slice(body);
+        Self(out.freeze())
+    }
+
+    /// Its envelope and its body.
+    #[must_use]
+    #[inline]
+    pub fn parts(&self) -> (Envelope<'_>, &[u8]) {
+        Envelope::decode(&self.0).expect("checked when it was made")
+    }
+
+    /// Its encoded form.
+    #[must_use]
+    pub const fn as_bytes(&self) -> &Bytes {
+        &self.0
+    }
+}
+
+impl TryFrom<Bytes> for Message {
+    type Error = MalformedMessage;
+
+    fn try_from(bytes: Bytes) -> Result<Self, MalformedMessage> {
+        Envelope::decode(&bytes).ok_or(MalformedMessage)?;
+        Ok(Self(bytes))
+    }
+}
