@@ -2,7 +2,7 @@
 //!
 //! | Bytes | Field |
 //! |---|---|
-//! | 1 | Flags: bit 0 for a priority, bit 1 for a TTL. The others are zero, which means AMQP 0-9-1 properties. |
+//! | 1 | Flags: bit 0 for a priority, bit 1 for a TTL, bit 2 if it has been dead-lettered. The others are zero, which means AMQP 0-9-1 properties. |
 //! | 1, 1 | Lengths of the exchange name and of the routing key |
 //! | 4 | Length of the properties, little-endian |
 //! | 0 or 1 | Priority |
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 const HAS_PRIORITY: u8 = 1;
 const HAS_TTL: u8 = 2;
+const HAS_DIED: u8 = 4;
 const FIXED_BYTES: usize = 7;
 
 /// An encoded message. Cloning it copies no bytes.
@@ -72,7 +73,7 @@ impl<'a> Envelope<'a> {
     fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (&[flags, exchange, routing_key, properties @ ..], mut rest) =
             bytes.split_first_chunk::<FIXED_BYTES>()?;
-        if flags & !(HAS_PRIORITY | HAS_TTL) != 0 {
+        if flags & !(HAS_PRIORITY | HAS_TTL | HAS_DIED) != 0 {
             return None;
         }
         let mut take = |length: usize| rest.split_off(..length);
@@ -95,10 +96,22 @@ impl Message {
     /// Encode a message into a buffer of its own.
     #[must_use]
     pub fn new(envelope: &Envelope<'_>, body: &[u8]) -> Self {
+        Self::build(envelope, body, false)
+    }
+
+    pub(crate) fn build(envelope: &Envelope<'_>, body: &[u8], has_died: bool) -> Self {
         let mut out = BytesMut::with_capacity(envelope.bytes_max() + body.len());
         envelope.encode(&mut out);
         out.put_slice(body);
+        if has_died {
+            out[0] |= HAS_DIED;
+        }
         Self(out.freeze())
+    }
+
+    /// Whether the broker, and not the publisher, wrote its `x-death` header.
+    pub(crate) fn has_died(&self) -> bool {
+        self.0[0] & HAS_DIED != 0
     }
 
     /// Its envelope and its body.
