@@ -132,6 +132,15 @@ pub(crate) fn unpin() {
     }
 }
 
+/// Keep the current thread from preempting others when it wakes. Its share of the CPU stays the same.
+pub(crate) fn stop_preempting() {
+    // SAFETY: the struct has only integers, for which zero is valid.
+    let parameters: libc::sched_param = unsafe { std::mem::zeroed() };
+    // A direct call, because musl does not implement the wrapper. If it is refused, only latency suffers.
+    // SAFETY: the kernel reads `parameters`, which outlives the call.
+    unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &raw const parameters) };
+}
+
 /// How many cores the process may use, although the current thread may be pinned to one.
 pub(crate) fn cores() -> usize {
     // Asking reads the files of the control group.

@@ -17,7 +17,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use super::clock;
-use super::fd::{cores, unpin};
+use super::fd::{cores, stop_preempting, unpin};
 use crate::time::Monotonic;
 
 /// How long a pool waits before it asks again for a thread that was refused.
@@ -135,6 +135,10 @@ impl Helper {
     fn work(&self) -> ! {
         // It was started by a shard, which stays on its core.
         unpin();
+        if std::ptr::eq(self, &raw const COMPUTE) {
+            // Otherwise a job would take the core from the shard that has just queued it.
+            stop_preempting();
+        }
         loop {
             let mut queue = lock(&self.queue);
             let job = loop {
@@ -309,6 +313,18 @@ mod tests {
     fn volume(name: &str) -> &'static Volume {
         Volume::register(Path::new(name), true);
         Volume::of(Path::new(name))
+    }
+
+    #[test]
+    fn only_compute_threads_stop_preempting() {
+        let policy = |helper: &'static Helper| {
+            let (sender, receiver) = mpsc::channel();
+            // SAFETY: no memory is involved.
+            helper.detach(move || sender.send(unsafe { libc::sched_getscheduler(0) }).unwrap());
+            receiver.recv().unwrap()
+        };
+        assert_eq!(policy(&COMPUTE), libc::SCHED_BATCH);
+        assert_ne!(policy(volume("helper-test-policy").helper(Lane::Urgent)), libc::SCHED_BATCH);
     }
 
     /// With a lane stuck, the others go on; and one stuck job does not hold the others of its lane.
