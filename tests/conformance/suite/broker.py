@@ -29,12 +29,14 @@ def binary(name="millrace"):
 
 # Ports that were found free and may not be in use yet.
 GIVEN = set()
+# Runs that share a machine can be given separate ranges.
+FIRST_PORT, LAST_PORT = map(int, os.environ.get("MILLRACE_TEST_PORTS", "10000-31999").split("-"))
 
 
 def free_address():
     """A port below those that the kernel gives to clients: a broker that is down must find its own again."""
     for _ in range(1000):
-        port = random.randrange(10_000, 32_000)
+        port = random.randint(FIRST_PORT, LAST_PORT)
         if port in GIVEN:
             continue
         with socket.socket() as probe:
@@ -44,7 +46,7 @@ def free_address():
                 continue
             GIVEN.add(port)
             return f"127.0.0.1:{port}"
-    raise RuntimeError("no free port between 10000 and 32000")
+    raise RuntimeError(f"no free port between {FIRST_PORT} and {LAST_PORT}")
 
 
 class Broker:

@@ -68,7 +68,11 @@ def kcat():
 
 
 def kafkajs(driver="driver.js"):
-    source, target = DRIVERS / "kafkajs", CACHE / "kafkajs"
+    return node("kafkajs", driver)
+
+
+def node(package, driver):
+    source, target = DRIVERS / package, CACHE / package
 
     def install():
         need("node", "nodejs")
