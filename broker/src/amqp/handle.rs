@@ -1,0 +1,152 @@
+//! What other tasks of the shard can see of a connection, and ask of it.
+
+use std::cell::{Cell, OnceCell, RefCell};
+
+use ::amqp::server::{ChannelStatus, Connection, Settings};
+use ::amqp::{Code, Exception};
+use futures_util::task::AtomicWaker;
+use runtime::{Clock, Effects, Monotonic};
+use security::Principal;
+
+use crate::listeners::connections::OpenConnection;
+use crate::listeners::session::Session;
+use crate::queues::access::User;
+use crate::queues::registry::{self, ChannelInfo, ConnectionInfo, ConsumerInfo};
+use crate::shard::services::ShardServices;
+use crate::transport::slow_arrivals::Arrival;
+
+pub(super) struct Handle {
+    pub(super) session: Session,
+    /// Borrowed for the length of the connection's turn.
+    pub(super) protocol: RefCell<Connection>,
+    pub(super) user: OnceCell<User>,
+    pub(super) vhost: OnceCell<String>,
+    pub(super) waker: AtomicWaker,
+    /// Why the connection is to be closed in its next turn.
+    pub(super) close_reason: Cell<Option<Exception>>,
+    pub(super) is_aborted: Cell<bool>,
+    pub(super) is_drained: Cell<bool>,
+    /// Since when it has held request memory, less the time that it waited for more, and how much it holds.
+    pub(super) arriving: Cell<Option<(Monotonic, usize)>>,
+    pub(super) received_bytes: Cell<u64>,
+    pub(super) sent_bytes: Cell<u64>,
+    connected_at_ms: u64,
+}
+
+impl Handle {
+    pub(super) fn new<E: Effects>(shard: &ShardServices<E>, session: Session) -> Self {
+        let config = shard.config();
+        let settings = Settings {
+            cluster_name: shard.identity.cluster_id.clone(),
+            has_certificate: *session.user() != Principal::ANONYMOUS,
+            heartbeat_s: config.amqp_heartbeat_seconds().try_into().unwrap_or(u16::MAX),
+            channel_max: config.amqp_channel_max().try_into().unwrap_or(u16::MAX),
+            frame_max: config.amqp_frame_max(),
+            message_bytes_max: config.amqp_message_bytes_max(),
+            transaction_bytes_max: config.amqp_transaction_bytes_max(),
+        };
+        Self {
+            session,
+            protocol: RefCell::new(Connection::new(settings)),
+            user: OnceCell::new(),
+            vhost: OnceCell::new(),
+            waker: AtomicWaker::new(),
+            close_reason: Cell::new(None),
+            is_aborted: Cell::new(false),
+            is_drained: Cell::new(false),
+            arriving: Cell::new(None),
+            received_bytes: Cell::new(0),
+            sent_bytes: Cell::new(0),
+            connected_at_ms: shard.effects.clock().unix_ms().try_into().unwrap_or(0),
+        }
+    }
+
+    pub(super) fn close_with(&self, exception: Exception) {
+        self.close_reason.set(Some(exception));
+        self.waker.wake();
+    }
+}
+
+impl OpenConnection for Handle {
+    fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// A consumer may wait for days, so heartbeats take the place of `connections.max.idle.ms`.
+    fn last_active(&self) -> Monotonic {
+        Monotonic(u64::MAX)
+    }
+
+    /// Even an idle client is sent `connection.close` at shutdown.
+    fn is_idle(&self, _now: Monotonic) -> bool {
+        false
+    }
+
+    fn arrival(&self, now: Monotonic) -> Option<Arrival> {
+        let (since, bytes) = self.arriving.get().filter(|_| !self.is_aborted.get())?;
+        Some(Arrival { connection_id: self.session.connection_id, bytes, received_for: now.since(since) })
+    }
+
+    fn drain(&self) {
+        registry::Client::close(self, "broker forced connection closure with reason 'shutdown'");
+    }
+
+    fn is_drained(&self) -> bool {
+        self.is_drained.get()
+    }
+
+    fn abort(&self) {
+        self.is_aborted.set(true);
+        self.waker.wake();
+    }
+}
+
+impl registry::Client for Handle {
+    fn describe(&self) -> ConnectionInfo {
+        let protocol = self.protocol.borrow();
+        let peer = protocol.peer().clone();
+        ConnectionInfo {
+            protocol: "AMQP 0-9-1".into(),
+            peer: Some(self.session.peer_addr),
+            local: Some(self.session.local_addr),
+            vhost: peer.vhost,
+            user: peer.user,
+            mechanism: peer.mechanism.into(),
+            tls: self.session.login.borrow().is_encrypted,
+            blocked: protocol.is_blocked(),
+            connected_at_ms: self.connected_at_ms,
+            heartbeat_s: peer.heartbeat_s,
+            frame_max: peer.frame_max,
+            channel_max: peer.channel_max,
+            client_properties: peer.properties,
+            received_bytes: self.received_bytes.get(),
+            sent_bytes: self.sent_bytes.get(),
+            channels: protocol.channels().map(describe_channel).collect(),
+        }
+    }
+
+    fn close(&self, reason: &str) {
+        self.close_with(Code::ConnectionForced.because(reason));
+    }
+}
+
+fn describe_channel(channel: ChannelStatus<'_>) -> ChannelInfo {
+    let consumers = channel.consumers.into_iter().cloned().map(|consumer| ConsumerInfo {
+        tag: consumer.tag,
+        queue: consumer.queue,
+        ack_required: !consumer.no_ack,
+        exclusive: consumer.exclusive,
+        prefetch: consumer.prefetch.into(),
+        arguments: consumer.arguments,
+    });
+    ChannelInfo {
+        number: channel.number,
+        confirm: channel.unconfirmed.is_some(),
+        transactional: channel.uncommitted.is_some(),
+        prefetch: channel.prefetch.into(),
+        unacked: channel.unacked as u64,
+        unconfirmed: channel.unconfirmed.unwrap_or(0),
+        uncommitted: channel.uncommitted.unwrap_or(0) as u64,
+        consumers: consumers.collect(),
+    }
+}

@@ -1,0 +1,157 @@
+//! Sends messages to consumers, as fast as the socket takes them.
+
+use std::rc::Rc;
+
+use queue_types::{Delivery, Envelope, Value};
+
+use super::channel::Channel;
+use super::consuming::give_back;
+use super::unacked::Held;
+use super::{Connection, Host, Origin, Shared, Source};
+use crate::Method;
+
+/// No delivery is added to an output of this size.
+const OUTPUT_BYTES: usize = 256 << 10;
+/// Direct replies have no flow control, so they are dropped when this much waits for a consumer.
+const WAITING_REPLY_BYTES_MAX: usize = 16 << 20;
+
+impl Connection {
+    /// Take a delivery for a consumer. It returns to its queue if the consumer is gone.
+    pub fn deliver(&mut self, host: &mut dyn Host, origin: Origin, delivery: Delivery) {
+        let may_send = self.waiting.is_empty() && self.takes_deliveries();
+        let Some(consumer) = self.shared.consumers.get_mut(&origin) else {
+            return give_back(host, origin, &delivery);
+        };
+        let number = consumer.channel;
+        if may_send
+            && self.channels.get(&number).is_some_and(|it| it.has_credit(consumer.subscription.no_ack))
+        {
+            return self.send(host, number, origin, &delivery);
+        }
+        if matches!(origin, Origin::Replies(_)) && consumer.waiting_bytes >= WAITING_REPLY_BYTES_MAX {
+            return give_back(host, origin, &delivery);
+        }
+        if consumer.waiting.is_empty() {
+            self.waiting.push_back(origin);
+        }
+        consumer.waiting_bytes += size_of::<Delivery>() + delivery.message.as_bytes().len();
+        consumer.waiting.push_back(delivery);
+    }
+
+    /// End a consumer whose queue is gone.
+    pub fn cancelled(&mut self, host: &mut dyn Host, origin: Origin) {
+        if let Some(consumer) = self.shared.consumers.get(&origin).filter(|consumer| !consumer.is_cancelled)
+            && let Some(channel) = self.channels.get_mut(&consumer.channel)
+            && let Some(tag) = channel.remove_consumer(&mut self.shared, host, origin)
+            && self.shared.peer.can("consumer_cancel_notify")
+        {
+            self.shared
+                .out
+                .method(channel.id.number(), &Method::BasicCancel { consumer_tag: &tag, nowait: true });
+        }
+    }
+
+    /// Hold back deliveries, or let them continue. Other frames are still sent.
+    pub const fn pause_deliveries(&mut self, is_paused: bool) {
+        self.is_delivery_paused = is_paused;
+    }
+
+    fn takes_deliveries(&self) -> bool {
+        self.shared.out.bytes() < OUTPUT_BYTES && !self.is_delivery_paused
+    }
+
+    /// Fill the output. Consumers take turns, and one without credit keeps its place.
+    pub(super) fn deliver_waiting(&mut self, host: &mut dyn Host) {
+        let mut without_credit = Vec::new();
+        while self.takes_deliveries()
+            && let Some(origin) = self.waiting.pop_front()
+        {
+            let Some(consumer) = self.shared.consumers.get_mut(&origin) else { continue };
+            let number = consumer.channel;
+            if !self.channels.get(&number).is_some_and(|it| it.has_credit(consumer.subscription.no_ack)) {
+                without_credit.push(origin);
+                continue;
+            }
+            let Some(delivery) = consumer.waiting.pop_front() else { continue };
+            consumer.waiting_bytes -= size_of::<Delivery>() + delivery.message.as_bytes().len();
+            if consumer.waiting.is_empty() {
+                consumer.waiting.shrink_to(16);
+            } else {
+                self.waiting.push_back(origin);
+            }
+            self.send(host, number, origin, &delivery);
+        }
+        without_credit.into_iter().rev().for_each(|origin| self.waiting.push_front(origin));
+        if let Some((origin, bytes)) = self.unreported.take() {
+            host.release_window(origin, bytes);
+        }
+    }
+
+    fn send(&mut self, host: &mut dyn Host, number: u16, origin: Origin, delivery: &Delivery) {
+        let Some(channel) = self.channels.get_mut(&number) else { return };
+        let before = self.shared.out.bytes();
+        channel.send_delivery(&mut self.shared, origin, delivery);
+        self.delivery_bytes += self.shared.out.bytes() - before;
+        if let Some((other, bytes)) = self.unreported.take_if(|(latest, _)| *latest != origin) {
+            host.release_window(other, bytes);
+        }
+        self.unreported.get_or_insert((origin, 0)).1 += delivery.message.as_bytes().len();
+    }
+}
+
+impl Channel {
+    pub(super) fn send_delivery(&mut self, shared: &mut Shared, origin: Origin, delivery: &Delivery) {
+        let Some(consumer) = shared.consumers.get(&origin) else { return };
+        let (Envelope { exchange, routing_key, .. }, _) = delivery.message.parts();
+        let (consumer_tag, tag, redelivered) =
+            (&*consumer.subscription.tag, self.last_tag + 1, delivery.redelivered);
+        let method = Method::BasicDeliver { consumer_tag, tag, redelivered, exchange, routing_key };
+        shared.out.method(self.id.number(), &method);
+        let (source, no_ack) = (Rc::clone(&consumer.source), consumer.subscription.no_ack);
+        self.hand_over(shared, source, delivery, no_ack);
+    }
+
+    pub(super) fn send_got(
+        &mut self,
+        shared: &mut Shared,
+        source: Source,
+        delivery: &Delivery,
+        no_ack: bool,
+        messages: u32,
+    ) {
+        let (Envelope { exchange, routing_key, .. }, _) = delivery.message.parts();
+        let (tag, redelivered) = (self.last_tag + 1, delivery.redelivered);
+        self.reply(shared, &Method::BasicGetOk { tag, redelivered, exchange, routing_key, messages });
+        self.hand_over(shared, Rc::new(source), delivery, no_ack);
+    }
+
+    /// Send the content, and record the delivery under the next tag.
+    fn hand_over(&mut self, shared: &mut Shared, source: Rc<Source>, delivery: &Delivery, no_ack: bool) {
+        let Delivery { entry, message, .. } = delivery;
+        let (Envelope { mut properties, .. }, body) = message.parts();
+        let mut counted = Vec::new();
+        if source.counts_deliveries && delivery.redelivered {
+            let count = Value::I64(delivery.failures.into());
+            message.properties().encode_with_headers(&[("x-delivery-count", Some(&count))], &mut counted);
+            properties = &counted;
+        }
+        shared.out.content(self.id.number(), properties, body, Some(message.as_bytes()));
+        self.last_tag += 1;
+        if no_ack {
+            return shared.unsent.push((source.origin, *entry));
+        }
+        let due_ms = shared.now_ms.saturating_add(source.timeout_ms.unwrap_or(u64::MAX));
+        let held = Held { source, entry: *entry, due_ms };
+        shared.watch_timeout(&held);
+        self.prefetched += usize::from(held.is_prefetched());
+        self.unacked.push(self.last_tag, held);
+    }
+}
+
+impl Shared {
+    pub(super) fn watch_timeout(&mut self, held: &Held) {
+        if held.due_ms < self.timeout_check_ms.unwrap_or(u64::MAX) {
+            self.timeout_check_ms = Some(held.due_ms);
+        }
+    }
+}
