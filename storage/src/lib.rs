@@ -25,6 +25,7 @@ mod stats;
 mod upkeep;
 
 pub use compaction::filter::fill_gaps;
+pub use compaction::live::LiveRecords;
 pub use config::{
     CleanerOptions, CommitMode, CompactionConfig, LOCK_PATIENCE, LogConfig, LogDirOptions, LogManagerOptions,
     RecordRules, SealedRead,
@@ -43,7 +44,7 @@ pub use managers::LogManagers;
 pub use mutant::{Mutant, plant};
 pub use producer::budget::PRODUCER_BYTES;
 pub use records::compress::Packing;
-pub use records::decompress::unpacked_records;
+pub use records::decompress::{each_record, unpacked_records};
 pub use records::{BrokenRule, ClientBatch, RecordChecker};
 pub use recovery::log_dirs::{DirIdentity, LogDirPlaces, LogDirs, UnopenedDir};
 pub use recovery::name_locks::NameLock;

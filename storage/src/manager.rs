@@ -276,6 +276,21 @@ impl<E: Effects> LogManager<E> {
         StorageStats { segments: sizes.total().segments, log_bytes: sizes.total().bytes, ..self.stats() }
     }
 
+    /// The size of the disk and its free space above the reserve, as of the last check.
+    pub fn spare_space(&self) -> runtime::DiskSpace {
+        let stats = self.shard.stats.borrow();
+        let spare = stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes);
+        runtime::DiskSpace {
+            total: stats.disk_total_bytes,
+            available: self.shard.disk_full.get().map_or(spare, |_| 0),
+        }
+    }
+
+    /// Count bytes that were written to the disk outside the logs, so that its free space is checked in time.
+    pub fn note_space_used(&self, bytes: u64) {
+        self.shard.spend_space(bytes);
+    }
+
     /// Counters, without the sizes of logs.
     pub fn stats(&self) -> StorageStats {
         let mut stats = *self.shard.stats.borrow();

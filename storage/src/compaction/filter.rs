@@ -251,7 +251,13 @@ pub fn fill_gaps(batches: &[u8], mut from: Offset) -> Vec<u8> {
 }
 
 /// Append a batch that stands for missing offsets.
-fn put_gap(base: Offset, last_offset_delta: i32, epoch: LeaderEpoch, max_timestamp: i64, out: &mut Vec<u8>) {
+pub(super) fn put_gap(
+    base: Offset,
+    last_offset_delta: i32,
+    epoch: LeaderEpoch,
+    max_timestamp: i64,
+    out: &mut Vec<u8>,
+) {
     let mut header = [0; RecordBatch::HEADER_SIZE];
     header[0..8].copy_from_slice(&base.0.to_be_bytes());
     header[12..16].copy_from_slice(&epoch.0.to_be_bytes());
@@ -273,7 +279,7 @@ fn put_empty(mut header: [u8; RecordBatch::HEADER_SIZE], out: &mut Vec<u8>) {
 }
 
 /// Append the batch with only the records that it `keeps`. With a delete horizon that stands in place of the base timestamp.
-fn put_records(
+pub(super) fn put_records(
     batch: &RecordBatch<'_>,
     keeps: impl Fn(&RawRecord<'_>) -> bool,
     new_horizon: Option<i64>,

@@ -8,6 +8,7 @@
 
 pub(crate) mod filter;
 pub(crate) mod key_index;
+pub(crate) mod live;
 pub(crate) mod offset_map;
 pub(crate) mod pace;
 pub(crate) mod plan;

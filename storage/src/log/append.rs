@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use model::{LeaderEpoch, Offset, TimestampType};
+use model::{LeaderEpoch, Offset, RecordBatch, TimestampType};
 use runtime::Effects;
 
 use crate::commit::journal;
@@ -48,6 +48,31 @@ impl<E: Effects> Log<E> {
             self.store(&mut state, &batches, &config, leader_epoch, now_unix_ms)
         };
         self.stored(stored, &batches, origin)
+    }
+
+    /// Append one batch without a producer that this process has just built, as [`Log::append`] does for a coordinator. Its checksum is
+    /// not computed a second time, and it may be larger than a segment.
+    ///
+    /// # Errors
+    /// [`AppendError`]; nothing was stored. [`AppendError::UnexpectedOffset`] unless its base offset is the end of the log.
+    pub fn append_trusted(
+        self: &Rc<Self>,
+        batch: &[u8],
+        leader_epoch: LeaderEpoch,
+        now_unix_ms: i64,
+    ) -> Result<AppendInfo, AppendError> {
+        self.check_writable(AppendOrigin::Coordinator)?;
+        let batch = RecordBatch::parse(batch).map_err(AppendError::Corrupt)?;
+        debug_assert_eq!(batch.verify_crc(), Ok(()));
+        let (first, last, expected) = (batch.base_offset(), batch.last_offset(), self.log_end_offset());
+        if first != expected || last < first {
+            return Err(AppendError::UnexpectedOffset { first, last, expected });
+        }
+        let batches = [Appendable { largest: batch.max_timestamp(), batch }];
+        let stored =
+            self.store(&mut self.state.borrow_mut(), &batches, &self.config(), leader_epoch, now_unix_ms);
+        // Clients wait for it, so its commit is delayed no longer than a producer's.
+        self.stored(stored, &batches, AppendOrigin::Client)
     }
 
     /// Append what a client has sent, as [`Log::append`] does; a batch that is in the log already is only named.

@@ -32,6 +32,8 @@ pub(crate) struct Compacted {
     uncleanable: Cell<bool>,
     /// Retention waits for that, as in Kafka: else a cleaning that takes longer than a segment lives would never end.
     pub(crate) is_being_cleaned: Cell<bool>,
+    /// [`Log::sweep`] is running.
+    pub(crate) is_being_swept: Cell<bool>,
     /// The bytes that were too few for the last cleaning, and when.
     pub(crate) lacked_room: Cell<Option<(u64, Monotonic)>>,
     /// Each [`TombstoneHold`] has a clone.

@@ -17,6 +17,7 @@ pub(crate) mod producers;
 pub(crate) mod read;
 pub(crate) mod read_memory;
 pub(crate) mod replay;
+mod scattered;
 pub(crate) mod segments;
 pub(crate) mod time_check;
 pub(crate) mod timestamps;

@@ -114,7 +114,10 @@ impl<E: Effects> Log<E> {
     }
 
     /// Whole batches from the one that holds `from` on, in one piece of memory.
-    pub(crate) async fn read_bytes(&self, from: Offset, limits: ReadLimits) -> Result<Bytes, ReadError> {
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn read_bytes(&self, from: Offset, limits: ReadLimits) -> Result<Bytes, ReadError> {
         let ReadLimits { max_bytes, min_one, up_to } = limits;
         let cuts = self.cuts.count();
         let read = match self.read_tail(from, max_bytes, min_one, up_to)? {

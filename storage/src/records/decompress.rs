@@ -40,7 +40,10 @@ pub(crate) fn records(batch: &RecordBatch<'_>, max: usize) -> io::Result<Vec<u8>
 }
 
 /// Visit the records of a batch in order, with memory for the largest of them, however much all of them unpack to.
-pub(crate) fn each_record(
+///
+/// # Errors
+/// The records are malformed, or `visit` has failed.
+pub fn each_record(
     batch: &RecordBatch<'_>,
     mut visit: impl FnMut(RawRecord<'_>) -> io::Result<()>,
 ) -> io::Result<()> {

@@ -87,6 +87,8 @@ pub(crate) struct LogSegment<E: Effects> {
     pub(crate) cached: Cell<bool>,
     /// A read has met damage and looked at all of it: the index leads to where it should.
     pub(crate) walked: Cell<bool>,
+    /// The estimate of its live bytes when a sweep wrote it, or else `u64::MAX`.
+    pub(crate) swept_with: Cell<u64>,
     stage: Cell<Stage>,
     pub(crate) naming: Cell<Naming>,
     pub(crate) state: RefCell<SegmentState>,
@@ -188,6 +190,7 @@ impl<E: Effects> LogSegment<E> {
             dir,
             cached: Cell::new(false),
             walked: Cell::new(false),
+            swept_with: Cell::new(u64::MAX),
             stage: Cell::new(Stage::Active),
             naming: Cell::default(),
             state: RefCell::new(state),

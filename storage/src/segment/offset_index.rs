@@ -62,6 +62,12 @@ impl OffsetIndex {
         self.entries.get(at).map(|&(_, position)| u64::from(position))
     }
 
+    /// The positions that a read for `offset` has to cover, in a segment of `size` bytes.
+    pub(crate) fn around(&self, offset: Offset, size: u64) -> std::ops::Range<u64> {
+        let at = self.entries.partition_point(|&(r, _)| self.base.0 + i64::from(r) < offset.0);
+        self.lookup(offset).1..self.entries.get(at + 1).map_or(size, |&(_, position)| u64::from(position))
+    }
+
     pub(crate) fn last(&self) -> Option<(Offset, u64)> {
         self.entries.len().checked_sub(1).map(|i| self.entry(i))
     }

@@ -11,6 +11,7 @@ pub(crate) mod removal;
 pub(crate) mod replace;
 pub(crate) mod retention;
 pub(crate) mod space;
+mod sweep;
 pub(crate) mod truncate;
 pub(crate) mod unused_reads;
 

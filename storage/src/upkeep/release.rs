@@ -13,7 +13,7 @@ use crate::{Log, StorageError};
 impl<E: Effects> Log<E> {
     /// Whether the log is being compacted. It cannot be released meanwhile.
     pub fn is_being_cleaned(&self) -> bool {
-        self.compacted.is_being_cleaned.get()
+        self.compacted.is_being_cleaned.get() || self.compacted.is_being_swept.get()
     }
 
     /// Whether the log was closed for another shard to open it.

@@ -164,7 +164,8 @@ impl<E: Effects> Log<E> {
         replacement.finish(&self.shard).await?;
         let _retention = self.retention.acquire(1).await;
         let _maintenance = self.maintenance.acquire(1).await;
-        let is_wanted = self.offline().is_none() && self.config().compact;
+        let is_wanted =
+            self.offline().is_none() && (self.config().compact || self.compacted.is_being_swept.get());
         let Some(at) = self.find_run(old).filter(|_| is_wanted) else { return Ok(false) };
         self.allow_gaps().await?;
         self.shard.dir.write_checkpoints(&self.shard.effects).await?;

@@ -214,7 +214,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Delete the first `count` segments; if those are all, an empty one takes their place.
-    async fn delete_first(self: &Rc<Self>, count: usize) -> Result<(), StorageError> {
+    pub(super) async fn delete_first(self: &Rc<Self>, count: usize) -> Result<(), StorageError> {
         if count == self.segment_count() {
             let now = self.shard.effects.clock().unix_ms();
             let mut state = self.state.borrow_mut();
