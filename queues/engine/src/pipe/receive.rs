@@ -1,0 +1,95 @@
+//! Applies what a link reports to a pipe.
+
+use queue_types::{BlockReason, Command, FromStore, Outcome};
+
+use super::{Output, Phase, Pipe, Request, credit_of};
+
+impl<T> Pipe<T> {
+    /// Continue on a new link.
+    pub fn connected(&mut self) {
+        if !self.is_closed() {
+            self.phase = Phase::Connected;
+            // The response to `Resume` says whether a block has ended. That to `Open` need not.
+            self.blocked = self.id.and(self.blocked);
+        }
+    }
+
+    /// Send nothing until there is a new link.
+    pub fn disconnected(&mut self) {
+        if !self.is_closed() {
+            self.phase = Phase::Disconnected;
+        }
+    }
+
+    /// Take an event from the current link.
+    pub fn receive(&mut self, event: FromStore) {
+        match (self.phase, event) {
+            (_, FromStore::Closed { pipe }) if self.id == Some(pipe) => self.phase = Phase::Closed,
+            (Phase::Greeting, FromStore::Opened { attempt, pipe })
+                if attempt == self.attempt && self.id.is_none() =>
+            {
+                (self.id, self.phase) = (Some(pipe), Phase::Live);
+            }
+            (Phase::Greeting, FromStore::Resumed { pipe }) if self.id == Some(pipe) => {
+                self.phase = Phase::Live;
+            }
+            (Phase::Live, FromStore::Answered { through, outcomes }) => self.answered(through, outcomes),
+            (Phase::Live, FromStore::Deliver { consumer: id, number, delivery }) => {
+                if let Some(consumer) = self.consumers.get_mut(&id).filter(|it| number > it.received) {
+                    consumer.received = number;
+                    *self.held.entry(consumer.client).or_default() += 1;
+                    self.outputs.push(Output::Deliver(consumer.client, (consumer.queue, id), delivery));
+                } else {
+                    // A repeated delivery has used the window again.
+                    self.drained(id, delivery.message.as_bytes().len() as u64);
+                }
+            }
+            (Phase::Live, FromStore::Cancelled { consumer: id }) => {
+                self.outputs.extend(self.consumers.remove(&id).map(|it| Output::Cancelled(it.client, id)));
+            }
+            (_, FromStore::Blocked(reason)) => self.set_blocked(reason),
+            _ => {}
+        }
+    }
+
+    /// A client learns of the end of a block when it is released.
+    fn set_blocked(&mut self, reason: Option<BlockReason>) {
+        self.blocked = reason;
+        if reason.is_some() {
+            self.stalled.extend(self.waiting_by_client.keys());
+            self.outputs.extend(self.stalled.iter().map(|client| Output::Stalled(*client, reason)));
+        }
+    }
+
+    fn answered(&mut self, through: u64, outcomes: Vec<(u64, Outcome)>) {
+        let known = self.seen;
+        let mut outcomes = outcomes.into_iter().filter(|(number, _)| *number > known).peekable();
+        while self.seen < through.min(self.sent_through)
+            && let Some(request) = self.unanswered.pop_front()
+        {
+            self.seen += 1;
+            self.sent = self.sent.saturating_sub(1);
+            let outcome = outcomes.next_if(|(number, _)| *number == self.seen);
+            self.finish(request, outcome.map(|(_, outcome)| outcome));
+        }
+        while let Some(reached) = self.barriers.first_entry().filter(|it| *it.key() <= self.seen) {
+            let barriers = reached.remove().into_iter();
+            self.outputs.extend(barriers.map(|(client, token)| Output::Answered(client, token, None)));
+        }
+    }
+
+    fn finish(&mut self, Request { client, command, token }: Request<T>, outcome: Option<Outcome>) {
+        self.unanswered_bytes -= credit_of(&command);
+        match (command, &outcome) {
+            (Command::Attach { consumer, .. }, None) => {
+                self.consumers.entry(consumer).and_modify(|it| it.is_attached = true);
+            }
+            (Command::Attach { consumer, .. } | Command::Detach { consumer, .. }, _) => {
+                self.consumers.remove(&consumer);
+            }
+            (_, Some(Outcome::Got(..))) => *self.held.entry(client).or_default() += 1,
+            _ => {}
+        }
+        self.outputs.extend(token.map(|token| Output::Answered(client, token, outcome)));
+    }
+}
