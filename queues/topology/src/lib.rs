@@ -1,2 +1,42 @@
 //! Virtual hosts, exchanges, queues, bindings and policies of the Millrace broker.
+//!
+//! A [`RoutingTable`] is one version of them. [`decide()`] turns a [`Change`] into the [`Record`]s that lead to the next version, and
+//! [`cluster`] brings those to every broker. Nothing here does I/O or reads a clock.
 #![forbid(unsafe_code)]
+
+mod apply;
+mod change;
+mod checks;
+pub mod cluster;
+mod decide;
+mod definitions;
+mod error;
+mod exchange;
+mod hashing;
+pub mod mutant;
+pub mod names;
+mod policy;
+mod queue_arguments;
+mod record;
+mod routes;
+mod routing;
+mod settings;
+mod table;
+#[cfg(test)]
+mod tests;
+mod topic_trie;
+mod vhost;
+
+pub use change::{Applied, Change, Naming};
+pub use decide::{Capacity, Decision, decide, precheck};
+pub use definitions::{
+    Binding, Destination, ExchangeSpec, Name, Owner, PolicyKind, PolicySpec, Queue, QueueSpec, VhostSpec,
+};
+pub use error::{Error, ErrorKind};
+pub use exchange::Exchange;
+pub use policy::Policy;
+pub use queue_arguments::max_age_ms;
+pub use record::{FormatError, Key, Record, decode, encode};
+pub use routing::DELAY_MS_MAX;
+pub use table::RoutingTable;
+pub use vhost::Vhost;

@@ -1,0 +1,16 @@
+//! Bugs that tests plant into this crate.
+
+model::mutants! {
+    /// Write the deletion of the default virtual host as a tombstone.
+    ForgetsDeletedDefault,
+    /// Send records to other brokers before they are committed.
+    PushesUncommitted,
+    /// Count a version as settled when the first broker has it.
+    SettlesAtFirstBroker,
+    /// Accept records from a leader after reporting to its successor.
+    FollowsOldLeader,
+    /// Continue from the logged version after a leader change.
+    ReusesVersions,
+    /// Serve without the exclusive queues that brokers have reported.
+    ForgetsExclusiveQueues,
+}
