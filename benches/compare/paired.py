@@ -12,6 +12,7 @@ import sys
 import time
 import urllib.request
 from collections.abc import Iterator
+from typing import Self
 
 from brokers import Millrace
 from tools import Tools, add_arguments
@@ -52,9 +53,9 @@ class Build(Millrace):
             "create-topic", "--bootstrap", self.bootstrap, "--topic", topic, "--partitions", partitions, "--replication", replicas, *options])
 
     @contextlib.contextmanager
-    def cluster(self, size: int) -> Iterator[list["Build"]]:
+    def cluster(self, size: int) -> Iterator[list[Self]]:
         """Run so many brokers of this build as one cluster, on empty directories and the same cores."""
-        members = [Build(self.tools, self.port + 2 * number, self.name + (f"-{number}" if number else ""), self.binary) for number in range(size)]
+        members = [type(self)(self.tools, self.port + 2 * number, self.name + (f"-{number}" if number else ""), self.binary) for number in range(size)]
         for member in members:
             member.cores, member.settings = self.cores, self.settings
             member.flags = ["--join", ",".join(other.bootstrap for other in members)] if size > 1 else []

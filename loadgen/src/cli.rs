@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::batch::Keys;
 use crate::codec::Compression;
 
-/// Load generator and verifier for any Kafka broker.
+/// Load generator and verifier for any Kafka or AMQP 0-9-1 broker.
 #[derive(Debug, Parser)]
 #[command(name = "loadgen", version, about, max_term_width = 110)]
 pub(crate) struct Cli {
@@ -42,6 +42,10 @@ pub(crate) enum Command {
     Handshakes(HandshakeArgs),
     /// Run a broker that acknowledges without storing, to measure the generator's own limit. It serves only Produce v9.
     NullBroker(NullBrokerArgs),
+    /// Publish to an AMQP queue and consume from it as guest; verify count and order, and print one line of JSON.
+    Amqp(crate::amqp::messages::Options),
+    /// Declare AMQP queues as guest, and print the rate as one line of JSON.
+    AmqpQueues(crate::amqp::queues::Options),
 }
 
 /// Options of every run.

@@ -1,4 +1,4 @@
-//! loadgen: load generator and judge for any Kafka broker.
+//! loadgen: load generator and judge for any Kafka broker, and with the `amqp` module for any AMQP 0-9-1 broker.
 //!
 //! One thread per process, so it fits on one core beside the broker under test. `engine` drives the connections,
 //! `producer` and `consumer` speak for one each. What a producer sends is its load: `uniform_load` repeats one request,
@@ -10,6 +10,7 @@
 #![allow(clippy::disallowed_types, reason = "it stands alone, and runs in real time only")]
 
 mod acked;
+mod amqp;
 mod backlog;
 mod bare_store;
 mod batch;
@@ -97,6 +98,14 @@ fn execute(command: Command) -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::NullBroker(args) => null_broker(&args),
+        Command::Amqp(options) => {
+            println!("{}", amqp::messages::run(&options)?);
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::AmqpQueues(options) => {
+            println!("{}", amqp::queues::run(&options)?);
+            Ok(ExitCode::SUCCESS)
+        }
     }
 }
 
