@@ -62,6 +62,7 @@ use crate::metadata::decide::{
 };
 use crate::metadata::{
     ControllerError, ImageBuilder, MetadataDelta, MetadataImage, MetadataRecord, QuorumMember, is_internal,
+    is_queue_topic,
 };
 use crate::mutant::{Mutant, planted};
 use crate::peers::PeerError;
@@ -724,7 +725,7 @@ fn has_room(
     bytes_max: usize,
 ) -> bool {
     let is_needed = |record: &MetadataRecord| match record {
-        MetadataRecord::Topic { name, .. } => is_internal(name),
+        MetadataRecord::Topic { name, id } => is_internal(name) || is_queue_topic(name, *id),
         MetadataRecord::Partition { topic_id, partition, .. } => {
             before.topic_by_id(*topic_id).is_some_and(|topic| topic.has_partition(*partition))
         }

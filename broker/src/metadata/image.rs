@@ -18,8 +18,9 @@ use super::broker::BrokerImage;
 use super::carried::CarriedRecords;
 use super::client_quotas::ClientQuotas;
 use super::error::ControllerError;
-use super::features::Feature;
+use super::features::{Feature, MILLRACE_VERSION, QUEUES_LEVEL};
 use super::partition::PartitionImage;
+use super::queue_topics::{QUEUE_TOPIC, is_queue_topic};
 use super::records::{self, LogRecord, MetadataRecord};
 use super::removed_topics::RemovedTopics;
 use super::replica_counts::ReplicaCounts;
@@ -98,7 +99,9 @@ impl MetadataImage {
     /// The level of a feature that the cluster goes by.
     #[must_use]
     pub fn level_of(&self, feature: &Feature) -> i16 {
-        self.features.get(feature.name).copied().unwrap_or(feature.default)
+        let level = self.features.get(feature.name).copied().unwrap_or(feature.default);
+        let has_queues = feature.name == MILLRACE_VERSION && self.queue_topic(QUEUE_TOPIC).is_some();
+        if has_queues { level.max(QUEUES_LEVEL) } else { level }
     }
 
     /// The levels that are on record, that of the metadata first: by it Apache Kafka knows how to read on.
@@ -327,7 +330,7 @@ impl MetadataImage {
             assert_eq!(name, &topic.name, "a topic under another name");
             assert_eq!(self.names.get(&topic.id), Some(name), "the id leads elsewhere");
             assert!(!self.was_removed(topic.id), "{name} was removed");
-            assert_eq!(topic.internal, is_internal(name), "{name}");
+            assert_eq!(topic.internal, is_internal(name) || topic.is_for_queues(), "{name}");
             assert!(!topic.partitions.is_empty(), "{name} has no partitions");
             topic.partitions.iter().for_each(PartitionImage::check_invariants);
         }
@@ -424,7 +427,7 @@ impl ImageBuilder {
             MetadataRecord::Topic { name, id } => {
                 let name: Arc<str> = Arc::from(name.as_str());
                 self.image.bytes += TOPIC_BYTES + name.len();
-                let internal = is_internal(&name);
+                let internal = is_internal(&name) || is_queue_topic(&name, *id);
                 let topic = TopicImage {
                     name: Arc::clone(&name),
                     id: *id,

@@ -19,6 +19,7 @@ use net::protocol::{self, EncodeError, encode_metadata};
 
 use super::broker::{BrokerImage, RegistrationChange};
 use super::client_quotas::{QuotaEntity, QuotaValue};
+use super::features;
 use super::partition::PartitionImage;
 use crate::config::Scope;
 
@@ -163,7 +164,8 @@ impl MetadataRecord {
                 encode_metadata(&record, 0)
             }
             Self::Feature { name, level } => {
-                encode_metadata(&FeatureLevelRecord { name: name.clone(), feature_level: *level }, 0)
+                let (name, feature_level) = features::to_stored(name, *level);
+                encode_metadata(&FeatureLevelRecord { name, feature_level }, 0)
             }
             Self::ProducerIds { next } => {
                 let record = ProducerIdsRecord { next_producer_id: *next, ..ProducerIdsRecord::default() };
@@ -222,7 +224,8 @@ impl LogRecord {
                 value: (!record.remove).then_some(QuotaValue(record.value)),
             },
             Wire::FeatureLevel(record) => {
-                MetadataRecord::Feature { name: record.name, level: record.feature_level }
+                let (name, level) = features::from_stored(record.name, record.feature_level);
+                MetadataRecord::Feature { name, level }
             }
             Wire::ProducerIds(record) => MetadataRecord::ProducerIds { next: record.next_producer_id },
             Wire::PartitionChange(record) => return Ok(Self::PartitionChange(record)),

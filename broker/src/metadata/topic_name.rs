@@ -27,7 +27,7 @@ pub fn is_internal(name: &str) -> bool {
 /// Whether clients cannot create a topic of that name.
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
-    is_internal(name) || name == CLUSTER_METADATA
+    is_internal(name) || name == CLUSTER_METADATA || super::queue_topics::is_queue_topic_name(name)
 }
 
 /// Check that a topic may have this name.

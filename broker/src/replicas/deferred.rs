@@ -15,7 +15,7 @@ use runtime::sync::{Notify, Semaphore};
 
 use super::log_changes::LOG_CHANGES_MAX;
 use super::replica_manager::ReplicaManager;
-use crate::metadata::{MetadataImage, TopicImage, is_internal};
+use crate::metadata::{MetadataImage, TopicImage};
 use crate::mutant::{Mutant, planted};
 
 type Key = (TopicId, PartitionId);
@@ -74,8 +74,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
         let mut deferred = self.deferred.partitions.borrow_mut();
         changed.retain(|&(topic_id, id)| {
-            let topic =
-                image.topic_by_id(topic_id).filter(|it| !is_internal(&it.name) && self.is_wanted(it, id));
+            let topic = image.topic_by_id(topic_id).filter(|it| !it.internal && self.is_wanted(it, id));
             topic.inspect(|topic| drop(deferred.insert((topic_id, id), Arc::clone(topic)))).is_none()
         });
         self.effects.spawn(Rc::clone(self).open_in_background());

@@ -17,7 +17,7 @@ use storage::StorageError;
 use super::error::{CurrentLeader, PartitionError};
 use super::replica_manager::Hosted;
 use super::{Partition, ProducerStarts, ReplicaManager};
-use crate::metadata::is_internal;
+use crate::metadata::{is_internal, is_queue_topic};
 use crate::mutant::{Mutant, planted};
 
 /// How long a handover waits for the acknowledgements that producers are waiting for.
@@ -75,7 +75,10 @@ impl<E: Effects> ReplicaManager<E> {
 
     fn movable(&self, key: PartitionKey) -> anyhow::Result<Rc<Partition<E>>> {
         let partition = self.hosted(key.topic, key.partition).context("its log is not open")?;
-        ensure!(!is_internal(&partition.name.topic), "partitions of internal topics move only at a start");
+        ensure!(
+            !is_internal(&partition.name.topic) && !is_queue_topic(&partition.name.topic, key.topic),
+            "partitions of internal topics move only at a start"
+        );
         let is_wanted =
             self.image().topic_by_id(key.topic).is_some_and(|it| self.is_wanted(it, key.partition));
         let is_outdated = self.is_misplaced(&partition) || self.log_changes.is_replaced(key);

@@ -9,6 +9,7 @@ use super::super::error::ControllerError;
 use super::super::image::MetadataImage;
 use super::super::records::MetadataRecord;
 use super::partition_changes::{COPIES_SETTINGS, PartitionChanges, has_own};
+use super::queue_topics::check_alteration;
 use super::{Command, Decision, Facts, required_topic};
 use crate::config::{
     Alteration, BrokerConfig, BrokerScope, ConfigError, Scope, Settings, alter_broker, alter_named,
@@ -54,6 +55,7 @@ impl Command for AlterTopicConfigs {
         let alter = |current: &Settings, changes: &[Alteration]| alter_topic(&facts.config, current, changes);
         let altered = self.change.apply(&topic.configs, alter);
         let altered = altered.map_err(|error| ControllerError::of_config(Scope::Topic, &error))?;
+        difference(&topic.configs, &altered).try_for_each(|(key, _)| check_alteration(topic, &key))?;
         let record = |(key, value)| MetadataRecord::TopicConfig { topic: self.name.clone(), key, value };
         let mut records: Vec<_> = difference(&topic.configs, &altered).map(record).collect();
         let after = image.with(&records);

@@ -24,7 +24,7 @@ impl Command for CreatePartitions {
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
         let Self { name, count, assignments } = self;
-        if is_internal(&name) {
+        if is_internal(&name) || image.queue_topic(&name).is_some() {
             // Groups are found by hashing over the number of partitions: all of them would vanish.
             return Err(ControllerError::new(
                 ErrorCode::InvalidRequest,

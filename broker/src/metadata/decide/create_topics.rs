@@ -7,9 +7,11 @@ use net::protocol::ErrorCode;
 
 use super::super::error::ControllerError;
 use super::super::image::MetadataImage;
+use super::super::queue_topics::{REPLICAS, REQUEST_MARKER, is_queue_topic_name, marked};
 use super::super::records::MetadataRecord;
 use super::super::topic_name::{CLUSTER_METADATA, validate_topic_name};
 use super::placement::{DirectoryChoice, NewPartitions, Placer};
+use super::queue_topics::check_creation;
 use super::{Facts, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
 use crate::config::validate_topic_configs;
 
@@ -104,7 +106,16 @@ impl<'a> TopicCreation<'a> {
     ///
     /// # Errors
     /// What is wrong with it; the others are not touched by that.
-    pub fn create(&mut self, topic: NewTopic, id: TopicId) -> Result<CreatedTopic, ControllerError> {
+    pub fn create(&mut self, mut topic: NewTopic, mut id: TopicId) -> Result<CreatedTopic, ControllerError> {
+        if is_queue_topic_name(&topic.name) && topic.configs.iter().any(|(key, _)| key == REQUEST_MARKER) {
+            check_creation(self.image, self.facts)?;
+            topic.configs.retain(|(key, _)| key != REQUEST_MARKER);
+            if let TopicAssignment::Count { replication_factor, .. } = &mut topic.assignment {
+                *replication_factor =
+                    i16::try_from(self.placer.accepting_count().clamp(1, REPLICAS)).unwrap_or(1);
+            }
+            id = marked(id);
+        }
         self.check_name(&topic.name)?;
         let replicas = self.replicas(id, &topic.assignment)?;
         let configs = own_configs(&topic.configs)?;

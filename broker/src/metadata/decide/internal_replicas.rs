@@ -4,6 +4,7 @@
 use super::placement::Placer;
 use super::{Command, Decision, Facts, ReassignReplicas, Reassignment};
 use crate::config::BrokerConfig;
+use crate::metadata::queue_topics::{QUEUE_TOPIC, REPLICAS, TOPOLOGY_TOPIC};
 use crate::metadata::{ControllerError, GROUP_TOPIC, MetadataImage, TRANSACTION_TOPIC};
 
 /// The internal topics, each with the replicas that the settings ask for.
@@ -27,7 +28,10 @@ impl Command for RaiseInternalReplicas {
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
         let (placer, mut partitions) = (Placer::new(image), Vec::new());
-        for (name, factor) in wanted(&facts.config) {
+        let of_queues =
+            [QUEUE_TOPIC, TOPOLOGY_TOPIC].into_iter().filter(|name| image.queue_topic(name).is_some());
+        let of_queues = of_queues.map(|name| (name, placer.active_count().min(REPLICAS)));
+        for (name, factor) in wanted(&facts.config).into_iter().chain(of_queues) {
             let Some(topic) = image.topic(name).filter(|_| placer.active_count() >= factor) else { continue };
             for (id, (index, before)) in topic.partition_ids().zip(topic.partitions.iter().enumerate()) {
                 if before.moves.is_none() && before.replicas.len() < factor {

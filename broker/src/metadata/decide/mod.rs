@@ -20,6 +20,7 @@ mod preferred_leaders;
 mod producer_ids;
 #[cfg(test)]
 mod properties_test;
+pub(crate) mod queue_topics;
 mod reassign_replicas;
 mod recover_partitions;
 mod register_broker;

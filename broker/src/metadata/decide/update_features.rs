@@ -43,7 +43,11 @@ impl Command for UpdateFeatures {
 }
 
 /// Whether an update changes anything, or why it cannot be made.
-fn is_change(image: &MetadataImage, facts: &Facts, update: &FeatureUpdate) -> Result<bool, String> {
+pub(super) fn is_change(
+    image: &MetadataImage,
+    facts: &Facts,
+    update: &FeatureUpdate,
+) -> Result<bool, String> {
     let FeatureUpdate { name, level, allows_downgrade } = update;
     let Some(feature) = FEATURES.iter().find(|feature| feature.name == name) else {
         return if *level == 0 {

@@ -240,7 +240,8 @@ fn check_item(
 ) -> Result<(TopicId, PartitionId, Bytes), Outcome> {
     let (topic_id, partition) = named_partition(topic, data.index).map_err(Outcome::failed)?;
     let is_internal = topic.is_ok_and(|topic| is_internal(&topic.name));
-    if is_internal && context.client_id.as_deref() != Some("__admin_client") {
+    let is_for_queues = topic.is_ok_and(|topic| topic.is_for_queues());
+    if is_for_queues || (is_internal && context.client_id.as_deref() != Some("__admin_client")) {
         return Err(Outcome::failed(ErrorCode::InvalidTopicException));
     }
     let records = check_records(context.api_version, transactional_id, data.records)?;

@@ -81,6 +81,10 @@ pub async fn handle<E: Effects>(
                     "This server does not host this topic-partition.",
                 ),
                 None => refused(ErrorCode::UnknownTopicId, "This server does not host this topic ID."),
+                Some(topic) if topic.is_for_queues() => refused(
+                    ErrorCode::InvalidRequest,
+                    "This internal topic holds the queues and cannot be deleted.",
+                ),
                 Some(topic) => {
                     let error = mutate(shard, context, VERSION_STRICT_QUOTA, topic.partitions.len()).err();
                     DeletableTopicResult {

@@ -66,6 +66,7 @@ async fn add_all<E: Effects>(
     let in_transaction =
         access.as_ref().map_or(Ok(()), |access| access.transactional_id(asked.transactional_id));
     let allowed = |name| match &access {
+        _ if image.queue_topic(name).is_some() => Err(ErrorCode::TopicAuthorizationFailed),
         Some(_) if is_internal(name) => Err(ErrorCode::TopicAuthorizationFailed),
         Some(access) => access.topic(name),
         None => Ok(()),

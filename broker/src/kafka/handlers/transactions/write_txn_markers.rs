@@ -33,7 +33,7 @@ pub async fn handle<E: Effects>(
             coordinator_epoch: asked.coordinator_epoch,
         };
         let partitions = asked.topics.iter().flat_map(|named| {
-            let topic = if marker.producer.id.is_some() {
+            let topic = if marker.producer.id.is_some() && image.queue_topic(named.name).is_none() {
                 named_topic(&image, false, (named.name, TopicId::ZERO))
             } else {
                 Err(ErrorCode::InvalidRequest)

@@ -1,0 +1,129 @@
+//! Sizes, counters and messages of a shard's queues, for management and metrics.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use queue_engine::Store;
+use queue_types::{Delivery, QueueId, QueueRef, QueueStats};
+use runtime::sync::oneshot;
+use runtime::{Clock, Effects, yield_now};
+
+use super::Stores;
+use crate::shard::services::ShardServices;
+
+/// Queues that are visited between two yields.
+const QUEUES_AT_ONCE: usize = 512;
+
+const TOTALS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Peeks that may wait for one store.
+const PEEKS_MAX: usize = 64;
+
+/// The stores of one shard.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct StoreStats {
+    pub(crate) serving: u64,
+    pub(crate) loading: u64,
+    /// Stores that take no publishes.
+    pub(crate) blocked: u64,
+    /// How often a store has failed.
+    pub(crate) reloads: u64,
+    pub(crate) queues: u64,
+    pub(crate) memory_bytes: u64,
+    /// The sum over the queues that exist now, about a second old.
+    pub(crate) totals: QueueStats,
+}
+
+/// The store is not serving on this shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NotLed;
+
+pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> StoreStats {
+    let Some(stores) = shard.existing_extension::<Stores>() else { return StoreStats::default() };
+    let mut sum =
+        StoreStats { reloads: stores.reloads.get(), totals: stores.totals.get(), ..StoreStats::default() };
+    for handle in stores.handles.borrow().values() {
+        let Some(stats) = handle.inspect(Store::stats) else {
+            sum.loading += 1;
+            continue;
+        };
+        sum.serving += 1;
+        sum.blocked += u64::from(stats.blocked.is_some());
+        sum.queues += stats.queues;
+        sum.memory_bytes += stats.memory_bytes + stats.cache_bytes;
+    }
+    sum
+}
+
+/// `None` if the queue's store is not serving on this shard.
+pub(crate) fn queue_stats<E: Effects>(shard: &ShardServices<E>, queue: QueueRef) -> Option<QueueStats> {
+    let handle = shard.existing_extension::<Stores>()?.get(queue.store)?;
+    handle.inspect(|machine| machine.queue_stats(queue.id).unwrap_or_default())
+}
+
+/// All queues of this shard that have been used.
+pub(crate) async fn all_queue_stats<E: Effects>(shard: &Rc<ShardServices<E>>) -> Vec<(QueueRef, QueueStats)> {
+    let mut all = Vec::new();
+    visit_queues(&shard.extension(Stores::default), &mut |queue, stats| all.push((queue, stats))).await;
+    all
+}
+
+/// The next messages of a queue, which stay in it.
+pub(crate) async fn peek<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    queue: QueueRef,
+    count: usize,
+) -> Result<Vec<Delivery>, NotLed> {
+    let handle = shard.extension(Stores::default).get(queue.store);
+    let handle = handle.filter(|it| it.peeks.borrow().len() < PEEKS_MAX).ok_or(NotLed)?;
+    let token = handle.peeks.borrow().last_key_value().map_or(0, |(last, _)| last + 1);
+    handle.input(|machine| machine.peek(token, queue.id, count)).ok_or(NotLed)?;
+    let (reply, messages) = oneshot::channel();
+    handle.peeks.borrow_mut().insert(token, reply);
+    messages.await.map_err(|_| NotLed)
+}
+
+/// Keep [`StoreStats::totals`] current until the stores stop.
+pub(super) async fn keep_totals<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) {
+    while !stores.has_stopped(&shard) {
+        let mut totals = QueueStats::default();
+        visit_queues(&stores, &mut |_, stats| add(&mut totals, &stats)).await;
+        stores.totals.set(totals);
+        shard.effects.clock().sleep(TOTALS_INTERVAL).await;
+    }
+}
+
+async fn visit_queues(stores: &Stores, visit: &mut dyn FnMut(QueueRef, QueueStats)) {
+    for handle in stores.all() {
+        let mut next = Some(QueueId(0));
+        while let Some(from) = next.take() {
+            handle.inspect(|machine| {
+                let mut queues = machine.all_queue_stats(from);
+                queues
+                    .by_ref()
+                    .take(QUEUES_AT_ONCE)
+                    .for_each(|(id, stats)| visit(QueueRef { store: handle.id, id }, stats));
+                next = queues.next().map(|(id, _)| id);
+            });
+            yield_now().await;
+        }
+    }
+}
+
+const fn add(sum: &mut QueueStats, queue: &QueueStats) {
+    sum.ready += queue.ready;
+    sum.ready_bytes += queue.ready_bytes;
+    sum.unacked += queue.unacked;
+    sum.unacked_bytes += queue.unacked_bytes;
+    sum.delayed += queue.delayed;
+    sum.outbox += queue.outbox;
+    sum.consumers += queue.consumers;
+    sum.published += queue.published;
+    sum.delivered += queue.delivered;
+    sum.redelivered += queue.redelivered;
+    sum.acked += queue.acked;
+    sum.refused += queue.refused;
+    sum.expired += queue.expired;
+    sum.dead_lettered += queue.dead_lettered;
+    sum.dropped += queue.dropped;
+}

@@ -1,0 +1,141 @@
+//! Starts the stores that a shard leads, and tells them of changes in the cluster, the topology and their memory.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join3;
+use model::LeaderEpoch;
+use queue_engine::Store;
+use queue_types::{BlockReason, FromStore, StoreId};
+use runtime::{Clock, Effects};
+
+use super::creation::{count, partition_key};
+use super::handle::Handle;
+use super::runner::{self, StoreLog};
+use super::scratch_log::ScratchLog;
+use super::shared_log::SharedLog;
+use super::{Stores, statistics, sweeper};
+use crate::config::BrokerConfig;
+use crate::metadata::MetadataImage;
+use crate::queues::{pipes, topology};
+use crate::replicas::Partition;
+use crate::shard::services::ShardServices;
+
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Cached message bodies may take this fraction of a shard's memory.
+const CACHE_SHARE: usize = 8;
+
+/// Start the shard's background tasks, unless they run already.
+pub(super) fn activate<E: Effects>(shard: &Rc<ShardServices<E>>, stores: &Rc<Stores>) {
+    if stores.is_active.replace(true) {
+        return;
+    }
+    shard.effects.spawn(sweeper::run(Rc::clone(shard), Rc::clone(stores)));
+    shard.effects.spawn(statistics::keep_totals(Rc::clone(shard), Rc::clone(stores)));
+    shard.effects.spawn(supervise(Rc::clone(shard), Rc::clone(stores)));
+}
+
+async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) {
+    let start_led = || {
+        (0..count(&shard.image())).for_each(|it| drop(find_or_start(&shard, &stores, StoreId::Shared(it))))
+    };
+    let metadata = async {
+        while !stores.has_stopped(&shard) {
+            stores.all().iter().for_each(|handle| fence(&shard.image(), handle));
+            start_led();
+            shard.current.image_changed().await;
+        }
+    };
+    let tables = async {
+        let view = topology::view(&shard);
+        while !stores.has_stopped(&shard) {
+            view.changed().await;
+            stores.handles.borrow().values().for_each(|handle| handle.wake.notify_one());
+        }
+    };
+    // Logs open, disks fill and leases return without any new metadata.
+    let reviews = async {
+        while !stores.has_stopped(&shard) {
+            start_led();
+            let handles = stores.all();
+            divide_memory(&shard.config(), &handles);
+            handles.iter().for_each(|handle| report_missing_replicas(&shard, handle));
+            shard.effects.clock().sleep(REVIEW_INTERVAL).await;
+        }
+    };
+    join3(metadata, tables, reviews).await;
+}
+
+/// The store, if it runs on this shard or should.
+pub(super) fn find_or_start<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    stores: &Rc<Stores>,
+    id: StoreId,
+) -> Option<Rc<Handle>> {
+    if stores.handles.borrow().contains_key(&id) || stores.has_stopped(shard) {
+        return stores.get(id);
+    }
+    let log = if id == StoreId::Local(pipes::gateway_id(shard)) {
+        // The gateway's earlier identity ended when its broker was fenced.
+        stores.all().iter().filter(|it| matches!(it.id, StoreId::Local(_))).for_each(|it| it.end());
+        StoreLog::Local(Rc::new(ScratchLog::new(shard)?))
+    } else {
+        let partition = led_partition(shard, id)?;
+        let manager = Rc::clone(shard.replicas.manager_of(&partition)?);
+        StoreLog::Shared(Rc::new(SharedLog::new(partition, manager)))
+    };
+    let handle = Rc::new(Handle::new(id));
+    stores.handles.borrow_mut().insert(id, Rc::clone(&handle));
+    shard.effects.spawn(runner::run(Rc::clone(shard), Rc::clone(stores), Rc::clone(&handle), log));
+    activate(shard, stores);
+    Some(handle)
+}
+
+fn led_partition<E: Effects>(shard: &ShardServices<E>, id: StoreId) -> Option<Rc<Partition<E>>> {
+    let StoreId::Shared(number) = id else { return None };
+    let key = partition_key(&shard.image(), number)?;
+    let partition = shard.replicas.hosted(key.topic, key.partition)?;
+    (partition.check_leads(LeaderEpoch::NONE).is_ok() && partition.is_usable()).then_some(partition)
+}
+
+/// Close the pipes of brokers that are fenced or have restarted.
+pub(super) fn fence(image: &MetadataImage, handle: &Handle) {
+    handle.input(|machine| machine.fence(&|gateway| !pipes::is_alive(image, gateway)));
+}
+
+/// The memory of all stores of a shard: for their state, and for cached bodies.
+pub(super) fn memory_budget(config: &BrokerConfig) -> (usize, usize) {
+    (config.queue_memory_bytes(), config.memory_per_shard_bytes() / CACHE_SHARE)
+}
+
+/// Give each store an equal share, or what the others leave unused if that is more.
+fn divide_memory(config: &BrokerConfig, handles: &[Rc<Handle>]) {
+    let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+    let used_by = |it: &Rc<Handle>| {
+        it.inspect(Store::stats).map_or((0, 0), |it| (size(it.memory_bytes), size(it.cache_bytes)))
+    };
+    let used = handles.iter().map(used_by).fold((0, 0), |sum, own| (sum.0 + own.0, sum.1 + own.1));
+    let share = |budget: usize, others| budget.saturating_sub(others).max(budget / handles.len());
+    let (state, cache) = memory_budget(config);
+    for handle in handles {
+        let own = used_by(handle);
+        handle
+            .input(|machine| machine.set_memory(share(state, used.0 - own.0), share(cache, used.1 - own.1)));
+    }
+}
+
+/// With too few replicas a store can neither load nor open a pipe, so its machine cannot tell new gateways that it is blocked.
+fn report_missing_replicas<E: Effects>(shard: &Rc<ShardServices<E>>, handle: &Handle) {
+    let newcomers = handle.newcomers.take();
+    let (senders, reason) = if led_partition(shard, handle.id).is_some_and(|it| it.is_under_min_isr()) {
+        handle.warned.borrow_mut().extend(&newcomers);
+        (newcomers, Some(BlockReason::Replicas))
+    } else {
+        let reason = handle.inspect(|machine| machine.stats().blocked).flatten();
+        (handle.warned.take(), reason.filter(|reason| *reason != BlockReason::Replicas))
+    };
+    for sender in senders {
+        pipes::emit(shard, handle.id, sender, vec![FromStore::Blocked(reason)]);
+    }
+}
