@@ -17,6 +17,7 @@ use crate::kafka::forwarding::answer;
 use crate::lanes::lead;
 use crate::listeners::session::Session;
 use crate::peers::{PeerConnection, PeerError};
+use crate::queues::pipes;
 use crate::shard::services::ShardServices;
 use crate::transport::Transport;
 
@@ -67,19 +68,24 @@ async fn answer_requests<E: Effects, T: Transport<E>>(
     connection: Rc<PeerConnection<E, T>>,
 ) -> Result<(), PeerError> {
     let (sending, places) = (Rc::new(Mutex::new(())), Semaphore::new(REQUESTS_MAX));
+    let mut frame = connection.recv().await?;
+    if frame == pipes::PREFACE {
+        return Box::pin(pipes::serve_peer(shard, &connection)).await;
+    }
     loop {
-        let (request, body) = decode(connection.recv().await?).map_err(LinkError::from)?;
+        let (request, body) = decode(frame).map_err(LinkError::from)?;
         let place = places.acquire(1).await;
         let (shard, session) = (Rc::clone(shard), session.for_one_request());
-        let (connection, sending) = (Rc::clone(&connection), Rc::clone(&sending));
+        let (responder, sending) = (Rc::clone(&connection), Rc::clone(&sending));
         shard.effects.clone().spawn(async move {
             let (frame, kept) = answer(&shard, &session, request, body).await;
             let _sending = sending.lock().await;
-            if connection.send(frame).await.is_err() {
-                connection.end();
+            if responder.send(frame).await.is_err() {
+                responder.end();
             }
             drop((kept, place));
         });
+        frame = connection.recv().await?;
     }
 }
 

@@ -49,7 +49,7 @@ pub enum PeerError {
 }
 
 /// Frames larger than any that brokers send each other.
-const FRAME_BYTES_MAX: usize = 1 << 30;
+pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
 
 /// Frames larger than any of a broker that asks to be let in.
 const SMALL_FRAME_BYTES_MAX: usize = 64 << 10;
@@ -179,6 +179,13 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
     /// A copy of the bytes that have been received but not taken as frames.
     pub(crate) fn unread(&self) -> Vec<u8> {
         self.decoder.borrow().buffered().to_vec()
+    }
+
+    /// Lift the limit on a client's request size from an accepted connection.
+    pub(crate) fn allow_large_frames(&self) {
+        let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX, READ_BYTES);
+        decoder.receive_copy(&self.unread());
+        self.decoder.replace(decoder);
     }
 
     /// Send one frame, whose parts are not copied.

@@ -1,0 +1,129 @@
+//! The tasks that connect a gateway's state to links, topics and the clock.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::mem;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use queue_types::{Sender, StoreId};
+use runtime::{Clock, Effects};
+
+use super::publishing::TopicToken;
+use super::state::State;
+use crate::queues::pipes::{self, Link};
+use crate::queues::streams::Publisher;
+use crate::shard::services::ShardServices;
+
+const TICK: Duration = Duration::from_millis(500);
+/// A broker that has had no lease for this long is cut off. It drops the clients of its pipes, so that they can try another broker.
+const ISOLATION_MAX: Duration = Duration::from_secs(15);
+/// How long a stop waits for answers, and how often it looks.
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
+const STOP_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The gateway of a shard.
+#[derive(Default)]
+pub(super) struct Gateway {
+    pub(super) state: RefCell<State>,
+    links: RefCell<BTreeMap<StoreId, Link>>,
+}
+
+/// Close this shard's pipes, so that the stores need not wait for a timeout to redeliver what they hold.
+pub(crate) async fn stop<E: Effects>(shard: &Rc<ShardServices<E>>) {
+    let Some(gateway) = shard.existing_extension::<Gateway>() else { return };
+    let clock = shard.effects.clock();
+    let deadline = clock.now() + STOP_TIMEOUT;
+    while !gateway.state.borrow().busy_stores().is_empty() && clock.now() < deadline {
+        clock.sleep(STOP_INTERVAL).await;
+    }
+    gateway.close_pipes();
+    clock.sleep(STOP_INTERVAL).await;
+}
+
+impl Gateway {
+    /// The shard's gateway. Its tasks start at its first use.
+    pub(super) fn of<E: Effects>(shard: &Rc<ShardServices<E>>) -> Rc<Self> {
+        shard.existing_extension().unwrap_or_else(|| {
+            let gateway = shard.extension(Self::default);
+            let answered = Rc::clone(&gateway);
+            let topics = Publisher::new(shard, move |tokens: Vec<TopicToken>, is_stored| {
+                let mut state = answered.state.borrow_mut();
+                tokens.into_iter().for_each(|token| state.topic_answered(token, is_stored));
+            });
+            shard.effects.spawn(Rc::clone(&gateway).send(Rc::downgrade(shard), topics));
+            shard.effects.spawn(Rc::clone(&gateway).tick(Rc::clone(shard)));
+            shard.effects.spawn(Rc::clone(&gateway).watch_fencing(Rc::clone(shard)));
+            gateway
+        })
+    }
+
+    /// Send what has been queued. This runs after the connections that were ready, so their commands share frames.
+    async fn send<E: Effects>(
+        self: Rc<Self>,
+        shard: Weak<ShardServices<E>>,
+        topics: Publisher<E, TopicToken>,
+    ) {
+        let has_work = Rc::clone(&self.state.borrow().has_work);
+        loop {
+            has_work.notified().await;
+            let Some(shard) = shard.upgrade() else { return };
+            let (mut state, mut links) = (self.state.borrow_mut(), self.links.borrow_mut());
+            let now_ms = shard.effects.clock().recently().as_millis();
+            for store in state.take_dirty() {
+                let (frames, is_open) = state.take_frames(store, now_ms);
+                if is_open {
+                    links.entry(store).or_insert_with(|| self.link(&shard, store)).send(frames);
+                } else if let Some(link) = links.remove(&store) {
+                    link.send(frames);
+                }
+            }
+            for (topic, message, token) in mem::take(&mut state.to_topics) {
+                topics.publish(&topic, message, token);
+            }
+            for (to, message) in mem::take(&mut state.replies) {
+                pipes::send_reply(&shard, to, message);
+            }
+        }
+    }
+
+    fn link<E: Effects>(self: &Rc<Self>, shard: &Rc<ShardServices<E>>, store: StoreId) -> Link {
+        let gateway = Rc::downgrade(self);
+        Link::open(shard, Sender::Gateway(pipes::gateway_id(shard)), 0, store, move |event| {
+            if let Some(gateway) = gateway.upgrade() {
+                gateway.state.borrow_mut().on_link_event(store, event);
+            }
+        })
+    }
+
+    async fn tick<E: Effects>(self: Rc<Self>, shard: Rc<ShardServices<E>>) {
+        let mut isolated = Duration::ZERO;
+        while !shard.stopping() {
+            shard.effects.clock().sleep(TICK).await;
+            isolated = if shard.replicas.has_lease() { Duration::ZERO } else { isolated + TICK };
+            if isolated >= ISOLATION_MAX {
+                self.close_pipes();
+            }
+            let mut state = self.state.borrow_mut();
+            state.stores().into_iter().for_each(|store| state.with_pipe(store, |_| {}));
+        }
+    }
+
+    /// The cluster deletes the exclusive queues of a fenced broker, so their owners have to reconnect.
+    async fn watch_fencing<E: Effects>(self: Rc<Self>, shard: Rc<ShardServices<E>>) {
+        while !shard.stopping() {
+            let store = StoreId::Local(pipes::gateway_id(&shard));
+            shard.current.image_changed().await;
+            if pipes::is_gone(&shard.image(), store) {
+                let clients = &mut self.state.borrow_mut().clients;
+                clients.values_mut().filter(|inbox| inbox.own_store.is_some()).for_each(|inbox| inbox.lose());
+            }
+        }
+    }
+
+    fn close_pipes(&self) {
+        for (store, link) in self.links.take() {
+            link.send(self.state.borrow_mut().close_pipe(store));
+        }
+    }
+}

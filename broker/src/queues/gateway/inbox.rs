@@ -1,0 +1,113 @@
+//! What a gateway keeps for one client: its events, and the reasons why it must not publish.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::task::{Context, Poll, Waker};
+
+use queue_types::{BlockReason, ConsumerId, Message, StoreId};
+
+use super::state::Token;
+use super::{Confirm, Event};
+
+/// Direct replies are dropped while the inbox holds this many bytes of them.
+const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// What can hold back a publisher.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    Store(StoreId),
+    Topics,
+}
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    events: VecDeque<Event>,
+    waker: Option<Waker>,
+    reply_bytes: usize,
+    obstacles: BTreeMap<Obstacle, Option<BlockReason>>,
+    is_blocked: bool,
+    pub(super) consumers: BTreeSet<ConsumerId>,
+    /// Its unanswered publishes to topics, and the flushes that wait for them.
+    pub(super) topic_bytes: usize,
+    pub(super) topic_barriers: Vec<Token>,
+    /// The local store that has its exclusive queues, once it has declared one.
+    pub(super) own_store: Option<StoreId>,
+    /// It takes no more deliveries.
+    pub(super) is_closed: bool,
+    /// It may only cancel and settle. Anything else could overtake a command that was lost.
+    pub(super) is_lost: bool,
+}
+
+impl Inbox {
+    pub(super) fn push(&mut self, event: Event) {
+        self.events.push_back(event);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
+    pub(super) fn confirm(&mut self, Confirm { channel, number }: Confirm, is_stored: bool) {
+        if let Some(Event::Confirmed { channel: same, last, is_stored: alike, .. }) = self.events.back_mut()
+            && (*same, *alike, *last + 1) == (channel, is_stored, number)
+        {
+            *last = number;
+        } else {
+            self.push(Event::Confirmed { channel, first: number, last: number, is_stored });
+        }
+    }
+
+    pub(super) fn reply(&mut self, address: u64, message: Message) {
+        if self.reply_bytes < REPLY_BYTES_MAX {
+            self.reply_bytes += size_of::<Event>() + message.as_bytes().len();
+            self.push(Event::Reply { address, message });
+        }
+    }
+
+    pub(super) fn lose(&mut self) {
+        if !std::mem::replace(&mut self.is_lost, true) {
+            self.push(Event::Lost);
+        }
+    }
+
+    pub(super) fn poll(&mut self, context: &Context<'_>) -> Poll<()> {
+        if !self.events.is_empty() {
+            return Poll::Ready(());
+        }
+        self.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+        Poll::Pending
+    }
+
+    pub(super) fn take(&mut self, into: &mut VecDeque<Event>) {
+        self.reply_bytes = 0;
+        if into.is_empty() {
+            std::mem::swap(into, &mut self.events);
+        } else {
+            into.append(&mut self.events);
+        }
+    }
+
+    pub(super) fn may_publish(&self) -> bool {
+        self.obstacles.is_empty()
+    }
+
+    pub(super) fn stall(&mut self, obstacle: Obstacle, reason: Option<BlockReason>) {
+        self.obstacles.insert(obstacle, reason);
+        self.report_block();
+    }
+
+    pub(super) fn release(&mut self, obstacle: Obstacle) {
+        if self.obstacles.remove(&obstacle).is_some() {
+            self.report_block();
+            if self.may_publish() {
+                self.push(Event::Writable);
+            }
+        }
+    }
+
+    fn report_block(&mut self) {
+        let reason = self.obstacles.values().find_map(|reason| *reason);
+        if self.is_blocked != reason.is_some() {
+            self.is_blocked = reason.is_some();
+            self.push(Event::Blocked(reason));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The work of a client that must finish even if its connection ends first: cancels, declares of exclusive queues, and the cleanup.
+
+use std::cell::{Cell, RefMut};
+use std::rc::Rc;
+
+use ::topology::Owner;
+use queue_engine::pipe::ClientId;
+use queue_types::{Outcome, StoreId};
+use runtime::Effects;
+use runtime::sync::{Notify, oneshot};
+
+use super::driver::Gateway;
+use super::state::State;
+use super::{Answer, Consumer, QueueError};
+use crate::queues::topology;
+use crate::shard::services::ShardServices;
+
+pub(super) struct Session<E: Effects> {
+    pub(super) shard: Rc<ShardServices<E>>,
+    pub(super) gateway: Rc<Gateway>,
+    pub(super) id: ClientId,
+    /// Tasks that a flush waits for.
+    running: Cell<usize>,
+    finished: Notify,
+}
+
+impl<E: Effects> Session<E> {
+    pub(super) fn new(shard: &Rc<ShardServices<E>>) -> Rc<Self> {
+        let gateway = Gateway::of(shard);
+        let id = gateway.state.borrow_mut().add_client();
+        Rc::new(Self { shard: Rc::clone(shard), gateway, id, running: Cell::new(0), finished: Notify::new() })
+    }
+
+    pub(super) fn state(&self) -> RefMut<'_, State> {
+        self.gateway.state.borrow_mut()
+    }
+
+    pub(super) fn check(&self) -> Result<(), QueueError> {
+        if self.state().is_lost(self.id) { Err(QueueError::Lost) } else { Ok(()) }
+    }
+
+    /// Run `work` to its end, whether or not its answer is awaited.
+    pub(super) fn run<T: 'static>(self: &Rc<Self>, work: Answer<T>) -> Answer<T> {
+        let (this, (sender, answer)) = (Rc::clone(self), oneshot::channel());
+        self.running.update(|running| running + 1);
+        self.shard.effects.spawn(async move {
+            let _unwanted = sender.send(work.await);
+            this.running.update(|running| running - 1);
+            this.finished.notify_all();
+        });
+        Box::pin(async move { answer.await? })
+    }
+
+    pub(super) fn cancel(self: &Rc<Self>, consumer: Consumer) -> Answer<()> {
+        let Some(detached) = self.state().detach(consumer.id) else { return Box::pin(async { Ok(()) }) };
+        let this = Rc::clone(self);
+        self.run(Box::pin(async move {
+            let outcome = detached.await;
+            this.state().end_subscription(consumer.id);
+            if outcome? == Some(Outcome::Closed) {
+                topology::remove_closed(&this.shard, consumer.queue.id).await?;
+            }
+            Ok(())
+        }))
+    }
+
+    pub(super) fn flush(self: &Rc<Self>) -> Answer<()> {
+        let (this, flushed) = (Rc::clone(self), self.state().flush(self.id));
+        Box::pin(async move {
+            flushed.await?;
+            this.until_idle().await;
+            this.check()
+        })
+    }
+
+    /// It may be repeated, also after an earlier one was dropped.
+    pub(super) fn close(self: &Rc<Self>) -> Answer<()> {
+        let consumers = self.state().consumers_of(self.id);
+        consumers.into_iter().for_each(|consumer| drop(self.cancel(consumer)));
+        self.state().refuse_deliveries(self.id);
+        let this = Rc::clone(self);
+        Box::pin(async move {
+            this.until_idle().await;
+            let own_store = this.state().clients.get(&this.id).and_then(|inbox| inbox.own_store);
+            if let Some(store @ StoreId::Local(gateway)) = own_store {
+                // Rejections must reach the queues first, or their dead letters would be lost. Publishes need not: the store may be blocked.
+                let settled = this.state().settled(this.id, store);
+                let _pipe_closed = settled.await;
+                topology::release(&this.shard, Owner { gateway, connection: this.id }).await;
+                this.state().with_inbox(this.id, |inbox| inbox.own_store = None);
+            }
+            this.flush().await
+        })
+    }
+
+    /// Clean up after a client whose last handle is gone.
+    pub(super) fn end(self: &Rc<Self>) {
+        self.state().abandon(self.id);
+        let (this, closed) = (Rc::clone(self), self.close());
+        self.shard.effects.spawn(async move {
+            let _lost = closed.await;
+            this.state().remove_client(this.id);
+        });
+    }
+
+    async fn until_idle(&self) {
+        while self.running.get() > 0 {
+            self.finished.notified().await;
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The pipes and clients of one gateway. It does no I/O: the driver carries its frames.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use queue_engine::pipe::{ClientId, Output, Pipe};
+use queue_types::{
+    Command, ConsumerId, Message, Outcome, QueueId, QueueRef, Settlement, StoreId, TableVersion, ToStore,
+};
+use runtime::hash::HashMap;
+use runtime::sync::{Notify, oneshot};
+
+use super::consuming::Subscription;
+use super::inbox::{Inbox, Obstacle};
+use super::publishing::TopicToken;
+use super::{Confirm, Consumer, Event};
+use crate::mutant::{Mutant, planted};
+use crate::queues::pipes::LinkEvent;
+
+/// The publish credit of a gateway, which its pipes share equally within these limits.
+const CREDIT_BYTES: usize = 32 << 20;
+const PIPE_CREDIT_BYTES_MIN: usize = 256 << 10;
+const PIPE_CREDIT_BYTES_MAX: usize = 4 << 20;
+
+/// Receives the outcome of a command. It is cancelled if the pipe is lost.
+pub(super) type Awaited = oneshot::Receiver<Option<Outcome>>;
+
+/// Where the answer to a command goes.
+pub(super) enum Token {
+    Confirm(Confirm),
+    Caller(oneshot::Sender<Option<Outcome>>),
+    /// As `Caller`, for a `Get` from this queue. An entry that the caller no longer wants is returned.
+    Get(Box<(QueueRef, oneshot::Sender<Option<Outcome>>)>),
+    /// One of several commands with a common answer.
+    Part(Rc<Joint>),
+}
+
+/// The common answer, which is given when its last reference completes.
+pub(super) struct Joint {
+    token: Cell<Option<Token>>,
+    has_failed: Cell<bool>,
+}
+
+struct OpenPipe {
+    pipe: Pipe<Token>,
+    is_dirty: bool,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pipes: BTreeMap<StoreId, OpenPipe>,
+    /// The pipes that may have frames to send.
+    dirty: Vec<StoreId>,
+    last_id: u64,
+    pub(super) clients: HashMap<ClientId, Inbox>,
+    pub(super) subscriptions: HashMap<ConsumerId, Subscription>,
+    pub(super) reply_addresses: BTreeMap<QueueId, (StoreId, ClientId)>,
+    pub(super) to_topics: Vec<(Arc<str>, Message, TopicToken)>,
+    pub(super) topic_bytes: usize,
+    pub(super) replies: Vec<(QueueRef, Message)>,
+    /// Wakes the driver.
+    pub(super) has_work: Rc<Notify>,
+}
+
+impl Token {
+    pub(super) fn caller() -> (Self, Awaited) {
+        let (sender, awaited) = oneshot::channel();
+        (Self::Caller(sender), awaited)
+    }
+
+    /// The creator must complete its own reference too, after it has handed out the parts.
+    pub(super) fn split(self) -> Rc<Joint> {
+        Rc::new(Joint { token: Cell::new(Some(self)), has_failed: Cell::new(false) })
+    }
+}
+
+pub(super) const fn refused() -> Option<Outcome> {
+    Some(Outcome::Refused(Vec::new()))
+}
+
+impl State {
+    pub(super) const fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    pub(super) fn add_client(&mut self) -> ClientId {
+        let id = self.next_id();
+        self.clients.insert(id, Inbox::default());
+        id
+    }
+
+    /// Note that a client's connection has ended.
+    pub(super) fn abandon(&mut self, client: ClientId) {
+        for store in self.busy_stores() {
+            self.with_pipe(store, |pipe| pipe.abandon(client));
+        }
+    }
+
+    pub(super) fn remove_client(&mut self, client: ClientId) {
+        self.clients.remove(&client);
+        self.pipes.values_mut().for_each(|open| open.pipe.forget(client));
+    }
+
+    pub(super) fn with_inbox(&mut self, client: ClientId, change: impl FnOnce(&mut Inbox)) {
+        if let Some(inbox) = self.clients.get_mut(&client) {
+            change(inbox);
+        }
+    }
+
+    pub(super) fn is_lost(&self, client: ClientId) -> bool {
+        self.clients.get(&client).is_none_or(|inbox| inbox.is_lost)
+    }
+
+    pub(super) fn stores(&self) -> Vec<StoreId> {
+        self.pipes.keys().copied().collect()
+    }
+
+    /// The stores that have commands to answer.
+    pub(super) fn busy_stores(&self) -> Vec<StoreId> {
+        self.pipes.iter().filter(|(_, open)| !open.pipe.is_answered()).map(|(store, _)| *store).collect()
+    }
+
+    /// Queue a command, and open a pipe for it if there is none.
+    pub(super) fn push(
+        &mut self,
+        client: ClientId,
+        (store, table): (StoreId, TableVersion),
+        command: Command,
+        token: Option<Token>,
+    ) {
+        if !self.pipes.contains_key(&store) {
+            let pipe = Pipe::new(self.next_id(), self.pipe_credit());
+            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false });
+        }
+        self.with_pipe(store, |pipe| pipe.push(client, table, command, token));
+    }
+
+    /// Queue a command about `queue`. For a client that is lost, the token is dropped instead.
+    pub(super) fn request(
+        &mut self,
+        client: ClientId,
+        (queue, table): (QueueRef, TableVersion),
+        command: Command,
+        token: Token,
+    ) {
+        if !self.is_lost(client) {
+            self.push(client, (queue.store, table), command, Some(token));
+        }
+    }
+
+    /// Change the pipe to `store`, if there is one, and act on what it reports.
+    pub(super) fn with_pipe(&mut self, store: StoreId, change: impl FnOnce(&mut Pipe<Token>)) {
+        let Some(open) = self.pipes.get_mut(&store) else { return };
+        change(&mut open.pipe);
+        if !std::mem::replace(&mut open.is_dirty, true) {
+            self.dirty.push(store);
+            self.has_work.notify_one();
+        }
+        if open.pipe.has_outputs() {
+            self.dispatch(store);
+        }
+    }
+
+    pub(super) fn take_dirty(&mut self) -> Vec<StoreId> {
+        std::mem::take(&mut self.dirty)
+    }
+
+    /// The frames for a store, and whether its pipe is still open after them.
+    pub(super) fn take_frames(&mut self, store: StoreId, now_ms: u64) -> (Vec<ToStore>, bool) {
+        let credit = self.pipe_credit();
+        let Some(open) = self.pipes.get_mut(&store) else { return (Vec::new(), false) };
+        open.is_dirty = false;
+        open.pipe.set_credit(credit);
+        let (frames, is_closed) = (open.pipe.take_frames(now_ms), open.pipe.is_closed());
+        self.dispatch(store);
+        if is_closed {
+            self.close_pipe(store);
+        }
+        (frames, !is_closed)
+    }
+
+    pub(super) fn on_link_event(&mut self, store: StoreId, event: LinkEvent) {
+        self.with_pipe(store, |pipe| match event {
+            LinkEvent::Connected => {
+                if planted(Mutant::RoutesAgainOnRetry) {
+                    let publishes = pipe.unanswered().filter(|(_, it)| matches!(it, Command::Publish { .. }));
+                    let again: Vec<_> = publishes.map(|(client, it)| (client, it.clone())).collect();
+                    again.into_iter().for_each(|(client, it)| pipe.push(client, TableVersion(0), it, None));
+                }
+                pipe.connected();
+            }
+            LinkEvent::Broken => pipe.disconnected(),
+            LinkEvent::Events(events) => events.into_iter().for_each(|event| pipe.receive(event)),
+            LinkEvent::Gone => drop(pipe.close()),
+        });
+    }
+
+    /// End a pipe for good, and return its last frames. The clients that depend on it are lost. A client that only used the exclusive queue of
+    /// another connection is not: its publishes are refused.
+    pub(super) fn close_pipe(&mut self, store: StoreId) -> Vec<ToStore> {
+        let Some(OpenPipe { mut pipe, .. }) = self.pipes.remove(&store) else { return Vec::new() };
+        let (frames, unfinished) = (pipe.close(), pipe.into_unfinished());
+        for client in unfinished.clients {
+            self.with_inbox(client, |inbox| {
+                if matches!(store, StoreId::Shared(_)) || inbox.own_store == Some(store) {
+                    inbox.lose();
+                }
+                inbox.release(Obstacle::Store(store));
+            });
+        }
+        self.end_subscriptions_of(store);
+        for (client, token) in unfinished.tokens {
+            if matches!(token, Token::Confirm(_) | Token::Part(_)) {
+                self.complete(client, token, refused());
+            }
+        }
+        frames
+    }
+
+    pub(super) fn complete(&mut self, client: ClientId, token: Token, outcome: Option<Outcome>) {
+        match token {
+            Token::Confirm(confirm) => {
+                self.with_inbox(client, |inbox| inbox.confirm(confirm, outcome.is_none()))
+            }
+            Token::Caller(caller) => drop(caller.send(outcome)),
+            Token::Get(get) => {
+                if let Err(Some(Outcome::Got(delivery, _))) = get.1.send(outcome) {
+                    self.settle(client, get.0, delivery.entry, Settlement::Unseen);
+                }
+            }
+            Token::Part(joint) => {
+                joint.has_failed.update(|has_failed| has_failed || outcome.is_some());
+                if planted(Mutant::ConfirmsAfterFirstStore) {
+                    self.complete_joint(client, &joint);
+                }
+                self.release_joint(client, joint);
+            }
+        }
+    }
+
+    pub(super) fn release_joint(&mut self, client: ClientId, joint: Rc<Joint>) {
+        if let Some(joint) = Rc::into_inner(joint) {
+            self.complete_joint(client, &joint);
+        }
+    }
+
+    fn complete_joint(&mut self, client: ClientId, joint: &Joint) {
+        if let Some(token) = joint.token.take() {
+            self.complete(client, token, refused().filter(|_| joint.has_failed.get()));
+        }
+    }
+
+    fn pipe_credit(&self) -> usize {
+        (CREDIT_BYTES / self.pipes.len().max(1)).clamp(PIPE_CREDIT_BYTES_MIN, PIPE_CREDIT_BYTES_MAX)
+    }
+
+    fn dispatch(&mut self, store: StoreId) {
+        let outputs = self.pipes.get_mut(&store).map(|open| open.pipe.take_outputs());
+        for output in outputs.into_iter().flatten() {
+            match output {
+                Output::Answered(client, token, outcome) => self.complete(client, token, outcome),
+                Output::Deliver(client, (queue, id), delivery) => {
+                    let consumer = Consumer { id, queue: QueueRef { store, id: queue } };
+                    self.pass_on(client, id, Event::Deliver { consumer, delivery });
+                }
+                Output::Cancelled(client, id) => self.cancelled(client, id),
+                Output::Stalled(client, reason) => {
+                    self.with_inbox(client, |inbox| inbox.stall(Obstacle::Store(store), reason));
+                }
+                Output::Released(client) => self.with_inbox(client, |it| it.release(Obstacle::Store(store))),
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Links from gateways and stores to any store, and calls to services, across shards and brokers.
+
+use model::NodeId;
+use queue_types::{GatewayId, StoreId};
+use runtime::Effects;
+
+use crate::metadata::{BrokerImage, MetadataImage};
+use crate::shard::services::ShardServices;
+
+mod calls;
+mod hub;
+mod link;
+mod packet;
+mod peers;
+mod routing;
+
+pub(crate) use calls::{Place, Service, call, register, send_reply};
+pub(crate) use link::{Link, LinkEvent};
+pub(crate) use packet::PREFACE;
+pub(crate) use peers::serve_peer;
+pub(crate) use routing::{emit, store_stopped};
+
+/// An incarnation is the broker epoch, followed by this many random bits. The epoch orders the starts of a broker. The bits tell them
+/// apart if a single broker crashes before its registration is durable.
+const RANDOM_BITS: u32 = 24;
+
+/// This shard's identity. It is only valid once this start of the broker is registered.
+pub(crate) fn gateway_id<E: Effects>(shard: &ShardServices<E>) -> GatewayId {
+    let node = shard.identity.node_id;
+    GatewayId {
+        node: node.0,
+        incarnation: shard.image().broker(node).map_or(0, |broker| incarnation_of(broker)),
+        shard: u16::try_from(shard.index).expect("there is one shard for each core"),
+    }
+}
+
+/// False if the gateway's broker is unknown, fenced, or has restarted. An image that is older than its registration counts it as alive.
+pub(crate) fn is_alive(image: &MetadataImage, gateway: GatewayId) -> bool {
+    image.broker(NodeId(gateway.node)).is_some_and(|broker| {
+        let registered = incarnation_of(broker);
+        registered >> RANDOM_BITS < gateway.incarnation >> RANDOM_BITS
+            || (registered == gateway.incarnation && !broker.is_fenced)
+    })
+}
+
+/// Whether a store has ended with its broker.
+pub(crate) fn is_gone(image: &MetadataImage, store: StoreId) -> bool {
+    matches!(store, StoreId::Local(gateway) if !is_alive(image, gateway))
+}
+
+fn incarnation_of(broker: &BrokerImage) -> u64 {
+    let [.., a, b, c] = broker.incarnation.0;
+    broker.epoch.0.cast_unsigned() << RANDOM_BITS | u64::from(u32::from_be_bytes([0, a, b, c]))
+}
