@@ -30,14 +30,17 @@ impl TableBuf {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
+/// The part of a method that cannot be decoded.
 pub(crate) enum Malformed {
-    #[error("cannot decode method: {0}")]
-    Field(#[from] FieldError),
-    #[error("Malformed UTF-8 in shortstr")]
+    Field(FieldError),
     Text,
-    #[error("unknown method")]
     Method,
+}
+
+impl From<FieldError> for Malformed {
+    fn from(error: FieldError) -> Self {
+        Self::Field(error)
+    }
 }
 
 /// Consecutive flags share a byte. `next_bit` is the mask of the next one, or 0 if it starts a byte.

@@ -89,13 +89,17 @@ impl<'a> Frame<'a> {
 
     fn describe(&self) -> String {
         let extent = if self.payload.len() > 16 { "first 16" } else { "all" };
-        let shown = &self.payload[..self.payload.len().min(16)];
-        let octets = if !shown.is_empty() && shown.iter().all(|byte| matches!(byte, b' '..=b'~')) {
-            format!("\"{}\"", shown.escape_ascii())
-        } else {
-            shown.iter().map(u8::to_string).collect::<Vec<_>>().join(",")
-        };
-        format!("type {}, {extent} octets = <<{octets}>>", self.kind)
+        format!("type {}, {extent} octets = {}", self.kind, octets(self.payload, 16))
+    }
+}
+
+/// The first bytes, in the notation of RabbitMQ's reply texts.
+pub(crate) fn octets(bytes: &[u8], limit: usize) -> String {
+    let shown = &bytes[..bytes.len().min(limit)];
+    if !shown.is_empty() && shown.iter().all(|byte| matches!(byte, b' '..=b'~')) {
+        format!("<<\"{}\">>", shown.escape_ascii())
+    } else {
+        format!("<<{}>>", shown.iter().map(u8::to_string).collect::<Vec<_>>().join(","))
     }
 }
 

@@ -8,6 +8,8 @@ mod method;
 pub mod mutant;
 mod output;
 pub mod server;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 
 pub use exception::{Code, Exception};
 pub use field::{LongString, TableBuf};

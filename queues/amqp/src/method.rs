@@ -4,6 +4,7 @@ use bytes::BytesMut;
 use queue_types::{FieldError, TableView};
 
 use crate::field::{Field, Malformed, Reader, Writer};
+use crate::frame::octets;
 use crate::{Code, Exception, LongString};
 
 /// A row has the class id, the method id, the name and the arguments. Types in brackets are reserved fields.
@@ -160,6 +161,14 @@ impl<'a> Method<'a> {
     pub fn decode(payload: &'a [u8]) -> Result<Self, Exception> {
         let reader = &mut Reader::new(payload);
         let id = (u16::get(reader).unwrap_or(0), u16::get(reader).unwrap_or(0));
-        Self::read(id, reader).map_err(|error| Code::FrameError.because(error.to_string()).during(id))
+        let arguments = reader.rest;
+        Self::read(id, reader).map_err(|error| match error {
+            Malformed::Text => Code::FrameError.because("Malformed UTF-8 in shortstr"),
+            Malformed::Method => Code::FrameError.because("unknown method").during(id),
+            Malformed::Field(FieldError::Truncated | FieldError::TrailingBytes) => {
+                Code::FrameError.because(format!("cannot decode {}", octets(arguments, 48))).during(id)
+            }
+            Malformed::Field(error) => Code::FrameError.because(error.to_string()).during(id),
+        })
     }
 }

@@ -43,6 +43,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "coordinator", case: targets::coordinator::case, cost: 5 },
     Target { name: "login", case: targets::login::case, cost: 40 },
     Target { name: "security_settings", case: targets::security_settings::case, cost: 10 },
+    Target { name: "amqp_fields", case: targets::amqp_fields::case, cost: 1 },
+    Target { name: "amqp_connection", case: targets::amqp_connection::case, cost: 10 },
 ];
 
 /// Run `cases` cases of a target, from `seed` on.

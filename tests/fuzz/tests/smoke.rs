@@ -81,3 +81,13 @@ fn login() {
 fn security_settings() {
     smoke("security_settings", 1_000);
 }
+
+#[test]
+fn amqp_fields() {
+    smoke("amqp_fields", 20_000);
+}
+
+#[test]
+fn amqp_connection() {
+    smoke("amqp_connection", 3_000);
+}

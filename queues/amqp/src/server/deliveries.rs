@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use queue_types::{Delivery, Envelope, Value};
+use queue_types::{Delivery, Envelope, Message, Value};
 
 use super::channel::Channel;
 use super::consuming::give_back;
@@ -10,6 +10,8 @@ use super::unacked::Held;
 use super::{Connection, Host, Origin, Shared, Source};
 use crate::Method;
 
+/// In the first byte of the property flags.
+const HEADERS_FLAG: u8 = 0x20;
 /// No delivery is added to an output of this size.
 const OUTPUT_BYTES: usize = 256 << 10;
 /// Direct replies have no flow control, so they are dropped when this much waits for a consumer.
@@ -125,17 +127,25 @@ impl Channel {
         self.hand_over(shared, Rc::new(source), delivery, no_ack);
     }
 
+    /// A stored message keeps its `BCC` header for later routing, but no client may see it.
+    pub(super) fn send_content(&self, shared: &mut Shared, message: &Message, delivery_count: Option<u32>) {
+        let (Envelope { mut properties, .. }, body) = message.parts();
+        let has_headers = properties.first().is_some_and(|flags| flags & HEADERS_FLAG != 0);
+        let mut changed = Vec::new();
+        if delivery_count.is_some() || (has_headers && message.properties().header("BCC").is_some()) {
+            let count = delivery_count.map(|count| Value::I64(count.into()));
+            let changes = [("BCC", None), ("x-delivery-count", count.as_ref())];
+            message.properties().encode_with_headers(&changes[..=usize::from(count.is_some())], &mut changed);
+            properties = &changed;
+        }
+        shared.out.content(self.id.number(), properties, body, Some(message.as_bytes()));
+    }
+
     /// Send the content, and record the delivery under the next tag.
     fn hand_over(&mut self, shared: &mut Shared, source: Rc<Source>, delivery: &Delivery, no_ack: bool) {
         let Delivery { entry, message, .. } = delivery;
-        let (Envelope { mut properties, .. }, body) = message.parts();
-        let mut counted = Vec::new();
-        if source.counts_deliveries && delivery.redelivered {
-            let count = Value::I64(delivery.failures.into());
-            message.properties().encode_with_headers(&[("x-delivery-count", Some(&count))], &mut counted);
-            properties = &counted;
-        }
-        shared.out.content(self.id.number(), properties, body, Some(message.as_bytes()));
+        let count = (source.counts_deliveries && delivery.redelivered).then_some(delivery.failures);
+        self.send_content(shared, message, count);
         self.last_tag += 1;
         if no_ack {
             return shared.unsent.push((source.origin, *entry));

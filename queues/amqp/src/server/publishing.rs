@@ -162,9 +162,6 @@ impl Channel {
             let properties = Properties { reply_to: Some(address.as_bytes()), ..*properties }.to_vec();
             message = Message::new(&Envelope { properties: &properties, ..*envelope }, message.parts().1);
         }
-        if properties.header("BCC").is_some() {
-            message = message.without_header("BCC");
-        }
         let is_returned = mandatory && shared.route.targets.is_empty();
         if let Some(transaction) = &mut self.transaction {
             return transaction.publish(shared, message, is_returned);
@@ -178,12 +175,12 @@ impl Channel {
     }
 
     pub(super) fn send_return(&self, shared: &mut Shared, message: &Message) {
-        let (Envelope { exchange, routing_key, properties, .. }, body) = message.parts();
+        let (Envelope { exchange, routing_key, .. }, _) = message.parts();
         let number = self.id.number();
         shared
             .out
             .method(number, &Method::BasicReturn { code: 312, text: "NO_ROUTE", exchange, routing_key });
-        shared.out.content(number, properties, body, Some(message.as_bytes()));
+        self.send_content(shared, message, None);
     }
 }
 

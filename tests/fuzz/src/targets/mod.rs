@@ -1,5 +1,7 @@
 //! One file for each parser.
 
+pub(crate) mod amqp_connection;
+pub(crate) mod amqp_fields;
 pub(crate) mod append;
 mod batches;
 pub(crate) mod config;

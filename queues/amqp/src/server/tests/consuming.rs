@@ -1,0 +1,115 @@
+use queue_types::Settlement::{Ack, Fail, Reject, Unseen};
+
+use super::*;
+use crate::testing::TIMEOUT_MS;
+
+const fn ack(tag: u64, multiple: bool) -> Method<'static> {
+    Method::BasicAck { tag, multiple }
+}
+
+const fn qos(prefetch_count: u16, global: bool) -> Method<'static> {
+    Method::BasicQos { prefetch_size: 0, prefetch_count, global }
+}
+
+#[test]
+fn tags_are_settled_once_in_any_order() {
+    let mut client = open();
+    let origin = client.consume("c", false);
+    client.deliver_many(origin, 100, 1);
+    client.read();
+    (4..=98).for_each(|tag| client.send(1, ack(tag, false)));
+    client.host.settled.clear();
+    client.send(1, Method::BasicReject { tag: 2, requeue: false });
+    client.send(1, ack(99, true));
+    assert_eq!(client.call(1, ack(50, true)), ["1 Close 406"]);
+    assert_eq!(client.host.settled, [(2, Reject), (1, Ack), (3, Ack), (99, Ack), (100, Fail)]);
+}
+
+#[test]
+pub(super) fn acks_of_a_transaction_count_only_when_committed() {
+    let mut client = open();
+    let origin = client.consume("c", false);
+    client.deliver_many(origin, 3, 1);
+    for method in [
+        Method::TxSelect,
+        ack(2, true),
+        Method::TxRollback,
+        ack(2, false),
+        Method::TxCommit,
+        ack(0, true),
+        CLOSE_CHANNEL,
+    ] {
+        client.call(1, method);
+    }
+    assert_eq!(client.host.settled, [(2, Ack), (1, Fail), (3, Fail)]);
+}
+
+#[test]
+fn consumers_share_a_global_prefetch_in_turns() {
+    let mut client = open();
+    let origins = [client.consume("a", false), client.consume("b", false), client.consume("free", true)];
+    client.call(1, qos(1, true));
+    assert_eq!(client.host.prefetches, [1, 1]);
+    origins.into_iter().for_each(|origin| client.deliver_many(origin, 1, 1));
+    assert_eq!(client.read(), ["1 Deliver a 1", "1 Deliver free 2"]);
+    client.send(1, ack(1, false));
+    client.deliver_many(origins[0], 1, 1);
+    assert_eq!(client.read(), ["1 Deliver b 3"]);
+    assert_eq!(client.call(1, qos(0, true)), ["1 BasicQosOk", "1 Deliver a 4"]);
+}
+
+#[test]
+fn a_new_prefetch_reaches_running_consumers_only_for_celery() {
+    for (product, changes) in [("pika", &[][..]), ("py-amqp", &[5])] {
+        let mut client = Harness::open(Settings::default(), product);
+        client.consume("c", false);
+        client.call(1, qos(5, false));
+        assert_eq!(client.host.prefetches, changes);
+    }
+}
+
+#[test]
+fn nothing_is_delivered_after_a_cancel_or_a_close() {
+    let cancel = |nowait| Method::BasicCancel { consumer_tag: "c", nowait };
+    for (method, expected) in [
+        (cancel(false), &["1 Deliver c 1", "1 BasicCancelOk"][..]),
+        (cancel(true), &[]),
+        (CLOSE_CHANNEL, &["1 ChannelCloseOk"]),
+    ] {
+        let mut client = open();
+        let origin = client.consume("c", false);
+        client.send(1, method);
+        client.deliver_many(origin, 1, 1);
+        client.respond_to_all();
+        client.deliver_many(origin, 1, 1);
+        assert_eq!(client.read(), expected);
+        assert_eq!(client.host.settled.last(), Some(&(2, Unseen)));
+        client.finish();
+    }
+}
+
+#[test]
+fn a_no_ack_delivery_is_settled_by_the_outcome_of_its_send() {
+    let mut client = open();
+    let origin = client.consume("c", true);
+    client.deliver_many(origin, 3, 300_000);
+    assert_eq!(client.host.settled, []);
+    assert_eq!(client.read(), ["1 Deliver c 1"]);
+    client.connection.take_output(&mut client.host);
+    client.connection.sent(&mut client.host, false);
+    client.finish();
+    assert_eq!(client.host.settled, [(1, Ack), (2, Fail), (3, Unseen)]);
+}
+
+#[test]
+fn an_overdue_delivery_closes_its_channel() {
+    let mut client = open();
+    let origin = client.consume("c", false);
+    client.deliver_many(origin, 1, 1);
+    client.at(2000);
+    client.deliver_many(origin, 1, 1);
+    client.call(1, ack(1, false));
+    assert_eq!(client.at(TIMEOUT_MS), NOTHING);
+    assert_eq!(client.at(TIMEOUT_MS + 2000), ["0 Heartbeat", "1 Close 406"]);
+    assert_eq!(client.host.settled, [(1, Ack), (2, Fail)]);
+}
