@@ -276,10 +276,12 @@ impl<E: Effects> LogManager<E> {
         StorageStats { segments: sizes.total().segments, log_bytes: sizes.total().bytes, ..self.stats() }
     }
 
-    /// The size of the disk and its free space above the reserve, as of the last check.
+    /// The size of the disk and its free space above the reserve, once this shard's pending appends are written.
     pub fn spare_space(&self) -> runtime::DiskSpace {
         let stats = self.shard.stats.borrow();
-        let spare = stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes);
+        let unchecked = stats.bytes_appended.saturating_sub(self.shard.space_checked_at.get());
+        let spare =
+            stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes).saturating_sub(unchecked);
         runtime::DiskSpace {
             total: stats.disk_total_bytes,
             available: self.shard.disk_full.get().map_or(spare, |_| 0),

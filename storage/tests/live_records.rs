@@ -207,6 +207,15 @@ fn a_disk_at_its_reserve_is_swept() {
 }
 
 #[test]
+fn spare_space_counts_appends_before_they_are_written() {
+    run(async |_, broker, log| {
+        let before = broker.manager.spare_space().available;
+        log.append_trusted(&batch(0..45), LeaderEpoch(0), 1_000).unwrap();
+        assert_eq!(broker.manager.spare_space().available, before - log.size_bytes());
+    });
+}
+
+#[test]
 fn a_trusted_batch_may_exceed_a_segment_but_must_start_at_the_end() {
     run(async |_, _broker, log| {
         log.append_trusted(&batch(0..45), LeaderEpoch(0), 1_000).unwrap();

@@ -67,6 +67,8 @@ pub(crate) struct StorageShard<E: Effects> {
     pub(crate) disk_full: Cell<Option<u64>>,
     /// Bytes that may be appended before free space has to be looked at again.
     pub(crate) space_credit: Cell<u64>,
+    /// How many of the appended bytes were on the disk at the last check of its free space.
+    pub(crate) space_checked_at: Cell<u64>,
     /// They were.
     pub(crate) space_spent: Notify,
     /// A close has begun. Logs that are opened from now on are not part of it.
@@ -119,6 +121,7 @@ impl<E: Effects> StorageShard<E> {
             busy_wake: Notify::new(),
             disk_full: Cell::new(None),
             space_credit: Cell::new(SPACE_CREDIT_MIN),
+            space_checked_at: Cell::new(0),
             space_spent: Notify::new(),
             is_stopping: Cell::new(false),
             closing: Cell::new(false),

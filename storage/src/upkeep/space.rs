@@ -46,8 +46,10 @@ pub(crate) async fn watch_spent<E: Effects>(shard: Rc<StorageShard<E>>) {
 /// Compare free space with the reserve and say how much may be appended before the next look.
 pub(crate) async fn check<E: Effects>(shard: &Rc<StorageShard<E>>) -> Result<(), StorageError> {
     let path = shard.dir.path();
+    let written = shard.stats.borrow().bytes_appended.saturating_sub(shard.stats.borrow().durable_lag_bytes);
     let space = shard.effects.disk().space(path).await;
     let space = space.map_err(|error| StorageError::io("stat", path, &error))?;
+    shard.space_checked_at.set(written);
     let reserve = shard.options().disk_reserve_bytes;
     {
         let mut stats = shard.stats.borrow_mut();

@@ -30,8 +30,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const ASK_SPACE: u8 = 1;
 
 pub(super) fn is_short<E: Effects>(manager: &LogManager<E>) -> bool {
+    is_short_after(manager, 0)
+}
+
+/// The same once this many more bytes are appended.
+pub(super) fn is_short_after<E: Effects>(manager: &LogManager<E>, bytes: usize) -> bool {
     let space = manager.spare_space();
-    space.available <= (space.total / MARGIN_SHARE).min(MARGIN_BYTES_MAX)
+    space.available.saturating_sub(bytes as u64) <= (space.total / MARGIN_SHARE).min(MARGIN_BYTES_MAX)
 }
 
 /// Keep [`Handle::has_full_follower`] current until the store ends.

@@ -69,7 +69,7 @@ impl Handle {
 #[derive(Default)]
 pub(super) struct Inbox {
     frames: VecDeque<(Sender, ToStore, usize)>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Inbox {

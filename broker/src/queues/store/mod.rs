@@ -43,6 +43,8 @@ struct Stores {
     handles: RefCell<BTreeMap<StoreId, Rc<Handle>>>,
     is_active: Cell<bool>,
     is_stopped: Cell<bool>,
+    /// A store has loaded since the last search for unused queues.
+    has_loaded: Cell<bool>,
     reloads: Cell<u64>,
     totals: Cell<QueueStats>,
 }
@@ -54,6 +56,11 @@ impl Stores {
 
     fn all(&self) -> Vec<Rc<Handle>> {
         self.handles.borrow().values().cloned().collect()
+    }
+
+    /// Bytes that have arrived and are not appended yet.
+    fn backlog_bytes(&self) -> usize {
+        self.handles.borrow().values().map(|handle| handle.inbox.borrow().bytes).sum()
     }
 
     fn has_stopped<E: Effects>(&self, shard: &ShardServices<E>) -> bool {

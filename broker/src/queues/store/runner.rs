@@ -13,7 +13,7 @@ use queue_engine::{Config, Output, Read, Store};
 use queue_types::{BlockReason, Catalog, QueueId, Sender, StoreId, ToStore};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 
-use super::disk_space::{is_short, watch_followers};
+use super::disk_space::{is_short_after, watch_followers};
 use super::guarded_catalog::GuardedCatalog;
 use super::handle::Handle;
 use super::scratch_log::ScratchLog;
@@ -29,6 +29,9 @@ const TURN_BYTES: usize = 1 << 20;
 /// The pause before a store that has failed is loaded again.
 const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 
+/// A local store that has been idle for this long frees the memory and files of its finished messages.
+const LOCAL_REST_MS: u64 = 1_000;
+
 /// Closed queues whose removal is in progress. The machine asks again for the others.
 const REMOVALS_MAX: usize = 4_096;
 
@@ -41,6 +44,7 @@ pub(super) enum StoreLog<E: Effects> {
 
 struct Runner<E: Effects> {
     shard: Rc<ShardServices<E>>,
+    stores: Rc<Stores>,
     handle: Rc<Handle>,
     log: StoreLog<E>,
     /// To the stores that this one transfers messages to.
@@ -55,9 +59,9 @@ pub(super) async fn run<E: Effects>(
     handle: Rc<Handle>,
     log: StoreLog<E>,
 ) {
-    let runner = Runner { shard, handle, log, links: Rc::default(), removals: Rc::default() };
+    let runner = Runner { shard, stores, handle, log, links: Rc::default(), removals: Rc::default() };
     let failure = runner.serve().await.err().filter(|_| runner.is_wanted());
-    let Runner { shard, handle, log, links, .. } = runner;
+    let Runner { shard, stores, handle, log, links, .. } = runner;
     handle.end();
     drop(links);
     pipes::store_stopped(&shard, handle.id);
@@ -105,7 +109,8 @@ impl<E: Effects> Runner<E> {
         match &self.log {
             StoreLog::Shared(log) if log.partition.is_under_min_isr() => Some(BlockReason::Replicas),
             StoreLog::Shared(log) => {
-                (is_short(&log.manager) || self.handle.has_full_follower.get()).then_some(BlockReason::Disk)
+                let is_short = is_short_after(&log.manager, self.stores.backlog_bytes());
+                (is_short || self.handle.has_full_follower.get()).then_some(BlockReason::Disk)
             }
             StoreLog::Local(log) => log.is_full().then_some(BlockReason::Disk),
         }
@@ -119,6 +124,7 @@ impl<E: Effects> Runner<E> {
             StoreLog::Local(log) => {
                 // So that the batches of short queues die before they are due for a file.
                 config.checkpoint_bytes = config.checkpoint_bytes.min(log.bytes_max as u64 / 4);
+                config.rest_ms = LOCAL_REST_MS;
                 Store::new(config, 0, now(&self.shard.effects))
             }
             StoreLog::Shared(log) => {
@@ -137,6 +143,7 @@ impl<E: Effects> Runner<E> {
             }
         };
         self.handle.machine.replace(Some(machine));
+        self.stores.has_loaded.set(true);
         supervisor::fence(&self.shard.image(), &self.handle);
         Ok(())
     }

@@ -12,7 +12,7 @@ use super::Stores;
 use crate::shard::services::ShardServices;
 
 /// Queues that are visited between two yields.
-const QUEUES_AT_ONCE: usize = 512;
+pub(super) const QUEUES_AT_ONCE: usize = 512;
 
 const TOTALS_INTERVAL: Duration = Duration::from_secs(1);
 

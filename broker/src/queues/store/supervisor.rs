@@ -3,17 +3,18 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use model::LeaderEpoch;
 use queue_engine::Store;
-use queue_types::{BlockReason, FromStore, StoreId};
-use runtime::{Clock, Effects};
+use queue_types::{BlockReason, Catalog, FromStore, StoreId, TableVersion, Target};
+use runtime::{Clock, Effects, yield_now};
 
 use super::creation::{count, partition_key};
 use super::handle::Handle;
 use super::runner::{self, StoreLog};
 use super::scratch_log::ScratchLog;
 use super::shared_log::SharedLog;
+use super::statistics::QUEUES_AT_ONCE;
 use super::{Stores, statistics, sweeper};
 use crate::config::BrokerConfig;
 use crate::metadata::MetadataImage;
@@ -22,6 +23,7 @@ use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
 
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+const UNUSED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cached message bodies may take this fraction of a shard's memory.
 const CACHE_SHARE: usize = 8;
@@ -60,11 +62,38 @@ async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) 
             start_led();
             let handles = stores.all();
             divide_memory(&shard.config(), &handles);
-            handles.iter().for_each(|handle| report_missing_replicas(&shard, handle));
+            for handle in handles {
+                fence(&shard.image(), &handle);
+                report_missing_replicas(&shard, &handle);
+            }
             shard.effects.clock().sleep(REVIEW_INTERVAL).await;
         }
     };
-    join3(metadata, tables, reviews).await;
+    join4(metadata, tables, reviews, watch_unused_queues(&shard, &stores)).await;
+}
+
+/// Start the expiry of queues that no command has named. A policy may have given them one, or their gateway failed right after declaring them.
+async fn watch_unused_queues<E: Effects>(shard: &ShardServices<E>, stores: &Stores) {
+    let (view, mut seen) = (topology::view(shard), TableVersion(0));
+    while !stores.has_stopped(shard) {
+        shard.effects.clock().sleep(UNUSED_INTERVAL).await;
+        let Some(table) = view.routable(shard) else { continue };
+        let may_have_new_policies =
+            table.removed_since(std::mem::replace(&mut seen, table.version())).is_none();
+        if !stores.has_loaded.take() && !may_have_new_policies {
+            continue;
+        }
+        for (visited, queue) in table.vhosts().flat_map(|vhost| vhost.queues()).enumerate() {
+            if let Target::Queue(queue) = queue.target
+                && let Some(handle) = stores.get(queue.store)
+            {
+                handle.input(|machine| machine.watch(queue.id, &*table));
+            }
+            if visited % QUEUES_AT_ONCE == 0 {
+                yield_now().await;
+            }
+        }
+    }
 }
 
 /// The store, if it runs on this shard or should.

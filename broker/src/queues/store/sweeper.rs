@@ -34,8 +34,8 @@ struct Progress {
     end: Option<(Offset, Monotonic)>,
     /// The offset of the newest live set below that end.
     live: Option<u64>,
-    /// The live set of the last sweep, and whether that was thorough.
-    swept: Option<(u64, bool)>,
+    /// The live set of the last sweep, whether that was thorough, and whether the log was idle. Only then were all its segments committed.
+    swept: Option<(u64, bool, bool)>,
     retry_at: Option<Monotonic>,
 }
 
@@ -86,15 +86,16 @@ impl Progress {
             self.end = Some((end, now));
         }
         let Some(offset) = self.live else { return Ok(()) };
-        let thorough = is_short || self.end.is_some_and(|(_, since)| now.since(since) >= IDLE_AFTER);
-        if self.swept == Some((offset, true)) || self.swept == Some((offset, thorough)) {
+        let is_idle = self.end.is_some_and(|(_, since)| now.since(since) >= IDLE_AFTER);
+        let thorough = is_short || is_idle;
+        if self.swept.is_some_and(|done| done.0 == offset && done >= (offset, thorough, is_idle)) {
             return Ok(());
         }
         if let Some(batch) = unswept_batch(log, Offset(offset.cast_signed())).await? {
             let live = partition.effects.compute(move || Live::decode(&batch)).await??;
             log.sweep(Arc::new(LiveSet(live)), thorough).await?;
         }
-        self.swept = Some((offset, thorough));
+        self.swept = Some((offset, thorough, is_idle));
         Ok(())
     }
 }
