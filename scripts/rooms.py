@@ -7,7 +7,7 @@ import pathlib
 import re
 
 # Protocol front ends. They share one line of ROOMS, so they never use each other.
-FRONT_ENDS = {"kafka", "amqp", "mqtt"}
+FRONT_ENDS = {"kafka", "amqp", "mqtt", "management"}
 
 # These serve every protocol, so they use nothing of the crate `net`, which has the wire types.
 WIRE_FREE = {"broker": {"partitions", "queues"}, "storage": set()}

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod amqp;
 pub mod cli;
 pub mod config;
 pub mod controller;
@@ -12,6 +13,7 @@ pub mod lanes;
 mod legacy;
 pub mod listeners;
 pub mod logging;
+mod management;
 pub mod mesh;
 pub mod metadata;
 pub mod metrics;

@@ -109,4 +109,14 @@ model::mutants! {
     HoldsNoAppends,
     /// Close a partition for another shard while producers wait for acknowledgements.
     HandsOverUnacknowledged,
+    /// Confirm a message when the first of its stores has it.
+    ConfirmsAfterFirstStore,
+    /// Route a message again when it is sent to a new leader.
+    RoutesAgainOnRetry,
+    /// Answer a topology change before all brokers have applied it.
+    BindsWithoutWaiting,
+    /// Route messages after the broker's lease has expired.
+    RoutesWithoutLease,
+    /// Free a store's disk space by a live set that is not committed.
+    SweepsUncommitted,
 }

@@ -1,4 +1,11 @@
-//! Delivery of single records with acknowledgements, which share groups use. No wire type is known here.
+//! Delivery of single messages with acknowledgements: queues and share groups. No wire type is known here.
 
+pub(crate) mod access;
 pub(crate) mod acquire;
+pub(crate) mod gateway;
+pub(crate) mod pipes;
+pub(crate) mod registry;
 pub(crate) mod sharer;
+pub(crate) mod store;
+pub(crate) mod streams;
+pub(crate) mod topology;

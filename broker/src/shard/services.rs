@@ -99,6 +99,8 @@ pub struct Current {
     refusing_appends: Cell<bool>,
     /// The shard's connections, whose type belongs to a higher module.
     connections: OnceCell<Weak<dyn Any>>,
+    /// State of higher modules, one value for each type.
+    extensions: RefCell<Vec<Rc<dyn Any>>>,
     pub(crate) append_gate: AppendGate,
     pub(crate) guard: Guard,
 }
@@ -116,6 +118,7 @@ impl Current {
             stopping: Cell::new(false),
             refusing_appends: Cell::new(false),
             connections: OnceCell::new(),
+            extensions: RefCell::default(),
             append_gate: AppendGate::default(),
         }
     }
@@ -175,6 +178,20 @@ impl<E: Effects> ShardServices<E> {
     #[must_use]
     pub fn config(&self) -> Arc<BrokerConfig> {
         Arc::clone(&self.current.config.borrow())
+    }
+
+    /// This shard's value of type `T`, which `make` builds at its first use. It should refer to the shard only weakly.
+    pub(crate) fn extension<T: Any>(&self, make: impl FnOnce() -> T) -> Rc<T> {
+        self.existing_extension().unwrap_or_else(|| {
+            let made = Rc::new(make());
+            self.current.extensions.borrow_mut().push(Rc::<T>::clone(&made));
+            made
+        })
+    }
+
+    /// This shard's value of type `T`, if it has been built.
+    pub(crate) fn existing_extension<T: Any>(&self) -> Option<Rc<T>> {
+        self.current.extensions.borrow().iter().find_map(|any| Rc::clone(any).downcast().ok())
     }
 
     /// Whether the broker is shutting down.

@@ -3,12 +3,17 @@
 
 mod catalog;
 mod command;
+pub mod death;
 mod event;
 mod ids;
 mod message;
+mod properties;
+mod table;
 
 pub use catalog::*;
 pub use command::*;
 pub use event::*;
 pub use ids::*;
 pub use message::*;
+pub use properties::*;
+pub use table::*;
