@@ -22,11 +22,13 @@ fn main() -> ExitCode {
     let mut command = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).into_command();
     if let Command::Serve(args) | Command::Doctor(args) | Command::Check(CheckArgs { serve: args, .. }) =
         &mut command
-        && let Err(problem) = args.read_variables()
     {
-        logging::tell(args.log_format, &problem);
-        logging::flush();
-        return ExitCode::FAILURE;
+        args.read_queue_flags(&matches);
+        if let Err(problem) = args.read_variables() {
+            logging::tell(args.log_format, &problem);
+            logging::flush();
+            return ExitCode::FAILURE;
+        }
     }
     let format = if let Command::Serve(args) = &command { args.log_format } else { LogFormat::Text };
     let is_serving = matches!(command, Command::Serve(_));

@@ -1,7 +1,7 @@
 //! The records of an uncompressed batch as bytes, for who passes some of them on without the others.
 
-use crate::RecordError;
 use crate::record::{nullable, put_varlong, take, varint, varlong};
+use crate::{RecordError, RecordHeader};
 
 /// One record, of which little has been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,24 @@ pub struct RawRecord<'a> {
     rest: &'a [u8],
 }
 
-impl RawRecord<'_> {
+impl<'a> RawRecord<'a> {
+    /// Its value, and its headers up to the first malformed one. Nothing is allocated, however many there are.
+    ///
+    /// # Errors
+    /// The record ends before its headers.
+    pub fn value_and_headers(
+        &self,
+    ) -> Result<(Option<&'a [u8]>, impl Iterator<Item = RecordHeader<'a>> + Clone + use<'a>), RecordError>
+    {
+        let mut rest = self.rest;
+        let (_offset_delta, _key, value) = (varint(&mut rest)?, nullable(&mut rest)?, nullable(&mut rest)?);
+        let headers = (0..varint(&mut rest)?).map_while(move |_| {
+            let key = str::from_utf8(nullable(&mut rest).ok()??).ok()?;
+            Some(RecordHeader { key, value: nullable(&mut rest).ok()? })
+        });
+        Ok((value, headers))
+    }
+
     /// The record with another distance from the base timestamp: its first bytes, and the rest, which stays as it is.
     #[must_use]
     pub fn with_timestamp_delta(&self, timestamp_delta: i64) -> (Vec<u8>, &[u8]) {

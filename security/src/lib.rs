@@ -18,6 +18,7 @@ pub mod tls;
 pub use audit::AuditLog;
 pub use authority::{Authority, Issued};
 pub use endpoint::{ClientSecurity, SecurityProtocol, ServerSecurity};
+pub use one_step::{ConfiguredUser, Proof};
 pub use principal::Principal;
 pub use profile::Profile;
 pub use properties::{Error, Properties};

@@ -1,11 +1,96 @@
 //! Logins for protocols that send a password or a token as it is, without a SASL exchange.
 
+use std::time::Duration;
+
+use ring::digest::{Digest, SHA256, digest};
 use subtle::ConstantTimeEq;
 
 use crate::Principal;
 use crate::sasl::{ITERATIONS, LoginFailure, Mechanism, SaslServer, ScramCredential, ScramHash, ScramUsers};
 
 const NOT_ENABLED: LoginFailure = LoginFailure { user: None, cause: "the mechanism is not enabled" };
+
+/// A user whose password is in the settings.
+pub struct ConfiguredUser {
+    name: String,
+    /// A hash, so that comparing takes the same time for any length.
+    password: Digest,
+}
+
+impl ConfiguredUser {
+    /// The user with this name and password.
+    #[must_use]
+    pub fn new(name: &str, password: &str) -> Self {
+        Self { name: name.to_owned(), password: digest(&SHA256, password.as_bytes()) }
+    }
+
+    /// Its name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Whether this is its password.
+    #[must_use]
+    pub fn accepts(&self, password: &str) -> bool {
+        digest(&SHA256, password.as_bytes()).as_ref().ct_eq(self.password.as_ref()).into()
+    }
+}
+
+/// What a password or a token has proved.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Proof {
+    /// The user.
+    pub principal: Principal,
+    /// How long the token stays valid.
+    pub lifetime: Option<Duration>,
+    /// It is one of the stored SCRAM users.
+    pub is_stored_user: bool,
+}
+
+impl Proof {
+    /// Check a password against the PLAIN users of `servers`, as an OAuth token, and against the stored users. It takes milliseconds.
+    ///
+    /// # Errors
+    /// None of them accepts it.
+    pub fn by_password(
+        servers: &[&SaslServer],
+        users: &ScramUsers,
+        user: &str,
+        password: &str,
+    ) -> Result<Self, LoginFailure> {
+        let plain = servers.iter().map(|server| server.prove_plain(user, password));
+        let is_token = password.split('.').count() == 3;
+        let token = servers.iter().filter(|_| is_token).map(|server| server.prove_token(password));
+        let stored = [ScramHash::Sha256, ScramHash::Sha512].into_iter().map(|hash| {
+            let principal = check_stored(users, hash, user, password)?;
+            Ok(Self { principal, lifetime: None, is_stored_user: true })
+        });
+        first_success(token.chain(plain).chain(stored))
+    }
+
+    /// Check an OAuth token against the issuers of `servers`.
+    ///
+    /// # Errors
+    /// None of them accepts it.
+    pub fn by_token(servers: &[&SaslServer], token: &str) -> Result<Self, LoginFailure> {
+        first_success(servers.iter().map(|server| server.prove_token(token)))
+    }
+}
+
+/// If all attempts fail, a failure that names the user is preferred, and then the first.
+fn first_success(attempts: impl Iterator<Item = Result<Proof, LoginFailure>>) -> Result<Proof, LoginFailure> {
+    let mut failure = NOT_ENABLED;
+    for attempt in attempts {
+        match attempt {
+            Ok(proof) => return Ok(proof),
+            Err(next) if failure == NOT_ENABLED || next.user.is_some() => failure = next,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
 
 impl SaslServer {
     /// Check a password against the users of each enabled PLAIN and SCRAM mechanism. It takes milliseconds.
@@ -21,7 +106,7 @@ impl SaslServer {
         let mut failure = NOT_ENABLED;
         for &mechanism in self.mechanisms() {
             let outcome = match mechanism {
-                Mechanism::Plain => self.only_step(mechanism, &format!("\0{user}\0{password}")),
+                Mechanism::Plain => self.prove_plain(user, password).map(|it| it.principal),
                 Mechanism::Scram(hash) => check_stored(users, hash, user, password),
                 Mechanism::OAuthBearer => continue,
             };
@@ -39,13 +124,22 @@ impl SaslServer {
     /// # Errors
     /// It is not valid, or OAUTHBEARER is not enabled.
     pub fn check_bearer_token(&self, token: &str) -> Result<Principal, LoginFailure> {
+        self.prove_token(token).map(|it| it.principal)
+    }
+
+    fn prove_plain(&self, user: &str, password: &str) -> Result<Proof, LoginFailure> {
+        self.only_step(Mechanism::Plain, &format!("\0{user}\0{password}"))
+    }
+
+    fn prove_token(&self, token: &str) -> Result<Proof, LoginFailure> {
         self.only_step(Mechanism::OAuthBearer, &format!("n,,\x01auth=Bearer {token}\x01\x01"))
     }
 
-    fn only_step(&self, mechanism: Mechanism, message: &str) -> Result<Principal, LoginFailure> {
+    fn only_step(&self, mechanism: Mechanism, message: &str) -> Result<Proof, LoginFailure> {
         let mut login = self.begin(mechanism.name()).ok_or(NOT_ENABLED)?;
         let step = login.step(self, &ScramUsers::default(), message.as_bytes())?;
         step.principal
+            .map(|principal| Proof { principal, lifetime: step.lifetime, is_stored_user: false })
             .ok_or(LoginFailure { user: None, cause: login.refusal().unwrap_or("incomplete login") })
     }
 }

@@ -11,6 +11,7 @@ use crate::{ClientSecurity, Error, Properties, SecurityProtocol};
 pub struct Profile {
     path: String,
     servers: Option<String>,
+    management_url: Option<String>,
     /// Its TLS and SASL settings.
     pub security: Arc<ClientSecurity>,
 }
@@ -62,7 +63,14 @@ impl Profile {
         let security =
             Arc::new(ClientSecurity::load(protocol, &properties).map_err(|error| Error::at(&path, error))?);
         let servers = set().rfind(|it| normal(&it.key) == "bootstrap.servers").map(|it| it.value.clone());
-        Ok(Self { path, servers, security })
+        let management_url = properties.get("management.url").map(str::to_owned);
+        Ok(Self { path, servers, management_url, security })
+    }
+
+    /// The value of `management.url`.
+    #[must_use]
+    pub fn management_url(&self) -> Option<&str> {
+        self.management_url.as_deref()
     }
 
     /// The value of `bootstrap.servers`.

@@ -1,6 +1,7 @@
 //! The few lines that the broker prints when it has started.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use runtime::BackendChoice;
@@ -9,6 +10,7 @@ use runtime::probe::{DirectoryFacts, directory_facts, register_directory};
 use super::allowed_cores::Cores;
 use super::doctor::nearest_directory;
 use crate::config::memory_plan::MemoryPlan;
+use crate::config::{ListenerKind, QueueProtocol};
 
 /// How the data directory is written and read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,9 +100,41 @@ pub struct Banner {
     pub admin: Option<String>,
 }
 
+/// The banner's lines about the listeners for queues.
+#[derive(Default)]
+pub(crate) struct QueueBanner<'a> {
+    /// As bound.
+    pub(crate) addresses: &'a [(&'static ListenerKind, SocketAddr)],
+    /// The user that has the password `guest`.
+    pub(crate) guest: Option<&'a str>,
+}
+
+impl QueueBanner<'_> {
+    fn urls(&self, protocol: QueueProtocol) -> Option<String> {
+        let own = self.addresses.iter().filter(|(kind, _)| kind.protocol == protocol);
+        own.map(|(kind, address)| kind.url(address)).reduce(|all, next| format!("{all}, {next}"))
+    }
+}
+
+impl fmt::Display for QueueBanner<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let login = self.guest.map(|user| format!(" (user {user}, password guest)")).unwrap_or_default();
+        for (label, protocol) in [("AMQP", QueueProtocol::Amqp), ("management", QueueProtocol::Management)] {
+            if let Some(urls) = self.urls(protocol) {
+                writeln!(formatter, "  {label:<10} {urls}{login}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Banner {
     /// Say it as one event, for logs that machines read.
     pub fn log(&self) {
+        self.log_with(&QueueBanner::default());
+    }
+
+    pub(crate) fn log_with(&self, queues: &QueueBanner<'_>) {
         tracing::info!(
             version = self.version,
             cores = %self.cores,
@@ -109,6 +143,8 @@ impl Banner {
             data = self.data.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
             listening = self.listeners.join(","),
             admin = self.admin.as_deref().unwrap_or("off"),
+            amqp = queues.urls(QueueProtocol::Amqp),
+            management = queues.urls(QueueProtocol::Management),
             "started"
         );
     }

@@ -61,6 +61,14 @@ pub fn check(args: &CheckArgs) -> Checked {
     for listener in plan.config.security().describe() {
         let _ = writeln!(text, "listener {}", logging::Escaped(listener));
     }
+    for queues in plan.config.queue_listeners() {
+        let condition = if queues.is_optional { ", if the port is free" } else { "" };
+        let _ = writeln!(
+            text,
+            "queues   {}{condition}",
+            logging::Escaped(queues.kind.url(queues.listener.address()))
+        );
+    }
     let _ = writeln!(text, "cores    {}", plan.cores);
     let _ = writeln!(text, "memory   {}", plan.memory);
     let shown: Vec<_> = effective_settings(&plan.config, &settings)

@@ -8,6 +8,7 @@ mod doctor;
 mod internal_topics;
 mod listen_flags;
 mod place_checks;
+mod queue_flags;
 mod remote;
 mod security_init;
 mod serve_args;
@@ -21,6 +22,7 @@ use std::io::Write;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
 pub use allowed_cores::{Cores, allowed_cores};
+pub(crate) use banner::QueueBanner;
 pub use banner::{Banner, DataPlace, IoMode};
 pub use check::{Checked, check};
 pub use doctor::{Report, diagnose};
@@ -202,5 +204,6 @@ impl MoreCommands {
 pub fn command() -> clap::Command {
     let more = MoreCommands::augment_subcommands(clap::Command::new("more"));
     // Help lists them after the other commands for a running cluster.
-    Cli::command().subcommands(more.get_subcommands().cloned().map(|command| command.display_order(5)))
+    queue_flags::add_to(Cli::command())
+        .subcommands(more.get_subcommands().cloned().map(|command| command.display_order(5)))
 }

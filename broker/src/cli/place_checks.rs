@@ -9,13 +9,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use model::TopicPartition;
-use runtime::probe::{Finding, Resources};
+use runtime::probe::{Finding, Resources, Status};
 use storage::LOCK_PATIENCE;
 
 use super::allowed_cores;
 use super::doctor::nearest_directory;
 use crate::cli::start_plan::StartPlan;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, QueueListener};
 
 /// Entries of the data directory whose owner is looked at.
 const ENTRIES_MAX: usize = 10_000;
@@ -40,7 +40,16 @@ pub(super) fn plan(config: &BrokerConfig) -> Vec<Finding> {
 pub(super) fn ports(config: &BrokerConfig, is_running: bool) -> Vec<Finding> {
     let listeners = config.listeners().iter().map(crate::config::Listener::address);
     let addresses = listeners.chain(config.admin_listen().map(str::to_owned));
-    addresses.map(|address| port(&address, is_running)).collect()
+    let of_queues = config.queue_listeners().into_iter().map(|it| queue_port(&it, is_running));
+    addresses.map(|address| port(&address, is_running)).chain(of_queues).collect()
+}
+
+fn queue_port(QueueListener { kind, listener, is_optional }: &QueueListener, is_running: bool) -> Finding {
+    let found = port(&listener.address(), is_running);
+    let fix =
+        found.fix.replace("--listen or --admin-listen", &format!("--{}-listen", kind.name.replace('_', "-")));
+    let status = if *is_optional && found.status == Status::Fail { Status::Warn } else { found.status };
+    Finding { status, fix, ..found }
 }
 
 fn port(address: &str, is_running: bool) -> Finding {
@@ -178,7 +187,6 @@ fn identity(dir: &Path, node_id: i32) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use runtime::probe::Status;
 
     #[test]
     fn a_port_in_use_is_found() {

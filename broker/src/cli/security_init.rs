@@ -43,6 +43,12 @@ struct InitArgs {
     /// The port for clients. Brokers and controllers use the next two.
     #[arg(long, default_value_t = 9092, value_parser = clap::value_parser!(u16).range(1..=65_533))]
     port: u16,
+    /// Also serve AMQP over TLS on this port, usually 5671.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    amqp_port: Option<u16>,
+    /// Also serve the management API over TLS on this port, usually 15671.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    management_port: Option<u16>,
     /// How many days the certificates are valid.
     #[arg(long, default_value_t = 3_650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
@@ -130,14 +136,19 @@ impl InitArgs {
         };
         let file = |name| dir.join(name).display().to_string().replace('\\', "\\\\").replace('\n', "\\n");
         let replicas = self.hosts.len().min(3);
+        // A name may resolve to an address that the machine does not have, as behind NAT.
+        let bound = if host.parse::<IpAddr>().is_ok() { host } else { "" };
+        let for_queues = [("amqp", self.amqp_port), ("management", self.management_port)].into_iter();
+        let for_queues = for_queues.filter_map(|(name, port)| {
+            Some(format!("millrace.{name}.tls.listen={}\n", address(bound, port?)))
+        });
         [
             format!("node.id={id}"),
             format!("process.roles={roles}"),
             format!("controller.quorum.voters={}", voters.collect::<Vec<_>>().join(",")),
             format!("default.replication.factor={replicas}"),
             format!("min.insync.replicas={}\n", replicas.div_ceil(2)),
-            // A name may resolve to an address that the machine does not have, as behind NAT.
-            format!("listeners={}", listeners(if host.parse::<IpAddr>().is_ok() { host } else { "" })),
+            format!("{}listeners={}", String::from_iter(for_queues), listeners(bound)),
             format!("advertised.listeners={}", listeners(host)),
             "listener.security.protocol.map=CLIENT:SASL_SSL,BROKER:SSL,CONTROLLER:SSL".to_owned(),
             "inter.broker.listener.name=BROKER\ncontroller.listener.names=CONTROLLER\n".to_owned(),
@@ -156,8 +167,11 @@ impl InitArgs {
 
     fn admin_settings(&self, certificate: &str, password: &str) -> String {
         let servers: Vec<String> = self.hosts.iter().map(|host| address(host, self.port)).collect();
+        let management = self
+            .management_port
+            .map(|port| format!("\nmanagement.url=https://{}", address(&self.hosts[0], port)));
         [
-            format!("bootstrap.servers={}", servers.join(",")),
+            format!("bootstrap.servers={}{}", servers.join(","), management.unwrap_or_default()),
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN".to_owned(),
             format!("sasl.jaas.config={PLAIN_MODULE} required username=\"admin\" password=\"{password}\";"),
             format!(

@@ -49,8 +49,17 @@ macro_rules! typed_settings {
 }
 
 typed_settings! {
+    amqp_channel_max: u32 = "millrace.amqp.channel.max" by u32;
+    amqp_consumer_timeout: Duration = "millrace.amqp.consumer.timeout.ms" by milliseconds;
+    amqp_frame_max: u32 = "millrace.amqp.frame.max.bytes" by u32;
+    amqp_handshake_timeout: Duration = "millrace.login.timeout.ms" by milliseconds;
+    amqp_heartbeat_seconds: u32 = "millrace.amqp.heartbeat.seconds" by u32;
+    chosen_message_bytes_max: usize = "millrace.amqp.message.max.bytes" by usize;
+    chosen_transaction_bytes_max: usize = "millrace.amqp.transaction.max.bytes" by usize;
     auto_create_topics: bool = "auto.create.topics.enable" by boolean;
     broker_session: Duration = "broker.session.timeout.ms" by milliseconds;
+    chosen_queue_memory_bytes: Option<u64> = "millrace.queue.memory.per.shard.bytes" by optional_u64;
+    chosen_topology_memory_bytes: Option<u64> = "millrace.queue.topology.memory.bytes" by optional_u64;
     cleaner_backoff: Duration = "log.cleaner.backoff.ms" by milliseconds;
     cleaner_bytes_per_s: u64 = "log.cleaner.io.max.bytes.per.second" by whole;
     cleaner_enable: bool = "log.cleaner.enable" by boolean;
@@ -90,6 +99,7 @@ typed_settings! {
     metadata_snapshot_interval: Duration = "metadata.log.max.snapshot.interval.ms" by milliseconds;
     metrics_lags_max: usize = "millrace.metrics.lags.max" by usize;
     metrics_partitions_max: usize = "millrace.metrics.partitions.max" by usize;
+    metrics_queues_max: usize = "millrace.metrics.queues.max" by usize;
     move_bytes_per_s: u64 = "replica.alter.log.dirs.io.max.bytes.per.second" by u64;
     moves_connections: bool = "millrace.connection.moves.enable" by boolean;
     moves_partitions: bool = "millrace.partition.moves.enable" by boolean;
@@ -103,6 +113,9 @@ typed_settings! {
     offsets_topic_segment_bytes: u64 = "offsets.topic.segment.bytes" by u64;
     producer_expiry_check_interval: Duration = "producer.id.expiration.check.interval.ms" by milliseconds;
     producer_id_expiration: Duration = "producer.id.expiration.ms" by milliseconds;
+    queue_checkpoint_bytes: u64 = "millrace.queue.checkpoint.bytes" by u64;
+    queue_segment_bytes: u64 = "millrace.queue.segment.bytes" by u64;
+    queue_stores: u32 = "millrace.queue.stores" by u32;
     quorum_voters: usize = "millrace.quorum.voters" by usize;
     quota_window_num: u32 = "quota.window.num" by u32;
     quota_window_size: Duration = "quota.window.size.seconds" by seconds;
@@ -184,6 +197,7 @@ impl BrokerConfig {
         }
         let mut config = BrokerConfig::build(Layers { fixed: Arc::new(settings), ..Layers::default() })?;
         config.layers.security = Arc::new(Security::load(&config)?);
+        config.check_queue_ports().map_err(|mistake| vec![mistake])?;
         Ok(config)
     }
 

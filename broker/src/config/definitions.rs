@@ -5,6 +5,7 @@ use super::definition::{Definition, Scope};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::nearest::{is_typo, nearest};
 use super::obsolete;
+use super::queue_definitions::QUEUES;
 use super::resource_definitions::{CLIENT_METRICS, GROUP};
 use super::security_definitions::{SECURITY, of_listener};
 use super::stored_broker_definitions::STORED_BROKER;
@@ -38,9 +39,9 @@ impl Definitions {
         TOPIC.iter()
     }
 
-    /// Every broker setting; the general ones, those for security, then those without effect, each part by name.
+    /// Every broker setting; the general ones, those for queues and for security, then those without effect, each part by name.
     pub fn broker() -> impl Iterator<Item = &'static Definition> {
-        BROKER.iter().chain(SECURITY).chain(STORED_BROKER)
+        BROKER.iter().chain(QUEUES).chain(SECURITY).chain(STORED_BROKER)
     }
 
     /// Every setting of this scope.
@@ -48,12 +49,12 @@ impl Definitions {
         Self::parts(scope).into_iter().flatten()
     }
 
-    const fn parts(scope: Scope) -> [&'static [Definition]; 3] {
+    const fn parts(scope: Scope) -> [&'static [Definition]; 4] {
         match scope {
-            Scope::Topic => [TOPIC, &[], &[]],
-            Scope::Broker => [BROKER, SECURITY, STORED_BROKER],
-            Scope::ClientMetrics => [CLIENT_METRICS, &[], &[]],
-            Scope::Group => [GROUP, &[], &[]],
+            Scope::Topic => [TOPIC, &[], &[], &[]],
+            Scope::Broker => [BROKER, QUEUES, SECURITY, STORED_BROKER],
+            Scope::ClientMetrics => [CLIENT_METRICS, &[], &[], &[]],
+            Scope::Group => [GROUP, &[], &[], &[]],
         }
     }
 

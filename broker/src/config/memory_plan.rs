@@ -23,6 +23,13 @@ const SHARD_BYTES_MIN: u64 = 16 << 20;
 const SHARDS_PART: u64 = 2;
 const READ_CACHE_PART: u64 = 8;
 
+/// The part that shards get instead on a broker that is configured for queues.
+const SHARDS_PART_WITH_QUEUES: u64 = 3;
+/// Cached bodies, exclusive queues and the consumers of streams take this part of a shard's memory, in addition.
+const QUEUE_BODIES_PART: u64 = 4;
+/// The routing table takes this part of one shard's memory, unless a setting says otherwise.
+pub(super) const TOPOLOGY_SHARE: usize = 4;
+
 const PER_SHARD: &str = "millrace.memory.per.shard.bytes";
 const READ_CACHE: &str = "millrace.read.cache.bytes.per.shard";
 const REQUEST_MAX: &str = "socket.request.max.bytes";
@@ -55,27 +62,41 @@ impl MemoryPlan {
     ) -> Result<Self, String> {
         let shards = shards.max(1) as u64;
         let known = if limit_bytes == 0 { u64::MAX } else { limit_bytes };
+        // The default listeners do not count, so that the plan of a broker for Kafka alone stays as it is.
+        let has_queues = config.queue_listeners().iter().any(|it| !it.is_optional);
         let shard_bytes = if config.is_set(PER_SHARD) {
             config.memory_per_shard_bytes() as u64
         } else {
             // The table's default is the most that is taken unasked.
-            let share = known.saturating_sub(SPARED_BYTES) / SHARDS_PART / shards;
+            let part = if has_queues { SHARDS_PART_WITH_QUEUES } else { SHARDS_PART };
+            let share = known.saturating_sub(SPARED_BYTES) / part / shards;
             share.clamp(SHARD_BYTES_MIN, config.memory_per_shard_bytes() as u64)
         };
+        let for_queues = if has_queues { queue_bytes(config, shards, shard_bytes) } else { 0 };
         let read_cache_bytes = match config.read_cache_bytes_per_shard() {
             Some(bytes) => bytes,
             None => {
                 let taken =
                     shards.saturating_mul(shard_bytes).saturating_add(beside_bytes(shards, shard_bytes));
-                let left = known.saturating_sub(SPARED_BYTES).saturating_sub(taken);
+                let left =
+                    known.saturating_sub(SPARED_BYTES).saturating_sub(taken).saturating_sub(for_queues);
                 (limit_bytes / READ_CACHE_PART).min(left) / shards
             }
         };
         let plan = Self { limit_bytes, limit_origin, shards, shard_bytes, read_cache_bytes };
-        if plan.sum_bytes() > known { Err(plan.refusal()) } else { Ok(plan) }
+        match known.checked_sub(plan.sum_bytes()) {
+            None => Err(plan.refusal()),
+            Some(left) if left < for_queues => Err(format!(
+                "Not enough memory: queues need {}, but only {} are left of what {} allows. Lower {PER_SHARD} or the number of --cores, or raise the limit",
+                Bytes(for_queues),
+                Bytes(left),
+                plan.limit_origin,
+            )),
+            Some(_) => Ok(plan),
+        }
     }
 
-    /// All that the process may come to take.
+    /// All that the process may come to take, without queues.
     #[must_use]
     pub fn sum_bytes(&self) -> u64 {
         self.shards
@@ -131,6 +152,13 @@ impl MemoryPlan {
         let parts = self.shards * (share + BESIDE_PER_SHARD) + 1;
         (self.limit_bytes.saturating_sub(rest) / parts * share) >> 20 << 20
     }
+}
+
+/// What queues may take on all shards together.
+fn queue_bytes(config: &BrokerConfig, shards: u64, shard_bytes: u64) -> u64 {
+    let state = config.chosen_queue_memory_bytes().unwrap_or(shard_bytes / BESIDE_SHARE as u64);
+    let topology = config.chosen_topology_memory_bytes().unwrap_or(shard_bytes / TOPOLOGY_SHARE as u64);
+    shards.saturating_mul(state + shard_bytes / QUEUE_BODIES_PART).saturating_add(topology)
 }
 
 /// What all shards together may take beside their memory for data.
@@ -228,6 +256,16 @@ mod tests {
         }
         assert!(plan(&set(PER_SHARD, "160432128"), 2, 512).is_ok());
         assert!(plan(&set(PER_SHARD, "268435456"), 2, 0).is_ok());
+    }
+
+    #[test]
+    fn a_listener_for_queues_sets_memory_aside() {
+        let amqp = ("millrace.amqp.listen", ":1");
+        for (shards, limit_mib, shard_mib) in [(2, 128, 16), (1, 512, 149), (2, 2048, 256), (64, 8192, 42)] {
+            assert_eq!(plan(&[amqp], shards, limit_mib).unwrap().shard_bytes / MIB, shard_mib);
+        }
+        let refusal = plan(&[amqp, (PER_SHARD, "268435456")], 2, 900).unwrap_err();
+        assert!(refusal.contains("queues need 256 MiB, but only 68 MiB"), "{refusal}");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! on access. All shards share it.
 
 mod admin_port;
+mod queue_ports;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,13 +13,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use security::acl::Authorizer;
 use security::sasl::delegation::TokenIssuer;
 use security::sasl::{Mechanism, SaslServer};
-use security::{AuditLog, ClientSecurity, Properties, SecurityProtocol, ServerSecurity};
+use security::{AuditLog, ClientSecurity, ConfiguredUser, Properties, SecurityProtocol, ServerSecurity};
 
 use super::broker_config::BrokerConfig;
 use super::definitions::is_security;
 use super::error::{ConfigError, ConfigErrorKind};
 use super::layers::Settings;
 use super::listeners::protocol;
+use super::queues::ListenerKind;
 use super::read::Reader;
 use super::security_definitions::of_listener;
 
@@ -35,6 +37,10 @@ pub(crate) struct Security {
     pub(crate) listeners: BTreeMap<String, Arc<SecuredListener>>,
     /// How to connect to another node's listener of this name, or which setting is missing for that. `None` is plaintext.
     dialing: BTreeMap<String, Option<Result<Arc<ClientSecurity>, String>>>,
+    /// The secured listeners for Kafka clients, whose users can also log in to use queues.
+    for_clients: Vec<Arc<SecuredListener>>,
+    /// `millrace.amqp.default.user`, if it is enabled.
+    pub(crate) default_user: Option<ConfiguredUser>,
     pub(crate) authorizer: Option<Authorizer>,
     /// `None` if delegation tokens are not enabled.
     pub(crate) token_issuer: Option<Arc<TokenIssuer>>,
@@ -95,9 +101,11 @@ impl Security {
             }
         }
         problems.extend(loaded.load_admin_port(config).err());
+        problems.extend(loaded.load_queue_ports(config).err());
         // A misspelled name would leave the listener without the setting.
-        let is_known =
-            |name: &str| loaded.dialing.contains_key(&name.to_uppercase()) || protocol(&map, name).is_some();
+        let is_known = |name: &str| {
+            loaded.knows(&name.to_uppercase()) || loaded.knows(name) || protocol(&map, name).is_some()
+        };
         let strays =
             set().filter_map(|key| Some((key, of_listener(key)?.0))).filter(|(_, name)| !is_known(name));
         problems.extend(strays.map(|(key, name)| format!("{key}: there is no listener named {name}")));
@@ -112,6 +120,7 @@ impl Security {
         }
         loaded.audit = text("millrace.audit.log").map(|path| Arc::new(AuditLog::new(path.into())));
         loaded.load_token_settings(&reader);
+        loaded.load_queue_users(config, &reader);
         if problems.is_empty() {
             return Ok(loaded);
         }
@@ -146,7 +155,8 @@ impl Security {
             let ServerSecurity { protocol, tls, sasl, .. } = &listener.server;
             let mut parts = vec![protocol.name().to_owned()];
             parts.extend(sasl.iter().flat_map(SaslServer::mechanisms).map(ToString::to_string));
-            parts.extend((!listener.server.authenticates()).then(|| "clients may be anonymous".to_owned()));
+            let authenticates = listener.server.authenticates() || ListenerKind::named(name).is_some();
+            parts.extend((!authenticates).then(|| "clients may be anonymous".to_owned()));
             parts.extend(tls.as_ref().map(|tls| {
                 let seconds = u64::try_from(tls.expires_unix_s()).unwrap_or(0);
                 format!(

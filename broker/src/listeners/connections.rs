@@ -11,6 +11,7 @@ use runtime::hash::HashMap;
 use runtime::sync::Notify;
 use runtime::{Clock, Effects, Monotonic};
 
+use crate::config::ListenerKind;
 use crate::listeners::address_overrides::AddressOverrides;
 use crate::listeners::affinity::Load;
 use crate::listeners::login::{Login, PendingLogins};
@@ -60,6 +61,8 @@ pub struct Connections {
     pub(crate) closing_lines: LineLimit,
     /// No more are accepted, since the broker stops.
     pub(crate) stopping: Notify,
+    /// The listeners for queues accept no more. They stop before the others.
+    refuses_queue_clients: Cell<bool>,
     /// Open connections that may still send an answer.
     answering: Cell<usize>,
     changed: Notify,
@@ -82,6 +85,7 @@ impl Connections {
             limit_lines: LineLimit::new(1, LIMIT_LINES_PERIOD),
             closing_lines: LineLimit::new(CLOSING_LINES_MAX, CLOSING_LINES_PERIOD),
             stopping: Notify::new(),
+            refuses_queue_clients: Cell::new(false),
             answering: Cell::new(0),
             changed: Notify::new(),
             ended: Notify::new(),
@@ -106,6 +110,23 @@ impl Connections {
                 connection.abort();
             }
         }
+    }
+
+    /// As [`Self::drain`], for the listeners of queues only, and before the shard is stopping.
+    pub(crate) async fn drain_queue_clients<E: Effects>(&self, shard: &ShardServices<E>) {
+        self.refuses_queue_clients.set(true);
+        let mut clients = self.all();
+        clients.retain(|it| self.refuses(&it.session().listener));
+        clients.iter().for_each(|it| it.drain());
+        let clients: Vec<_> = clients.into_iter().map(|it| Rc::downgrade(&it)).collect();
+        self.wait_until(shard, DRAIN, || {
+            clients.iter().all(|it| it.upgrade().is_none_or(|it| it.is_drained()))
+        })
+        .await;
+    }
+
+    fn refuses(&self, listener: &str) -> bool {
+        self.refuses_queue_clients.get() && ListenerKind::named(listener).is_some()
     }
 
     /// Wait until the clients have closed their side, those that do so soon.
@@ -222,6 +243,9 @@ impl Connections {
         slot: Slot,
         received: &[u8],
     ) {
+        if self.refuses(listener) {
+            return;
+        }
         let session = Session::new(self.next_id(), Arc::clone(listener), local_addr, peer_addr);
         session.login.replace(login);
         shard.stats.connected();

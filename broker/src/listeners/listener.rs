@@ -13,6 +13,9 @@ use crate::listeners::connections::Connections;
 use crate::listeners::protocol::Protocol;
 use crate::shard::services::ShardServices;
 
+/// The addresses that the listeners for queues are bound to. It is an extension of shard 0.
+pub(crate) struct QueueAddresses(pub(crate) Vec<(&'static crate::config::ListenerKind, SocketAddr)>);
+
 /// Open this shard's socket of the listener `name`, which serves the protocol `P`.
 ///
 /// # Errors

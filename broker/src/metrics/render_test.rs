@@ -153,6 +153,8 @@ fn families() -> Vec<String> {
         &[ShardExtras::default()],
         config.security(),
     );
+    let queues = crate::metrics::QueueMetrics { named: [Default::default()].into(), ..Default::default() };
+    let text = text + &crate::metrics::queues::render(&[queues]);
     let mut rows = Vec::new();
     let mut help = "";
     for line in text.lines() {

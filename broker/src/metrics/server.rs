@@ -10,6 +10,7 @@ use admin::{Gate, Page, Server, Site};
 use super::gate::AdminGate;
 use super::health;
 use super::process::ProcessStats;
+use super::queues;
 use super::render::render_page;
 use super::shard_stats::StatsSource;
 use super::stats_board::StatsBoard;
@@ -39,7 +40,8 @@ pub struct AdminServer(Server);
 impl AdminServer {
     /// Listen on `listen` (`host:port`) and serve until dropped.
     pub fn start(listen: &str, stats: Arc<dyn StatsSource>, readiness: Readiness) -> io::Result<AdminServer> {
-        Server::start(listen, Arc::new(Pages { stats, readiness, security: Arc::default() })).map(Self)
+        Server::start(listen, Arc::new(Pages { stats, board: None, readiness, security: Arc::default() }))
+            .map(Self)
     }
 
     /// The same with the security that `config` asks for, and with the metrics of certificates, logins and ACLs.
@@ -50,7 +52,12 @@ impl AdminServer {
         config: &BrokerConfig,
     ) -> io::Result<AdminServer> {
         let gate = AdminGate::of(config, &board).map(|gate| Arc::new(gate) as Arc<dyn Gate>);
-        let pages = Pages { stats: board, readiness, security: Arc::clone(config.security()) };
+        let pages = Pages {
+            board: Some(Arc::clone(&board)),
+            stats: board,
+            readiness,
+            security: Arc::clone(config.security()),
+        };
         Server::with_gate(listen, Arc::new(pages), gate).map(Self)
     }
 
@@ -62,6 +69,8 @@ impl AdminServer {
 }
 
 struct Pages {
+    /// Has the statistics that [`StatsSource`] lacks.
+    board: Option<Arc<StatsBoard>>,
     stats: Arc<dyn StatsSource>,
     readiness: Readiness,
     security: Arc<Security>,
@@ -70,18 +79,22 @@ struct Pages {
 impl Site for Pages {
     fn page(&self, path: &str) -> Page {
         let ready = self.readiness.is_ready();
+        let of_queues = || self.board.as_ref().map(|board| board.queues()).unwrap_or_default();
         match path {
             "/" => Page::text(200, INDEX),
             "/metrics" => {
                 let version = env!("CARGO_PKG_VERSION");
                 let (shards, extras) = (self.stats.snapshot(), self.stats.extras());
                 let body =
-                    render_page(version, ready, ProcessStats::read(), &shards, &extras, &self.security);
+                    render_page(version, ready, ProcessStats::read(), &shards, &extras, &self.security)
+                        + &queues::render(&of_queues());
+                self.board.iter().for_each(|board| board.note_scrape());
                 Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
             }
             "/health/live" => Page::text(200, "live\n"),
             "/health/ready" => {
-                let (status, body) = health::ready(ready, &self.stats.snapshot());
+                let (status, mut body) = health::ready(ready, &self.stats.snapshot());
+                body.extend(queues::degradations(&of_queues()));
                 Page::text(status, body)
             }
             _ => Page::text(404, "Not found; / lists what is here.\n"),

@@ -1,7 +1,9 @@
 //! Where shards leave their statistics for the admin threads.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, TryLockError};
 
+use super::queues::QueueMetrics;
 use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
 use crate::metadata::AccessImage;
 
@@ -11,6 +13,8 @@ use crate::metadata::AccessImage;
 pub struct StatsBoard {
     slots: Vec<Mutex<ShardStats>>,
     extras: Vec<Mutex<ShardExtras>>,
+    queues: Vec<Mutex<Option<QueueMetrics>>>,
+    scrapes: AtomicU64,
     /// Locked only to copy a few pointers.
     access: Mutex<KnownAccess>,
 }
@@ -29,7 +33,14 @@ impl StatsBoard {
     pub fn new(shards: usize) -> StatsBoard {
         let slot = |shard| Mutex::new(ShardStats { shard, ..ShardStats::default() });
         let extras = (0..shards).map(|_| Mutex::default()).collect();
-        StatsBoard { slots: (0..shards).map(slot).collect(), extras, access: Mutex::default() }
+        let queues = (0..shards).map(|_| Mutex::default()).collect();
+        StatsBoard {
+            slots: (0..shards).map(slot).collect(),
+            extras,
+            queues,
+            scrapes: AtomicU64::new(0),
+            access: Mutex::default(),
+        }
     }
 
     /// Replace the users and ACLs.
@@ -46,6 +57,29 @@ impl StatsBoard {
         if let Some(Ok(mut slot)) = self.extras.get(shard).map(Mutex::try_lock) {
             *slot = extras;
         }
+    }
+
+    /// Replace a shard's statistics of queues, unless they are being read.
+    pub(crate) fn publish_queues(&self, shard: usize, metrics: QueueMetrics) {
+        if let Some(Ok(mut slot)) = self.queues.get(shard).map(Mutex::try_lock) {
+            *slot = Some(metrics);
+        }
+    }
+
+    pub(super) fn queues(&self) -> Vec<QueueMetrics> {
+        self.queues
+            .iter()
+            .filter_map(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).clone())
+            .collect()
+    }
+
+    pub(super) fn note_scrape(&self) {
+        self.scrapes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How often /metrics has been requested.
+    pub(crate) fn scrapes(&self) -> u64 {
+        self.scrapes.load(Ordering::Relaxed)
     }
 
     /// Replace what shard `stats.shard` published before. Say whether it did; a shard that is not on the board, or whose

@@ -11,7 +11,7 @@ use replication::lane::PartitionKey;
 use runtime::{Clock, Effects, Monotonic};
 
 use crate::mesh::balance::{Balancer, HOT_PERCENT, PERIOD, ShardLoad};
-use crate::metadata::{is_internal, validate_topic_name};
+use crate::metadata::validate_topic_name;
 use crate::replicas::Released;
 use crate::shard::controller_requests::{ask_to_alter, controller_answers};
 use crate::shard::services::ShardServices;
@@ -81,7 +81,7 @@ impl<E: Effects> Mover<E> {
         let (config, image) = (shard.config(), shard.image());
         let mut failed = BTreeMap::new();
         for (name, &to) in config.partition_shards() {
-            let Some(topic) = image.topic(&name.topic).filter(|it| !is_internal(&it.name)) else { continue };
+            let Some(topic) = image.topic(&name.topic).filter(|it| !it.internal) else { continue };
             let key = PartitionKey { topic: topic.id, partition: name.partition };
             if !leads(shard, key)
                 || to >= shard.placement.shards()
@@ -121,7 +121,7 @@ impl<E: Effects> Mover<E> {
         self.measured = (now, cpu_times);
         let image = shard.image();
         let movable = |key: PartitionKey| {
-            let topic = image.topic_by_id(key.topic).filter(|it| !is_internal(&it.name))?;
+            let topic = image.topic_by_id(key.topic).filter(|it| !it.internal)?;
             let name = TopicPartition::new(topic.name.clone(), key.partition);
             (leads(shard, key) && !config.partition_shards().contains_key(&name)).then_some(name)
         };

@@ -17,11 +17,12 @@ use runtime::{
 };
 
 use crate::cli::start_plan::{StartPlan, has_metadata_log};
-use crate::cli::{Banner, DataPlace, IoMode, allowed_cores};
+use crate::cli::{Banner, DataPlace, IoMode, QueueBanner, allowed_cores};
 use crate::config::{BrokerConfig, Listener, NodeRole, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
 use crate::metrics::{AdminServer, Readiness, StatsBoard};
 use crate::node::join::Interrupted;
+use crate::node::queue_ports::{self, Port, Served};
 use crate::node::shard::Shard;
 use crate::node::start::{ShardPorts, StartOptions, bring_up, shard_ports, start_first_unless, start_other};
 use crate::node::stats_publisher::{announce_ready, publish};
@@ -36,7 +37,7 @@ const MESH_CAPACITY: usize = 256;
 pub const EXIT_SHARD_FAILED: i32 = 71;
 
 /// How long a start waits for a port that a killed broker is still about to give back.
-const PORT_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PORT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Entries of each shard's submission queue.
 const RING_ENTRIES: u32 = 1024;
@@ -48,6 +49,7 @@ struct Start {
     board: Arc<StatsBoard>,
     readiness: Readiness,
     ports: Arc<Mutex<Vec<Option<ShardPorts<UringEffects>>>>>,
+    queue_ports: Arc<[Port]>,
     banner: Arc<Banner>,
     log_format: LogFormat,
     /// Where the first shard hears that the process has been told to end.
@@ -117,6 +119,7 @@ pub fn serve(
         board,
         readiness,
         ports: Arc::new(Mutex::new(ports)),
+        queue_ports: queue_ports::reserve(config)?.into(),
         banner: Arc::new(banner),
         log_format,
         stop: Arc::default(),
@@ -224,15 +227,18 @@ fn addresses(config: &BrokerConfig) -> anyhow::Result<Vec<SocketAddr>> {
 
 /// Resolve the address of a listener, and check that no other process listens there.
 fn free_address(listener: &Listener) -> anyhow::Result<SocketAddr> {
-    let text = listener.address();
-    let address = if listener.host.is_empty() {
-        all_interfaces(listener.port)
-    } else {
-        let resolved = text.to_socket_addrs().with_context(|| format!("cannot resolve {text}"))?;
-        let Some(address) = resolved.into_iter().next() else { bail!("{text} has no address") };
-        address
-    };
+    let address = resolve(listener)?;
     wait_for_port(address, PORT_PATIENCE)?;
+    Ok(address)
+}
+
+pub(super) fn resolve(listener: &Listener) -> anyhow::Result<SocketAddr> {
+    if listener.host.is_empty() {
+        return Ok(all_interfaces(listener.port));
+    }
+    let text = listener.address();
+    let mut resolved = text.to_socket_addrs().with_context(|| format!("cannot resolve {text}"))?;
+    let Some(address) = resolved.next() else { bail!("{text} has no address") };
     Ok(address)
 }
 
@@ -290,16 +296,8 @@ async fn run_first(
         started => started?,
     };
     spawn_publisher(&shard, start);
-    let outcome = match bring_up(&shard, &start.options).await {
-        Ok(bound) => {
-            let banner = Banner {
-                listeners: bound.iter().map(ToString::to_string).collect(),
-                ..(*start.banner).clone()
-            };
-            match start.log_format {
-                LogFormat::Text => logging::say(&banner.to_string()),
-                LogFormat::Json => banner.log(),
-            }
+    let outcome = match open_listeners(&shard, start).await {
+        Ok(_served) => {
             announce_ready(&shard.services, &start.board, &start.readiness).await;
             supervisor::notify("READY=1");
             let controller = shard.services.controller.as_ref().expect("shard 0 has the controller");
@@ -321,6 +319,20 @@ async fn run_first(
     take_down(&shard).await;
     tracing::info!(took_ms = shard.services.effects.clock().now().since(began).as_millis(), "shut down");
     outcome
+}
+
+/// Bring the broker up with all its listeners, and print the banner.
+async fn open_listeners<E: Effects>(shard: &Rc<Shard<E>>, start: &Start) -> anyhow::Result<Served> {
+    let bound = bring_up(shard, &start.options).await?;
+    let served = queue_ports::serve(shard, &start.queue_ports).await?;
+    let banner =
+        Banner { listeners: bound.iter().map(ToString::to_string).collect(), ..(*start.banner).clone() };
+    let queues = QueueBanner { addresses: &served.addresses, guest: start.options.config.security().guest() };
+    match start.log_format {
+        LogFormat::Text => logging::say(&format!("{banner}{queues}")),
+        LogFormat::Json => banner.log_with(&queues),
+    }
+    Ok(served)
 }
 
 async fn run_other(

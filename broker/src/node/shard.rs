@@ -134,6 +134,7 @@ impl<E: Effects> Shard<E> {
         });
         shard.services.current.set_connections(Rc::<Connections>::downgrade(&shard.connections));
         shard.services.effects.spawn(Calls::serve(Rc::clone(&shard)));
+        super::queues::start(&shard.services);
         shard
     }
 

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use runtime::Effects;
 
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, QueueProtocol};
 use crate::node::shard::Shard;
 use crate::node::start::{StartOptions, bring_up, shard_ports, start_first, start_other};
 
 /// Start a node with a shard on each of `effects`, at `ip`; yield the first shard and the addresses that it listens on. `descriptors` and
 /// `join` are as in [`StartOptions`]. Another shard that cannot start says so through `fail`: the others may wait for it for ever.
+/// The node serves AMQP only if `millrace.amqp.listen` is set, and has no management API.
 ///
 /// # Errors
 /// Why the first shard does not start.
@@ -53,6 +54,11 @@ pub async fn start<E: Effects>(
     }
     let shard = start_first(effects, &options, ports, shards).await?;
     let bound = bring_up(&shard, &options).await?;
+    for queues in options.config.queue_listeners() {
+        if queues.kind.protocol == QueueProtocol::Amqp && !queues.is_optional {
+            super::queues::listen(&shard, queues.kind, SocketAddr::new(ip, queues.listener.port)).await?;
+        }
+    }
     Ok((shard, bound))
 }
 

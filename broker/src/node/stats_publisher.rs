@@ -92,6 +92,7 @@ pub async fn publish<E: Effects>(
     executor: impl Fn() -> ExecutorStats,
 ) {
     let (mut traffic, mut cluster) = (TrafficTotals::default(), ClusterView::default());
+    let mut queues = super::queue_stats::QueuePublisher::default();
     shard.effects.spawn(crate::partitions::lag::watch(Rc::clone(&shard)));
     while !shard.stopping() {
         let told = traffic.gather(&shard).await;
@@ -107,6 +108,7 @@ pub async fn publish<E: Effects>(
             cpu_time: shard.effects.cpu_time(),
         };
         board.publish_extras(shard.index, extras);
+        queues.publish(&shard, &board).await;
         shard.effects.buffers().trim(TRIMMED_BYTES);
         let clock = shard.effects.clock();
         clock.sleep(INTERVAL).await;

@@ -13,6 +13,7 @@ use crate::shard::services::ShardServices;
 
 /// End the broker in order; run on shard 0.
 pub async fn take_down<E: Effects>(shard: &Rc<Shard<E>>) {
+    super::queues::close_clients(shard).await;
     leave(&shard.services).await;
     shard
         .call_all(|shard| async move {
@@ -20,6 +21,7 @@ pub async fn take_down<E: Effects>(shard: &Rc<Shard<E>>) {
             shard.connections.drain(&shard.services).await;
         })
         .await;
+    super::queues::stop_stores(shard).await;
     // Nobody can be told any more what becomes of an append.
     shard.call_all(|shard| async move { shard.services.current.refuse_appends() }).await;
     let closed = close_logs(shard).await;

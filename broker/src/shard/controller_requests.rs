@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use net::protocol::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use net::protocol::{
     ApiKey, Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_response_frame,
     encode_request,
@@ -171,4 +172,21 @@ pub(crate) async fn create_elsewhere<E: Effects>(
         }
     };
     Some(topics.iter().map(outcome).collect())
+}
+
+/// As [`create_elsewhere`], to delete a topic.
+pub(crate) async fn delete_elsewhere<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    topic_id: model::TopicId,
+    timeout_ms: i32,
+) -> Option<Result<(), ControllerError>> {
+    const VERSION_WITH_IDS: i16 = 6;
+    let topics = [DeleteTopicState { name: None, topic_id }];
+    let request =
+        DeleteTopicsRequest { topics: (&topics[..]).into(), timeout_ms, ..DeleteTopicsRequest::default() };
+    let result = ask(shard, VERSION_WITH_IDS, &request).await?.responses.pop()?;
+    Some(match ErrorCode::try_from(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => Err(ControllerError::new(code, result.error_message.unwrap_or_default())),
+    })
 }

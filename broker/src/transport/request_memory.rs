@@ -211,6 +211,16 @@ impl RequestGrant {
         self.bytes += more_bytes;
     }
 
+    /// Return what it has grown beyond `to_bytes`. It keeps its age.
+    pub(crate) fn shrink(&mut self, to_bytes: usize) {
+        let excess = self.bytes().saturating_sub(to_bytes).min(self.bytes);
+        if excess > 0 {
+            self.bytes -= excess;
+            self.arriving.queue.borrow_mut().used_bytes -= excess;
+            self.arriving.wake();
+        }
+    }
+
     /// The whole request is there: it keeps what it has, and the next oldest gets its right.
     pub fn arrived(&mut self) {
         if let Some(ticket) = self.ticket.take() {

@@ -5,6 +5,7 @@ mod authorizer;
 mod authorizer_test;
 mod filter;
 mod index;
+mod queues;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,10 +13,11 @@ use std::net::IpAddr;
 pub use authorizer::{Action, Authorizer, Verdict};
 pub use filter::{AclFilter, NameMatch};
 pub use index::{AclId, Acls};
+pub use queues::QueueResource;
 
 use crate::Principal;
 
-/// The name of the one resource of type [`ResourceType::Cluster`].
+/// The name of the cluster itself, a resource of type [`ResourceType::Cluster`].
 pub const CLUSTER: &str = "kafka-cluster";
 
 /// As a resource name or host it stands for any, and `User:*` for any principal.

@@ -25,6 +25,12 @@ pub struct ClientLogin {
 }
 
 impl SaslClient {
+    /// The user and the password, for protocols without SASL.
+    #[must_use]
+    pub fn credentials(&self) -> (&str, &str) {
+        (&self.user, &self.password)
+    }
+
     pub(crate) fn load(properties: &Properties) -> Result<Self, Error> {
         let key = ["sasl.mechanisms", "sasl.mechanism"].into_iter().find(|key| properties.get(key).is_some());
         let mechanism = mechanism(key.unwrap_or("sasl.mechanism"), properties)?;

@@ -127,6 +127,12 @@ impl ScramUsers {
         self.0[hash as usize - 1].get(user)
     }
 
+    /// Whether a user has any credential.
+    #[must_use]
+    pub fn contains(&self, user: &str) -> bool {
+        self.0.iter().any(|users| users.contains_key(user))
+    }
+
     /// The name of the user of each credential.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().flat_map(RedBlackTreeMapSync::keys).map(String::as_str)

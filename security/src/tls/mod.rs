@@ -182,6 +182,12 @@ impl TlsClient {
         Reloading::new(properties, client_config).map(Self)
     }
 
+    /// The current settings, for a library that makes the connections itself.
+    #[must_use]
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.0.get()
+    }
+
     /// The state for a new connection to this host name or address.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use net::protocol::describe_cluster::DescribeClusterRequest;
 use security::Principal;
 use security::acl::{
     Acl, AclFilter, Acls, Action, Authorizer, CLUSTER, NameMatch, Operation, PatternType, Permission,
-    ResourceType, WILDCARD,
+    QueueResource, ResourceType, WILDCARD,
 };
 use serde_json::json;
 
@@ -53,6 +53,7 @@ enum Verb {
         /// The user.
         user: String,
         /// The operation, such as read, write or describe.
+        #[arg(value_parser = operation)]
         operation: Operation,
         #[command(flatten)]
         resource: ResourceArgs,
@@ -67,7 +68,8 @@ struct RuleArgs {
     /// The user, or * for all.
     user: String,
     /// Operations with commas between them: read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, all.
-    #[arg(required = true, value_delimiter = ',')]
+    /// For a queue or an exchange: configure, write, read. For a vhost: access, and configure for its policies.
+    #[arg(required = true, value_parser = operation, value_delimiter = ',')]
     operations: Vec<Operation>,
     #[command(flatten)]
     resource: ResourceArgs,
@@ -80,24 +82,46 @@ struct RuleArgs {
 }
 
 #[derive(Debug, Args)]
-#[group(multiple = false)]
 struct ResourceArgs {
     /// A topic, or * for all.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, group = "resource", value_name = "NAME")]
     topic: Option<String>,
     /// A group, or * for all.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, group = "resource", value_name = "ID")]
     group: Option<String>,
     /// A transactional id, or * for all.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, group = "resource", value_name = "ID")]
     transactional_id: Option<String>,
     /// The cluster.
-    #[arg(long)]
+    #[arg(long, group = "resource")]
     cluster: bool,
+    /// A queue, or * for all in the vhost. Allowing anything on it also allows access to its vhost.
+    #[arg(long, group = "resource", value_name = "NAME")]
+    queue: Option<String>,
+    /// An exchange, in the same way. The default exchange is amq.default.
+    #[arg(long, group = "resource", value_name = "NAME")]
+    exchange: Option<String>,
+    /// A virtual host, or * for all. With --queue or --exchange it is theirs, by default /.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "group", "transactional_id", "cluster"])]
+    vhost: Option<String>,
 }
 
 impl ResourceArgs {
-    fn get(&self) -> anyhow::Result<(ResourceType, &str)> {
+    /// The queue, exchange or vhost that is named: its kind, vhost and name.
+    fn of_queues(&self) -> Option<(QueueResource, &str, &str)> {
+        let (kind, name) = match (self.queue.as_deref(), self.exchange.as_deref()) {
+            (Some(queue), _) => (QueueResource::Queue, queue),
+            (_, Some("")) => (QueueResource::Exchange, "amq.default"),
+            (_, Some(exchange)) => (QueueResource::Exchange, exchange),
+            (None, None) => self.vhost.as_ref().map(|_| (QueueResource::Vhost, ""))?,
+        };
+        Some((kind, self.vhost.as_deref().unwrap_or("/"), name))
+    }
+
+    fn get(&self) -> anyhow::Result<(ResourceType, String)> {
+        if let Some((kind, vhost, name)) = self.of_queues() {
+            return Ok((ResourceType::Cluster, kind.name(vhost, name)));
+        }
         let names = [
             self.topic.as_deref(),
             self.group.as_deref(),
@@ -106,9 +130,37 @@ impl ResourceArgs {
         ];
         let types =
             [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId, ResourceType::Cluster];
-        let named =
-            types.into_iter().zip(names).find_map(|(resource_type, name)| Some((resource_type, name?)));
-        named.context("name a resource with --topic, --group, --transactional-id or --cluster")
+        let named = types
+            .into_iter()
+            .zip(names)
+            .find_map(|(resource_type, name)| Some((resource_type, name?.to_owned())));
+        named.context("name a resource with --topic, --group, --transactional-id, --cluster, --queue, --exchange or --vhost")
+    }
+}
+
+/// The pattern and name of a rule for queues. A `*` becomes a prefix, because a stored `*` would also cover the cluster.
+fn queue_pattern(
+    (kind, vhost, name): (QueueResource, &str, &str),
+    pattern: PatternType,
+) -> anyhow::Result<(PatternType, String)> {
+    let is_vhost = kind == QueueResource::Vhost;
+    ensure!(!(is_vhost && pattern == PatternType::Prefixed), "--prefix does not apply to vhosts");
+    ensure!(is_vhost || !name.is_empty(), "the name is empty; write * for all");
+    ensure!(vhost == WILDCARD || !vhost.ends_with('*'), "* stands for all vhosts only as a whole name");
+    Ok(match (vhost, name) {
+        (WILDCARD, "" | WILDCARD) => (PatternType::Prefixed, format!("{}:", kind.kind())),
+        (WILDCARD, _) => anyhow::bail!("a rule for all vhosts must be for all names; name the vhost"),
+        (_, WILDCARD) => (PatternType::Prefixed, kind.name(vhost, "")),
+        _ => (pattern, kind.name(vhost, name)),
+    })
+}
+
+/// Kafka's names, and those for queues.
+fn operation(text: &str) -> Result<Operation, String> {
+    match &*text.to_ascii_lowercase() {
+        "configure" => Ok(Operation::Alter),
+        "access" => Ok(Operation::Describe),
+        _ => text.parse().map_err(|expected| format!("{expected}, Configure, Access")),
     }
 }
 
@@ -116,10 +168,14 @@ impl RuleArgs {
     fn acls(&self, permission: Permission) -> anyhow::Result<Vec<Acl>> {
         let (resource_type, name) = self.resource.get()?;
         let pattern_type = if self.prefix { PatternType::Prefixed } else { PatternType::Literal };
+        let (pattern_type, name) = match self.resource.of_queues() {
+            Some(resource) => queue_pattern(resource, pattern_type)?,
+            None => (pattern_type, name),
+        };
         let acl = |operation: &Operation| Acl {
             resource_type,
             pattern_type,
-            name: name.to_owned(),
+            name: name.clone(),
             principal: principal(&self.user).to_string(),
             host: self.host.map_or_else(|| WILDCARD.to_owned(), |host| host.to_string()),
             operation: *operation,
@@ -146,8 +202,7 @@ impl AclArgs {
         let client = &mut self.remote.connect()?;
         let acls = match &self.verb {
             Verb::List { user, resource } => {
-                let (resource_type, name) =
-                    resource.get().ok().map(|(resource_type, name)| (resource_type, name.to_owned())).unzip();
+                let (resource_type, name) = resource.get().ok().unzip();
                 let principal = user.as_deref().map(|user| principal(user).to_string());
                 let filter = AclFilter {
                     resource_type,
@@ -171,7 +226,7 @@ impl AclArgs {
                         address,
                         operation: *operation,
                         resource_type,
-                        name,
+                        name: &name,
                     },
                 )?;
                 self.remote.print(&Table {
@@ -235,17 +290,25 @@ fn all(client: &mut Client) -> anyhow::Result<Vec<Acl>> {
 }
 
 fn create(client: &mut Client, rule: &RuleArgs, permission: Permission) -> anyhow::Result<Vec<Acl>> {
-    let acls = rule.acls(permission)?;
+    let mut acls = rule.acls(permission)?;
     let is_glob = |acl: &Acl| acl.name.ends_with('*') && (acl.name != WILDCARD || rule.prefix);
     ensure!(
         !acls.iter().any(is_glob),
         "* stands for all only as a whole name; for names that begin alike, leave it out and add --prefix"
     );
+    let of_queues = rule.resource.of_queues();
     for Acl { operation, resource_type, .. } in &acls {
-        ensure!(
-            has_effect(*operation, *resource_type),
-            "no request needs {operation} on a {resource_type}; check the operation and the resource"
-        );
+        let (is_needed, what) = match of_queues {
+            Some((kind, ..)) => (has_effect_on_queues(*operation, kind), kind.kind().to_owned()),
+            None => (has_effect(*operation, *resource_type), resource_type.to_string()),
+        };
+        ensure!(is_needed, "no request needs {operation} on a {what}; check the operation and the resource");
+    }
+    if let Some((QueueResource::Queue | QueueResource::Exchange, vhost, _)) = of_queues
+        && permission == Permission::Allow
+    {
+        let (pattern_type, name) = queue_pattern((QueueResource::Vhost, vhost, ""), PatternType::Literal)?;
+        acls.push(Acl { pattern_type, name, operation: Operation::Describe, ..acls[0].clone() });
     }
     let creations = acls.iter().map(|acl| AclCreation {
         resource_type: acl.resource_type as i8,
@@ -263,6 +326,11 @@ fn create(client: &mut Client, rule: &RuleArgs, permission: Permission) -> anyho
         .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
         .context("cannot add the ACLs")?;
     Ok(acls)
+}
+
+fn has_effect_on_queues(operation: Operation, on: QueueResource) -> bool {
+    matches!(operation, Operation::All | Operation::Alter | Operation::Describe)
+        || (matches!(operation, Operation::Read | Operation::Write) && on != QueueResource::Vhost)
 }
 
 const fn has_effect(operation: Operation, on: ResourceType) -> bool {

@@ -8,7 +8,9 @@ use model::Uuid;
 use net::protocol::ErrorCode;
 use net::protocol::create_acls::{AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use runtime::Effects;
-use security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use security::acl::{
+    Acl, CLUSTER, Operation, PatternType, Permission, QueueResource, ResourceType, WILDCARD,
+};
 
 use super::acl_fields::{audited, known, require_authorizer};
 use crate::kafka::access::Access;
@@ -63,7 +65,10 @@ fn acl(creation: &AclCreation<'_>) -> Result<Acl, ControllerError> {
         operation: known("operation", Operation::from_code(creation.operation))?,
         permission: known("permission type", Permission::from_code(creation.permission_type))?,
     };
-    let problem = if acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER {
+    let problem = if acl.resource_type == ResourceType::Cluster
+        && acl.name != CLUSTER
+        && QueueResource::of(&acl.name).is_none()
+    {
         "The only valid name for the CLUSTER resource is kafka-cluster"
     } else if acl.name.is_empty() {
         "Invalid empty resource name"

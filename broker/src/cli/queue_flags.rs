@@ -1,0 +1,43 @@
+//! The flags for the listeners of queues. Programs build [`ServeArgs`] with struct literals, so they are not among its fields.
+
+use clap::{Arg, ArgMatches, Command};
+
+use super::ServeArgs;
+
+/// Names and help texts. A flag `a-b` stands for the setting `millrace.a.b`.
+const FLAGS: [(&str, &str); 4] = [
+    (
+        "amqp-listen",
+        "Address for AMQP 0-9-1; empty disables it [default: 127.0.0.1:5672, unless listeners or security are configured]",
+    ),
+    ("amqp-tls-listen", "Address for AMQP 0-9-1 over TLS"),
+    (
+        "management-listen",
+        "Address for the management HTTP API; empty disables it [default: 127.0.0.1:15672, unless listeners or security are configured]",
+    ),
+    ("management-tls-listen", "Address for the management API over TLS"),
+];
+
+/// Add the flags to `command`, and to each of its subcommands that takes the flags of `serve`.
+pub(super) fn add_to(command: Command) -> Command {
+    let Some(order) =
+        command.get_arguments().find(|it| it.get_id() == "admin_listen").map(Arg::get_display_order)
+    else {
+        return command;
+    };
+    let flag =
+        |(name, help)| Arg::new(name).long(name).value_name("HOST:PORT").help(help).display_order(order);
+    command.args(FLAGS.map(flag)).mut_subcommands(add_to)
+}
+
+impl ServeArgs {
+    /// Take over `--amqp-listen` and the other flags that only [`command`](super::command) defines.
+    pub fn read_queue_flags(&mut self, matches: &ArgMatches) {
+        let matches = matches.subcommand().map_or(matches, |(_, own)| own);
+        for (name, _) in FLAGS {
+            if let Ok(Some(address)) = matches.try_get_one::<String>(name) {
+                self.set.push(format!("millrace.{}={address}", name.replace('-', ".")));
+            }
+        }
+    }
+}

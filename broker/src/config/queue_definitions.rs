@@ -1,0 +1,30 @@
+//! The settings for queues, AMQP and the management API.
+
+use super::definition::Definition;
+use super::definition::Rule::{AtLeast, Between, BetweenOr, HostPortOrEmpty};
+use super::definition::ValueType::{Int, List, Long, String};
+
+/// Rows in alphabetical order; a test says so.
+#[rustfmt::skip]
+pub(super) static QUEUES: &[Definition] = &[
+    Definition::broker("millrace.amqp.channel.max", Int, "2047", "Maximum number of channels on an AMQP connection.").rule(Between(1, 65_535)).cluster_wide().low(),
+    Definition::broker("millrace.amqp.consumer.timeout.ms", Long, "1800000", "A channel is closed when one of its deliveries stays unacknowledged for this long. A queue can override it with x-consumer-timeout.")
+        .rule(Between(1, 3_153_600_000_000)).cluster_wide(),
+    Definition::broker("millrace.amqp.default.password", String, "", "The password of the default user. If it is not set, the password is guest, but a broker with logins or ACLs has no default user.").secret(),
+    Definition::broker("millrace.amqp.default.user", String, "guest", "The name of the default user of AMQP and the management API, or empty for none."),
+    Definition::broker("millrace.amqp.frame.max.bytes", Int, "131072", "The maximum frame size that the broker offers to AMQP clients.").rule(Between(8192, 1_048_576)).low(),
+    Definition::broker("millrace.amqp.heartbeat.seconds", Int, "60", "The heartbeat timeout that the broker proposes to AMQP clients. 0 proposes none.").rule(Between(0, 65_535)).cluster_wide(),
+    Definition::broker("millrace.amqp.listen", String, "", "Where the broker listens for AMQP 0-9-1. If neither this, its TLS form, listeners nor any security is configured, it uses 127.0.0.1:5672 if that is free.").rule(HostPortOrEmpty).high(),
+    Definition::broker("millrace.amqp.message.max.bytes", Int, "16777216", "Maximum size of a message body. A larger one closes the channel with 406. It is at most socket.request.max.bytes and a quarter of millrace.memory.per.shard.bytes.").rule(Between(1, 33_554_432)).cluster_wide(),
+    Definition::broker("millrace.amqp.tls.listen", String, "", "Where the broker listens for AMQP 0-9-1 over TLS. It reads the ssl.* settings as a listener named amqp_tls does.").rule(HostPortOrEmpty),
+    Definition::broker("millrace.amqp.transaction.max.bytes", Int, "67108864", "Maximum size of the uncommitted messages of an AMQP transaction. More closes the channel with 406. It is at most a quarter of millrace.memory.per.shard.bytes.").rule(Between(1, 67_108_864)).cluster_wide().low(),
+    Definition::broker("millrace.management.allowed.hosts", List, "", "Host names that the management API accepts on a loopback address without TLS, besides localhost and IP addresses. Others are refused, to prevent DNS rebinding.").low(),
+    Definition::broker("millrace.management.listen", String, "", "Where the management HTTP API listens. If neither this, its TLS form, listeners nor any security is configured, it uses 127.0.0.1:15672 if that is free.").rule(HostPortOrEmpty).high(),
+    Definition::broker("millrace.management.tls.listen", String, "", "Where the management API listens for HTTPS. It reads the ssl.* settings as a listener named management_tls does.").rule(HostPortOrEmpty),
+    Definition::broker("millrace.metrics.queues.max", Int, "200", "Maximum number of queues per shard that /metrics reports by name. Those with the most messages are taken. 0 disables these metrics.").rule(Between(0, 10_000)).cluster_wide(),
+    Definition::broker("millrace.queue.checkpoint.bytes", Long, "16777216", "A queue store writes a checkpoint after at least this much log. Less makes failover faster and writes more.").rule(AtLeast(1024)).low(),
+    Definition::broker("millrace.queue.memory.per.shard.bytes", Long, "-1", "Memory for the state of the queues on each shard. -1 is an eighth of millrace.memory.per.shard.bytes.").rule(BetweenOr(65_536, 1 << 40, -1)),
+    Definition::broker("millrace.queue.segment.bytes", Int, "67108864", "The segment size of the queue stores, which return disk space by segment. Applies when the stores are created.").rule(AtLeast(1_048_576)).low(),
+    Definition::broker("millrace.queue.stores", Int, "0", "The number of queue stores. 0 is two for each shard of the cluster, from 8 to 64. Applies when the stores are created.").rule(Between(0, 1024)).low(),
+    Definition::broker("millrace.queue.topology.memory.bytes", Long, "-1", "Memory for the definitions of queues, exchanges and bindings. At the limit, declarations fail with 506. -1 is a quarter of millrace.memory.per.shard.bytes.").rule(BetweenOr(65_536, 1 << 40, -1)),
+];

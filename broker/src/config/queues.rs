@@ -1,0 +1,181 @@
+//! The listeners and the memory of queues.
+
+use super::broker_config::BrokerConfig;
+use super::error::ConfigError;
+use super::listener::{Listener, parse_host_port};
+use super::memory_plan::{BESIDE_SHARE, TOPOLOGY_SHARE};
+use super::quorum::NodeRole;
+use super::read::Reader;
+
+/// What a listener for queues serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueueProtocol {
+    Amqp,
+    Management,
+}
+
+/// One of the listeners that queues can have.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ListenerKind {
+    /// In lower case, so that it differs from the name of every Kafka listener.
+    pub(crate) name: &'static str,
+    pub(crate) key: &'static str,
+    pub(crate) protocol: QueueProtocol,
+    pub(crate) has_tls: bool,
+    default_port: Option<u16>,
+}
+
+#[rustfmt::skip]
+pub(super) static KINDS: [ListenerKind; 4] = [
+    ListenerKind { name: "amqp", key: "millrace.amqp.listen", protocol: QueueProtocol::Amqp, has_tls: false, default_port: Some(5672) },
+    ListenerKind { name: "amqp_tls", key: "millrace.amqp.tls.listen", protocol: QueueProtocol::Amqp, has_tls: true, default_port: None },
+    ListenerKind { name: "management", key: "millrace.management.listen", protocol: QueueProtocol::Management, has_tls: false, default_port: Some(15672) },
+    ListenerKind { name: "management_tls", key: "millrace.management.tls.listen", protocol: QueueProtocol::Management, has_tls: true, default_port: None },
+];
+
+impl ListenerKind {
+    pub(crate) fn named(name: &str) -> Option<&'static Self> {
+        KINDS.iter().find(|kind| kind.name == name)
+    }
+
+    pub(crate) fn url(&self, address: impl std::fmt::Display) -> String {
+        let secure = if self.has_tls { "s" } else { "" };
+        match self.protocol {
+            QueueProtocol::Amqp => format!("amqp{secure}://{address}"),
+            QueueProtocol::Management => format!("http{secure}://{address}/api/"),
+        }
+    }
+}
+
+/// A listener for queues that the broker opens.
+#[derive(Debug)]
+pub(crate) struct QueueListener {
+    pub(crate) kind: &'static ListenerKind,
+    pub(crate) listener: Listener,
+    /// No setting asks for it, so the broker starts without it if its port is taken.
+    pub(crate) is_optional: bool,
+}
+
+impl BrokerConfig {
+    /// The configured listeners for queues, and the default ones of a broker that has neither configured listeners nor security.
+    pub(crate) fn queue_listeners(&self) -> Vec<QueueListener> {
+        let reader = Reader { layers: &self.layers };
+        let has_defaults = !self.is_set("listeners") && !self.security().is_restricted();
+        let listener = |kind: &'static ListenerKind| {
+            let is_optional = !KINDS.iter().any(|it| it.protocol == kind.protocol && self.is_set(it.key));
+            let (host, port) = if is_optional {
+                ("127.0.0.1".to_owned(), kind.default_port.filter(|_| has_defaults)?)
+            } else {
+                parse_host_port(&reader.optional_text(kind.key)?).ok()?
+            };
+            let listener = Listener { name: kind.name.to_owned(), host, port };
+            Some(QueueListener { kind, listener, is_optional })
+        };
+        let kinds = KINDS.iter().filter(|_| self.quorum().role != NodeRole::Controller);
+        kinds.filter_map(listener).collect()
+    }
+
+    /// Shards bind with SO_REUSEPORT, so the kernel would let two of our own listeners share a port.
+    pub(super) fn check_queue_ports(&self) -> Result<(), ConfigError> {
+        let all = self.queue_listeners();
+        let configured = || all.iter().filter(|it| !it.is_optional && it.listener.port != 0);
+        for QueueListener { kind, listener, .. } in configured() {
+            let mut others = self.opened_listeners().chain(configured().map(|it| &it.listener));
+            if let Some(other) = others.find(|it| it.port == listener.port && it.name != listener.name) {
+                let problem = format!("The listener {} has the same port", other.name);
+                return Err(ConfigError::invalid_value(kind.key, &listener.address(), problem));
+            }
+        }
+        Ok(())
+    }
+
+    /// `millrace.management.allowed.hosts`.
+    pub(crate) fn management_allowed_hosts(&self) -> Vec<String> {
+        Reader { layers: &self.layers }.list("millrace.management.allowed.hosts")
+    }
+
+    /// The largest body. It must fit into a shard's memory for requests, and its batch into that for appends.
+    pub(crate) fn amqp_message_bytes_max(&self) -> usize {
+        self.chosen_message_bytes_max()
+            .min(self.memory_per_shard_bytes() / 4)
+            .min(self.socket_request_bytes_max())
+    }
+
+    /// The largest transaction, which is one batch too.
+    pub(crate) fn amqp_transaction_bytes_max(&self) -> usize {
+        self.chosen_transaction_bytes_max().min(self.memory_per_shard_bytes() / 4)
+    }
+
+    /// The memory for the state of all stores of one shard.
+    pub(crate) fn queue_memory_bytes(&self) -> usize {
+        self.or_default_share(self.chosen_queue_memory_bytes(), BESIDE_SHARE)
+    }
+
+    /// The memory for the routing table, which all shards share.
+    pub(crate) fn topology_memory_bytes(&self) -> usize {
+        self.or_default_share(self.chosen_topology_memory_bytes(), TOPOLOGY_SHARE)
+    }
+
+    fn or_default_share(&self, chosen: Option<u64>, share: usize) -> usize {
+        let chosen = chosen.and_then(|bytes| bytes.try_into().ok());
+        chosen.unwrap_or_else(|| self.memory_per_shard_bytes() / share)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::AUTHORIZER;
+
+    fn config(settings: &[(&str, &str)]) -> Result<BrokerConfig, ConfigError> {
+        BrokerConfig::from_static(settings.iter().map(|&(key, value)| (key.into(), value.into())).collect())
+    }
+
+    #[test]
+    fn only_a_broker_without_listeners_and_security_has_default_ports() {
+        let secured_admin_port = [
+            ("millrace.admin.security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),
+        ];
+        for (settings, expected) in [
+            (&[][..], &[5672, 15672][..]),
+            (&[("millrace.amqp.listen", "")], &[15672]),
+            (&[("millrace.management.listen", ":1")], &[5672, 1]),
+            (&[("listeners", "PLAINTEXT://:2")], &[]),
+            (&[("listeners", "PLAINTEXT://:0"), ("millrace.amqp.listen", ":0")], &[0]),
+            (&[("authorizer.class.name", AUTHORIZER)], &[]),
+            (&secured_admin_port, &[]),
+        ] {
+            let listeners = config(settings).unwrap().queue_listeners();
+            assert_eq!(Vec::from_iter(listeners.iter().map(|it| it.listener.port)), expected, "{settings:?}");
+        }
+    }
+
+    #[test]
+    fn a_secured_broker_has_a_default_user_only_with_a_chosen_password() {
+        let accepts = |settings: &[_], password| {
+            let config = config(settings).unwrap();
+            config.security().default_user.as_ref().is_some_and(|user| user.accepts(password))
+        };
+        let acls = ("authorizer.class.name", AUTHORIZER);
+        let logins = [("listeners", "SASL_PLAINTEXT://:1"), ("sasl.enabled.mechanisms", "SCRAM-SHA-256")];
+        assert!(accepts(&[], "guest") && !accepts(&[], "other"));
+        assert!(!accepts(&[acls], "guest") && !accepts(&logins, "guest"));
+        assert!(!accepts(&[("millrace.amqp.default.user", "")], "guest"));
+        for password in ["", "guest"] {
+            assert!(!accepts(&[("millrace.amqp.default.password", "")], password));
+        }
+        assert!(accepts(&[acls, ("millrace.amqp.default.password", "chosen")], "chosen"));
+    }
+
+    #[test]
+    fn a_shared_port_and_a_missing_certificate_are_refused() {
+        for (key, address, text) in [
+            ("millrace.amqp.listen", ":9092", "PLAINTEXT has the same port"),
+            ("millrace.amqp.tls.listen", ":1", "ssl.keystore"),
+        ] {
+            let error = config(&[(key, address)]).unwrap_err().to_string();
+            assert!(error.contains(text), "{error}");
+        }
+    }
+}

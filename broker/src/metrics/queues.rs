@@ -1,0 +1,163 @@
+//! The statistics of queues, stores and AMQP, and their rendering.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use queue_types::QueueStats;
+
+use super::exposition::Exposition;
+use super::exposition::Kind::{self, Counter, Gauge};
+
+/// What the AMQP connections of a shard count. [`OF_SHARDS`] describes the fields.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AmqpCounters {
+    pub(crate) connections: Cell<u64>,
+    pub(crate) channels: Cell<u64>,
+    pub(crate) consumers: Cell<u64>,
+    pub(crate) blocked: Cell<u64>,
+    pub(crate) opened: Cell<u64>,
+    pub(crate) published: Cell<u64>,
+    pub(crate) published_bytes: Cell<u64>,
+    pub(crate) confirmed: Cell<u64>,
+    pub(crate) nacked: Cell<u64>,
+    pub(crate) unroutable: Cell<u64>,
+    pub(crate) delivered: Cell<u64>,
+    pub(crate) delivered_bytes: Cell<u64>,
+    pub(crate) channel_errors: Cell<u64>,
+    pub(crate) connection_errors: Cell<u64>,
+}
+
+/// What one shard publishes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct QueueMetrics {
+    pub(crate) amqp: AmqpCounters,
+    pub(crate) stores_serving: u64,
+    pub(crate) stores_loading: u64,
+    pub(crate) stores_blocked: u64,
+    pub(crate) store_reloads: u64,
+    pub(crate) queues: u64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) memory_budget_bytes: u64,
+    /// Only shard 0 reports the routing table.
+    pub(crate) topology_bytes: u64,
+    pub(crate) topology_budget_bytes: u64,
+    pub(crate) totals: QueueStats,
+    /// At most `millrace.metrics.queues.max`.
+    pub(crate) named: Arc<[NamedQueue]>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct NamedQueue {
+    pub(crate) vhost: Arc<str>,
+    pub(crate) name: Arc<str>,
+    pub(crate) stats: QueueStats,
+}
+
+/// The name, type, description and value of a metric.
+type Metric<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
+
+#[rustfmt::skip]
+const OF_SHARDS: &[Metric<QueueMetrics>] = &[
+    ("millrace_amqp_connections", Gauge, "Open AMQP connections.", |it| it.amqp.connections.get()),
+    ("millrace_amqp_connections_blocked", Gauge, "AMQP connections whose publishing is blocked.", |it| it.amqp.blocked.get()),
+    ("millrace_amqp_connections_opened_total", Counter, "AMQP connections that have been opened.", |it| it.amqp.opened.get()),
+    ("millrace_amqp_connection_errors_total", Counter, "AMQP connections that the broker has closed with an error.", |it| it.amqp.connection_errors.get()),
+    ("millrace_amqp_channels", Gauge, "Open AMQP channels.", |it| it.amqp.channels.get()),
+    ("millrace_amqp_channel_errors_total", Counter, "AMQP channels that the broker has closed with an error.", |it| it.amqp.channel_errors.get()),
+    ("millrace_amqp_consumers", Gauge, "Consumers on this broker's AMQP connections.", |it| it.amqp.consumers.get()),
+    ("millrace_amqp_published_total", Counter, "Messages received from AMQP clients.", |it| it.amqp.published.get()),
+    ("millrace_amqp_published_bytes_total", Counter, "Bytes of messages received from AMQP clients.", |it| it.amqp.published_bytes.get()),
+    ("millrace_amqp_confirmed_total", Counter, "Messages confirmed to their publishers.", |it| it.amqp.confirmed.get()),
+    ("millrace_amqp_nacked_total", Counter, "Messages whose publishers got a basic.nack.", |it| it.amqp.nacked.get()),
+    ("millrace_amqp_unroutable_total", Counter, "Published messages that matched no queue.", |it| it.amqp.unroutable.get()),
+    ("millrace_amqp_delivered_total", Counter, "Messages sent to AMQP clients.", |it| it.amqp.delivered.get()),
+    ("millrace_amqp_delivered_bytes_total", Counter, "Bytes of messages sent to AMQP clients.", |it| it.amqp.delivered_bytes.get()),
+    ("millrace_queue_stores_serving", Gauge, "Queue stores that this broker serves.", |it| it.stores_serving),
+    ("millrace_queue_stores_loading", Gauge, "Queue stores that this broker leads and is still loading.", |it| it.stores_loading),
+    ("millrace_queue_stores_blocked", Gauge, "Queue stores that take no messages, for lack of disk space, memory or in-sync replicas.", |it| it.stores_blocked),
+    ("millrace_queue_store_reloads_total", Counter, "Times that a queue store was loaded again after a failure.", |it| it.store_reloads),
+    ("millrace_queue_memory_bytes", Gauge, "Memory that the state of queues takes.", |it| it.memory_bytes),
+    ("millrace_queue_memory_budget_bytes", Gauge, "Memory that the state of queues may take.", |it| it.memory_budget_bytes),
+    ("millrace_queue_topology_bytes", Gauge, "Memory that the definitions of queues, exchanges and bindings take.", |it| it.topology_bytes),
+    ("millrace_queue_topology_budget_bytes", Gauge, "Memory that those definitions may take.", |it| it.topology_budget_bytes),
+    ("millrace_queues", Gauge, "Queues that have state in this broker's stores.", |it| it.queues),
+];
+
+/// Each is reported by queue as `millrace_queue_NAME`, and a gauge also for the broker as `millrace_queues_NAME`.
+#[rustfmt::skip]
+const OF_QUEUES: &[Metric<QueueStats>] = &[
+    ("ready", Gauge, "Messages ready for delivery", |it| it.ready),
+    ("ready_bytes", Gauge, "Bytes of the messages ready for delivery", |it| it.ready_bytes),
+    ("unacked", Gauge, "Delivered messages that are not acknowledged yet", |it| it.unacked),
+    ("delayed", Gauge, "Messages that wait for a delay or a retry backoff", |it| it.delayed),
+    ("transferring", Gauge, "Dead letters and due messages on their way to other queues", |it| it.outbox),
+    ("consumers", Gauge, "Consumers", |it| it.consumers.into()),
+    ("published_total", Counter, "Enqueued messages", |it| it.published),
+    ("acked_total", Counter, "Acknowledged messages", |it| it.acked),
+    ("redelivered_total", Counter, "Repeated deliveries", |it| it.redelivered),
+    ("refused_total", Counter, "Messages refused at a length limit", |it| it.refused),
+    ("expired_total", Counter, "Messages whose TTL has passed", |it| it.expired),
+    ("dead_lettered_total", Counter, "Dead-lettered messages", |it| it.dead_lettered),
+    ("dropped_total", Counter, "Messages discarded without reaching a dead-letter queue", |it| it.dropped),
+];
+
+/// The metrics in Prometheus' text format. There are none until a shard has published any.
+pub(super) fn render(shards: &[QueueMetrics]) -> String {
+    if shards.is_empty() {
+        return String::new();
+    }
+    let mut out = Exposition::default();
+    for (name, kind, help, value) in OF_SHARDS {
+        out.family(name, *kind, help);
+        out.sample(name, &[], shards.iter().map(value).sum::<u64>());
+    }
+    let mut queues: Vec<_> = shards.iter().flat_map(|it| &*it.named).collect();
+    queues.sort_by_key(|&it| (&it.vhost, &it.name));
+    // A queue that was declared again can be on two shards' lists for a moment.
+    queues.dedup_by_key(|&mut it| (&it.vhost, &it.name));
+    for (suffix, kind, help, value) in OF_QUEUES {
+        let (total, each) = (format!("millrace_queues_{suffix}"), format!("millrace_queue_{suffix}"));
+        // A sum of counters would fall whenever a queue is deleted or its store moves.
+        if *kind == Gauge {
+            out.family(&total, *kind, &format!("{help}, in all stores of this broker."));
+            out.sample(&total, &[], shards.iter().map(|it| value(&it.totals)).sum::<u64>());
+        }
+        out.family(&each, *kind, &format!("{help}, by queue."));
+        for queue in &queues {
+            out.sample(&each, &[("vhost", &queue.vhost), ("queue", &queue.name)], value(&queue.stats));
+        }
+    }
+    out.finish()
+}
+
+/// The lines that /health/ready adds.
+pub(super) fn degradations(shards: &[QueueMetrics]) -> impl Iterator<Item = String> {
+    let counts: [(_, u64); 2] = [
+        ("are loading", shards.iter().map(|it| it.stores_loading).sum()),
+        ("block publishers", shards.iter().map(|it| it.stores_blocked).sum()),
+    ];
+    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+    counts.map(|(what, count)| format!("degraded: queue stores that {what}: {count}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_are_summed_and_a_queue_is_listed_once() {
+        let stats = QueueStats { ready: 3, ..QueueStats::default() };
+        let named = [NamedQueue { vhost: "/".into(), name: "a\"\n".into(), stats }].into();
+        let shards =
+            vec![QueueMetrics { totals: stats, stores_blocked: 1, named, ..QueueMetrics::default() }; 2];
+        let text = render(&shards);
+        for line in ["millrace_queues_ready 6", r#"millrace_queue_ready{vhost="/",queue="a\"\n"} 3"#] {
+            assert_eq!(text.lines().filter(|it| *it == line).count(), 1, "{line}");
+        }
+        assert_eq!(
+            String::from_iter(degradations(&shards)),
+            "degraded: queue stores that block publishers: 2\n"
+        );
+        assert_eq!(render(&[]), "");
+    }
+}

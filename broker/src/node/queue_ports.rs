@@ -1,0 +1,123 @@
+//! The ports of a process for AMQP and the management API: reserved before the shards start, and served when the broker is up.
+
+use std::net::{SocketAddr, TcpListener};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self, UnixDatagram};
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use runtime::{Effects, wait_for_port};
+
+use super::process::{PORT_PATIENCE, resolve};
+use crate::config::{BrokerConfig, ListenerKind, QueueListener, QueueProtocol};
+use crate::listeners::listener::QueueAddresses;
+use crate::node::shard::Shard;
+
+/// Short, because a default port may belong to RabbitMQ for good, and a killed broker has already returned its Kafka port by now.
+const OPTIONAL_PORT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// A port that belongs to this process.
+pub(super) struct Port {
+    kind: &'static ListenerKind,
+    address: SocketAddr,
+    reservation: Reservation,
+}
+
+enum Reservation {
+    Amqp { _lock: Option<UnixDatagram> },
+    Management(TcpListener),
+}
+
+/// The ports that are served. Dropping it stops the management API.
+#[derive(Default)]
+pub(super) struct Served {
+    pub(super) addresses: Vec<(&'static ListenerKind, SocketAddr)>,
+    servers: Vec<admin::Server>,
+}
+
+/// Reserve the ports of all listeners for queues. A default port that is taken is left out, with a warning.
+pub(super) fn reserve(config: &BrokerConfig) -> anyhow::Result<Vec<Port>> {
+    let (mut listeners, mut ports) = (config.queue_listeners(), Vec::<Port>::new());
+    listeners.sort_by_key(|it| it.is_optional);
+    for listener in listeners {
+        if listener.is_optional && ports.iter().any(|it| it.address.port() == listener.listener.port) {
+            continue;
+        }
+        let ListenerKind { name, key, .. } = listener.kind;
+        match reserve_one(&listener) {
+            Ok(port) => ports.push(port),
+            Err(error) if listener.is_optional => {
+                tracing::warn!(
+                    "starting without the {name} listener: {error:#}; choose another port with --{name}-listen"
+                );
+            }
+            Err(error) => return Err(error.context(*key)),
+        }
+    }
+    for port in ports.iter().filter(|it| !it.address.ip().is_loopback()) {
+        if let Some(user) = config.security().guest() {
+            tracing::warn!(listening = %port.address, user, "other machines can log in with the password guest; set millrace.amqp.default.password");
+        }
+    }
+    Ok(ports)
+}
+
+fn reserve_one(QueueListener { kind, listener, is_optional }: &QueueListener) -> anyhow::Result<Port> {
+    let address = resolve(listener)?;
+    wait_for_port(address, if *is_optional { OPTIONAL_PORT_TIMEOUT } else { PORT_PATIENCE })?;
+    let reservation = match kind.protocol {
+        QueueProtocol::Amqp => Reservation::Amqp { _lock: lock(address)? },
+        QueueProtocol::Management => Reservation::Management(
+            TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?,
+        ),
+    };
+    Ok(Port { kind, address, reservation })
+}
+
+/// Shards bind later and with SO_REUSEPORT, so two brokers that start together would both find the port free and then share it.
+/// An abstract socket name has the scope of a port, and ends with its process. `None` where a sandbox forbids such sockets.
+fn lock(address: SocketAddr) -> anyhow::Result<Option<UnixDatagram>> {
+    if address.port() == 0 {
+        return Ok(None);
+    }
+    match UnixDatagram::bind_addr(&net::SocketAddr::from_abstract_name(format!("millrace/{address}"))?) {
+        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+            bail!("cannot listen on {address}: another broker is starting on it")
+        }
+        bound => Ok(bound.ok()),
+    }
+}
+
+/// Serve the reserved ports. Call it on shard 0.
+pub(super) async fn serve<E: Effects>(shard: &Rc<Shard<E>>, ports: &[Port]) -> anyhow::Result<Served> {
+    let mut served = Served::default();
+    for Port { kind, address, reservation } in ports {
+        let bound = match reservation {
+            Reservation::Amqp { .. } => super::queues::listen(shard, kind, *address).await?,
+            Reservation::Management(socket) => {
+                let server = crate::management::start(&shard.services, socket.try_clone()?, kind.name);
+                served.servers.push(server.context("cannot start the management API")?);
+                socket.local_addr()?
+            }
+        };
+        served.addresses.push((kind, bound));
+    }
+    shard.services.extension(|| QueueAddresses(served.addresses.clone()));
+    Ok(served)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_broker_at_a_time_has_the_lock_of_a_port() {
+        let own = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = own.local_addr().unwrap();
+        let first = lock(address).unwrap();
+        assert!(lock(address).unwrap_err().to_string().contains("another broker"));
+        drop(first);
+        assert!(lock(address).unwrap().is_some());
+    }
+}

@@ -1,0 +1,53 @@
+//! Starts and stops what a node runs for queues.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use runtime::Effects;
+
+use crate::amqp::Amqp;
+use crate::config::ListenerKind;
+use crate::listeners::listener::listen_for;
+use crate::node::shard::Shard;
+use crate::queues::pipes::{self, Service};
+use crate::queues::{gateway, store, streams, topology};
+use crate::shard::services::ShardServices;
+
+/// Call it once on every shard. A broker without an AMQP listener still hosts stores for the others.
+pub(super) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
+    topology::start(shard);
+    store::start(shard);
+    pipes::register(shard, Service::Management, crate::management::answer_peer);
+    pipes::register(shard, Service::Streams, |shard, _, request| {
+        Box::pin(streams::answer_peer(shard, request))
+    });
+}
+
+/// Serve AMQP on all shards, and return the bound address.
+pub(super) async fn listen<E: Effects>(
+    shard: &Rc<Shard<E>>,
+    kind: &'static ListenerKind,
+    mut address: SocketAddr,
+) -> anyhow::Result<SocketAddr> {
+    for target in 0..shard.services.placement.shards() {
+        let listening = shard.call(target, move |shard| async move {
+            listen_for::<Amqp, E>(&shard.services, &shard.connections, kind.name.into(), address, false)
+        });
+        // The first shard chooses a port for port 0, and the others join it.
+        address = listening
+            .await
+            .map_err(|error| anyhow::anyhow!("cannot listen on {address} for AMQP: {error}"))?;
+    }
+    Ok(address)
+}
+
+/// Close the AMQP connections while the broker is still a member of its cluster, so that their acknowledgements can commit.
+pub(super) async fn close_clients<E: Effects>(shard: &Rc<Shard<E>>) {
+    shard.call_all(|shard| async move { shard.connections.drain_queue_clients(&shard.services).await }).await;
+    shard.services.call_all(|shard| async move { gateway::stop(&shard).await }).await;
+}
+
+/// Call it before the logs are closed.
+pub(super) async fn stop_stores<E: Effects>(shard: &Rc<Shard<E>>) {
+    shard.services.call_all(|shard| async move { store::stop(&shard).await }).await;
+}

@@ -1,0 +1,178 @@
+//! Logins with a password, a token or a certificate, and their end.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use runtime::sync::Semaphore;
+use runtime::{Clock, Effects, Monotonic};
+use security::sasl::{ScramCredential, ScramHash, ScramUsers};
+use security::{ConfiguredUser, Principal, Proof};
+
+use super::{Role, User};
+use crate::access::Client;
+use crate::shard::services::ShardServices;
+
+/// The password checks of a shard that are on worker threads at once, so that other work there is not queued behind them.
+const CHECKS_MAX: usize = 2;
+
+/// The stored users whose password a shard remembers.
+const REMEMBERED_MAX: usize = 256;
+
+struct Checks {
+    turns: Semaphore,
+    /// Quick hashes of passwords that have matched these stored credentials. HTTP clients log in with every request.
+    remembered: RefCell<BTreeMap<String, (ConfiguredUser, StoredCredentials)>>,
+}
+
+type StoredCredentials = [Option<ScramCredential>; 2];
+
+fn stored_credentials(users: &ScramUsers, name: &str) -> StoredCredentials {
+    [ScramHash::Sha256, ScramHash::Sha512].map(|hash| users.get(name, hash).cloned())
+}
+
+impl Checks {
+    fn remember(&self, users: &ScramUsers, user: ConfiguredUser) {
+        let (mut remembered, stored) = (self.remembered.borrow_mut(), stored_credentials(users, user.name()));
+        if remembered.len() >= REMEMBERED_MAX {
+            remembered.clear();
+        }
+        remembered.insert(user.name().to_owned(), (user, stored));
+    }
+
+    fn remembers(&self, users: &ScramUsers, name: &str, password: &str) -> bool {
+        let remembered = self.remembered.borrow();
+        remembered.get(name).is_some_and(|(user, stored)| {
+            user.accepts(password) && *stored == stored_credentials(users, name)
+        })
+    }
+}
+
+/// What a client presents.
+pub(crate) enum Credentials {
+    /// The password may be an OAuth token. The user name is then ignored.
+    Password {
+        user: String,
+        password: String,
+    },
+    Token(String),
+    /// The subject of a certificate that the TLS handshake has verified.
+    Certificate(Principal),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoginError {
+    Refused,
+    /// The broker's users and ACLs may be out of date.
+    NotReady,
+}
+
+/// What ends a login.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Validity {
+    is_stored_user: bool,
+    expires: Option<Monotonic>,
+}
+
+/// The user, if it exists, and the cause. Both are for the log only.
+type Failure = (Option<String>, &'static str);
+
+/// Check a client's credentials. A refusal is counted, logged, audited and delayed.
+pub(crate) async fn log_in<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    listener: &str,
+    address: SocketAddr,
+    mechanism: &str,
+    credentials: Credentials,
+) -> Result<User, LoginError> {
+    let (guard, clock) = (&shard.current.guard, shard.effects.clock());
+    shard.replicas.up_to_date().await;
+    if shard.replicas.may_lag() {
+        return Err(LoginError::NotReady);
+    }
+    match verify(shard, credentials).await {
+        Ok((principal, validity)) => {
+            guard.note_login(clock, Client { principal: &principal, address }, listener, mechanism);
+            Ok(User::new(guard, principal, listener, address, validity))
+        }
+        Err((user, cause)) => {
+            let principal = &user.as_deref().map(Principal::user).unwrap_or_default();
+            guard.note_failed_login(clock, Client { principal, address }, listener, mechanism, cause);
+            clock.sleep(shard.config().failed_login_delay()).await;
+            Err(LoginError::Refused)
+        }
+    }
+}
+
+async fn verify<E: Effects>(
+    shard: &ShardServices<E>,
+    credentials: Credentials,
+) -> Result<(Principal, Validity), Failure> {
+    let (security, users) = (Arc::clone(&shard.current.guard.security), shard.image().access().users.clone());
+    let (user, secret) = match credentials {
+        Credentials::Certificate(principal) if principal == Principal::ANONYMOUS => {
+            return Err((None, "no client certificate"));
+        }
+        Credentials::Certificate(principal) => return Ok((principal, Validity::default())),
+        Credentials::Password { user, password } => (Some(user), password),
+        Credentials::Token(token) => (None, token),
+    };
+    // A stored user with the name of the default user replaces it.
+    let default = security
+        .default_user
+        .as_ref()
+        .filter(|it| user.as_deref() == Some(it.name()) && !users.contains(it.name()));
+    if let Some(default) = default.filter(|it| it.accepts(&secret)) {
+        return Ok((Principal::user(default.name()), Validity::default()));
+    }
+    let wrong_default = default.map(|it| (Some(it.name().to_owned()), "wrong password"));
+    let checks =
+        shard.extension(|| Checks { turns: Semaphore::new(CHECKS_MAX), remembered: RefCell::default() });
+    if let Some(name) = user.as_deref().filter(|name| checks.remembers(&users, name, &secret)) {
+        return Ok((Principal::user(name), Validity { is_stored_user: true, expires: None }));
+    }
+    let _turn = checks.turns.acquire(1).await;
+    let (claimed, stored) = (user.as_deref().map(|name| ConfiguredUser::new(name, &secret)), users.clone());
+    let checked = shard.effects.compute(move || match user {
+        Some(user) => Proof::by_password(&security.client_logins(), &stored, &user, &secret),
+        None => Proof::by_token(&security.client_logins(), &secret),
+    });
+    let checked = checked.await.map_err(|_| (None, "no worker thread could check the password"))?;
+    let proof = checked.map_err(|failure| wrong_default.unwrap_or((failure.user, failure.cause)))?;
+    if let Some(user) = claimed.filter(|_| proof.is_stored_user) {
+        checks.remember(&users, user);
+    }
+    let expires = proof.lifetime.map(|lifetime| shard.effects.clock().now() + lifetime);
+    Ok((proof.principal, Validity { is_stored_user: proof.is_stored_user, expires }))
+}
+
+impl User {
+    /// Why the client's connection to `vhost` has to be closed, if it has.
+    pub(crate) fn revoked<E: Effects>(&self, shard: &ShardServices<E>, vhost: &str) -> Option<&'static str> {
+        let Validity { is_stored_user, expires } = self.validity.get();
+        if expires.is_some_and(|end| end <= shard.effects.clock().now()) {
+            Some("credential expired")
+        } else if is_stored_user && !shard.image().access().users.contains(self.name()) {
+            Some("the user was deleted")
+        } else {
+            (!self.has_role(shard, Role::Member(vhost))).then_some("access to the vhost was revoked")
+        }
+    }
+
+    /// Continue the login with a new token or password of the same user.
+    pub(crate) async fn update_secret<E: Effects>(
+        &self,
+        shard: &Rc<ShardServices<E>>,
+        secret: String,
+    ) -> Result<(), LoginError> {
+        let credentials = Credentials::Password { user: self.name().to_owned(), password: secret };
+        let renewed = log_in(shard, &self.listener, self.address, "update-secret", credentials).await?;
+        if renewed.principal != self.principal {
+            return Err(LoginError::Refused);
+        }
+        self.validity.set(renewed.validity.get());
+        Ok(())
+    }
+}

@@ -1,0 +1,318 @@
+//! Logins, permissions and quotas of the clients of queues, for any protocol.
+
+mod login;
+mod needs;
+mod quotas;
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+
+use ::topology::{Change, Destination, Queue, RoutingTable};
+use queue_types::Target;
+use runtime::Effects;
+use security::Principal;
+use security::acl::{CLUSTER, Operation, QueueResource, ResourceType};
+use serde_json::json;
+
+use self::login::Validity;
+pub(crate) use self::login::{Credentials, LoginError, log_in};
+use self::needs::{Need, Request};
+use crate::access::{Client, Decisions, Guard, Resource};
+use crate::quotas::ClientLimits;
+use crate::shard::services::ShardServices;
+
+/// A permission on a queue or an exchange.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Right {
+    Configure,
+    Write,
+    Read,
+    /// Any of the three.
+    Any,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Queue,
+    Exchange,
+}
+
+/// A permission on a vhost or on the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role<'a> {
+    /// May use this vhost.
+    Member(&'a str),
+    /// May change the policies of this vhost.
+    PolicyMaker(&'a str),
+    Monitor,
+    Administrator,
+}
+
+/// The text for the client. The denial has been counted, logged and audited.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Denied(pub(crate) String);
+
+/// A client that has logged in.
+#[derive(Debug)]
+pub(crate) struct User {
+    principal: Principal,
+    listener: Box<str>,
+    address: SocketAddr,
+    /// There is no authorizer, or it is a super user.
+    is_unrestricted: bool,
+    validity: Cell<Validity>,
+    decisions: RefCell<Decisions>,
+    /// The ACL name of the last check, kept for its allocation.
+    acl_name: RefCell<String>,
+    limits: RefCell<Option<ClientLimits>>,
+}
+
+impl Right {
+    const fn operation(self) -> Operation {
+        match self {
+            Self::Configure => Operation::Alter,
+            Self::Write => Operation::Write,
+            Self::Read => Operation::Read,
+            Self::Any => Operation::Describe,
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Configure | Self::Any => "configure",
+            Self::Write => "write",
+            Self::Read => "read",
+        }
+    }
+}
+
+impl Kind {
+    const fn resource(self, name: &str) -> (QueueResource, &str) {
+        match self {
+            Self::Queue => (QueueResource::Queue, name),
+            Self::Exchange if name.is_empty() => (QueueResource::Exchange, "amq.default"),
+            Self::Exchange => (QueueResource::Exchange, name),
+        }
+    }
+}
+
+impl Role<'_> {
+    fn acl(self) -> (Operation, String) {
+        match self {
+            Self::Member(vhost) => (Operation::Describe, QueueResource::Vhost.name(vhost, "")),
+            Self::PolicyMaker(vhost) => (Operation::Alter, QueueResource::Vhost.name(vhost, "")),
+            Self::Monitor => (Operation::Describe, CLUSTER.to_owned()),
+            Self::Administrator => (Operation::Alter, CLUSTER.to_owned()),
+        }
+    }
+}
+
+impl User {
+    fn new(
+        guard: &Guard,
+        principal: Principal,
+        listener: &str,
+        address: SocketAddr,
+        validity: Validity,
+    ) -> Self {
+        Self {
+            is_unrestricted: guard.restriction(&principal).is_none(),
+            principal,
+            listener: listener.into(),
+            address,
+            validity: Cell::new(validity),
+            decisions: RefCell::default(),
+            acl_name: RefCell::default(),
+            limits: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.principal.name()
+    }
+
+    /// As [`Self::check`], but a denial is not recorded.
+    pub(crate) fn may<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        right: Right,
+        kind: Kind,
+        vhost: &str,
+        name: &str,
+    ) -> bool {
+        self.is_unrestricted || {
+            let ((resource, name), mut acl_name) = (kind.resource(name), self.acl_name.borrow_mut());
+            resource.write_name(vhost, name, &mut acl_name);
+            self.allows(&shard.current.guard, right.operation(), (ResourceType::Cluster, &acl_name))
+        }
+    }
+
+    /// Check a permission on a queue or an exchange.
+    pub(crate) fn check<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        right: Right,
+        kind: Kind,
+        vhost: &str,
+        name: &str,
+    ) -> Result<(), Denied> {
+        if self.may(shard, right, kind, vhost, name) {
+            return Ok(());
+        }
+        let (resource, name) = kind.resource(name);
+        let what = format!("{} access to {} '{name}' in vhost '{vhost}'", right.name(), resource.kind());
+        Err(self.deny(shard, right.operation(), (ResourceType::Cluster, &resource.name(vhost, name)), &what))
+    }
+
+    /// As [`Self::check_role`], but a denial is not recorded.
+    pub(crate) fn has_role<E: Effects>(&self, shard: &ShardServices<E>, role: Role<'_>) -> bool {
+        let has = |role: Role<'_>| {
+            let (operation, name) = role.acl();
+            self.allows(&shard.current.guard, operation, (ResourceType::Cluster, &name))
+        };
+        self.is_unrestricted
+            || has(role)
+            || (matches!(role, Role::PolicyMaker(_)) && has(Role::Administrator))
+    }
+
+    pub(crate) fn check_role<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        role: Role<'_>,
+    ) -> Result<(), Denied> {
+        if self.has_role(shard, role) {
+            return Ok(());
+        }
+        let what = match role {
+            Role::Member(vhost) => format!("access to vhost '{vhost}'"),
+            Role::PolicyMaker(vhost) => format!("access to the policies of vhost '{vhost}'"),
+            Role::Monitor => "monitoring access".to_owned(),
+            Role::Administrator => "administrator access".to_owned(),
+        };
+        let (operation, name) = role.acl();
+        Err(self.deny(shard, operation, (ResourceType::Cluster, &name), &what))
+    }
+
+    /// Check a publish before it is routed.
+    #[inline]
+    pub(crate) fn check_publish<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        vhost: &str,
+        exchange: &[u8],
+    ) -> Result<(), Denied> {
+        if self.is_unrestricted {
+            return Ok(());
+        }
+        self.check(shard, Right::Write, Kind::Exchange, vhost, &String::from_utf8_lossy(exchange))
+    }
+
+    /// Check a publish after it is routed, so that a stream does not bypass the ACLs of its topic.
+    #[inline]
+    pub(crate) fn check_targets<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        targets: &[Target],
+    ) -> Result<(), Denied> {
+        if self.is_unrestricted {
+            return Ok(());
+        }
+        targets.iter().try_for_each(|target| match target {
+            Target::Topic(topic) => self.check_topic(shard, Operation::Write, topic),
+            Target::Queue(_) | Target::Delayed(..) => Ok(()),
+        })
+    }
+
+    /// Check a request that reads or removes the messages of a queue.
+    pub(crate) fn check_read<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        queue: &Queue,
+    ) -> Result<(), Denied> {
+        self.check(shard, Right::Read, Kind::Queue, &queue.vhost, &queue.name)?;
+        let Target::Topic(topic) = &queue.target else { return Ok(()) };
+        self.check_topic(shard, Operation::Read, topic)
+    }
+
+    /// Check all that a change of the topology needs, and audit the request.
+    pub(crate) fn check_change<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        table: &RoutingTable,
+        change: &Change,
+    ) -> Result<(), Denied> {
+        let guard = &shard.current.guard;
+        if self.is_unrestricted && guard.security.audit.is_none() {
+            return Ok(());
+        }
+        let Some(Request { action, vhost, name, needs }) = Request::of(change, table, &shard.image()) else {
+            return Ok(());
+        };
+        needs.into_iter().try_for_each(|need| match need {
+            Need::Role(role) => self.check_role(shard, role),
+            Need::Right(right, kind, name) => self.check(shard, right, kind, vhost, name),
+            Need::Topic(operation, topic) => self.check_topic(shard, operation, &topic),
+        })?;
+        if let Change::Bind { binding, .. } | Change::Unbind { binding, .. } = change {
+            let kind =
+                if matches!(binding.destination, Destination::Queue(_)) { "queue" } else { "exchange" };
+            guard.audit(shard.effects.clock(), self.client(), AUDIT_EVENT, || {
+                json!({"request": format!("{kind}.{action}"), "vhost": vhost, "name": name, "source": &*binding.source, "routing_key": &*binding.key})
+            });
+        } else if !needs::is_routine(change, table) {
+            self.audit(shard, action, vhost, name);
+        }
+        Ok(())
+    }
+
+    /// Add an authorized request to the audit log, if there is one.
+    pub(crate) fn audit<E: Effects>(&self, shard: &ShardServices<E>, request: &str, vhost: &str, name: &str) {
+        let details = || json!({"request": request, "vhost": vhost, "name": name});
+        shard.current.guard.audit(shard.effects.clock(), self.client(), AUDIT_EVENT, details);
+    }
+
+    fn check_topic<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        operation: Operation,
+        topic: &str,
+    ) -> Result<(), Denied> {
+        let allows = |resource| self.allows(&shard.current.guard, operation, resource);
+        // As for Kafka clients.
+        let by_cluster = matches!(operation, Operation::Create | Operation::Delete);
+        if allows((ResourceType::Topic, topic)) || (by_cluster && allows((ResourceType::Cluster, CLUSTER))) {
+            return Ok(());
+        }
+        let what = format!("{} access to the stream's topic '{topic}'", operation.to_string().to_lowercase());
+        Err(self.deny(shard, operation, (ResourceType::Topic, topic), &what))
+    }
+
+    const fn client(&self) -> Client<'_> {
+        Client { principal: &self.principal, address: self.address }
+    }
+
+    fn allows(&self, guard: &Guard, operation: Operation, resource: Resource<'_>) -> bool {
+        guard.allows(self.client(), &mut self.decisions.borrow_mut(), operation, resource)
+    }
+
+    #[cold]
+    fn deny<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        operation: Operation,
+        resource: Resource<'_>,
+        what: &str,
+    ) -> Denied {
+        shard.current.guard.note_denial(
+            shard.effects.clock(),
+            self.client(),
+            &self.listener,
+            operation,
+            resource,
+        );
+        Denied(format!("{what} refused for user '{}'", self.name()))
+    }
+}
+
+const AUDIT_EVENT: &str = "queue_request";

@@ -1,0 +1,20 @@
+//! Stream queues. Each is a Kafka topic, so no store has any state for it.
+
+mod arguments;
+mod decode;
+mod offsets;
+mod publisher;
+mod records;
+#[cfg(test)]
+mod streams_test;
+mod subscription;
+mod topics;
+
+pub(crate) use offsets::answer_peer;
+pub(crate) use publisher::Publisher;
+pub(crate) use records::push_record;
+pub(crate) use subscription::{Subscription, subscribe};
+pub(crate) use topics::{create, delete, message_count, partition_among};
+
+/// The partitions of a topic whose offsets are looked up at once.
+const LOOKUPS_MAX: usize = 16;

@@ -1,0 +1,139 @@
+//! Creates, finds and deletes the topics of streams.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::topology::{Error, ErrorKind};
+use futures_util::{StreamExt, stream};
+use model::{ErrorCode, PartitionId};
+use queue_types::{Message, Table};
+use replication::lane::PartitionKey;
+use runtime::{Clock, Effects};
+
+use super::{LOOKUPS_MAX, arguments, offsets};
+use crate::metadata::decide::DeleteTopics;
+use crate::metadata::{
+    ControllerError, MetadataImage, NewTopic, QUEUE_TOPIC, TopicAssignment, TopicImage, is_reserved,
+};
+use crate::partitions::topic_creation;
+use crate::queues::store;
+use crate::shard::controller_requests::delete_elsewhere;
+use crate::shard::services::ShardServices;
+
+/// A broker can learn of a stream before it learns of its topic.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+const DELETE_TIMEOUT_MS: i32 = 30_000;
+/// What a record may have besides the largest body.
+const RECORD_OVERHEAD_BYTES: usize = 1 << 20;
+
+/// Create the topic of a stream. An existing topic keeps its settings.
+pub(crate) async fn create<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    topic: &str,
+    arguments: &Table,
+) -> Result<(), Error> {
+    if is_reserved(topic) {
+        return Err(Error::new(
+            ErrorKind::AccessRefused,
+            format!("stream name '{topic}' is reserved for an internal topic"),
+        ));
+    }
+    let retention = arguments::retention(arguments)?;
+    if shard.image().topic(topic).is_some() {
+        return Ok(());
+    }
+    store::ensure(shard).await.map_err(|error| failure("create", topic, &error))?;
+    let image = shard.image();
+    let of_stores =
+        image.queue_topic(QUEUE_TOPIC).and_then(|it| it.partitions.first()).map(|it| it.replicas.len());
+    let replication_factor = of_stores.and_then(|count| i16::try_from(count).ok()).unwrap_or(1).min(3);
+    let fixed = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("durability", "quorum-fsync".to_owned()),
+        ("max.message.bytes", (shard.config().amqp_message_bytes_max() + RECORD_OVERHEAD_BYTES).to_string()),
+        ("min.insync.replicas", replication_factor.min(2).to_string()),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ];
+    let configs = fixed.into_iter().chain(retention.map(|(key, value)| (key, value.to_string())));
+    let new = NewTopic {
+        name: topic.to_owned(),
+        assignment: TopicAssignment::Count { partitions: 1, replication_factor },
+        configs: configs.map(|(key, value)| (key.to_owned(), Some(value))).collect(),
+    };
+    match topic_creation::create(shard, vec![new]).await.pop() {
+        Some(Err(error)) if error.code != ErrorCode::TopicAlreadyExists => {
+            Err(failure("create", topic, &error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Delete the topic of a stream, if it exists.
+pub(crate) async fn delete<E: Effects>(shard: &Rc<ShardServices<E>>, topic: &str) -> Result<(), Error> {
+    let Some(id) = wait_for(shard, topic).await.map(|it| it.id) else { return Ok(()) };
+    let outcome = if !shard.config().delete_topic_enable() {
+        Err(ControllerError::new(ErrorCode::TopicDeletionDisabled, "delete.topic.enable is false"))
+    } else if let Some(outcome) = delete_elsewhere(shard, id, DELETE_TIMEOUT_MS).await {
+        outcome
+    } else {
+        let deleted =
+            shard.call_controller_within(DELETE_TIMEOUT_MS, move |shard, controller, deadline| async move {
+                controller.change(&shard, DeleteTopics { ids: vec![id] }, false, Some(deadline)).await
+            });
+        deleted.await.unwrap_or_else(|| Err(ControllerError::timed_out()))
+    };
+    match outcome {
+        Err(error) if error.code != ErrorCode::UnknownTopicId => Err(failure("delete", topic, &error)),
+        _ => Ok(()),
+    }
+}
+
+fn failure(verb: &str, topic: &str, error: &ControllerError) -> Error {
+    let kind = if error.code.is_retriable() { ErrorKind::Unavailable } else { ErrorKind::PreconditionFailed };
+    Error::new(kind, format!("cannot {verb} the stream's topic '{topic}': {}", error.message))
+}
+
+/// The number of committed offsets in a topic. Partitions without a leader count as empty.
+pub(crate) async fn message_count<E: Effects>(shard: &Rc<ShardServices<E>>, topic: &str) -> u64 {
+    let Some(topic) = find(&shard.image(), topic).cloned() else { return 0 };
+    let deadline = shard.effects.clock().now() + COUNT_TIMEOUT;
+    let ranges = stream::iter(keys(&topic)).map(|key| offsets::range(shard, key, None, deadline));
+    let ranges: Vec<_> = ranges.buffered(LOOKUPS_MAX).collect().await;
+    ranges.into_iter().flatten().map(|range| range.end.0.abs_diff(range.start.0)).sum()
+}
+
+pub(super) fn keys(topic: &TopicImage) -> impl Iterator<Item = PartitionKey> {
+    topic.partition_ids().map(|partition| PartitionKey { topic: topic.id, partition })
+}
+
+/// The partition that Kafka's Java producer chooses for the message's routing key.
+pub(crate) fn partition_among(partitions: usize, message: &Message) -> PartitionId {
+    let hash = murmur2::murmur2(message.parts().0.routing_key, murmur2::KAFKA_SEED).cast_signed() & i32::MAX;
+    PartitionId(hash % i32::try_from(partitions).unwrap_or(i32::MAX).max(1))
+}
+
+fn find<'a>(image: &'a MetadataImage, topic: &str) -> Option<&'a Arc<TopicImage>> {
+    image.topic(topic).filter(|_| !is_reserved(topic))
+}
+
+/// The topic of a stream, unless it stays unknown for a while.
+pub(super) async fn wait_for<E: Effects>(shard: &ShardServices<E>, topic: &str) -> Option<Arc<TopicImage>> {
+    let clock = shard.effects.clock();
+    let deadline = clock.now() + METADATA_TIMEOUT;
+    loop {
+        if let Some(found) = find(&shard.image(), topic) {
+            return Some(Arc::clone(found));
+        }
+        clock.finish_by(deadline, pin!(shard.current.image_changed())).await?;
+    }
+}
+
+/// Complete when a partition does not exist any more.
+pub(super) async fn deleted<E: Effects>(shard: &ShardServices<E>, key: PartitionKey) {
+    while shard.image().partition(key).is_some() {
+        shard.current.image_changed().await;
+    }
+}
