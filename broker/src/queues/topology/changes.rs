@@ -1,0 +1,123 @@
+//! Reads and changes the topology on behalf of a shard's clients.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ::topology::cluster::{Reply, Request};
+use ::topology::{Applied, Change, Error, ErrorKind, Owner, RoutingTable, precheck};
+use queue_types::{QueueId, TableVersion};
+use runtime::{Clock, Effects};
+
+use super::calls::{RETRY_PAUSE, call_leader, log_key};
+use super::view::view;
+use crate::queues::{pipes, store};
+use crate::shard::services::ShardServices;
+
+/// How long a client waits for the table, or for a change.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The pause between attempts grows up to this.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(160);
+
+/// What a shard remembers of its requests to the leader.
+#[derive(Default)]
+struct Requests {
+    last_number: Cell<u64>,
+    /// A version that all unfenced brokers have.
+    settled: Cell<TableVersion>,
+    /// Connections that have asked for an exclusive queue. After a timeout, the queue may exist although the table lacks it.
+    owners: RefCell<BTreeSet<Owner>>,
+}
+
+fn unavailable(reason: &str) -> Error {
+    Error::new(ErrorKind::Unavailable, format!("the queue topology is unavailable: {reason}"))
+}
+
+/// Wait until the shard may route, and return its table.
+pub(crate) async fn current<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<Rc<RoutingTable>, Error> {
+    let (view, clock) = (view(shard), shard.effects.clock());
+    let mut deadline = None;
+    loop {
+        if let Some(table) = view.routable(shard) {
+            return Ok(table);
+        }
+        let deadline = *deadline.get_or_insert_with(|| clock.now() + TIMEOUT);
+        if shard.stopping() || clock.finish_by(deadline, pin!(view.changed())).await.is_none() {
+            return Err(unavailable("this broker cannot reach the controller or the leader of __topology"));
+        }
+    }
+}
+
+/// Make a change, and wait until every shard of every unfenced broker has it.
+pub(crate) async fn change<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    change: Change,
+) -> Result<Applied, Error> {
+    let requests = shard.extension(Requests::default);
+    let table = current(shard).await?;
+    if let Some(applied) = precheck(&table, &change)?
+        && table.version() <= requests.settled.get()
+    {
+        return Ok(applied);
+    }
+    drop(table);
+    if log_key(&shard.image()).is_none() || store::count(&shard.image()) == 0 {
+        Box::pin(store::ensure(shard)).await.map_err(|error| unavailable(&error.message))?;
+    }
+    if let Change::DeclareQueue { spec, by: Some(owner), .. } = &change
+        && spec.exclusive
+    {
+        requests.owners.borrow_mut().insert(*owner);
+    }
+    Box::pin(submit(shard, &requests, &change)).await
+}
+
+/// Send a change to the leader until it is decided.
+async fn submit<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    requests: &Requests,
+    change: &Change,
+) -> Result<Applied, Error> {
+    let clock = shard.effects.clock();
+    let (deadline, mut pause) = (clock.now() + TIMEOUT, RETRY_PAUSE);
+    loop {
+        requests.last_number.update(|number| number + 1);
+        let (gateway, number) = (pipes::gateway_id(shard), requests.last_number.get());
+        match call_leader(shard, |epoch| Request::Change { epoch, gateway, number, change: change.clone() })
+            .await
+        {
+            // The leader has not waited for this broker if it was fenced meanwhile.
+            Reply::Decided(result, settled) if view(shard).newest().version() >= settled => {
+                requests.settled.update(|known| known.max(settled));
+                return result;
+            }
+            _ if clock.now() < deadline && !shard.stopping() => clock.sleep(pause).await,
+            Reply::Retry(reason) => return Err(unavailable(&reason)),
+            _ => return Err(unavailable("this broker is fenced")),
+        }
+        pause = RETRY_PAUSE_MAX.min(2 * pause);
+    }
+}
+
+/// Remove a queue that its store has closed.
+pub(crate) async fn remove_closed<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    id: QueueId,
+) -> Result<(), Error> {
+    change(shard, Change::RemoveQueue { id }).await.map(drop)
+}
+
+/// Remove the exclusive queues of a closed connection. Retries until that is done or the broker stops.
+pub(crate) async fn release<E: Effects>(shard: &Rc<ShardServices<E>>, owner: Owner) {
+    let requests = shard.extension(Requests::default);
+    if requests.owners.borrow_mut().remove(&owner) {
+        while Box::pin(submit(shard, &requests, &Change::Release { owner })).await.is_err()
+            && !shard.stopping()
+        {
+            shard.effects.clock().sleep(RETRY_PAUSE_MAX).await;
+        }
+    }
+}
