@@ -1,2 +1,21 @@
 //! The queue engine of the Millrace broker: a pure state machine over a replicated log.
+//!
+//! A [`Store`] holds many queues. It does no I/O and reads no clock: its runner gives it frames, the time and the results of reads,
+//! and carries out its [`Output`]. `docs/internals/queues.md` describes the design.
 #![forbid(unsafe_code)]
+
+mod clock;
+mod io;
+mod loader;
+mod log;
+mod mutant;
+pub mod pipe;
+mod state;
+mod store;
+
+pub use io::*;
+pub use loader::Loader;
+pub use log::format::{Anchors, anchors};
+pub use log::live::Live;
+pub use mutant::*;
+pub use store::Store;

@@ -14,9 +14,15 @@ pub trait Catalog {
     /// A recorded queue. If there is none and `id` is below the version, it has been deleted.
     fn queue(&self, id: QueueId) -> Option<QueueInfo>;
 
-    /// Append the targets of a message, each once, by the exchange and routing key in its envelope. With `is_due`, its delay has passed.
+    /// The queues deleted since `version`. `None` if that is not known, or if the settings of queues may have changed.
+    fn removed_since(&self, _version: TableVersion) -> Option<Vec<QueueId>> {
+        None
+    }
+
+    /// Append the targets of a message, each once, by the exchange and routing key in its envelope.
+    /// With `due_at`, its delay in that exchange has passed, and routing continues from there.
     /// Returns false if the exchange does not exist.
-    fn route(&self, vhost: &str, message: &Message, is_due: bool, targets: &mut Vec<Target>) -> bool;
+    fn route(&self, vhost: &str, message: &Message, due_at: Option<&str>, targets: &mut Vec<Target>) -> bool;
 
     /// The queue or stream with this name.
     fn find(&self, vhost: &str, queue: &str) -> Option<Target>;

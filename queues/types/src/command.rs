@@ -1,10 +1,10 @@
 //! What a pipe carries to a store.
 #![allow(missing_docs, reason = "each variant describes its fields")]
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use smallvec::SmallVec;
 
-use crate::{ConsumerId, EntryId, Message, PipeId, QueueId, QueueInfo, TableVersion};
+use crate::{ConsumerId, EntryId, Message, PipeId, QueueId, TableVersion};
 
 /// One frame from a [`crate::Sender`]. Frames arrive in order, but a broken link loses the last ones.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -46,11 +46,26 @@ pub enum Command {
     /// Close the queue for good, before its definition is removed: `Removed`, `InUse` or `NotEmpty`.
     Delete { queue: QueueId, if_unused: bool, if_empty: bool },
     /// Move up to `limit` of the messages that are ready now back to the queues where they died: `Removed`.
+    /// The move continues after the answer. A message without such a queue goes to the end of this one.
     Redrive { queue: QueueId, limit: u64 },
-    /// Create an unrecorded queue in a local store, or replace its settings.
-    CreateLocal { queue: QueueId, info: Box<QueueInfo> },
+
     /// Apply publishes and settlements in one batch. `Refused` if any publish was.
-    Transaction(Vec<Command>),
+    Transaction(#[serde(deserialize_with = "without_nesting")] Vec<Command>),
+}
+
+/// Decode the commands of a transaction. Nested transactions would let a small frame overflow the stack.
+fn without_nesting<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Command>, D::Error> {
+    /// The first two variants of [`Command`].
+    #[derive(Deserialize)]
+    enum Part {
+        Publish { queues: SmallVec<[QueueId; 2]>, message: Message, delay_ms: u64 },
+        Settle { queue: QueueId, first: EntryId, last: EntryId, how: Settlement },
+    }
+    let command = |part| match part {
+        Part::Publish { queues, message, delay_ms } => Command::Publish { queues, message, delay_ms },
+        Part::Settle { queue, first, last, how } => Command::Settle { queue, first, last, how },
+    };
+    Ok(Vec::deserialize(input)?.into_iter().map(command).collect())
 }
 
 /// What happens to an open entry.

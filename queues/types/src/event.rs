@@ -10,6 +10,8 @@ use crate::{ConsumerId, EntryId, Message, PipeId, QueueId};
 pub enum FromStore {
     /// The answer to `Open`.
     Opened { attempt: u64, pipe: PipeId },
+    /// The first response to `Resume`. What the gateway has missed follows.
+    Resumed { pipe: PipeId },
     /// All commands through this number are applied. Those without an outcome succeeded.
     Answered { through: u64, outcomes: Vec<(u64, Outcome)> },
     /// A consumer's delivery with this `number`, counted from 1.

@@ -19,7 +19,7 @@ numbers! {
     ConsumerId,
     /// An open pipe, unique within its store.
     PipeId,
-    /// The end offset of the topology records that a routing table includes.
+    /// The version of a routing table. It is above the ids of all queues that were declared before it.
     TableVersion,
 }
 

@@ -1,0 +1,154 @@
+//! The consumers of a queue, and whose turn it is.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+
+use queue_types::{ConsumerId, PipeId, QueueKind, QueueSettings};
+use serde::{Deserialize, Serialize};
+
+use super::{shrink_tree, tree_memory};
+
+pub(crate) type ConsumerKey = (PipeId, ConsumerId);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Consumer {
+    pub(crate) prefetch: u32,
+    priority: i32,
+    exclusive: bool,
+    /// Its place in the order of attachment.
+    rank: u64,
+    /// The number of its last delivery.
+    delivered: u64,
+    pub(crate) unacked: u32,
+    /// Delivered bytes that have not left the gateway.
+    #[serde(skip)]
+    pub(crate) unsent: u64,
+    #[serde(skip)]
+    has_turn: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Consumers {
+    all: BTreeMap<ConsumerKey, Box<Consumer>>,
+    attached: u64,
+    last_served: Option<ConsumerKey>,
+    /// The consumers that may have credit, by descending priority.
+    #[serde(skip)]
+    turns: VecDeque<(i32, ConsumerKey)>,
+    /// The single active consumer, once it has been looked for.
+    #[serde(skip)]
+    active: Option<ConsumerKey>,
+}
+
+impl Consumers {
+    pub(crate) fn count(&self) -> u32 {
+        u32::try_from(self.all.len()).unwrap_or(u32::MAX)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = ConsumerKey> {
+        self.all.keys().copied()
+    }
+
+    pub(crate) fn contains(&self, key: ConsumerKey) -> bool {
+        self.all.contains_key(&key)
+    }
+
+    pub(crate) fn has_exclusive(&self) -> bool {
+        self.all.values().next().is_some_and(|only| only.exclusive)
+    }
+
+    /// Whether it had consumers and all have left.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.attached > 0 && self.all.is_empty()
+    }
+
+    pub(super) fn attach(&mut self, key: ConsumerKey, prefetch: u32, priority: i32, exclusive: bool) {
+        self.attached = self.attached.wrapping_add(1);
+        let consumer = Consumer { prefetch, priority, exclusive, rank: self.attached, ..Consumer::default() };
+        self.active.take_if(|active| self.all.get(active).is_none_or(|active| active.priority < priority));
+        self.all.insert(key, Box::new(consumer));
+        self.update(key, |_| ());
+    }
+
+    pub(super) fn detach(&mut self, key: ConsumerKey) {
+        self.all.remove(&key);
+        self.active.take_if(|active| *active == key);
+        if self.turns.len() > 2 * self.all.len() {
+            self.turns.retain(|(_, key)| self.all.contains_key(key));
+            self.turns.shrink_to_fit();
+            shrink_tree(&mut self.all);
+        }
+    }
+
+    /// Change a consumer in a way that may give it credit.
+    pub(crate) fn update(&mut self, key: ConsumerKey, change: impl FnOnce(&mut Consumer)) {
+        let Some(consumer) = self.all.get_mut(&key) else { return };
+        change(consumer);
+        if !std::mem::replace(&mut consumer.has_turn, true) {
+            let turn = (consumer.priority, key);
+            self.add_turn(turn);
+        }
+    }
+
+    fn add_turn(&mut self, turn: (i32, ConsumerKey)) {
+        if self.turns.back().is_none_or(|last| last.0 >= turn.0) {
+            self.turns.push_back(turn);
+        } else {
+            self.turns.insert(self.turns.partition_point(|other| other.0 >= turn.0), turn);
+        }
+    }
+
+    /// Count a delivery, and return its number.
+    pub(super) fn serve(&mut self, key: ConsumerKey, bytes: u32) -> Option<u64> {
+        if let Some(turn) = self.turns.pop_front_if(|turn| turn.1 == key) {
+            self.add_turn(turn);
+        }
+        self.last_served = Some(key);
+        let consumer = self.all.get_mut(&key)?;
+        consumer.unacked = consumer.unacked.checked_add(1)?;
+        consumer.delivered = consumer.delivered.checked_add(1)?;
+        consumer.unsent += u64::from(bytes);
+        Some(consumer.delivered)
+    }
+
+    /// The consumer that gets the next entry, and the number of that delivery.
+    pub(crate) fn next(
+        &mut self,
+        settings: &QueueSettings,
+        has_credit: impl Fn(PipeId, &Consumer) -> bool,
+    ) -> Option<(ConsumerKey, u64)> {
+        if settings.single_active_consumer {
+            let key = self.single_active(settings.kind)?;
+            let consumer = self.all.get(&key)?;
+            return has_credit(key.0, consumer).then_some((key, consumer.delivered + 1));
+        }
+        while let Some(&(_, key)) = self.turns.front() {
+            if let Some(consumer) = self.all.get_mut(&key) {
+                if has_credit(key.0, consumer) {
+                    return Some((key, consumer.delivered + 1));
+                }
+                consumer.has_turn = false;
+            }
+            self.turns.pop_front();
+        }
+        None
+    }
+
+    /// The oldest consumer. In a quorum queue, one with a higher priority takes over once its predecessor has settled everything.
+    fn single_active(&mut self, kind: QueueKind) -> Option<ConsumerKey> {
+        if self.active.is_none() {
+            let order =
+                |of: &Consumer| (Reverse((kind == QueueKind::Quorum).then_some(of.priority)), of.rank);
+            self.active = self.all.iter().min_by_key(|(_, consumer)| order(consumer)).map(|(key, _)| *key);
+        }
+        let predecessor =
+            self.last_served.filter(|&key| Some(key) != self.active).and_then(|key| self.all.get(&key));
+        self.active.filter(|_| predecessor.is_none_or(|consumer| consumer.unacked == 0))
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        tree_memory(&self.all)
+            + self.all.len() * size_of::<Consumer>()
+            + self.turns.capacity() * size_of::<(i32, ConsumerKey)>()
+    }
+}

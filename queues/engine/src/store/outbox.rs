@@ -1,0 +1,206 @@
+//! Routes dead letters, due messages of delayed exchanges, and redriven messages.
+//!
+//! One step removes the entry, enqueues it in this store's targets, and logs a transfer for each other destination.
+
+use std::collections::BTreeMap;
+use std::task::{Poll, ready};
+
+use queue_types::{Catalog, Message, QueueId, Target, Value, death};
+use smallvec::SmallVec;
+
+use super::Store;
+use super::enqueue::Arrival;
+use super::visit::Visit;
+use crate::clock::RETRY_MS;
+use crate::mutant::{Mutant, planted};
+use crate::state::entry::{Entry, FifoId};
+use crate::state::queue::Change;
+use crate::state::transfers::{Destination, Transfer, TransferChange};
+
+/// The unconfirmed transfers to one destination. Further entries stay in their outboxes, which are paged.
+const TRANSFERS_MAX: usize = 2048;
+
+enum Route {
+    /// Send the message, or this changed copy, to the targets. Without targets it is dropped.
+    To(Vec<Target>, Option<Message>),
+    NoExchange,
+    /// It has no target and must not be dropped.
+    Keep,
+}
+
+impl Visit<'_> {
+    pub(super) fn has_outgoing(&self) -> bool {
+        self.queue.redrive.is_some()
+            || self.queue.length(FifoId::OUTBOX) + self.queue.length(FifoId::UNROUTED) > 0
+    }
+
+    /// Whether the first unrouted entry is to be routed again. Each new table starts one pass over them.
+    fn is_rerouting(&mut self) -> bool {
+        let Some(fifo) = self.queue.fifo(FifoId::UNROUTED).filter(|fifo| !fifo.is_empty()) else {
+            return false;
+        };
+        let (reroute, table, end) = (&self.queue.volatile.reroute, self.cx.table, fifo.end_id());
+        if fifo.head_id() < Some(reroute.end) {
+            return true;
+        }
+        let starts = reroute.table != table && self.is_due(reroute.not_before);
+        if starts {
+            self.queue.volatile.reroute.table = table;
+            self.queue.volatile.reroute.end = end;
+        }
+        starts
+    }
+
+    /// The FIFO whose first entry is routed next.
+    fn next_outgoing(&mut self) -> Option<FifoId> {
+        if self.is_rerouting() {
+            return Some(FifoId::UNROUTED);
+        }
+        if self.queue.length(FifoId::OUTBOX) > 0 {
+            return Some(FifoId::OUTBOX);
+        }
+        let redrive = self.queue.redrive.as_ref()?;
+        let head = |end: u64| self.queue.fifo(FifoId::of(end))?.head_id().filter(|&head| head < end);
+        let next = redrive.ends.iter().find_map(|&end| head(end)).filter(|_| redrive.left > 0);
+        if next.is_none() {
+            self.change(&Change::Redrive(None));
+        }
+        next.map(FifoId::of)
+    }
+
+    fn route(&self, entry: &Entry, message: &Message, catalog: &dyn Catalog) -> Route {
+        let info = self.queue.volatile.info();
+        if FifoId::of(entry.id).is_ready() {
+            let origin = death::origin(message).and_then(|name| catalog.find(&info.vhost, name));
+            return origin
+                .map_or(Route::Keep, |origin| Route::To(vec![origin], Some(death::restored(message))));
+        }
+        let mut targets = Vec::new();
+        let Some(reason) = entry.death else {
+            catalog.route(&info.vhost, message, Some(&info.name), &mut targets);
+            // As in RabbitMQ's plugin, a negative header shows that the delay is over.
+            let delay = message
+                .properties()
+                .header("x-delay")
+                .and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok()));
+            let negated =
+                delay.filter(|&ms| ms > 0).map(|ms| i32::try_from(-ms).map_or(Value::I64(-ms), Value::I32));
+            return Route::To(targets, negated.map(|value| message.with_header("x-delay", &value)));
+        };
+        let Some(to) = &info.settings.dead_letter else { return Route::To(targets, None) };
+        let letter =
+            death::dead_letter(message, &info.name, reason, to, self.cx.now.wall_ms.max(0).cast_unsigned());
+        let has_exchange = catalog.route(&info.vhost, &letter, None, &mut targets);
+        if self.queue.closed.is_none() && targets.is_empty() && (to.at_least_once || !has_exchange) {
+            return if has_exchange { Route::Keep } else { Route::NoExchange };
+        }
+        targets.retain(|target| match target {
+            Target::Queue(queue) => {
+                !catalog.queue(queue.id).is_some_and(|it| death::is_cycle(&letter, &it.name))
+            }
+            Target::Delayed(..) | Target::Topic(_) => true,
+        });
+        Route::To(targets, Some(letter))
+    }
+
+    fn remove_outgoing(&mut self, entry: Entry) {
+        self.change(&Change::Remove(entry));
+        if FifoId::of(entry.id).is_ready() {
+            self.change(&Change::Redriven);
+            self.continue_later();
+        }
+    }
+
+    /// Keep an entry that has no target: a dead letter among the unrouted ones, and a redriven one at the end of its queue.
+    fn keep(&mut self, entry: Entry, has_exchange: bool) {
+        let (fifo, unrouted) = (FifoId::of(entry.id), self.queue.length(FifoId::UNROUTED));
+        let reroute = &mut self.queue.volatile.reroute;
+        if fifo == FifoId::UNROUTED {
+            if !has_exchange {
+                reroute.end = 0;
+                return;
+            }
+            reroute.not_before = self.cx.now.time + RETRY_MS + unrouted;
+        } else if unrouted == 0 {
+            reroute.table = self.cx.table;
+        }
+        self.remove_outgoing(entry);
+        self.push(if fifo.is_ready() { fifo } else { FifoId::UNROUTED }, entry);
+    }
+}
+
+impl Store {
+    pub(super) fn run_outbox(&mut self, id: QueueId, catalog: &dyn Catalog) {
+        let limit = self.cx.work + self.cx.config.work_per_poll;
+        while self.route_next(id, catalog) == Poll::Ready(true) {
+            self.cx.end_step();
+            if self.cx.work >= limit
+                && let Some(mut visit) = self.visit(id, catalog)
+            {
+                return visit.continue_later();
+            }
+        }
+    }
+
+    /// Returns whether there may be more to do now.
+    fn route_next(&mut self, id: QueueId, catalog: &dyn Catalog) -> Poll<bool> {
+        let Some(mut visit) = self.visit(id, catalog) else { return Poll::Ready(false) };
+        let Some(fifo) = visit.next_outgoing() else { return Poll::Ready(false) };
+        let entry = ready!(visit.head(fifo));
+        let message = ready!(visit.head_message(&entry));
+        visit.cx.work += 2 + entry.bytes as usize / 1024;
+        let (targets, copy) = match visit.route(&entry, &message, catalog) {
+            Route::To(targets, copy) => (by_destination(targets), copy),
+            route => {
+                visit.keep(entry, matches!(route, Route::Keep));
+                return Poll::Ready(true);
+            }
+        };
+        let cx = &mut *visit.cx;
+        let is_busy =
+            |to| cx.common.transfers.to.get(to).is_some_and(|it| it.transfers.len() >= TRANSFERS_MAX);
+        // On a full disk, copying continues only as fast as marks free the originals.
+        let needs_space = cx.is_disk_full() && copy.is_some();
+        if targets.keys().any(|(to, _)| is_busy(to))
+            || (needs_space && cx.copied_bytes >= cx.config.checkpoint_bytes)
+        {
+            cx.stalled.insert(id);
+            return Poll::Pending;
+        }
+        cx.copied_bytes += if needs_space { entry.body().stored() } else { 0 };
+        visit.remove_outgoing(entry);
+        let counters = &mut visit.queue.volatile.counters;
+        counters.dropped += u64::from(targets.is_empty());
+        counters.dead_lettered += u64::from(!targets.is_empty() && entry.death.is_some());
+        if planted(Mutant::SplitsTransfer) {
+            self.cx.log.close(self.cx.now);
+        }
+
+        let body = copy.is_none().then(|| entry.body());
+        let mut arrival = Arrival { message: copy.as_ref().unwrap_or(&message), body, is_transfer: true };
+        for ((to, delay_ms), queues) in targets {
+            if to == Destination::Store(self.cx.config.id) {
+                self.publish(&queues, &mut arrival, delay_ms, catalog, &mut Vec::new());
+            } else {
+                let body = arrival.write(&mut self.cx.log);
+                let transfer = Transfer { source: id, body, queues, delay_ms, logged_by: self.cx.log.end() };
+                self.cx.change_transfers(&TransferChange::Add(to, transfer));
+            }
+        }
+        Poll::Ready(true)
+    }
+}
+
+/// The target queues for each destination and delay.
+fn by_destination(targets: Vec<Target>) -> BTreeMap<(Destination, u64), SmallVec<[QueueId; 2]>> {
+    let mut groups = BTreeMap::<_, SmallVec<_>>::new();
+    for target in targets {
+        let (to, delay_ms, queue) = match target {
+            Target::Queue(queue) => (Destination::Store(queue.store), 0, Some(queue.id)),
+            Target::Delayed(queue, delay_ms) => (Destination::Store(queue.store), delay_ms, Some(queue.id)),
+            Target::Topic(topic) => (Destination::Topic(topic), 0, None),
+        };
+        groups.entry((to, delay_ms)).or_default().extend(queue);
+    }
+    groups
+}

@@ -1,0 +1,197 @@
+//! Access to one queue, and its life from first use to deletion.
+
+use std::borrow::Cow;
+use std::collections::btree_map;
+use std::sync::Arc;
+
+use queue_types::{Catalog, FromStore, QueueId, QueueInfo, QueueSettings, TableVersion};
+
+use super::Store;
+use super::context::{Context, FITS, Held};
+use crate::clock::NEVER;
+use crate::state::Effect;
+use crate::state::consumers::ConsumerKey;
+use crate::state::queue::{Change, Queue};
+
+/// How often the removal of a closed queue is requested.
+const REMOVE_AGAIN_MS: u64 = 5000;
+
+/// A queue whose definition and consumers are up to date. A batch never ends during a visit.
+pub(super) struct Visit<'a> {
+    pub(super) id: QueueId,
+    pub(super) queue: &'a mut Queue,
+    pub(super) cx: &'a mut Context,
+}
+
+impl Store {
+    /// Visit a queue that has state, even if it is closed.
+    pub(super) fn visit(&mut self, id: QueueId, catalog: &dyn Catalog) -> Option<Visit<'_>> {
+        Some(Visit::new(id, self.queues.get_mut(&id)?, &mut self.cx, catalog))
+    }
+
+    /// Visit a queue unless it is closed or deleted, and let it run in the next poll. Its first use creates its state.
+    #[inline]
+    pub(super) fn use_queue(&mut self, id: QueueId, catalog: &dyn Catalog) -> Option<Visit<'_>> {
+        let queue = match self.queues.entry(id) {
+            btree_map::Entry::Occupied(queue) => queue.into_mut(),
+            btree_map::Entry::Vacant(place) => place.insert(self.cx.create_queue(id, catalog.queue(id)?)),
+        };
+        self.cx.schedule(id, queue);
+        Some(Visit::new(id, queue, &mut self.cx, catalog)).filter(|visit| visit.queue.closed.is_none())
+    }
+
+    pub(super) fn drop_queue(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.remove(&id) else { return };
+        self.cx.log.add_effect(&Effect::Drop(id));
+        self.cx.queue_memory -= queue.volatile.memory;
+        if let Some(alarm) = queue.volatile.alarm {
+            self.cx.alarms.remove(&(alarm, id));
+        }
+    }
+}
+
+impl Context {
+    fn create_queue(&mut self, id: QueueId, info: QueueInfo) -> Box<Queue> {
+        self.log.add_effect(&Effect::Create(id));
+        self.log.header.table = self.log.header.table.max(TableVersion(id.0.saturating_add(1)));
+        let mut queue = Box::<Queue>::default();
+        queue.volatile.info = Some(info);
+        queue.volatile.table = self.table;
+        queue.volatile.last_used = self.now.time;
+        queue
+    }
+
+    pub(super) fn schedule(&mut self, id: QueueId, queue: &mut Queue) {
+        if !std::mem::replace(&mut queue.volatile.is_scheduled, true) {
+            self.runnable.push_back(id);
+        }
+    }
+}
+
+impl<'a> Visit<'a> {
+    #[inline]
+    fn new(id: QueueId, queue: &'a mut Queue, cx: &'a mut Context, catalog: &dyn Catalog) -> Self {
+        let mut visit = Self { id, queue, cx };
+        if visit.queue.volatile.table != visit.cx.table || visit.queue.volatile.info.is_none() {
+            visit.refresh_definition(catalog);
+        }
+        if visit.queue.volatile.pipe_epoch != visit.cx.pipe_epoch {
+            visit.refresh_consumers();
+        }
+        visit
+    }
+
+    fn refresh_definition(&mut self, catalog: &dyn Catalog) {
+        let volatile = &mut self.queue.volatile;
+        volatile.table = self.cx.table;
+
+        if let Some(info) = catalog.queue(self.id) {
+            let had_expiry = volatile.info.as_ref().is_some_and(|old| old.settings.expires_ms.is_some());
+            volatile.info = Some(info);
+            if !had_expiry {
+                self.touch();
+            }
+            return;
+        }
+        volatile.is_deleted = true;
+        let unknown = || QueueInfo { vhost: Arc::default(), name: Arc::default(), settings: Arc::default() };
+        volatile.info.get_or_insert_with(|| self.queue.closed.as_deref().cloned().unwrap_or_else(unknown));
+        self.close();
+    }
+
+    /// Remove the consumers of closed pipes, and give the others a turn.
+    fn refresh_consumers(&mut self) {
+        self.queue.volatile.pipe_epoch = self.cx.pipe_epoch;
+        self.queue.volatile.orphans_from = self.queue.open.keys().next().copied();
+        for key in self.queue.consumers.keys().collect::<Vec<_>>() {
+            if self.cx.common.pipes.open.contains_key(&key.0) {
+                self.queue.consumers.update(key, |_| ());
+            } else {
+                self.detach(key);
+            }
+        }
+    }
+
+    /// Apply and log an effect.
+    #[inline]
+    pub(super) fn change(&mut self, change: &Change) {
+        self.cx.log.add_garbage(self.queue.apply(change).expect(FITS));
+        self.cx.log.add_effect(&Effect::Queue(self.id, Cow::Borrowed(change)));
+        self.cx.work += 1;
+    }
+
+    pub(super) fn settings(&self) -> &QueueSettings {
+        self.queue.volatile.settings()
+    }
+
+    /// The queue has used its share of this poll and has more to do.
+    pub(super) fn continue_later(&mut self) {
+        self.cx.schedule(self.id, self.queue);
+        self.cx.poll_again();
+    }
+
+    /// Run the queue at `time`, or earlier.
+    pub(super) fn set_alarm(&mut self, time: u64) {
+        if time < self.queue.volatile.alarm.unwrap_or(NEVER) {
+            if let Some(later) = self.queue.volatile.alarm.replace(time) {
+                self.cx.alarms.remove(&(later, self.id));
+            }
+            self.cx.alarms.insert((time, self.id));
+        }
+    }
+
+    /// Whether `time` has come. If not, the queue runs again then.
+    pub(super) fn is_due(&mut self, time: u64) -> bool {
+        if time > self.cx.now.time {
+            self.set_alarm(time);
+        }
+        time <= self.cx.now.time
+    }
+
+    /// Restart the queue's expiry.
+    pub(super) fn touch(&mut self) {
+        self.queue.volatile.last_used = self.cx.now.time;
+    }
+
+    pub(super) fn detach(&mut self, key: ConsumerKey) {
+        if !self.queue.consumers.contains(key) {
+            return;
+        }
+        self.change(&Change::Detach(key));
+        self.touch();
+        if self.settings().auto_delete && self.queue.consumers.is_abandoned() {
+            self.close();
+        }
+    }
+
+    pub(super) fn close(&mut self) {
+        if self.queue.closed.is_some() {
+            return;
+        }
+        for (pipe, consumer) in self.queue.consumers.keys() {
+            if let Some(pipe) = self.cx.common.pipes.open.get_mut(&pipe) {
+                pipe.session.send(FromStore::Cancelled { consumer });
+            }
+        }
+        self.change(&Change::Close(Box::new(self.queue.volatile.info().clone())));
+    }
+
+    /// Close the queue if it has expired, and ask for its removal if it is closed.
+    pub(super) fn retire(&mut self) {
+        if let Some(expires_ms) = self.settings().expires_ms
+            && self.queue.consumers.count() == 0
+            && self.is_due(expires_ms.saturating_add(self.queue.volatile.last_used + 1))
+        {
+            self.close();
+        }
+        if self.queue.closed.is_some()
+            && !self.queue.volatile.is_deleted
+            && self.is_due(self.queue.volatile.remove_at)
+        {
+            self.cx.hold(Held::Remove(self.id));
+
+            self.queue.volatile.remove_at = self.cx.now.time + REMOVE_AGAIN_MS;
+            self.set_alarm(self.queue.volatile.remove_at);
+        }
+    }
+}
