@@ -1,5 +1,6 @@
 //! One turn of a connection: feeds the state machine with all that has happened, and says what to send and receive.
 
+use std::future::poll_fn;
 use std::io;
 use std::mem::{replace, take};
 use std::rc::Rc;
@@ -136,7 +137,7 @@ impl<E: Effects> Driver<E> {
             context.waker().wake_by_ref();
         }
         self.account(protocol, now);
-        let may_receive = self.charge.poll(context, &self.services, protocol.held_bytes()).is_ready()
+        let may_receive = self.charge.poll(context, &self.services, protocol).is_ready()
             && protocol.wants_input()
             && self.muted_until.is_none()
             && !self.has_input_ended;
@@ -149,10 +150,14 @@ impl<E: Effects> Driver<E> {
     }
 
     /// Finish the requests that are left after the last send.
-    pub(super) fn poll_released(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub(super) async fn release(&mut self) {
         self.input = None;
-        self.turn(context);
-        if self.services.handle.is_drained.get() { Poll::Ready(()) } else { Poll::Pending }
+        self.services.client.abandon();
+        poll_fn(|context| {
+            self.turn(context);
+            if self.services.handle.is_drained.get() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 
     fn process(&mut self, context: &mut Context<'_>, protocol: &mut Connection) {

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use ::amqp::Code;
+use ::amqp::server::Connection;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use runtime::{Clock, Effects};
@@ -24,14 +25,25 @@ pub(super) struct Charge {
 }
 
 impl Charge {
-    /// Ready once `bytes` are paid for. The socket must not be read before.
+    /// Ready once all that the connection holds is charged. The socket must not be read before.
     pub(super) fn poll<E: Effects>(
         &mut self,
         context: &mut Context<'_>,
         services: &Rc<Services<E>>,
-        bytes: usize,
+        protocol: &Connection,
     ) -> Poll<()> {
-        let (shard, arriving) = (&services.shard, &services.handle.arriving);
+        let (shard, arriving, bytes) = (&services.shard, &services.handle.arriving, protocol.held_bytes());
+        // The last message still waits in the gateway. That is not the client's slowness, but a block can last too long
+        // to keep the memory from other clients.
+        if let Some(grant) = self.grant.as_mut().filter(|grant| bytes <= grant.bytes())
+            && protocol.is_open()
+            && !services.client.may_publish()
+        {
+            grant.arrived();
+            let since = || arriving.get().unwrap_or((shard.effects.clock().now(), grant.bytes()));
+            arriving.set(protocol.is_blocked().then(since));
+            return Poll::Ready(());
+        }
         if bytes <= FREE_BYTES {
             *self = Self::default();
             arriving.set(None);

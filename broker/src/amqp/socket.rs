@@ -25,7 +25,7 @@ pub(super) async fn serve<E: Effects>(mut driver: Box<Driver<E>>, transport: imp
             discard(&clock, &transport).await;
         }
     });
-    join(closing, poll_fn(|context| driver.poll_released(context))).await;
+    join(closing, driver.release()).await;
 }
 
 async fn exchange<E: Effects>(driver: &mut Driver<E>, transport: &impl Transport<E>) {
