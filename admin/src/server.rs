@@ -24,8 +24,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_rustls::TlsAcceptor;
 
+use crate::api::LimitedApi;
 use crate::gate::{Entrance, View};
-use crate::{Caller, Gate, Page, Refusal, Site};
+use crate::{Api, Caller, Gate, Page, Refusal, Site};
 
 /// A running server. Dropping it closes its port and stops its threads.
 #[derive(Debug)]
@@ -35,9 +36,33 @@ pub struct Server {
 }
 
 /// What all connections share.
-struct Service {
+enum Service {
+    Pages(Arc<Pages>),
+    Api(LimitedApi),
+}
+
+struct Pages {
     site: Arc<dyn Site>,
     entrance: Option<Entrance>,
+}
+
+impl Service {
+    fn tls(&self) -> Option<TlsAcceptor> {
+        match self {
+            Self::Pages(pages) => pages.entrance.as_ref()?.gate.tls(),
+            Self::Api(limited) => limited.api.tls(),
+        }
+        .map(TlsAcceptor::from)
+    }
+
+    fn handshake_failed(&self, address: SocketAddr, error: &io::Error) {
+        match self {
+            Self::Pages(pages) => {
+                pages.entrance.iter().for_each(|it| it.gate.handshake_failed(address, error))
+            }
+            Self::Api(limited) => limited.api.handshake_failed(address, error),
+        }
+    }
 }
 
 /// One of the [`CONNECTIONS_MAX`] connections.
@@ -60,6 +85,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
 const CROWDED_TIMEOUT: Duration = Duration::from_millis(250);
 /// A connection that has not taken its response by then is closed.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for an API, where one request may make many changes.
+const API_CONNECTION_TIMEOUT: Duration = Duration::from_mins(5);
 /// The pause after an accept error, which mostly means that descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -77,23 +104,39 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub fn with_gate(listen: &str, site: Arc<dyn Site>, gate: Option<Arc<dyn Gate>>) -> io::Result<Self> {
-        let service = Arc::new(Service { site, entrance: gate.map(Entrance::new) });
-        let listener = std::net::TcpListener::bind(listen)?;
+        let pages = Arc::new(Pages { site, entrance: gate.map(Entrance::new) });
+        Self::spawn(std::net::TcpListener::bind(listen)?, Service::Pages(pages))
+    }
+
+    /// Serve `api` until dropped. Dropping does not wait for running handlers, which may be waiting for the dropping thread.
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn with_api(listener: std::net::TcpListener, api: Arc<dyn Api>) -> io::Result<Self> {
+        Self::spawn(listener, Service::Api(LimitedApi::new(api)))
+    }
+
+    fn spawn(listener: std::net::TcpListener, service: Service) -> io::Result<Self> {
+        let is_api = matches!(service, Service::Api(_));
+        let (name, workers) = if is_api { ("api", crate::api::WORKERS_MAX) } else { ("admin", WORKERS_MAX) };
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            .max_blocking_threads(WORKERS_MAX)
-            .thread_name("admin-worker")
+            .max_blocking_threads(workers)
+            .thread_name(format!("{name}-worker"))
             .build()?;
         let listener = {
             let _context = runtime.enter();
             TcpListener::from_std(listener)?
         };
         let (stop, stopped) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
-            runtime.spawn(accept(listener, service));
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            runtime.spawn(accept(listener, Arc::new(service)));
             let _sender_dropped = runtime.block_on(stopped);
+            if is_api {
+                runtime.shutdown_background();
+            }
         })?;
         Ok(Self { address, running: Some((stop, thread)) })
     }
@@ -147,10 +190,10 @@ async fn unless_crowded_out(connection: impl Future<Output = ()>, place: Arc<Pla
 /// Serve a connection, after a TLS handshake if the gate requires one.
 async fn open(stream: TcpStream, address: SocketAddr, service: Arc<Service>, place: Arc<Place>) {
     let caller = Caller { address, certificates: None, authorization: None };
-    let Some((gate, tls)) = service.entrance.as_ref().and_then(|it| Some((&it.gate, it.gate.tls()?))) else {
+    let Some(tls) = service.tls() else {
         return serve(stream, caller, service, place).await;
     };
-    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream));
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream));
     match handshake.await.map_err(io::Error::from).flatten() {
         Ok(stream) => {
             let certificates = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
@@ -159,7 +202,7 @@ async fn open(stream: TcpStream, address: SocketAddr, service: Arc<Service>, pla
         // TCP probes connect and leave.
         Err(error)
             if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {}
-        Err(error) => gate.handshake_failed(address, &error),
+        Err(error) => service.handshake_failed(address, &error),
     }
 }
 
@@ -169,6 +212,7 @@ async fn serve(
     service: Arc<Service>,
     place: Arc<Place>,
 ) {
+    let limit = if matches!(*service, Service::Api(_)) { API_CONNECTION_TIMEOUT } else { CONNECTION_TIMEOUT };
     let service =
         service_fn(move |request| respond(request, caller.clone(), Arc::clone(&service), Arc::clone(&place)));
     let connection = http1::Builder::new()
@@ -179,7 +223,7 @@ async fn serve(
         .half_close(true)
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service);
-    if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await {
+    if let Ok(Err(error)) = tokio::time::timeout(limit, connection).await {
         tracing::debug!(%error, "an admin connection failed");
     }
 }
@@ -191,12 +235,15 @@ async fn respond(
     place: Arc<Place>,
 ) -> Result<Response<Full<Bytes>>, hyper::http::Error> {
     place.has_request.store(true, Ordering::Relaxed);
+    let authorization = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes().to_vec());
+    let caller = Caller { authorization, ..caller };
+    let pages = match &*service {
+        Service::Pages(pages) => Arc::clone(pages),
+        Service::Api(api) => return Ok(api.respond(request, caller).await),
+    };
     let mut response = Response::builder().header(X_CONTENT_TYPE_OPTIONS, "nosniff");
     let page = if matches!(*request.method(), Method::GET | Method::HEAD) {
-        let authorization = request.headers().get(AUTHORIZATION).map(|value| value.as_bytes().to_vec());
-        match render(request.uri().path().to_owned(), Caller { authorization, ..caller }, service, place)
-            .await
-        {
+        match render(request.uri().path().to_owned(), caller, pages, place).await {
             Ok(page) => page,
             Err(refusal) => {
                 for challenge in refusal.challenges {
@@ -213,17 +260,12 @@ async fn respond(
 }
 
 /// The worker keeps the connection's `place`, so pages of closed connections cannot pile up.
-async fn render(
-    path: String,
-    caller: Caller,
-    service: Arc<Service>,
-    place: Arc<Place>,
-) -> Result<Page, Refusal> {
-    let view = match &service.entrance {
+async fn render(path: String, caller: Caller, pages: Arc<Pages>, place: Arc<Place>) -> Result<Page, Refusal> {
+    let view = match &pages.entrance {
         Some(entrance) => entrance.check(caller, &path).await?,
         None => View::Whole,
     };
-    let rendered = tokio::task::spawn_blocking(move || (service.site.page(&path), place)).await;
+    let rendered = tokio::task::spawn_blocking(move || (pages.site.page(&path), place)).await;
     let mut page =
         rendered.map_or_else(|_| Page::text(500, "The page could not be rendered.\n"), |(page, _)| page);
     if view == View::FirstLine

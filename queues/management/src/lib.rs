@@ -1,2 +1,26 @@
-//! The RabbitMQ-compatible management API of the Millrace broker.
+//! The part of RabbitMQ's management HTTP API that tools use: routes, JSON, paging and definitions files.
+//!
+//! It runs on the threads of [`admin::Server`], and reaches the broker through [`Backend`] and [`Session`].
 #![forbid(unsafe_code)]
+
+mod backend;
+mod browser;
+mod call;
+mod clients;
+mod definitions;
+mod input;
+mod json;
+mod listing;
+mod rates;
+mod reply;
+mod resources;
+mod routes;
+mod service;
+mod url;
+
+pub use backend::{Backend, ConnectionFilter, Context, Login, Need, NodeState, QueueState, Removal, Session};
+pub use browser::BrowserGuard;
+pub use clients::{ChannelInfo, ConnectionInfo, ConsumerInfo};
+pub use reply::{Error, Result};
+pub use service::Management;
+pub use url::escape;

@@ -1,0 +1,168 @@
+//! Carries one request's calls from its worker thread to a task on the shard, which holds the user.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use ::management::{
+    ConnectionFilter, ConnectionInfo, Context, Error, Need, NodeState, QueueState, Removal, Result, Session,
+};
+use ::topology::{Change, Name, Queue};
+use futures_util::future::{LocalBoxFuture, join_all};
+use queue_types::{Delivery, Message, Settlement, Target};
+use runtime::{Clock, Effects, Injector, injector};
+
+use super::actions::Actor;
+use super::{Shard, Task, cluster};
+use crate::queues::access::{self, Credentials, LoginError, Role};
+use crate::queues::topology;
+
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(35);
+/// The shard enforces the timeouts above. This one frees the worker if the shard has stopped.
+const SHARD_TIMEOUT: Duration = Duration::from_mins(1);
+
+type Job<E> = Box<dyn for<'a> FnOnce(&'a Actor<E>) -> LocalBoxFuture<'a, ()> + Send>;
+
+pub(super) struct Attempt {
+    pub(super) listener: &'static str,
+    pub(super) address: SocketAddr,
+    pub(super) mechanism: &'static str,
+    pub(super) credentials: Credentials,
+}
+
+struct ShardSession<E: Effects> {
+    context: Context,
+    jobs: Injector<Job<E>>,
+}
+
+fn not_ready() -> Error {
+    Error::unavailable("this broker does not have the cluster's current state; try again")
+}
+
+pub(super) fn timed_out() -> Error {
+    Error::unavailable("the cluster did not respond in time; the request may still take effect")
+}
+
+pub(super) fn open<E: Effects>(tasks: &Injector<Task<E>>, attempt: Attempt) -> Result<Box<dyn Session>> {
+    let ((jobs, port), (sender, receiver)) = (injector::<Job<E>>(1), mpsc::channel());
+    let serve = async move |shard: Shard<E>| {
+        let clock = shard.effects.clock();
+        let login = clock.finish_by(clock.now() + LOGIN_TIMEOUT, Box::pin(log_in(&shard, attempt))).await;
+        let (actor, context) = match login.ok_or_else(not_ready).flatten() {
+            Ok(login) => login,
+            Err(error) => return drop(sender.send(Err(error))),
+        };
+        let _gone = sender.send(Ok(context));
+        while let Some(job) = port.recv().await {
+            clock.finish_by(clock.now() + CALL_TIMEOUT, job(&actor)).await;
+        }
+    };
+    tasks
+        .try_send(Box::new(|shard| shard.effects.spawn(serve(Rc::clone(shard)))))
+        .map_err(|_| not_ready())?;
+    let context = receiver.recv_timeout(SHARD_TIMEOUT).map_err(|_| not_ready())??;
+    Ok(Box::new(ShardSession { context, jobs }))
+}
+
+async fn log_in<E: Effects>(shard: &Shard<E>, attempt: Attempt) -> Result<(Actor<E>, Context)> {
+    let Attempt { listener, address, mechanism, credentials } = attempt;
+    let user =
+        access::log_in(shard, listener, address, mechanism, credentials).await.map_err(
+            |error| match error {
+                LoginError::Refused => Error::login_failed(),
+                LoginError::NotReady => not_ready(),
+            },
+        )?;
+    let config = shard.config();
+    let context = Context {
+        table: Rc::unwrap_or_clone(topology::current(shard).await?),
+        user: user.name().to_owned(),
+        is_monitor: user.has_role(shard, Role::Monitor),
+        has_authorizer: config.security().authorizer.is_some(),
+        node: shard.identity.node_id.0,
+        cluster: shard.identity.cluster_id.clone(),
+        consumer_timeout_ms: config.amqp_consumer_timeout().as_millis().try_into().unwrap_or(u64::MAX),
+    };
+    Ok((Actor::new(shard, user), context))
+}
+
+impl<E: Effects> ShardSession<E> {
+    fn run<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(&Actor<E>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (sender, receiver) = mpsc::channel();
+        let job: Job<E> = Box::new(|actor| Box::pin(async move { drop(sender.send(work(actor).await)) }));
+        self.jobs.try_send(job).map_err(|_| not_ready())?;
+        receiver.recv_timeout(SHARD_TIMEOUT).map_err(|_| timed_out())?
+    }
+}
+
+impl<E: Effects> Session for ShardSession<E> {
+    fn context(&self) -> &Context {
+        &self.context
+    }
+
+    fn require(&self, need: Need) -> Result<()> {
+        self.run(async move |actor| actor.require(&need))
+    }
+
+    fn permits(&self, needs: Vec<Need>) -> Result<Vec<bool>> {
+        self.run(async move |actor| Ok(needs.iter().map(|need| actor.permits(need)).collect()))
+    }
+
+    fn change(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>> {
+        self.run(
+            async move |actor| Ok(join_all(changes.into_iter().map(|change| actor.change(change))).await),
+        )
+    }
+
+    fn remove(&self, queue: &Arc<Queue>, removal: Removal) -> Result<u64> {
+        let queue = Arc::clone(queue);
+        self.run(async move |actor| actor.remove(&queue, removal).await)
+    }
+
+    fn publish(&self, vhost: &Name, message: Message) -> Result<bool> {
+        let vhost = Arc::clone(vhost);
+        self.run(async move |actor| actor.publish(&vhost, message).await)
+    }
+
+    fn get(&self, queue: &Arc<Queue>, count: usize, how: Settlement) -> Result<Vec<(Delivery, u64)>> {
+        let queue = Arc::clone(queue);
+        self.run(async move |actor| actor.get(&queue, count, how).await)
+    }
+
+    fn peek(&self, queue: &Arc<Queue>, count: usize) -> Result<Vec<Delivery>> {
+        let queue = Arc::clone(queue);
+        self.run(async move |actor| actor.peek(&queue, count).await)
+    }
+
+    fn queue_states(&self, targets: Vec<Target>) -> Result<Vec<QueueState>> {
+        self.run(
+            async move |actor| Ok(cluster::queue_states(&actor.shard, &targets, actor.retry_until).await),
+        )
+    }
+
+    fn nodes(&self, only_local: bool) -> Result<Vec<NodeState>> {
+        self.run(async move |actor| Ok(cluster::nodes(&actor.shard, only_local).await))
+    }
+
+    fn connections(&self, filter: ConnectionFilter) -> Result<Vec<(i32, ConnectionInfo)>> {
+        let mut connections = Vec::new();
+        for (node, list) in self.run(async move |actor| cluster::connections(&actor.shard, filter).await)? {
+            let mut rest = &list[..];
+            while !rest.is_empty() {
+                let (info, tail) = postcard::take_from_bytes(rest).map_err(Error::unavailable)?;
+                connections.push((node.0, info));
+                rest = tail;
+            }
+        }
+        Ok(connections)
+    }
+
+    fn close_connections(&self, filter: ConnectionFilter, reason: String) -> Result<usize> {
+        self.run(async move |actor| actor.close_connections(filter, reason).await)
+    }
+}

@@ -1,0 +1,12 @@
+//! The handlers, with one module for each kind of object.
+
+pub(crate) mod bindings;
+pub(crate) mod cluster;
+pub(crate) mod connections;
+pub(crate) mod exchanges;
+pub(crate) mod health;
+pub(crate) mod messages;
+pub(crate) mod policies;
+pub(crate) mod queues;
+pub(crate) mod users;
+pub(crate) mod vhosts;

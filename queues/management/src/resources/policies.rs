@@ -1,0 +1,74 @@
+//! Policies and operator policies.
+
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use topology::{Change, Name, Policy, PolicyKind, PolicySpec, Vhost};
+
+use crate::call::Call;
+use crate::input::{self, Fields, Loose};
+use crate::json::table;
+use crate::reply::{self, Reply};
+use crate::{Error, Need, Result};
+
+#[derive(Deserialize)]
+pub(crate) struct PolicyInput {
+    pattern: String,
+    #[serde(rename = "apply-to")]
+    apply_to: Option<String>,
+    priority: Loose<i64>,
+    pub(crate) definition: Fields,
+}
+
+impl PolicyInput {
+    pub(crate) fn into_change(self, vhost: Name, kind: PolicyKind, name: &str) -> Result<Change> {
+        let spec = PolicySpec {
+            pattern: self.pattern,
+            apply_to: self.apply_to.unwrap_or_else(|| "all".to_owned()),
+            priority: self.priority.0.unwrap_or(0),
+            definition: self.definition.0,
+        };
+        Ok(Change::PutPolicy { vhost, kind, name: input::short("the policy name", name)?, spec })
+    }
+}
+
+pub(crate) fn definition(vhost: &Vhost, policy: &Policy) -> Json {
+    let spec = &policy.spec;
+    json!({
+        "vhost": vhost.name, "name": policy.name, "pattern": spec.pattern, "apply-to": spec.apply_to,
+        "priority": spec.priority, "definition": table(&spec.definition),
+    })
+}
+
+pub(crate) fn visible<'a>(call: &Call<'a>, kind: PolicyKind) -> Result<Vec<(&'a Vhost, &'a Policy)>> {
+    let vhosts = call.visible(call.vhosts()?, |vhost| Need::PolicyMaker(vhost.name.clone()))?;
+    let mut policies: Vec<_> = vhosts
+        .into_iter()
+        .flat_map(|vhost| vhost.policies(kind).map(move |policy| (vhost, policy)))
+        .collect();
+    policies.sort_unstable_by_key(|&(vhost, policy)| (&vhost.name, &policy.name));
+    Ok(policies)
+}
+
+pub(crate) fn list(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
+    call.list(
+        visible(call, kind)?,
+        |(_, policy)| (*policy.name).into(),
+        |(vhost, policy)| definition(vhost, policy),
+    )
+}
+
+pub(crate) fn show(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
+    let vhost = call.vhost()?;
+    call.require_sight(Need::PolicyMaker(vhost.name.clone()))?;
+    call.respond(definition(vhost, vhost.policy(kind, &call.name("NAME")).ok_or_else(Error::not_found)?))
+}
+
+pub(crate) fn put(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
+    let (vhost, name) = (call.vhost()?, call.name("NAME"));
+    call.change(input::object::<PolicyInput>(call.body)?.into_change(vhost.name.clone(), kind, &name)?)?;
+    Ok(reply::created(vhost.policy(kind, &name).is_none()))
+}
+
+pub(crate) fn delete(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
+    call.delete(Change::DeletePolicy { vhost: call.vhost()?.name.clone(), kind, name: call.name("NAME") })
+}

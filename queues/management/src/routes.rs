@@ -1,0 +1,139 @@
+//! The paths under `/api`.
+
+use crate::Result;
+use crate::call::Call;
+use crate::definitions::{export, import};
+use crate::reply::Reply;
+use crate::resources::{
+    bindings, cluster, connections, exchanges, health, messages, policies, queues, users, vhosts,
+};
+use topology::PolicyKind::{Operator, User};
+
+/// A method, a path and a handler. Segments in capitals are parameters.
+pub(crate) type Route = (&'static str, &'static str, fn(&Call<'_>) -> Result<Reply>);
+pub(crate) type Parameters = Vec<(&'static str, String)>;
+
+/// The first match wins.
+const ROUTES: &[Route] = &[
+    ("GET", "overview", cluster::overview),
+    ("GET", "version", cluster::version),
+    ("GET", "cluster-name", cluster::name),
+    ("GET", "nodes", cluster::nodes),
+    ("GET", "nodes/NAME", cluster::node),
+    ("GET", "feature-flags", cluster::feature_flags),
+    ("GET", "whoami", users::whoami),
+    ("GET", "permissions/VHOST/USER", users::permissions),
+    ("PUT", "permissions/VHOST/USER", users::grant),
+    ("GET", "aliveness-test/VHOST", health::aliveness),
+    ("GET", "healthchecks/node", health::in_service),
+    ("GET", "healthchecks/node/NAME", health::in_service),
+    ("GET", "health/checks/is-in-service", health::in_service),
+    ("GET", "health/checks/ready-to-serve-clients", health::in_service),
+    ("GET", "health/checks/virtual-hosts", health::in_service),
+    ("GET", "health/checks/alarms", |call| health::alarms(call, false)),
+    ("GET", "health/checks/local-alarms", |call| health::alarms(call, true)),
+    ("GET", "health/checks/node-is-quorum-critical", health::quorum_critical),
+    ("GET", "health/checks/port-listener/PORT", health::port_listener),
+    ("GET", "health/checks/protocol-listener/NAME", health::protocol_listener),
+    ("GET", "vhosts", vhosts::list),
+    ("GET", "vhosts/VHOST", vhosts::show),
+    ("PUT", "vhosts/VHOST", vhosts::put),
+    ("DELETE", "vhosts/VHOST", vhosts::delete),
+    ("GET", "vhosts/VHOST/connections", connections::list),
+    ("GET", "vhosts/VHOST/channels", connections::channels),
+    ("GET", "exchanges", exchanges::list),
+    ("GET", "exchanges/VHOST", exchanges::list),
+    ("GET", "exchanges/VHOST/EXCHANGE", exchanges::show),
+    ("PUT", "exchanges/VHOST/EXCHANGE", exchanges::put),
+    ("DELETE", "exchanges/VHOST/EXCHANGE", exchanges::delete),
+    ("POST", "exchanges/VHOST/EXCHANGE/publish", messages::publish),
+    ("GET", "exchanges/VHOST/SOURCE/bindings/source", bindings::list),
+    ("GET", "exchanges/VHOST/EXCHANGE/bindings/destination", bindings::list),
+    ("GET", "queues", queues::list),
+    ("GET", "queues/detailed", queues::list),
+    ("GET", "queues/VHOST", queues::list),
+    ("GET", "queues/VHOST/QUEUE", queues::show),
+    ("PUT", "queues/VHOST/QUEUE", queues::put),
+    ("DELETE", "queues/VHOST/QUEUE", queues::delete),
+    ("GET", "queues/VHOST/QUEUE/bindings", bindings::list),
+    ("DELETE", "queues/VHOST/QUEUE/contents", queues::purge),
+    ("POST", "queues/VHOST/QUEUE/get", messages::get),
+    ("POST", "queues/VHOST/QUEUE/peek", messages::peek),
+    ("POST", "queues/VHOST/QUEUE/redrive", queues::redrive),
+    ("GET", "bindings", bindings::list),
+    ("GET", "bindings/VHOST", bindings::list),
+    ("GET", "bindings/VHOST/e/SOURCE/q/QUEUE", bindings::list),
+    ("POST", "bindings/VHOST/e/SOURCE/q/QUEUE", bindings::create),
+    ("GET", "bindings/VHOST/e/SOURCE/q/QUEUE/KEY", bindings::show),
+    ("DELETE", "bindings/VHOST/e/SOURCE/q/QUEUE/KEY", bindings::delete),
+    ("GET", "bindings/VHOST/e/SOURCE/e/EXCHANGE", bindings::list),
+    ("POST", "bindings/VHOST/e/SOURCE/e/EXCHANGE", bindings::create),
+    ("GET", "bindings/VHOST/e/SOURCE/e/EXCHANGE/KEY", bindings::show),
+    ("DELETE", "bindings/VHOST/e/SOURCE/e/EXCHANGE/KEY", bindings::delete),
+    ("GET", "policies", |call| policies::list(call, User)),
+    ("GET", "policies/VHOST", |call| policies::list(call, User)),
+    ("GET", "policies/VHOST/NAME", |call| policies::show(call, User)),
+    ("PUT", "policies/VHOST/NAME", |call| policies::put(call, User)),
+    ("DELETE", "policies/VHOST/NAME", |call| policies::delete(call, User)),
+    ("GET", "operator-policies", |call| policies::list(call, Operator)),
+    ("GET", "operator-policies/VHOST", |call| policies::list(call, Operator)),
+    ("GET", "operator-policies/VHOST/NAME", |call| policies::show(call, Operator)),
+    ("PUT", "operator-policies/VHOST/NAME", |call| policies::put(call, Operator)),
+    ("DELETE", "operator-policies/VHOST/NAME", |call| policies::delete(call, Operator)),
+    ("GET", "connections", connections::list),
+    ("GET", "connections/username/USER", connections::list),
+    ("DELETE", "connections/username/USER", connections::close),
+    ("GET", "connections/NAME", connections::show),
+    ("DELETE", "connections/NAME", connections::close),
+    ("GET", "connections/NAME/channels", connections::channels),
+    ("GET", "channels", connections::channels),
+    ("GET", "channels/NAME", connections::channel),
+    ("GET", "consumers", connections::consumers),
+    ("GET", "consumers/VHOST", connections::consumers),
+    ("GET", "definitions", export),
+    ("POST", "definitions", import),
+    ("GET", "definitions/VHOST", export),
+    ("POST", "definitions/VHOST", import),
+];
+
+/// The routes for a path, with the values of their parameters.
+pub(crate) fn matching(segments: &[String]) -> impl Iterator<Item = (&'static Route, Parameters)> {
+    let is_parameter = |pattern: &str| pattern.starts_with(|first: char| first.is_ascii_uppercase());
+    ROUTES.iter().filter(|route| route.1.split('/').count() == segments.len()).filter_map(move |route| {
+        let pairs = route.1.split('/').zip(segments);
+        let matches = pairs.clone().all(|(pattern, segment)| is_parameter(pattern) || pattern == segment);
+        let parameters =
+            pairs.filter(|(pattern, _)| is_parameter(pattern)).map(|(name, value)| (name, value.clone()));
+        matches.then(|| (route, parameters.collect()))
+    })
+}
+
+/// Why a path of RabbitMQ's has no route. Tools would take a 404 to mean that the object has been deleted.
+pub(crate) fn unsupported(segments: &[String]) -> Option<&'static str> {
+    let subject = match segments {
+        [first, _, third] if first == "vhosts" => third,
+        _ => segments.first()?,
+    };
+    Some(match subject.as_str() {
+        "users" => "manage users with `millrace user`",
+        "permissions" | "topic-permissions" => users::USE_ACLS,
+        "parameters" | "global-parameters" | "shovels" | "federation-links" => {
+            "runtime parameters, shovels and federation are not supported"
+        }
+        "vhost-limits" | "user-limits" => "limits per virtual host or user are not supported",
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_lists_every_route() {
+        let manual = std::fs::read_to_string("../../docs/reference/management-api.md").unwrap();
+        for (method, path, _) in super::ROUTES {
+            let is_listed =
+                manual.lines().any(|row| row.contains(&format!("`{path}`")) && row.contains(method));
+            assert!(is_listed, "{method} {path}");
+        }
+    }
+}
