@@ -29,7 +29,7 @@ pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
-pub use remote::{acl::AclArgs, user::UserArgs};
+pub use remote::{acl::AclArgs, queue::ExchangeArgs, queue::QueueArgs, user::UserArgs};
 pub use security_init::SecurityArgs;
 pub use serve_args::ServeArgs;
 
@@ -181,6 +181,10 @@ pub enum MoreCommands {
     Security(SecurityArgs),
     /// List, create and delete the users that log in with SCRAM.
     User(UserArgs),
+    /// List, declare, inspect and redrive queues, and import RabbitMQ's definitions.
+    Queue(QueueArgs),
+    /// List, declare and bind exchanges, and publish to them.
+    Exchange(ExchangeArgs),
     /// List, change and explain ACLs.
     Acl(AclArgs),
 }
@@ -193,6 +197,8 @@ impl MoreCommands {
     pub fn run(&self) -> anyhow::Result<ExitCode> {
         match self {
             Self::Security(args) => args.run().map(|()| ExitCode::SUCCESS),
+            Self::Queue(args) => args.run().map(|()| ExitCode::SUCCESS),
+            Self::Exchange(args) => args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => args.run(),
         }

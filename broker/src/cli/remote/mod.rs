@@ -9,6 +9,7 @@ mod consume;
 pub(super) mod group;
 mod lines;
 mod produce;
+pub(super) mod queue;
 pub(super) mod settings;
 mod table;
 pub(super) mod topic;
@@ -70,11 +71,7 @@ impl Remote {
     }
 
     fn print(&self, table: &Table) -> anyhow::Result<()> {
-        let text = match self.json {
-            true => escape_json(&format!("{:#}\n", table.to_json())).into_owned(),
-            false => table.to_string(),
-        };
-        logging::print(&text).context("cannot write to standard output")
+        print(table, self.json)
     }
 }
 
@@ -86,6 +83,17 @@ impl Bootstrap for Remote {
     fn on_delay(&self, cause: &client::Error) {
         note(format_args!("{cause}; retrying"));
     }
+}
+
+fn print(table: &Table, as_json: bool) -> anyhow::Result<()> {
+    match as_json {
+        true => print_json(&table.to_json()),
+        false => logging::print(&table.to_string()).context("cannot write to standard output"),
+    }
+}
+
+fn print_json(json: &serde_json::Value) -> anyhow::Result<()> {
+    logging::print(&escape_json(&format!("{json:#}\n"))).context("cannot write to standard output")
 }
 
 /// Write one line to standard error, where it does not mix with the result.

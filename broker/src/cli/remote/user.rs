@@ -39,7 +39,7 @@ enum Verb {
         #[arg(long)]
         password_stdin: bool,
     },
-    /// Delete a user's passwords. Its ACLs and its open connections stay.
+    /// Delete a user's passwords. Its ACLs and its open Kafka connections stay.
     Delete {
         /// The name, without `User:`.
         name: String,
@@ -73,7 +73,7 @@ impl UserArgs {
             }
             Verb::Delete { name } => {
                 delete(client, name).with_context(|| format!("cannot delete user {name}"))?;
-                note("the user's ACLs, delegation tokens and open connections stay; see `millrace acl list`");
+                note("the user's ACLs, delegation tokens and open Kafka connections stay; see `millrace acl list`");
                 Table::list(&["deleted"], [vec![json!(name)]])
             }
         })
