@@ -4,6 +4,7 @@ mod arguments;
 mod decode;
 mod offsets;
 mod publisher;
+mod reads;
 mod records;
 #[cfg(test)]
 mod streams_test;

@@ -20,9 +20,9 @@ use runtime::{Clock, Effects};
 
 use super::arguments::{PARTITION, Selection, Start, invalid};
 use super::decode::{Chunk, Decoded, weight};
+use super::reads::read_shared;
 use super::{LOOKUPS_MAX, offsets, topics};
-use crate::partitions::leader_calls::LEADER_WAIT_MAX;
-use crate::partitions::{ReadFrom, ReadRecords, read};
+use crate::partitions::{ReadFrom, ReadRecords};
 use crate::shard::services::ShardServices;
 
 /// What a consumer reads at a time from all its partitions, unless a batch is larger.
@@ -54,10 +54,16 @@ struct Inbox {
     consumer: AtomicWaker,
 }
 
+impl Inbox {
+    fn clear(&self) {
+        let bytes: usize = self.messages.take().iter().map(weight).sum();
+        self.budget.waiting_bytes.update(|all| all - bytes);
+    }
+}
+
 impl Drop for Inbox {
     fn drop(&mut self) {
-        let bytes: usize = self.messages.get_mut().iter().map(weight).sum();
-        self.budget.waiting_bytes.update(|all| all - bytes);
+        self.clear();
     }
 }
 
@@ -68,6 +74,12 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
+    /// Whether [`Self::poll_next`] would return `None`. It lets a consumer without credit learn of the end.
+    pub(crate) fn has_ended(&self, context: &Context<'_>) -> bool {
+        self.inbox.consumer.register(context.waker());
+        self.inbox.has_ended.get() && self.inbox.messages.borrow().is_empty()
+    }
+
     /// `None` if the topic was deleted or cannot be read.
     pub(crate) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Message>> {
         let inbox = &self.inbox;
@@ -144,7 +156,9 @@ impl<E: Effects> Reader<E> {
         let mut reads: FuturesUnordered<_> =
             starts.into_iter().map(|(key, from)| self.follow(key, from)).collect();
         loop {
-            let Some(topic) = self.shard.image().topic_by_id(self.topic).cloned() else { return };
+            let Some(topic) = self.shard.image().topic_by_id(self.topic).cloned() else {
+                return self.inbox.clear();
+            };
             if self.selection.partition.is_none() {
                 let added = topics::keys(&topic).skip(self.partitions.replace(topic.partitions.len()));
                 reads.extend(added.map(|key| self.follow(key, Offset::ZERO)));
@@ -175,7 +189,7 @@ impl<E: Effects> Reader<E> {
             };
             let failure =
                 move |cause: String| format!("partition {} at offset {}: {cause}", key.partition.0, offset.0);
-            match read(shard, wanted, clock.now() + LEADER_WAIT_MAX).await {
+            match read_shared(shard, wanted).await {
                 Ok(found) => {
                     offset = self.deliver(wanted, found).await.map_err(|error| failure(error.to_string()))?
                 }
