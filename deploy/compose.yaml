@@ -1,5 +1,6 @@
 # Three brokers for development, without authentication. In this directory: docker compose up --wait
 # Clients on this machine use 127.0.0.1:19092, and those in other containers millrace-1:9092.
+# AMQP is at 127.0.0.1:5672 and the management API at 127.0.0.1:15672, for guest with the password guest.
 name: millrace
 
 x-broker: &broker
@@ -23,6 +24,8 @@ x-settings: &settings
   MILLRACE_LISTEN: INTERNAL://0.0.0.0:9092,HOST://0.0.0.0:19092
   MILLRACE_JOIN: millrace-1,millrace-2,millrace-3
   MILLRACE_ADMIN_LISTEN: 0.0.0.0:9644
+  MILLRACE_AMQP_LISTEN: 0.0.0.0:5672
+  MILLRACE_MANAGEMENT_LISTEN: 0.0.0.0:15672
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
 
@@ -33,7 +36,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "1"
       MILLRACE_ADVERTISE: INTERNAL://millrace-1:9092,HOST://127.0.0.1:19092
-    ports: ["127.0.0.1:19092:19092"]
+    ports: ["127.0.0.1:19092:19092", "127.0.0.1:5672:5672", "127.0.0.1:15672:15672"]
     volumes: ["data-1:/var/lib/millrace"]
   millrace-2:
     <<: *broker
@@ -41,7 +44,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "2"
       MILLRACE_ADVERTISE: INTERNAL://millrace-2:9092,HOST://127.0.0.1:19093
-    ports: ["127.0.0.1:19093:19092"]
+    ports: ["127.0.0.1:19093:19092", "127.0.0.1:5673:5672", "127.0.0.1:15673:15672"]
     volumes: ["data-2:/var/lib/millrace"]
   millrace-3:
     <<: *broker
@@ -49,7 +52,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "3"
       MILLRACE_ADVERTISE: INTERNAL://millrace-3:9092,HOST://127.0.0.1:19094
-    ports: ["127.0.0.1:19094:19092"]
+    ports: ["127.0.0.1:19094:19092", "127.0.0.1:5674:5672", "127.0.0.1:15674:15672"]
     volumes: ["data-3:/var/lib/millrace"]
 
 volumes:

@@ -99,3 +99,38 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is dropping log lines"
           description: "The reader of its standard error is slow or has exited."
+      - alert: MillracePublishersBlocked
+        expr: millrace_queue_stores_blocked > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "queues on {{ $labels.instance }} take no messages"
+          description: "A queue store lacks disk space, memory or in-sync replicas."
+      - alert: MillraceQueueStoreLoading
+        expr: millrace_queue_stores_loading > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "a queue store on {{ $labels.instance }} does not finish loading"
+          description: "The store cannot commit or read its log."
+      - alert: MillraceQueueWithoutConsumers
+        expr: delta(millrace_queue_ready[15m]) > 0 and millrace_queue_consumers == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "queue {{ $labels.queue }} in {{ $labels.vhost }} grows and has no consumers"
+          description: "Its consumers are down, or it is a dead-letter queue."
+      - alert: MillraceDeadLettersStuck
+        expr: min_over_time(millrace_queue_transferring[15m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "dead letters of queue {{ $labels.queue }} in {{ $labels.vhost }} are waiting"
+          description: "The dead-letter exchange is missing, or a target queue is full."
+      - alert: MillraceTopologyMemory
+        expr: millrace_queue_topology_bytes > 0.8 * millrace_queue_topology_budget_bytes
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of memory for queue definitions"
+          description: "There are too many queues, exchanges or bindings."

@@ -28,6 +28,9 @@ admin:
   # A Secret whose key `password` is the password of the user admin, without quotes or backslashes. Default: a random password.
   existingSecret: ""
 
+# Also serve AMQP on port 5671 and the management API on port 15671, with TLS and the same users.
+amqp: false
+
 storage:
   size: 100Gi
   className: ""

@@ -21,6 +21,10 @@ listener.security.protocol.map: CLIENT:SASL_SSL,BROKER:SSL,CONTROLLER:SSL
 inter.broker.listener.name: BROKER
 controller.listener.names: CONTROLLER
 millrace.admin.listen: 0.0.0.0:9644
+{{- if .Values.amqp }}
+millrace.amqp.tls.listen: ":5671"
+millrace.management.tls.listen: ":15671"
+{{- end }}
 {{ include "millrace.stores" . }}
 ssl.client.auth: required
 listener.name.client.sasl.enabled.mechanisms: SCRAM-SHA-512,SCRAM-SHA-256,PLAIN

@@ -8,6 +8,10 @@ spec:
     {{- include "millrace.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 9092}
+    {{- if .Values.amqp }}
+    - {name: amqps, port: 5671}
+    - {name: management, port: 15671}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service

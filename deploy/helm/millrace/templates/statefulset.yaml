@@ -80,6 +80,10 @@ spec:
             - {name: broker, containerPort: 9093}
             - {name: controller, containerPort: 9094}
             - {name: admin, containerPort: 9644}
+            {{- if .Values.amqp }}
+            - {name: amqps, containerPort: 5671}
+            - {name: management, containerPort: 15671}
+            {{- end }}
           startupProbe:
             httpGet: {path: /health/live, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2

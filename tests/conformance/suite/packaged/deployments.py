@@ -58,7 +58,7 @@ def compose(home):
             until_in_sync(container, host)
             container.run(*service["healthcheck"]["test"][1:])
             check_equal(backend_of(host), "io_uring", "the backend")
-            [port] = service["ports"]
+            [port] = [it for it in service["ports"] if it["target"] == 19092]
             expected = f"broker {service['environment']['KAFKA_NODE_ID']} at {port['host_ip']}:{port['published']}"
             check(expected in run("kcat", "-L", "-b", f"{host.ip}:{port['target']}"), f"the published port does not advertise {expected}")
         containers[0].run("millrace", "topic", "create", "orders")
@@ -164,9 +164,9 @@ def chart_variants(home):
         "replicas": 4, "tls": {"existingSecret": "keys"}, "admin": {"existingSecret": "login"}, "antiAffinity": {"required": False},
         "settings": {"log.retention.bytes": 10_000_000_000, "auto.create.topics.enable": False, "broker.rack": "${env:ZONE}"},
         "env": [{"name": "ZONE", "value": "a"}], "storage": {"className": "fast"}, "podAnnotations": {"team": "shop"},
-        "seccompProfile": {"type": "Localhost", "localhostProfile": "millrace.json"}, "updateStrategy": "OnDelete",
+        "seccompProfile": {"type": "Localhost", "localhostProfile": "millrace.json"}, "updateStrategy": "OnDelete", "amqp": True,
     })
     check_equal([name for kind, name in objects if kind == "Secret"], [], "the chart's own Secrets")
     settings = objects["ConfigMap", "millrace"]["data"]["server.properties"].splitlines()
-    check({"log.retention.bytes=10000000000", "auto.create.topics.enable=false"} <= set(settings), settings)
+    check({"log.retention.bytes=10000000000", "auto.create.topics.enable=false", "millrace.amqp.tls.listen=:5671"} <= set(settings), settings)
     run_pods(home, objects | {("Secret", "keys"): first["Secret", "millrace-tls"], ("Secret", "login"): first["Secret", "millrace-admin"]})
