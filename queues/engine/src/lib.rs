@@ -12,6 +12,8 @@ mod mutant;
 pub mod pipe;
 mod state;
 mod store;
+#[cfg(test)]
+mod tests;
 
 pub use io::*;
 pub use loader::Loader;

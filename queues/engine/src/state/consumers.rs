@@ -72,12 +72,21 @@ impl Consumers {
 
     pub(super) fn detach(&mut self, key: ConsumerKey) {
         self.all.remove(&key);
-        self.active.take_if(|active| *active == key);
+        self.forget_detached();
+    }
+
+    pub(super) fn detach_all(&mut self, pipe: PipeId) {
+        self.all.retain(|key, _| key.0 != pipe);
+        self.forget_detached();
+    }
+
+    fn forget_detached(&mut self) {
+        self.active.take_if(|active| !self.all.contains_key(active));
         if self.turns.len() > 2 * self.all.len() {
             self.turns.retain(|(_, key)| self.all.contains_key(key));
             self.turns.shrink_to_fit();
-            shrink_tree(&mut self.all);
         }
+        shrink_tree(&mut self.all);
     }
 
     /// Change a consumer in a way that may give it credit.
@@ -88,6 +97,15 @@ impl Consumers {
             let turn = (consumer.priority, key);
             self.add_turn(turn);
         }
+    }
+
+    /// Give every consumer a turn.
+    pub(crate) fn wake_all(&mut self) {
+        for (&key, consumer) in self.all.iter_mut().filter(|(_, consumer)| !consumer.has_turn) {
+            consumer.has_turn = true;
+            self.turns.push_back((consumer.priority, key));
+        }
+        self.turns.make_contiguous().sort_by_key(|turn| Reverse(turn.0));
     }
 
     fn add_turn(&mut self, turn: (i32, ConsumerKey)) {

@@ -53,6 +53,8 @@ pub(crate) enum Change {
     Redrive(Option<Box<Redrive>>),
     /// The redrive has handled one more entry.
     Redriven,
+    /// Remove all consumers of a closed pipe.
+    DetachAll(PipeId),
 }
 
 /// An entry that was taken and is not settled.
@@ -183,6 +185,7 @@ impl Queue {
             }
             Change::SetPrefetch(key, prefetch) => self.consumers.update(*key, |it| it.prefetch = *prefetch),
             Change::Detach(key) => self.consumers.detach(*key),
+            Change::DetachAll(pipe) => self.consumers.detach_all(*pipe),
             Change::Delay(entry) => self.delayed.add(entry),
             Change::Due(entry) => self.delayed.subtract(entry),
             Change::Purge(timers_from) => {

@@ -31,7 +31,7 @@ pub(super) enum Held {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pressure {
     Low,
-    /// Over three quarters: tails are paged early, and prefetch is capped.
+    /// Over half: tails are paged early, and prefetch is capped.
     High,
     /// All of it: publishers are blocked, and consumers get one message at a time.
     Full,
@@ -195,13 +195,12 @@ impl Context {
         }
     }
 
-    fn update_pressure(&mut self) {
-        self.common_memory = self.common.timers.memory() + self.common.transfers.memory();
+    pub(super) fn update_pressure(&mut self) {
         // A level ends a sixteenth of the budget below its start.
         let reaches = |level: Pressure, sixteenths: usize| {
             self.memory() > self.config.memory_bytes / 16 * (sixteenths - usize::from(self.pressure >= level))
         };
-        let levels = [(Pressure::Full, 16), (Pressure::High, 12)];
+        let levels = [(Pressure::Full, 16), (Pressure::High, 8)];
         let pressure =
             levels.into_iter().find(|&(level, at)| reaches(level, at)).map_or(Pressure::Low, |it| it.0);
         if pressure != self.pressure {
@@ -209,7 +208,11 @@ impl Context {
             self.pressure = pressure;
             self.poll_again();
         }
-        let blocked = self.blocked_by_runner.or((pressure == Pressure::Full).then_some(BlockReason::Memory));
+    }
+
+    fn update_blocked(&mut self) {
+        let blocked =
+            self.blocked_by_runner.or((self.pressure == Pressure::Full).then_some(BlockReason::Memory));
         if std::mem::replace(&mut self.blocked, blocked) != blocked {
             self.release_stalled();
             for pipe in self.common.pipes.open.values_mut() {
@@ -219,7 +222,9 @@ impl Context {
     }
 
     pub(super) fn finish_poll(&mut self, out: &mut Output) {
+        self.common_memory = self.common.timers.memory() + self.common.transfers.memory();
         self.update_pressure();
+        self.update_blocked();
         self.log.close(self.now);
         out.batches.append(&mut self.log.closed);
         for pipe in self.common.pipes.open.values_mut().filter(|pipe| !pipe.session.events.is_empty()) {

@@ -28,7 +28,7 @@ enum Needed {
 #[derive(Debug)]
 pub(super) struct Mark {
     pub(super) live: Live,
-    /// The bytes that are marked only for the sake of a read. No effect will report their death.
+    /// The bytes that are marked only for the sake of a read or an answer. No effect will report their death.
     pub(super) borrowed_bytes: u64,
     bodies: Vec<Body>,
     pages: Vec<(u64, Needed)>,
@@ -44,12 +44,12 @@ impl Store {
         let common = &self.cx.common;
         let mut bodies: Vec<Body> = self.cx.log.cache.asked().collect();
         bodies.extend(self.peeks.iter().flat_map(|peek| &peek.entries).map(Entry::body));
-        let borrowed_bytes = bodies.iter().map(|body| body.stored()).sum();
         for (_, note) in common.pipes.open.values().flat_map(|pipe| &pipe.notes) {
             if let Note::Got(entry, _) = note {
                 bodies.push(entry.body());
             }
         }
+        let borrowed_bytes = bodies.iter().map(|body| body.stored()).sum();
         bodies
             .extend(common.transfers.to.values().flat_map(|to| &to.transfers).map(|transfer| transfer.body));
         let (mut pages, mut timers_from) = (Vec::new(), BTreeMap::new());

@@ -20,6 +20,8 @@ pub(super) struct Scan {
     is_wanted: bool,
     pipe_epoch: u64,
     started_at: u64,
+    /// The end of the log at that time. Until it moves, another pass would free little memory.
+    log_end: u64,
     /// Unused queues that need state in order to expire.
     pub(super) watched: BTreeSet<QueueId>,
 }
@@ -28,9 +30,14 @@ impl Store {
     fn is_scan_due(&mut self) -> bool {
         // The pause keeps frequent declares from costing time in proportion to the number of queues.
         let rested = self.scan.started_at + self.queues.len() as u64 / 16;
+        let may_free = match self.cx.pressure {
+            Pressure::Low => false,
+            Pressure::High => self.scan.log_end != self.cx.log.end(),
+            Pressure::Full => true,
+        };
         self.scan.pipe_epoch != self.cx.pipe_epoch
             || (self.scan.is_wanted && self.cx.is_due(rested))
-            || (self.cx.pressure > Pressure::Low && self.cx.is_due(rested + RETRY_MS))
+            || (may_free && self.cx.is_due(rested + RETRY_MS))
     }
 
     fn notice_table(&mut self, catalog: &dyn Catalog) {
@@ -52,6 +59,7 @@ impl Store {
         if self.scan.cursor.is_none() && self.is_scan_due() {
             self.scan.cursor = Some(QueueId(0));
             self.scan.is_wanted = false;
+            self.scan.log_end = self.cx.log.end();
             self.scan.pipe_epoch = self.cx.pipe_epoch;
             self.scan.started_at = self.cx.now.time;
             if self.cx.pressure == Pressure::Full {
@@ -147,5 +155,6 @@ impl Visit<'_> {
         let memory = self.queue.shrink();
         self.cx.queue_memory += memory;
         self.cx.queue_memory -= std::mem::replace(&mut self.queue.volatile.memory, memory);
+        self.cx.update_pressure();
     }
 }

@@ -103,13 +103,14 @@ impl<'a> Visit<'a> {
     fn refresh_consumers(&mut self) {
         self.queue.volatile.pipe_epoch = self.cx.pipe_epoch;
         self.queue.volatile.orphans_from = self.queue.open.keys().next().copied();
-        for key in self.queue.consumers.keys().collect::<Vec<_>>() {
-            if self.cx.common.pipes.open.contains_key(&key.0) {
-                self.queue.consumers.update(key, |_| ());
-            } else {
-                self.detach(key);
-            }
+        self.cx.work += self.queue.consumers.count() as usize / 16;
+        let mut pipes: Vec<_> = self.queue.consumers.keys().map(|key| key.0).collect();
+        pipes.dedup();
+        pipes.retain(|pipe| !self.cx.common.pipes.open.contains_key(pipe));
+        for pipe in pipes {
+            self.remove_consumers(&Change::DetachAll(pipe));
         }
+        self.queue.consumers.wake_all();
     }
 
     /// Apply and log an effect.
@@ -154,10 +155,13 @@ impl<'a> Visit<'a> {
     }
 
     pub(super) fn detach(&mut self, key: ConsumerKey) {
-        if !self.queue.consumers.contains(key) {
-            return;
+        if self.queue.consumers.contains(key) {
+            self.remove_consumers(&Change::Detach(key));
         }
-        self.change(&Change::Detach(key));
+    }
+
+    fn remove_consumers(&mut self, change: &Change) {
+        self.change(change);
         self.touch();
         if self.settings().auto_delete && self.queue.consumers.is_abandoned() {
             self.close();

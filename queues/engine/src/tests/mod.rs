@@ -1,0 +1,11 @@
+//! Tests of whole stores on a log in memory.
+
+mod bad_records;
+mod behavior;
+mod fixtures;
+mod node;
+mod oracle;
+mod scale;
+mod single;
+mod walk;
+mod walk_clients;
