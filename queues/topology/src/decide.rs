@@ -270,6 +270,9 @@ impl<'a> Draft<'a> {
             return Ok(queue_arguments::check_equivalent(host, current, spec)?);
         }
         let kind = queue_arguments::check_new(host, name, spec)?;
+        if naming == Naming::Server {
+            queue_arguments::check_server_named(kind)?;
+        }
         let place = self.place_queue(owner);
         let target = match kind {
             QueueKind::Stream => Target::Topic(names::stream_topic(&host.name, name)),

@@ -192,6 +192,15 @@ pub(crate) fn check_new(host: &Vhost, name: &str, spec: &QueueSpec) -> Result<Qu
     }
 }
 
+/// Only a classic queue can be declared without a name.
+pub(crate) fn check_server_named(kind: QueueKind) -> Result<(), Error> {
+    if kind == Classic {
+        return Ok(());
+    }
+    let text = format!("Cannot declare a server-named queue for type rabbit_{}_queue", kind_name(kind));
+    Err(Error::precondition(text))
+}
+
 /// Check that a redeclaration describes the existing queue.
 pub(crate) fn check_equivalent(host: &Vhost, current: &Queue, received: &QueueSpec) -> Result<(), Error> {
     let queue = Resource::queue(&host.name, &current.name);
