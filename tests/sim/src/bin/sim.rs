@@ -7,17 +7,21 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use sim_tests::cluster::{Mutant, Outcome, Plan, keep_panics, mutants, run, shrink, tell_log_lines};
+use sim_tests::cluster::{
+    Mutant, Outcome, Plan, Workload, keep_panics, mutants, queue_mutants, run, shrink, tell_log_lines,
+};
 
 const USAGE: &str = "usage: scripts/sim --seed N [--world N] [--trouble MS] [--only ITEM,ITEM…]   one run, in words
        scripts/sim --seed N --mutant NAME                                    the same with a planted bug
        scripts/sim --seeds A..B [--hours H] [--jobs N] [--shrink RUNS]       many, on all cores
        scripts/sim --mutants A..B [--mutant NAME,NAME…] [--jobs N]           how many it takes to notice planted bugs
-       each with --brokers N                                                 in clusters of so many";
+       each with --brokers N                                                 in clusters of so many
+       each with --workload queues                                           with AMQP clients";
 
 struct Options {
     seeds: Range<u64>,
     brokers: usize,
+    workload: Workload,
     /// In words.
     tells: bool,
     /// With each of these bugs planted.
@@ -28,6 +32,13 @@ struct Options {
     time: Option<Duration>,
     jobs: usize,
     shrink_runs: usize,
+}
+
+impl Options {
+    fn plan(&self, seed: u64) -> Plan {
+        let plan = Plan::of_seed(seed, self.brokers);
+        if self.workload == Workload::Queues { plan.with_queues() } else { plan }
+    }
 }
 
 fn main() -> ExitCode {
@@ -50,7 +61,7 @@ fn main() -> ExitCode {
 /// One run with everything that happens in it.
 fn tell(options: &Options) -> bool {
     tell_log_lines();
-    let mut plan = Plan::of_seed(options.seeds.start, options.brokers);
+    let mut plan = options.plan(options.seeds.start);
     plan.world_seed = options.world.unwrap_or(plan.world_seed);
     plan.trouble_ms = options.trouble_ms.unwrap_or(plan.trouble_ms);
     if let Some(only) = &options.only {
@@ -81,7 +92,7 @@ fn run_many(options: &Options) -> bool {
             if seed >= options.seeds.end {
                 return;
             }
-            let plan = Plan::of_seed(seed, options.brokers);
+            let plan = options.plan(seed);
             let outcome = run(&plan, false);
             batches.fetch_add(outcome.batches as u64, Ordering::Relaxed);
             if outcome.broken.is_some() {
@@ -107,7 +118,7 @@ fn run_mutants(options: &Options) -> bool {
     let work = || {
         while let Some(mutant) = options.mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
             let noticed = options.seeds.clone().find_map(|seed| {
-                let broken = mutant.run(&Plan::of_seed(seed, options.brokers), false).broken?;
+                let broken = mutant.run(&options.plan(seed), false).broken?;
                 Some((seed + 1 - options.seeds.start, broken.invariant))
             });
             let (seeds, invariant) = noticed.unwrap_or((u64::MAX, "nobody"));
@@ -131,7 +142,8 @@ fn report(plan: &Plan, outcome: &Outcome, shrink_runs: usize) {
     let small = shrink(plan, outcome, shrink_runs);
     let items: Vec<String> = small.item_numbers().iter().map(ToString::to_string).collect();
     println!(
-        "  smaller: scripts/sim --brokers {} --seed {} --world {} --trouble {} --only {}",
+        "  smaller: scripts/sim{} --brokers {} --seed {} --world {} --trouble {} --only {}",
+        if small.workload == Workload::Queues { " --workload queues" } else { "" },
         small.brokers,
         small.seed,
         small.world_seed,
@@ -145,6 +157,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
     let mut options = Options {
         seeds: 0..100,
         brokers: 1,
+        workload: Workload::Kafka,
         tells: false,
         mutants: Vec::new(),
         world: None,
@@ -176,6 +189,8 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
             "--brokers" => {
                 options.brokers = value.parse().ok().filter(|count| *count > 0).ok_or_else(wrong)?
             }
+            "--workload" if value == "queues" => options.workload = Workload::Queues,
+            "--workload" => return Err(wrong()),
             "--world" => options.world = Some(number(&value)?),
             "--trouble" => options.trouble_ms = Some(number(&value)?),
             "--only" => {
@@ -192,7 +207,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
             _ => return Err(format!("unknown option {flag}")),
         }
     }
-    let all = mutants(options.brokers);
+    let all = if options.workload == Workload::Queues { queue_mutants() } else { mutants(options.brokers) };
     let find = |name: &String| all.iter().find(|mutant| mutant.to_string() == *name).copied();
     options.mutants = match &named[..] {
         [] if plants => all.to_vec(),

@@ -21,8 +21,9 @@ use super::leftovers;
 use super::nodes::{self, Node};
 use super::operator;
 use super::oracle::Broken;
-use super::plan::{COMPACTED, Item, LASTING, Plan, TOPICS};
+use super::plan::{COMPACTED, Item, LASTING, Plan, TOPICS, Workload};
 use super::progress::AtWork;
+use super::queues;
 use super::replicas;
 use super::several::Aim;
 use super::stage::Stage;
@@ -73,15 +74,21 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     office
         .spawn(forming.clone().during("the cluster".into(), form_cluster(Rc::clone(stage), brokers.clone())));
     forming.ended(stage, &brokers).await?;
-    let mut admin = Admin::new(Client::new(stage, OFFICE, plan.seed));
-    for (topic, partitions) in TOPICS {
-        admin.carry_out(&AdminStep::Create(topic, partitions)).await;
+    let (at_work, client) = (AtWork::default(), Client::new(stage, OFFICE, plan.seed));
+    if plan.workload == Workload::Queues {
+        office.spawn(forming.clone().during("the declarations".into(), queues::declare_all(client)));
+        forming.ended(stage, &brokers).await?;
+        start_clients(stage, plan, &at_work);
+    } else {
+        let mut admin = Admin::new(client);
+        for (topic, partitions) in TOPICS {
+            admin.carry_out(&AdminStep::Create(topic, partitions)).await;
+        }
+        admin.carry_out(&AdminStep::Create(LEDGER, LEDGER_PARTITIONS)).await;
+        admin.carry_out(&AdminStep::Set(COMPACTED, "cleanup.policy", "compact")).await;
+        start_clients(stage, plan, &at_work);
+        start_admin(stage, plan, admin, &at_work);
     }
-    admin.carry_out(&AdminStep::Create(LEDGER, LEDGER_PARTITIONS)).await;
-    admin.carry_out(&AdminStep::Set(COMPACTED, "cleanup.policy", "compact")).await;
-    let at_work = AtWork::default();
-    start_clients(stage, plan, &at_work);
-    start_admin(stage, plan, admin, &at_work);
     start_troubles(stage, plan, &brokers);
     // What began late lasts a little longer.
     let clock = stage.world.clock();
@@ -99,7 +106,14 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     }
     at_work.ended(stage, &brokers).await?;
     end_brokers(stage, plan, &brokers).await?;
-    read_all(stage, plan, &brokers).await?;
+    if plan.workload == Workload::Queues {
+        let drain = queues::drain(Rc::clone(stage), OFFICE, plan.seed);
+        office.spawn(at_work.clone().during("the last readers of the queues".into(), drain));
+        at_work.ended(stage, &brokers).await?;
+        queues::check_space(stage).await?;
+    } else {
+        read_all(stage, plan, &brokers).await?;
+    }
     replicas::check(stage, &brokers).await?;
     for broker in &brokers {
         leftovers::check(stage, broker).await?;
@@ -212,6 +226,7 @@ fn start_clients(stage: &Rc<Stage>, plan: &Plan, at_work: &AtWork) {
             }
             Item::Transactor(what) => effects
                 .spawn(at_work.during(format!("transactor {name}"), Transactor::new(client(), what).run())),
+            Item::Amqp(role) => effects.spawn(at_work.during(format!("AMQP {name}"), role.run(client()))),
             Item::Admin { .. } | Item::Trouble { .. } | Item::Ending { .. } => {}
         }
     }

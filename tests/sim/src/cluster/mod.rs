@@ -19,6 +19,7 @@ mod operator;
 mod oracle;
 mod plan;
 mod progress;
+mod queues;
 mod replicas;
 mod rot;
 mod rule;
@@ -32,9 +33,9 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
-pub use mutants::{Mutant, mutants};
+pub use mutants::{Mutant, mutants, queue_mutants};
 pub use oracle::Broken;
-pub use plan::Plan;
+pub use plan::{Plan, Workload};
 pub use shrink::shrink;
 
 /// What came of a run.
@@ -44,7 +45,7 @@ pub struct Outcome {
     pub broken: Option<Broken>,
     /// All that has happened, if that was asked for.
     pub story: Vec<String>,
-    /// Batches that clients have sent.
+    /// Batches and AMQP messages that clients have sent.
     pub batches: usize,
     /// Effects of the run, as a hash: equal for equal runs.
     pub trace: u64,
@@ -65,7 +66,8 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
         Ok(result) => result.err(),
         Err(_) => Some(Broken { invariant: "assertion", what: PANIC.take().unwrap_or_default() }),
     };
-    let (story, batches, trace) = (stage.oracle.story(), stage.oracle.batches.count(), world.trace().hash);
+    let (story, trace) = (stage.oracle.story(), world.trace().hash);
+    let batches = stage.oracle.batches.count() + stage.ledger.borrow().count();
     STAGE.take();
     // Behind a panic destructors may panic again.
     let _ended = catch_unwind(AssertUnwindSafe(|| world.end()));

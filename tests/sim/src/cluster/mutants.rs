@@ -13,12 +13,33 @@ pub enum Mutant {
     Storage(storage::Mutant),
     /// In the rule that says what is acknowledged.
     Replication(replication::Mutant),
+    /// In a queue store.
+    Engine(queue_engine::Mutant),
+    /// In the distribution of the routing table.
+    Topology(topology::mutant::Mutant),
 }
 
 /// All that a cluster of so many brokers is to show.
 #[must_use]
 pub fn mutants(brokers: usize) -> &'static [Mutant] {
     if brokers == 1 { OF_ONE } else { OF_SEVERAL }
+}
+
+/// Those that the queue workload is to show on three brokers. The model tests of the engine and the topology show their others.
+#[must_use]
+pub const fn queue_mutants() -> &'static [Mutant] {
+    &[
+        Mutant::Broker(broker::Mutant::ConfirmsAfterFirstStore),
+        Mutant::Broker(broker::Mutant::RoutesAgainOnRetry),
+        Mutant::Broker(broker::Mutant::BindsWithoutWaiting),
+        Mutant::Broker(broker::Mutant::RoutesWithoutLease),
+        Mutant::Broker(broker::Mutant::SweepsUncommitted),
+        Mutant::Engine(queue_engine::Mutant::DeliversBeforeCommit),
+        Mutant::Engine(queue_engine::Mutant::NoDedup),
+        Mutant::Engine(queue_engine::Mutant::ForgetsRefusal),
+        Mutant::Engine(queue_engine::Mutant::TransfersBeforeCommit),
+        Mutant::Topology(topology::mutant::Mutant::SettlesAtFirstBroker),
+    ]
 }
 
 const OF_SEVERAL: &[Mutant] = &[
@@ -114,6 +135,8 @@ impl fmt::Display for Mutant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Broker(mutant) => write!(f, "{mutant:?}"),
+            Self::Engine(mutant) => write!(f, "{mutant:?}"),
+            Self::Topology(mutant) => write!(f, "{mutant:?}"),
             Self::Storage(mutant) => write!(f, "{mutant:?}"),
             Self::Replication(mutant) => write!(f, "{mutant:?}"),
         }
@@ -126,11 +149,15 @@ impl Mutant {
     pub fn run(self, plan: &Plan, tells: bool) -> Outcome {
         match self {
             Self::Broker(mutant) => broker::plant(Some(mutant)),
+            Self::Engine(mutant) => queue_engine::plant(Some(mutant)),
+            Self::Topology(mutant) => topology::mutant::plant(Some(mutant)),
             Self::Storage(mutant) => storage::plant(Some(mutant)),
             Self::Replication(mutant) => replication::plant(Some(mutant)),
         }
         let outcome = run(plan, tells);
         broker::plant(None);
+        queue_engine::plant(None);
+        topology::mutant::plant(None);
         storage::plant(None);
         replication::plant(None);
         outcome

@@ -13,6 +13,7 @@ use super::clients::{
 use super::faults::Trouble;
 use super::nodes::{DATA_DIR, MEMORY_KEY};
 use super::oracle::Promise;
+use super::queues::Role;
 use super::several::{Aim, Several};
 use super::{group_scenes, scenes};
 
@@ -45,6 +46,15 @@ const CODECS: [Compression; 8] = [
     Compression::Zstd,
 ];
 
+/// Which clients a run has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Workload {
+    /// Producers, consumers, groups, transactions and an administrator.
+    Kafka,
+    /// AMQP publishers and consumers.
+    Queues,
+}
+
 /// A run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -54,6 +64,8 @@ pub struct Plan {
     pub world_seed: u64,
     /// How many brokers there are.
     pub brokers: usize,
+    /// Its clients.
+    pub workload: Workload,
     /// How many replicas each topic has, -1 for as many as the broker likes.
     pub(crate) replicas: BTreeMap<&'static str, i16>,
     pub(crate) settings: BTreeMap<String, String>,
@@ -79,6 +91,7 @@ pub(crate) enum Item {
     ShareMember(ModernPlan),
     Restarter(RestarterPlan),
     Transactor(TransactorPlan),
+    Amqp(Role),
     Admin {
         at_ms: u64,
         step: AdminStep,
@@ -146,6 +159,7 @@ impl Plan {
             seed,
             world_seed: seed,
             brokers,
+            workload: Workload::Kafka,
             replicas: several.replicas(),
             settings: settings.into_iter().chain(snapshot_settings(seed)).chain(several.settings()).collect(),
             disk_us_max: [400, 400, 4_000, 20_000][rng.usize(0..4)],
@@ -172,6 +186,10 @@ impl Plan {
     pub(crate) fn has_rot(&self) -> bool {
         let is_rot = |item: &Item| matches!(item, Item::Trouble { what: Trouble::Rot { .. }, .. });
         self.items.values().any(is_rot)
+    }
+
+    pub(crate) fn has_clock_jumps(&self) -> bool {
+        self.items.values().any(|item| matches!(item, Item::Trouble { what: Trouble::ClockJump { .. }, .. }))
     }
 
     /// The numbers of its items.

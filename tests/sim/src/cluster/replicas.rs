@@ -58,7 +58,7 @@ async fn compare_all(brokers: &[Rc<Node>]) -> Result<(), String> {
                 topic.id,
                 id,
                 partition,
-                is_internal(&topic.name) || &*topic.name == LEDGER,
+                is_internal(&topic.name) || [LEDGER, "__queues", "__topology"].contains(&&*topic.name),
             )
             .await;
             compared.map_err(|what| format!("{}-{id}: {what}", topic.name))?;

@@ -18,12 +18,14 @@ use runtime::sim::{SimEffects, SimWorld};
 use super::nodes::name_of;
 use super::oracle::{Oracle, PartitionKey, TopicsAsked};
 use super::plan::Plan;
+use super::queues::Ledger;
 use super::rule::Rule;
 
 /// Shared by clients, brokers and whoever makes trouble.
 pub(crate) struct Stage {
     pub(crate) world: SimWorld,
     pub(crate) oracle: Oracle,
+    pub(crate) ledger: RefCell<Ledger>,
     pub(crate) rule: RefCell<Rule>,
     /// The first shard of every life of a broker.
     pub(crate) shards: RefCell<Vec<Weak<ShardServices<SimEffects>>>>,
@@ -47,6 +49,7 @@ impl Stage {
     pub(crate) fn new(world: SimWorld, brokers: Vec<SocketAddr>, plan: &Plan, tells: bool) -> Self {
         Self {
             oracle: Oracle::new(world.clock(), tells),
+            ledger: RefCell::new(Ledger::new(plan.has_clock_jumps())),
             rule: RefCell::default(),
             shards: RefCell::default(),
             brokers,
