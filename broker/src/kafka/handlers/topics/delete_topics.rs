@@ -14,8 +14,8 @@ use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::named_twice::times_named;
 use crate::kafka::request::RequestContext;
 use crate::kafka::throttle::mutate;
-use crate::metadata::ControllerError;
 use crate::metadata::decide::DeleteTopics;
+use crate::metadata::{ControllerError, TopicImage};
 use crate::shard::controller_requests::authoritative_image;
 use crate::shard::services::ShardServices;
 
@@ -81,12 +81,8 @@ pub async fn handle<E: Effects>(
                     "This server does not host this topic-partition.",
                 ),
                 None => refused(ErrorCode::UnknownTopicId, "This server does not host this topic ID."),
-                Some(topic) if topic.is_for_queues() => refused(
-                    ErrorCode::InvalidRequest,
-                    "This internal topic holds the queues and cannot be deleted.",
-                ),
                 Some(topic) => {
-                    let error = mutate(shard, context, VERSION_STRICT_QUOTA, topic.partitions.len()).err();
+                    let error = admit(shard, context, topic).err();
                     DeletableTopicResult {
                         name: Some(topic.name.to_string()),
                         topic_id: topic.id,
@@ -106,6 +102,19 @@ pub async fn handle<E: Effects>(
     )
     .await;
     DeleteTopicsResponse { throttle_time_ms: 0, responses }
+}
+
+/// Check that a topic can be deleted, and charge the client's quota.
+fn admit<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    topic: &TopicImage,
+) -> Result<(), ControllerError> {
+    if topic.is_for_queues() {
+        let message = "This internal topic holds the queues and cannot be deleted.";
+        return Err(ControllerError::new(ErrorCode::InvalidRequest, message));
+    }
+    mutate(shard, context, VERSION_STRICT_QUOTA, topic.partitions.len())
 }
 
 /// Delete the topics that have passed all checks, and set their results.
