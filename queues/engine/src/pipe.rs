@@ -195,10 +195,12 @@ impl<T> Pipe<T> {
         self.drained_bytes += bytes;
     }
 
-    /// Note that a client has disconnected. If more than the credit is waiting, its unconfirmed publishes among that are dropped.
-    /// Otherwise publishers that reconnect to a blocked store would fill the memory.
+    /// Note that a client has disconnected. Its waiting publishes are dropped if the store is blocked, or unreachable with a backlog.
+    /// Otherwise publishers that keep reconnecting would fill the memory.
     pub fn abandon(&mut self, client: ClientId) {
-        if self.waiting_bytes <= self.credit || self.waiting_by_client.remove(&client).is_none() {
+        let is_stuck =
+            self.blocked.is_some() || (self.phase != Phase::Live && self.waiting_bytes > self.credit);
+        if !is_stuck || self.waiting_by_client.remove(&client).is_none() {
             return;
         }
         for waiting in mem::take(&mut self.waiting) {

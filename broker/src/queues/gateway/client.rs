@@ -178,6 +178,11 @@ impl<E: Effects> Client<E> {
         self.session().close()
     }
 
+    /// Note that the connection is gone, so that its requests stop waiting for a blocked store.
+    pub(crate) fn abandon(&self) {
+        self.session().state().abandon(self.id());
+    }
+
     /// Send a command that is answered with a number of removed messages.
     pub(super) fn remove(&self, queue: QueueRef, command: Command) -> Answer<u64> {
         Box::pin(self.ask(queue, command).map(|outcome| match outcome? {

@@ -146,16 +146,20 @@ fn a_blocked_store_still_gets_acks() {
 }
 
 #[test]
-fn publishers_that_reconnect_to_a_blocked_store_leave_a_bounded_backlog() {
-    let mut pipe = open();
-    pipe.receive(FromStore::Blocked(Some(BlockReason::Disk)));
-    for client in 1..100 {
-        pipe.push(client.into(), TABLE, publish(client), None);
-        pipe.abandon(client.into());
+fn publishers_that_keep_reconnecting_to_a_stuck_store_leave_a_bounded_backlog() {
+    for (blocked, is_linked, kept) in [(Some(BlockReason::Disk), true, 0), (None, false, 4), (None, true, 99)]
+    {
+        let mut pipe = open();
+        pipe.receive(FromStore::Blocked(blocked));
+        if !is_linked {
+            pipe.disconnected();
+        }
+        for client in 1..100 {
+            pipe.push(client.into(), TABLE, publish(client), None);
+            pipe.abandon(client.into());
+        }
+        assert_eq!(pipe.into_unfinished().clients, (1..=kept).collect());
     }
-    pipe.set_credit(usize::MAX);
-    pipe.receive(FromStore::Blocked(None));
-    assert_eq!(pipe.take_frames(0), [commands(1, 0, &[publish(1), publish(2)])]);
 }
 
 #[test]
