@@ -3,6 +3,7 @@
 
 mod support;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use model::{LeaderEpoch, Offset, RecordBatchBuilder};
 use runtime::sim::{OpKind, SimEffects, SimWorld};
 use runtime::{Disk, Effects};
-use storage::{AppendError, LiveRecords, Log, LogConfig, LogManagerOptions, ReadLimits};
+use storage::{AppendError, CutCommitted, LiveRecords, Log, LogConfig, LogManagerOptions, ReadLimits};
 use support::{Broker, DIR, pause, start};
 
 type SimLog = Rc<Log<SimEffects>>;
@@ -187,6 +188,40 @@ fn a_follower_continues_from_any_batch_of_a_swept_log() {
             verify(&follower, &live, 200).await;
         }
     });
+}
+
+#[test]
+fn a_truncation_or_reset_may_interrupt_a_sweep() {
+    let marked = live([31, 92], 135);
+    for step in 0..60 {
+        run(async |world, broker, log| {
+            commit(&log, 140).await;
+            write(&log, 145).await;
+            let (is_reset, is_over) = (step % 2 == 1, Cell::new(false));
+            let due = world.disk("a").changes(OpKind::Any) + step * 2;
+            let sweep = async {
+                let _interrupted = log.sweep(marked.clone(), true).await;
+                is_over.set(true);
+            };
+            let cut = async {
+                while world.disk("a").changes(OpKind::Any) < due && !is_over.get() {
+                    pause(&broker.effects, 1).await;
+                }
+                match is_reset {
+                    true => log.reset_to(Offset(150), CutCommitted::Allow).await.unwrap(),
+                    false => assert_eq!(
+                        log.truncate_to(Offset(140), CutCommitted::Allow).await.unwrap(),
+                        Offset(140)
+                    ),
+                }
+            };
+            futures_util::future::join(sweep, cut).await;
+            commit(&log, 160).await;
+            let expected = if is_reset { live([], 150) } else { marked.clone() };
+            log.sweep(expected.clone(), true).await.unwrap();
+            verify(&log, &expected, 160).await;
+        });
+    }
 }
 
 #[test]

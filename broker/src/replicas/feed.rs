@@ -209,7 +209,18 @@ pub(super) async fn first_batch_start<E: Effects>(
     partition: &Partition<E>,
 ) -> Result<Option<Offset>, ReadError> {
     let log = &partition.log;
-    Ok(ends_of(&read_batches(log, log.log_start_offset(), 1).await?).map(|(first, _)| first))
+    let start = log.log_start_offset();
+    Ok(copy_start(&read_batches(log, start, 1).await?, start))
+}
+
+/// Where a copy begins, given the batch that holds the log's `start`. A batch that only stands for removed records can be entered anywhere.
+/// Its base must not be used: a follower whose log ends between that base and `start` would be neither reset nor served.
+fn copy_start(parts: &[Bytes], start: Offset) -> Option<Offset> {
+    let mut header = [0; RecordBatch::HEADER_SIZE];
+    let is_gap = copy_from(parts, 0, &mut header)
+        && RecordBatch::parse(&header)
+            .is_ok_and(|it| it.record_count() == 0 && !it.is_control() && !it.producer_id().is_some());
+    if is_gap { Some(start) } else { ends_of(parts).map(|(first, _)| first) }
 }
 
 /// Read at least one batch into memory, committed or not.
@@ -273,6 +284,14 @@ mod tests {
             }
         }
         assert_eq!(ends_of(&[]), None);
+    }
+
+    #[test]
+    fn a_copy_begins_at_the_log_start_inside_a_gap_and_with_the_whole_of_any_other_batch() {
+        let batch = RecordBatchBuilder::new(Offset(20)).record(1, None, None).record(1, None, None).build();
+        let after_gap = without_gaps(vec![batch.clone()], Offset(5));
+        assert_eq!(copy_start(&after_gap, Offset(12)), Some(Offset(12)));
+        assert_eq!(copy_start(&[batch], Offset(21)), Some(Offset(20)));
     }
 
     #[test]
