@@ -137,9 +137,6 @@ impl<E: Effects> Client<E> {
                 table.check_queue(vhost, name, spec).is_ok_and(|it| it.settings.kind == QueueKind::Stream)
             }
         };
-        if is_stream {
-            Box::pin(streams::create(&shard, &names::stream_topic(vhost, name), &spec.arguments)).await?;
-        }
         let owner = self.owner();
         let change = Change::DeclareQueue {
             vhost: vhost.into(),
@@ -148,6 +145,11 @@ impl<E: Effects> Client<E> {
             by: Some(owner),
             naming,
         };
+        if is_stream {
+            // A refused declare must not leave a topic behind.
+            ::topology::precheck(&table, &change)?;
+            Box::pin(streams::create(&shard, &names::stream_topic(vhost, name), &spec.arguments)).await?;
+        }
         if !spec.exclusive {
             let applied = topology::change(&shard, change).await?;
             if let (false, Some((_, Target::Topic(topic)))) = (is_stream, &applied.queue) {
