@@ -32,7 +32,8 @@ fn resources(pattern: &str) -> Option<Vec<String>> {
         return Some(Vec::new());
     }
     match pattern.strip_prefix("^(").and_then(|rest| rest.split_once(')')) {
-        _ if pattern.len() > PATTERN_BYTES_MAX => None,
+        // The splits would take an escaped bar or parenthesis for syntax.
+        _ if pattern.len() > PATTERN_BYTES_MAX || pattern.contains(r"\|") || pattern.contains(r"\)") => None,
         Some((group, end)) => group.split('|').map(|branch| resource(&format!("^{branch}{end}"))).collect(),
         None => pattern.split('|').map(resource).collect(),
     }
@@ -76,7 +77,8 @@ mod tests {
         ] {
             assert_eq!(resources(pattern).unwrap().join(", "), expected);
         }
-        for pattern in ["app", "^a.b", r"^a\.*", r"^a\d", r"^\*$", "^(?!amq)", "^(a|b)+$", "^a|b", r"^a\|^b"]
+        for pattern in
+            ["app", "^a.b", r"^a\.*", r"^a\d", r"^\*$", "^(?!amq)", "^(a|b)+$", "^a|b", r"^(a\|b)$"]
         {
             assert_eq!(resources(pattern), None, "{pattern}");
         }
