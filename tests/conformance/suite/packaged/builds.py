@@ -21,7 +21,8 @@ from .common import (
     with_file,
 )
 
-LIBRARIES = ("model", "runtime", "net", "storage", "replication", "security", "client", "admin")
+LIBRARIES = ("model", "runtime", "net", "storage", "replication", "security", "client", "admin",
+             "queue-types", "queue-engine", "topology", "amqp", "management")
 AARCH64, CROSS_RUST = "aarch64-unknown-linux-gnu", "1.94.0"
 VALIDATE_SBOM = """
 import sys
