@@ -96,7 +96,7 @@ impl<E: Effects> Services<E> {
     pub(super) fn poll_streams(&self, context: &mut Context<'_>) -> Vec<(u64, Option<Message>)> {
         let mut ready = Vec::new();
         self.streams.borrow_mut().retain(|id, stream| {
-            while stream.has_credit()
+            while (stream.has_credit() || stream.reader.has_ended(context))
                 && let Poll::Ready(message) = stream.reader.poll_next(context)
             {
                 let bytes = message.as_ref().map(|message| message.as_bytes().len());

@@ -25,7 +25,7 @@ use crate::shard::services::ShardServices;
 /// The bounds of one receive. Its size follows the traffic, so that an idle connection has a small buffer.
 const RECEIVE_BYTES_MIN: usize = 2 << 10;
 const RECEIVE_BYTES_MAX: usize = 256 << 10;
-/// How many requests of one channel may complete in one turn.
+/// How often one turn resumes the input, after a request or a run of publishes.
 const ROUNDS_MAX: usize = 8;
 /// How long a client may take to read the last frames.
 const LAST_SEND_TIMEOUT: Duration = Duration::from_secs(3);
@@ -167,7 +167,7 @@ impl<E: Effects> Driver<E> {
             if let Some(input) = &mut self.input {
                 input.advance(used);
             }
-            self.host.forget_table();
+            self.host.end_publishing();
             if !self.host.has_new_work() {
                 break;
             }

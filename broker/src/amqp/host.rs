@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use ::amqp::server::{ChannelId, Connection, Host, Origin, Request, Response, Route};
 use ::amqp::{Code, Exception};
@@ -12,12 +13,16 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use queue_types::{BlockReason, Delivery, EntryId, Envelope, Message, Settlement, TableView};
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, Monotonic};
 
 use super::consumers::StreamConsumer;
 use super::requests::{Cancel, Outcome, Services, lost, refused};
 use crate::queues::gateway::{Confirm, Consumer, Event};
 use crate::queues::topology::{self, View};
+
+/// Routing can be slow, so a run of publishes is interrupted after this long.
+const PUBLISH_TIME_MAX: Duration = Duration::from_micros(500);
+const PUBLISHES_PER_CLOCK_READ: u32 = 16;
 
 pub(super) struct BrokerHost<E: Effects> {
     services: Rc<Services<E>>,
@@ -25,6 +30,9 @@ pub(super) struct BrokerHost<E: Effects> {
     /// The table for the frames that are being processed, or the wait for one.
     table: Option<Rc<RoutingTable>>,
     table_wait: Option<LocalBoxFuture<'static, ()>>,
+    /// The length of the current run of publishes, and when it has to end.
+    publishes: u32,
+    publish_until: Option<Monotonic>,
     requests: FuturesUnordered<LocalBoxFuture<'static, (u16, Outcome)>>,
     /// For the next request to wait for.
     cancels: Vec<Cancel>,
@@ -42,6 +50,8 @@ impl<E: Effects> BrokerHost<E> {
             view: topology::view(&services.shard),
             table: None,
             table_wait: None,
+            publishes: 0,
+            publish_until: None,
             requests: FuturesUnordered::new(),
             cancels: Vec::new(),
             events: VecDeque::new(),
@@ -57,8 +67,16 @@ impl<E: Effects> BrokerHost<E> {
     }
 
     /// A table is only valid within the turn in which it was taken.
-    pub(super) fn forget_table(&mut self) {
-        self.table = None;
+    pub(super) fn end_publishing(&mut self) {
+        (self.table, self.publishes, self.publish_until) = (None, 0, None);
+    }
+
+    fn is_out_of_time(&mut self) -> bool {
+        self.publishes += 1;
+        self.publishes.is_multiple_of(PUBLISHES_PER_CLOCK_READ) && {
+            let now = self.services.shard.effects.clock().now();
+            now > *self.publish_until.get_or_insert(now + PUBLISH_TIME_MAX)
+        }
     }
 
     /// Give the state machine all responses, events and stream messages that are ready.
@@ -142,6 +160,10 @@ const fn unqueued(message: Message) -> Delivery {
 
 impl<E: Effects> Host for BrokerHost<E> {
     fn may_publish(&mut self) -> bool {
+        if self.is_out_of_time() {
+            self.has_new_work = true;
+            return false;
+        }
         if self.table.is_none() {
             self.table = self.view.routable(&self.services.shard);
         }

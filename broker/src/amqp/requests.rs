@@ -88,6 +88,10 @@ impl<E: Effects> Services<E> {
                 join_all(cancels).await;
                 Ok(Response::Done)
             }
+            Request::Yield => {
+                runtime::yield_now().await;
+                Ok(Response::Done)
+            }
             Request::Flush => self.client.flush().await.map(|()| Response::Done).map_err(|_| lost()),
             Request::Release => self.client.close().await.map(|()| Response::Done).map_err(|_| lost()),
         }

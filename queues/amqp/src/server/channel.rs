@@ -14,6 +14,8 @@ use super::{ChannelId, Host, Origin, Request, Response, Shared, Subscription};
 use crate::mutant::{Mutant, planted};
 use crate::{Code, Exception, Frame, Method};
 
+const VISITS_WITHOUT_YIELD: usize = 16;
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum State {
     #[default]
@@ -203,7 +205,7 @@ impl Channel {
             Method::ConfirmSelect { nowait } => self.select_confirms(shared, nowait)?,
             Method::TxSelect => self.select_transactions(shared)?,
             Method::TxCommit => self.commit(shared, host)?,
-            Method::TxRollback => self.roll_back(shared)?,
+            Method::TxRollback => self.roll_back(shared, host)?,
             Method::ChannelFlow { active: true } => {
                 self.reply(shared, &Method::ChannelFlowOk { active: true })
             }
@@ -230,6 +232,13 @@ impl Channel {
     ) {
         self.pending = Some(Box::new(then));
         shared.request(host, self.id.number(), request);
+    }
+
+    /// Keep a client from stalling the thread by repeating a short method that visits many consumers or deliveries.
+    pub(super) fn yield_after(&mut self, shared: &mut Shared, host: &mut dyn Host, visited: usize) {
+        if visited > VISITS_WITHOUT_YIELD {
+            self.request(shared, host, Request::Yield, Pending::Nothing);
+        }
     }
 
     pub(super) fn complete(

@@ -149,6 +149,7 @@ impl Channel {
             }
         }
         self.reply(shared, &Method::BasicQosOk);
+        self.yield_after(shared, host, self.consumers.len());
     }
 
     pub(super) fn has_credit(&self, no_ack: bool) -> bool {

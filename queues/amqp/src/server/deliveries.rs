@@ -38,6 +38,10 @@ impl Connection {
         }
         consumer.waiting_bytes += size_of::<Delivery>() + delivery.message.as_bytes().len();
         consumer.waiting.push_back(delivery);
+        // Cancelled consumers would stay in line for as long as the client does not read.
+        if self.waiting.len() > 2 * self.shared.consumers.len() {
+            self.waiting.retain(|origin| self.shared.consumers.contains_key(origin));
+        }
     }
 
     /// End a consumer whose queue is gone.

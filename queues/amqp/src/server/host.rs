@@ -108,6 +108,8 @@ pub enum Request {
     },
     /// Wait until the consumers that were just cancelled have got their last delivery.
     AwaitCancels,
+    /// Give other connections a turn.
+    Yield,
     /// Wait until all earlier publishes and settlements are committed.
     Flush,
     /// Flush, and delete the connection's exclusive queues. This is the last request.

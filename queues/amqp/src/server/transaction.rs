@@ -71,10 +71,11 @@ impl Channel {
         Ok(())
     }
 
-    pub(super) fn roll_back(&mut self, shared: &mut Shared) -> Result<(), Exception> {
+    pub(super) fn roll_back(&mut self, shared: &mut Shared, host: &mut dyn Host) -> Result<(), Exception> {
         let transaction = self.take_transaction()?;
         self.discard(shared, transaction);
         self.reply(shared, &Method::TxRollbackOk);
+        self.yield_after(shared, host, self.unacked.len());
         Ok(())
     }
 

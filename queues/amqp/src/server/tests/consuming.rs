@@ -113,3 +113,31 @@ fn an_overdue_delivery_closes_its_channel() {
     assert_eq!(client.at(TIMEOUT_MS + 2000), ["0 Heartbeat", "1 Close 406"]);
     assert_eq!(client.host.settled, [(1, Ack), (2, Fail)]);
 }
+
+#[test]
+fn a_costly_method_yields_before_it_is_repeated() {
+    for method in [qos(1, false), Method::TxRollback] {
+        let mut client = open();
+        for _ in 0..20 {
+            let origin = client.consume("", false);
+            client.deliver_many(origin, 1, 1);
+            client.call(1, Method::TxSelect);
+        }
+        (0..3).for_each(|_| client.send(1, method));
+        assert_eq!(client.read().len(), 1);
+        client.respond_to_all();
+        assert_eq!(client.read().len(), 2);
+    }
+}
+
+#[test]
+fn cancelled_consumers_do_not_pile_up_while_deliveries_wait() {
+    let mut client = open();
+    client.connection.pause_deliveries(true);
+    for _ in 0..20 {
+        let origin = client.consume("c", false);
+        client.deliver_many(origin, 1, 1);
+        client.call(1, Method::BasicCancel { consumer_tag: "c", nowait: true });
+    }
+    assert!(client.connection.waiting.len() <= 2);
+}
