@@ -27,7 +27,9 @@ pub(super) fn import(api: &Api, file: &Path) -> anyhow::Result<()> {
             match error.downcast_ref::<Refused>().filter(|refused| refused.body["failed"].is_array()) {
                 Some(refused) => refused.body.clone(),
                 None => {
-                    return Err(api.explain(error, None).context(format!("cannot import {}", file.display())));
+                    return Err(api
+                        .explain(error, None)
+                        .context(format!("cannot import {}", file.display())));
                 }
             }
         }
