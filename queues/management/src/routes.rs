@@ -24,7 +24,6 @@ const ROUTES: &[Route] = &[
     ("GET", "whoami", users::whoami),
     ("GET", "permissions/VHOST/USER", users::permissions),
     ("PUT", "permissions/VHOST/USER", users::grant),
-    ("DELETE", "permissions/VHOST/USER", users::remove_grant),
     ("GET", "aliveness-test/VHOST", health::aliveness),
     ("GET", "healthchecks/node", health::in_service),
     ("GET", "healthchecks/node/NAME", health::in_service),

@@ -52,14 +52,3 @@ pub(crate) fn grant(call: &Call<'_>) -> Result<Reply> {
     let holds = !call.context().has_authorizer && input::object::<Patterns>(call.body)?.allow_everything();
     holds.then(reply::no_content).ok_or_else(needs_acls)
 }
-
-/// The teardown that follows [`grant`]. No grant was stored and the user keeps its access, so the response and the log say that.
-pub(crate) fn remove_grant(call: &Call<'_>) -> Result<Reply> {
-    let vhost = call.vhost()?;
-    if call.context().has_authorizer {
-        return Err(needs_acls());
-    }
-    let warning = "no access was revoked: without an authorizer, every user is an administrator";
-    tracing::warn!(user = ?input::short("the user name", &call.name("USER"))?, vhost = ?vhost.name, "{warning}");
-    call.respond(json!({"warning": warning}))
-}
