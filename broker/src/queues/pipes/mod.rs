@@ -8,6 +8,8 @@ use crate::metadata::{BrokerImage, MetadataImage};
 use crate::shard::services::ShardServices;
 
 mod calls;
+#[cfg(test)]
+mod format_test;
 mod hub;
 mod link;
 mod packet;

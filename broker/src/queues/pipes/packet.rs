@@ -206,8 +206,27 @@ fn split_events(events: &mut Vec<FromStore>) -> Option<Vec<FromStore>> {
         let is_full = bytes >= FRAME_BYTES;
         messages_of_event(event, &mut |message| bytes += message.as_bytes().len());
         is_full
+    });
+    let mut rest = first_beyond.map_or_else(Vec::new, |index| events.split_off(index));
+    if let Some(later) = events.last_mut().and_then(split_answer) {
+        rest.insert(0, later);
+    }
+    (!rest.is_empty()).then_some(rest)
+}
+
+/// Split off the outcomes that do not fit into a frame. One answer can hold the messages of any number of `Get` commands.
+fn split_answer(event: &mut FromStore) -> Option<FromStore> {
+    let FromStore::Answered { through, outcomes } = event else { return None };
+    let mut bytes = 0;
+    let first_beyond = outcomes.iter().position(|(_, outcome)| {
+        let is_full = bytes >= FRAME_BYTES;
+        if let Outcome::Got(delivery, _) = outcome {
+            bytes += delivery.message.as_bytes().len();
+        }
+        is_full
     })?;
-    Some(events.split_off(first_beyond))
+    let outcomes = outcomes.split_off(first_beyond);
+    Some(FromStore::Answered { through: mem::replace(through, outcomes[0].0 - 1), outcomes })
 }
 
 pub(super) fn decode(frame: Bytes) -> Result<Vec<Packet>, MalformedFrame> {
@@ -286,6 +305,23 @@ mod tests {
         for expected in events.chunks(2) {
             let decoded = decode(encode(&mut packets).concat().into()).unwrap();
             assert!(decoded == [Packet::Response(8, Response::Events(expected.to_vec()))]);
+        }
+        assert!(packets.is_empty());
+    }
+
+    #[test]
+    fn an_answer_with_many_messages_is_split_between_outcomes() {
+        let delivery =
+            Delivery { entry: EntryId(1), redelivered: false, failures: 0, message: message(600_000) };
+        let answer = |through, numbers: &[u64]| FromStore::Answered {
+            through,
+            outcomes: numbers.iter().map(|it| (*it, Outcome::Got(Box::new(delivery.clone()), 0))).collect(),
+        };
+        let (packet, after) =
+            (|events| Packet::Response(8, Response::Events(events)), FromStore::Blocked(None));
+        let mut packets = VecDeque::from([packet(vec![answer(9, &[1, 2, 5, 6, 7]), after.clone()])]);
+        for expected in [vec![answer(4, &[1, 2])], vec![answer(6, &[5, 6])], vec![answer(9, &[7]), after]] {
+            assert!(decode(encode(&mut packets).concat().into()).unwrap() == [packet(expected)]);
         }
         assert!(packets.is_empty());
     }
