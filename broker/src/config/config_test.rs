@@ -93,6 +93,11 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             "default.replication.factor" | "millrace.disk.timeout.ms" => UpdateMode::ClusterWide,
             "millrace.commit.interval.max.us" | "millrace.partition.moves.enable" => UpdateMode::ClusterWide,
             "millrace.connection.moves.enable" | "millrace.stop.checkpoints.max" => UpdateMode::ClusterWide,
+            "millrace.amqp.channel.max"
+            | "millrace.amqp.heartbeat.seconds"
+            | "millrace.amqp.message.max.bytes"
+            | "millrace.amqp.transaction.max.bytes"
+            | "millrace.metrics.queues.max" => UpdateMode::ClusterWide,
             "durability"
             | "millrace.quorum.voters"
             | "millrace.metrics.lags.max"
