@@ -24,7 +24,8 @@ PROFILE = {
 def binary(name="millrace"):
     """$MILLRACE_BIN, or the release build of this checkout."""
     default = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
-    return pathlib.Path(os.environ.get("MILLRACE_BIN", default / "millrace")).with_name(name)
+    broker = pathlib.Path(os.environ.get("MILLRACE_BIN", default / "millrace"))
+    return broker if name == "millrace" else broker.with_name(name)
 
 
 # Ports that were found free and may not be in use yet.
