@@ -59,6 +59,8 @@ pub(super) struct Channel {
     pub(super) transaction: Option<Transaction>,
     pub(super) last_queue: String,
     pub(super) consumers: BTreeMap<String, Origin>,
+    /// Consumers whose queue is gone, and whose client has not been notified yet.
+    pub(super) cancelled_tags: Vec<String>,
     pub(super) reply_address: Option<String>,
     /// The limit for each new consumer, and the limit for all together.
     pub(super) prefetch: u16,
@@ -291,6 +293,7 @@ impl Channel {
                 return Err(Code::InternalError.because("the response does not match the request"));
             }
         }
+        self.notify_cancels(shared);
         Ok(())
     }
 

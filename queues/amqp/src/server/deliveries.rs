@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use queue_types::{Delivery, Envelope, Message, Value};
 
-use super::channel::Channel;
+use super::channel::{Channel, State};
 use super::consuming::give_back;
 use super::unacked::Held;
 use super::{Connection, Host, Origin, Shared, Source};
@@ -51,9 +51,8 @@ impl Connection {
             && let Some(tag) = channel.remove_consumer(&mut self.shared, host, origin)
             && self.shared.peer.can("consumer_cancel_notify")
         {
-            self.shared
-                .out
-                .method(channel.id.number(), &Method::BasicCancel { consumer_tag: &tag, nowait: true });
+            channel.cancelled_tags.push(tag);
+            channel.notify_cancels(&mut self.shared);
         }
     }
 
@@ -106,6 +105,18 @@ impl Connection {
 }
 
 impl Channel {
+    /// Notifications follow the reply to the method in progress, as in RabbitMQ. py-amqp fails a `queue.delete` if
+    /// the `basic.cancel` that it causes comes first.
+    pub(super) fn notify_cancels(&mut self, shared: &mut Shared) {
+        if self.pending.is_none() && self.state == State::Open {
+            for tag in self.cancelled_tags.drain(..) {
+                shared
+                    .out
+                    .method(self.id.number(), &Method::BasicCancel { consumer_tag: &tag, nowait: true });
+            }
+        }
+    }
+
     pub(super) fn send_delivery(&mut self, shared: &mut Shared, origin: Origin, delivery: &Delivery) {
         let Some(consumer) = shared.consumers.get(&origin) else { return };
         let (Envelope { exchange, routing_key, .. }, _) = delivery.message.parts();

@@ -141,3 +141,15 @@ fn cancelled_consumers_do_not_pile_up_while_deliveries_wait() {
     }
     assert!(client.connection.waiting.len() <= 2);
 }
+
+#[test]
+fn a_cancel_notification_follows_the_reply_in_progress() {
+    let mut client = open();
+    let origins = [client.consume("a", false), client.consume("b", false)];
+    client.connection.cancelled(&mut client.host, origins[0]);
+    assert_eq!(client.read(), ["1 BasicCancel"]);
+    client.send(1, Method::QueueDelete { queue: "q", if_unused: false, if_empty: false, nowait: false });
+    client.connection.cancelled(&mut client.host, origins[1]);
+    client.respond_to_all();
+    assert_eq!(client.read(), ["1 QueueDeleteOk", "1 BasicCancel"]);
+}
