@@ -3,7 +3,7 @@
   tls-produce, tls-fetch  Millrace beside Kafka, both with TLS 1.3, AES-128-GCM and the same certificate
   epoll                   the epoll backend beside io_uring and Kafka, on plain listeners
   plain                   plain listeners beside the binaries of --baseline
-  acls                    CPU for each one-record request with 10,000 ACLs and with one
+  acls                    instructions for each one-record request with 10,000 ACLs and with one; needs valgrind
   handshakes              latency at 500 records/s with and without 1,000 TLS handshakes a second
 
 The brokers have one core and the clients the other. Millrace syncs before it acknowledges, and Kafka does not. Subjects take turns, and
@@ -16,6 +16,7 @@ import contextlib
 import functools
 import json
 import os
+import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -34,10 +35,27 @@ WITH_KAFKA = {"tls-produce", "tls-fetch", "epoll"}
 AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 STEADY_RATE = 500
 HANDSHAKE_RATE = 1000
+COUNTED_REQUESTS = 3000
 # Figures about the run itself, which get no ratio.
 CLIENT_CPU, HANDSHAKES = "client's CPU, %", "achieved handshakes/s"
 
 Figures = dict[str, float]
+
+
+class Counted(Build):
+    """A broker under callgrind, which cannot run io_uring. CPU times vary too much to show a difference of 2 %."""
+
+    def command(self) -> list[str]:
+        counter = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={self.dir}/counts", "--trace-children=yes"]
+        return [*counter, *super().command(), "--set", "millrace.io.backend=epoll"]
+
+    def instructions(self) -> int:
+        """Those in user space since the last call."""
+        subprocess.run(["callgrind_control", "--dump", str(self.pid)], check=True, capture_output=True)
+        [dump] = self.dir.glob("counts.*")
+        [count] = re.findall(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)
+        dump.unlink()
+        return int(count)
 
 
 class Comparison:
@@ -142,15 +160,17 @@ class Comparison:
             self.in_turns(title, subjects)
 
     def with_acls(self, count: int) -> Figures:
-        broker = Build(self.tools, self.options.port, "acls", self.tools.millrace)
+        broker = Counted(self.tools, self.options.port, "acls", self.tools.millrace)
         broker.settings = AUTHORIZER
-        produce = functools.partial(self.load, "produce", broker, False, "--topic", "load", *LOADS["single"].arguments, "--duration")
+        produce = functools.partial(self.load, "produce", broker, False, "--topic", "load", "--batch-records", 1, "--connections", 1,
+                                    "--in-flight", 1, "--records", COUNTED_REQUESTS, "--duration", 120)
         with broker.fresh():
             broker.create("load", 6)
             create_acls(broker.bootstrap, "load", count)
-            produce(2 * self.warmup)
-            before, report = broker.cpu_seconds(), produce(self.options.seconds)
-            return {"CPU µs per request": 1e6 * (broker.cpu_seconds() - before) / report["acked_in_all"]}
+            produce()
+            broker.instructions()
+            requests = produce()["acked_in_all"]
+            return {"instructions per request": broker.instructions() / requests}
 
     def handshakes(self) -> None:
         seconds = 2 * self.options.seconds
