@@ -275,7 +275,7 @@ impl<'a> Draft<'a> {
         }
         let place = self.place_queue(owner);
         let target = match kind {
-            QueueKind::Stream => Target::Topic(names::stream_topic(&host.name, name)),
+            QueueKind::Stream => self.unused_topic(&host.name, name)?,
             _ => Target::Queue(place),
         };
         self.queue = Some((place.id, target.clone()));
@@ -283,6 +283,23 @@ impl<'a> Draft<'a> {
         let queue =
             Queue { id: place.id, vhost: host.name.clone(), name: name.clone(), spec, kind, owner, target };
         self.push([Record::Queue(queue)], owner)
+    }
+
+    /// The topic for a new stream. Two streams must not share one, because deleting either deletes the topic.
+    fn unused_topic(&self, vhost: &str, name: &str) -> Result<Target, Error> {
+        let (topic, joined) = (names::stream_topic(vhost, name), names::joined(vhost, name));
+        let target = Target::Topic(topic.clone());
+        let splits = joined.match_indices('.').map(|(at, _)| (&joined[..at], &joined[at + 1..]));
+        let is_used = splits
+            .chain([(names::DEFAULT_VHOST, &*joined)])
+            .filter_map(|(vhost, name)| self.before.vhost(vhost)?.queue(name))
+            .any(|queue| queue.target == target);
+        if is_used {
+            return Err(Error::precondition(format!(
+                "a stream in another vhost already uses the topic '{topic}'"
+            )));
+        }
+        Ok(target)
     }
 
     fn remove_queues<'q>(&mut self, queues: impl IntoIterator<Item = &'q Arc<Queue>>) -> Step {

@@ -143,3 +143,20 @@ fn streams_get_valid_topic_names_that_are_not_internal() {
         assert!(*topic != *name && topic.len() <= 249 && topic.is_ascii() && !topic.contains('/'), "{topic}");
     }
 }
+
+#[test]
+fn streams_of_different_vhosts_do_not_share_a_topic() {
+    let streams = [("/", "a.b.c"), ("a", "b.c"), ("a.b", "c")];
+    for first in streams {
+        let mut broker = Broker::new("");
+        for (vhost, name) in [first].into_iter().chain(streams) {
+            broker.vhost = vhost;
+            broker.run("vhost test");
+            let code = broker
+                .ask(&format!("queue {name} durable x-queue-type=stream"))
+                .err()
+                .map(|it| it.kind.code());
+            assert_eq!(code, ((vhost, name) != first).then_some(406), "{name} after {first:?}");
+        }
+    }
+}
