@@ -51,7 +51,8 @@ fn a_backlog_takes_little_memory_and_is_read_in_large_pieces() {
     assert!(it.node.log_bytes() < 1000);
 }
 
-/// The target is 32 MB for 10 million. For fewer, the heap and the pages shrink in proportion.
+/// The target is 32 MB for 10 million, with the default limits. Below 2 million a small heap forces many runs, which cost more for each
+/// timer: the bound holds at the default count, but not at 300,000.
 #[test]
 fn random_delays_ttls_and_priorities_take_about_three_bytes_each() {
     let small = Config { heap_entries: 1024, page_entries: 128, ..config() };
