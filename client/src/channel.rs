@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use net::protocol::sasl_authenticate::SaslAuthenticateRequest;
 use net::protocol::sasl_handshake::SaslHandshakeRequest;
@@ -77,11 +78,15 @@ impl Client {
             Some(&format!("the broker offers {}, but not {mechanism}", handshake.mechanisms.join(", "))),
         )?;
         let (mut login, first) = sasl.begin();
-        let mut next = Some(first);
+        let (mut next, mut lifetime_ms) = (Some(first), 0);
         while let Some(message) = next {
             let reply = self.call(1, &SaslAuthenticateRequest { auth_bytes: &message })?;
             check(reply.error_code, reply.error_message.as_deref())?;
             next = login.step(&reply.auth_bytes).map_err(|error| Error::Invalid(error.to_string()))?;
+            lifetime_ms = reply.session_lifetime_ms.try_into().unwrap_or(0);
+        }
+        if lifetime_ms > 0 {
+            self.renew_at = Instant::now().checked_add(Duration::from_millis(lifetime_ms / 2));
         }
         Ok(())
     }

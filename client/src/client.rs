@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use net::protocol::api_versions::{ApiVersion, ApiVersionsRequest};
 use net::protocol::describe_configs::{
@@ -41,6 +41,8 @@ pub struct Client {
     timeout: Duration,
     versions: Vec<ApiVersion>,
     has_seen_controller: bool,
+    /// From then on the SASL session is about to expire, so the next request opens a new connection.
+    pub(crate) renew_at: Option<Instant>,
 }
 
 impl Client {
@@ -94,6 +96,7 @@ impl Client {
             timeout: CONNECT_PATIENCE,
             versions: Vec::new(),
             has_seen_controller: false,
+            renew_at: None,
         };
         let response = client.call(0, &ApiVersionsRequest::default()).map_err(|error| match error {
             Error::Connection { problem, .. } => format!("it {problem}"),
@@ -180,6 +183,7 @@ impl Client {
         if needs_controller(R::API_KEY) {
             self.require_controller()?;
         }
+        self.renew_session()?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = encode_request(version, self.correlation_id, Some("millrace"), request)
             .map_err(|error| Error::Invalid(format!("cannot encode the {api} request: {error}")))?;
@@ -194,6 +198,13 @@ impl Client {
             Err(error) => error.to_string(),
         };
         Err(Error::Protocol(format!("cannot read the {api} response of {}: {problem}", self.address)))
+    }
+
+    fn renew_session(&mut self) -> Result<()> {
+        if self.renew_at.is_some_and(|at| Instant::now() >= at) {
+            *self = Self { timeout: self.timeout, ..Self::connect_with(&self.address, &self.security)? };
+        }
+        Ok(())
     }
 
     pub(crate) fn offers(&self, api: ApiKey, version: i16) -> bool {
