@@ -18,7 +18,7 @@ pub(super) use self::refusals::Guarded;
 use crate::access::{Guard, Resource};
 use crate::kafka::named_topic::named_topic;
 use crate::kafka::request::RequestContext;
-use crate::metadata::{ControllerError, MetadataImage, TopicImage};
+use crate::metadata::{ControllerError, MetadataImage, QUEUE_TOPIC, TOPOLOGY_TOPIC, TopicImage};
 use crate::shard::services::ShardServices;
 
 /// What the client of one request may do.
@@ -51,9 +51,23 @@ impl<'a, E: Effects> Access<'a, E> {
     /// Whether the client may do something. A denial is not logged.
     #[cfg_attr(debug_assertions, track_caller)]
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        !self.is_checked()
-            || self.context.session.may(self.guard(), operation, resource)
-            || self.is_removed(resource.0)
+        if !self.is_checked() {
+            return true;
+        }
+        let (operation, guarding) = self.guarding(operation, resource);
+        self.context.session.may(self.guard(), operation, guarding) || self.is_removed(resource.0)
+    }
+
+    /// The permission that decides an action. The topics behind queues hold the messages of every virtual host, so no topic ACL allows reading them.
+    fn guarding<'r>(&self, operation: Operation, resource: Resource<'r>) -> (Operation, Resource<'r>) {
+        match (operation, resource) {
+            (Operation::Read, (ResourceType::Topic, name @ (QUEUE_TOPIC | TOPOLOGY_TOPIC)))
+                if self.shard.image().queue_topic(name).is_some() =>
+            {
+                (Operation::ClusterAction, THE_CLUSTER)
+            }
+            action => action,
+        }
     }
 
     /// A release build has no way to remove a check.
@@ -82,9 +96,10 @@ impl<'a, E: Effects> Access<'a, E> {
             return Ok(());
         }
         let (clock, api) = (self.shard.effects.clock(), self.context.api_key.name());
+        let (operation, guarding) = self.guarding(operation, resource);
         self.context
             .session
-            .as_client(|client| self.guard().note_denial(clock, client, api, operation, resource));
+            .as_client(|client| self.guard().note_denial(clock, client, api, operation, guarding));
         Err(denial(resource.0))
     }
 
