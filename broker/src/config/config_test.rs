@@ -94,6 +94,7 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             "millrace.commit.interval.max.us" | "millrace.partition.moves.enable" => UpdateMode::ClusterWide,
             "millrace.connection.moves.enable" | "millrace.stop.checkpoints.max" => UpdateMode::ClusterWide,
             "millrace.amqp.channel.max"
+            | "millrace.amqp.consumer.timeout.ms"
             | "millrace.amqp.heartbeat.seconds"
             | "millrace.amqp.message.max.bytes"
             | "millrace.amqp.transaction.max.bytes"
