@@ -30,4 +30,7 @@ pub mod transport;
 #[doc(hidden)]
 pub use legacy::{admin, api, clients, stats};
 #[cfg(any(test, feature = "mutants"))]
-pub use mutant::{Mutant, plant};
+pub use mutant::{
+    Mutant, plant,
+    probe::{Probe, set_probe},
+};

@@ -1,5 +1,7 @@
 //! Bugs that tests plant, to see that the simulator catches them.
 
+pub(crate) mod probe;
+
 model::mutants! {
     /// Give the retry of an append a new producer epoch, so that the log does not recognise it.
     RestampsRetry,
