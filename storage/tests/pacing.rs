@@ -40,6 +40,8 @@ enum Load {
     Open(u32),
     /// Each append waits for the one before.
     Closed,
+    /// So many appends in a second, but each waits for the one before.
+    OneAtATime(u32),
 }
 
 impl Bench {
@@ -77,6 +79,10 @@ impl Bench {
                     clock.sleep_until(began + SECOND * sent / rate).await;
                 }
                 Load::Closed => wait.await,
+                Load::OneAtATime(rate) => {
+                    wait.await;
+                    clock.sleep_until(began + SECOND * sent / rate).await;
+                }
             }
             longest_interval = longest_interval.max(self.broker.manager.commit_interval());
         }
@@ -143,6 +149,33 @@ fn the_interval_keeps_to_its_limit() {
         bench.broker.manager.limit_commit_interval(Duration::ZERO);
         assert_eq!(bench.broker.manager.commit_interval(), Duration::ZERO);
     });
+}
+
+/// Such a client makes up for a stall, like one that does not wait. But the interval would limit its rate.
+#[test]
+fn a_client_that_waits_for_each_response_keeps_its_schedule() {
+    let mut was_paced = false;
+    for (rate, stall_ms, stalls) in
+        [(500, 90, 3), (500, 80, 4), (1_000, 60, 2), (1_000, 60, 4), (2_000, 30, 3), (2_000, 50, 4)]
+    {
+        let report = with_bench(9, async |bench| {
+            let (effects, disk) = (bench.broker.effects.clone(), bench.disk.clone());
+            bench.broker.effects.spawn(async move {
+                effects.clock().sleep(SECOND / 2).await;
+                for _ in 0..stalls {
+                    disk.stall(Duration::from_millis(stall_ms));
+                    effects.clock().sleep(PERIOD).await;
+                }
+            });
+            bench.run(Load::OneAtATime(rate), 3 * SECOND).await
+        });
+        was_paced |= !report.longest_interval.is_zero();
+        assert!(
+            report.appends * 100 >= 3 * rate as usize * 99,
+            "{rate}/s, stalls of {stall_ms} ms: {report:?}"
+        );
+    }
+    assert!(was_paced);
 }
 
 fn spares_a_low_load() -> bool {

@@ -8,6 +8,7 @@
 //! | off | repeated stalls that leave a backlog, under many small writes | on trial, at the first interval |
 //! | on trial | less throughput: the clients were waiting for each response | off, with a backoff |
 //! | paced | a clearly different throughput | off |
+//! | paced | no stall, and a write for each append | off |
 //! | paced | repeated stalls, shorter than before the last step | on trial, at a longer interval |
 //! | paced | stalls nearly as long as without pacing, three times in a row | off, with a backoff |
 //! | paced | no repeated stalls for a while | paced at a shorter interval, and finally off |
@@ -111,6 +112,7 @@ struct Window {
 struct Tally {
     time: Duration,
     bytes: u64,
+    appends: u32,
     writes: u32,
     stalls: u32,
     stalled: Duration,
@@ -124,6 +126,7 @@ impl Tally {
         Self {
             time: self.time + other.time,
             bytes: self.bytes + other.bytes,
+            appends: self.appends.saturating_add(other.appends),
             writes: self.writes + other.writes,
             stalls: self.stalls + other.stalls,
             stalled: self.stalled + other.stalled,
@@ -204,6 +207,11 @@ impl Pacer {
         self.pacing = self.pacing.filter(|pacing| pacing.interval <= interval_max);
     }
 
+    /// Note an append to any log.
+    pub(crate) const fn note_append(&mut self) {
+        self.window.tally.appends = self.window.tally.appends.saturating_add(1);
+    }
+
     /// Note a write that acknowledgements waited for. `appended` counts all bytes that were ever appended.
     pub(crate) fn note_write(&mut self, started: Monotonic, now: Monotonic, appended: u64) {
         self.note_wait(started, now);
@@ -282,7 +290,9 @@ impl Pacer {
             if pacing.is_on_trial && last.running_rate() < pacing.unpaced_rate / 20 * 17 {
                 return self.give_up(now, pacing);
             }
-            if !is_same_load(last, pacing.unpaced_rate) {
+            // An interval that merges next to nothing only limits the rate of a client that waits for each response.
+            let saves_nothing = last.stalls == 0 && last.appends <= last.writes + last.writes / 32;
+            if saves_nothing || !is_same_load(last, pacing.unpaced_rate) {
                 return None;
             }
         }
@@ -350,6 +360,7 @@ mod tests {
             for number in 0..periods * 250 {
                 let extra = if number % 250 == 125 { stall } else { Duration::ZERO };
                 self.appended += bytes * u64::try_from((spacing + extra).as_micros()).unwrap() / 100_000;
+                (0..2).for_each(|_| self.pacer.note_append());
                 self.pacer.note_write(self.now, self.now + Duration::from_micros(100) + extra, self.appended);
                 self.now = self.now + spacing + extra;
             }

@@ -267,6 +267,7 @@ impl<E: Effects> Log<E> {
             stats.durable_lag_bytes += to_u64(size);
         }
         self.shard.spend_space(to_u64(size));
+        self.shard.pacer.borrow_mut().note_append();
         self.shard.sizes.note_change(self);
         if self.shard.journal.merger.borrow_mut().note_appends(to_u64(batches), origin) {
             self.shard.commit_wake.notify_one();
