@@ -79,6 +79,7 @@ pub enum Principal {
 struct ClientSoftware {
     name: String,
     version: String,
+    is_librdkafka: bool,
 }
 
 impl Session {
@@ -227,10 +228,17 @@ impl Session {
         self.software.borrow().as_ref().map(|it| (it.name.clone(), it.version.clone())).unwrap_or_default()
     }
 
+    /// Whether the client is librdkafka, under its own name or that of a wrapper.
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        self.software.borrow().as_ref().is_some_and(|it| it.is_librdkafka)
+    }
+
     /// Note what the client runs.
     pub fn note_software(&self, name: &str, version: &str) {
+        let is_librdkafka =
+            name.starts_with("confluent-kafka") || name.contains("rdkafka") || version.contains("rdkafka");
         *self.software.borrow_mut() =
-            Some(ClientSoftware { name: shortened(name), version: shortened(version) });
+            Some(ClientSoftware { name: shortened(name), version: shortened(version), is_librdkafka });
     }
 
     /// The line for batches that would wait in `line` if they were alone: behind those of the connection that may still be in a
@@ -281,7 +289,7 @@ impl fmt::Display for Session {
         if let Some(client_id) = &*self.client_id.borrow() {
             write!(f, " as {:?}", shortened(client_id))?;
         }
-        if let Some(ClientSoftware { name, version }) = &*self.software.borrow() {
+        if let Some(ClientSoftware { name, version, .. }) = &*self.software.borrow() {
             write!(f, " with {name} {version}")?;
         }
         Ok(())

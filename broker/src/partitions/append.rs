@@ -22,6 +22,8 @@ pub(crate) struct Item {
     pub(crate) partition: PartitionId,
     pub(crate) batch: ClientBatch,
     pub(crate) transaction: Option<Box<InTransaction>>,
+    /// Its client may send batches out of order for a moment, and duplicates records if that is reported to it.
+    pub(crate) may_reorder: bool,
 }
 
 /// What is known of a batch of a transaction.
@@ -211,10 +213,15 @@ fn append_one<E: Effects>(
         append_to_log(shard, item, acks, wait, index, now)
     };
     match &outcome {
-        Outcome::Failed { code: ErrorCode::OutOfOrderSequenceNumber, .. }
-            if starts.borrow().follows_refusal(&sent, time) =>
-        {
-            return overtaking(ErrorCode::NotEnoughReplicas);
+        Outcome::Failed { code: ErrorCode::OutOfOrderSequenceNumber, .. } => {
+            let mut starts = starts.borrow_mut();
+            let may_close = match item.may_reorder {
+                true => starts.awaits_gap(&sent, time),
+                false => starts.follows_refusal(&sent, time),
+            };
+            if may_close {
+                return overtaking(ErrorCode::NotEnoughReplicas);
+            }
         }
         Outcome::Appended { .. } => starts.borrow_mut().note_taken(&sent),
         Outcome::Failed { code, .. } if is_sent_again(*code) => {

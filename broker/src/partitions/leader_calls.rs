@@ -128,7 +128,13 @@ async fn append_here<E: Effects>(shard: &Rc<ShardServices<E>>, key: PartitionKey
             growth.repack(&shard.growth, &shard.records, batch, (packing, config.max_message_bytes)).await;
     }
     let _grown = growth.finish();
-    let what = append::Item { topic_id: key.topic, partition: key.partition, batch, transaction: None };
+    let what = append::Item {
+        topic_id: key.topic,
+        partition: key.partition,
+        batch,
+        transaction: None,
+        may_reorder: false,
+    };
     let pass = shard.current.append_gate.pass();
     let owner = shard.owner_for_append(&pass, key.topic, key.partition).await;
     let appends = Appends {

@@ -8,6 +8,9 @@
 //!
 //! What was on its way right behind a refused batch is told to come again, not that it is out of order, whether or not the log knows its
 //! producer. Else librdkafka takes a new epoch, in which it sends again what other partitions may have: they would have it twice.
+//!
+//! librdkafka also leaves gaps that this broker cannot explain. When a leader changes, it stops counting a failed batch as in flight before
+//! it queues the batch again, so its thread for the new leader may send the next one first. It gets a moment to fill any gap.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,6 +61,8 @@ struct Start {
     epoch: ProducerEpoch,
     sequence: Sequence,
     refused_at: Monotonic,
+    /// When the log first found a gap since that refusal.
+    gap_since: Option<Monotonic>,
 }
 
 impl Start {
@@ -80,7 +85,8 @@ impl ProducerStarts {
             self.sweep_at = now + IN_FLIGHT;
             self.refused.retain(|_, start| !start.is_over(now));
         }
-        let mut start = Start { epoch: batch.epoch, sequence: batch.sequence, refused_at: now };
+        let mut start =
+            Start { epoch: batch.epoch, sequence: batch.sequence, refused_at: now, gap_since: None };
         match self.refused.get(&batch.key()) {
             Some(earlier) if earlier.epoch == start.epoch && !earlier.is_over(now) => {
                 start.sequence = start.sequence.min(earlier.sequence);
@@ -89,6 +95,16 @@ impl ProducerStarts {
             _ => {}
         }
         self.refused.insert(batch.key(), start);
+    }
+
+    /// Note that `batch` is out of sequence, and return whether its producer still has time to send what is missing.
+    pub(crate) fn awaits_gap(&mut self, batch: &SentBatch, now: Monotonic) -> bool {
+        let is_current = |start: &Start| start.epoch == batch.epoch && !start.is_over(now);
+        if !self.refused.get(&batch.key()).is_some_and(is_current) {
+            self.note_refused(batch, now);
+        }
+        let start = self.refused.get_mut(&batch.key());
+        start.is_some_and(|start| now.since(*start.gap_since.get_or_insert(now)) < IN_FLIGHT)
     }
 
     /// Note that `batch` is in the log, which knows its producer from now on.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::{Offset, ProducerEpoch, ProducerId, RecordBatchBuilder, Sequence};
 use net::protocol::ErrorCode;
+use net::protocol::api_versions::ApiVersionsRequest;
 use net::protocol::describe_producers::{DescribeProducersRequest, TopicRequest};
 use runtime::Clock;
 use runtime::sim::{Fault, FaultKind, OpKind};
@@ -115,6 +116,35 @@ fn what_was_sent_behind_a_refused_first_batch_waits_for_it() {
         assert_eq!(code_of(&mut client, &batch_of(8, 2)).await, ErrorCode::NotEnoughReplicas.code());
         // The client sends it in two parts.
         write(&mut client, 8, 0..3).await;
+        broker.stop().await;
+    });
+}
+
+#[test]
+fn only_librdkafka_gets_time_to_fill_a_gap() {
+    in_world(102, async |world| {
+        let (retry, gap) = (ErrorCode::NotEnoughReplicas.code(), ErrorCode::OutOfOrderSequenceNumber.code());
+        let (broker, clock) = (Broker::start(world.node("broker"), 2, &[]).await, world.clock());
+        let mut client = Client::connect(&world.node("client"), broker.address).await;
+        create_topic(&mut client, "t", 1).await;
+        for (producer, name, at_first) in
+            [(1, "apache-kafka-java", gap), (2, "librdkafka", retry), (3, "confluent-kafka-go", retry)]
+        {
+            let hello = ApiVersionsRequest {
+                client_software_name: name,
+                client_software_version: "1",
+                ..Default::default()
+            };
+            client.call(3, &hello).await.expect("an answer");
+            write(&mut client, producer, 0..1).await;
+            assert_eq!(code_of(&mut client, &batch_of(producer, 2)).await, at_first, "{name}");
+            write(&mut client, producer, 1..3).await;
+            // The next gap gets its own time, which retries do not extend.
+            for expected in [at_first, at_first, gap, gap] {
+                clock.sleep_until(clock.now() + Duration::from_millis(1_500)).await;
+                assert_eq!(code_of(&mut client, &batch_of(producer, 4)).await, expected, "{name}");
+            }
+        }
         broker.stop().await;
     });
 }

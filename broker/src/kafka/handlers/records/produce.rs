@@ -151,6 +151,7 @@ async fn sort_out<E: Effects>(
     let repeated = if places > 1 { repeated_batches(request) } else { Repeated::default() };
     let access = Access::of(shard, context);
     let in_transaction = request.transactional_id.map_or(Ok(()), |id| access.transactional_id(id));
+    let may_reorder = context.session.is_librdkafka();
     let (mut place, mut growth) = (0, Growth::default());
     for data in request.topic_data.iter() {
         let topic =
@@ -179,7 +180,7 @@ async fn sort_out<E: Effects>(
                     }
                     batches.ask(
                         shard.owner_for_append(pass, topic_id, partition).await,
-                        Item { topic_id, partition, batch, transaction: None },
+                        Item { topic_id, partition, batch, transaction: None, may_reorder },
                     );
                 }
                 Err(outcome) => batches.answer(outcome),
