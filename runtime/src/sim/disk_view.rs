@@ -32,6 +32,12 @@ impl DiskView {
         self.with(|disk| disk.file(path.as_ref()).map(|file| file.stable().to_vec()))
     }
 
+    /// A file's length without the zeros at its end, which may be prewritten.
+    #[must_use]
+    pub fn len_without_zeros(&self, path: impl AsRef<Path>) -> Option<usize> {
+        self.with(|disk| disk.file(path.as_ref()).map(|file| file.content().len_without_zeros()))
+    }
+
     /// All files, in order of path.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {

@@ -150,7 +150,10 @@ impl Executor {
 
     /// Drop every task, to break the circle of tasks that hold the world.
     pub(super) fn drop_all(&self) {
-        self.drop_dead(|_| false);
+        // Destructors on nodes that still run may spawn.
+        while !self.tasks.borrow().keys_where(|_| true).is_empty() {
+            self.drop_dead(|_| false);
+        }
     }
 
     fn task_waker(&self, task: Key) -> Arc<TaskWaker> {

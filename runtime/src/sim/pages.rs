@@ -22,6 +22,14 @@ impl Pages {
         self.length
     }
 
+    /// The position after the last byte that is not zero.
+    pub(super) fn len_without_zeros(&self) -> usize {
+        let last = self.pages.iter().enumerate().rev().find_map(|(number, page)| {
+            Some(number * PAGE_SIZE + page.as_ref()?.iter().rposition(|byte| *byte != 0)?)
+        });
+        last.map_or(0, |last| last + 1)
+    }
+
     /// Cut off bytes, or add zeros.
     pub(super) fn resize(&mut self, length: usize) {
         self.pages.resize(length.div_ceil(PAGE_SIZE), None);

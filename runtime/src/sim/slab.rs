@@ -53,6 +53,7 @@ impl<T> Slab<T> {
         place.thing.as_ref().filter(|_| place.generation == key.generation)
     }
 
+    #[inline]
     pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
         let place = self.places.get_mut(key.index as usize)?;
         place.thing.as_mut().filter(|_| place.generation == key.generation)

@@ -24,6 +24,7 @@ impl Shared {
         Self(Arc::new(Mutex::new(State::new(seed))))
     }
 
+    #[inline]
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         // A panic while the lock was held is a failed test; its other handles may still be dropped.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

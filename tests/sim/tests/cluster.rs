@@ -12,6 +12,8 @@ fn everything_holds_under_a_few_seeds() {
         assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "seed {seed} with {brokers} broker(s)");
         assert!(outcome.batches > 0, "seed {seed} with {brokers} broker(s) writes nothing");
     }
+    let outcome = run(&Plan::of_seed(0, 3).with_queues(), false);
+    assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "with queues");
 }
 
 #[test]

@@ -29,7 +29,7 @@ use super::several::Aim;
 use super::stage::Stage;
 
 /// The node of the administrator, and of whoever reads everything in the end.
-const OFFICE: &str = "office";
+pub(super) const OFFICE: &str = "office";
 
 /// An empty world with the names of all brokers.
 pub(super) fn set_up(plan: &Plan, tells: bool) -> Rc<Stage> {
@@ -79,6 +79,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         office.spawn(forming.clone().during("the declarations".into(), queues::declare_all(client)));
         forming.ended(stage, &brokers).await?;
         start_clients(stage, plan, &at_work);
+        queues::begin(stage, plan, &brokers).await?;
     } else {
         let mut admin = Admin::new(client);
         for (topic, partitions) in TOPICS {
@@ -107,16 +108,13 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     at_work.ended(stage, &brokers).await?;
     end_brokers(stage, plan, &brokers).await?;
     if plan.workload == Workload::Queues {
-        let drain = queues::drain(Rc::clone(stage), OFFICE, plan.seed);
-        office.spawn(at_work.clone().during("the last readers of the queues".into(), drain));
-        at_work.ended(stage, &brokers).await?;
-        queues::check_space(stage).await?;
+        queues::finish(stage, plan, &brokers).await?;
     } else {
         read_all(stage, plan, &brokers).await?;
     }
     replicas::check(stage, &brokers).await?;
     for broker in &brokers {
-        leftovers::check(stage, broker).await?;
+        leftovers::check(stage, broker, plan.workload).await?;
     }
     Ok(())
 }
@@ -227,7 +225,7 @@ fn start_clients(stage: &Rc<Stage>, plan: &Plan, at_work: &AtWork) {
             Item::Transactor(what) => effects
                 .spawn(at_work.during(format!("transactor {name}"), Transactor::new(client(), what).run())),
             Item::Amqp(role) => effects.spawn(at_work.during(format!("AMQP {name}"), role.run(client()))),
-            Item::Admin { .. } | Item::Trouble { .. } | Item::Ending { .. } => {}
+            Item::Drill(_) | Item::Admin { .. } | Item::Trouble { .. } | Item::Ending { .. } => {}
         }
     }
 }

@@ -8,6 +8,7 @@ use runtime::sim::{DiskView, Fault, FaultKind, OpKind, SimWorld};
 
 use super::nodes::{Node, name_of};
 use super::oracle::Promise;
+use super::queues::StoreFault;
 use super::stage::Stage;
 
 /// One thing that goes wrong, with a broker or on the way to it. Times are in milliseconds.
@@ -50,6 +51,8 @@ pub(crate) enum Trouble {
     Wipe,
     /// The process stands still.
     Stall { for_ms: u64 },
+    /// A fault inside the queue stores.
+    Store(StoreFault),
 }
 
 /// The name of a client's node by its number in the plan.
@@ -128,7 +131,11 @@ impl Trouble {
                 pause(for_ms).await;
                 disk.clear_faults();
             }
-            Self::ClockJump { by_ms } => world.jump_wall_clock(&node.name, by_ms),
+            Self::ClockJump { by_ms } => {
+                stage.ledger.borrow_mut().clock_jumped();
+                world.jump_wall_clock(&node.name, by_ms);
+            }
+            Self::Store(fault) => fault.happen(stage, node.id).await,
             Self::Stall { for_ms } => {
                 world.suspend(&node.name);
                 pause(for_ms).await;

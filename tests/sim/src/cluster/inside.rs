@@ -9,6 +9,7 @@ use std::time::Duration;
 use runtime::{Clock, Effects};
 
 use super::nodes::{Node, READ_CACHE_BYTES};
+use super::queues::check_log_starts;
 use super::stage::Stage;
 
 /// Look at a broker every now and then, as long as the run lasts.
@@ -27,6 +28,7 @@ pub(super) async fn watch(stage: Rc<Stage>, node: Rc<Node>) {
                 services.logs.stats_with_sizes().await;
                 let logs = services.logs.all().iter().flat_map(|manager| manager.logs());
                 logs.for_each(|log| log.check_invariants());
+                check_log_starts(services);
                 services.effects.buffers().used_bytes()
                     + services.fetch_memory.copied_bytes()
                     + services.request_memory.used_bytes()

@@ -11,14 +11,16 @@ use runtime::Clock;
 
 use super::nodes::{DESCRIPTORS, Node};
 use super::oracle::Broken;
+use super::plan::Workload;
 use super::stage::Stage;
 
 /// Look at a broker that nobody uses any more, then stop it.
-pub(super) async fn check(stage: &Stage, node: &Rc<Node>) -> Result<(), Broken> {
+pub(super) async fn check(stage: &Stage, node: &Rc<Node>, workload: Workload) -> Result<(), Broken> {
     let broken = |what: String| Broken { invariant: "leftovers", what: format!("{}: {what}", node.name) };
     let clock = stage.world.clock();
     // Waits of requests whose client is gone may last for as long as those asked for.
-    clock.sleep_until(clock.now() + QUIET).await;
+    let quiet = if workload == Workload::Queues { AMQP_QUIET } else { QUIET };
+    clock.sleep_until(clock.now() + quiet).await;
     let Some(shard) = node.running() else { return Err(broken(node.trouble().unwrap_or_default())) };
     let offline = node.offline();
     if !offline.is_empty() {
@@ -59,6 +61,8 @@ pub(super) async fn check(stage: &Stage, node: &Rc<Node>) -> Result<(), Broken> 
 
 /// As long as any request of a plan may wait, and more.
 const QUIET: Duration = Duration::from_secs(12);
+/// No AMQP request waits after its client has gone.
+const AMQP_QUIET: Duration = Duration::from_millis(500);
 /// A stop waits up to 12 s for other brokers to take over, answers what was taken for 2 s, then closes the logs, then waits a second for
 /// clients.
 const STOP_TIME_MAX: Duration = Duration::from_secs(30);

@@ -60,6 +60,7 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
     let world = stage.world.clone();
     PANIC.take();
     STAGE.set(Some(Rc::clone(&stage)));
+    broker::set_probe(Some(Rc::<stage::Stage>::clone(&stage)));
     // An assertion of the broker is a finding like any other.
     let ran = catch_unwind(AssertUnwindSafe(|| world.block_on(conductor::conduct(&stage, plan))));
     let broken = match ran {
@@ -69,6 +70,7 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
     let (story, trace) = (stage.oracle.story(), world.trace().hash);
     let batches = stage.oracle.batches.count() + stage.ledger.borrow().count();
     STAGE.take();
+    broker::set_probe(None);
     // Behind a panic destructors may panic again.
     let _ended = catch_unwind(AssertUnwindSafe(|| world.end()));
     let leaked_lives = stage.shards.borrow().iter().filter(|shard| shard.strong_count() > 0).count();

@@ -38,6 +38,15 @@ pub const fn queue_mutants() -> &'static [Mutant] {
         Mutant::Engine(queue_engine::Mutant::NoDedup),
         Mutant::Engine(queue_engine::Mutant::ForgetsRefusal),
         Mutant::Engine(queue_engine::Mutant::TransfersBeforeCommit),
+        Mutant::Engine(queue_engine::Mutant::SeesUnansweredTransfers),
+        Mutant::Engine(queue_engine::Mutant::MarksInSlices),
+        Mutant::Engine(queue_engine::Mutant::TimersNotMarked),
+        Mutant::Engine(queue_engine::Mutant::PagesNotMarked),
+        Mutant::Engine(queue_engine::Mutant::ReopensClosedPipe),
+        Mutant::Engine(queue_engine::Mutant::DropsByStaleTable),
+        Mutant::Engine(queue_engine::Mutant::SplitsStep),
+        Mutant::Engine(queue_engine::Mutant::TimersOnWallClock),
+        Mutant::Engine(queue_engine::Mutant::AckWaitsForCredit),
         Mutant::Topology(topology::mutant::Mutant::SettlesAtFirstBroker),
     ]
 }

@@ -23,7 +23,7 @@ use super::{progress, rule};
 pub(crate) struct Node {
     stage: Rc<Stage>,
     pub(crate) name: String,
-    id: NodeId,
+    pub(crate) id: NodeId,
     /// Where its data is.
     dir: Cell<&'static str>,
     settings: BTreeMap<String, String>,

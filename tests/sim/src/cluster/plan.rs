@@ -13,7 +13,7 @@ use super::clients::{
 use super::faults::Trouble;
 use super::nodes::{DATA_DIR, MEMORY_KEY};
 use super::oracle::Promise;
-use super::queues::Role;
+use super::queues::{Drill, Limits, Role};
 use super::several::{Aim, Several};
 use super::{group_scenes, scenes};
 
@@ -69,6 +69,8 @@ pub struct Plan {
     /// How many replicas each topic has, -1 for as many as the broker likes.
     pub(crate) replicas: BTreeMap<&'static str, i16>,
     pub(crate) settings: BTreeMap<String, String>,
+    /// `None` leaves the queue stores their default limits.
+    pub(crate) store_limits: Option<Limits>,
     /// The longest that the disk takes for an operation, unless something is wrong with it.
     pub(crate) disk_us_max: u64,
     /// How much longer one operation in fifty takes.
@@ -92,6 +94,7 @@ pub(crate) enum Item {
     Restarter(RestarterPlan),
     Transactor(TransactorPlan),
     Amqp(Role),
+    Drill(Drill),
     Admin {
         at_ms: u64,
         step: AdminStep,
@@ -118,6 +121,9 @@ impl fmt::Display for Plan {
         writeln!(f, "     disk up to {disk} µs, now and then {hiccup} ms more, network up to {net} µs")?;
         for (key, value) in &self.settings {
             writeln!(f, "     {key}={value}")?;
+        }
+        if let Some(limits) = &self.store_limits {
+            writeln!(f, "     {limits:?}")?;
         }
         self.items.iter().try_for_each(|(number, item)| writeln!(f, "{number:>4} {item:?}"))
     }
@@ -162,6 +168,7 @@ impl Plan {
             workload: Workload::Kafka,
             replicas: several.replicas(),
             settings: settings.into_iter().chain(snapshot_settings(seed)).chain(several.settings()).collect(),
+            store_limits: None,
             disk_us_max: [400, 400, 4_000, 20_000][rng.usize(0..4)],
             disk_hiccup_ms: [0, 0, 50, 300][rng.usize(0..4)],
             net_us_max: [300, 300, 5_000, 100_000][rng.usize(0..4)],
@@ -186,10 +193,6 @@ impl Plan {
     pub(crate) fn has_rot(&self) -> bool {
         let is_rot = |item: &Item| matches!(item, Item::Trouble { what: Trouble::Rot { .. }, .. });
         self.items.values().any(is_rot)
-    }
-
-    pub(crate) fn has_clock_jumps(&self) -> bool {
-        self.items.values().any(|item| matches!(item, Item::Trouble { what: Trouble::ClockJump { .. }, .. }))
     }
 
     /// The numbers of its items.

@@ -123,14 +123,14 @@ async fn compare(
 }
 
 /// What one replica has.
-struct Copied {
+pub(super) struct Copied {
     start: i64,
     end: i64,
     committed: i64,
     /// Each with its epoch and its last sequence.
     producers: Vec<(i64, i16, i32)>,
     /// Batches by their last offsets.
-    batches: BTreeMap<i64, Bytes>,
+    pub(super) batches: BTreeMap<i64, Bytes>,
 }
 
 impl std::fmt::Debug for Copied {
@@ -142,7 +142,7 @@ impl std::fmt::Debug for Copied {
 
 impl Copied {
     /// `None` if this shard does not have it; `Err` if it cannot be read.
-    async fn of(
+    pub(super) async fn of(
         shard: &Shard<SimEffects>,
         topic_id: TopicId,
         id: PartitionId,

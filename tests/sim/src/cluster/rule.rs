@@ -20,8 +20,8 @@ use broker::replicas::{Changes, Partition};
 use broker::shard::services::ShardServices;
 use futures_util::future::select;
 use model::{DirectoryId, LeaderEpoch, NodeId, Offset};
-use replication::PartitionReplica;
 use replication::lane::{LogExtent, PartitionKey};
+use replication::{PartitionRecord, PartitionReplica};
 use runtime::sim::SimEffects;
 use runtime::{Clock, Effects};
 
@@ -34,6 +34,10 @@ pub(crate) struct Rule {
     /// How often each broker has ended.
     lives: BTreeMap<NodeId, u64>,
     images: BTreeMap<Offset, Arc<MetadataImage>>,
+    /// The image of each broker that was last checked, and its end offset.
+    checked: BTreeMap<NodeId, (Offset, Arc<MetadataImage>)>,
+    /// Records of the newest image, which are expensive to build for every step.
+    records: BTreeMap<PartitionKey, Option<PartitionRecord>>,
     controllers: BTreeMap<LeaderEpoch, NodeId>,
     partitions: BTreeMap<PartitionKey, Seen>,
     /// Every shard that has been watched.
@@ -142,13 +146,10 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
         let steps = pin!(async {
             loop {
                 for (partition, directory) in changes.next().await.iter().filter_map(|key| known.get(key)) {
-                    report(
-                        stage
-                            .rule
-                            .borrow_mut()
-                            .see(partition, *directory)
-                            .map_err(|what| format!("{}: {what}", partition.name)),
-                    );
+                    let seen = partition.look_at_replica(|replica| {
+                        stage.rule.borrow_mut().see(partition, replica, *directory)
+                    });
+                    report(seen.map_err(|what| format!("{}: {what}", partition.name)));
                 }
             }
         });
@@ -163,6 +164,16 @@ impl Rule {
     /// Note that what a broker has in memory is gone.
     pub(crate) fn ended(&mut self, node: NodeId) {
         *self.lives.entry(node).or_default() += 1;
+    }
+
+    /// How often a broker has ended.
+    pub(crate) fn life_of(&self, node: NodeId) -> u64 {
+        self.lives.get(&node).copied().unwrap_or(0)
+    }
+
+    /// The highest high watermark that a leader of the partition has had.
+    pub(crate) fn acknowledged(&self, key: PartitionKey) -> Offset {
+        self.partitions.get(&key).and_then(|seen| seen.acknowledged).map_or(Offset::ZERO, |it| it.end)
     }
 
     fn add_shard(&mut self, shard: &Rc<ShardServices<SimEffects>>) {
@@ -197,6 +208,11 @@ impl Rule {
         {
             return Err(format!("two controllers in term {term}"));
         }
+        let checked = self.checked.insert(node, (end, Arc::clone(&image)));
+        if checked.is_some_and(|(at, checked)| at == end && Arc::ptr_eq(&checked, &image)) {
+            return Ok(());
+        }
+        self.records.clear();
         if let Some((_, before)) = self.images.range(..end).next_back()
             && let Some(broker) = image.brokers().find(|it| {
                 before
@@ -221,14 +237,18 @@ impl Rule {
         }
     }
 
-    fn see(&mut self, partition: &Partition<SimEffects>, directory: DirectoryId) -> Result<(), String> {
-        let replica = partition.look_at_replica(PartitionReplica::clone);
+    fn see(
+        &mut self,
+        partition: &Partition<SimEffects>,
+        replica: &PartitionReplica,
+        directory: DirectoryId,
+    ) -> Result<(), String> {
         if !partition.is_usable() || !replica.is_replica() {
             return Ok(());
         }
         replica.check_invariants();
         let life = (replica.node(), *self.lives.entry(replica.node()).or_default());
-        let now = Replica::of(partition, &replica, life);
+        let now = Replica::of(partition, replica, life);
         let (seen, is_sole) =
             (self.partitions.entry(partition.key()).or_default(), replica.record().replicas.len() == 1);
         if let Some(before) = seen.replicas.get(&directory)
@@ -258,13 +278,14 @@ impl Rule {
             }
         }
         seen.replicas.insert(directory, now);
-        self.check_acknowledged(partition.key())
+        let (key, image) = (partition.key(), self.image());
+        self.records.entry(key).or_insert_with(|| image.partition(key).map(|it| it.record()));
+        self.check_acknowledged(key)
     }
 
     fn check_acknowledged(&self, key: PartitionKey) -> Result<(), String> {
         let seen = &self.partitions[&key];
-        let (Some(it), Some(record)) = (seen.acknowledged, self.image().partition(key).map(|it| it.record()))
-        else {
+        let (Some(it), Some(record)) = (seen.acknowledged, &self.records[&key]) else {
             return Ok(());
         };
         let broken = |what| Err(format!("{it:?} {what}: {record:?}, {:?}", seen.replicas));

@@ -14,11 +14,12 @@ use broker::shard::services::ShardServices;
 use model::{NodeId, PartitionId};
 use runtime::Clock;
 use runtime::sim::{SimEffects, SimWorld};
+use runtime::sync::Notify;
 
 use super::nodes::name_of;
 use super::oracle::{Oracle, PartitionKey, TopicsAsked};
 use super::plan::Plan;
-use super::queues::Ledger;
+use super::queues::{Ledger, Stores};
 use super::rule::Rule;
 
 /// Shared by clients, brokers and whoever makes trouble.
@@ -26,6 +27,11 @@ pub(crate) struct Stage {
     pub(crate) world: SimWorld,
     pub(crate) oracle: Oracle,
     pub(crate) ledger: RefCell<Ledger>,
+    pub(crate) stores: RefCell<Stores>,
+    /// Wakes resting AMQP clients before a fault, and when all faults are over.
+    pub(crate) fault_is_near: Notify,
+    /// About how long a request with one commit takes.
+    pub(crate) request_ms: u64,
     pub(crate) rule: RefCell<Rule>,
     /// The first shard of every life of a broker.
     pub(crate) shards: RefCell<Vec<Weak<ShardServices<SimEffects>>>>,
@@ -49,7 +55,10 @@ impl Stage {
     pub(crate) fn new(world: SimWorld, brokers: Vec<SocketAddr>, plan: &Plan, tells: bool) -> Self {
         Self {
             oracle: Oracle::new(world.clock(), tells),
-            ledger: RefCell::new(Ledger::new(plan.has_clock_jumps())),
+            ledger: RefCell::default(),
+            stores: RefCell::new(Stores::new(plan)),
+            fault_is_near: Notify::new(),
+            request_ms: (3 * plan.net_us_max + plan.disk_us_max).div_ceil(1_000),
             rule: RefCell::default(),
             shards: RefCell::default(),
             brokers,
@@ -74,6 +83,7 @@ impl Stage {
         self.oracle.tell(|| "all faults are over".to_owned());
         let now = self.world.clock().now();
         self.healed_at.set(self.healed_at.get().or(Some(now.0)));
+        self.fault_is_near.notify_all();
         let settled = now + SETTLE_TIME;
         self.calm_from.set(self.calm_from.get().or(Some(settled.0)));
     }

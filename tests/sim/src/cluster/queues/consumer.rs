@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use amqp::Method;
-use queue_types::TableView;
 
 use super::channel::{Channel, Received};
 use super::ledger::{Reading, Verdict};
-use super::report;
+use super::{report, rest};
 use crate::cluster::clients::Client;
 use crate::cluster::oracle::Promise;
 
 /// How long the last readers wait for missing messages.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(90);
-/// Longer than any delay.
-const SILENCE: Duration = Duration::from_secs(4);
+/// How long a subscriber waits for a delivery before it does anything else.
+const SILENCE: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Consumer {
@@ -32,7 +31,7 @@ impl Consumer {
                 break;
             }
             let received = if self.prefetch.is_some() {
-                session.channel.receive(Duration::from_millis(self.pause_ms)).await?
+                session.channel.receive(Duration::from_millis(self.pause_ms).min(SILENCE)).await?
             } else {
                 session.channel.send(&Method::BasicGet { queue: self.queue, no_ack: false });
                 Some(session.channel.reply("a get").await?).filter(|it| it.method() != Method::BasicGetEmpty)
@@ -47,7 +46,7 @@ impl Consumer {
                 session.settle(client, received, verdict)?;
             }
             if received.is_none() || client.rng.u8(0..10) == 0 {
-                client.pause(self.pause_ms).await;
+                rest(client, self.pause_ms).await;
             }
         }
         // One in five disconnects without closing.
@@ -55,12 +54,17 @@ impl Consumer {
     }
 }
 
-/// Acknowledge everything in a queue, until no message is missing anywhere.
+/// Acknowledge everything in a queue, until all queues are empty and no message is missing.
 pub(super) async fn drain(mut client: Client, queue: &'static str) {
     let began = client.now();
     let is_done = |client: &Client| {
-        client.stage.ledger.borrow().check_complete().is_ok()
-            || Duration::from_nanos(client.now() - began) > DRAIN_TIME_MAX
+        let stage = &client.stage;
+        let checked =
+            stage.stores.borrow().check_empty().and_then(|()| stage.ledger.borrow().check_complete());
+        if Duration::from_nanos(client.now() - began) > DRAIN_TIME_MAX {
+            report(stage, checked.clone());
+        }
+        checked.is_ok()
     };
     let read = async |client: &mut Client| {
         let mut session = Session::open(client, queue, Some(0)).await?;
@@ -86,19 +90,8 @@ impl Session {
     async fn open(client: &mut Client, queue: &'static str, prefetch: Option<u16>) -> Option<Self> {
         let mut channel = Channel::open(client).await?;
         let reading = Reading::new(queue, prefetch.is_some(), client.now());
-        if let Some(prefetch_count) = prefetch {
-            channel.call(&Method::BasicQos { prefetch_size: 0, prefetch_count, global: false }).await?;
-            channel
-                .call(&Method::BasicConsume {
-                    queue,
-                    consumer_tag: "",
-                    no_local: false,
-                    no_ack: false,
-                    exclusive: false,
-                    nowait: false,
-                    arguments: TableView::default(),
-                })
-                .await?;
+        if let Some(prefetch) = prefetch {
+            channel.consume(queue, prefetch, false).await?;
         }
         Some(Self { channel, reading })
     }

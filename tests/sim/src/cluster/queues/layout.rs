@@ -6,7 +6,8 @@ use queue_types::Table;
 use super::channel::Channel;
 use crate::cluster::clients::Client;
 
-const WORK: &str = "work";
+pub(super) const WORK: &str = "work";
+/// Has priorities, and delays requeued messages.
 const RANKED: &str = "ranked";
 /// Has a single active consumer, so its order can be checked.
 pub(super) const SERIAL: &str = "serial";
@@ -36,9 +37,13 @@ fn arguments(queue: &str) -> Table {
     let arguments = match queue {
         SERIAL => Table::new().with("x-single-active-consumer", true),
         WORK => Table::new().with("x-queue-type", "quorum").with("x-delivery-limit", -1),
-        RANKED | ARCHIVE => Table::new().with("x-max-priority", i32::from(PRIORITY_MAX)),
+        RANKED => Table::new()
+            .with("x-max-priority", i32::from(PRIORITY_MAX))
+            .with("x-delayed-retry-type", "all")
+            .with("x-delayed-retry-min", 300),
+        ARCHIVE => Table::new().with("x-max-priority", i32::from(PRIORITY_MAX)),
         BOUNDED => bounded(10),
-        _ if queue == DEAD[1] => bounded(200),
+        _ if queue == DEAD[1] => bounded(30),
         _ => Table::new(),
     };
     if ROUTES.iter().any(|route| route[0] == queue) {

@@ -14,8 +14,9 @@ pub(crate) struct Ledger {
     sessions: u64,
     /// The total of all bodies.
     pub(super) bytes: usize,
-    /// Wall clocks jump in this run, so a new leader may shift timers.
-    has_clock_jumps: bool,
+    has_clock_jumped: bool,
+    /// A store has loaded after a jump of a wall clock, which may have shifted its timers.
+    are_timers_shifted: bool,
 }
 
 #[derive(Debug)]
@@ -81,8 +82,12 @@ impl Reading {
 }
 
 impl Ledger {
-    pub(crate) fn new(has_clock_jumps: bool) -> Self {
-        Self { has_clock_jumps, ..Self::default() }
+    pub(crate) const fn clock_jumped(&mut self) {
+        self.has_clock_jumped = true;
+    }
+
+    pub(super) const fn store_loaded(&mut self) {
+        self.are_timers_shifted = self.has_clock_jumped;
     }
 
     pub(crate) const fn count(&self) -> usize {
@@ -147,7 +152,7 @@ impl Ledger {
             reading.verdicts.insert(message, verdict).is_none_or(|it| it == Verdict::Requeue),
         )?;
         require("acks are final", seen.committed.is_none_or(|(_, at)| reading.began < at))?;
-        if !self.has_clock_jumps {
+        if !self.are_timers_shifted {
             let time = u64::from(published.time_ms) * 1_000_000;
             let has_expired = DEAD.contains(&queue) && !history.seen_in(published.route[0]).reject_sent;
             require("nothing is early", !(queue == LATER || has_expired) || now >= published.sent_at + time)?;

@@ -8,13 +8,12 @@ use queue_types::{Properties, Table};
 use super::channel::Channel;
 use super::layout::{BOUNDED, BRIEF, LATER, PRIORITY_MAX, ROUTES, exchange_of};
 use super::ledger::Published;
-use super::report;
+use super::{report, rest};
 use crate::cluster::clients::Client;
 use crate::cluster::oracle::Promise;
 
-/// Limits of a run, which keep it short. Beyond them, bursts have one message and bodies are small.
+/// Once a run has this many messages, bursts have only one.
 const MESSAGES_MAX: usize = 4_000;
-const BYTES_MAX: usize = 12 << 20;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Publisher {
@@ -22,6 +21,8 @@ pub(crate) struct Publisher {
     pub(super) route: Option<usize>,
     pub(super) burst: usize,
     pub(super) bytes_max: usize,
+    /// Once the bodies of the run add up to this, further ones are small.
+    pub(super) run_bytes_max: usize,
     pub(super) transactional: bool,
     pub(super) pause_ms: u64,
 }
@@ -63,7 +64,7 @@ impl Publisher {
                 }
                 stage.oracle.promises.give(Promise::Records);
             }
-            client.pause(self.pause_ms).await;
+            rest(client, self.pause_ms).await;
         }
         channel.close().await
     }
@@ -73,7 +74,7 @@ impl Publisher {
         let route = ROUTES[self.route.unwrap_or_else(|| rng.usize(0..ROUTES.len()))];
         // A refusal in a transaction closes the channel, and does not say which message it was for.
         let route = if self.transactional && route[0] == BOUNDED { ROUTES[0] } else { route };
-        let bytes_max = if ledger.bytes < BYTES_MAX { self.bytes_max } else { 16 };
+        let bytes_max = if ledger.bytes < self.run_bytes_max { self.bytes_max } else { 16 };
         let (time_ms, priority) = (rng.u16(1..3_000), rng.u8(0..=PRIORITY_MAX));
         let message = ledger.publish(Published {
             route,

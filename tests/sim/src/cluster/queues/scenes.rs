@@ -1,0 +1,105 @@
+//! Combinations of clients, limits and faults that chance would rarely produce. They come before the other faults of a run.
+
+use fastrand::Rng;
+
+use super::consumer::Consumer;
+use super::faults::Moment;
+use super::layout::{BOUNDED, BRIEF, LATER, ROUTES, WORK};
+use super::plan::Load;
+use super::publisher::Publisher;
+use super::{Drill, Limits, Role, StoreFault};
+use crate::cluster::faults::Trouble;
+use crate::cluster::plan::{Item, Plan};
+use crate::cluster::several::Aim;
+
+const STORES: &str = "millrace.queue.stores";
+
+/// Consecutive seeds take turns, so that a short range has every scene.
+pub(super) fn add_one(plan: &mut Plan, rng: &mut Rng) {
+    match plan.seed % 12 {
+        0 | 6 => plan.add(Item::Drill(Drill::BindWhileCutOff { exclusive: plan.seed.is_multiple_of(12) })),
+        1 => plan.add(Item::Drill(Drill::ConsumeWhileBlocked)),
+        2 => {
+            plan.set(STORES, 3);
+            plan.add(Item::Drill(Drill::LeadWithOldTable));
+        }
+        3 => {
+            plan.store_limits =
+                Some(Limits { page_entries: 1, cache_bytes: 0, rest_ms: 100, ..Limits::draw(rng) });
+            plan.set(STORES, 1);
+            plan.set("log.roll.ms", 50);
+            plan.add(Item::Drill(Drill::RetryWhileMarking));
+        }
+        4 => lost_answers(plan, rng),
+        5 => half_published(plan),
+        7 => clock_step(plan),
+        8 => uncommitted_mark(plan, rng),
+        9 => waiting_transfers(plan),
+        _ => {}
+    }
+}
+
+/// A store fails with a refusal that it has not reported, and then between the batches of one poll.
+fn lost_answers(plan: &mut Plan, rng: &mut Rng) {
+    plan.store_limits = Some(Limits { batch_bytes: 1, ..Limits::draw(rng) });
+    add_publisher(plan, BOUNDED, 20);
+    add_publisher(plan, WORK, 5);
+    let fail = |at_ms, moment| (at_ms, Aim::One(0), Trouble::Store(StoreFault::FailAppend(moment)));
+    begin_with(plan, 2_500, [fail(0, Moment::Refusal), fail(1_300, Moment::SeveralBatches)]);
+}
+
+/// The gateways die while one of a message's two stores is down.
+fn half_published(plan: &mut Plan) {
+    plan.set(STORES, 2);
+    add_publisher(plan, WORK, 5);
+    let fail = Trouble::Store(StoreFault::FailAppend(Moment::Any));
+    begin_with(plan, 1_000, [(300, Aim::One(0), fail), (900, Aim::All, Trouble::Kill { down_ms: 1 })]);
+}
+
+/// All wall clocks jump ahead while messages are delayed.
+fn clock_step(plan: &mut Plan) {
+    add_publisher(plan, LATER, 10);
+    plan.add(Item::Amqp(Role::Consumer(Consumer { queue: LATER, prefetch: Some(0), pause_ms: 200 })));
+    begin_with(plan, 1_000, [(500, Aim::All, Trouble::ClockJump { by_ms: 60_000 })]);
+}
+
+/// Leaders mark while they cannot commit, and then lose power.
+fn uncommitted_mark(plan: &mut Plan, rng: &mut Rng) {
+    plan.store_limits = Some(Limits { rest_ms: 300, ..Limits::draw(rng) });
+    plan.set(STORES, 4);
+    plan.set("log.roll.ms", 50);
+    plan.set("millrace.checkpoint.ms", 100);
+    let apart = Trouble::Apart { others: (0..plan.brokers).collect(), hears: false, for_ms: 1_000 };
+    let aim = Aim::One(rng.usize(0..plan.brokers));
+    begin_with(plan, 1_200, [(200, aim, apart), (1_150, aim, Trouble::PowerCut { down_ms: 100 })]);
+}
+
+/// Dead letters queue up at stores that wait for the sender's routing table.
+fn waiting_transfers(plan: &mut Plan) {
+    plan.set(STORES, 4);
+    add_publisher(plan, BRIEF, 20);
+    plan.add(Item::Amqp(Role::Binder { pause_ms: 1_000 }));
+    begin_with(plan, 1_500, [(300, Aim::All, Trouble::Store(StoreFault::LoseTopology { for_ms: 1_200 }))]);
+}
+
+fn add_publisher(plan: &mut Plan, queue: &str, burst: usize) {
+    plan.add(Item::Amqp(Role::Publisher(Publisher {
+        route: ROUTES.iter().position(|route| route[0] == queue),
+        burst,
+        bytes_max: 16,
+        run_bytes_max: Load::LIGHT.run_bytes_max,
+        transactional: false,
+        pause_ms: 2_000,
+    })));
+}
+
+/// Add faults, and postpone the others by `delay_ms`.
+fn begin_with(plan: &mut Plan, delay_ms: u64, faults: impl IntoIterator<Item = (u64, Aim, Trouble)>) {
+    plan.trouble_ms += delay_ms;
+    for item in plan.items.values_mut() {
+        if let Item::Trouble { at_ms, .. } = item {
+            *at_ms += delay_ms;
+        }
+    }
+    faults.into_iter().for_each(|(at_ms, aim, what)| plan.add(Item::Trouble { at_ms, aim, what }));
+}
