@@ -35,8 +35,9 @@ impl PartitionReplica {
                 actions.push(Action::Truncate(end));
             }
             AttachAt::LogStart(start) => {
+                // The log may reach beyond `start`, with records that the leader never had.
                 if !self.may_lose_acknowledged() {
-                    self.check_rises("log end", self.log_end, start)?;
+                    self.check_rises("high watermark", self.high_watermark, start)?;
                 }
                 self.cut_to(start, start, leader);
                 // Only what was acknowledged is ever deleted.

@@ -35,7 +35,7 @@ pub enum Role {
 pub enum AttachAt {
     /// At this offset, behind the last record that both have; what the follower has above is cut.
     End(Offset),
-    /// At the leader's first record, with an empty log: the follower's ends below it.
+    /// At the leader's first record, with an empty log: the follower's ends or diverges below it.
     LogStart(Offset),
 }
 

@@ -543,6 +543,21 @@ fn a_log_that_ends_below_the_leaders_first_record_starts_over() {
     assert_eq!((replica.role(), replica.log_end()), (Role::Follower { leader: NodeId(1) }, Offset(50)));
 }
 
+/// The follower led in epoch 2 and committed nothing. The leader of epoch 1 came back, and has deleted the point of divergence.
+#[test]
+fn a_long_log_that_diverges_below_the_leaders_first_record_starts_over() {
+    let extent = |start, end, epochs: [(i32, i64); 2]| crate::lane::LogExtent {
+        start: Offset(start),
+        end: Offset(end),
+        epochs: epochs.map(|(epoch, start)| (LeaderEpoch(epoch), Offset(start))).into(),
+    };
+    let at = extent(50, 90, [(1, 50), (3, 60)]).attach_at(&extent(0, 70, [(1, 0), (2, 40)]));
+    let reset = Input::Attached { epoch: LeaderEpoch(3), epoch_start: Offset(60), at };
+    let actions = follower(70, 40).step(reset.clone(), Millis(0)).unwrap();
+    assert_eq!(actions, [Action::Reset(Offset(50)), Action::HighWatermarkAdvanced(Offset(50))]);
+    assert!(follower(70, 51).step(reset, Millis(0)).is_err(), "acknowledged records stay");
+}
+
 #[test]
 fn a_leader_keeps_what_it_knows_to_be_acknowledged() {
     let mut replica = follower(10, 4);
