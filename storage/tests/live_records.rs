@@ -159,6 +159,35 @@ fn dead_segments_are_not_read_and_young_ones_are_not_copied() {
 }
 
 #[test]
+fn a_live_set_without_sizes_keeps_what_an_earlier_sweep_has_left() {
+    struct Everything;
+    impl LiveRecords for Everything {
+        fn below(&self) -> Offset {
+            Offset(170)
+        }
+
+        fn contains(&self, _: Offset) -> bool {
+            true
+        }
+
+        fn count_in(&self, offsets: Range<Offset>) -> u64 {
+            offsets.end.0.abs_diff(offsets.start.0)
+        }
+
+        fn bytes_in(&self, _: Range<Offset>) -> u64 {
+            u64::MAX
+        }
+    }
+    run(async |_, _broker, log| {
+        commit(&log, 200).await;
+        let live = live([31, 92], 150);
+        log.sweep(live.clone(), true).await.unwrap();
+        log.sweep(Arc::new(Everything), true).await.unwrap();
+        assert_eq!(verify(&log, &live, 200).await, 52);
+    });
+}
+
+#[test]
 fn uncommitted_segments_are_left_alone() {
     run(async |_, _broker, log| {
         commit(&log, 45).await;

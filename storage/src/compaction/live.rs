@@ -16,7 +16,7 @@ pub trait LiveRecords: Send + Sync {
     fn contains(&self, offset: Offset) -> bool;
     /// Exactly how many of these records are needed.
     fn count_in(&self, offsets: Range<Offset>) -> u64;
-    /// An estimate of their bytes.
+    /// An estimate of their bytes, or `u64::MAX` if there is none.
     fn bytes_in(&self, offsets: Range<Offset>) -> u64;
 }
 

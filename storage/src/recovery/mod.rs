@@ -687,15 +687,16 @@ impl<E: Effects> Log<E> {
         let from = found.size();
         let (timestamp, offset) = found.state.borrow().max_timestamp;
         let claim = (from > 0).then_some(TimesClaim { timestamp, offset, end: from });
-        if from == 0 && size > 2 * interval {
-            tracing::warn!(path = %path.display(), "index is missing or damaged; rebuilding it from the segment");
-        }
         let noted = scan.batches(from, segment.base, |batch| {
             let mut found = found.state.borrow_mut();
             found.note_batch(batch, batch.base_offset(), batch.max_timestamp(), interval);
         });
         let end = noted.await?;
         let mut found = found.state.borrow_mut();
+        // The index of a segment with one large batch is rightly empty.
+        if from == 0 && size > 2 * interval && found.indexes.as_ref().is_some_and(|it| it.offsets.len() > 0) {
+            tracing::warn!(path = %path.display(), "index is missing or damaged; rebuilding it from the segment");
+        }
         found.finish_time_index();
         {
             let mut state = segment.state.borrow_mut();

@@ -216,11 +216,11 @@ fn live_bytes<E: Effects>(segment: &LogSegment<E>, live: &dyn LiveRecords) -> u6
         return segment.size();
     }
     if end <= below {
-        return if is_dead(segment, live) { 0 } else { live.bytes_in(base..end) };
+        return if is_dead(segment, live) { 0 } else { live.bytes_in(base..end).min(segment.size()) };
     }
     // Without a loaded index, offsets stand in for bytes.
     let position = segment.state.borrow().indexes.as_ref().map(|it| it.offsets.lookup(below).1);
     let marked = position
         .unwrap_or_else(|| segment.size().saturating_mul(below.0.abs_diff(base.0)) / end.0.abs_diff(base.0));
-    live.bytes_in(base..below) + segment.size().saturating_sub(marked)
+    live.bytes_in(base..below).min(marked) + segment.size().saturating_sub(marked)
 }
