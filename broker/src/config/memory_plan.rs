@@ -27,6 +27,9 @@ const READ_CACHE_PART: u64 = 8;
 const SHARDS_PART_WITH_QUEUES: u64 = 3;
 /// Cached bodies, exclusive queues and the consumers of streams take this part of a shard's memory, in addition.
 const QUEUE_BODIES_PART: u64 = 4;
+/// Unanswered publishes take this part of a shard's memory three times: on their way to stores, to topics, and from other brokers.
+pub(super) const PUBLISH_SHARE: usize = 8;
+const PUBLISH_USES: u64 = 3;
 /// The routing table takes this part of one shard's memory, unless a setting says otherwise.
 pub(super) const TOPOLOGY_SHARE: usize = 4;
 
@@ -158,7 +161,8 @@ impl MemoryPlan {
 fn queue_bytes(config: &BrokerConfig, shards: u64, shard_bytes: u64) -> u64 {
     let state = config.chosen_queue_memory_bytes().unwrap_or(shard_bytes / BESIDE_SHARE as u64);
     let topology = config.chosen_topology_memory_bytes().unwrap_or(shard_bytes / TOPOLOGY_SHARE as u64);
-    shards.saturating_mul(state + shard_bytes / QUEUE_BODIES_PART).saturating_add(topology)
+    let messages = shard_bytes / QUEUE_BODIES_PART + shard_bytes / PUBLISH_SHARE as u64 * PUBLISH_USES;
+    shards.saturating_mul(state + messages).saturating_add(topology)
 }
 
 /// What all shards together may take beside their memory for data.
@@ -265,7 +269,7 @@ mod tests {
             assert_eq!(plan(&[amqp], shards, limit_mib).unwrap().shard_bytes / MIB, shard_mib);
         }
         let refusal = plan(&[amqp, (PER_SHARD, "268435456")], 2, 900).unwrap_err();
-        assert!(refusal.contains("queues need 256 MiB, but only 68 MiB"), "{refusal}");
+        assert!(refusal.contains("queues need 448 MiB, but only 68 MiB"), "{refusal}");
     }
 
     #[test]

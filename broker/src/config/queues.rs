@@ -3,7 +3,7 @@
 use super::broker_config::BrokerConfig;
 use super::error::ConfigError;
 use super::listener::{Listener, parse_host_port};
-use super::memory_plan::{BESIDE_SHARE, TOPOLOGY_SHARE};
+use super::memory_plan::{BESIDE_SHARE, PUBLISH_SHARE, TOPOLOGY_SHARE};
 use super::quorum::NodeRole;
 use super::read::Reader;
 
@@ -109,6 +109,11 @@ impl BrokerConfig {
     /// The memory for the state of all stores of one shard.
     pub(crate) fn queue_memory_bytes(&self) -> usize {
         self.or_default_share(self.chosen_queue_memory_bytes(), BESIDE_SHARE)
+    }
+
+    /// The bytes that one shard's publishers may have on their way to stores. The same amount applies to topics.
+    pub(crate) fn queue_publish_bytes(&self) -> usize {
+        self.memory_per_shard_bytes() / PUBLISH_SHARE
     }
 
     /// The memory for the routing table, which all shards share.
