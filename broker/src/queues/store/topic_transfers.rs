@@ -1,16 +1,19 @@
 //! Appends dead letters and delayed messages to the topic of a stream queue, exactly once.
 //!
 //! The store is an idempotent producer whose state is in its own log. One round sends at most one batch to each partition. Those batches
-//! depend only on the committed state and the messages, so a new leader repeats them exactly and the topic drops the duplicates.
+//! depend only on the committed state and the messages, so a new leader repeats their sequences and the topic drops the duplicates.
+//! A batch that is too large for the topic is split. A single message that is too large is reported to the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{anyhow, bail};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use model::{ErrorCode, Offset, PartitionId, ProducerEpoch, ProducerId, RecordBatchBuilder, Sequence};
 use queue_engine::{TopicAppend, TopicResult};
+use queue_types::Message;
 use replication::lane::PartitionKey;
 use replication::link::{RecordsOperation, RecordsReply, RecordsRequest};
 use runtime::{Clock, Effects};
@@ -30,6 +33,9 @@ const MISSING_TIMEOUT: Duration = Duration::from_secs(5);
 
 const BATCH_BYTES_MAX: usize = 512 << 10;
 
+/// Each refused batch uses up a producer epoch. After this many, the store takes a new producer id.
+const EPOCH_MAX: i16 = 16_000;
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Producer {
     topic: [u8; 16],
@@ -37,10 +43,21 @@ struct Producer {
     /// The topic's partition count and batch size limit for the next round.
     partitions: usize,
     batch_bytes: usize,
-    /// How many of the transfer's messages earlier rounds have appended.
+    /// Earlier rounds have finished this many of the transfer's first messages, and the later ones in `ahead`.
     done: usize,
+    ahead: BTreeSet<usize>,
+    /// The finished messages that were too large.
+    refused: BTreeSet<usize>,
     /// The epoch and next sequence number for each partition.
     sequences: BTreeMap<i32, (i16, i32)>,
+}
+
+/// One partition's batch in a round.
+struct Part {
+    partition: i32,
+    /// The positions of its messages in the transfer.
+    messages: Vec<usize>,
+    batch: Bytes,
 }
 
 /// Run one round.
@@ -63,26 +80,36 @@ async fn round<E: Effects>(
     transfer: &TopicAppend,
 ) -> anyhow::Result<TopicResult> {
     let mut producer = Producer::decode(&transfer.producer)?;
+    let config = shard.replicas.topic_config(topic);
+    let bytes_max = config.max_message_bytes.min(BATCH_BYTES_MAX);
     if producer.topic == topic.id.0 {
-        let sent = producer.batches(transfer).into_iter().map(async |(partition, batch)| {
-            let key = PartitionKey { topic: topic.id, partition: PartitionId(partition) };
+        // The time of an earlier attempt may be too old for the topic by now.
+        let parts = producer.parts(&transfer.messages, shard.effects.clock().unix_ms());
+        let sent = parts.iter().map(async |part| {
+            let key = PartitionKey { topic: topic.id, partition: PartitionId(part.partition) };
             let request = RecordsRequest { key, operation: RecordsOperation::Append };
-            (partition, batch.count(), call_leader(shard, request, batch.build()).await.0)
+            call_leader(shard, request, part.batch.clone()).await.0
         });
-        if !producer.take_replies(join_all(sent).await)? {
-            return Ok(TopicResult::Prepared { producer: producer.encode()? });
-        }
+        producer.take_replies(&parts, join_all(sent).await)?;
     } else {
         let id = new_producer_id(shard).await.map_err(|code| anyhow!("cannot get a producer id: {code}"))?;
-        producer = Producer { topic: topic.id.0, id: id.0, done: producer.done, ..Producer::default() };
+        let sequences = BTreeMap::new();
+        producer = Producer { topic: topic.id.0, id: id.0, batch_bytes: bytes_max, sequences, ..producer };
     }
     producer.partitions = topic.partitions.len();
-    producer.batch_bytes = shard.replicas.topic_config(topic).max_message_bytes.min(BATCH_BYTES_MAX);
     if producer.done < transfer.messages.len() {
         return Ok(TopicResult::Prepared { producer: producer.encode()? });
     }
-    producer.done = 0;
-    Ok(TopicResult::Appended { producer: producer.encode()? })
+    (producer.done, producer.batch_bytes) = (0, bytes_max);
+    let refused = Vec::from_iter(std::mem::take(&mut producer.refused));
+    if !refused.is_empty() && shard.failure_lines.next(shard.effects.clock().now()).is_some() {
+        tracing::warn!(
+            topic = %topic.name,
+            messages = refused.len(),
+            "dead letters or delayed messages are too large for a stream queue, and are dropped unless their strategy is at-least-once; raise the topic's max.message.bytes or segment.bytes"
+        );
+    }
+    Ok(TopicResult::Appended { producer: producer.encode()?, refused })
 }
 
 impl Producer {
@@ -98,10 +125,12 @@ impl Producer {
         Ok(postcard::to_extend(self, vec![VERSION])?)
     }
 
-    /// The batches of the next round, by partition.
-    fn batches(&self, transfer: &TopicAppend) -> BTreeMap<i32, RecordBatchBuilder> {
-        let mut batches = BTreeMap::new();
-        for message in transfer.messages.iter().skip(self.done) {
+    /// The batches of the next round.
+    fn parts(&self, messages: &[Message], unix_ms: i64) -> Vec<Part> {
+        let mut parts = BTreeMap::new();
+        for (at, message) in
+            messages.iter().enumerate().skip(self.done).filter(|(at, _)| !self.ahead.contains(at))
+        {
             let partition = streams::partition_among(self.partitions, message).0;
             let (epoch, sequence) = self.sequences.get(&partition).copied().unwrap_or_default();
             let empty = || {
@@ -111,76 +140,113 @@ impl Producer {
                     Sequence(sequence),
                 )
             };
-            let (batch, mut alone) = (batches.entry(partition).or_insert_with(empty), empty());
-            streams::push_record(&mut alone, message, transfer.timestamp_ms);
+            let (positions, batch) = parts.entry(partition).or_insert_with(|| (Vec::new(), empty()));
+            let mut alone = empty();
+            streams::push_record(&mut alone, message, unix_ms);
             if batch.count() > 0 && batch.size() + alone.size() > self.batch_bytes {
                 break;
             }
-            streams::push_record(batch, message, transfer.timestamp_ms);
+            streams::push_record(batch, message, unix_ms);
+            positions.push(at);
         }
-        batches
+        parts
+            .into_iter()
+            .map(|(partition, (messages, batch))| Part { partition, messages, batch: batch.build() })
+            .collect()
     }
 
-    /// Take the partition, record count and reply of each batch. Returns false if the round must be repeated with the changed state.
-    fn take_replies(&mut self, replies: Vec<(i32, i32, RecordsReply)>) -> anyhow::Result<bool> {
-        let mut appended = Vec::new();
-        for (partition, count, reply) in replies {
+    /// Take the reply to each part. After an error, the round must be repeated with the earlier state.
+    fn take_replies(&mut self, parts: &[Part], replies: Vec<RecordsReply>) -> anyhow::Result<()> {
+        for (part, reply) in parts.iter().zip(replies) {
+            let (epoch, sequence) = self.sequences.entry(part.partition).or_default();
             if matches!(reply, RecordsReply::Appended { .. }) {
-                appended.push((partition, count));
+                *sequence = sequence.wrapping_add(part.messages.len().try_into()?) & i32::MAX;
+                self.ahead.extend(&part.messages);
                 continue;
             }
-            let (code, message) = error_of(reply);
-            if code != ErrorCode::OutOfOrderSequenceNumber {
-                bail!("partition {partition}: {}", message.unwrap_or_else(|| code.to_string()));
+            match error_of(reply) {
+                // The partition has lost the batch before this one, so it cannot have this one.
+                (ErrorCode::OutOfOrderSequenceNumber, _) => {}
+                (ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge, _) => match part.messages[..] {
+                    [only] => {
+                        self.ahead.insert(only);
+                        self.refused.insert(only);
+                    }
+                    _ => self.batch_bytes = self.batch_bytes.min(part.batch.len() / 2),
+                },
+                (code, text) => {
+                    bail!("partition {}: {}", part.partition, text.unwrap_or_else(|| code.to_string()))
+                }
             }
-            // The partition has lost the batch before this one, so it cannot have this one.
-            let numbers = self.sequences.entry(partition).or_default();
-            *numbers = (numbers.0.checked_add(1).context("the producer epochs are used up")?, 0);
-            return Ok(false);
+            // An attempt under a higher size limit may have used these sequences. Other messages would then count as its duplicates.
+            (*epoch, *sequence) = (epoch.saturating_add(1), 0);
+            if *epoch >= EPOCH_MAX {
+                self.topic = [0; 16];
+            }
         }
-        for (partition, count) in appended {
-            let (_, sequence) = self.sequences.entry(partition).or_default();
-            *sequence = sequence.wrapping_add(count) & i32::MAX;
-            self.done += usize::try_from(count)?;
+        while self.ahead.remove(&self.done) {
+            self.done += 1;
         }
-        Ok(true)
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use model::RecordBatch;
-    use queue_types::{Envelope, Message};
+    use queue_types::Envelope;
 
     use super::*;
 
-    #[test]
-    fn a_successor_repeats_each_round_and_sequences_have_no_gaps() {
+    /// Send 100 messages to 3 partitions that take batches of `bytes_max`. Returns the state, and the messages of each partition.
+    fn transfer(size_of: impl Fn(u8) -> usize, bytes_max: usize) -> (Producer, Vec<Vec<u8>>) {
         let message = |key| {
             Message::new(
                 &Envelope { routing_key: &[key], properties: &[0, 0], ..Envelope::default() },
-                &[0; 100],
+                &vec![0; size_of(key)],
             )
         };
-        let messages = (0..100).map(message).collect();
-        let transfer = TopicAppend { topic: "t".into(), producer: Vec::new(), timestamp_ms: 5, messages };
-        let built = |it: &Producer| {
-            Vec::from_iter(it.batches(&transfer).into_iter().map(|(at, batch)| (at, batch.build())))
-        };
+        let messages: Vec<_> = (0..100).map(message).collect();
         let mut producer = Producer { id: 7, partitions: 3, batch_bytes: 1_000, ..Producer::default() };
-        let mut ends = BTreeMap::new();
-        while producer.done < 100 {
-            let successor = Producer::decode(&producer.encode().expect("encodes")).expect("decodes");
-            assert_eq!(built(&successor), built(&producer));
-            let replies = built(&producer).into_iter().map(|(partition, bytes)| {
-                let (batch, end) =
-                    (RecordBatch::parse(&bytes).expect("whole"), ends.entry(partition).or_insert(0));
-                assert!(batch.size() <= 1_000 && batch.base_sequence().0 == *end);
+        let (mut ends, mut stored) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        while producer.done < messages.len() {
+            let parts = producer.parts(&messages, 5);
+            producer = Producer::decode(&producer.encode().expect("encodes")).expect("decodes");
+            let repeated = producer.parts(&messages, i64::MAX / 2);
+            assert!(repeated.iter().map(|it| &it.messages).eq(parts.iter().map(|it| &it.messages)));
+            let replies = repeated.iter().map(|part| {
+                let batch = RecordBatch::parse(&part.batch).expect("whole");
+                let end = ends.entry((part.partition, batch.producer_epoch().0)).or_insert(0);
+                assert_eq!(batch.base_sequence().0, *end, "sequences have no gaps and are used once");
                 *end += batch.record_count();
-                (partition, batch.record_count(), RecordsReply::Appended { base_offset: Offset::ZERO })
+                if batch.size() > bytes_max {
+                    return RecordsReply::Failed { code: ErrorCode::MessageTooLarge.code(), message: None };
+                }
+                let keys = batch.into_iter().map(|record| record.expect("whole").key.expect("has a key")[0]);
+                stored.entry(part.partition).or_default().extend(keys);
+                RecordsReply::Appended { base_offset: Offset::ZERO }
             });
-            assert!(producer.take_replies(replies.collect()).expect("all were appended"));
+            producer.take_replies(&repeated, replies.collect()).expect("all outcomes are known");
         }
-        assert_eq!((ends.len(), ends.values().sum::<i32>()), (3, 100));
+        assert!(stored.len() == 3 && stored.values().all(|keys| keys.is_sorted_by(|a, b| a < b)));
+        (producer, stored.into_values().collect())
+    }
+
+    #[test]
+    fn a_successor_repeats_each_round_and_sequences_have_no_gaps() {
+        let (producer, stored) = transfer(|_| 100, 1_000);
+        assert_eq!(stored.concat().len(), 100);
+        assert!(
+            producer.sequences.values().all(|(epoch, _)| *epoch == 0),
+            "every batch was within the limit"
+        );
+    }
+
+    #[test]
+    fn only_messages_that_are_too_large_by_themselves_are_refused() {
+        for bytes_max in [1_000, 400] {
+            let (producer, stored) = transfer(|key| if key % 33 == 0 { 2_000 } else { 100 }, bytes_max);
+            assert_eq!((producer.refused, stored.concat().len()), ([0, 33, 66, 99].into(), 96));
+        }
     }
 }
