@@ -19,6 +19,7 @@ use super::handle::Handle;
 use super::scratch_log::ScratchLog;
 use super::shared_log::SharedLog;
 use super::{Stores, now, supervisor, topic_transfers, warn_limited};
+use crate::mutant::probe::probe;
 use crate::queues::pipes::{self, Link, LinkEvent};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
@@ -120,6 +121,9 @@ impl<E: Effects> Runner<E> {
         let mut config = Config::new(self.handle.id);
         config.checkpoint_bytes = self.shard.config().queue_checkpoint_bytes();
         (config.memory_bytes, config.cache_bytes) = supervisor::memory_budget(&self.shard.config());
+        if let Some(probe) = probe() {
+            probe.configure(&mut config);
+        }
         let machine = match &self.log {
             StoreLog::Local(log) => {
                 // So that the batches of short queues die before they are due for a file.
@@ -142,6 +146,9 @@ impl<E: Effects> Runner<E> {
                 log.load(config).await?
             }
         };
+        if let Some(probe) = probe() {
+            probe.loaded((self.shard.identity.node_id, self.handle.id), &machine, self.log.committed());
+        }
         self.handle.machine.replace(Some(machine));
         self.stores.has_loaded.set(true);
         supervisor::fence(&self.shard.image(), &self.handle);
@@ -161,13 +168,18 @@ impl<E: Effects> Runner<E> {
             let (now, committed, blocked) =
                 (now(&self.shard.effects), self.log.committed(), self.block_reason());
             let catalog: &dyn Catalog = if has_acls { &GuardedCatalog(&*table) } else { &*table };
+            let (at, mut may_append) = ((self.shard.identity.node_id, self.handle.id), true);
             let deadline = self.handle.machine.borrow_mut().as_mut().and_then(|machine| {
+                if let Some(probe) = probe() {
+                    probe.before_poll(at, machine, committed);
+                }
                 machine.committed(committed);
                 machine.set_blocked(blocked);
                 for (from, frame) in self.handle.inbox.borrow_mut().take(TURN_BYTES) {
                     machine.receive(from, frame, now, catalog);
                 }
                 machine.poll(now, catalog, &mut out);
+                may_append = probe().is_none_or(|it| it.after_poll(at, machine, catalog, &mut out));
                 machine.deadline()
             });
             drop(table);
@@ -181,6 +193,7 @@ impl<E: Effects> Runner<E> {
                     log.changes.take();
                 }
             }
+            anyhow::ensure!(may_append, "simulated failure of an append");
             let has_news =
                 self.log.committed() != committed || self.block_reason() != blocked || !self.is_wanted();
             if has_news
