@@ -148,7 +148,7 @@ impl<E: Effects> ReplicaManager<E> {
         };
         // A log that is not led in that epoch any more may have other records there.
         match ends_of(&found).filter(|_| partition.check_leads(read.epoch).is_ok()) {
-            Some((first, end)) if from == read.from || first == read.from => Batches::Found(found, end),
+            Some((first, end)) if can_continue(read.from, from, first) => Batches::Found(found, end),
             _ => Batches::Refused(partition.leader_epoch()),
         }
     }
@@ -192,6 +192,11 @@ impl<E: Effects> ReplicaManager<E> {
         followed.remove(&key);
         Some(News::Resigned(key, known))
     }
+}
+
+/// Whether a follower whose log ends at `end` can take batches that were read at `from` and begin at `first`.
+fn can_continue(end: Offset, from: Offset, first: Offset) -> bool {
+    from == end || first == end
 }
 
 /// React to a failed read for a follower.
@@ -270,6 +275,7 @@ fn copy_from(parts: &[Bytes], mut at: usize, mut to: &mut [u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use model::RecordBatchBuilder;
+    use replication::AttachAt;
 
     use super::*;
 
@@ -292,6 +298,22 @@ mod tests {
         let after_gap = without_gaps(vec![batch.clone()], Offset(5));
         assert_eq!(copy_start(&after_gap, Offset(12)), Some(Offset(12)));
         assert_eq!(copy_start(&[batch], Offset(21)), Some(Offset(20)));
+    }
+
+    /// Replicas sweep by themselves, so the log start that one took from its leader may lie anywhere in its own gap of 5 to 19.
+    #[test]
+    fn a_follower_is_reset_or_served_wherever_it_ends_in_the_first_gap() {
+        let extent = |start, end| LogExtent { start, end, epochs: vec![(LeaderEpoch(1), start)] };
+        let batch = RecordBatchBuilder::new(Offset(20)).record(1, None, None).build();
+        let batches = without_gaps(vec![batch], Offset(5));
+        for (start, end) in (5..20).flat_map(|start| (1..20).map(move |end| (Offset(start), Offset(end)))) {
+            let (mut leader, follower) = (extent(start, Offset(21)), extent(Offset::ZERO, end));
+            if leader.is_copied_from_start(&follower) {
+                leader.start_with_batch(copy_start(&batches, start).expect("there is a batch"));
+            }
+            let (AttachAt::End(at) | AttachAt::LogStart(at)) = leader.attach_at(&follower);
+            assert!(at >= end && can_continue(at, at.max(start), Offset(5)), "start {start}, end {end}");
+        }
     }
 
     #[test]
