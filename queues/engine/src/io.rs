@@ -31,7 +31,7 @@ pub struct Config {
     pub rest_ms: u64,
     /// How long a gateway may be silent before its pipe is closed.
     pub silence_ms: u64,
-    /// The message bytes that may be on their way to one consumer.
+    /// The message bytes that may be on their way to one consumer. It shrinks while its gateway has a backlog.
     pub window_bytes: u64,
     /// A batch is closed after the step that takes it to this size.
     pub batch_bytes: usize,
@@ -121,8 +121,6 @@ pub struct TopicAppend {
     pub topic: Arc<str>,
     /// The runner's producer state, empty at first.
     pub producer: Vec<u8>,
-    /// The timestamp for the records.
-    pub timestamp_ms: i64,
     /// The messages, in order.
     pub messages: Vec<Message>,
 }
@@ -130,10 +128,12 @@ pub struct TopicAppend {
 /// The result of a [`TopicAppend`].
 #[derive(Debug, Clone)]
 pub enum TopicResult {
-    /// The messages are committed.
+    /// The messages are committed, except the refused ones.
     Appended {
         /// The state for the next append.
         producer: Vec<u8>,
+        /// The indexes of the messages that are too large. They are tried again under `at-least-once`, and otherwise dropped and counted.
+        refused: Vec<usize>,
     },
     /// Nothing was appended. The store commits the state and repeats the request.
     Prepared {

@@ -19,6 +19,8 @@ mod tests;
 
 /// What a publish costs in credit besides its message.
 const PUBLISH_OVERHEAD_BYTES: usize = 128;
+/// A store applies a settlement in one step, so merging stops at this many entries.
+const SETTLEMENT_ENTRIES_MAX: u64 = 512;
 
 /// A client of the gateway. The pipe keeps the order of each client's requests.
 pub type ClientId = u64;
@@ -187,6 +189,12 @@ impl<T> Pipe<T> {
     #[must_use]
     pub fn is_held_by(&self, client: ClientId) -> bool {
         self.held.contains_key(&client)
+    }
+
+    /// Whether the client has commands that wait for credit.
+    #[must_use]
+    pub fn has_waiting(&self, client: ClientId) -> bool {
+        self.waiting_by_client.contains_key(&client)
     }
 
     /// Note that delivered bytes have left the gateway, so that the consumer's window may grow.
@@ -380,12 +388,13 @@ pub fn credit_of(command: &Command) -> usize {
     }
 }
 
-/// Extend `earlier` by `later` if they settle adjacent entries in the same way. Returns whether they do.
+/// Extend `earlier` by `later` if they settle adjacent entries in the same way. Returns whether it did.
 #[inline]
 pub fn merge_settlements(earlier: &mut Command, later: &Command) -> bool {
-    if let Command::Settle { queue, last, how, .. } = earlier
+    if let Command::Settle { queue, first: start, last, how } = earlier
         && let Command::Settle { queue: same_queue, first, last: new_last, how: same_way } = *later
         && (*queue, *how, last.0.checked_add(1)) == (same_queue, same_way, Some(first.0))
+        && new_last.0.saturating_sub(start.0) < SETTLEMENT_ENTRIES_MAX
     {
         *last = new_last;
         return true;

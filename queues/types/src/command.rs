@@ -45,10 +45,9 @@ pub enum Command {
     Purge { queue: QueueId },
     /// Close the queue for good, before its definition is removed: `Removed`, `InUse` or `NotEmpty`.
     Delete { queue: QueueId, if_unused: bool, if_empty: bool },
-    /// Move up to `limit` of the messages that are ready now back to the queues where they died: `Removed`.
+    /// Move up to `limit` of the dead letters that are ready now back to the queues where they died: `Removed`.
     /// The move continues after the answer. A message without such a queue goes to the end of this one.
     Redrive { queue: QueueId, limit: u64 },
-
     /// Apply publishes and settlements in one batch. `Refused` if any publish was.
     Transaction(#[serde(deserialize_with = "without_nesting")] Vec<Command>),
 }

@@ -110,7 +110,9 @@ impl Message {
     }
 
     /// Whether the broker, and not the publisher, wrote its `x-death` header.
-    pub(crate) fn has_died(&self) -> bool {
+    #[must_use]
+    #[inline]
+    pub fn has_died(&self) -> bool {
         self.0[0] & HAS_DIED != 0
     }
 

@@ -23,6 +23,12 @@ const READ_PLACES: usize = 16;
 const NEARBY: u64 = 64;
 /// The memory that indexes a cached record or batch.
 const INDEX_BYTES: usize = 96;
+/// Fetched records share buffers of about this size. A delivery that waits for a slow socket keeps its buffer alive.
+const BUFFER_BYTES: usize = 16 << 10;
+/// A record counts as unreadable after this many failed reads in a row.
+const UNREADABLE_AFTER: u8 = 4;
+/// Failures are forgotten after this long without one.
+const FORGET_FAILURES_MS: u64 = 30_000;
 
 #[derive(Debug)]
 struct Written {
@@ -37,7 +43,7 @@ impl Written {
     }
 }
 
-/// The records of one read, which share a buffer.
+/// The records of one read.
 #[derive(Debug)]
 struct Fetched {
     offsets: Vec<u64>,
@@ -67,6 +73,10 @@ pub(crate) struct Cache {
     next_read: u64,
     failed: Vec<u64>,
     retry_at: Option<u64>,
+    /// How often the reads of a record have failed. It is read alone and only when needed, so that damage affects no other record.
+    failures: BTreeMap<u64, u8>,
+    /// When to clear them. Set by the first poll after a failure.
+    forget_at: Option<u64>,
     waiters: BTreeSet<(u64, QueueId)>,
 }
 
@@ -88,6 +98,10 @@ impl Cache {
     /// Whether a record that this queue waits for could not be read.
     pub(crate) fn has_failed(&self, queue: QueueId) -> bool {
         self.failed.iter().any(|&offset| self.is_awaited(offset, queue))
+    }
+
+    pub(crate) fn is_unreadable(&self, offset: u64) -> bool {
+        self.failures.get(&offset).is_some_and(|&count| count >= UNREADABLE_AFTER)
     }
 
     pub(crate) fn is_awaited(&self, offset: u64, queue: QueueId) -> bool {
@@ -125,7 +139,10 @@ impl Cache {
             if memory > self.budget / 8 || self.asked_memory > self.budget / 4 {
                 break;
             }
-            if body.offset < self.written_from && !self.records.contains_key(&body.offset) {
+            if body.offset < self.written_from
+                && !self.records.contains_key(&body.offset)
+                && !self.failures.contains_key(&body.offset)
+            {
                 self.ask(body);
             }
             count += 1;
@@ -151,12 +168,15 @@ impl Cache {
 
     pub(crate) fn read_done(&mut self, id: u64, batches: &[Bytes]) -> Result<(), BadRecord> {
         let Some(wanted) = self.reading.remove(&id) else { return Ok(()) };
-        let found = find(&wanted, batches).inspect_err(|_| self.failed.extend(&wanted))?;
-        // The copy keeps a small record from holding a large read buffer.
-        let mut buffer = Bytes::from(found.iter().map(|(_, value)| *value).collect::<Vec<_>>().concat());
-        let memory = buffer.len() + found.len() * INDEX_BYTES;
-        for &(offset, value) in &found {
+        let found = find(&wanted, batches).inspect_err(|_| self.fail(&wanted))?;
+        let memory = found.iter().map(|(_, value)| value.len() + INDEX_BYTES).sum();
+        let mut buffer = Bytes::new();
+        for (index, &(offset, value)) in found.iter().enumerate() {
+            if buffer.is_empty() {
+                buffer = copy_first(&found[index..]);
+            }
             self.records.insert(offset, buffer.split_to(value.len()));
+            self.failures.remove(&offset);
             self.finish(offset);
         }
         for offset in wanted.into_iter().rev().filter(|offset| self.asked.contains_key(offset)) {
@@ -169,11 +189,30 @@ impl Cache {
     }
 
     pub(crate) fn read_failed(&mut self, id: u64) {
-        self.failed.extend(self.reading.remove(&id).unwrap_or_default());
+        if let Some(wanted) = self.reading.remove(&id) {
+            self.fail(&wanted);
+        }
+    }
+
+    /// Only a record that has failed alone has to wait before it is read again.
+    fn fail(&mut self, wanted: &[u64]) {
+        self.forget_at = None;
+        for &offset in wanted {
+            let count = self.failures.entry(offset).or_default();
+            *count = count.saturating_add(1);
+            if wanted.len() == 1 {
+                self.failed.push(offset);
+            } else {
+                self.finish(offset);
+            }
+        }
     }
 
     /// After a pause, forget the failed reads. Whatever still needs their records asks again.
     pub(crate) fn retry(&mut self, now: u64) {
+        if !self.failures.is_empty() && *self.forget_at.get_or_insert(now + FORGET_FAILURES_MS) <= now {
+            self.failures.clear();
+        }
         if !self.failed.is_empty() && *self.retry_at.get_or_insert(now + RETRY_MS) <= now {
             self.retry_at = None;
             for offset in std::mem::take(&mut self.failed) {
@@ -216,9 +255,12 @@ impl Cache {
 
     fn start_read(&mut self, committed: u64) -> Read {
         let (mut offsets, mut bytes, mut places) = (Vec::<u64>::new(), 0, 0);
+        let may_share = |offset: &u64| !self.failures.contains_key(offset);
         while bytes < READ_BYTES
             && places < READ_PLACES
-            && let Some(offset) = self.queued.pop_front_if(|offset| *offset < committed)
+            && let Some(offset) = self.queued.pop_front_if(|next| {
+                *next < committed && offsets.first().is_none_or(|first| may_share(first) && may_share(next))
+            })
         {
             bytes += self.asked.get(&offset).unwrap_or(&0);
             places += usize::from(offsets.last().is_none_or(|last| last.abs_diff(offset) > NEARBY));
@@ -229,6 +271,19 @@ impl Cache {
         self.reading.insert(self.next_read, offsets.clone());
         Read { id: self.next_read, offsets }
     }
+}
+
+/// The values of as many records as fit into a buffer, and at least one.
+fn copy_first(records: &[(u64, &[u8])]) -> Bytes {
+    let (mut values, mut bytes) = (Vec::new(), 0);
+    for &(_, value) in records {
+        bytes += value.len();
+        if bytes > BUFFER_BYTES && !values.is_empty() {
+            break;
+        }
+        values.push(value);
+    }
+    values.concat().into()
 }
 
 /// The records of `batches` whose offsets are in the ascending list `wanted`.

@@ -5,6 +5,7 @@ use std::mem;
 use queue_types::{Command, PipeId, ToStore};
 
 use super::{Phase, Pipe, credit_of};
+use crate::state::windows::WINDOW_BYTES_MIN;
 
 /// The longest time between two frames. A store closes a pipe after five times as much silence.
 pub(super) const KEEP_ALIVE_MS: u64 = 2_000;
@@ -13,8 +14,6 @@ pub(super) const IDLE_MS: u64 = 60_000;
 /// A frame ends with the command that reaches either limit.
 const FRAME_BYTES: usize = 1 << 20;
 const FRAME_COMMANDS: usize = 4_096;
-/// Drained bytes are reported at this amount, and otherwise with the next frame.
-const DRAINED_BYTES: u64 = 64 << 10;
 
 impl<T> Pipe<T> {
     /// The frames to send now. Call it after any input, and at least once a second. It may add outputs, and close an idle pipe.
@@ -39,7 +38,8 @@ impl<T> Pipe<T> {
             frames.push(self.next_commands(pipe));
             self.last_frame_ms = now_ms;
         }
-        if self.drained_bytes >= DRAINED_BYTES || (self.drained_bytes > 0 && !frames.is_empty()) {
+        // A smaller amount cannot have filled a window, so it waits for the next frame.
+        if self.drained_bytes >= WINDOW_BYTES_MIN || (self.drained_bytes > 0 && !frames.is_empty()) {
             self.drained_bytes = 0;
             let drained = mem::take(&mut self.drained).into_iter();
             let bytes = drained.filter_map(|(id, bytes)| Some((self.consumers.get(&id)?.queue, id, bytes)));

@@ -20,9 +20,6 @@ pub(crate) struct Consumer {
     /// The number of its last delivery.
     delivered: u64,
     pub(crate) unacked: u32,
-    /// Delivered bytes that have not left the gateway.
-    #[serde(skip)]
-    pub(crate) unsent: u64,
     #[serde(skip)]
     has_turn: bool,
 }
@@ -117,7 +114,7 @@ impl Consumers {
     }
 
     /// Count a delivery, and return its number.
-    pub(super) fn serve(&mut self, key: ConsumerKey, bytes: u32) -> Option<u64> {
+    pub(super) fn serve(&mut self, key: ConsumerKey) -> Option<u64> {
         if let Some(turn) = self.turns.pop_front_if(|turn| turn.1 == key) {
             self.add_turn(turn);
         }
@@ -125,7 +122,6 @@ impl Consumers {
         let consumer = self.all.get_mut(&key)?;
         consumer.unacked = consumer.unacked.checked_add(1)?;
         consumer.delivered = consumer.delivered.checked_add(1)?;
-        consumer.unsent += u64::from(bytes);
         Some(consumer.delivered)
     }
 
@@ -133,16 +129,16 @@ impl Consumers {
     pub(crate) fn next(
         &mut self,
         settings: &QueueSettings,
-        has_credit: impl Fn(PipeId, &Consumer) -> bool,
+        has_credit: impl Fn(ConsumerKey, &Consumer) -> bool,
     ) -> Option<(ConsumerKey, u64)> {
         if settings.single_active_consumer {
             let key = self.single_active(settings.kind)?;
             let consumer = self.all.get(&key)?;
-            return has_credit(key.0, consumer).then_some((key, consumer.delivered + 1));
+            return has_credit(key, consumer).then_some((key, consumer.delivered + 1));
         }
         while let Some(&(_, key)) = self.turns.front() {
             if let Some(consumer) = self.all.get_mut(&key) {
-                if has_credit(key.0, consumer) {
+                if has_credit(key, consumer) {
                     return Some((key, consumer.delivered + 1));
                 }
                 consumer.has_turn = false;

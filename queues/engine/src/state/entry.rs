@@ -79,6 +79,8 @@ pub(crate) struct Entry {
     pub(crate) failures: u32,
     pub(crate) redelivered: bool,
     pub(crate) priority: u8,
+    /// Whether its message had died before it came to this queue.
+    pub(crate) is_dead_letter: bool,
     /// Why it is in the outbox, unless its delay has passed.
     pub(crate) death: Option<DeathReason>,
 }

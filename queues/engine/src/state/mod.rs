@@ -14,6 +14,7 @@ pub(crate) mod pipes;
 pub(crate) mod queue;
 pub(crate) mod timers;
 pub(crate) mod transfers;
+pub(crate) mod windows;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

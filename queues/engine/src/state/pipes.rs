@@ -6,6 +6,7 @@ use queue_types::{ConsumerId, FromStore, Message, Outcome, PipeId, QueueId, Send
 use serde::{Deserialize, Serialize};
 
 use super::entry::Entry;
+use super::windows::Windows;
 
 /// What a store remembers about a command until its sender has seen the answer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,7 +55,7 @@ pub(crate) struct Session {
     pub(crate) events: Vec<FromStore>,
     /// Frames that wait for a newer table or for a read.
     pub(crate) parked: VecDeque<ToStore>,
-
+    pub(crate) windows: Windows,
     /// The messages that a parked `Resume` has collected, by offset.
     pub(crate) collected: BTreeMap<u64, Message>,
     /// The cache's `arrivals` at its last attempt.

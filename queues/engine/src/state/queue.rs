@@ -51,7 +51,7 @@ pub(crate) enum Change {
     /// Drop everything but the outbox. Routing that needs the definition, which the topology is about to lose.
     Close(Box<QueueInfo>),
     Redrive(Option<Box<Redrive>>),
-    /// The redrive has handled one more entry.
+    /// The redrive has handled one more dead letter.
     Redriven,
     /// Remove all consumers of a closed pipe.
     DetachAll(PipeId),
@@ -70,7 +70,10 @@ pub(crate) struct Open {
 /// A redrive in progress.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Redrive {
+    /// How many dead letters it has yet to handle.
     pub(crate) left: u64,
+    /// Whether it continues to the ends after the last dead letter, so that the other messages keep their order.
+    pub(crate) is_whole: bool,
     /// For each priority, highest first, the id after the last entry to move.
     pub(crate) ends: Vec<u64>,
 }
@@ -130,6 +133,7 @@ pub(crate) struct Queue {
     /// How many ids were given out. A new FIFO counts from here, so no id is used twice.
     pushed: u64,
     pub(crate) ready: Totals,
+    pub(crate) ready_dead_letters: u64,
     pub(crate) open: BTreeMap<u64, Open>,
     unacked: Totals,
     pub(crate) delayed: Totals,
@@ -201,7 +205,7 @@ impl Queue {
             Change::Redrive(redrive) => self.redrive.clone_from(redrive),
             Change::Redriven => {
                 let redrive = self.redrive.as_mut()?;
-                redrive.left = redrive.left.checked_sub(1)?;
+                redrive.left = redrive.left.saturating_sub(1);
             }
         }
         Some(0)
@@ -212,6 +216,7 @@ impl Queue {
         let fifo = FifoId::of(entry.id);
         if fifo.is_ready() {
             self.ready.add(entry);
+            self.ready_dead_letters = self.ready_dead_letters.wrapping_add(entry.is_dead_letter.into());
         }
         self.fifo_mut(fifo)
     }
@@ -220,13 +225,13 @@ impl Queue {
         let fifo = FifoId::of(entry.id);
         if fifo.is_ready() {
             self.ready.subtract(entry);
+            self.ready_dead_letters = self.ready_dead_letters.wrapping_sub(entry.is_dead_letter.into());
         }
         self.fifo_mut(fifo).remove(entry)
     }
 
     fn hold(&mut self, entry: &Entry, pipe: PipeId, consumer: Option<ConsumerId>) -> Option<()> {
-        let number =
-            consumer.map_or(Some(0), |consumer| self.consumers.serve((pipe, consumer), entry.bytes))?;
+        let number = consumer.map_or(Some(0), |consumer| self.consumers.serve((pipe, consumer)))?;
         self.unacked.add(entry);
         let open = Open { entry: *entry, pipe, consumer: consumer.unwrap_or_default(), number };
         self.open.insert(entry.id, open).is_none().then_some(())
@@ -247,6 +252,7 @@ impl Queue {
     fn clear(&mut self, timers_from: u64, keep: &[FifoId]) -> u64 {
         self.timers_from = timers_from;
         self.ready = Totals::default();
+        self.ready_dead_letters = 0;
         self.redrive = None;
         let dropped = self.fifos.extract_if(.., |fifo| !keep.contains(&fifo.id));
         dropped

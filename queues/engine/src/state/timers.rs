@@ -61,8 +61,8 @@ pub(crate) enum TimerChange {
     Spill(VecDeque<TimerPage>),
     /// Remove the first timer of the heap.
     Pop,
-    /// The first run continues with this key of its first page, or else with its next page.
-    Advance(Option<TimerKey>),
+    /// The run with this index continues with this key of its first page, or else with its next page.
+    Advance(usize, Option<TimerKey>),
     /// Remove all timers, because all are cancelled.
     Clear,
 }
@@ -87,8 +87,9 @@ impl Timers {
                 self.runs.insert(pages.front()?.first, Run { pages: pages.clone(), loaded: Vec::new() });
             }
             TimerChange::Pop => drop(self.heap.pop_first()?),
-            TimerChange::Advance(next) => {
-                let (_, mut run) = self.runs.pop_first()?;
+            TimerChange::Advance(index, next) => {
+                let key = *self.runs.keys().nth(*index)?;
+                let mut run = self.runs.remove(&key)?;
                 if next.is_none() {
                     run.pages.pop_front();
                     run.loaded = Vec::new();

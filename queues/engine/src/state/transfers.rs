@@ -24,6 +24,9 @@ pub(crate) struct Transfer {
     /// It is sent once the log is committed up to here.
     #[serde(skip)]
     pub(crate) logged_by: u64,
+    /// Whether its topic has refused it as too large.
+    #[serde(skip)]
+    pub(crate) was_refused: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -31,8 +34,8 @@ pub(crate) enum TransferChange {
     Add(Destination, Transfer),
     /// This many transfers at the front are finished.
     Done(Destination, usize),
-    /// The next append to a topic has this many transfers and this timestamp.
-    Seal(Destination, usize, i64),
+    /// The next append to a topic has this many transfers.
+    Seal(Destination, usize),
     /// The producer state for a topic's next append.
     Producer(Destination, Vec<u8>),
 }
@@ -58,7 +61,7 @@ pub(crate) struct Outbound {
     /// The command number before that of the first transfer.
     pub(crate) done: u64,
     pub(crate) transfers: VecDeque<Transfer>,
-    pub(crate) sealed: Option<(usize, i64)>,
+    pub(crate) sealed: Option<usize>,
     pub(crate) producer: Vec<u8>,
     #[serde(skip)]
     pub(crate) progress: Progress,
@@ -85,9 +88,7 @@ impl Transfers {
                 *count = count.checked_add(1)?;
             }
             TransferChange::Done(to, count) => return self.finish(to, *count),
-            TransferChange::Seal(to, count, timestamp) => {
-                self.to.get_mut(to)?.sealed = Some((*count, *timestamp))
-            }
+            TransferChange::Seal(to, count) => self.to.get_mut(to)?.sealed = Some(*count),
             TransferChange::Producer(to, producer) => self.to.get_mut(to)?.producer.clone_from(producer),
         }
         Some(0)

@@ -6,6 +6,7 @@ use super::Store;
 use super::context::Held;
 use super::mark::Mark;
 use crate::clock::RETRY_MS;
+use crate::log::PAGE_BYTES;
 use crate::log::format::{self, Header};
 use crate::state::Effect;
 use crate::state::timers::TimerChange;
@@ -128,6 +129,10 @@ impl Store {
         self.checkpoints.marked_at = self.cx.now.time;
         log.header.garbage = (log.header.garbage - before.garbage).saturating_add(mark.borrowed_bytes);
         log.header.log_bytes = log.header.log_bytes - before.log_bytes + live.bytes();
+        if mark.is_partial {
+            // Enough for an idle store to mark again, since the page may become readable or be purged.
+            log.add_garbage(log.header.log_bytes / 32 + u64::from(PAGE_BYTES));
+        }
         log.header.anchors.live = Some(log.add_record(live.encode()));
         self.cx.hold(Held::Live(live));
         self.cx.copied_bytes = 0;

@@ -212,9 +212,13 @@ impl Visit<'_> {
 
     fn redrive(&mut self, limit: u64) -> Outcome {
         let running = self.queue.redrive.as_ref().map_or(0, |redrive| redrive.left);
-        let added = limit.min(self.queue.ready.count.saturating_sub(running));
-        let ends = self.queue.ready_fifos().map(|fifo| fifo.end_id()).collect();
-        self.change(&Change::Redrive(Some(Box::new(Redrive { left: running + added, ends }))));
+        let available = self.queue.ready_dead_letters.saturating_sub(running);
+        let added = limit.min(available);
+        if added > 0 {
+            let ends = self.queue.ready_fifos().map(|fifo| fifo.end_id()).collect();
+            let redrive = Redrive { left: running + added, is_whole: limit > available, ends };
+            self.change(&Change::Redrive(Some(Box::new(redrive))));
+        }
         Outcome::Removed(added)
     }
 }

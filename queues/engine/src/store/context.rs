@@ -73,6 +73,7 @@ impl Context {
     pub(super) fn new(mut config: Config, log: Log, mut common: Common, now: Now) -> Self {
         config.page_entries = config.page_entries.clamp(1, PAGE_SPAN);
         config.work_per_poll = config.work_per_poll.max(1);
+        config.window_bytes = config.window_bytes.max(1);
         let clock = Clock::after(log.header.stamp, now);
         let now = clock.read(now);
         for pipe in common.pipes.open.values_mut() {

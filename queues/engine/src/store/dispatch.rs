@@ -40,11 +40,12 @@ impl Visit<'_> {
             Pressure::High => CAPPED_PREFETCH,
             Pressure::Full => 1,
         };
-        self.queue.consumers.next(self.queue.volatile.settings(), |pipe, consumer| {
+        self.queue.consumers.next(self.queue.volatile.settings(), |(pipe, id), consumer| {
             (consumer.prefetch == 0 || consumer.unacked < consumer.prefetch)
                 && consumer.unacked < cap
-                && consumer.unsent < cx.config.window_bytes
-                && cx.common.pipes.open.get(&pipe).is_some_and(|pipe| pipe.session.is_connected)
+                && cx.common.pipes.open.get(&pipe).is_some_and(|pipe| {
+                    pipe.session.is_connected && pipe.session.windows.is_open(id, cx.config.window_bytes)
+                })
         })
     }
 
@@ -116,11 +117,10 @@ impl Visit<'_> {
         number: u64,
     ) {
         self.count_delivery(entry);
-        self.cx.session(pipe).send(FromStore::Deliver {
-            consumer,
-            number,
-            delivery: entry.delivery(message),
-        });
+        let window_bytes = self.cx.config.window_bytes;
+        let session = self.cx.session(pipe);
+        session.windows.fill(consumer, entry.bytes, window_bytes);
+        session.send(FromStore::Deliver { consumer, number, delivery: entry.delivery(message) });
     }
 
     /// Return the open entries of closed pipes. Nothing is delivered until all are back, so they keep their order.
@@ -147,12 +147,15 @@ impl Visit<'_> {
         if how == Settlement::Ack {
             let before = self.queue.open.len();
             self.change(&Change::Settle { pipe, first, last });
-            self.queue.volatile.counters.acked += (before - self.queue.open.len()) as u64;
+            let count = before - self.queue.open.len();
+            self.queue.volatile.counters.acked += count as u64;
+            self.cx.work += count / 4;
             return;
         }
         let held = self.queue.open.range(first..=last).filter(|(_, open)| open.pipe == pipe);
         let entries: Vec<Entry> = held.map(|(_, open)| open.entry).collect();
         self.change(&Change::Settle { pipe, first, last });
+        self.cx.work += entries.len() / 4;
         for entry in entries {
             match how {
                 Settlement::Ack => {}

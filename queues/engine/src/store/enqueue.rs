@@ -57,7 +57,8 @@ impl Visit<'_> {
         let expiry =
             Expiry::new(envelope.ttl_ms.unwrap_or(NEVER).min(settings.message_ttl_ms.unwrap_or(NEVER)));
         let priority = envelope.priority.unwrap_or(settings.default_priority).min(settings.max_priority);
-        let entry = Entry { offset, bytes, payload, expiry, priority, ..Entry::default() };
+        let is_dead_letter = arrival.message.has_died();
+        let entry = Entry { offset, bytes, payload, expiry, priority, is_dead_letter, ..Entry::default() };
         if is_refused {
             self.dead_letter(entry, DeathReason::MaxLength);
             return false;

@@ -27,11 +27,11 @@ impl Store {
         session.heard_at = time;
         match &frame {
             ToStore::Sent { bytes, .. } => {
+                let window_bytes = self.cx.config.window_bytes;
                 for &(id, consumer, bytes) in bytes {
+                    self.cx.session(pipe).windows.drain(consumer, bytes, window_bytes);
                     let Some(queue) = self.queues.get_mut(&id) else { continue };
-                    queue
-                        .consumers
-                        .update((pipe, consumer), |it| it.unsent = it.unsent.saturating_sub(bytes));
+                    queue.consumers.update((pipe, consumer), |_| ());
                     self.cx.schedule(id, queue);
                 }
                 return;
@@ -39,7 +39,10 @@ impl Store {
             ToStore::Resume { .. } => self.cx.disconnect(from, pipe),
             ToStore::Commands { .. } if !session.is_connected && session.parked.is_empty() => return,
             ToStore::Commands { seen, commands, .. } => {
-                session.acknowledge(*seen);
+                // A parked `Resume` needs the notes that its sender had not seen when it was sent.
+                if session.is_connected {
+                    session.acknowledge(*seen);
+                }
                 let is_parked = session.parked.back().is_some_and(|last| end_of(last) >= end_of(&frame));
                 if commands.is_empty() || is_parked {
                     return session.answer();
@@ -66,7 +69,8 @@ impl Store {
             let is_done = match &frame {
                 ToStore::Close { .. } => return self.cx.close_pipe(pipe),
                 ToStore::Resume { received, .. } => self.resume(pipe, received),
-                ToStore::Commands { first, table, commands, .. } => {
+                ToStore::Commands { first, seen, table, commands, .. } => {
+                    self.cx.session(pipe).acknowledge(*seen);
                     *table <= catalog.version() && self.run_commands(pipe, *first, commands, limit, catalog)
                 }
                 ToStore::Open { .. } | ToStore::Sent { .. } => true,

@@ -30,6 +30,8 @@ pub(super) struct Mark {
     pub(super) live: Live,
     /// The bytes that are marked only for the sake of a read or an answer. No effect will report their death.
     pub(super) borrowed_bytes: u64,
+    /// Whether it has given up on an unreadable page.
+    pub(super) is_partial: bool,
     bodies: Vec<Body>,
     pages: Vec<(u64, Needed)>,
     /// The first pending timer of each queue that had any. A later purge does not count, because the timer may have fired before it.
@@ -62,8 +64,15 @@ impl Store {
             }
         }
         let lacks_timers = planted(Mutant::MarksInSlices);
-        let mut mark =
-            Mark { live: Live::new(below), borrowed_bytes, bodies, pages, timers_from, lacks_timers };
+        let mut mark = Mark {
+            live: Live::new(below),
+            borrowed_bytes,
+            is_partial: false,
+            bodies,
+            pages,
+            timers_from,
+            lacks_timers,
+        };
         if !lacks_timers && !planted(Mutant::TimersNotMarked) {
             mark.add_timers(&common.timers, &self.queues);
         }
@@ -95,9 +104,15 @@ impl Mark {
                 if entries.is_none() || self.pages.len().is_multiple_of(16) {
                     cx.log.cache.read_ahead(self.pages.iter().rev().take(64).map(|page| Body::page(page.0)));
                 }
-                let Some(entries) = entries else { return false };
+                if entries.is_none() {
+                    if !cx.log.cache.is_unreadable(offset) {
+                        return false;
+                    }
+                    self.live.keep_through(offset);
+                    self.is_partial = true;
+                }
                 self.pages.pop();
-                work += 1 + entries;
+                work += 1 + entries.unwrap_or(0);
             } else if std::mem::take(&mut self.lacks_timers) {
                 self.add_timers(&cx.common.timers, queues);
             } else {

@@ -97,7 +97,7 @@ impl Store {
         self.cx.log.cache.read_done(id, batches)
     }
 
-    /// A read has failed. It is requested again after a second.
+    /// A read has failed. Its records are requested again, one at a time.
     pub fn read_failed(&mut self, id: u64) {
         self.cx.log.cache.read_failed(id);
     }

@@ -61,7 +61,8 @@ impl Visit<'_> {
         }
         let redrive = self.queue.redrive.as_ref()?;
         let head = |end: u64| self.queue.fifo(FifoId::of(end))?.head_id().filter(|&head| head < end);
-        let next = redrive.ends.iter().find_map(|&end| head(end)).filter(|_| redrive.left > 0);
+        let next =
+            redrive.ends.iter().find_map(|&end| head(end)).filter(|_| redrive.left > 0 || redrive.is_whole);
         if next.is_none() {
             self.change(&Change::Redrive(None));
         }
@@ -106,7 +107,9 @@ impl Visit<'_> {
     fn remove_outgoing(&mut self, entry: Entry) {
         self.change(&Change::Remove(entry));
         if FifoId::of(entry.id).is_ready() {
-            self.change(&Change::Redriven);
+            if entry.is_dead_letter {
+                self.change(&Change::Redriven);
+            }
             self.continue_later();
         }
     }
@@ -183,7 +186,14 @@ impl Store {
                 self.publish(&queues, &mut arrival, delay_ms, catalog, &mut Vec::new());
             } else {
                 let body = arrival.write(&mut self.cx.log);
-                let transfer = Transfer { source: id, body, queues, delay_ms, logged_by: self.cx.log.end() };
+                let transfer = Transfer {
+                    source: id,
+                    body,
+                    queues,
+                    delay_ms,
+                    logged_by: self.cx.log.end(),
+                    was_refused: false,
+                };
                 self.cx.change_transfers(&TransferChange::Add(to, transfer));
             }
         }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use queue_types::{ConsumerId, FromStore, Outcome, PipeId, QueueId};
 
 use super::Store;
-
 use crate::state::entry::Entry;
 use crate::state::pipes::Note;
+use crate::state::windows::Windows;
 
 /// The entries that were delivered and not received, by consumer and delivery number.
 type Missed = BTreeMap<(ConsumerId, u64), Entry>;
@@ -96,15 +96,18 @@ impl Store {
     }
 
     fn reset_windows(&mut self, pipe: PipeId, consumers: &Known, missed: &Missed) {
+        let mut windows = Windows::default();
         for id in queues_of(consumers) {
             let Some(queue) = self.queues.get_mut(&id) else { continue };
             for key in queue.consumers.keys().filter(|key| key.0 == pipe).collect::<Vec<_>>() {
-                let resent =
-                    missed.range((key.1, 0)..=(key.1, u64::MAX)).map(|(_, entry)| u64::from(entry.bytes));
-                queue.consumers.update(key, |consumer| consumer.unsent = resent.sum());
+                for (_, entry) in missed.range((key.1, 0)..=(key.1, u64::MAX)) {
+                    windows.fill(key.1, entry.bytes, self.cx.config.window_bytes);
+                }
+                queue.consumers.update(key, |_| ());
             }
             self.cx.schedule(id, queue);
         }
+        self.cx.session(pipe).windows = windows;
     }
 
     /// Each consumer's deliveries go after the answer to its `Attach`, and before the answer to its `Detach`.

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use queue_types::{Command, FromStore, GatewayId, PipeId, StoreId, TableVersion, ToStore};
+use queue_types::{
+    Command, FromStore, GatewayId, PipeId, QueueId, QueueInfo, StoreId, TableVersion, ToStore,
+};
 
 use super::Store;
 use super::context::Context;
 use crate::clock::{NEVER, RETRY_MS};
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
-use crate::state::transfers::{Destination, Outbound, Progress, TransferChange};
+use crate::state::transfers::{Destination, Outbound, Progress, Transfer, TransferChange};
 use crate::{Output, TopicAppend, TopicResult};
 
 /// The bytes in flight to one store. One message may exceed it.
@@ -50,14 +52,38 @@ impl Store {
             TopicResult::Prepared { producer } => {
                 self.cx.prepare_append(&to, &TransferChange::Producer(to.clone(), producer))
             }
-            TopicResult::Appended { producer } => {
+            TopicResult::Appended { producer, refused } => {
                 self.cx.change_transfers(&TransferChange::Producer(to.clone(), producer));
-                self.cx.finish_transfers(to, count);
+                for index in refused.into_iter().filter(|&index| index < count) {
+                    self.handle_refusal(&to, index);
+                }
+                self.cx.finish_transfers(to.clone(), count);
+                if let Some(outbound) = self.cx.common.transfers.to.get_mut(&to)
+                    && !outbound.transfers.is_empty()
+                    && outbound.transfers.iter().all(|it| it.was_refused)
+                {
+                    outbound.progress.failures = 1;
+                }
             }
             TopicResult::Gone => {
                 self.cx.change_transfers(&TransferChange::Producer(to.clone(), Vec::new()));
                 self.drop_transfers(to, count);
             }
+        }
+    }
+
+    /// Add a refused transfer again after the others, or count it as dropped.
+    fn handle_refusal(&mut self, to: &Destination, index: usize) {
+        let transfer = &self.cx.common.transfers.to[to].transfers[index];
+        let Some(source) = self.queues.get_mut(&transfer.source) else { return };
+        let must_keep =
+            |info: &QueueInfo| info.settings.dead_letter.as_ref().is_some_and(|it| it.at_least_once);
+        // A new leader may not have looked up the definition yet.
+        if source.closed.is_none() && source.volatile.info.as_ref().is_none_or(must_keep) {
+            let again = Transfer { was_refused: true, ..transfer.clone() };
+            self.cx.change_transfers(&TransferChange::Add(to.clone(), again));
+        } else {
+            source.volatile.counters.dropped += 1;
         }
     }
 
@@ -115,13 +141,13 @@ impl Context {
             self.wake_at = self.wake_at.min(outbound.progress.retry_at.unwrap_or(NEVER));
         }
         for (to, count) in unsealed {
-            self.prepare_append(&to, &TransferChange::Seal(to.clone(), count, self.now.wall_ms));
+            self.prepare_append(&to, &TransferChange::Seal(to.clone(), count));
         }
     }
 }
 
 impl Outbound {
-    fn next_frame(&mut self, log: &mut Log, table: TableVersion, now: u64) -> Option<ToStore> {
+    fn next_frame(&mut self, log: &mut Log, mut table: TableVersion, now: u64) -> Option<ToStore> {
         let progress = &mut self.progress;
         if progress.retry_at.is_some_and(|at| at <= now) {
             *progress = Progress { failures: (progress.failures + 1).min(3), ..Progress::default() };
@@ -136,6 +162,9 @@ impl Outbound {
                 log.cache.read_ahead(self.transfers.range(progress.sent..).take(256).map(|it| it.body));
                 break;
             };
+            // An earlier leader may have routed it by a newer table. The receiver must not take its queues for deleted.
+            let recorded = transfer.queues.iter().filter(|id| id.0 < QueueId::UNRECORDED);
+            table = recorded.map(|id| TableVersion(id.0 + 1)).fold(table, Ord::max);
             commands.push(Command::Publish {
                 queues: transfer.queues.clone(),
                 message,
@@ -161,7 +190,7 @@ impl Outbound {
     }
 
     fn next_append(&mut self, topic: &Arc<str>, log: &mut Log, now: u64) -> Option<TopicAppend> {
-        let (count, timestamp_ms) = self.sealed?;
+        let count = self.sealed?;
         let progress = &mut self.progress;
         if std::mem::take(&mut progress.failures) > 0 {
             progress.retry_at = Some(now + RETRY_MS);
@@ -178,6 +207,6 @@ impl Outbound {
         }
         let messages = std::mem::take(&mut progress.collected);
         progress.sent = messages.len();
-        Some(TopicAppend { topic: topic.clone(), producer: self.producer.clone(), timestamp_ms, messages })
+        Some(TopicAppend { topic: topic.clone(), producer: self.producer.clone(), messages })
     }
 }

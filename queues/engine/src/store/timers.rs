@@ -8,12 +8,14 @@ use super::visit::Visit;
 use crate::log::format;
 use crate::state::entry::{Body, Entry, FifoId};
 use crate::state::queue::Change;
-use crate::state::timers::{Timer, TimerChange, TimerKey, TimerPage};
+use crate::state::timers::{Timer, TimerChange, TimerKey, TimerPage, Timers};
 use crate::state::tree_memory;
 
-/// Pages and bodies are read this long before they are due.
+/// Pages are read this long before they are due, and bodies half as long.
 const READ_AHEAD_MS: u64 = 200;
-const READ_AHEAD_EVERY_MS: u64 = 50;
+const READ_AHEAD_EVERY_MS: u64 = 20;
+/// How many pages of one run are read ahead.
+const READ_AHEAD_PAGES: usize = 32;
 
 impl Visit<'_> {
     pub(super) fn delay(&mut self, entry: Entry, delay_ms: u64) {
@@ -43,20 +45,31 @@ impl Visit<'_> {
 impl Context {
     fn spill_timers(&mut self) {
         let timers: Vec<_> = self.common.timers.heap.iter().collect();
-        // Every run may have a page in memory, so these pages are smaller than those of queues.
-        let pages = timers.chunks(self.config.page_entries.div_ceil(4).max(2));
+        // Each run may have one page in memory, and has a descriptor for each of the others. This size about minimizes their sum.
+        let pages = timers.chunks((timers.len() / 2).isqrt().max(2));
         let pages = pages
             .map(|page| TimerPage { offset: self.log.add_record(format::encode(page)), first: *page[0].0 });
         let change = TimerChange::Spill(pages.collect());
         self.change_timers(&change);
     }
 
-    /// Remove the first timer, which has this key. Returns `None` while its page is read.
+    /// The timer that fires next. A run with an unreadable page does not hold up the others.
+    fn next_timer(&self) -> Option<TimerKey> {
+        let Timers { heap, runs, .. } = &self.common.timers;
+        let is_unreadable = |page: &TimerPage| self.log.cache.is_unreadable(page.offset);
+        let run = runs
+            .iter()
+            .find(|(_, run)| !run.loaded.is_empty() || !run.pages.front().is_some_and(is_unreadable));
+        heap.keys().next().into_iter().chain(run.map(|(key, _)| key)).min().copied()
+    }
+
+    /// Remove the next timer, which has this key. Returns `None` while its page is read.
     fn pop_timer(&mut self, key: TimerKey) -> Option<Timer> {
+        let index = self.common.timers.runs.keys().take_while(|&&earlier| earlier < key).count();
         let (timer, change) = match self.common.timers.runs.get_mut(&key) {
             Some(run) => {
                 let upcoming = run.upcoming(key, &mut self.log);
-                (upcoming.first()?.1, TimerChange::Advance(upcoming.get(1).map(|next| next.0)))
+                (upcoming.first()?.1, TimerChange::Advance(index, upcoming.get(1).map(|next| next.0)))
             }
             None => (*self.common.timers.heap.get(&key)?, TimerChange::Pop),
         };
@@ -68,7 +81,7 @@ impl Context {
 impl Store {
     pub(super) fn fire_timers(&mut self, catalog: &dyn Catalog) {
         for _ in 0..self.cx.config.work_per_queue() {
-            let Some(key) = self.cx.common.timers.first().filter(|key| key.due <= self.cx.now.time) else {
+            let Some(key) = self.cx.next_timer().filter(|key| key.due <= self.cx.now.time) else {
                 return;
             };
             let Some(timer) = self.cx.pop_timer(key) else { return };
@@ -86,24 +99,38 @@ impl Store {
     pub(super) fn watch_timers(&mut self) {
         let Some(first) = self.cx.common.timers.first() else { return };
         // A timer that is still due waits for a read, or for the poll that `fire_timers` has asked for.
-        if first.due > self.cx.now.time {
-            self.cx.wake(first.due);
+        if let Some(next) = self.cx.next_timer().filter(|next| next.due > self.cx.now.time) {
+            self.cx.wake(next.due);
         }
         if !self.cx.is_due(first.due.saturating_sub(READ_AHEAD_MS).max(self.timers_read_at)) {
             return;
         }
         self.timers_read_at = self.cx.now.time + READ_AHEAD_EVERY_MS;
         self.cx.wake(self.timers_read_at);
-        let horizon = TimerKey { due: self.cx.now.time + READ_AHEAD_MS, number: u64::MAX };
+        self.read_ahead_for_timers();
+    }
+
+    fn read_ahead_for_timers(&mut self) {
+        let after = |ms: u64| TimerKey { due: self.cx.now.time + ms, number: u64::MAX };
+        let (page_horizon, horizon) = (after(READ_AHEAD_MS), after(READ_AHEAD_MS / 2));
         let Context { common, log, config, .. } = &mut self.cx;
         let limit = 2 * config.work_per_poll;
         let mut soon: Vec<_> =
             common.timers.heap.range(..horizon).take(limit).map(|(key, it)| (*key, *it)).collect();
-        for (&next, run) in common.timers.runs.range_mut(..horizon).take(limit) {
-            let pages = run.pages.iter().skip(1).take(16).take_while(|page| page.first < horizon);
-            log.cache.read_ahead(pages.map(|page| Body::page(page.offset)));
+        for (&next, run) in common.timers.runs.range_mut(..page_horizon).take(limit) {
             if soon.len() < 2 * limit {
                 soon.extend(run.upcoming(next, log).iter().take_while(|(key, _)| *key < horizon));
+            }
+            let pages =
+                run.pages.iter().skip(1).take(READ_AHEAD_PAGES).take_while(|page| page.first < page_horizon);
+            log.cache.read_ahead(pages.clone().map(|page| Body::page(page.offset)));
+            // At a high rate, one page covers only a few milliseconds.
+            for page in pages {
+                if page.first >= horizon || soon.len() >= 2 * limit {
+                    break;
+                }
+                let Some(timers) = log.page::<(TimerKey, Timer)>(page.offset, None) else { break };
+                soon.extend(timers.into_iter().take_while(|(key, _)| *key < horizon));
             }
         }
         soon.sort_unstable_by_key(|(key, _)| *key);

@@ -58,6 +58,11 @@ impl Context {
         queue.volatile.info = Some(info);
         queue.volatile.table = self.table;
         queue.volatile.last_used = self.now.time;
+        // A leader with a stale table may create a deleted queue again. Its old timers must stay cancelled.
+        if self.common.timers.first().is_some() {
+            let purge = Change::Purge(self.common.timers.next_number);
+            Visit { id, queue: &mut queue, cx: self }.change(&purge);
+        }
         queue
     }
 
@@ -156,6 +161,8 @@ impl<'a> Visit<'a> {
 
     pub(super) fn detach(&mut self, key: ConsumerKey) {
         if self.queue.consumers.contains(key) {
+            let window_bytes = self.cx.config.window_bytes;
+            self.cx.session(key.0).windows.remove(key.1, window_bytes);
             self.remove_consumers(&Change::Detach(key));
         }
     }
@@ -174,6 +181,7 @@ impl<'a> Visit<'a> {
         }
         for (pipe, consumer) in self.queue.consumers.keys() {
             if let Some(pipe) = self.cx.common.pipes.open.get_mut(&pipe) {
+                pipe.session.windows.remove(consumer, self.cx.config.window_bytes);
                 pipe.session.send(FromStore::Cancelled { consumer });
             }
         }

@@ -74,7 +74,11 @@ fn damaged_batches_cause_no_panic() {
             _ => batch[at] ^= 1 << rng.u8(..8),
         }
         if let Ok(live) = Live::decode(batch) {
-            assert!(live.start() <= live.below() && live.bytes_in(1..live.below()) <= live.bytes());
+            let bytes = live.bytes_in(1..live.below());
+            assert!(
+                live.start() <= live.below()
+                    && (bytes <= live.bytes() || (bytes == u64::MAX && live.contains(1)))
+            );
         }
         let (mut cache, mut reads) = (Cache::new(u64::MAX, 1 << 20), Vec::new());
         cache.read_ahead((base..base + 3).map(Body::page));
@@ -105,4 +109,8 @@ fn a_live_set_counts_records_and_bytes_in_ranges() {
     assert_eq!((live.start(), live.bytes()), (1000, 200_000));
     assert_eq!((live.count_in(1010..4010), live.bytes_in(1010..4010)), (1500, 150_000));
     assert_eq!((live.count_in(4990..5010), live.count_in(0..1000), live.bytes_in(7..7)), (15, 0, 0));
+    live.keep_through(1009);
+    assert_eq!((live.start(), live.contains(1009), live.contains(1011)), (0, true, false));
+    assert_eq!((live.count_in(990..1020), live.count_in(5..9)), (25, 4));
+    assert_eq!((live.bytes_in(1009..4010), live.bytes_in(1010..4010)), (u64::MAX, 150_000));
 }

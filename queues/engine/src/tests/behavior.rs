@@ -231,14 +231,34 @@ fn a_cycle_or_a_deleted_topic_drops_a_dead_letter() {
 }
 
 #[test]
+fn a_dead_letter_that_a_topic_refuses_is_kept_only_under_at_least_once() {
+    for at_least_once in [false, true] {
+        let mut settings = QueueSettings { message_ttl_ms: Some(0), ..with_dead_letters() };
+        settings.dead_letter.as_mut().unwrap().at_least_once = at_least_once;
+        let (mut it, queue, _) = pair(settings);
+        it.topology.bind("dead", &[], Some("topic"));
+        it.fill(queue, 0..3);
+        assert_eq!(it.node.out.to_topics.pop().unwrap().messages.len(), 3);
+        it.node.store.topic_done("topic", TopicResult::Appended { producer: vec![1], refused: vec![1] });
+        it.run();
+        assert_eq!((it.node.out.to_topics.len(), it.stats(queue).dropped), (0, u64::from(!at_least_once)));
+        it.wait(1000);
+        let again = it.node.out.to_topics.iter().flat_map(|append| &append.messages).map(number_of);
+        assert!(again.eq(at_least_once.then_some(1)));
+        it.node.check_replay(it.now);
+    }
+}
+
+#[test]
 fn a_redrive_moves_each_message_once_and_keeps_those_without_an_origin() {
     let (mut it, queue, dead) = pair(QueueSettings { max_length: Some(2), ..with_dead_letters() });
     it.fill(dead, 100..101);
+    assert_eq!(it.call(Command::Redrive { queue: dead, limit: 9 }), Some(Outcome::Removed(0)));
     it.fill(queue, 0..6);
     it.call(Command::Purge { queue });
-    it.call(Command::Redrive { queue: dead, limit: 2 });
+    assert_eq!(it.call(Command::Redrive { queue: dead, limit: 1 }), Some(Outcome::Removed(1)));
     assert_eq!((it.peek(queue), it.peek(dead)), (vec![0], vec![1, 2, 3, 100]));
-    it.call(Command::Redrive { queue: dead, limit: u64::MAX });
+    assert_eq!(it.call(Command::Redrive { queue: dead, limit: u64::MAX }), Some(Outcome::Removed(3)));
     let mut left = it.peek(dead);
     left.sort_unstable();
     assert_eq!((it.peek(queue), left), (vec![2, 3], vec![0, 1, 100]));

@@ -2,6 +2,7 @@
 
 mod bad_records;
 mod behavior;
+mod faults;
 mod fixtures;
 mod node;
 mod oracle;
@@ -9,3 +10,4 @@ mod scale;
 mod single;
 mod walk;
 mod walk_clients;
+mod windows;

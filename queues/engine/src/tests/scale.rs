@@ -51,11 +51,12 @@ fn a_backlog_takes_little_memory_and_is_read_in_large_pieces() {
     assert!(it.node.log_bytes() < 1000);
 }
 
-/// The target is 32 MB for 10 million, with the default limits. Below 2 million a small heap forces many runs, which cost more for each
-/// timer: the bound holds at the default count, but not at 300,000.
+/// The target is 32 MB for 10 million, with the default limits. Fewer messages get a smaller heap and smaller pages, whose fixed cost
+/// would otherwise dominate. Both grow with the count, because each run and each page takes memory too.
 #[test]
 fn random_delays_ttls_and_priorities_take_about_three_bytes_each() {
-    let small = Config { heap_entries: 1024, page_entries: 128, ..config() };
+    let scale = usize::try_from(count() / 10_000).unwrap().isqrt().max(2);
+    let small = Config { heap_entries: 512 * scale, page_entries: 64 * scale, ..config() };
     let mut it = Single::new(if count() < 2_000_000 { small } else { config() });
     let (queue, mut rng) = (it.declare(QueueSettings { max_priority: 3, ..plain() }), Rng::with_seed(1));
     it.call(attach(queue, 1, 1, 0));
@@ -143,4 +144,29 @@ fn mass_expiry_timers_and_disconnects_are_spread_over_polls() {
     it.wait(1000);
     assert_eq!((it.stats(dead).ready, it.stats(busy).ready, it.node.store.stats().queues), (5000, 5000, 3));
     assert!(it.peaks.written_bytes < 16_000, "{:?}", it.peaks);
+}
+
+#[test]
+fn dense_timers_need_no_read_when_they_are_due() {
+    let mut it = Single::new(Config { heap_entries: 200, ..config() });
+    let queue = it.declare(plain());
+    it.call(attach(queue, 1, 0, 0));
+    it.send((0..500).map(|number| publish(queue, message(number, None, None), 1000 + number % 50)));
+    it.fail_over();
+    it.wait(990);
+    let reads = it.reads;
+    it.wait(70);
+    assert_eq!((it.deliveries.len(), it.reads), (500, reads));
+}
+
+#[test]
+fn a_mass_requeue_is_spread_over_polls() {
+    let mut it = Single::new(Config { work_per_poll: 64, ..config() });
+    let queue = it.declare(plain());
+    it.fill(queue, 0..10_000);
+    it.call(attach(queue, 1, 0, 0));
+    it.call(Command::Detach { queue, consumer: ConsumerId(1) });
+    it.peaks.written_bytes = 0;
+    assert_eq!(it.settle_all(queue, Settlement::Requeue).len(), 10_000);
+    assert!(it.stats(queue).ready == 10_000 && it.peaks.written_bytes < 20_000, "{:?}", it.peaks);
 }

@@ -7,7 +7,7 @@ use super::node::Node;
 use crate::pipe::{Output, Pipe};
 use crate::{Config, Now};
 
-const GATEWAY: Sender = Sender::Gateway(GatewayId { node: 1, incarnation: 1, shard: 0 });
+pub(super) const GATEWAY: Sender = Sender::Gateway(GatewayId { node: 1, incarnation: 1, shard: 0 });
 
 /// The highest values after any poll.
 #[derive(Debug, Default)]
@@ -24,6 +24,8 @@ pub(super) struct Single {
     pub(super) peaks: Peaks,
     pub(super) reads: u64,
     pub(super) is_silent: bool,
+    /// A read fails if it includes one of these offsets.
+    pub(super) damaged: std::ops::Range<u64>,
     pub(super) pipe: Pipe<()>,
     /// With their consumers.
     pub(super) deliveries: Vec<(u64, Delivery)>,
@@ -46,6 +48,7 @@ impl Single {
             peaks,
             reads: 0,
             is_silent: false,
+            damaged: 0..0,
             pipe,
             deliveries,
             outcome: None,
@@ -93,7 +96,11 @@ impl Single {
         self.node.out.remove.drain(..).for_each(|queue| self.topology.remove(queue));
         for read in std::mem::take(&mut self.node.out.reads) {
             self.reads += 1;
-            self.node.read(&read, usize::MAX);
+            if read.offsets.iter().any(|offset| self.damaged.contains(offset)) {
+                self.node.store.read_failed(read.id);
+            } else {
+                self.node.read(&read, usize::MAX);
+            }
         }
         self.node
             .out

@@ -192,7 +192,10 @@ impl Walk {
             Some(earlier) => assert!(earlier == *append, "a repeated append differs"),
             None => append.messages.iter().for_each(|message| self.world.oracle.appended(message)),
         }
-        TopicResult::Appended { producer: (u64::from_le_bytes(state) + 1).to_le_bytes().into() }
+        TopicResult::Appended {
+            producer: (u64::from_le_bytes(state) + 1).to_le_bytes().into(),
+            refused: Vec::new(),
+        }
     }
 
     fn commit(&mut self, store: usize, batches: usize) {
