@@ -174,6 +174,10 @@ impl RoutingTable {
         if let Some(size) = self.store_size_mut(&queue) {
             *size += 1;
         }
+        if let Target::Topic(topic) = &queue.target {
+            self.streams.insert_mut((topic.clone(), queue.id));
+            self.retention_changes += 1;
+        }
         self.queues.insert_mut(queue.id, queue);
     }
 
@@ -185,6 +189,9 @@ impl RoutingTable {
         }
         if let Some(size) = self.store_size_mut(&queue) {
             *size -= 1;
+        }
+        if let Target::Topic(topic) = &queue.target {
+            self.streams.remove_mut(&(topic.clone(), id));
         }
         self.queues.remove_mut(&id);
         self.removed.enqueue_mut((self.version, id));
@@ -230,6 +237,7 @@ impl RoutingTable {
     fn add_policy(&mut self, vhost: &Name, policy: Policy) {
         self.remove_policy(vhost, policy.kind, &policy.name);
         self.bytes += policy_bytes(&policy);
+        self.retention_changes += 1;
         let policies = Arc::make_mut(&mut self.vhost_mut(vhost).policies);
         let rank = |policy: &Policy| (Reverse(policy.spec.priority), policy.name.clone());
         policies.insert(policies.partition_point(|other| rank(other) < rank(&policy)), Arc::new(policy));
@@ -239,6 +247,7 @@ impl RoutingTable {
     fn remove_policy(&mut self, vhost: &Name, kind: PolicyKind, name: &Name) {
         let Some(policy) = self.vhost(vhost).and_then(|host| host.policy(kind, name)) else { return };
         self.bytes -= policy_bytes(policy);
+        self.retention_changes += 1;
         Arc::make_mut(&mut self.vhost_mut(vhost).policies).retain(|it| it.kind != kind || it.name != *name);
         self.require_rescan_through(self.version);
     }

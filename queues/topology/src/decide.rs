@@ -285,21 +285,13 @@ impl<'a> Draft<'a> {
         self.push([Record::Queue(queue)], owner)
     }
 
-    /// The topic for a new stream. Two streams must not share one, because deleting either deletes the topic.
+    /// The topic for a new stream. Two streams must not share one, because each could read and delete the messages of the other.
     fn unused_topic(&self, vhost: &str, name: &str) -> Result<Target, Error> {
-        let (topic, joined) = (names::stream_topic(vhost, name), names::joined(vhost, name));
-        let target = Target::Topic(topic.clone());
-        let splits = joined.match_indices('.').map(|(at, _)| (&joined[..at], &joined[at + 1..]));
-        let is_used = splits
-            .chain([(names::DEFAULT_VHOST, &*joined)])
-            .filter_map(|(vhost, name)| self.before.vhost(vhost)?.queue(name))
-            .any(|queue| queue.target == target);
-        if is_used {
-            return Err(Error::precondition(format!(
-                "a stream in another vhost already uses the topic '{topic}'"
-            )));
+        let topic = names::stream_topic(vhost, name);
+        if self.before.stream_of(&topic).is_some() {
+            return Err(Error::precondition(format!("another stream already uses the topic '{topic}'")));
         }
-        Ok(target)
+        Ok(Target::Topic(topic))
     }
 
     fn remove_queues<'q>(&mut self, queues: impl IntoIterator<Item = &'q Arc<Queue>>) -> Step {

@@ -1,17 +1,21 @@
 //! One exchange: its bindings, and which of them match a message.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use queue_types::{Properties, QueueRef, Table, TableVersion, TableView, Value, ValueView};
+use queue_types::{Properties, QueueRef, Table, TableVersion, Value, ValueView};
 
 use crate::hashing::{Map, mix, new_map, stable_hash};
+use crate::routed::Routed;
 use crate::routes::{Route, Routes};
-use crate::routing::Routed;
 use crate::topic_trie::TopicTrie;
 use crate::{Binding, ExchangeSpec, Name};
 
 pub(crate) const DELAYED: &str = "x-delayed-message";
 pub(crate) const ALTERNATE: &str = "alternate-exchange";
+
+/// Reading this many bytes of properties counts as one step of routing.
+const BYTES_PER_STEP: usize = 16;
 
 /// An exchange.
 #[derive(Debug, Clone)]
@@ -101,13 +105,28 @@ impl Exchange {
 
     /// Visit the routes that match a message under one of its routing keys.
     #[inline]
-    pub(crate) fn visit<'a>(&'a self, message: &Routed<'_>, key: &[u8], mut visit: impl FnMut(&'a Route)) {
+    pub(crate) fn visit<'a>(&'a self, message: &Routed<'_>, mut visit: impl FnMut(&'a Route)) {
         match &self.matcher {
-            Matcher::Direct(keys) => keys.get(key).into_iter().for_each(|routes| routes.for_each(&mut visit)),
+            Matcher::Direct(keys) => message
+                .for_each_key(|key| keys.get(key).into_iter().for_each(|routes| routes.for_each(&mut visit))),
             Matcher::Fanout => self.routes.for_each(visit),
-            Matcher::Topic(trie) => trie.visit(key, &mut visit),
+            Matcher::Topic(trie) => {
+                // Many keys can match the same pattern.
+                let mut seen = BTreeSet::new();
+                message.for_each_key(|key| {
+                    trie.visit(
+                        key,
+                        |steps| message.spend(steps),
+                        |routes| {
+                            if message.copies.is_empty() || seen.insert(std::ptr::from_ref(routes)) {
+                                routes.for_each(&mut visit);
+                            }
+                        },
+                    );
+                });
+            }
             Matcher::Headers => self.routes.for_each(|route| {
-                if headers_match(&route.binding.arguments, message.headers) {
+                if headers_match(&route.binding.arguments, message) {
                     visit(route);
                 }
             }),
@@ -115,12 +134,8 @@ impl Exchange {
         }
     }
 
-    /// Whether the keys in `CC` and `BCC` can match further routes.
-    pub(crate) const fn matches_keys(&self) -> bool {
-        matches!(self.matcher, Matcher::Direct(_) | Matcher::Topic(_))
-    }
-
     fn hash_of(&self, message: &Routed<'_>) -> u64 {
+        message.spend(message.envelope.properties.len() / BYTES_PER_STEP);
         let argument = |name| self.spec.arguments.get(name).and_then(Value::as_bytes);
         if let Some(header) = argument("hash-header") {
             return message.headers.get(header).map_or(0, hash_value);
@@ -159,17 +174,11 @@ fn hash_value(value: ValueView<'_>) -> u64 {
     })
 }
 
-fn headers_match(wanted: &Table, headers: TableView<'_>) -> bool {
+fn headers_match(wanted: &Table, message: &Routed<'_>) -> bool {
     let mode = wanted.get("x-match").and_then(Value::as_bytes).unwrap_or_default();
     let with_x = mode.ends_with(b"-with-x");
     let mut conditions =
         wanted.iter().filter(|(name, _)| if with_x { *name != "x-match" } else { !name.starts_with("x-") });
-    let holds = |(name, value): (&str, &Value)| {
-        headers.get(name).is_some_and(|header| match value {
-            Value::Void => true,
-            Value::String(bytes) | Value::Bytes(bytes) => header.as_bytes() == Some(bytes),
-            _ => header == *value,
-        })
-    };
+    let holds = |(name, value): (&str, &Value)| message.has_header(name, value);
     if mode.starts_with(b"any") { conditions.any(holds) } else { conditions.all(holds) }
 }

@@ -18,6 +18,7 @@ pub mod names;
 mod policy;
 mod queue_arguments;
 mod record;
+mod routed;
 mod routes;
 mod routing;
 mod settings;

@@ -72,15 +72,11 @@ fn reply_id(vhost: &str, number: u64) -> QueueId {
     QueueId(REPLY_BITS | vhost_bits | (number & NUMBER_MASK))
 }
 
-pub(crate) fn joined(vhost: &str, name: &str) -> String {
-    if vhost == DEFAULT_VHOST { name.to_owned() } else { format!("{vhost}.{name}") }
-}
-
 /// The Kafka topic of a stream: its name in `/`, and `VHOST.NAME` elsewhere. If that is not a valid topic name, or could be that of
 /// an internal topic, invalid characters become `-` and a hash is appended.
 #[must_use]
 pub fn stream_topic(vhost: &str, name: &str) -> Name {
-    let plain = joined(vhost, name);
+    let plain = if vhost == DEFAULT_VHOST { name.to_owned() } else { format!("{vhost}.{name}") };
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let is_reserved = matches!(&*plain, "" | "." | "..") || plain.starts_with("__");
     if !is_reserved && plain.len() <= TOPIC_NAME_MAX && plain.chars().all(is_legal) {

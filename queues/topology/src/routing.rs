@@ -2,74 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use queue_types::{Envelope, TableView, Target, Value, ValueView};
+use queue_types::{Envelope, TableView, Target};
 use smallvec::SmallVec;
 
 use crate::error::Resource;
 use crate::exchange::ALTERNATE;
+use crate::routed::Routed;
 use crate::{Error, Exchange, RoutingTable, Vhost, names};
 
 /// The longest delay: one year.
 pub const DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 
-/// The headers that hold further routing keys.
-const COPY_HEADERS: [&str; 2] = ["CC", "BCC"];
-
-/// The most keys in each of those headers.
-const COPY_KEYS_MAX: usize = 4096;
+/// The limit on the work for one publish, apart from one pass over the bindings. A step is about one hash lookup.
+const STEPS_MAX: usize = 500_000;
 
 /// Up to this many visited exchanges are searched linearly.
 const FEW_EXCHANGES: usize = 32;
-
-/// The parts of a message that routing reads.
-pub(crate) struct Routed<'a> {
-    pub(crate) envelope: &'a Envelope<'a>,
-    pub(crate) headers: TableView<'a>,
-    /// Its delay has passed, so no exchange delays it again.
-    pub(crate) is_due: bool,
-}
-
-impl Routed<'_> {
-    /// Visit the routing key, and with `copies` also the keys in `CC` and `BCC`.
-    #[inline]
-    fn for_each_key(&self, copies: bool, mut visit: impl FnMut(&[u8])) {
-        visit(self.envelope.routing_key);
-        if copies && !self.headers.is_empty() {
-            let lists = COPY_HEADERS.iter().filter_map(|name| self.headers.get(name)?.as_array());
-            lists.flatten().filter_map(|key| key.as_bytes()).for_each(visit);
-        }
-    }
-
-    fn check_copy_headers(&self) -> Result<(), Error> {
-        for name in COPY_HEADERS {
-            let Some(header) = self.headers.get(name) else { continue };
-            let problem = match header.as_array().map(Iterator::count) {
-                Some(..=COPY_KEYS_MAX) => continue,
-                Some(_) => format!("header {name} has more than {COPY_KEYS_MAX} routing keys"),
-                None => {
-                    format!("{{unacceptable_type_in_header,\"{name}\",{}}}", header.to_value().type_name())
-                }
-            };
-            return Err(Error::precondition(format!("invalid message: {problem}")));
-        }
-        Ok(())
-    }
-
-    fn delay_ms(&self) -> Option<u64> {
-        let header = self.headers.get("x-delay").filter(|_| !self.is_due)?;
-        u64::try_from(integer_of(header)?).ok().filter(|delay_ms| *delay_ms > 0)
-    }
-}
-
-/// Clients send delays as integers, as text and as floating-point numbers.
-#[expect(clippy::cast_possible_truncation, reason = "the conversion saturates")]
-fn integer_of(value: ValueView<'_>) -> Option<i64> {
-    value.as_i64().or_else(|| value.as_str()?.parse().ok()).or_else(|| match value.to_value() {
-        Value::F32(number) => Some(number.ceil() as i64),
-        Value::F64(number) => Some(number.ceil() as i64),
-        _ => None,
-    })
-}
 
 /// The exchanges that a message has reached, each once.
 #[derive(Default)]
@@ -94,7 +42,7 @@ impl RoutingTable {
     /// Append the targets of a client's message, sorted and each once. `headers` are those in the envelope's properties.
     ///
     /// # Errors
-    /// The exchange is missing or internal, or `CC`, `BCC` or `x-delay` is invalid. Nothing is appended.
+    /// The exchange is missing or internal, `CC`, `BCC` or `x-delay` is invalid, or routing takes too much work. Nothing is appended.
     pub fn route_publish(
         &self,
         vhost: &str,
@@ -109,12 +57,18 @@ impl RoutingTable {
             let exchange = Resource::exchange(vhost, &exchange.name);
             return Err(Error::refused(format!("cannot publish to internal {exchange}")));
         }
-        let message = Routed { envelope, headers: headers.unwrap_or_default(), is_due: false };
-        if headers.is_some() {
-            message.check_copy_headers()?;
+        let mut message = Routed::new(envelope, headers.unwrap_or_default(), false, STEPS_MAX);
+        if let Some(problem) = message.problem.take() {
+            return Err(problem);
         }
         let start = targets.len();
         host.route(exchange, &message, targets);
+        if message.is_exhausted() {
+            targets.truncate(start);
+            return Err(Error::precondition(format!(
+                "routing the message takes more than {STEPS_MAX} steps; use fewer or shorter routing keys and headers"
+            )));
+        }
         let is_capped = |target: &Target| matches!(target, Target::Delayed(_, DELAY_MS_MAX));
         if targets[start..].iter().any(is_capped) && message.delay_ms() > Some(DELAY_MS_MAX) {
             targets.truncate(start);
@@ -136,13 +90,15 @@ impl Vhost {
         let start = targets.len();
         let mut reached = Reached::default();
         reached.in_order.push(first);
-        let (mut next, mut distinct) = (0, 0);
-        while let Some(&exchange) = reached.in_order.get(next) {
+        let mut next = 0;
+        while let Some(&exchange) = reached.in_order.get(next)
+            && message.spend(1)
+        {
             next += 1;
             if exchange.name.is_empty() {
                 // The default exchange has no bindings, so as an alternate exchange it routes nothing.
                 if next == 1 {
-                    message.for_each_key(true, |key| targets.extend(self.target(key)));
+                    message.for_each_key(|key| targets.extend(self.target(key)));
                 }
                 continue;
             }
@@ -153,18 +109,12 @@ impl Vhost {
                 continue;
             }
             let mut has_matched = false;
-            message.for_each_key(exchange.matches_keys(), |key| {
-                // Many keys can match the same queues: keep the list within a multiple of the result.
-                if targets.len() - start > 2 * distinct {
-                    distinct = deduplicate(targets, start);
+            exchange.visit(message, |route| {
+                has_matched = true;
+                match &route.target {
+                    Some(target) => targets.push(target.clone()),
+                    None => reached.add(self.exchange(route.binding.destination.name())),
                 }
-                exchange.visit(message, key, |route| {
-                    has_matched = true;
-                    match &route.target {
-                        Some(target) => targets.push(target.clone()),
-                        None => reached.add(self.exchange(route.binding.destination.name())),
-                    }
-                });
             });
             if !has_matched {
                 reached.add(self.alternate_of(exchange));
@@ -186,9 +136,9 @@ impl Vhost {
     }
 }
 
-/// Sort the targets from `start` on, remove repeats among them, and return how many are left.
+/// Sort the targets from `start` on, and remove repeats among them.
 #[inline]
-fn deduplicate(targets: &mut Vec<Target>, start: usize) -> usize {
+fn deduplicate(targets: &mut Vec<Target>, start: usize) {
     if targets.len() > start + 1 {
         targets[start..].sort_unstable();
         let mut index = 0;
@@ -197,5 +147,4 @@ fn deduplicate(targets: &mut Vec<Target>, start: usize) -> usize {
             index > start && next == previous
         });
     }
-    targets.len() - start
 }

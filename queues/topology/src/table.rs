@@ -8,7 +8,7 @@ use rpds::{QueueSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::hashing::{Map, new_map};
 use crate::names::DEFAULT_VHOST;
-use crate::routing::Routed;
+use crate::routed::Routed;
 use crate::{Error, Key, Name, Owner, Queue, QueueSpec, Record, Vhost, VhostSpec, queue_arguments, settings};
 
 /// One version of the whole topology. A clone shares everything with the original, and a change copies only what it touches.
@@ -19,6 +19,9 @@ pub struct RoutingTable {
     /// Includes the hidden queues of delayed exchanges.
     pub(crate) queues: Map<QueueId, Arc<Queue>>,
     pub(crate) exclusive: RedBlackTreeSetSync<(Owner, QueueId)>,
+    /// The streams, by topic. Two have the same topic only while a compacted log is replayed.
+    pub(crate) streams: RedBlackTreeSetSync<(Name, QueueId)>,
+    pub(crate) retention_changes: u64,
     /// Auto-delete exchanges that have lost their last binding, as virtual host and name.
     pub(crate) abandoned: RedBlackTreeSetSync<(Name, Name)>,
     /// The number of queues in each shared store.
@@ -38,6 +41,8 @@ impl Default for RoutingTable {
             vhosts: RedBlackTreeMapSync::new_sync(),
             queues: new_map(),
             exclusive: RedBlackTreeSetSync::new_sync(),
+            streams: RedBlackTreeSetSync::new_sync(),
+            retention_changes: 0,
             abandoned: RedBlackTreeSetSync::new_sync(),
             store_sizes: Arc::default(),
             removed: QueueSync::new_sync(),
@@ -83,6 +88,30 @@ impl RoutingTable {
     #[must_use]
     pub fn queue_by_id(&self, id: QueueId) -> Option<&Arc<Queue>> {
         self.queues.get(&id).filter(|queue| queue.kind != QueueKind::Hidden)
+    }
+
+    /// The topics of all streams.
+    pub fn stream_topics(&self) -> impl Iterator<Item = &Name> {
+        self.streams.iter().map(|(topic, _)| topic)
+    }
+
+    /// The topics of the streams of one virtual host.
+    pub fn stream_topics_in(&self, vhost: &str) -> impl Iterator<Item = &Name> {
+        let is_inside = move |id| self.queue_by_id(id).is_some_and(|queue| *queue.vhost == *vhost);
+        self.streams.iter().filter(move |(_, id)| is_inside(*id)).map(|(topic, _)| topic)
+    }
+
+    /// The stream that uses a topic.
+    #[must_use]
+    pub fn stream_of(&self, topic: &Name) -> Option<&Arc<Queue>> {
+        let (found, id) = self.streams.range((topic.clone(), QueueId(0))..).next()?;
+        self.queues.get(id).filter(|_| found == topic)
+    }
+
+    /// A count that rises with each new stream and each change of a policy. It is not stored.
+    #[must_use]
+    pub const fn retention_changes(&self) -> u64 {
+        self.retention_changes
     }
 
     /// The exclusive queues of a connection.
@@ -194,7 +223,8 @@ impl Catalog for RoutingTable {
         let name = due_at.map_or(envelope.exchange, str::as_bytes);
         let Some((host, exchange)) = self.find_exchange(vhost, name) else { return false };
         let headers = message.properties().headers.unwrap_or_default();
-        host.route(exchange, &Routed { envelope: &envelope, headers, is_due: due_at.is_some() }, targets);
+        // The message is confirmed already, so no limit may keep it from a queue.
+        host.route(exchange, &Routed::new(&envelope, headers, due_at.is_some(), usize::MAX), targets);
         true
     }
 

@@ -91,11 +91,19 @@ impl TopicTrie {
             && self.any_words.is_none()
     }
 
-    /// Visit the routes whose pattern matches `key`, in no particular order.
-    pub(crate) fn visit<'a>(&'a self, key: &[u8], visit: &mut impl FnMut(&'a Route)) {
+    /// Visit the routes of each pattern that matches `key`, in no particular order. Gives up when `spend` refuses a number of steps.
+    pub(crate) fn visit<'a>(
+        &'a self,
+        key: &[u8],
+        spend: impl Fn(usize) -> bool,
+        mut visit: impl FnMut(&'a Routes),
+    ) {
         let (mut states, mut next) = (&mut States::new(), &mut States::new());
         self.enter(states);
         for word in words(key) {
+            if states.is_empty() || !spend(states.len()) {
+                return;
+            }
             for (node, repeats) in states.drain(..) {
                 if repeats {
                     next.push((node, true));
@@ -111,7 +119,7 @@ impl TopicTrie {
             next.dedup_by_key(|state| std::ptr::from_ref(state.0));
             std::mem::swap(&mut states, &mut next);
         }
-        states.iter().for_each(|(node, _)| node.routes.for_each(&mut *visit));
+        states.iter().for_each(|(node, _)| visit(&node.routes));
     }
 
     #[inline]

@@ -160,3 +160,15 @@ fn streams_of_different_vhosts_do_not_share_a_topic() {
         }
     }
 }
+
+#[test]
+fn a_stream_cannot_take_the_hashed_topic_of_another() {
+    let hashed = names::stream_topic("/", "a:b");
+    for [first, second] in [["a:b", &*hashed], [&*hashed, "a:b"]] {
+        let declare = |name| format!("queue {name} durable x-queue-type=stream");
+        let mut broker = Broker::new(&declare(first));
+        assert_eq!(broker.ask(&declare(second)).unwrap_err().kind, ErrorKind::PreconditionFailed);
+        broker.run(&format!("remove {first}; {}", declare(second)));
+        assert_eq!(&*broker.table.stream_of(&hashed).unwrap().name, second);
+    }
+}

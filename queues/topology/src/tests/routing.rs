@@ -119,7 +119,11 @@ fn headers_match_in_all_four_modes() {
         ("a=1 b=two", "all any any-with-x present"),
         ("a=1 b=two x-c=3 d=4", "all all-with-x any any-with-x present"),
     ] {
-        assert_eq!(broker.reached(&format!("publish amq.match - {headers}")).join(" "), queues, "{headers}");
+        // Large headers are matched through an index.
+        for padding in [String::new(), "p".repeat(20_000)] {
+            let reached = broker.reached(&format!("publish amq.match - padding={padding} {headers}"));
+            assert_eq!(reached.join(" "), queues, "{headers}");
+        }
     }
 }
 
@@ -178,4 +182,21 @@ fn the_default_exchange_reaches_queues_and_reply_consumers_of_its_vhost() {
     assert_eq!(names::decode("other", name.as_bytes()), None);
     assert_eq!(names::decode("/", format!("{name}AAAA").as_bytes()), None);
     assert!((0..name.len()).all(|end| names::decode("/", &name.as_bytes()[..end]).is_none()));
+}
+
+#[test]
+fn many_keys_visit_a_binding_once_and_their_work_is_limited() {
+    let keys: Vec<_> = (0..4000).map(|n| format!("k{n}")).collect();
+    let line = format!("publish amq.topic k CC=[{}]", keys.join(","));
+    let mut broker = Broker::new("queue q; bind amq.topic q #");
+    let (sent, mut visits) = (message(&line), 0);
+    let envelope = sent.parts().0;
+    let routed = routed::Routed::new(&envelope, sent.properties().headers.unwrap(), false, usize::MAX);
+    broker.host().exchange("amq.topic").unwrap().visit(&routed, |_| visits += 1);
+    assert_eq!(visits, 1);
+    assert_eq!(broker.reached(&line), ["q"]);
+
+    (0..130).for_each(|n| broker.run(&format!("exchange x{n} direct; bind amq.topic x{n} # to-exchange")));
+    assert_eq!(broker.targets(&line).unwrap_err().kind, ErrorKind::PreconditionFailed);
+    assert_eq!(broker.reached("publish amq.topic k CC=[a,b]"), ["q"]);
 }
