@@ -431,7 +431,8 @@ fn describe_tells_value_source_and_synonyms() {
 fn describe_answers_for_all_or_for_the_known_of_the_named() {
     let config = BrokerConfig::default();
     let none = BTreeMap::new();
-    assert_eq!(describe_topic(&config, &none, None).len(), Definitions::topic().count());
+    // Only the topics of streams report millrace.stream.retention.
+    assert_eq!(describe_topic(&config, &none, None).len(), Definitions::topic().count() - 1);
     assert_eq!(describe_broker(&config, None).len(), Definitions::broker().count());
     assert_eq!(describe_topic(&config, &none, Some(&["retention.ms", "nonsense"])).len(), 1);
     // Apache Kafka 4.3.1 takes an empty list for all.

@@ -6,6 +6,7 @@ use super::broker_config::BrokerConfig;
 use super::definition::{Definition, Scope, UpdateMode, ValueType};
 use super::definitions::Definitions;
 use super::layers::{ConfigSource, Found};
+use super::topic_definitions::STREAM_RETENTION;
 use super::value::normalised;
 
 /// One setting as DescribeConfigs reports it.
@@ -74,7 +75,8 @@ pub fn describe_resource(
         let found = own.into_iter().chain(broker.layers.all(definition)).collect();
         entry(definition, found, false)
     };
-    Definitions::of(scope).filter(|row| wanted(row, keys)).map(describe).collect()
+    let applies = |name: &str| name != STREAM_RETENTION || overrides.contains_key(name);
+    Definitions::of(scope).filter(|row| wanted(row, keys) && applies(row.name)).map(describe).collect()
 }
 
 /// The settings of this broker; all of them, or those named in `keys`.

@@ -10,6 +10,9 @@ use super::definition::{Definition, hours, minutes, same};
 /// The largest number that Kafka writes for "never".
 const NEVER: &str = "9223372036854775807";
 
+/// Marks a topic that a stream queue has created.
+pub(crate) const STREAM_RETENTION: &str = "millrace.stream.retention";
+
 /// Rows in alphabetical order; a test says so.
 #[rustfmt::skip]
 pub(super) static TOPIC: &[Definition] = &[
@@ -56,6 +59,7 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(0)).from(&[same("log.message.timestamp.before.max.ms")]),
     Definition::topic("message.timestamp.type", String, "CreateTime", "Whether a record keeps the producer's timestamp or gets the time of its append.")
         .rule(OneOf(TIMESTAMP_TYPES)).from(&[same("log.message.timestamp.type")]),
+    Definition::topic(STREAM_RETENTION, String, "", "Set by the broker on a topic that a stream queue has created. It holds the retention.ms, retention.bytes and segment.bytes that the queue last applied. Only such a topic follows policies and is deleted with its queue."),
     Definition::topic("min.cleanable.dirty.ratio", Double, "0.5", "A partition of a compacted topic is compacted when the uncompacted share of its log exceeds this ratio.")
         .rule(Fraction).from(&[same("log.cleaner.min.cleanable.ratio")]),
     Definition::topic("min.compaction.lag.ms", Long, "0", "Minimum time that a record of a compacted topic stays uncompacted.")

@@ -15,7 +15,7 @@ use super::session::timed_out;
 use super::{Shard, cluster};
 use crate::queues::access::{Denied, Kind, Right, Role, User};
 use crate::queues::gateway::Client;
-use crate::queues::topology;
+use crate::queues::{streams, topology};
 
 /// How long a request retries stores that have no leader or are loading.
 const RETRY_TIME: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ impl From<Denied> for Error {
 pub(super) struct Actor<E: Effects> {
     pub(super) shard: Shard<E>,
     pub(super) retry_until: Monotonic,
-    user: User,
+    pub(super) user: User,
     client: OnceCell<Client<E>>,
 }
 
@@ -93,7 +93,20 @@ impl<E: Effects> Actor<E> {
         {
             self.enter(vhost)?;
         }
-        self.user.check_change(&self.shard, &*topology::current(&self.shard).await?, &change)?;
+        let table = topology::current(&self.shard).await?;
+        self.user.check_change(&self.shard, &table, &change)?;
+        // The topics go first, so that repeating a failed request finds the remaining ones.
+        if let Change::DeleteVhost { vhost } = &change
+            && self.shard.config().delete_topic_enable()
+        {
+            for topic in table.stream_topics_in(vhost) {
+                Box::pin(streams::delete(&self.shard, topic)).await?;
+                if let Some(stream) = table.stream_of(topic) {
+                    Box::pin(topology::remove_closed(&self.shard, stream.id)).await?;
+                }
+            }
+        }
+        drop(table);
         Ok(match change {
             Change::DeclareQueue { vhost, name, spec, naming, .. } => {
                 self.client().declare(&vhost, &name, spec, naming).await?.is_new

@@ -1,5 +1,6 @@
 //! The backend of the management API. HTTP and JSON stay on the server's own threads, which call into one shard.
 
+mod acls;
 mod actions;
 mod cluster;
 mod queries;

@@ -6,7 +6,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ::management::{
-    ConnectionFilter, ConnectionInfo, Context, Error, Need, NodeState, QueueState, Removal, Result, Session,
+    AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, Error, Need, NodeState, QueueState,
+    Removal, Result, Session,
 };
 use ::topology::{Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -80,7 +81,6 @@ async fn log_in<E: Effects>(shard: &Shard<E>, attempt: Attempt) -> Result<(Actor
         table: Rc::unwrap_or_clone(topology::current(shard).await?),
         user: user.name().to_owned(),
         is_monitor: user.has_role(shard, Role::Monitor),
-        has_authorizer: config.security().authorizer.is_some(),
         node: shard.identity.node_id.0,
         cluster: shard.identity.cluster_id.clone(),
         consumer_timeout_ms: config.amqp_consumer_timeout().as_millis().try_into().unwrap_or(u64::MAX),
@@ -117,6 +117,14 @@ impl<E: Effects> Session for ShardSession<E> {
         self.run(
             async move |actor| Ok(join_all(changes.into_iter().map(|change| actor.change(change))).await),
         )
+    }
+
+    fn access_rules(&self) -> Result<AccessRules> {
+        self.run(async move |actor| actor.access_rules().await)
+    }
+
+    fn change_acls(&self, change: AclChange) -> Result<()> {
+        self.run(async move |actor| actor.change_acls(change).await)
     }
 
     fn remove(&self, queue: &Arc<Queue>, removal: Removal) -> Result<u64> {

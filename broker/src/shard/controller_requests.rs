@@ -4,8 +4,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use net::protocol::create_acls::{AclCreation, CreateAclsRequest};
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use net::protocol::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use net::protocol::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use net::protocol::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use net::protocol::{
     ApiKey, Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_response_frame,
     encode_request,
@@ -13,6 +18,7 @@ use net::protocol::{
 use replication::lane::PartitionKey;
 use replication::link::{Alteration, LeaderReply, LeaderRequest};
 use runtime::Effects;
+use security::acl::Acl;
 
 use crate::controller::{Asked, Controller};
 use crate::metadata::{ControllerError, MetadataImage, NewTopic, TopicAssignment};
@@ -185,8 +191,65 @@ pub(crate) async fn delete_elsewhere<E: Effects>(
     let request =
         DeleteTopicsRequest { topics: (&topics[..]).into(), timeout_ms, ..DeleteTopicsRequest::default() };
     let result = ask(shard, VERSION_WITH_IDS, &request).await?.responses.pop()?;
-    Some(match ErrorCode::try_from(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+    Some(outcome(result.error_code, result.error_message))
+}
+
+/// As [`create_elsewhere`], to set some settings of a topic.
+pub(crate) async fn configure_elsewhere<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    topic: &str,
+    settings: &[(&str, String)],
+) -> Option<Result<(), ControllerError>> {
+    const TOPIC: i8 = 2;
+    const SET: i8 = 0;
+    let configs: Vec<_> = settings
+        .iter()
+        .map(|(name, value)| AlterableConfig { name, config_operation: SET, value: Some(value) })
+        .collect();
+    let resources =
+        [AlterConfigsResource { resource_type: TOPIC, resource_name: topic, configs: configs[..].into() }];
+    let request = IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false };
+    let result = ask(shard, 1, &request).await?.responses.pop()?;
+    Some(outcome(result.error_code, result.error_message))
+}
+
+/// As [`create_elsewhere`], to add some ACLs and then remove others.
+pub(crate) async fn change_acls_elsewhere<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    added: &[Acl],
+    removed: &[Acl],
+) -> Option<Result<(), ControllerError>> {
+    const ACLS_VERSION: i16 = 3;
+    let creations = Vec::from_iter(added.iter().map(|acl| AclCreation {
+        resource_type: acl.resource_type as i8,
+        resource_name: &acl.name,
+        resource_pattern_type: acl.pattern_type as i8,
+        principal: &acl.principal,
+        host: &acl.host,
+        operation: acl.operation as i8,
+        permission_type: acl.permission as i8,
+    }));
+    let created = ask(shard, ACLS_VERSION, &CreateAclsRequest { creations: creations[..].into() }).await?;
+    let created = created.results.into_iter().try_for_each(|it| outcome(it.error_code, it.error_message));
+    if created.is_err() || removed.is_empty() {
+        return Some(created);
+    }
+    let filters = Vec::from_iter(removed.iter().map(|acl| DeleteAclsFilter {
+        resource_type_filter: acl.resource_type as i8,
+        resource_name_filter: Some(&acl.name),
+        pattern_type_filter: acl.pattern_type as i8,
+        principal_filter: Some(&acl.principal),
+        host_filter: Some(&acl.host),
+        operation: acl.operation as i8,
+        permission_type: acl.permission as i8,
+    }));
+    let deleted = ask(shard, ACLS_VERSION, &DeleteAclsRequest { filters: filters[..].into() }).await?;
+    Some(deleted.filter_results.into_iter().try_for_each(|it| outcome(it.error_code, it.error_message)))
+}
+
+fn outcome(code: i16, message: Option<String>) -> Result<(), ControllerError> {
+    match ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
-        code => Err(ControllerError::new(code, result.error_message.unwrap_or_default())),
-    })
+        code => Err(ControllerError::new(code, message.unwrap_or_default())),
+    }
 }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use admin::Caller;
 use admin::rustls::ServerConfig;
 use queue_types::{Delivery, Message, QueueStats, Settlement, Target};
+use security::acl::{Acl, Acls, Authorizer};
+use security::sasl::ScramUsers;
 use serde::{Deserialize, Serialize};
 use topology::{Change, Name, Queue, RoutingTable};
 
@@ -47,6 +49,12 @@ pub trait Session: Send {
     /// Apply changes concurrently, and report for each whether it changed anything.
     fn change(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>>;
 
+    /// The rules with every change that any broker has confirmed. Only for administrators.
+    fn access_rules(&self) -> Result<AccessRules>;
+
+    /// Change ACLs, and audit that. Only for administrators.
+    fn change_acls(&self, change: AclChange) -> Result<()>;
+
     /// Remove messages from a queue, and return their number.
     fn remove(&self, queue: &Arc<Queue>, removal: Removal) -> Result<u64>;
 
@@ -79,8 +87,6 @@ pub struct Context {
     pub user: String,
     /// Whether the user may see everything.
     pub is_monitor: bool,
-    /// Whether the broker checks ACLs.
-    pub has_authorizer: bool,
     /// This broker's id.
     pub node: i32,
     /// The cluster's id.
@@ -89,6 +95,25 @@ pub struct Context {
     pub consumer_timeout_ms: u64,
     /// The topology when the request arrived.
     pub table: RoutingTable,
+}
+
+/// What decides the permissions of users.
+pub struct AccessRules {
+    /// Without one, the only ACLs in effect are those of [`security::acl::revocation`].
+    pub authorizer: Option<Authorizer>,
+    /// All ACLs.
+    pub acls: Arc<Acls>,
+    /// The stored users.
+    pub users: Arc<ScramUsers>,
+}
+
+/// A change of ACLs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AclChange {
+    /// They are added first, so that a permission that stays is never interrupted.
+    pub added: Vec<Acl>,
+    /// They are removed afterwards.
+    pub removed: Vec<Acl>,
 }
 
 /// A permission.

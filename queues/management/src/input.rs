@@ -92,7 +92,9 @@ impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for Loose<T> {
             Some(Json::String(text)) => text.to_ascii_lowercase(),
             Some(other) => other.to_string(),
         };
-        text.parse()
+        text.strip_suffix(".0")
+            .unwrap_or(&text)
+            .parse()
             .map(|parsed| Self(Some(parsed)))
             .map_err(|error| D::Error::custom(format!("bad value {text:.40}: {error}")))
     }
@@ -102,6 +104,17 @@ impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for Loose<T> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(try_from = "Option<Json>")]
 pub(crate) struct Fields(pub(crate) Table);
+
+impl Fields {
+    /// The table as settings, in which `5.0` means 5. Some generators write all numbers like that.
+    pub(crate) fn into_settings(self) -> Table {
+        let whole = |value: &Value| match value {
+            Value::F64(number) => number.to_string().parse().ok().map(Value::I64),
+            _ => None,
+        };
+        self.0.iter().map(|(name, value)| (name, whole(value).unwrap_or_else(|| value.clone()))).collect()
+    }
+}
 
 impl TryFrom<Option<Json>> for Fields {
     type Error = &'static str;
@@ -152,6 +165,13 @@ mod tests {
             assert_eq!(object::<Fields>(&body).unwrap().0, Table::new().with("é", 1));
         }
         assert!(object::<Fields>(b"{\"\xe9\": 1}").is_err());
+    }
+
+    #[test]
+    fn whole_numbers_may_have_a_point() {
+        let settings = object::<Fields>(br#"{"a": 5.0, "b": 5.5}"#).unwrap().into_settings();
+        assert_eq!(settings, Table::new().with("a", 5).with("b", Value::F64(5.5)));
+        assert_eq!(serde_json::from_str::<Loose<i64>>("10.0").unwrap().0, Some(10));
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod definitions;
 mod input;
 mod json;
 mod listing;
+mod permissions;
 mod rates;
 mod reply;
 mod resources;
@@ -18,7 +19,10 @@ mod routes;
 mod service;
 mod url;
 
-pub use backend::{Backend, ConnectionFilter, Context, Login, Need, NodeState, QueueState, Removal, Session};
+pub use backend::{
+    AccessRules, AclChange, Backend, ConnectionFilter, Context, Login, Need, NodeState, QueueState, Removal,
+    Session,
+};
 pub use browser::BrowserGuard;
 pub use clients::{ChannelInfo, ConnectionInfo, ConsumerInfo};
 pub use reply::{Error, Result};

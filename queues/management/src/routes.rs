@@ -22,8 +22,14 @@ const ROUTES: &[Route] = &[
     ("GET", "nodes/NAME", cluster::node),
     ("GET", "feature-flags", cluster::feature_flags),
     ("GET", "whoami", users::whoami),
-    ("GET", "permissions/VHOST/USER", users::permissions),
-    ("PUT", "permissions/VHOST/USER", users::grant),
+    ("GET", "permissions", users::list_permissions),
+    ("GET", "users/USER/permissions", users::list_permissions),
+    ("GET", "vhosts/VHOST/permissions", users::list_permissions),
+    ("GET", "permissions/VHOST/USER", users::show_permissions),
+    ("PUT", "permissions/VHOST/USER", users::put_permissions),
+    ("DELETE", "permissions/VHOST/USER", users::delete_permissions),
+    ("GET", "parameters", nothing),
+    ("GET", "vhost-limits", nothing),
     ("GET", "aliveness-test/VHOST", health::aliveness),
     ("GET", "healthchecks/node", health::in_service),
     ("GET", "healthchecks/node/NAME", health::in_service),
@@ -96,6 +102,11 @@ const ROUTES: &[Route] = &[
     ("POST", "definitions/VHOST", import),
 ];
 
+/// The list of a kind of object that cannot exist here.
+fn nothing(call: &Call<'_>) -> Result<Reply> {
+    call.respond(serde_json::json!([]))
+}
+
 /// The routes for a path, with the values of their parameters.
 pub(crate) fn matching(segments: &[String]) -> impl Iterator<Item = (&'static Route, Parameters)> {
     let is_parameter = |pattern: &str| pattern.starts_with(|first: char| first.is_ascii_uppercase());
@@ -116,7 +127,7 @@ pub(crate) fn unsupported(segments: &[String]) -> Option<&'static str> {
     };
     Some(match subject.as_str() {
         "users" => "manage users with `millrace user`",
-        "permissions" | "topic-permissions" => users::USE_ACLS,
+        "topic-permissions" => "topic permissions are not supported: ACLs do not look at routing keys",
         "parameters" | "global-parameters" | "shovels" | "federation-links" => {
             "runtime parameters, shovels and federation are not supported"
         }

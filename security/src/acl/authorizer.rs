@@ -64,6 +64,12 @@ impl Authorizer {
         self.super_users.iter().any(|user| principal.is(user))
     }
 
+    /// Whether a resource without ACLs is open to all.
+    #[must_use]
+    pub const fn allows_without_acls(&self) -> bool {
+        self.allows_without_acls
+    }
+
     /// Decide. A rule that denies takes precedence over any that allows.
     #[must_use]
     pub fn decide<'a>(&self, acls: &'a Acls, action: Action<'_>) -> Verdict<'a> {

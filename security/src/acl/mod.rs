@@ -13,7 +13,7 @@ use std::net::IpAddr;
 pub use authorizer::{Action, Authorizer, Verdict};
 pub use filter::{AclFilter, NameMatch};
 pub use index::{AclId, Acls};
-pub use queues::QueueResource;
+pub use queues::{QueueResource, revocation};
 
 use crate::Principal;
 

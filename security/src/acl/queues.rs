@@ -3,6 +3,22 @@
 //! Kafka refuses metadata with an unknown resource type, so they are resources of the type `Cluster`, named `KIND:VHOST:NAME`. Kafka
 //! allows only the name `kafka-cluster` there, so no ACL that was written for Kafka clients applies to them.
 
+use super::{Acl, Operation, PatternType, Permission, ResourceType, WILDCARD};
+
+/// The ACL that keeps a user out of a virtual host. It is the only one that also applies without an authorizer.
+#[must_use]
+pub fn revocation(user: &str, vhost: &str) -> Acl {
+    Acl {
+        resource_type: ResourceType::Cluster,
+        pattern_type: PatternType::Literal,
+        name: QueueResource::Vhost.name(vhost, ""),
+        principal: format!("User:{user}"),
+        host: WILDCARD.to_owned(),
+        operation: Operation::Describe,
+        permission: Permission::Deny,
+    }
+}
+
 /// What an ACL for queues is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

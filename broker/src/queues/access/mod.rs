@@ -11,7 +11,7 @@ use ::topology::{Change, Destination, Queue, RoutingTable};
 use queue_types::Target;
 use runtime::Effects;
 use security::Principal;
-use security::acl::{CLUSTER, Operation, QueueResource, ResourceType};
+use security::acl::{Acl, CLUSTER, Operation, QueueResource, ResourceType, revocation};
 use serde_json::json;
 
 use self::login::Validity;
@@ -167,6 +167,11 @@ impl User {
 
     /// As [`Self::check_role`], but a denial is not recorded.
     pub(crate) fn has_role<E: Effects>(&self, shard: &ShardServices<E>, role: Role<'_>) -> bool {
+        if let (Role::Member(vhost), None) = (role, &shard.current.guard.security.authorizer) {
+            let image = shard.image();
+            let acls = &image.access().acls;
+            return acls.count() == 0 || !acls.contains(&revocation(self.name(), vhost));
+        }
         let has = |role: Role<'_>| {
             let (operation, name) = role.acl();
             self.allows(&shard.current.guard, operation, (ResourceType::Cluster, &name))
@@ -270,6 +275,20 @@ impl User {
     pub(crate) fn audit<E: Effects>(&self, shard: &ShardServices<E>, request: &str, vhost: &str, name: &str) {
         let details = || json!({"request": request, "vhost": vhost, "name": name});
         shard.current.guard.audit(shard.effects.clock(), self.client(), AUDIT_EVENT, details);
+    }
+
+    /// Add the creation or deletion of an ACL to the audit log. One that is not confirmed may still take effect.
+    pub(crate) fn audit_acl<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        event: &str,
+        acl: &Acl,
+        is_confirmed: bool,
+    ) {
+        shard.current.guard.audit(shard.effects.clock(), self.client(), event, || match is_confirmed {
+            true => json!({"acl": acl.to_string()}),
+            false => json!({"acl": acl.to_string(), "outcome": "unknown"}),
+        });
     }
 
     fn check_topic<E: Effects>(

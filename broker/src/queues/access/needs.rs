@@ -8,6 +8,7 @@ use security::acl::Operation;
 
 use super::{Kind, Right, Role};
 use crate::metadata::MetadataImage;
+use crate::queues::streams;
 
 /// One permission.
 pub(super) enum Need<'a> {
@@ -35,7 +36,11 @@ impl<'a> Request<'a> {
         };
         let (action, vhost, name, needs): (_, &str, &str, _) = match change {
             Change::PutVhost { vhost, .. } => ("vhost.put", vhost, "", administrator()),
-            Change::DeleteVhost { vhost } => ("vhost.delete", vhost, "", administrator()),
+            Change::DeleteVhost { vhost } => {
+                let mut needs = administrator();
+                needs.extend(table.stream_topics_in(vhost).filter_map(|topic| to_delete_topic(image, topic)));
+                ("vhost.delete", vhost, "", needs)
+            }
             Change::PutPolicy { vhost, kind, name, .. } => {
                 ("policy.put", vhost, name, of_policy(vhost, kind))
             }
@@ -56,7 +61,9 @@ impl<'a> Request<'a> {
             Change::RemoveQueue { id } => {
                 let queue = table.queue_by_id(*id)?;
                 let mut needs = vec![Need::Right(Right::Configure, Kind::Queue, &queue.name)];
-                needs.extend(on_topic(Operation::Delete, &queue.target));
+                if let Target::Topic(topic) = &queue.target {
+                    needs.extend(to_delete_topic(image, topic));
+                }
                 ("queue.delete", &queue.vhost, &queue.name, needs)
             }
             Change::Bind { vhost, binding, .. } => {
@@ -113,11 +120,18 @@ fn to_declare_stream<'a>(
     let declared = table.check_queue(vhost, name, spec).ok().map(|it| it.settings.kind);
     [existing, declared].contains(&Some(QueueKind::Stream)).then(|| {
         let topic = names::stream_topic(vhost, name);
-        Need::Topic(
-            if image.topic(&topic).is_some() { Operation::Describe } else { Operation::Create },
-            topic,
-        )
+        // A new stream controls the retention of a topic that an earlier stream has left behind.
+        let only_uses = image.topic(&topic).is_some_and(|it| existing.is_some() || !streams::is_owned(it));
+        Need::Topic(if only_uses { Operation::Describe } else { Operation::Create }, topic)
     })
+}
+
+/// A topic that existed before its stream is not deleted with it.
+fn to_delete_topic<'a>(image: &MetadataImage, topic: &Arc<str>) -> Option<Need<'a>> {
+    image
+        .topic(topic)
+        .is_none_or(|it| streams::is_owned(it))
+        .then(|| Need::Topic(Operation::Delete, Arc::clone(topic)))
 }
 
 fn to_bind<'a>(table: &RoutingTable, vhost: &str, binding: &'a Binding) -> Vec<Need<'a>> {

@@ -80,8 +80,11 @@ fn start(value: &Value, now_ms: i64) -> Option<Start> {
     })
 }
 
-/// The settings of a new stream's topic that its arguments decide. Without limits a stream keeps everything.
-pub(super) fn retention(arguments: &Table) -> Result<[(&'static str, i64); 3], Error> {
+/// Names and values of topic settings. Topics store the values in this order.
+pub(super) type Retention = [(&'static str, i64); 3];
+
+/// The settings of a stream's topic that its arguments decide. Without limits a stream keeps everything.
+pub(super) fn retention(arguments: &Table) -> Result<Retention, Error> {
     let bytes =
         |name| read(arguments, name, "a number of bytes", |it| it.as_i64().filter(|bytes| *bytes >= 0));
     let units = "a number with the unit Y, M, D, h, m or s";

@@ -16,7 +16,7 @@ use model::{ErrorCode, Offset, TopicId};
 use queue_types::{Message, Table};
 use replication::lane::PartitionKey;
 use runtime::sync::{Notify, Semaphore, oneshot};
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, yield_now};
 
 use super::arguments::{PARTITION, Selection, Start, invalid};
 use super::decode::{Chunk, Decoded, weight};
@@ -242,7 +242,10 @@ impl<E: Effects> Reader<E> {
             chunk.bytes_max = self.allowance();
             self.shard.effects.compute(move || chunk.decode()).await??
         };
-        if !messages.is_empty() {
+        if messages.is_empty() {
+            // A filter can skip a whole log whose reads never wait.
+            yield_now().await;
+        } else {
             inbox.budget.waiting_bytes.update(|all| all + bytes);
             inbox.messages.borrow_mut().extend(messages);
             inbox.is_wanted.set(false);

@@ -12,13 +12,14 @@ use queue_types::{Message, Table};
 use replication::lane::PartitionKey;
 use runtime::{Clock, Effects};
 
+use super::retention::{difference, is_owned};
 use super::{LOOKUPS_MAX, arguments, offsets};
 use crate::metadata::decide::DeleteTopics;
 use crate::metadata::{
     ControllerError, MetadataImage, NewTopic, QUEUE_TOPIC, TopicAssignment, TopicImage, is_reserved,
 };
 use crate::partitions::topic_creation;
-use crate::queues::store;
+use crate::queues::{store, topology};
 use crate::shard::controller_requests::delete_elsewhere;
 use crate::shard::services::ShardServices;
 
@@ -42,7 +43,10 @@ pub(crate) async fn create<E: Effects>(
         ));
     }
     let retention = arguments::retention(arguments)?;
-    if shard.image().topic(topic).is_some() {
+    // For a new stream, the controller decides: this broker may not know yet that the topic of its predecessor is deleted.
+    if shard.image().topic(topic).is_some()
+        && topology::view(shard).newest().stream_of(&topic.into()).is_some()
+    {
         return Ok(());
     }
     store::ensure(shard).await.map_err(|error| failure("create", topic, &error))?;
@@ -57,7 +61,7 @@ pub(crate) async fn create<E: Effects>(
         ("min.insync.replicas", replication_factor.min(2).to_string()),
         ("unclean.leader.election.enable", "false".to_owned()),
     ];
-    let configs = fixed.into_iter().chain(retention.map(|(key, value)| (key, value.to_string())));
+    let configs = fixed.into_iter().chain(difference("", retention));
     let new = NewTopic {
         name: topic.to_owned(),
         assignment: TopicAssignment::Count { partitions: 1, replication_factor },
@@ -71,9 +75,11 @@ pub(crate) async fn create<E: Effects>(
     }
 }
 
-/// Delete the topic of a stream, if it exists.
+/// Delete the topic of a stream, if a stream has created it.
 pub(crate) async fn delete<E: Effects>(shard: &Rc<ShardServices<E>>, topic: &str) -> Result<(), Error> {
-    let Some(id) = wait_for(shard, topic).await.map(|it| it.id) else { return Ok(()) };
+    let Some(id) = wait_for(shard, topic).await.filter(|it| is_owned(it)).map(|it| it.id) else {
+        return Ok(());
+    };
     let outcome = if !shard.config().delete_topic_enable() {
         Err(ControllerError::new(ErrorCode::TopicDeletionDisabled, "delete.topic.enable is false"))
     } else if let Some(outcome) = delete_elsewhere(shard, id, DELETE_TIMEOUT_MS).await {
@@ -98,11 +104,26 @@ fn failure(verb: &str, topic: &str, error: &ControllerError) -> Error {
 
 /// The number of committed offsets in a topic. Partitions without a leader count as empty.
 pub(crate) async fn message_count<E: Effects>(shard: &Rc<ShardServices<E>>, topic: &str) -> u64 {
-    let Some(topic) = find(&shard.image(), topic).cloned() else { return 0 };
+    counts(shard, topic).await.into_iter().flatten().sum()
+}
+
+/// Whether a topic has no committed offsets. Fails if a partition has no leader.
+pub(crate) async fn is_empty<E: Effects>(shard: &Rc<ShardServices<E>>, topic: &str) -> Result<bool, Error> {
+    wait_for(shard, topic).await;
+    let total: Option<u64> = counts(shard, topic).await.into_iter().sum();
+    let unknown =
+        || Error::new(ErrorKind::Unavailable, format!("the stream's topic '{topic}' has no leader"));
+    Ok(total.ok_or_else(unknown)? == 0)
+}
+
+async fn counts<E: Effects>(shard: &Rc<ShardServices<E>>, topic: &str) -> Vec<Option<u64>> {
+    let Some(topic) = find(&shard.image(), topic).cloned() else { return Vec::new() };
     let deadline = shard.effects.clock().now() + COUNT_TIMEOUT;
-    let ranges = stream::iter(keys(&topic)).map(|key| offsets::range(shard, key, None, deadline));
-    let ranges: Vec<_> = ranges.buffered(LOOKUPS_MAX).collect().await;
-    ranges.into_iter().flatten().map(|range| range.end.0.abs_diff(range.start.0)).sum()
+    let ranges = stream::iter(keys(&topic)).map(async |key| {
+        topic.partition(key.partition).filter(|it| it.leader.0 >= 0)?;
+        offsets::range(shard, key, None, deadline).await
+    });
+    ranges.buffered(LOOKUPS_MAX).map(|range| range.map(|it| it.end.0.abs_diff(it.start.0))).collect().await
 }
 
 pub(super) fn keys(topic: &TopicImage) -> impl Iterator<Item = PartitionKey> {

@@ -21,7 +21,7 @@ use crate::coordination::runner::{CoordinatorLog, LogRecord};
 use crate::metadata::MetadataImage;
 use crate::mutant::{Mutant, planted};
 use crate::queues::pipes::{self, Place};
-use crate::queues::store;
+use crate::queues::{store, streams};
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
 
@@ -30,6 +30,9 @@ const SETTLE_TIMEOUT: Duration = CALL_TIMEOUT.saturating_sub(Duration::from_secs
 
 /// How often the leader looks for lost gateways while the metadata does not change.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the leader checks whether the topics of streams may need new settings.
+const RETENTION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The unfenced brokers.
 pub(super) fn members(image: &MetadataImage) -> Vec<Member> {
@@ -81,7 +84,8 @@ impl<E: Effects> Leadership<E> {
 
     /// Serve until the log is lost.
     pub(super) async fn run(self: &Rc<Self>) {
-        select(pin!(self.commit_appends()), pin!(self.watch_brokers())).await;
+        select(pin!(self.commit_appends()), select(pin!(self.watch_brokers()), pin!(self.watch_streams())))
+            .await;
     }
 
     /// Send away all waiting requests, and return the last version of this term.
@@ -195,6 +199,20 @@ impl<E: Effects> Leadership<E> {
                     .finish_by(clock.now() + CLEAN_UP_INTERVAL, pin!(self.shard.current.image_changed()))
                     .await;
             }
+        }
+    }
+
+    /// Apply policies to the topics of streams, whenever the policies, the streams or the topics have changed.
+    async fn watch_streams(&self) {
+        let committed = || self.leader.borrow().committed().clone();
+        let mut applied = None;
+        while self.is_active() {
+            let image = self.shard.image();
+            let changes = committed().retention_changes();
+            if applied.as_ref().is_none_or(|(seen, count)| !Arc::ptr_eq(seen, &image) || *count != changes) {
+                applied = streams::apply_policies(&self.shard, committed).await.then_some((image, changes));
+            }
+            self.shard.effects.clock().sleep(RETENTION_INTERVAL).await;
         }
     }
 

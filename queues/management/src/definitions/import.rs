@@ -2,7 +2,10 @@
 //!
 //! A malformed file changes nothing. After that each object stands alone, and repeating an import is harmless.
 
+use std::collections::BTreeSet;
+
 use admin::http::{StatusCode, header};
+use security::acl::revocation;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use topology::{Change, Destination, Name, PolicyKind};
@@ -12,14 +15,14 @@ use super::{OPERATOR_POLICY, is_reserved};
 use crate::call::Call;
 use crate::input::{self, short};
 use crate::json::merge;
+use crate::permissions::patterns::Patterns;
 use crate::reply::{self, Reply};
 use crate::resources::bindings::BindingInput;
 use crate::resources::exchanges::ExchangeInput;
 use crate::resources::policies::PolicyInput;
 use crate::resources::queues::QueueInput;
-use crate::resources::users::Patterns;
 use crate::resources::vhosts::VhostInput;
-use crate::{Error, Need, Result};
+use crate::{AccessRules, Error, Need, Result};
 
 /// Changes in flight, which share commits.
 const CHANGES_AT_ONCE: usize = 256;
@@ -237,12 +240,17 @@ impl Import<'_> {
         })
     }
 
-    fn permission(&mut self, item: &Item<Patterns>) {
-        if !self.call.context().has_authorizer && item.fields.allow_everything() {
-            self.report.unchanged += 1;
+    fn permission(&mut self, item: &Item<Patterns>, rules: &AccessRules) {
+        let vhost = self.target.as_deref().or(item.vhost.as_deref());
+        if rules.authorizer.is_none() && item.fields.allow_everything() {
+            if vhost.is_some_and(|vhost| rules.acls.contains(&revocation(&item.name, vhost))) {
+                self.report
+                    .skip(item.note("permission", "it was revoked; grant it with PUT /api/permissions"));
+            } else {
+                self.report.unchanged += 1;
+            }
             return;
         }
-        let vhost = self.target.as_deref().or(item.vhost.as_deref());
         self.report.skip(match vhost.and_then(|vhost| acl_commands(&item.name, vhost, &item.fields)) {
             Some(commands) => Note { commands, ..item.note("permission", "grant it with these commands") },
             None => item.note(
@@ -284,7 +292,8 @@ impl Import<'_> {
         self.sift("user", file.users, |_| {
             Some("passwords and tags are not imported; use `millrace user set`")
         });
-        file.permissions.iter().flatten().for_each(|item| self.permission(item));
+        let rules = self.call.session.access_rules()?;
+        file.permissions.iter().flatten().for_each(|item| self.permission(item, &rules));
         self.sift("topic permission", file.topic_permissions, |_| Some("ACLs do not look at routing keys"));
         self.sift("global parameter", file.global_parameters, |_| {
             Some("global parameters are not supported")
@@ -311,6 +320,15 @@ pub(crate) fn import(call: &Call<'_>) -> Result<Reply> {
     let mut import = Import { call, target, report: Report::default() };
     import.run(input::document(uploaded_file(call).unwrap_or(call.body))?)?;
     let report = import.report;
+    // rabbitmqadmin discards the report, and refers its user to the log.
+    if report.skipped_count > 0 {
+        let kinds = BTreeSet::from_iter(report.skipped.iter().map(|note| note.kind));
+        tracing::warn!(
+            count = report.skipped_count,
+            ?kinds,
+            "an import of definitions skipped objects; `millrace queue import` lists them"
+        );
+    }
     match report.failed.first() {
         Some(Note { kind, name, reason, .. }) => {
             let error =

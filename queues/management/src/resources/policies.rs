@@ -25,7 +25,7 @@ impl PolicyInput {
             pattern: self.pattern,
             apply_to: self.apply_to.unwrap_or_else(|| "all".to_owned()),
             priority: self.priority.0.unwrap_or(0),
-            definition: self.definition.0,
+            definition: self.definition.into_settings(),
         };
         Ok(Change::PutPolicy { vhost, kind, name: input::short("the policy name", name)?, spec })
     }

@@ -34,7 +34,7 @@ impl QueueInput {
             durable: self.durable.0.unwrap_or(false),
             exclusive: false,
             auto_delete: self.auto_delete.0.unwrap_or(false),
-            arguments: self.arguments.0,
+            arguments: self.arguments.into_settings(),
         };
         Ok(Change::DeclareQueue {
             vhost,

@@ -5,6 +5,7 @@ use runtime::Effects;
 use security::acl::{Acl, AclFilter, NameMatch, Operation, PatternType, Permission, ResourceType};
 use serde_json::{Value, json};
 
+use crate::kafka::request::RequestContext;
 use crate::metadata::ControllerError;
 use crate::shard::services::ShardServices;
 
@@ -40,6 +41,14 @@ pub(super) fn filter(
 
 pub(super) fn known<T>(what: &str, value: Option<T>) -> Result<T, ControllerError> {
     value.ok_or_else(|| ControllerError::new(ErrorCode::InvalidRequest, format!("Invalid {what}.")))
+}
+
+/// A broker revokes access to a virtual host even without an authorizer.
+pub(super) fn check_changeable<E: Effects>(
+    shard: &ShardServices<E>,
+    context: &RequestContext,
+) -> Result<(), ControllerError> {
+    if context.is_of_broker { Ok(()) } else { require_authorizer(shard) }
 }
 
 /// Changes need an authorizer, as in Kafka.

@@ -12,7 +12,7 @@ use security::acl::{
     Acl, CLUSTER, Operation, PatternType, Permission, QueueResource, ResourceType, WILDCARD,
 };
 
-use super::acl_fields::{audited, known, require_authorizer};
+use super::acl_fields::{audited, check_changeable, known};
 use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::ControllerError;
@@ -28,8 +28,10 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: CreateAclsRequest<'_>,
 ) -> CreateAclsResponse {
-    let read =
-        request.creations.iter().map(|creation| require_authorizer(shard).and_then(|()| acl(&creation)));
+    let read = request
+        .creations
+        .iter()
+        .map(|creation| check_changeable(shard, context).and_then(|()| acl(&creation)));
     let read: Vec<_> = read.collect();
     let acls: Vec<_> =
         read.iter().flatten().map(|acl| (Uuid::random(|| shard.effects.random()).0, acl.clone())).collect();

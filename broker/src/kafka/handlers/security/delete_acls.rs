@@ -10,7 +10,7 @@ use net::protocol::delete_acls::{
 use runtime::Effects;
 use security::acl::Acl;
 
-use super::acl_fields::{audited, filter, require_authorizer};
+use super::acl_fields::{audited, check_changeable, filter};
 use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::decide::access::delete_acls;
@@ -26,7 +26,7 @@ pub async fn handle<E: Effects>(
     request: DeleteAclsRequest<'_>,
 ) -> DeleteAclsResponse {
     let read = request.filters.iter().map(|it| {
-        require_authorizer(shard)?;
+        check_changeable(shard, context)?;
         filter(
             [it.resource_type_filter, it.pattern_type_filter, it.operation, it.permission_type],
             [it.resource_name_filter, it.principal_filter, it.host_filter],

@@ -1,0 +1,77 @@
+//! Reads and changes ACLs for the permissions routes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::management::{AccessRules, AclChange, Error, Need, Result};
+use model::Uuid;
+use runtime::sync::oneshot;
+use runtime::{Clock, Effects};
+
+use super::Shard;
+use super::actions::Actor;
+use super::session::timed_out;
+use crate::metadata::decide::access::create_acls;
+use crate::metadata::{AccessChange, AccessImage, ControllerError};
+use crate::shard::controller_requests::change_acls_elsewhere;
+
+/// Shorter than the timeout of a call, so that a change is audited before the call is dropped.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl<E: Effects> Actor<E> {
+    pub(super) async fn access_rules(&self) -> Result<AccessRules> {
+        self.require(&Need::Administrator)?;
+        // Even an empty change completes only when this broker has the controller's metadata.
+        self.submit(AclChange::default()).await?;
+        let image = self.shard.image();
+        Ok(AccessRules {
+            authorizer: self.shard.current.guard.security.authorizer.clone(),
+            acls: Arc::clone(&image.access().acls),
+            users: Arc::clone(&image.access().users),
+        })
+    }
+
+    pub(super) async fn change_acls(&self, change: AclChange) -> Result<()> {
+        self.require(&Need::Administrator)?;
+        let outcome = self.submit(change.clone()).await;
+        for (event, acls) in [("acl_created", change.added), ("acl_deleted", change.removed)] {
+            acls.iter().for_each(|acl| self.user.audit_acl(&self.shard, event, acl, outcome.is_ok()));
+        }
+        outcome
+    }
+
+    /// The change has a task of its own, so that a timeout does not interrupt the controller.
+    async fn submit(&self, change: AclChange) -> Result<()> {
+        let (shard, clock, (sender, done)) =
+            (Shard::clone(&self.shard), self.shard.effects.clock(), oneshot::channel());
+        self.shard.effects.spawn(async move { drop(sender.send(commit(&shard, change).await)) });
+        match clock.finish_by(clock.now() + CONTROLLER_TIMEOUT, done).await {
+            Some(Ok(outcome)) => outcome.map_err(|error| Error::unavailable(error.message)),
+            _ => Err(timed_out()),
+        }
+    }
+}
+
+async fn commit<E: Effects>(
+    shard: &Shard<E>,
+    AclChange { added, removed }: AclChange,
+) -> std::result::Result<(), ControllerError> {
+    if let Some(outcome) = change_acls_elsewhere(shard, &added, &removed).await {
+        return outcome;
+    }
+    let added = added.into_iter().map(|acl| (Uuid::random(|| shard.effects.random()).0, acl)).collect();
+    let decide = move |image: &AccessImage| {
+        let (mut changes, removed) = (create_acls(image, added).0, BTreeSet::from_iter(removed));
+        if !removed.is_empty() {
+            let found = image.acls.iter().filter(|(_, acl)| removed.contains(acl));
+            changes.extend(found.map(|(id, _)| AccessChange::RemoveAcl(id)));
+        }
+        Ok((changes, ()))
+    };
+    shard
+        .call_controller(
+            move |shard, controller| async move { controller.change_access(&shard, decide).await },
+        )
+        .await
+}
