@@ -33,7 +33,7 @@ const LAST_SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Driver<E: Effects> {
-    services: Rc<Services<E>>,
+    pub(super) services: Rc<Services<E>>,
     host: BrokerHost<E>,
     /// `None` while a receive has the buffer.
     input: Option<BytesMut>,
@@ -211,7 +211,8 @@ impl<E: Effects> Driver<E> {
 
     /// Update quotas and gauges.
     fn account(&mut self, protocol: &Connection, now: Monotonic) {
-        let Services { shard, handle, counters, .. } = &*self.services;
+        let Services { shard, handle, counters, unsent, unsent_bytes, .. } = &*self.services;
+        unsent.change(unsent_bytes.replace(protocol.unsent_bytes()), protocol.unsent_bytes());
         let Some(user) = handle.user.get() else { return };
         let until = |delay: Duration| (!delay.is_zero()).then(|| now + delay);
         let (published, delivered) =

@@ -73,7 +73,8 @@ impl<E: Effects> BrokerHost<E> {
 
     fn is_out_of_time(&mut self) -> bool {
         self.publishes += 1;
-        self.publishes.is_multiple_of(PUBLISHES_PER_CLOCK_READ) && {
+        // The early reads keep a run short if every publish is slow.
+        (matches!(self.publishes, 2 | 3) || self.publishes.is_multiple_of(PUBLISHES_PER_CLOCK_READ)) && {
             let now = self.services.shard.effects.clock().now();
             now > *self.publish_until.get_or_insert(now + PUBLISH_TIME_MAX)
         }
@@ -197,10 +198,14 @@ impl<E: Effects> Host for BrokerHost<E> {
         Ok(())
     }
 
-    fn publish(&mut self, route: &Route, message: Message, confirm: Option<(ChannelId, u64)>) {
+    fn publish(&mut self, route: &Route, message: Message, confirm: Option<(ChannelId, u64)>) -> Option<u64> {
         self.published_bytes += message.as_bytes().len();
         let confirm = confirm.map(|(ChannelId(channel), number)| Confirm { channel, number });
-        self.services.client.publish(route.table, &route.targets, message, confirm);
+        self.services.client.publish(route.table, &route.targets, message, confirm)
+    }
+
+    fn credit_wait(&self) -> Option<u64> {
+        self.services.client.credit_wait()
     }
 
     fn settle(&mut self, origin: Origin, entry: EntryId, how: Settlement) {

@@ -9,6 +9,7 @@ mod host;
 mod memory;
 mod requests;
 mod socket;
+mod unsent;
 mod watch;
 
 use std::rc::Rc;

@@ -13,10 +13,11 @@ use runtime::{Clock, Effects};
 
 use super::consumers::StreamConsumer;
 use super::handle::Handle;
+use super::unsent::Unsent;
 use crate::listeners::connections::Connections;
 use crate::metrics::AmqpCounters;
 use crate::queues::access::{self, Credentials, Denied, LoginError, Role, User};
-use crate::queues::gateway::{Client, QueueError, ReplyAddress, Transaction};
+use crate::queues::gateway::{Client, FlushScope, QueueError, ReplyAddress, Transaction};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
 
@@ -34,6 +35,9 @@ pub(super) struct Services<E: Effects> {
     pub(super) streams: RefCell<BTreeMap<u64, StreamConsumer>>,
     pub(super) next_stream: Cell<u64>,
     pub(super) replies: RefCell<Vec<ReplyAddress>>,
+    /// The total of the shard, and this connection's share of it.
+    pub(super) unsent: Rc<Unsent>,
+    pub(super) unsent_bytes: Cell<usize>,
 }
 
 impl<E: Effects> Services<E> {
@@ -51,6 +55,8 @@ impl<E: Effects> Services<E> {
             streams: RefCell::default(),
             next_stream: Cell::new(0),
             replies: RefCell::default(),
+            unsent: shard.extension(Unsent::default),
+            unsent_bytes: Cell::new(0),
         }
     }
 
@@ -92,7 +98,14 @@ impl<E: Effects> Services<E> {
                 runtime::yield_now().await;
                 Ok(Response::Done)
             }
-            Request::Flush => self.client.flush().await.map(|()| Response::Done).map_err(|_| lost()),
+            Request::Flush { used, awaits_credit } => {
+                let scope = FlushScope { stores: used.stores, has_topics: used.has_topics, awaits_credit };
+                self.client.flush_only(&scope).await.map(|()| Response::Done).map_err(|_| lost())
+            }
+            Request::DeleteExclusiveQueues => {
+                Box::pin(self.client.delete_exclusive_queues()).await;
+                Ok(Response::Done)
+            }
             Request::Release => self.client.close().await.map(|()| Response::Done).map_err(|_| lost()),
         }
     }

@@ -1,7 +1,8 @@
 //! The task of a connection. It keeps one receive and one send in progress.
 
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
+use std::rc::Rc;
 use std::task::Poll;
 
 use futures_util::FutureExt;
@@ -29,6 +30,7 @@ pub(super) async fn serve<E: Effects>(mut driver: Box<Driver<E>>, transport: imp
 }
 
 async fn exchange<E: Effects>(driver: &mut Driver<E>, transport: &impl Transport<E>) {
+    let services = &*Rc::clone(&driver.services);
     let (mut receiving, mut sending) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));
     poll_fn(|context| {
         if let Poll::Ready(result) = sending.as_mut().poll(context) {
@@ -39,7 +41,7 @@ async fn exchange<E: Effects>(driver: &mut Driver<E>, transport: &impl Transport
         }
         let next = driver.turn(context);
         if let Some(parts) = next.send {
-            sending.set(transport.send_while(parts, pending).fuse());
+            sending.set(transport.send_while(parts, move || services.watch_stalled_send()).fuse());
             if let Poll::Ready(result) = sending.as_mut().poll(context) {
                 driver.sent(result);
                 context.waker().wake_by_ref();

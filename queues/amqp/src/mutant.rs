@@ -9,4 +9,6 @@ model::mutants! {
     ForgetsUncommittedAcks,
     /// The time in which the server does not read counts as missed heartbeats.
     CountsUnreadTime,
+    /// An ack passes an earlier publish of its channel that waits for credit.
+    AckOvertakesPublish,
 }

@@ -1,6 +1,6 @@
 //! Collects frames for one send.
 
-use std::mem::take;
+use std::mem::{replace, take};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,6 +9,11 @@ use crate::{FRAME_MAX, Frame, Method};
 
 /// Smaller pieces of a body are copied, which is cheaper than another part in the send.
 const SHARED_BYTES_MIN: usize = 4000;
+/// The bounds of one buffer. A full buffer becomes a part of the send, because growing it would copy it.
+const BUFFER_BYTES_MIN: usize = 1000;
+const BUFFER_BYTES_MAX: usize = 60_000;
+/// Enough for a method with names of usual lengths, and for the frames around a content.
+const FRAMING_BYTES: usize = 256;
 
 /// Encoded frames that wait to be sent. It holds no memory while it is empty.
 #[derive(Debug)]
@@ -52,9 +57,7 @@ impl Output {
 
     /// Append a method frame.
     pub fn method(&mut self, channel: u16, method: &Method<'_>) {
-        if self.tail.capacity() == 0 {
-            self.tail.reserve(self.expected_bytes.max(256));
-        }
+        self.reserve(FRAMING_BYTES);
         self.frame(Frame::METHOD, channel, |out| method.encode(out));
     }
 
@@ -63,6 +66,9 @@ impl Output {
     /// # Panics
     /// If `owner` does not contain `body`.
     pub fn content(&mut self, channel: u16, properties: &[u8], body: &[u8], owner: Option<&Bytes>) {
+        self.reserve(
+            FRAMING_BYTES + properties.len() + if body.len() < SHARED_BYTES_MIN { body.len() } else { 0 },
+        );
         self.frame(Frame::HEADER, channel, |out| {
             out.put_u32(u32::from(BASIC_CLASS) << 16);
             out.put_u64(body.len() as u64);
@@ -73,7 +79,7 @@ impl Output {
             if let Some(owner) = owner.filter(|_| piece.len() >= SHARED_BYTES_MIN) {
                 self.parts_bytes += self.tail.len() + piece.len();
                 self.parts.extend([self.tail.split().freeze(), owner.slice_ref(piece)]);
-                self.tail.reserve(128);
+                self.reserve(FRAMING_BYTES);
             } else {
                 self.raw(piece);
             }
@@ -92,6 +98,20 @@ impl Output {
     }
 
     #[inline]
+    fn reserve(&mut self, bytes: usize) {
+        if self.tail.capacity() - self.tail.len() >= bytes {
+            return;
+        }
+        let size = (self.expected_bytes + 2 * self.tail.len() + FRAMING_BYTES)
+            .clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
+        let full = replace(&mut self.tail, BytesMut::with_capacity(size.max(bytes)));
+        if !full.is_empty() {
+            self.parts_bytes += full.len();
+            self.parts.push(full.freeze());
+        }
+    }
+
+    #[inline]
     fn frame(&mut self, kind: u8, channel: u16, payload: impl FnOnce(&mut BytesMut)) {
         let start = self.tail.len();
         self.raw(&[0; 7]);
@@ -99,5 +119,23 @@ impl Output {
         self.raw(&[FRAME_END]);
         let header = frame_header(kind, channel, self.tail.len() - start - FRAME_OVERHEAD);
         self.tail[start..start + 7].copy_from_slice(&header);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn written_frames_are_not_moved() {
+        let (mut out, mut start) = (Output::default(), None);
+        for _ in 0..256 {
+            out.method(1, &Method::BasicGetEmpty);
+            start.get_or_insert(out.tail.as_ptr());
+            out.content(1, &[], &[7; 1000], None);
+        }
+        let (bytes, parts) = (out.bytes(), out.take());
+        assert_eq!((Some(parts[0].as_ptr()), parts.concat().len()), (start, bytes));
+        assert!(parts.len() < 16 && parts.iter().all(|part| part.len() <= BUFFER_BYTES_MAX));
     }
 }

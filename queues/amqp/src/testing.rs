@@ -21,6 +21,10 @@ pub const TIMEOUT_MS: u64 = 5000;
 pub struct FakeHost {
     /// It takes no publishes.
     pub is_full: bool,
+    /// Publishes are taken, but wait for credit.
+    pub credit_wait: Option<u64>,
+    /// The body of the message that a `basic.get` returns.
+    pub got_body: Vec<u8>,
     /// Requests in progress.
     pub requests: VecDeque<(u16, Request)>,
     /// Messages that were published or committed.
@@ -66,7 +70,7 @@ impl FakeHost {
                 }
             }
             Request::Get { .. } => {
-                let delivery = self.lend(Message::new(&Envelope::default(), b"got"));
+                let delivery = self.lend(Message::new(&Envelope::default(), &self.got_body));
                 Response::Got { source: Origin::Get(QUEUE).into(), delivery, messages: 0 }
             }
             Request::Commit { publishes, settlements } => {
@@ -98,9 +102,14 @@ impl Host for FakeHost {
         Ok(())
     }
 
-    fn publish(&mut self, _: &Route, message: Message, confirm: Option<(ChannelId, u64)>) {
+    fn publish(&mut self, _: &Route, message: Message, confirm: Option<(ChannelId, u64)>) -> Option<u64> {
         self.published.push(message);
         self.unconfirmed.extend(confirm);
+        self.credit_wait
+    }
+
+    fn credit_wait(&self) -> Option<u64> {
+        self.credit_wait
     }
 
     fn settle(&mut self, _: Origin, entry: EntryId, how: Settlement) {
@@ -250,6 +259,7 @@ impl Harness {
         self.respond_to_all();
         assert_eq!(self.read(), [""; 0]);
         assert!(self.connection.is_released());
+        assert_eq!(self.connection.unsent_bytes(), 0);
         assert_eq!(self.host.open, BTreeSet::new(), "deliveries were not settled");
         assert_eq!(
             (self.host.consumers.len(), self.host.window_bytes, self.connection.held_bytes()),

@@ -12,7 +12,7 @@ use runtime::sync::oneshot;
 
 use super::session::Session;
 use super::state::{Awaited, Token};
-use super::{Answer, Confirm, ConsumeOptions, Consumer, Counts, Event, QueueError, Transaction};
+use super::{Answer, Confirm, ConsumeOptions, Consumer, Counts, Event, FlushScope, QueueError, Transaction};
 use crate::queues::{pipes, topology};
 use crate::shard::services::ShardServices;
 
@@ -68,14 +68,23 @@ impl<E: Effects> Client<E> {
     }
 
     /// Send a message to the sorted `targets` that routing table `table` gave. It is confirmed when all of them have it.
+    /// Returns [`Client::credit_wait`] if this message has to wait for credit.
     pub(crate) fn publish(
         &self,
         table: TableVersion,
         targets: &[Target],
         message: Message,
         confirm: Option<Confirm>,
-    ) {
-        self.session().state().publish(self.id(), (targets, table), message, confirm.map(Token::Confirm));
+    ) -> Option<u64> {
+        let token = confirm.map(Token::Confirm);
+        let waits = self.session().state().publish(self.id(), (targets, table), message, token);
+        waits.then(|| self.credit_wait())?
+    }
+
+    /// A number that stays the same for as long as any publishes wait for credit, and is not used again.
+    /// The end of the wait wakes the caller of [`Client::poll_events`].
+    pub(crate) fn credit_wait(&self) -> Option<u64> {
+        self.session().state().clients.get(&self.id())?.credit_wait()
     }
 
     /// Publish, and return whether all targets have the message.
@@ -171,6 +180,21 @@ impl<E: Effects> Client<E> {
     /// Answered when all earlier commands and cancels of this client are committed.
     pub(crate) fn flush(&self) -> Answer<()> {
         self.session().flush()
+    }
+
+    /// Answered when the earlier commands of this client within `scope` are committed.
+    pub(crate) fn flush_only(&self, scope: &FlushScope) -> Answer<()> {
+        let (session, flushed) =
+            (Rc::clone(self.session()), self.session().state().flush_only(self.id(), scope));
+        Box::pin(async move {
+            flushed.await?;
+            session.check()
+        })
+    }
+
+    /// Delete this client's exclusive queues, and refuse new ones. It waits for no other store.
+    pub(crate) async fn delete_exclusive_queues(&self) {
+        self.session().delete_exclusive_queues().await;
     }
 
     /// Cancel all consumers, return the deliveries in the inbox, delete the exclusive queues, and flush.

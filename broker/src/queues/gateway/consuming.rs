@@ -13,6 +13,9 @@ pub(super) struct Subscription {
     queue: QueueRef,
     /// Its events so far, until its client has learned that it exists.
     early: Option<Vec<Event>>,
+    /// One change of its prefetch is sent at a time, and only the latest waits for the answer.
+    is_changing_prefetch: bool,
+    next_prefetch: Option<u32>,
 }
 
 impl State {
@@ -25,7 +28,10 @@ impl State {
         let (id, (token, awaited)) = (ConsumerId(self.next_id()), Token::caller());
         if let Some(inbox) = self.clients.get_mut(&client).filter(|it| !it.is_lost && !it.is_closed) {
             inbox.consumers.insert(id);
-            self.subscriptions.insert(id, Subscription { client, queue, early: Some(Vec::new()) });
+            let early = Some(Vec::new());
+            let subscription =
+                Subscription { client, queue, early, is_changing_prefetch: false, next_prefetch: None };
+            self.subscriptions.insert(id, subscription);
             let attach = Command::Attach { queue: queue.id, consumer: id, prefetch, priority, exclusive };
             self.request(client, (queue, table), attach, token);
         }
@@ -40,7 +46,9 @@ impl State {
 
     /// Ask the store to remove a consumer, unless it has ended already. `end_subscription` must follow the answer.
     pub(super) fn detach(&mut self, id: ConsumerId) -> Option<Awaited> {
-        let &Subscription { client, queue, .. } = self.subscriptions.get(&id)?;
+        let subscription = self.subscriptions.get_mut(&id)?;
+        subscription.next_prefetch = None;
+        let Subscription { client, queue, .. } = *subscription;
         let (token, awaited) = Token::caller();
         let detach = Command::Detach { queue: queue.id, consumer: id };
         self.push(client, (queue.store, TableVersion(0)), detach, Some(token));
@@ -49,9 +57,21 @@ impl State {
     }
 
     pub(super) fn set_prefetch(&mut self, id: ConsumerId, prefetch: u32) {
-        if let Some(&Subscription { client, queue, .. }) = self.subscriptions.get(&id) {
-            let command = Command::SetPrefetch { queue: queue.id, consumer: id, prefetch };
-            self.push(client, (queue.store, TableVersion(0)), command, None);
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        if std::mem::replace(&mut subscription.is_changing_prefetch, true) {
+            subscription.next_prefetch = Some(prefetch);
+            return;
+        }
+        let Subscription { client, queue, .. } = *subscription;
+        let command = Command::SetPrefetch { queue: queue.id, consumer: id, prefetch };
+        self.push(client, (queue.store, TableVersion(0)), command, Some(Token::Prefetch(id)));
+    }
+
+    pub(super) fn prefetch_answered(&mut self, id: ConsumerId) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        subscription.is_changing_prefetch = false;
+        if let Some(prefetch) = subscription.next_prefetch.take() {
+            self.set_prefetch(id, prefetch);
         }
     }
 

@@ -23,7 +23,6 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 const STOP_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The gateway of a shard.
-#[derive(Default)]
 pub(super) struct Gateway {
     pub(super) state: RefCell<State>,
     links: RefCell<BTreeMap<StoreId, Link>>,
@@ -45,7 +44,8 @@ impl Gateway {
     /// The shard's gateway. Its tasks start at its first use.
     pub(super) fn of<E: Effects>(shard: &Rc<ShardServices<E>>) -> Rc<Self> {
         shard.existing_extension().unwrap_or_else(|| {
-            let gateway = shard.extension(Self::default);
+            let state = RefCell::new(State::new(shard.config().queue_publish_bytes()));
+            let gateway = shard.extension(|| Self { state, links: RefCell::default() });
             let answered = Rc::clone(&gateway);
             let topics = Publisher::new(shard, move |tokens: Vec<TopicToken>, is_stored| {
                 let mut state = answered.state.borrow_mut();

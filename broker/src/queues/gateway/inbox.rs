@@ -25,6 +25,9 @@ pub(super) struct Inbox {
     reply_bytes: usize,
     obstacles: BTreeMap<Obstacle, Option<BlockReason>>,
     is_blocked: bool,
+    /// The number of pipes in which its publishes wait for credit, and how often that has fallen to zero.
+    waiting_pipes: usize,
+    ended_waits: u64,
     pub(super) consumers: BTreeSet<ConsumerId>,
     /// Its unanswered publishes to topics, and the flushes that wait for them.
     pub(super) topic_bytes: usize,
@@ -87,6 +90,26 @@ impl Inbox {
 
     pub(super) fn may_publish(&self) -> bool {
         self.obstacles.is_empty()
+    }
+
+    /// The wait of a lost client never ends, because its publishes may have been dropped.
+    pub(super) fn credit_wait(&self) -> Option<u64> {
+        (self.waiting_pipes > 0).then_some(self.ended_waits)
+    }
+
+    pub(super) const fn begin_wait(&mut self) {
+        self.waiting_pipes += 1;
+    }
+
+    pub(super) fn end_wait(&mut self) {
+        if self.is_lost {
+            return;
+        }
+        self.waiting_pipes -= 1;
+        if self.waiting_pipes == 0 {
+            self.ended_waits += 1;
+            self.waker.take().into_iter().for_each(Waker::wake);
+        }
     }
 
     pub(super) fn stall(&mut self, obstacle: Obstacle, reason: Option<BlockReason>) {

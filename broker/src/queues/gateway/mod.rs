@@ -19,7 +19,7 @@ mod tests;
 
 pub(crate) use client::Client;
 pub(crate) use driver::stop;
-pub(crate) use publishing::Transaction;
+pub(crate) use publishing::{FlushScope, Transaction};
 pub(crate) use queues::Declared;
 pub(crate) use replies::{ReplyAddress, receive_reply, serve};
 

@@ -1,22 +1,21 @@
 //! Spreads publishes, transactions and flushes over stores and topics, and joins their answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use ::topology::names::is_reply_to;
-use queue_engine::pipe::{ClientId, merge_settlements, rolled_back};
+use queue_engine::pipe::{ClientId, Pipe, merge_settlements, rolled_back};
 use queue_types::{Command, EntryId, Message, QueueRef, Settlement, StoreId, TableVersion, Target};
 
 use super::inbox::Obstacle;
 use super::state::{Awaited, State, Token, refused};
 
-/// A client stops publishing when it, or the whole gateway, has this many bytes on their way to topics.
+/// A client stops publishing when it has this many bytes on their way to topics, or when the gateway has used its credit.
 const CLIENT_TOPIC_BYTES: usize = 4 << 20;
-const GATEWAY_TOPIC_BYTES: usize = 32 << 20;
-/// Each new connection can add to that, so beyond this amount a publisher is disconnected.
-const GATEWAY_TOPIC_BYTES_MAX: usize = 256 << 20;
+/// Each new connection can add to that, so beyond this multiple of the credit a publisher is disconnected.
+const TOPIC_CREDITS_MAX: usize = 8;
 /// What a message on its way costs besides its bytes.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -33,6 +32,15 @@ pub(crate) struct Transaction {
     table: TableVersion,
     commands: BTreeMap<StoreId, Vec<Command>>,
     others: Vec<Leg>,
+}
+
+/// Which of a client's commands a flush waits for.
+#[derive(Default)]
+pub(crate) struct FlushScope {
+    pub(crate) stores: BTreeSet<StoreId>,
+    pub(crate) has_topics: bool,
+    /// Also those that wait for credit from these stores.
+    pub(crate) awaits_credit: bool,
 }
 
 /// The part of a publish that goes to one place.
@@ -86,21 +94,21 @@ impl Transaction {
 }
 
 impl State {
-    /// Send a message to its targets. `token` completes when all of them have answered.
+    /// Send a message to its targets. `token` completes when all of them have answered. Returns whether it waits for credit.
     pub(super) fn publish(
         &mut self,
         client: ClientId,
         (targets, table): (&[Target], TableVersion),
         message: Message,
         token: Option<Token>,
-    ) {
+    ) -> bool {
         if self.is_lost(client) {
-            return;
+            return false;
         }
         if groups(targets).next().is_some_and(|group| group.len() == targets.len()) {
             return self.send_leg(client, table, Leg::new(targets, message), token);
         }
-        self.send_legs(client, table, groups(targets).map(|group| Leg::new(group, message.clone())), token);
+        self.send_legs(client, table, groups(targets).map(|group| Leg::new(group, message.clone())), token)
     }
 
     pub(super) fn commit(&mut self, client: ClientId, transaction: Transaction) -> Awaited {
@@ -119,12 +127,19 @@ impl State {
 
     /// Completes when all earlier commands of the client are answered.
     pub(super) fn flush(&mut self, client: ClientId) -> Awaited {
+        let stores = self.busy_stores().into_iter().collect();
+        self.flush_only(client, &FlushScope { stores, has_topics: true, awaits_credit: true })
+    }
+
+    pub(super) fn flush_only(&mut self, client: ClientId, scope: &FlushScope) -> Awaited {
         let (token, awaited) = Token::caller();
         let joint = token.split();
-        for store in self.busy_stores() {
-            self.with_pipe(store, |pipe| pipe.barrier(client, Token::Part(Rc::clone(&joint))));
+        let barrier = if scope.awaits_credit { Pipe::barrier } else { Pipe::numbered_barrier };
+        for store in &scope.stores {
+            self.with_pipe(*store, |pipe| barrier(pipe, client, Token::Part(Rc::clone(&joint))));
         }
-        if let Some(inbox) = self.clients.get_mut(&client).filter(|inbox| inbox.topic_bytes > 0) {
+        if let Some(inbox) = self.clients.get_mut(&client).filter(|it| scope.has_topics && it.topic_bytes > 0)
+        {
             // Topics answer in any order, so the client pauses until none of its publishes is left.
             inbox.stall(Obstacle::Topics, None);
             inbox.topic_barriers.push(Token::Part(Rc::clone(&joint)));
@@ -144,7 +159,7 @@ impl State {
         }
         let Some(inbox) = self.clients.get_mut(&client) else { return };
         inbox.topic_bytes -= bytes;
-        let has_credit = inbox.topic_bytes < CLIENT_TOPIC_BYTES && self.topic_bytes < GATEWAY_TOPIC_BYTES;
+        let has_credit = inbox.topic_bytes < CLIENT_TOPIC_BYTES && self.topic_bytes < self.credit_bytes;
         if inbox.topic_bytes == 0 || (has_credit && inbox.topic_barriers.is_empty()) {
             inbox.release(Obstacle::Topics);
             for barrier in mem::take(&mut inbox.topic_barriers) {
@@ -159,19 +174,24 @@ impl State {
         table: TableVersion,
         legs: impl Iterator<Item = Leg>,
         token: Option<Token>,
-    ) {
-        let joint = token.map(Token::split);
+    ) -> bool {
+        let (joint, mut waits) = (token.map(Token::split), false);
         for leg in legs {
-            self.send_leg(client, table, leg, joint.clone().map(Token::Part));
+            waits |= self.send_leg(client, table, leg, joint.clone().map(Token::Part));
         }
         if let Some(joint) = joint {
             self.release_joint(client, joint);
         }
+        waits
     }
 
-    fn send_leg(&mut self, client: ClientId, table: TableVersion, leg: Leg, token: Option<Token>) {
+    /// Returns whether it waits for credit.
+    fn send_leg(&mut self, client: ClientId, table: TableVersion, leg: Leg, token: Option<Token>) -> bool {
         match leg {
-            Leg::Store(store, command) => self.push(client, (store, table), command, token),
+            Leg::Store(store, command) => {
+                self.push(client, (store, table), command, token);
+                return self.note_wait(client, store);
+            }
             Leg::Topic(topic, message) => self.send_to_topic(client, topic, message, token),
             Leg::Reply(to, message) => {
                 self.replies.push((to, message));
@@ -181,19 +201,20 @@ impl State {
                 }
             }
         }
+        false
     }
 
     fn send_to_topic(&mut self, client: ClientId, topic: Arc<str>, message: Message, token: Option<Token>) {
         let Some(inbox) = self.clients.get_mut(&client) else { return };
         let token = TopicToken { client, bytes: OVERHEAD_BYTES + message.as_bytes().len(), token };
-        let is_overfull = self.topic_bytes >= GATEWAY_TOPIC_BYTES_MAX;
+        let is_overfull = self.topic_bytes >= TOPIC_CREDITS_MAX * self.credit_bytes;
         self.topic_bytes += token.bytes;
         inbox.topic_bytes += token.bytes;
         if is_overfull {
             inbox.lose();
             return self.topic_answered(token, false);
         }
-        if inbox.topic_bytes >= CLIENT_TOPIC_BYTES || self.topic_bytes >= GATEWAY_TOPIC_BYTES {
+        if inbox.topic_bytes >= CLIENT_TOPIC_BYTES || self.topic_bytes >= self.credit_bytes {
             inbox.stall(Obstacle::Topics, None);
         }
         self.to_topics.push((topic, message, token));

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use ::topology::{Applied, Change, Error, ErrorKind, Name, Naming, QueueSpec, names};
-use queue_types::{Command, QueueKind, StoreId, Target};
+use queue_types::{Command, QueueKind, Target};
 use runtime::Effects;
 
-use super::{Client, Counts, QueueError};
+use super::{Client, Counts, FlushScope, QueueError};
 use crate::queues::{streams, topology};
 
 /// How often a declare starts again because the queue was deleted meanwhile.
@@ -108,7 +108,7 @@ impl<E: Effects> Client<E> {
 
     async fn delete_topic(&self, topic: &str, if_empty: bool) -> Result<u64, QueueError> {
         let count = self.count_topic(topic).await?;
-        if if_empty && count > 0 {
+        if if_empty && !Box::pin(streams::is_empty(&self.session().shard, topic)).await? {
             return Err(QueueError::NotEmpty);
         }
         streams::delete(&self.session().shard, topic).await?;
@@ -117,7 +117,7 @@ impl<E: Effects> Client<E> {
 
     /// The count includes this client's earlier publishes.
     async fn count_topic(&self, topic: &str) -> Result<u64, QueueError> {
-        self.flush().await?;
+        self.flush_only(&FlushScope { has_topics: true, ..FlushScope::default() }).await?;
         Ok(Box::pin(streams::message_count(&self.session().shard, topic)).await)
     }
 
@@ -158,11 +158,7 @@ impl<E: Effects> Client<E> {
             }
             return Ok(applied);
         }
-        // The cleanup waits for this change, so that the queue cannot appear after it.
-        session.check().map_err(|error| error.for_queue(vhost, name))?;
-        session.state().with_inbox(session.id, |inbox| inbox.own_store = Some(StoreId::Local(owner.gateway)));
-        let applied = session.run(Box::pin(async move { Ok(topology::change(&shard, change).await?) }));
-        applied.await.map_err(|error| error.for_queue(vhost, name))
+        session.declare_exclusive(owner, change).await.map_err(|error| error.for_queue(vhost, name))
     }
 
     /// Whether a declare failed because of a queue that was closed, and is removed now.

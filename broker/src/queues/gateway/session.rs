@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefMut};
 use std::rc::Rc;
 
-use ::topology::Owner;
+use ::topology::{Applied, Change, Owner};
 use queue_engine::pipe::ClientId;
 use queue_types::{Outcome, StoreId};
 use runtime::Effects;
@@ -21,6 +21,9 @@ pub(super) struct Session<E: Effects> {
     pub(super) id: ClientId,
     /// Tasks that a flush waits for.
     running: Cell<usize>,
+    /// Those of them that declare an exclusive queue.
+    declaring: Cell<usize>,
+    may_declare: Cell<bool>,
     finished: Notify,
 }
 
@@ -28,7 +31,15 @@ impl<E: Effects> Session<E> {
     pub(super) fn new(shard: &Rc<ShardServices<E>>) -> Rc<Self> {
         let gateway = Gateway::of(shard);
         let id = gateway.state.borrow_mut().add_client();
-        Rc::new(Self { shard: Rc::clone(shard), gateway, id, running: Cell::new(0), finished: Notify::new() })
+        Rc::new(Self {
+            shard: Rc::clone(shard),
+            gateway,
+            id,
+            running: Cell::new(0),
+            declaring: Cell::new(0),
+            may_declare: Cell::new(true),
+            finished: Notify::new(),
+        })
     }
 
     pub(super) fn state(&self) -> RefMut<'_, State> {
@@ -40,7 +51,7 @@ impl<E: Effects> Session<E> {
     }
 
     /// Run `work` to its end, whether or not its answer is awaited.
-    pub(super) fn run<T: 'static>(self: &Rc<Self>, work: Answer<T>) -> Answer<T> {
+    fn run<T: 'static>(self: &Rc<Self>, work: Answer<T>) -> Answer<T> {
         let (this, (sender, answer)) = (Rc::clone(self), oneshot::channel());
         self.running.update(|running| running + 1);
         self.shard.effects.spawn(async move {
@@ -73,6 +84,41 @@ impl<E: Effects> Session<E> {
         })
     }
 
+    /// The deletion of the client's queues waits for this change, so that the queue cannot appear after it.
+    pub(super) async fn declare_exclusive(
+        self: &Rc<Self>,
+        owner: Owner,
+        change: Change,
+    ) -> Result<Applied, QueueError> {
+        self.check()?;
+        if !self.may_declare.get() {
+            return Err(QueueError::Lost);
+        }
+        self.state().with_inbox(self.id, |inbox| inbox.own_store = Some(StoreId::Local(owner.gateway)));
+        self.declaring.update(|count| count + 1);
+        let this = Rc::clone(self);
+        let declare = Box::pin(async move {
+            let applied = topology::change(&this.shard, change).await;
+            this.declaring.update(|count| count - 1);
+            Ok(applied?)
+        });
+        self.run(declare).await
+    }
+
+    pub(super) async fn delete_exclusive_queues(&self) {
+        self.may_declare.set(false);
+        while self.declaring.get() > 0 {
+            self.finished.notified().await;
+        }
+        let own_store = self.state().clients.get(&self.id).and_then(|inbox| inbox.own_store);
+        let Some(store @ StoreId::Local(gateway)) = own_store else { return };
+        // Rejections must reach the queues first, or their dead letters would be lost. Publishes need not: the store may be blocked.
+        let settled = self.state().settled(self.id, store);
+        let _pipe_closed = settled.await;
+        topology::release(&self.shard, Owner { gateway, connection: self.id }).await;
+        self.state().with_inbox(self.id, |inbox| inbox.own_store = None);
+    }
+
     /// It may be repeated, also after an earlier one was dropped.
     pub(super) fn close(self: &Rc<Self>) -> Answer<()> {
         let consumers = self.state().consumers_of(self.id);
@@ -80,15 +126,8 @@ impl<E: Effects> Session<E> {
         self.state().refuse_deliveries(self.id);
         let this = Rc::clone(self);
         Box::pin(async move {
+            this.delete_exclusive_queues().await;
             this.until_idle().await;
-            let own_store = this.state().clients.get(&this.id).and_then(|inbox| inbox.own_store);
-            if let Some(store @ StoreId::Local(gateway)) = own_store {
-                // Rejections must reach the queues first, or their dead letters would be lost. Publishes need not: the store may be blocked.
-                let settled = this.state().settled(this.id, store);
-                let _pipe_closed = settled.await;
-                topology::release(&this.shard, Owner { gateway, connection: this.id }).await;
-                this.state().with_inbox(this.id, |inbox| inbox.own_store = None);
-            }
             this.flush().await
         })
     }

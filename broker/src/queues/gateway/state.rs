@@ -1,7 +1,7 @@
 //! The pipes and clients of one gateway. It does no I/O: the driver carries its frames.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,9 +19,8 @@ use super::{Confirm, Consumer, Event};
 use crate::mutant::{Mutant, planted};
 use crate::queues::pipes::LinkEvent;
 
-/// The publish credit of a gateway, which its pipes share equally within these limits.
-const CREDIT_BYTES: usize = 32 << 20;
-const PIPE_CREDIT_BYTES_MIN: usize = 256 << 10;
+/// The pipes of a gateway share its publish credit equally, within these limits.
+const PIPE_CREDIT_BYTES_MIN: usize = 32 << 10;
 const PIPE_CREDIT_BYTES_MAX: usize = 4 << 20;
 
 /// Receives the outcome of a command. It is cancelled if the pipe is lost.
@@ -33,6 +32,8 @@ pub(super) enum Token {
     Caller(oneshot::Sender<Option<Outcome>>),
     /// As `Caller`, for a `Get` from this queue. An entry that the caller no longer wants is returned.
     Get(Box<(QueueRef, oneshot::Sender<Option<Outcome>>)>),
+    /// A change of this consumer's prefetch.
+    Prefetch(ConsumerId),
     /// One of several commands with a common answer.
     Part(Rc<Joint>),
 }
@@ -46,6 +47,8 @@ pub(super) struct Joint {
 struct OpenPipe {
     pipe: Pipe<Token>,
     is_dirty: bool,
+    /// The clients whose publishes wait for credit.
+    waiters: BTreeSet<ClientId>,
 }
 
 #[derive(Default)]
@@ -54,6 +57,8 @@ pub(super) struct State {
     /// The pipes that may have frames to send.
     dirty: Vec<StoreId>,
     last_id: u64,
+    /// The limit on unanswered publishes to stores, and again to topics.
+    pub(super) credit_bytes: usize,
     pub(super) clients: HashMap<ClientId, Inbox>,
     pub(super) subscriptions: HashMap<ConsumerId, Subscription>,
     pub(super) reply_addresses: BTreeMap<QueueId, (StoreId, ClientId)>,
@@ -81,6 +86,10 @@ pub(super) const fn refused() -> Option<Outcome> {
 }
 
 impl State {
+    pub(super) fn new(credit_bytes: usize) -> Self {
+        Self { credit_bytes, ..Self::default() }
+    }
+
     pub(super) const fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
@@ -133,9 +142,20 @@ impl State {
     ) {
         if !self.pipes.contains_key(&store) {
             let pipe = Pipe::new(self.next_id(), self.pipe_credit());
-            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false });
+            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false, waiters: BTreeSet::new() });
         }
         self.with_pipe(store, |pipe| pipe.push(client, table, command, token));
+    }
+
+    /// Whether the publish that was just pushed has to wait for credit. If so, its client learns when the wait ends.
+    pub(super) fn note_wait(&mut self, client: ClientId, store: StoreId) -> bool {
+        let Some(open) = self.pipes.get_mut(&store).filter(|it| it.pipe.has_waiting(client)) else {
+            return false;
+        };
+        if open.waiters.insert(client) {
+            self.with_inbox(client, Inbox::begin_wait);
+        }
+        true
     }
 
     /// Queue a command about `queue`. For a client that is lost, the token is dropped instead.
@@ -175,6 +195,9 @@ impl State {
         open.is_dirty = false;
         open.pipe.set_credit(credit);
         let (frames, is_closed) = (open.pipe.take_frames(now_ms), open.pipe.is_closed());
+        for client in open.waiters.extract_if(.., |client| !open.pipe.has_waiting(*client)) {
+            self.clients.get_mut(&client).into_iter().for_each(Inbox::end_wait);
+        }
         self.dispatch(store);
         if is_closed {
             self.close_pipe(store);
@@ -201,7 +224,7 @@ impl State {
     /// End a pipe for good, and return its last frames. The clients that depend on it are lost. A client that only used the exclusive queue of
     /// another connection is not: its publishes are refused.
     pub(super) fn close_pipe(&mut self, store: StoreId) -> Vec<ToStore> {
-        let Some(OpenPipe { mut pipe, .. }) = self.pipes.remove(&store) else { return Vec::new() };
+        let Some(OpenPipe { mut pipe, waiters, .. }) = self.pipes.remove(&store) else { return Vec::new() };
         let (frames, unfinished) = (pipe.close(), pipe.into_unfinished());
         for client in unfinished.clients {
             self.with_inbox(client, |inbox| {
@@ -211,6 +234,7 @@ impl State {
                 inbox.release(Obstacle::Store(store));
             });
         }
+        waiters.into_iter().for_each(|client| self.with_inbox(client, Inbox::end_wait));
         self.end_subscriptions_of(store);
         for (client, token) in unfinished.tokens {
             if matches!(token, Token::Confirm(_) | Token::Part(_)) {
@@ -231,6 +255,7 @@ impl State {
                     self.settle(client, get.0, delivery.entry, Settlement::Unseen);
                 }
             }
+            Token::Prefetch(consumer) => self.prefetch_answered(consumer),
             Token::Part(joint) => {
                 joint.has_failed.update(|has_failed| has_failed || outcome.is_some());
                 if planted(Mutant::ConfirmsAfterFirstStore) {
@@ -254,7 +279,7 @@ impl State {
     }
 
     fn pipe_credit(&self) -> usize {
-        (CREDIT_BYTES / self.pipes.len().max(1)).clamp(PIPE_CREDIT_BYTES_MIN, PIPE_CREDIT_BYTES_MAX)
+        (self.credit_bytes / self.pipes.len().max(1)).clamp(PIPE_CREDIT_BYTES_MIN, PIPE_CREDIT_BYTES_MAX)
     }
 
     fn dispatch(&mut self, store: StoreId) {

@@ -32,7 +32,7 @@ const fn confirmed(first: u64, last: u64, is_stored: bool) -> Event {
 
 impl Bench {
     fn new() -> Self {
-        let mut state = State::default();
+        let mut state = State::new(32 << 20);
         Self { client: state.add_client(), state }
     }
 
@@ -166,4 +166,30 @@ fn a_publisher_outlives_the_broker_of_an_exclusive_queue() {
     bench.state.on_link_event(queue.store, LinkEvent::Gone);
     bench.commands(queue);
     assert_eq!(bench.events(), [confirmed(1, 1, false)]);
+}
+
+#[test]
+fn only_the_latest_prefetch_waits_for_a_slow_store() {
+    let mut bench = Bench::new();
+    let consumer = bench.consume();
+    (1..=100).for_each(|prefetch| bench.state.set_prefetch(consumer, prefetch));
+    for (number, prefetch) in [(2, 1), (3, 100)] {
+        assert_eq!(bench.commands(A), [Command::SetPrefetch { queue: A.id, consumer, prefetch }]);
+        bench.answer(A, number);
+    }
+    assert_eq!(bench.commands(A), []);
+}
+
+#[test]
+fn a_wait_for_credit_ends_with_its_last_store() {
+    let mut bench = Bench::new();
+    let wait = |bench: &Bench| bench.state.clients[&bench.client].credit_wait();
+    bench.publish(1, &[Target::Queue(A), Target::Queue(B)]);
+    bench.connect(A);
+    assert_eq!(wait(&bench), Some(0));
+    bench.connect(B);
+    assert_eq!(wait(&bench), None);
+    bench.emit(A, FromStore::Blocked(Some(BlockReason::Disk)));
+    bench.publish(2, &[Target::Queue(A)]);
+    assert_eq!(wait(&bench), Some(1));
 }

@@ -7,10 +7,11 @@ use bytes::BytesMut;
 use queue_types::Settlement;
 
 use super::confirms::Confirms;
+use super::prefetch::Raise;
 use super::publishing::{Content, PUBLISH, Publish};
 use super::transaction::Transaction;
 use super::unacked::Unacked;
-use super::{ChannelId, Host, Origin, Request, Response, Shared, Subscription};
+use super::{ChannelId, Destinations, Host, Origin, Request, Response, Shared, Subscription};
 use crate::mutant::{Mutant, planted};
 use crate::{Code, Exception, Frame, Method};
 
@@ -23,6 +24,17 @@ pub(super) enum State {
     Open,
     /// One side has sent `channel.close`.
     Closing,
+}
+
+/// What a channel has done with a frame. Unless it is taken, it must be given again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Receipt {
+    Taken,
+    /// The connection may not publish now.
+    PublishWaits,
+    /// An earlier publish waits for credit, and may be dropped if the client disconnects. The client may be forwarding the message
+    /// that it settles, which would then be lost.
+    SettlementWaits,
 }
 
 /// What a channel does when its request is complete.
@@ -55,6 +67,9 @@ pub(super) struct Channel {
     /// Frames that wait for the request, or for the end of a block.
     pub(super) backlog: BytesMut,
     pub(super) content: Option<Box<Content>>,
+    pub(super) used: Destinations,
+    /// The latest wait for credit that included one of its publishes.
+    pub(super) credit_wait: Option<u64>,
     pub(super) confirms: Option<Confirms>,
     pub(super) transaction: Option<Transaction>,
     pub(super) last_queue: String,
@@ -65,6 +80,7 @@ pub(super) struct Channel {
     /// The limit for each new consumer, and the limit for all together.
     pub(super) prefetch: u16,
     pub(super) global_prefetch: u16,
+    pub(super) raise: Raise,
     /// Unsettled deliveries that count toward the global limit.
     pub(super) prefetched: usize,
     pub(super) last_tag: u64,
@@ -105,24 +121,23 @@ impl Channel {
         })
     }
 
-    /// Returns false, and changes nothing, if the frame is part of a publish that has to wait.
     pub(super) fn receive(
         &mut self,
         shared: &mut Shared,
         host: &mut dyn Host,
         frame: Frame<'_>,
         rest: &mut &[u8],
-    ) -> Result<bool, Exception> {
+    ) -> Result<Receipt, Exception> {
         if self.content.is_some() {
             if !host.may_publish() {
-                return Ok(false);
+                return Ok(Receipt::PublishWaits);
             }
             self.continue_content(shared, host, frame).map_err(|error| error.during(PUBLISH))?;
-            return Ok(true);
+            return Ok(Receipt::Taken);
         }
         match (frame.kind, self.state) {
             (Frame::METHOD, _) => {}
-            (_, State::Closing) => return Ok(true),
+            (_, State::Closing) => return Ok(Receipt::Taken),
             _ => {
                 return Err(
                     Code::UnexpectedFrame.because("expected method frame, got non method frame instead")
@@ -134,9 +149,15 @@ impl Channel {
         let outcome = match (self.state, method) {
             (State::Open, Method::BasicPublish { exchange, routing_key, mandatory, immediate: false }) => {
                 if !host.may_publish() {
-                    return Ok(false);
+                    return Ok(Receipt::PublishWaits);
                 }
                 self.begin_publish(shared, host, Publish { exchange, routing_key, mandatory }, rest)
+            }
+            (
+                State::Open,
+                Method::BasicAck { .. } | Method::BasicNack { .. } | Method::BasicReject { .. },
+            ) if self.awaits_credit(host) && !planted(Mutant::AckOvertakesPublish) => {
+                return Ok(Receipt::SettlementWaits);
             }
             (State::Open | State::Closing, Method::ChannelOpen) => {
                 Err(Code::ChannelError.because("second 'channel.open' seen"))
@@ -144,7 +165,7 @@ impl Channel {
             (State::Open, _) => self.run(shared, host, method),
             _ => self.run_while_not_open(shared, method),
         };
-        outcome.map(|()| true).map_err(|error| error.during(self.method))
+        outcome.map(|()| Receipt::Taken).map_err(|error| error.during(self.method))
     }
 
     fn run_while_not_open(&mut self, shared: &mut Shared, method: Method<'_>) -> Result<(), Exception> {
@@ -200,8 +221,8 @@ impl Channel {
             }
             Method::BasicCancel { consumer_tag, nowait } => self.cancel(shared, host, consumer_tag, nowait),
             Method::BasicGet { queue, no_ack } => {
-                let queue = self.queue_name(queue)?.into();
-                self.request(shared, host, Request::Get { queue }, Pending::Get { no_ack });
+                shared.gets.waiting.push_back((self.id.number(), self.queue_name(queue)?.into()));
+                self.pending = Some(Box::new(Pending::Get { no_ack }));
             }
             Method::BasicPublish { .. } => return Err(Code::NotImplemented.because("immediate=true")),
             Method::ConfirmSelect { nowait } => self.select_confirms(shared, nowait)?,
@@ -250,8 +271,10 @@ impl Channel {
         result: Result<Response, Exception>,
     ) -> Result<(), Exception> {
         let pending = self.pending.take().map_or(Pending::Nothing, |pending| *pending);
-        if let Pending::Commit { bytes } = pending {
-            shared.transaction_bytes -= bytes;
+        match pending {
+            Pending::Commit { bytes } => shared.transaction_bytes -= bytes,
+            Pending::Get { .. } => shared.gets.running -= 1,
+            _ => {}
         }
         let count = |messages| u32::try_from(messages).unwrap_or(u32::MAX);
         match (pending, result.map_err(|error| error.during(self.method))?) {
@@ -284,7 +307,11 @@ impl Channel {
             }
             (Pending::Get { .. }, _) => self.reply(shared, &Method::BasicGetEmpty),
             (Pending::Commit { .. }, _) => self.reply(shared, &Method::TxCommitOk),
-            (Pending::FlushForClose, _) => self.request(shared, host, Request::Flush, Pending::Close),
+            (Pending::FlushForClose, _) => {
+                let flush =
+                    Request::Flush { used: take(&mut self.used), awaits_credit: self.awaits_credit(host) };
+                self.request(shared, host, flush, Pending::Close);
+            }
             (Pending::Close, _) => {
                 self.state = State::Closed;
                 self.reply(shared, &Method::ChannelCloseOk);

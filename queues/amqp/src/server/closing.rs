@@ -77,7 +77,7 @@ impl Connection {
 
     /// Does nothing until the channels have finished what the client sent before its close.
     pub(super) fn begin_client_close(&mut self, host: &mut dyn Host) {
-        if self.shared.requests == 0 && self.backlog_bytes == 0 {
+        if self.shared.requests == 0 && self.backlog_bytes == 0 && self.shared.gets.waiting.is_empty() {
             self.flush_confirms();
             self.enter(host, Closing::ByClient, Settlement::Fail);
         }
@@ -99,7 +99,9 @@ impl Connection {
             channel.release(&mut self.shared, host, how);
         }
         (self.backlog_bytes, self.shared.transaction_bytes) = (0, 0);
+        self.shared.gets.waiting.clear();
         self.shared.request(host, 0, Request::AwaitCancels);
+        self.shared.request(host, 0, Request::DeleteExclusiveQueues);
     }
 
     pub(super) fn receive_while_closing(&mut self, host: &mut dyn Host, frame: Frame<'_>) {

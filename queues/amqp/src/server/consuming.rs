@@ -1,4 +1,4 @@
-//! Consumers, their prefetch limits, and acknowledgements.
+//! Consumers and acknowledgements.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -19,10 +19,9 @@ pub(super) struct Consumer {
     pub(super) subscription: Subscription,
     pub(super) source: Rc<Source>,
     /// Its limit regardless of the channel's global one.
-    own_prefetch: u16,
+    pub(super) own_prefetch: u16,
     /// Deliveries that wait for the socket or for the global prefetch.
     pub(super) waiting: VecDeque<Delivery>,
-    pub(super) waiting_bytes: usize,
     /// The client waits for `cancel-ok`.
     pub(super) is_cancelled: bool,
 }
@@ -57,9 +56,8 @@ impl Channel {
         if subscription.tag.is_empty() {
             subscription.tag = host.consumer_tag();
         }
-        if !subscription.no_ack {
-            subscription.prefetch = lower_limit(self.prefetch, self.global_prefetch);
-        }
+        let prefetch = self.claim_prefetch(shared, host);
+        subscription.prefetch = if subscription.no_ack { 0 } else { prefetch };
         self.request(shared, host, Request::Consume(subscription.clone()), Pending::Consume(subscription));
         Ok(())
     }
@@ -67,6 +65,7 @@ impl Channel {
     pub(super) fn add_consumer(&mut self, shared: &mut Shared, subscription: Subscription, source: Source) {
         self.reply(shared, &Method::BasicConsumeOk { consumer_tag: &subscription.tag });
         self.consumers.insert(subscription.tag.clone(), source.origin);
+        self.used.add_origin(source.origin);
         shared.consumer_bytes += subscription.bytes();
         let consumer = Consumer {
             channel: self.id.number(),
@@ -74,7 +73,6 @@ impl Channel {
             source: Rc::new(source),
             own_prefetch: self.prefetch,
             waiting: VecDeque::new(),
-            waiting_bytes: 0,
             is_cancelled: false,
         };
         shared.consumers.insert(source.origin, Box::new(consumer));
@@ -91,7 +89,10 @@ impl Channel {
         host.cancel(origin);
         if nowait {
             // The client has forgotten the tag, so it would never acknowledge another delivery.
-            take(&mut consumer.waiting).iter().for_each(|delivery| give_back(host, origin, delivery));
+            for delivery in take(&mut consumer.waiting) {
+                shared.waiting_bytes.remove(origin, &delivery);
+                give_back(host, origin, &delivery);
+            }
             self.remove_consumer(shared, host, origin);
         }
         self.request(shared, host, Request::AwaitCancels, Pending::Cancel(origin));
@@ -117,6 +118,7 @@ impl Channel {
         let consumer = shared.consumers.get_mut(&origin)?;
         let no_ack = consumer.subscription.no_ack;
         for delivery in take(&mut consumer.waiting) {
+            shared.waiting_bytes.remove(origin, &delivery);
             if self.state == State::Open && self.has_credit(no_ack) {
                 self.send_delivery(shared, origin, &delivery);
                 host.release_window(origin, delivery.message.as_bytes().len());
@@ -131,25 +133,6 @@ impl Channel {
             self.reply_address = None;
         }
         Some(subscription.tag)
-    }
-
-    /// Queues know only limits per consumer. Each consumer gets the global limit, and the excess waits here.
-    pub(super) fn set_qos(&mut self, shared: &mut Shared, host: &mut dyn Host, count: u16, global: bool) {
-        (self.prefetch, self.global_prefetch) = if global { (self.prefetch, count) } else { (count, 0) };
-        let is_live = !global && shared.peer.expects_live_prefetch();
-        for origin in self.consumers.values() {
-            let Some(consumer) = shared.consumers.get_mut(origin) else { continue };
-            if is_live {
-                consumer.own_prefetch = count;
-            }
-            let prefetch = lower_limit(consumer.own_prefetch, self.global_prefetch);
-            if !consumer.subscription.no_ack && consumer.subscription.prefetch != prefetch {
-                consumer.subscription.prefetch = prefetch;
-                host.set_prefetch(*origin, prefetch);
-            }
-        }
-        self.reply(shared, &Method::BasicQosOk);
-        self.yield_after(shared, host, self.consumers.len());
     }
 
     pub(super) fn has_credit(&self, no_ack: bool) -> bool {
@@ -191,8 +174,4 @@ impl Channel {
 pub(super) fn give_back(host: &mut dyn Host, origin: Origin, delivery: &Delivery) {
     host.release_window(origin, delivery.message.as_bytes().len());
     host.settle(origin, delivery.entry, Settlement::Unseen);
-}
-
-fn lower_limit(left: u16, right: u16) -> u16 {
-    [left, right].into_iter().filter(|limit| *limit > 0).min().unwrap_or(0)
 }

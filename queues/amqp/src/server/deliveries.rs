@@ -14,8 +14,34 @@ use crate::Method;
 const HEADERS_FLAG: u8 = 0x20;
 /// No delivery is added to an output of this size.
 const OUTPUT_BYTES: usize = 256 << 10;
-/// Direct replies have no flow control, so they are dropped when this much waits for a consumer.
+/// Direct replies have no flow control, so they are dropped when this many bytes of them wait.
 const WAITING_REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// The size of the deliveries that wait for all consumers of a connection.
+#[derive(Debug, Default)]
+pub(super) struct WaitingBytes {
+    pub(super) total: usize,
+    replies: usize,
+}
+
+impl WaitingBytes {
+    fn of(origin: Origin, delivery: &Delivery) -> Self {
+        let total = size_of::<Delivery>() + delivery.message.as_bytes().len();
+        Self { total, replies: if matches!(origin, Origin::Replies(_)) { total } else { 0 } }
+    }
+
+    fn add(&mut self, origin: Origin, delivery: &Delivery) {
+        let Self { total, replies } = Self::of(origin, delivery);
+        self.total += total;
+        self.replies += replies;
+    }
+
+    pub(super) fn remove(&mut self, origin: Origin, delivery: &Delivery) {
+        let Self { total, replies } = Self::of(origin, delivery);
+        self.total -= total;
+        self.replies -= replies;
+    }
+}
 
 impl Connection {
     /// Take a delivery for a consumer. It returns to its queue if the consumer is gone.
@@ -30,13 +56,15 @@ impl Connection {
         {
             return self.send(host, number, origin, &delivery);
         }
-        if matches!(origin, Origin::Replies(_)) && consumer.waiting_bytes >= WAITING_REPLY_BYTES_MAX {
+        if matches!(origin, Origin::Replies(_))
+            && self.shared.waiting_bytes.replies >= WAITING_REPLY_BYTES_MAX
+        {
             return give_back(host, origin, &delivery);
         }
         if consumer.waiting.is_empty() {
             self.waiting.push_back(origin);
         }
-        consumer.waiting_bytes += size_of::<Delivery>() + delivery.message.as_bytes().len();
+        self.shared.waiting_bytes.add(origin, &delivery);
         consumer.waiting.push_back(delivery);
         // Cancelled consumers would stay in line for as long as the client does not read.
         if self.waiting.len() > 2 * self.shared.consumers.len() {
@@ -78,7 +106,7 @@ impl Connection {
                 continue;
             }
             let Some(delivery) = consumer.waiting.pop_front() else { continue };
-            consumer.waiting_bytes -= size_of::<Delivery>() + delivery.message.as_bytes().len();
+            self.shared.waiting_bytes.remove(origin, &delivery);
             if consumer.waiting.is_empty() {
                 consumer.waiting.shrink_to(16);
             } else {
@@ -139,6 +167,7 @@ impl Channel {
         let (Envelope { exchange, routing_key, .. }, _) = delivery.message.parts();
         let (tag, redelivered) = (self.last_tag + 1, delivery.redelivered);
         self.reply(shared, &Method::BasicGetOk { tag, redelivered, exchange, routing_key, messages });
+        self.used.add_origin(source.origin);
         self.hand_over(shared, Rc::new(source), delivery, no_ack);
     }
 

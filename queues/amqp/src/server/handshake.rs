@@ -48,12 +48,6 @@ impl Peer {
         let capabilities = self.properties.get("capabilities").and_then(Value::as_table);
         capabilities.and_then(|table| table.get(capability)?.as_bool()) == Some(true)
     }
-
-    /// Celery raises its prefetch for each scheduled task that it holds. Unless the server's product name is
-    /// RabbitMQ, it does that without `global`, and stalls if its running consumers keep their old limit.
-    pub(super) fn expects_live_prefetch(&self) -> bool {
-        self.properties.get("product").and_then(Value::as_str) == Some("py-amqp")
-    }
 }
 
 impl Connection {

@@ -1,12 +1,17 @@
 //! What a connection needs from the broker.
 #![expect(missing_docs, reason = "fields are named after the arguments of AMQP methods")]
 
+use std::collections::BTreeSet;
+
 use queue_types::{
-    ConsumerId, Delivery, EntryId, Envelope, Message, QueueRef, Settlement, Table, TableVersion, TableView,
-    Target,
+    ConsumerId, Delivery, EntryId, Envelope, Message, QueueRef, Settlement, StoreId, Table, TableVersion,
+    TableView, Target,
 };
 
 use crate::Exception;
+
+/// Beyond this many stores, a closing channel does not wait for its publishes to exclusive queues.
+const STORES_MAX: usize = 256;
 
 /// The broker, as one connection sees it. No call blocks, and calls take effect in their order.
 pub trait Host {
@@ -23,7 +28,10 @@ pub trait Host {
         route: &mut Route,
     ) -> Result<(), Exception>;
     /// Store a message. A channel and sequence number ask for [`super::Connection::confirm`].
-    fn publish(&mut self, route: &Route, message: Message, confirm: Option<(ChannelId, u64)>);
+    /// Returns [`Host::credit_wait`] if this message has to wait for credit.
+    fn publish(&mut self, route: &Route, message: Message, confirm: Option<(ChannelId, u64)>) -> Option<u64>;
+    /// A number that stays the same for as long as any publishes wait for credit, and is not used again.
+    fn credit_wait(&self) -> Option<u64>;
     /// Finish or return a delivery. Each delivery is settled exactly once, here or in a commit.
     fn settle(&mut self, origin: Origin, entry: EntryId, how: Settlement);
     /// Deliveries with this many message bytes no longer wait in the connection.
@@ -55,6 +63,33 @@ impl ChannelId {
 pub struct Route {
     pub table: TableVersion,
     pub targets: Vec<Target>,
+}
+
+/// Where a channel has published or consumed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Destinations {
+    pub stores: BTreeSet<StoreId>,
+    pub has_topics: bool,
+}
+
+impl Destinations {
+    pub(super) fn add_route(&mut self, route: &Route) {
+        for target in &route.targets {
+            match target {
+                // A client can make up any number of reply addresses, each with a store of its own.
+                Target::Queue(QueueRef { store: StoreId::Local(_), .. })
+                    if self.stores.len() >= STORES_MAX => {}
+                Target::Queue(queue) | Target::Delayed(queue, _) => _ = self.stores.insert(queue.store),
+                Target::Topic(_) => self.has_topics = true,
+            }
+        }
+    }
+
+    pub(super) fn add_origin(&mut self, origin: Origin) {
+        if let Origin::Consumer(_, queue) | Origin::Get(queue) = origin {
+            self.stores.insert(queue.store);
+        }
+    }
 }
 
 /// Where a delivery comes from.
@@ -110,9 +145,14 @@ pub enum Request {
     AwaitCancels,
     /// Give other connections a turn.
     Yield,
-    /// Wait until all earlier publishes and settlements are committed.
-    Flush,
-    /// Flush, and delete the connection's exclusive queues. This is the last request.
+    /// Wait until the earlier publishes and settlements of a channel are committed.
+    Flush {
+        used: Destinations,
+        awaits_credit: bool,
+    },
+    /// Delete the connection's exclusive queues, without waiting for its other queues.
+    DeleteExclusiveQueues,
+    /// Wait until all publishes and settlements are committed. This is the last request.
     Release,
 }
 

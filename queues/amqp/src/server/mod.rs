@@ -9,8 +9,10 @@ mod confirms;
 mod consuming;
 mod definitions;
 mod deliveries;
+mod gets;
 mod handshake;
 mod host;
+mod prefetch;
 mod publishing;
 mod receiving;
 #[cfg(test)]
@@ -30,6 +32,8 @@ use self::channel::Channel;
 pub use self::channel::ChannelStatus;
 use self::closing::Closing;
 use self::consuming::Consumer;
+use self::deliveries::WaitingBytes;
+use self::gets::Gets;
 pub use self::handshake::Peer;
 pub use self::host::*;
 use self::timers::Heartbeats;
@@ -111,6 +115,7 @@ pub struct Connection {
     unreported: Option<(Origin, usize)>,
     /// No-ack deliveries in the send that is in progress.
     sending: Vec<(Origin, EntryId)>,
+    sending_bytes: usize,
     heartbeats: Heartbeats,
     close_by_ms: Option<u64>,
     is_releasing: bool,
@@ -127,6 +132,10 @@ struct Shared {
     unsent: Vec<(Origin, EntryId)>,
     consumers: BTreeMap<Origin, Box<Consumer>>,
     consumer_bytes: usize,
+    waiting_bytes: WaitingBytes,
+    gets: Gets,
+    /// No channel raises the prefetch of its running consumers before this.
+    prefetch_check_ms: Option<u64>,
     /// No consumer timeout passes before this.
     timeout_check_ms: Option<u64>,
     channels_opened: u64,
@@ -185,6 +194,12 @@ impl Connection {
     #[must_use]
     pub const fn held_bytes(&self) -> usize {
         self.shared.content_bytes + self.shared.transaction_bytes
+    }
+
+    /// The bytes of deliveries and replies that are not written to the socket yet.
+    #[must_use]
+    pub fn unsent_bytes(&self) -> usize {
+        self.shared.waiting_bytes.total + self.shared.out.bytes() + self.sending_bytes
     }
 
     /// Finish the request of a channel. Call [`Connection::receive`] afterwards, for the frames that waited.
@@ -248,13 +263,14 @@ impl Connection {
         if self.shared.out.bytes() > 0 {
             self.heartbeats.sent_ms = self.shared.now_ms;
             self.sending = take(&mut self.shared.unsent);
-            self.delivery_bytes = 0;
+            (self.delivery_bytes, self.sending_bytes) = (0, self.shared.out.bytes());
         }
         self.shared.out.take()
     }
 
     /// The send has ended. If it failed, its no-ack deliveries return to their queues.
     pub fn sent(&mut self, host: &mut dyn Host, is_complete: bool) {
+        self.sending_bytes = 0;
         for (origin, entry) in take(&mut self.sending) {
             host.settle(origin, entry, if is_complete { Settlement::Ack } else { Settlement::Fail });
         }

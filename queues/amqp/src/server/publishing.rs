@@ -170,8 +170,15 @@ impl Channel {
             self.send_return(shared, &message);
         }
         let confirm = self.confirms.as_mut().map(|confirms| (self.id, confirms.next_number()));
-        host.publish(&shared.route, message, confirm);
+        self.used.add_route(&shared.route);
+        self.credit_wait = host.publish(&shared.route, message, confirm).or(self.credit_wait);
         Ok(())
+    }
+
+    /// Whether a publish of this channel still waits for credit.
+    pub(super) fn awaits_credit(&mut self, host: &dyn Host) -> bool {
+        self.credit_wait.take_if(|wait| host.credit_wait() != Some(*wait));
+        self.credit_wait.is_some()
     }
 
     pub(super) fn send_return(&self, shared: &mut Shared, message: &Message) {

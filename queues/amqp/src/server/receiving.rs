@@ -4,7 +4,7 @@ use std::mem::take;
 
 use bytes::{Buf, BytesMut};
 
-use super::channel::{Channel, State};
+use super::channel::{Channel, Receipt, State};
 use super::{Closing, Connection, Host, Phase};
 use crate::frame::FRAME_OVERHEAD;
 use crate::mutant::{Mutant, planted};
@@ -45,6 +45,7 @@ impl Connection {
                 rest = after;
             }
         }
+        self.start_gets(host);
         self.shared.arena = BytesMut::new();
         input.len() - rest.len()
     }
@@ -105,16 +106,17 @@ impl Connection {
         }
         let channel = self.channels.entry(number).or_insert_with(|| Box::new(Channel::new(number)));
         if channel.pending.is_none() && channel.backlog.is_empty() || planted(Mutant::OvertakesRequest) {
-            let is_taken = channel.receive(&mut self.shared, host, frame, rest)?;
+            let receipt = channel.receive(&mut self.shared, host, frame, rest)?;
             if channel.state == State::Closed {
                 self.channels.remove(&number);
                 return Ok(true);
             }
-            // A block can last, and the acks of other channels may be what ends it.
-            if is_taken || !self.is_blocked {
-                return Ok(is_taken);
-            }
-            self.runnable.insert(number);
+            match receipt {
+                Receipt::Taken => return Ok(true),
+                Receipt::PublishWaits if !self.is_blocked => return Ok(false),
+                // A block can last, and the acks of other channels may be what ends it.
+                Receipt::PublishWaits | Receipt::SettlementWaits => self.runnable.insert(number),
+            };
         }
         if self.backlog_bytes >= BACKLOG_BYTES_MAX {
             return Ok(false);
@@ -138,8 +140,11 @@ impl Connection {
                 }
                 return;
             };
-            let outcome =
-                if has_space { channel.receive(&mut self.shared, host, frame, &mut rest) } else { Ok(false) };
+            let outcome = if has_space {
+                channel.receive(&mut self.shared, host, frame, &mut rest).map(|it| it == Receipt::Taken)
+            } else {
+                Ok(false)
+            };
             if outcome == Ok(false) {
                 channel.backlog = backlog;
                 self.runnable.insert(number);

@@ -35,7 +35,10 @@ impl Connection {
             Phase::Closing(Closing::ByServer) => self.close_by_ms,
             Phase::Running | Phase::Closing(Closing::ByClient) => {
                 let heartbeat = self.heartbeat_deadlines().map(|(send, receive)| send.min(receive));
-                heartbeat.into_iter().chain(self.shared.timeout_check_ms).min()
+                [heartbeat, self.shared.timeout_check_ms, self.shared.prefetch_check_ms]
+                    .into_iter()
+                    .flatten()
+                    .min()
             }
             _ => None,
         }
@@ -63,6 +66,9 @@ impl Connection {
                 }
             }
             _ => {}
+        }
+        if self.shared.prefetch_check_ms.is_some_and(|check| check <= now_ms) {
+            self.raise_prefetches(host);
         }
         if self.shared.timeout_check_ms.is_some_and(|check| check <= now_ms) {
             self.close_overdue_channels(host);

@@ -1,6 +1,7 @@
 use queue_types::Settlement::{Ack, Fail, Reject, Unseen};
 
 use super::*;
+use crate::server::prefetch::RAISE_DELAY_MS;
 use crate::testing::TIMEOUT_MS;
 
 const fn ack(tag: u64, multiple: bool) -> Method<'static> {
@@ -59,13 +60,40 @@ fn consumers_share_a_global_prefetch_in_turns() {
 }
 
 #[test]
-fn a_new_prefetch_reaches_running_consumers_only_for_celery() {
-    for (product, changes) in [("pika", &[][..]), ("py-amqp", &[5])] {
+fn a_higher_prefetch_reaches_running_consumers_only_if_no_consumer_follows_it() {
+    for product in ["pika", "py-amqp"] {
         let mut client = Harness::open(Settings::default(), product);
-        client.consume("c", false);
+        for (count, tag) in [(0, "unlimited"), (2, "a"), (9, "b")] {
+            client.call(1, qos(count, false));
+            client.consume(tag, false);
+        }
+        client.at(RAISE_DELAY_MS);
         client.call(1, qos(5, false));
-        assert_eq!(client.host.prefetches, changes);
+        client.at(2 * RAISE_DELAY_MS - 1);
+        assert!(client.host.prefetches.is_empty());
+        client.at(2 * RAISE_DELAY_MS);
+        for count in [6, 1, 7] {
+            client.call(1, qos(count, false));
+        }
+        client.consume("c", false);
+        assert_eq!(client.host.prefetches, [5, 6, 2, 7, 2]);
     }
+}
+
+#[test]
+fn gets_take_turns_and_wait_until_the_client_reads() {
+    let mut client = open();
+    client.host.got_body = vec![0; 5 << 20];
+    (3..=6).for_each(|channel| drop(client.call(channel, Method::ChannelOpen)));
+    (1..=6).for_each(|channel| client.send(channel, GET));
+    client.send(1, GET);
+    client.respond_to_all();
+    assert_eq!(client.connection.unsent_bytes() >> 20, 20);
+    assert_eq!(client.read().len(), 4);
+    client.feed(&[]);
+    client.respond_to_all();
+    assert_eq!(client.read(), ["5 BasicGetOk", "6 BasicGetOk", "1 BasicGetOk"]);
+    client.finish();
 }
 
 #[test]

@@ -2,6 +2,7 @@ use queue_types::Settlement;
 
 use super::*;
 use crate::Code;
+use crate::server::Request;
 
 #[test]
 pub(super) fn a_slow_request_holds_up_only_later_methods_of_its_channel() {
@@ -77,4 +78,49 @@ fn a_shutdown_counts_no_failure_and_does_not_wait_long() {
     assert!(client.connection.is_released() && !client.connection.has_ended());
     client.at(3000);
     assert!(client.connection.has_ended());
+}
+
+#[test]
+pub(super) fn an_ack_waits_only_for_blocked_publishes_of_its_own_channel() {
+    for is_admitted in [true, false] {
+        let mut client = open();
+        (1..=2).for_each(|channel| drop(client.call(channel, GET)));
+        client.host.credit_wait = Some(1);
+        client.feed(&plain(1, b"forwarded"));
+        (1..=2).for_each(|channel| client.send(channel, Method::BasicAck { tag: 1, multiple: false }));
+        if is_admitted {
+            // Another channel has begun the next wait already.
+            client.host.credit_wait = Some(2);
+            client.feed(&[]);
+        }
+        client.finish();
+        let forwarded = if is_admitted { Settlement::Ack } else { Settlement::Fail };
+        assert_eq!(client.host.settled, [(2, Settlement::Ack), (1, forwarded)]);
+    }
+}
+
+#[test]
+fn a_closing_channel_flushes_only_what_it_has_used() {
+    let mut client = open();
+    client.call(2, GET);
+    client.call(3, Method::ChannelOpen);
+    client.host.credit_wait = Some(1);
+    client.feed(&plain(1, b""));
+    for (channel, expected) in [(3, (0, false)), (2, (1, false)), (1, (1, true))] {
+        client.send(channel, CLOSE_CHANNEL);
+        client.respond(0);
+        let Request::Flush { used, awaits_credit } = &client.host.requests[0].1 else { panic!("no flush") };
+        assert_eq!((used.stores.len(), *awaits_credit), expected);
+        client.respond_to_all();
+    }
+}
+
+#[test]
+fn exclusive_queues_are_deleted_while_other_requests_hang() {
+    let mut client = open();
+    client.consume("c", false);
+    client.send(2, PURGE);
+    client.connection.disconnect(&mut client.host);
+    assert!(matches!(client.host.requests.back(), Some((0, Request::DeleteExclusiveQueues))));
+    client.finish();
 }

@@ -11,6 +11,7 @@ use crate::{Method, Output};
 
 const NOTHING: [&str; 0] = [];
 const CLOSE_CHANNEL: Method<'_> = Method::ChannelClose { code: 200, text: b"", class: 0, method: 0 };
+const GET: Method<'_> = Method::BasicGet { queue: "q", no_ack: false };
 const PURGE: Method<'_> = Method::QueuePurge { queue: "q", nowait: false };
 
 fn open() -> Harness {
@@ -67,7 +68,8 @@ impl Harness {
 
 #[test]
 fn planted_bugs_are_caught() {
-    let cases: [(Mutant, fn()); 4] = [
+    let cases: [(Mutant, fn()); 5] = [
+        (Mutant::AckOvertakesPublish, life_cycle::an_ack_waits_only_for_blocked_publishes_of_its_own_channel),
         (Mutant::ConfirmsAcrossGap, publishing::confirms_are_merged_but_never_across_a_gap),
         (Mutant::OvertakesRequest, life_cycle::a_slow_request_holds_up_only_later_methods_of_its_channel),
         (Mutant::ForgetsUncommittedAcks, consuming::acks_of_a_transaction_count_only_when_committed),
