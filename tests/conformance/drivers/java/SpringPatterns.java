@@ -27,6 +27,8 @@ public class SpringPatterns implements AutoCloseable {
             System.out.println("confirms: " + patterns.confirms());
             System.out.println("channel error: " + patterns.channelError());
         }
+        // Idle threads of Spring would keep the JVM alive for another minute.
+        System.exit(0);
     }
 
     SpringPatterns(String[] uris) {
