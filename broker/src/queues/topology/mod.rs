@@ -20,6 +20,7 @@ use runtime::Effects;
 pub(crate) use self::changes::{change, current, release, remove_closed};
 use self::election::leadership;
 pub(crate) use self::view::{View, view};
+use crate::mutant::probe::probe;
 use crate::shard::services::ShardServices;
 
 /// Start this shard's tasks. Until `__topology` exists, they only wait for metadata changes.
@@ -48,6 +49,9 @@ async fn respond<E: Effects>(shard: &Rc<ShardServices<E>>, request: Request) -> 
         }
         Request::CatchUp { epoch, metadata_end } => leadership(shard, epoch)?.catch_up(metadata_end).await,
         Request::Collect { term, after } => following::report(shard, term, after.as_ref()),
+        Request::Push { .. } if probe().is_some_and(|it| it.loses_topology(shard.identity.node_id)) => {
+            return None;
+        }
         Request::Push { term, push } => following::receive(shard, term, push).await,
     })
 }
