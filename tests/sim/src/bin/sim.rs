@@ -112,14 +112,15 @@ fn run_many(options: &Options) -> bool {
     failures == 0
 }
 
-/// Run seeds with each planted bug until one notices it, and print how many that took.
+/// Run seeds with each planted bug until one notices it, and print how many that took. Seeds with a scene for the bug go first.
 fn run_mutants(options: &Options) -> bool {
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
         while let Some(mutant) = options.mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let noticed = options.seeds.clone().find_map(|seed| {
+            let seeds = |aimed| options.seeds.clone().filter(move |seed| mutant.has_scene_in(*seed) == aimed);
+            let noticed = seeds(true).chain(seeds(false)).zip(1..).find_map(|(seed, tried)| {
                 let broken = mutant.run(&options.plan(seed), false).broken?;
-                Some((seed + 1 - options.seeds.start, broken.invariant))
+                Some((tried, broken.invariant))
             });
             let (seeds, invariant) = noticed.unwrap_or((u64::MAX, "nobody"));
             rows.lock().expect("nobody panics with it").push((seeds, mutant.to_string(), invariant));

@@ -34,21 +34,30 @@ pub(super) const OFFICE: &str = "office";
 /// An empty world with the names of all brokers.
 pub(super) fn set_up(plan: &Plan, tells: bool) -> Rc<Stage> {
     let world = SimWorld::new(plan.world_seed);
-    let up_to = |us: u64| Latency { min: Duration::from_micros(10), max: Duration::from_micros(us) };
-    world.set_net_delay(up_to(plan.net_us_max));
     // Naming them first gives them the first addresses.
     let brokers = (0..plan.brokers).map(|number| {
-        let disk = world.disk(&nodes::name_of(number));
+        let _disk = world.disk(&nodes::name_of(number));
+        let last = u8::try_from(number + 1).expect("few brokers");
+        SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, last)), PORT)
+    });
+    let brokers = brokers.collect();
+    if !plan.is_short {
+        slow_down(&world, plan);
+    }
+    Rc::new(Stage::new(world, brokers, plan, tells))
+}
+
+/// Give the network and the disks the plan's latencies.
+fn slow_down(world: &SimWorld, plan: &Plan) {
+    let up_to = |us: u64| Latency { min: Duration::from_micros(10), max: Duration::from_micros(us) };
+    world.set_net_delay(up_to(plan.net_us_max));
+    for disk in (0..plan.brokers).map(|number| world.disk(&nodes::name_of(number))) {
         disk.set_latency(up_to(plan.disk_us_max));
         if plan.disk_hiccup_ms > 0 {
             let slow = FaultKind::Slow(Duration::from_millis(plan.disk_hiccup_ms));
             disk.inject(Fault::new(OpKind::Any, slow).with_probability(0.02));
         }
-        let last = u8::try_from(number + 1).expect("few brokers");
-        SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, last)), PORT)
-    });
-    let brokers = brokers.collect();
-    Rc::new(Stage::new(world, brokers, plan, tells))
+    }
 }
 
 /// Run until something is broken, or everything is over.
@@ -78,6 +87,9 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     if plan.workload == Workload::Queues {
         office.spawn(forming.clone().during("the declarations".into(), queues::declare_all(client)));
         forming.ended(stage, &brokers).await?;
+        if plan.is_short {
+            slow_down(&stage.world, plan);
+        }
         start_clients(stage, plan, &at_work);
         queues::begin(stage, plan, &brokers).await?;
     } else {
@@ -90,10 +102,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         start_clients(stage, plan, &at_work);
         start_admin(stage, plan, admin, &at_work);
     }
-    start_troubles(stage, plan, &brokers);
-    // What began late lasts a little longer.
-    let clock = stage.world.clock();
-    clock.sleep_until(clock.now() + Duration::from_millis(plan.trouble_ms + TROUBLE_LASTS_MS)).await;
+    run_troubles(stage, plan, &brokers).await;
     stage.world.heal();
     stage.heal();
     for broker in &brokers {
@@ -101,7 +110,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         broker.is_held_down.set(false);
         // On good disks nobody has to do anything.
         if !stage.has_good_disks {
-            let tending = operator::tend(Rc::clone(stage), Rc::clone(broker));
+            let tending = operator::tend(Rc::clone(stage), Rc::clone(broker), plan.is_short);
             office.spawn(at_work.clone().during(format!("the operator of {}", broker.name), tending));
         }
     }
@@ -251,20 +260,35 @@ fn start_admin(stage: &Stage, plan: &Plan, mut admin: Admin, at_work: &AtWork) {
     }));
 }
 
-fn start_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) {
-    for item in plan.items.values() {
+async fn run_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) {
+    let (clock, running) = (stage.world.clock(), AtWork::default());
+    start_troubles(stage, plan, brokers, &running);
+    // What began late lasts a little longer.
+    let end = clock.now() + Duration::from_millis(plan.trouble_ms + TROUBLE_LASTS_MS);
+    if plan.is_short {
+        clock.sleep(Duration::from_millis(plan.trouble_ms + ARMED_FAULT_MS)).await;
+        clock.finish_by(end, pin!(running.ended(stage, brokers))).await;
+    } else {
+        clock.sleep_until(end).await;
+    }
+}
+
+fn start_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running: &AtWork) {
+    for (number, item) in &plan.items {
         let Item::Trouble { at_ms, aim, what } = item else { continue };
         let (stage, brokers, aim, what) = (Rc::clone(stage), brokers.to_vec(), *aim, what.clone());
         let clock = stage.world.clock();
         let at = clock.now() + Duration::from_millis(*at_ms);
-        stage.world.node(OFFICE).spawn(async move {
+        stage.world.node(OFFICE).spawn(running.clone().during(format!("fault {number}"), async move {
             clock.sleep_until(at).await;
             join_all(aimed_at(aim, &brokers).iter().map(|broker| what.happen(&stage, broker))).await;
-        });
+        }));
     }
 }
 
 /// Where brokers listen unless told otherwise.
 const PORT: u16 = 9092;
+/// How long a short run waits for a fault that needs a disk operation or an append.
+const ARMED_FAULT_MS: u64 = 500;
 /// The longest of what does not end by itself at its time.
 const TROUBLE_LASTS_MS: u64 = 3_100;

@@ -11,10 +11,17 @@ use runtime::Clock;
 use super::nodes::Node;
 use super::stage::Stage;
 
-/// Look at a broker once, behind the last fault.
-pub(super) async fn tend(stage: Rc<Stage>, node: Rc<Node>) {
+/// Look at a broker once, after the last fault. A short run does not wait if all partitions are online.
+pub(super) async fn tend(stage: Rc<Stage>, node: Rc<Node>, is_short: bool) {
     let clock = stage.world.clock();
-    clock.sleep_until(clock.now() + PASSING_TIME_MAX).await;
+    let passed = clock.now() + PASSING_TIME_MAX;
+    if is_short {
+        clock.sleep(Duration::from_secs(1)).await;
+        if node.running().is_some() && node.offline().is_empty() {
+            return;
+        }
+    }
+    clock.sleep_until(passed).await;
     while node.running().is_none() {
         clock.sleep_until(clock.now() + Duration::from_millis(50)).await;
     }

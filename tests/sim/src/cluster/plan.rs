@@ -79,6 +79,8 @@ pub struct Plan {
     pub(crate) net_us_max: u64,
     /// For how long there are faults.
     pub trouble_ms: u64,
+    /// It sets up on fast disks and a fast network, and waits no longer than its faults need.
+    pub(crate) is_short: bool,
     /// By their numbers.
     pub(crate) items: BTreeMap<usize, Item>,
 }
@@ -169,6 +171,7 @@ impl Plan {
             replicas: several.replicas(),
             settings: settings.into_iter().chain(snapshot_settings(seed)).chain(several.settings()).collect(),
             store_limits: None,
+            is_short: false,
             disk_us_max: [400, 400, 4_000, 20_000][rng.usize(0..4)],
             disk_hiccup_ms: [0, 0, 50, 300][rng.usize(0..4)],
             net_us_max: [300, 300, 5_000, 100_000][rng.usize(0..4)],

@@ -9,10 +9,9 @@ use futures_util::future::{join, join_all};
 use model::NodeId;
 use queue_types::{Properties, Table};
 use runtime::Clock;
-use runtime::sim::{Fault, FaultKind, OpKind};
 
 use super::channel::Channel;
-use super::{QUEUE_TOPIC, binder};
+use super::{QUEUE_TOPIC, StoreFault, binder};
 use crate::cluster::clients::Client;
 use crate::cluster::nodes::Node;
 
@@ -28,7 +27,7 @@ pub(crate) enum Drill {
     ConsumeWhileBlocked,
     /// Move a store to a broker whose routing table lacks one of its queues.
     LeadWithOldTable,
-    /// Let retry timers fire while a mark reads pages from a slow disk.
+    /// Let retry timers fire while a mark waits for a page.
     RetryWhileMarking,
 }
 
@@ -144,20 +143,17 @@ async fn lead_with_old_table(client: &Client, brokers: &[Rc<Node>]) -> Option<()
 
 /// The messages move from the timers back to their queue, and are read only after the mark.
 async fn retry_while_marking(client: &mut Client, brokers: &[Rc<Node>]) -> Option<()> {
-    let arguments = Table::new().with("x-delayed-retry-type", "all").with("x-delayed-retry-min", 700);
+    let arguments = Table::new().with("x-delayed-retry-type", "all").with("x-delayed-retry-min", 600);
     let mut channel = fill(client, &arguments, 2 * MESSAGES).await?;
-    let slow =
-        Fault::new(OpKind::Read, FaultKind::Slow(Duration::from_millis(30))).on(QUEUE_TOPIC).after(0, 60);
     for _ in 0..MESSAGES {
         channel.send(&Method::BasicGet { queue: QUEUE, no_ack: false });
         channel.reply("a get").await.filter(|it| it.method() != Method::BasicGetEmpty)?;
     }
-    brokers.iter().for_each(|broker| client.stage.world.disk(&broker.name).inject(slow.clone()));
-    for tag in 1..=MESSAGES {
-        channel.send(&Method::BasicReject { tag, requeue: true });
-        channel.receive(Duration::from_millis(100 + 3 * tag)).await?;
-    }
-    wait(client, 700).await;
+    channel.send(&Method::BasicNack { tag: MESSAGES, multiple: true, requeue: true });
+    channel.declare(QUEUE, false, &arguments).await?;
+    join_all(brokers.iter().map(|it| StoreFault::HoldReads { for_ms: 700 }.happen(&client.stage, it.id)))
+        .await;
+    wait(client, 300).await;
     channel.consume(QUEUE, 0, true).await?;
     for _ in 0..2 * MESSAGES {
         channel.reply("a consumer of retried messages").await?;

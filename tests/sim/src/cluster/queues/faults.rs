@@ -53,6 +53,8 @@ pub(crate) enum StoreFault {
     FailAppend(Moment),
     /// The broker's stores have only this much memory for their state.
     LimitMemory { bytes: usize, for_ms: u64 },
+    /// The reads of the broker's shared stores wait, even those that memory could serve.
+    HoldReads { for_ms: u64 },
     /// The broker gets no topology changes, although it keeps its lease.
     LoseTopology { for_ms: u64 },
 }
@@ -61,6 +63,7 @@ pub(crate) enum StoreFault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
     Any,
+    Message,
     SeveralBatches,
     Refusal,
     Transfer,
@@ -71,15 +74,17 @@ pub(super) struct Faults {
     rng: Rng,
     appends: Vec<Moment>,
     pub(super) memory_bytes: BTreeMap<NodeId, usize>,
+    pub(super) without_reads: BTreeSet<NodeId>,
     pub(super) without_topology: BTreeSet<NodeId>,
 }
 
 impl StoreFault {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let for_ms = pick(rng, [500, 3_000]);
-        match rng.u8(0..4) {
+        match rng.u8(0..6) {
             0 => Self::LimitMemory { bytes: pick(rng, [0, 4 << 10, 16 << 10]), for_ms },
             1 => Self::LoseTopology { for_ms },
+            2 => Self::HoldReads { for_ms },
             _ => Self::FailAppend(pick(
                 rng,
                 [Moment::Any, Moment::SeveralBatches, Moment::Refusal, Moment::Transfer],
@@ -97,6 +102,11 @@ impl StoreFault {
                 clock.sleep(Duration::from_millis(for_ms)).await;
                 stores.borrow_mut().faults.memory_bytes.remove(&node);
             }
+            Self::HoldReads { for_ms } => {
+                stores.borrow_mut().faults.without_reads.insert(node);
+                clock.sleep(Duration::from_millis(for_ms)).await;
+                stores.borrow_mut().faults.without_reads.remove(&node);
+            }
             Self::LoseTopology { for_ms } => {
                 stores.borrow_mut().faults.without_topology.insert(node);
                 clock.sleep(Duration::from_millis(for_ms)).await;
@@ -108,8 +118,8 @@ impl StoreFault {
 
 impl Faults {
     pub(super) fn new(seed: u64) -> Self {
-        let (appends, memory_bytes, without_topology) = Default::default();
-        Self { rng: Rng::with_seed(seed), appends, memory_bytes, without_topology }
+        let (appends, memory_bytes, without_reads, without_topology) = Default::default();
+        Self { rng: Rng::with_seed(seed), appends, memory_bytes, without_reads, without_topology }
     }
 
     /// If this poll's append is to fail: how many of its batches come before the failure.
@@ -117,6 +127,7 @@ impl Faults {
         let count = out.batches.len();
         let (index, kept) = self.appends.iter().enumerate().find_map(|(index, moment)| match moment {
             Moment::Any => Some((index, 0..=count)),
+            Moment::Message if out.batches.iter().any(|it| it.end - it.base > 1) => Some((index, 0..=0)),
             Moment::SeveralBatches if count > 1 => Some((index, 1..=count - 1)),
             Moment::Refusal if has_refused => Some((index, count..=count)),
             Moment::Transfer if !out.to_stores.is_empty() => Some((index, 0..=0)),

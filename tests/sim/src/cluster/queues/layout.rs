@@ -8,7 +8,7 @@ use crate::cluster::clients::Client;
 
 pub(super) const WORK: &str = "work";
 /// Has priorities, and delays requeued messages.
-const RANKED: &str = "ranked";
+pub(super) const RANKED: &str = "ranked";
 /// Has a single active consumer, so its order can be checked.
 pub(super) const SERIAL: &str = "serial";
 /// Has priorities, and is read only at the end.

@@ -13,6 +13,9 @@ use crate::cluster::several::Aim;
 /// One run in this many has a heavy load.
 const HEAVY_EVERY: u8 = 40;
 
+/// Three light runs in four have only the faults of this much time.
+const SHORT_RUN_MS: u64 = 2_000;
+
 /// What the clients of a run draw from. The cost of a run grows with its commits.
 pub(super) struct Load {
     pauses_ms: [u64; 3],
@@ -73,6 +76,9 @@ impl Plan {
         self.set("millrace.queue.stores", rng.u8(1..5));
         self.set("millrace.queue.segment.bytes", SEGMENT_BYTES);
         self.set("millrace.queue.checkpoint.bytes", pick(rng, [1 << 10, 1 << 16, 1 << 24]));
+        if !is_heavy && rng.u8(0..4) > 0 {
+            self.shorten();
+        }
         if self.items.values().any(|it| matches!(it, Item::Trouble { .. })) {
             for _ in 0..rng.u8(0..4) {
                 let (at_ms, aim) = (rng.u64(0..self.trouble_ms), Aim::One(rng.usize(0..self.brokers)));
@@ -84,6 +90,21 @@ impl Plan {
             scenes::add_one(&mut self, rng);
         }
         self
+    }
+
+    /// Keep the last faults, and leave frequent retention checks and metadata snapshots to the other runs.
+    fn shorten(&mut self) {
+        let skipped_ms = self.trouble_ms.saturating_sub(SHORT_RUN_MS);
+        self.trouble_ms -= skipped_ms;
+        self.items.retain(|_, item| match item {
+            Item::Trouble { at_ms, .. } => {
+                at_ms.checked_sub(skipped_ms).map(|earlier| *at_ms = earlier).is_some()
+            }
+            _ => true,
+        });
+        self.settings
+            .retain(|key, _| !key.starts_with("metadata.log.") && key != "log.retention.check.interval.ms");
+        self.is_short = true;
     }
 
     pub(super) fn set(&mut self, key: &str, value: impl ToString) {

@@ -75,7 +75,7 @@ impl Publisher {
         // A refusal in a transaction closes the channel, and does not say which message it was for.
         let route = if self.transactional && route[0] == BOUNDED { ROUTES[0] } else { route };
         let bytes_max = if ledger.bytes < self.run_bytes_max { self.bytes_max } else { 16 };
-        let (time_ms, priority) = (rng.u16(1..3_000), rng.u8(0..=PRIORITY_MAX));
+        let (time_ms, priority) = (rng.u16(1..1_500), rng.u8(0..=PRIORITY_MAX));
         let message = ledger.publish(Published {
             route,
             session,

@@ -1,42 +1,82 @@
 //! Combinations of clients, limits and faults that chance would rarely produce. They come before the other faults of a run.
 
+use broker::Mutant::{
+    BindsWithoutWaiting, ConfirmsAfterFirstStore, RoutesAgainOnRetry, RoutesWithoutLease, SweepsUncommitted,
+};
 use fastrand::Rng;
+use queue_engine::Mutant::{
+    AckWaitsForCredit, DeliversBeforeCommit, DropsByStaleTable, ForgetsRefusal, MarksInSlices, NoDedup,
+    PagesNotMarked, ReopensClosedPipe, SeesUnansweredTransfers, SplitsStep, TimersNotMarked,
+    TimersOnWallClock, TransfersBeforeCommit,
+};
+use topology::mutant::Mutant::SettlesAtFirstBroker;
 
 use super::consumer::Consumer;
 use super::faults::Moment;
-use super::layout::{BOUNDED, BRIEF, LATER, ROUTES, WORK};
+use super::layout::{BOUNDED, BRIEF, LATER, RANKED, ROUTES, WORK};
 use super::plan::Load;
 use super::publisher::Publisher;
 use super::{Drill, Limits, Role, StoreFault};
+use crate::cluster::Mutant::{self, Broker, Engine, Topology};
 use crate::cluster::faults::Trouble;
 use crate::cluster::plan::{Item, Plan};
 use crate::cluster::several::Aim;
 
 const STORES: &str = "millrace.queue.stores";
 
-/// Consecutive seeds take turns, so that a short range has every scene.
+/// Sets up a scene.
+type Scene = fn(&mut Plan, &mut Rng);
+
+/// Each with the planted bugs that it is most likely to show. Consecutive seeds take turns, so that a short range has every scene.
+const SCENES: [(Scene, &[Mutant]); 12] = [
+    (
+        |plan, _| plan.add(Item::Drill(Drill::BindWhileCutOff { exclusive: true })),
+        &[Broker(BindsWithoutWaiting), Broker(RoutesWithoutLease), Topology(SettlesAtFirstBroker)],
+    ),
+    (|plan, _| plan.add(Item::Drill(Drill::ConsumeWhileBlocked)), &[Engine(AckWaitsForCredit)]),
+    (old_table, &[Engine(DropsByStaleTable)]),
+    (slow_mark, &[Engine(MarksInSlices), Engine(TimersNotMarked), Engine(PagesNotMarked)]),
+    (
+        lost_answers,
+        &[Engine(ForgetsRefusal), Engine(SplitsStep), Engine(NoDedup), Broker(RoutesAgainOnRetry)],
+    ),
+    (half_published, &[Broker(ConfirmsAfterFirstStore), Engine(DeliversBeforeCommit)]),
+    (
+        |plan, _| plan.add(Item::Drill(Drill::BindWhileCutOff { exclusive: false })),
+        &[Engine(ReopensClosedPipe)],
+    ),
+    (clock_step, &[Engine(TimersOnWallClock)]),
+    (uncommitted_mark, &[Broker(SweepsUncommitted)]),
+    (waiting_transfers, &[Engine(SeesUnansweredTransfers), Engine(TransfersBeforeCommit)]),
+    (|_, _| {}, &[]),
+    (|_, _| {}, &[]),
+];
+
+fn scene_of(seed: u64) -> (Scene, &'static [Mutant]) {
+    SCENES[usize::try_from(seed % SCENES.len() as u64).expect("few scenes")]
+}
+
 pub(super) fn add_one(plan: &mut Plan, rng: &mut Rng) {
-    match plan.seed % 12 {
-        0 | 6 => plan.add(Item::Drill(Drill::BindWhileCutOff { exclusive: plan.seed.is_multiple_of(12) })),
-        1 => plan.add(Item::Drill(Drill::ConsumeWhileBlocked)),
-        2 => {
-            plan.set(STORES, 3);
-            plan.add(Item::Drill(Drill::LeadWithOldTable));
-        }
-        3 => {
-            plan.store_limits =
-                Some(Limits { page_entries: 1, cache_bytes: 0, rest_ms: 100, ..Limits::draw(rng) });
-            plan.set(STORES, 1);
-            plan.set("log.roll.ms", 50);
-            plan.add(Item::Drill(Drill::RetryWhileMarking));
-        }
-        4 => lost_answers(plan, rng),
-        5 => half_published(plan),
-        7 => clock_step(plan),
-        8 => uncommitted_mark(plan, rng),
-        9 => waiting_transfers(plan),
-        _ => {}
+    scene_of(plan.seed).0(plan, rng);
+}
+
+impl Mutant {
+    /// Whether this seed of the queue workload has the scene for the bug.
+    #[must_use]
+    pub fn has_scene_in(self, seed: u64) -> bool {
+        scene_of(seed).1.contains(&self)
     }
+}
+
+fn old_table(plan: &mut Plan, _: &mut Rng) {
+    plan.set(STORES, 3);
+    plan.add(Item::Drill(Drill::LeadWithOldTable));
+}
+
+fn slow_mark(plan: &mut Plan, rng: &mut Rng) {
+    plan.store_limits =
+        Some(Limits { page_entries: 3, heap_entries: 64, cache_bytes: 0, rest_ms: 100, ..Limits::draw(rng) });
+    plan.add(Item::Drill(Drill::RetryWhileMarking));
 }
 
 /// A store fails with a refusal that it has not reported, and then between the batches of one poll.
@@ -49,15 +89,16 @@ fn lost_answers(plan: &mut Plan, rng: &mut Rng) {
 }
 
 /// The gateways die while one of a message's two stores is down.
-fn half_published(plan: &mut Plan) {
+fn half_published(plan: &mut Plan, _: &mut Rng) {
     plan.set(STORES, 2);
     add_publisher(plan, WORK, 5);
-    let fail = Trouble::Store(StoreFault::FailAppend(Moment::Any));
-    begin_with(plan, 1_000, [(300, Aim::One(0), fail), (900, Aim::All, Trouble::Kill { down_ms: 1 })]);
+    add_publisher(plan, RANKED, 5);
+    let fail = Trouble::Store(StoreFault::FailAppend(Moment::Message));
+    begin_with(plan, 1_000, [(0, Aim::One(0), fail), (900, Aim::All, Trouble::Kill { down_ms: 1 })]);
 }
 
 /// All wall clocks jump ahead while messages are delayed.
-fn clock_step(plan: &mut Plan) {
+fn clock_step(plan: &mut Plan, _: &mut Rng) {
     add_publisher(plan, LATER, 10);
     plan.add(Item::Amqp(Role::Consumer(Consumer { queue: LATER, prefetch: Some(0), pause_ms: 200 })));
     begin_with(plan, 1_000, [(500, Aim::All, Trouble::ClockJump { by_ms: 60_000 })]);
@@ -75,11 +116,13 @@ fn uncommitted_mark(plan: &mut Plan, rng: &mut Rng) {
 }
 
 /// Dead letters queue up at stores that wait for the sender's routing table.
-fn waiting_transfers(plan: &mut Plan) {
+fn waiting_transfers(plan: &mut Plan, _: &mut Rng) {
     plan.set(STORES, 4);
     add_publisher(plan, BRIEF, 20);
     plan.add(Item::Amqp(Role::Binder { pause_ms: 1_000 }));
-    begin_with(plan, 1_500, [(300, Aim::All, Trouble::Store(StoreFault::LoseTopology { for_ms: 1_200 }))]);
+    let lose = Trouble::Store(StoreFault::LoseTopology { for_ms: 550 });
+    let turns = [100, 600, 1_100].into_iter().zip(0..plan.brokers);
+    begin_with(plan, 1_600, turns.map(|(at_ms, broker)| (at_ms, Aim::One(broker), lose.clone())));
 }
 
 fn add_publisher(plan: &mut Plan, queue: &str, burst: usize) {

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use broker::Probe;
 use model::{NodeId, RecordBatch};
-use queue_engine::{BadRecord, Batch, Config, Live, Loader, Now, Output, Store, anchors};
+use queue_engine::{BadRecord, Batch, Config, Live, Loader, Now, Output, Read, Store, anchors};
 use queue_types::{Catalog, Command, QueueId, StoreId, ToStore};
 use runtime::Clock;
 
@@ -44,8 +44,9 @@ struct Leader {
     /// Its batches from the newest checkpoint on.
     batches: VecDeque<Batch>,
     unreplayed: usize,
-    /// The newest live set that it has committed.
-    live: Option<Live>,
+    /// Those that it has committed.
+    live_sets: Vec<Live>,
+    held_reads: Vec<Read>,
     refused: u64,
 }
 
@@ -112,6 +113,11 @@ impl Probe for Stage {
         }
         let leader = stores.leaders.entry(at).or_default();
         check("records are kept", leader.check_reads(out));
+        if stores.faults.without_reads.contains(&at.0) {
+            leader.held_reads.append(&mut out.reads);
+        } else {
+            out.reads.append(&mut leader.held_reads);
+        }
         if out.batches.is_empty() {
             return true;
         }
@@ -193,12 +199,13 @@ impl Stores {
 
 impl Leader {
     fn check_reads(&mut self, out: &Output) -> Result<(), String> {
-        self.live = out.live.clone().or(self.live.take());
-        let Some(live) = &self.live else { return Ok(()) };
-        let dead = out.reads.iter().flat_map(|read| &read.offsets).find(|offset| !live.contains(**offset));
-        dead.map_or(Ok(()), |offset| {
-            Err(format!("reads {offset}, which the mark at {} has freed", live.below()))
-        })
+        self.live_sets.extend(out.live.clone());
+        for &offset in out.reads.iter().flat_map(|read| &read.offsets) {
+            if let Some(live) = self.live_sets.iter().find(|live| !live.contains(offset)) {
+                return Err(format!("reads {offset}, which the mark at {} has freed", live.below()));
+            }
+        }
+        Ok(())
     }
 
     fn check_replay(&mut self, store: StoreId, machine: &Store, new: &[Batch]) -> Result<(), BadRecord> {
