@@ -78,6 +78,6 @@ pub enum Settlement {
     Fail,
     /// It is redelivered, and this does not count.
     Requeue,
-    /// No consumer saw it, so it returns as it was.
+    /// No consumer saw it, so it returns as it was. It is flagged as redelivered only if the queue has a consumer.
     Unseen,
 }

@@ -160,7 +160,11 @@ impl Visit<'_> {
             match how {
                 Settlement::Ack => {}
                 Settlement::Reject => self.dead_letter(entry, DeathReason::Rejected),
-                Settlement::Unseen => self.change(&Change::Return(entry)),
+                Settlement::Unseen => {
+                    // Another consumer may already have a later entry, and first deliveries keep their order.
+                    let redelivered = entry.redelivered || self.queue.consumers.count() > 0;
+                    self.change(&Change::Return(Entry { redelivered, ..entry }));
+                }
                 Settlement::Fail | Settlement::Requeue => self.requeue(entry, how == Settlement::Fail),
             }
         }

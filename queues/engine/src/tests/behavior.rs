@@ -298,3 +298,18 @@ fn commands_that_change_nothing_write_nothing() {
     }
     assert_eq!((it.node.end(), it.node.store.stats().queues), (end, 1));
 }
+
+#[test]
+fn an_unseen_entry_that_was_overtaken_is_no_first_delivery() {
+    let (mut it, queue, _) = pair(plain());
+    it.fill(queue, 0..2);
+    let first = it.get(queue);
+    it.call(settle(queue, first.entry, Settlement::Unseen));
+    let again = it.get(queue);
+    assert!(!again.redelivered);
+    it.call(attach(queue, 1, 0, 0));
+    it.call(settle(queue, again.entry, Settlement::Unseen));
+    let received: Vec<_> =
+        it.deliveries.iter().map(|(_, it)| (number_of(&it.message), it.redelivered)).collect();
+    assert_eq!(received, [(1, false), (0, true)]);
+}
