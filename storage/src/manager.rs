@@ -44,6 +44,7 @@ pub struct LogManager<E: Effects> {
 impl<E: Effects> Drop for LogManager<E> {
     fn drop(&mut self) {
         self.shard.forget_logs();
+        self.shard.journal.forget_members();
     }
 }
 

@@ -169,6 +169,11 @@ impl<E: Effects> Journal<E> {
         self.lane.take();
     }
 
+    /// Release the logs of the entries in flight, whose writes may never complete.
+    pub(crate) fn forget_members(&self) {
+        self.in_flight.borrow_mut().iter_mut().for_each(|flight| flight.members.clear());
+    }
+
     /// Have a log wait for the next entry.
     pub(crate) fn join(&self, log: Rc<Log<E>>) {
         log.commit.join_lane();
