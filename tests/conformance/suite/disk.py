@@ -57,6 +57,9 @@ class Disk:
         with open(self.image, "wb") as image:
             image.truncate(self.size_mib << 20)
         flag = ["-f"] if self.file_system == "xfs" else ["-F", "-m", "0"]
+        if volatile and self.file_system == "ext4" and self.size_mib >= 1024:
+            # After a power cut, the mount reads the whole journal through FUSE, a block at a time.
+            flag += ["-J", "size=4"]
         run(f"mkfs.{self.file_system}", "-q", *flag, str(self.image))
         if volatile:
             self.cache = VolatileCache(self.home / "below", self.image)

@@ -12,6 +12,7 @@ and a reply after it has arrived. A copy is (queue, message), and a message is (
 """
 import collections
 import dataclasses
+import itertools
 import math
 
 # The queue of all dead letters, a queue whose messages all expire, and one that a delayed exchange feeds.
@@ -151,6 +152,18 @@ class Ledger:
                  self.wrong_dead_letters, self.messages_out_of_order, self.needless_redeliveries,
                  self.connections_lost_without_a_fault]
         return {rule.__name__.replace("_", " "): found for rule in rules if (found := list(rule()))}
+
+
+def excerpt(history, count):
+    """The history of only the first `count` messages. It is valid if the whole history is."""
+    kept = set(itertools.islice((event[1] for event in history if event[0] == "publish"), count))
+
+    def is_kept(event):
+        match event:
+            case ("publish" | "confirm", message, *_) | ("deliver", _, (_, message), *_):
+                return message in kept
+        return True
+    return list(filter(is_kept, history))
 
 
 def doctored(history):
