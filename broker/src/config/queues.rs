@@ -101,9 +101,11 @@ impl BrokerConfig {
             .min(self.socket_request_bytes_max())
     }
 
-    /// The largest transaction, which is one batch too.
+    /// The largest transaction, which is held in the same memory and is one batch too.
     pub(crate) fn amqp_transaction_bytes_max(&self) -> usize {
-        self.chosen_transaction_bytes_max().min(self.memory_per_shard_bytes() / 4)
+        self.chosen_transaction_bytes_max()
+            .min(self.memory_per_shard_bytes() / 4)
+            .min(self.socket_request_bytes_max())
     }
 
     /// The memory for the state of all stores of one shard.
@@ -154,6 +156,13 @@ mod tests {
             let listeners = config(settings).unwrap().queue_listeners();
             assert_eq!(Vec::from_iter(listeners.iter().map(|it| it.listener.port)), expected, "{settings:?}");
         }
+    }
+
+    /// A larger one would wait for memory that it can never get, and hold up other clients.
+    #[test]
+    fn messages_and_transactions_are_no_larger_than_a_request() {
+        let config = config(&[("socket.request.max.bytes", "4194304")]).unwrap();
+        assert_eq!([config.amqp_message_bytes_max(), config.amqp_transaction_bytes_max()], [4 << 20; 2]);
     }
 
     #[test]

@@ -14,6 +14,8 @@ use crate::cluster::oracle::Promise;
 
 /// Once a run has this many messages, bursts have only one.
 const MESSAGES_MAX: usize = 4_000;
+/// The bodies of a transaction stay below the smallest limit that a plan gives its brokers.
+const TRANSACTION_BYTES_MAX: usize = 4_000_000;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Publisher {
@@ -41,6 +43,8 @@ impl Publisher {
         let session = stage.ledger.borrow_mut().new_session();
         while !stage.is_healed() {
             let burst = if stage.ledger.borrow().count() < MESSAGES_MAX { self.burst } else { 1 };
+            let burst =
+                if self.transactional { burst.min(TRANSACTION_BYTES_MAX / self.bytes_max) } else { burst };
             let burst = tags.by_ref().take(client.rng.usize(1..=burst));
             let mut waiting: BTreeMap<_, _> =
                 burst.map(|tag| (tag, self.publish(client, &mut channel, session))).collect();
