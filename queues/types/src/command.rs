@@ -78,6 +78,6 @@ pub enum Settlement {
     Fail,
     /// It is redelivered, and this does not count.
     Requeue,
-    /// No consumer saw it, so it returns as it was. It is flagged as redelivered only if the queue has a consumer.
+    /// No consumer saw it, so it returns as it was. It is flagged as redelivered unless it came from a get on a queue without consumers.
     Unseen,
 }

@@ -153,16 +153,16 @@ impl Visit<'_> {
             return;
         }
         let held = self.queue.open.range(first..=last).filter(|(_, open)| open.pipe == pipe);
-        let entries: Vec<Entry> = held.map(|(_, open)| open.entry).collect();
+        let entries: Vec<_> = held.map(|(_, open)| (open.entry, open.number > 0)).collect();
         self.change(&Change::Settle { pipe, first, last });
         self.cx.work += entries.len() / 4;
-        for entry in entries {
+        for (entry, had_consumer) in entries {
             match how {
                 Settlement::Ack => {}
                 Settlement::Reject => self.dead_letter(entry, DeathReason::Rejected),
                 Settlement::Unseen => {
                     // Another consumer may already have a later entry, and first deliveries keep their order.
-                    let redelivered = entry.redelivered || self.queue.consumers.count() > 0;
+                    let redelivered = entry.redelivered || had_consumer || self.queue.consumers.count() > 0;
                     self.change(&Change::Return(Entry { redelivered, ..entry }));
                 }
                 Settlement::Fail | Settlement::Requeue => self.requeue(entry, how == Settlement::Fail),

@@ -313,3 +313,14 @@ fn an_unseen_entry_that_was_overtaken_is_no_first_delivery() {
         it.deliveries.iter().map(|(_, it)| (number_of(&it.message), it.redelivered)).collect();
     assert_eq!(received, [(1, false), (0, true)]);
 }
+
+#[test]
+fn an_unseen_entry_is_flagged_after_all_consumers_have_left() {
+    let (mut it, queue, _) = pair(plain());
+    it.fill(queue, 0..2);
+    it.call(attach(queue, 1, 0, 0));
+    let entry = it.deliveries[0].1.entry;
+    it.call(Command::Detach { queue, consumer: queue_types::ConsumerId(1) });
+    it.call(settle(queue, entry, Settlement::Unseen));
+    assert!(it.get(queue).redelivered);
+}
