@@ -320,7 +320,7 @@ fn an_unseen_entry_is_flagged_after_all_consumers_have_left() {
     it.fill(queue, 0..2);
     it.call(attach(queue, 1, 0, 0));
     let entry = it.deliveries[0].1.entry;
-    it.call(Command::Detach { queue, consumer: queue_types::ConsumerId(1) });
+    it.call(Command::Detach { queue, consumer: ConsumerId(1) });
     it.call(settle(queue, entry, Settlement::Unseen));
     assert!(it.get(queue).redelivered);
 }
