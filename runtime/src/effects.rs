@@ -87,6 +87,10 @@ pub trait Clock: Clone + 'static {
     }
     /// Milliseconds since 1970: for timestamps only; may jump.
     fn unix_ms(&self) -> i64;
+    /// The same clock in microseconds.
+    fn unix_us(&self) -> i64 {
+        self.unix_ms().saturating_mul(1000)
+    }
     /// Complete at `deadline`, or at once if that has passed.
     fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static;
     /// Complete when `time` has passed from now on.

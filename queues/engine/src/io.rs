@@ -12,8 +12,8 @@ use crate::Live;
 pub struct Now {
     /// Microseconds since any origin.
     pub monotonic_us: u64,
-    /// Milliseconds since 1970.
-    pub wall_ms: i64,
+    /// Microseconds since 1970.
+    pub wall_us: i64,
 }
 
 /// A store's identity and limits. The limits may differ from leader to leader.

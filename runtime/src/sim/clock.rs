@@ -33,6 +33,10 @@ impl Clock for SimClock {
         offset.saturating_add_unsigned(state.clock(self.node) / 1_000_000)
     }
 
+    fn unix_us(&self) -> i64 {
+        self.unix_ms().saturating_mul(1000).saturating_add_unsigned(self.now().0 / 1000 % 1000)
+    }
+
     fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
         Sleep { clock: self.clone(), deadline_ns: deadline.0, timer: None }
     }

@@ -46,8 +46,12 @@ impl Clock for UringClock {
     }
 
     fn unix_ms(&self) -> i64 {
+        self.unix_us() / 1000
+    }
+
+    fn unix_us(&self) -> i64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
     }
 
     fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {

@@ -115,7 +115,7 @@ pub(crate) fn receive<E: Effects>(
 }
 
 fn now<E: Effects>(effects: &E) -> Now {
-    Now { monotonic_us: effects.clock().now().0 / 1_000, wall_ms: effects.clock().unix_ms() }
+    Now { monotonic_us: effects.clock().now().0 / 1_000, wall_us: effects.clock().unix_us() }
 }
 
 /// Log a failure that is retried, at a limited rate.

@@ -45,7 +45,7 @@ impl Store {
     pub fn new(config: Config, next_offset: u64, now: Now) -> Self {
         let header = Header {
             anchors: Anchors { replay_from: next_offset, live: None },
-            stamp: Stamp { time: 0, wall_ms: now.wall_ms },
+            stamp: Stamp { time: 0, wall_ms: now.wall_us.div_euclid(1000) },
             ..Header::default()
         };
         let log = Log::new(header, next_offset, config.cache_bytes);

@@ -176,7 +176,7 @@ fn timers_survive_clock_steps_and_downtime_but_not_a_purge() {
             .map(|number| publish(queue, message(number, None, Some(20_000)), number * 1000)),
     );
     for step in [3_600_000, -7_200_000] {
-        it.now.wall_ms += step;
+        it.now.wall_us += step * 1000;
         it.wait(1250);
         it.fail_over();
     }

@@ -132,7 +132,7 @@ impl Single {
     /// Let time pass without running.
     pub(super) const fn skip(&mut self, ms: u64) {
         self.now.monotonic_us += ms * 1000;
-        self.now.wall_ms += ms.cast_signed();
+        self.now.wall_us += ms.cast_signed() * 1000;
     }
 
     pub(super) fn fail_over(&mut self) {

@@ -92,7 +92,7 @@ impl Walk {
     fn now(&self) -> Now {
         Now {
             monotonic_us: self.world.now_ms * 1000,
-            wall_ms: self.world.now_ms.cast_signed() + self.wall_offset_ms,
+            wall_us: (self.world.now_ms.cast_signed() + self.wall_offset_ms) * 1000,
         }
     }
 
