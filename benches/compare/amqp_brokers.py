@@ -33,6 +33,17 @@ def until(what: str, condition: Callable[[], object], pause_s: float = 0.05) -> 
     raise TimeoutError(f"gave up waiting for {what}")
 
 
+def conda_environment(package: str, version: str, option: str) -> pathlib.Path:
+    """Installs a package from conda-forge once. `option` is the flag that names an existing environment."""
+    prefix = CACHE / f"{package}-{version}"
+    if not any(prefix.glob(f"conda-meta/{package}-*")):
+        try:
+            subprocess.run(["micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge", f"{package}={version}"], check=True)
+        except FileNotFoundError:
+            raise SystemExit(f"micromamba is not installed: install it, or pass {option} DIR") from None
+    return prefix
+
+
 class AmqpBroker(Build):
     @property
     def amqp_port(self) -> int:
@@ -59,9 +70,6 @@ class AmqpBroker(Build):
         socket.create_connection(("127.0.0.1", self.amqp_port)).close()
         return sum(bool(node["running"]) for node in self.api("GET", "/nodes")) == size
 
-    def resident_bytes(self) -> int:
-        return int(pathlib.Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-
     def queue_bytes(self) -> float:
         """The memory of queues and their definitions, by the broker's own account."""
         return self.metric("millrace_queue_memory_bytes") + self.metric("millrace_queue_topology_bytes")
@@ -76,17 +84,6 @@ class AmqpBroker(Build):
 
 class RabbitMq(AmqpBroker):
     """`binary` is the conda environment. Erlang distribution uses `port`, and the cluster has an epmd of its own."""
-
-    @staticmethod
-    def install() -> pathlib.Path:
-        prefix = CACHE / f"rabbitmq-{RABBITMQ_VERSION}"
-        if not (prefix / "bin/rabbitmq-server").exists():
-            package = f"rabbitmq-server={RABBITMQ_VERSION}"
-            try:
-                subprocess.run(["micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge", package], check=True)
-            except FileNotFoundError:
-                raise SystemExit("micromamba is not installed: install it, or pass --rabbitmq DIR or --no-rabbitmq") from None
-        return prefix
 
     @contextlib.contextmanager
     def cluster(self, size: int) -> Iterator[list[Self]]:

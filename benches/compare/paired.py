@@ -5,6 +5,7 @@ import argparse
 import collections
 import concurrent.futures
 import contextlib
+import os
 import pathlib
 import re
 import statistics
@@ -47,6 +48,9 @@ class Build(Millrace):
         """To the nanosecond. The clock's number is what clock_getcpuclockid returns."""
         return time.clock_gettime((~self.pid << 3) | 2)
 
+    def resident_bytes(self) -> int:
+        return int(pathlib.Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
     def create(self, topic: str, partitions: int, *configs: str, replicas: int = 1) -> None:
         options = [part for config in configs for part in ("--config", config)]
         self.tools.loadgen_text([
@@ -75,6 +79,17 @@ class Table:
     def add(self, row: str, column: str, value: float) -> None:
         self.cells[row][column].append(value)
         print(f"{column}: {row}: {value:.4g}", file=sys.stderr, flush=True)
+
+    def compare(self, label: str, results: dict[str, dict[str, float]]) -> None:
+        """Adds one repeat's figures by subject and title, and Millrace's ratios to the other subjects."""
+        for name, figures in results.items():
+            for title, value in figures.items():
+                self.add(f"{label}: {title}", name, value)
+        ours = results.get("millrace", {})
+        for name, figures in results.items():
+            for title, value in figures.items():
+                if figures is not ours and title in ours and value > 0 and not title.endswith(("%", "MB", "count")):
+                    self.add(f"{label}: {title}", f"millrace ÷ {name.split()[-1]}", ours[title] / value)
 
     def markdown(self) -> str:
         def number(value: float) -> str:

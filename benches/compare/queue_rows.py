@@ -30,7 +30,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 
-from amqp_brokers import PORTS, AmqpBroker, RabbitMq, until
+from amqp_brokers import PORTS, RABBITMQ_VERSION, AmqpBroker, RabbitMq, conda_environment, until
 from amqp_loads import QUEUE, Figures, Load, Subject
 from paired import Table, benchmark, parse_timed, parser_for
 
@@ -192,14 +192,7 @@ def measure(row: Row, subjects: list[Subject], table: Table, options: Options) -
         except (subprocess.CalledProcessError, OSError, RuntimeError) as error:
             print(f"FAILED {subject.name}: {label}: {error}", file=sys.stderr, flush=True)
             table.add(f"{label}: FAILED", subject.name, 1)
-    for name, figures in results.items():
-        for title, value in figures.items():
-            table.add(f"{label}: {title}", name, value)
-    ours = results.get("millrace", {})
-    for name, figures in results.items():
-        for title, value in figures.items():
-            if figures is not ours and title in ours and value > 0 and not title.endswith(("%", "MB", "count")):
-                table.add(f"{label}: {title}", f"millrace ÷ {name.split()[-1]}", ours[title] / value)
+    table.compare(label, results)
     return len(results) == len(subjects)
 
 
@@ -231,7 +224,7 @@ def main() -> int:
     parser.add_argument("--rabbitmq", type=pathlib.Path, metavar="DIR",
                         help="a conda environment with rabbitmq-server; by default micromamba installs one from conda-forge")
     options, is_clean = parse_timed(parser, 3), True
-    rabbitmq = None if options.no_rabbitmq else (options.rabbitmq or RabbitMq.install()).resolve()
+    rabbitmq = None if options.no_rabbitmq else (options.rabbitmq or conda_environment("rabbitmq-server", RABBITMQ_VERSION, "--rabbitmq")).resolve()
     with benchmark(options, "queues.md") as (builds, table):
         brokers = [AmqpBroker(each.tools, each.port + PORTS * number, each.name, each.binary) for number, each in enumerate(builds)]
         if rabbitmq:

@@ -46,6 +46,12 @@ pub(crate) enum Command {
     Amqp(crate::amqp::messages::Options),
     /// Declare AMQP queues as guest, and print the rate as one line of JSON.
     AmqpQueues(crate::amqp::queues::Options),
+    /// Publish to an MQTT topic and subscribe to it; verify count and order, and print one line of JSON.
+    Mqtt(crate::mqtt::messages::Options),
+    /// Open idle MQTT connections, print the rate as one line of JSON, and keep them until standard input ends.
+    MqttConnections(crate::mqtt::idle::Options),
+    /// Produce to a topic and consume it as a share group; verify each record, and print one line of JSON.
+    Share(crate::share::Options),
 }
 
 /// Options of every run.

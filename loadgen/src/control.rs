@@ -255,7 +255,7 @@ impl Control {
         Ok(offered)
     }
 
-    fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
+    pub(crate) fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
         self.correlation += 1;
         let mut frame = BytesMut::new();
         let header = RequestHeader::default()
@@ -338,12 +338,12 @@ fn leader_address(response: &MetadataResponse, leader: BrokerId) -> Result<Socke
     resolve(&format!("{}:{}", broker.host.as_str(), broker.port))
 }
 
-fn check(code: i16, what: &str) -> Result<()> {
+pub(crate) fn check(code: i16, what: &str) -> Result<()> {
     ensure!(code == 0, "{what}: {}", error_name(code));
     Ok(())
 }
 
-fn text(value: &str) -> StrBytes {
+pub(crate) fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }
 

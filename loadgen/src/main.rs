@@ -1,6 +1,6 @@
-//! loadgen: load generator and judge for any Kafka broker, and with the `amqp` module for any AMQP 0-9-1 broker.
+//! loadgen: load generator and judge for any Kafka, AMQP 0-9-1 or MQTT broker.
 //!
-//! One thread per process, so it fits on one core beside the broker under test. `engine` drives the connections,
+//! One thread per process (but for `share`), so it fits on one core beside the broker under test. `engine` drives the connections,
 //! `producer` and `consumer` speak for one each. What a producer sends is its load: `uniform_load` repeats one request,
 //! `gathering_load` makes batches of single records as Kafka's producer does. Everything that decides (`pacer`, `gatherer`,
 //! `partitioner`, `verify`, `acked`, `meter`) is handed the time and tested with a made-up one. Control requests use the
@@ -32,7 +32,9 @@ mod gatherer;
 mod gathering_load;
 mod group_commit;
 mod handshakes;
+mod messaging;
 mod meter;
+mod mqtt;
 mod null_broker;
 mod omb;
 mod pacer;
@@ -49,6 +51,7 @@ mod report;
 #[cfg(test)]
 mod round_trip_test;
 mod run;
+mod share;
 mod threaded_null_broker;
 mod uniform_load;
 mod verify;
@@ -98,15 +101,17 @@ fn execute(command: Command) -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::NullBroker(args) => null_broker(&args),
-        Command::Amqp(options) => {
-            println!("{}", amqp::messages::run(&options)?);
-            Ok(ExitCode::SUCCESS)
-        }
-        Command::AmqpQueues(options) => {
-            println!("{}", amqp::queues::run(&options)?);
-            Ok(ExitCode::SUCCESS)
-        }
+        Command::Amqp(options) => amqp::messages::run(&options).map(print_line),
+        Command::AmqpQueues(options) => amqp::queues::run(&options).map(print_line),
+        Command::Mqtt(options) => mqtt::messages::run(&options).map(print_line),
+        Command::MqttConnections(options) => mqtt::idle::run(&options).map(|()| ExitCode::SUCCESS),
+        Command::Share(options) => share::run(&options).map(print_line),
     }
+}
+
+fn print_line(report: impl std::fmt::Display) -> ExitCode {
+    println!("{report}");
+    ExitCode::SUCCESS
 }
 
 fn open_messaging(args: &OmbArgs) -> Result<ExitCode> {

@@ -8,20 +8,12 @@ use bytes::Buf;
 use super::frame::Field::{LongLong, Octet, Raw, Short, Sized, Text};
 use super::frame::{self, CHANNEL, FRAME_MAX, Frame, PREFIX_BYTES, RESERVED};
 use crate::clock::Nanos;
+use crate::messaging::Stamp;
 
 const HAS_HEADERS: u16 = 0x2000;
 const HAS_DELIVERY_MODE: u16 = 0x1000;
 /// A table whose last four bytes are the value of `x-delay`.
 const DELAY_TABLE: &[u8] = b"\x07x-delayI\0\0\0\0";
-
-/// What the first 16 bytes of a body say.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(super) struct Stamp {
-    /// Counts from 1 in each queue.
-    pub(super) number: u64,
-    /// The intended time of the publish, plus the delay.
-    pub(super) due: Nanos,
-}
 
 /// The frames of a publish, which are copied and patched for each message.
 pub(super) struct Template {
@@ -59,8 +51,7 @@ impl Template {
     pub(super) fn put(&mut self, out: &mut Vec<u8>, time: Nanos, delay_ms: u32) {
         self.count += 1;
         let due = time + Nanos::from(delay_ms) * 1_000_000;
-        self.bytes[self.body_at..][..8].copy_from_slice(&self.count.to_be_bytes());
-        self.bytes[self.body_at + 8..][..8].copy_from_slice(&due.to_be_bytes());
+        Stamp { number: self.count, due }.write(&mut self.bytes[self.body_at..]);
         if let Some(at) = self.delay_at {
             self.bytes[at..][..4].copy_from_slice(&delay_ms.to_be_bytes());
         }
@@ -118,13 +109,13 @@ impl Delivery {
                 ensure!(body_size >= 16, "the queue has a message that loadgen did not publish");
                 self.missing_bytes = body_size;
             }
-            Frame::Body(mut part) => {
+            Frame::Body(part) => {
                 self.missing_bytes = self
                     .missing_bytes
                     .checked_sub(part.len() as u64)
                     .context("a body is longer than announced")?;
                 if self.stamp.is_none() {
-                    self.stamp = Some(Stamp { number: part.try_get_u64()?, due: part.try_get_u64()? });
+                    self.stamp = Some(Stamp::read(part)?);
                 }
                 return Ok(self.stamp.take_if(|_| self.missing_bytes == 0));
             }

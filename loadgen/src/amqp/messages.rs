@@ -7,21 +7,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Buf;
-use clap::{Args, ValueEnum, value_parser};
+use clap::{Args, value_parser};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::connection::{Connection, TIMEOUT, exchange};
-use super::flow::{Delivery, Seen, Stamp, Template};
+use super::Target;
+use super::connection::Connection;
+use super::flow::{Delivery, Seen, Template};
 use super::frame::Field::{Long, LongLong, Octet, Short, Text};
 use super::frame::{self, EMPTY_TABLE, Frame, RESERVED};
-use super::{Sample, Target, Throughput};
-use crate::clock::{Clock, Nanos, SECOND, nanos, seconds};
+use crate::clock::{Clock, Nanos, SECOND, seconds};
+use crate::messaging::socket::{SEND_BYTES, Socket, exchange};
+use crate::messaging::{Counts, Figures, Flow, Side, Stamp, TICK, Timing};
 
-/// The publisher stops filling its buffer at this size.
-const SEND_BYTES: usize = 128 * 1024;
-/// The longest wait, so that the measurement starts and ends on time.
-const TICK: Nanos = SECOND / 100;
 const NO_ACK: u8 = 2;
 
 /// Options of `amqp`.
@@ -62,29 +60,14 @@ pub(crate) struct Options {
     /// Publish one in this many messages with the routing key QUEUE.cold, and do not consume those.
     #[arg(long)]
     cold_every: Option<NonZeroU64>,
-    /// Seconds before the measurement.
-    #[arg(long, default_value_t = 0.0)]
-    warmup: f64,
-    /// Seconds of the measurement.
-    #[arg(long, default_value_t = 10.0)]
-    duration: f64,
-    /// Measure this many messages instead of a duration.
-    #[arg(long, conflicts_with_all = ["warmup", "duration"])]
-    messages: Option<u64>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, ValueEnum)]
-enum Side {
-    Publish,
-    Consume,
+    #[command(flatten)]
+    timing: Timing,
 }
 
 #[derive(Serialize)]
 struct Report {
     #[serde(flatten)]
-    throughput: Throughput,
-    p50_ms: f64,
-    p99_ms: f64,
+    figures: Figures,
     longest_pause_ms: f64,
     redelivered: u64,
 }
@@ -107,24 +90,39 @@ struct Load<'a> {
 
 /// Run the load and return its report.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let (mut connections, clock) = (connect(options)?, Clock::new());
-    let mut load = Load::new(options, clock.now())?;
-    let after =
-        |seconds| Duration::try_from_secs_f64(seconds).map(|it| clock.now().saturating_add(nanos(it)));
-    load.run_until(&mut connections, clock, after(options.warmup)?)?;
-    load.latencies.reset();
-    load.longest_pause = 0;
-    let start = Sample::take(&options.target, clock.now(), load.completed())?;
-    let end = if options.messages.is_some() { Nanos::MAX } else { after(options.duration)? };
-    load.run_until(&mut connections, clock, end)?;
-    let throughput = Sample::take(&options.target, clock.now(), load.completed())?.since(&start);
-    // The messages that are still on their way count toward latency, but not toward throughput.
-    load.limit = load.published();
-    load.run_until(&mut connections, clock, Nanos::MAX)?;
-    connections.iter_mut().try_for_each(Connection::close)?;
-    let [p50_ms, p99_ms] = [0.5, 0.99].map(|it| 1e3 * seconds(load.latencies.value_at_quantile(it)));
-    let (longest_pause_ms, redelivered) = (1e3 * seconds(load.longest_pause), load.redelivered);
-    Ok(serde_json::to_string(&Report { throughput, p50_ms, p99_ms, longest_pause_ms, redelivered })?)
+    let (connections, clock) = (connect(options)?, Clock::new());
+    let mut run = Run { load: Load::new(options, clock.now())?, connections };
+    let figures = options.timing.measure(&mut run, clock, &options.target.broker_pid, options.delay_ms)?;
+    run.connections.iter_mut().try_for_each(Connection::close)?;
+    let (longest_pause_ms, redelivered) = (1e3 * seconds(run.load.longest_pause), run.load.redelivered);
+    Ok(serde_json::to_string(&Report { figures, longest_pause_ms, redelivered })?)
+}
+
+struct Run<'a> {
+    load: Load<'a>,
+    connections: [Connection; 2],
+}
+
+impl Flow for Run<'_> {
+    fn advance(&mut self, clock: Clock, limit: u64) -> Result<Counts> {
+        let Self { load, connections } = self;
+        load.limit = limit;
+        let wait = load.publish(&mut connections[0].socket, clock)?;
+        exchange(connections, Duration::from_nanos(wait))?;
+        let now = clock.now();
+        load.read_confirms(&mut connections[0])?;
+        load.read_deliveries(&mut connections[1], now)?;
+        Ok(Counts { published: load.published(), completed: load.completed() })
+    }
+
+    fn end_warmup(&mut self) {
+        self.load.latencies.reset();
+        self.load.longest_pause = 0;
+    }
+
+    fn latency(&self, quantile: f64) -> Nanos {
+        self.load.latencies.value_at_quantile(quantile)
+    }
 }
 
 /// The publisher's connection and the consumer's.
@@ -152,7 +150,7 @@ impl<'a> Load<'a> {
         Ok(Self {
             options,
             started,
-            limit: options.messages.unwrap_or(u64::MAX),
+            limit: u64::MAX,
             hot: template(&options.queue)?,
             cold: template(&format!("{}.cold", options.queue))?,
             confirmed: Seen::default(),
@@ -179,25 +177,6 @@ impl<'a> Load<'a> {
         }
     }
 
-    fn run_until(&mut self, connections: &mut [Connection; 2], clock: Clock, end: Nanos) -> Result<()> {
-        let timeout = nanos(TIMEOUT + Duration::from_millis(self.options.delay_ms.into()));
-        let mut last_progress = clock.now();
-        while self.completed() < self.limit && clock.now() < end {
-            let before = self.completed();
-            let wait = self.publish(&mut connections[0], clock)?;
-            exchange(connections, Duration::from_nanos(wait))?;
-            let now = clock.now();
-            self.read_confirms(&mut connections[0])?;
-            self.read_deliveries(&mut connections[1], now)?;
-            if self.completed() > before {
-                last_progress = now;
-            }
-            let counts = [self.published(), self.confirmed.count(), self.received.count()];
-            ensure!(now - last_progress < timeout, "no progress; published, confirmed, received: {counts:?}");
-        }
-        Ok(())
-    }
-
     /// When the next message is to be published, unless a limit holds it back.
     fn next_publish(&self, now: Nanos) -> Option<Nanos> {
         let (options, published) = (self.options, self.published());
@@ -213,7 +192,7 @@ impl<'a> Load<'a> {
     }
 
     /// Send what is due, and return how long to wait.
-    fn publish(&mut self, publisher: &mut Connection, clock: Clock) -> Result<Nanos> {
+    fn publish(&mut self, publisher: &mut Socket, clock: Clock) -> Result<Nanos> {
         let Options { cold_every, delay_ms, .. } = *self.options;
         let now = clock.now();
         while publisher.output.len() < SEND_BYTES

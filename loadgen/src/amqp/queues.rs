@@ -3,11 +3,13 @@
 use anyhow::{Result, ensure};
 use clap::{Args, value_parser};
 
-use super::connection::{Connection, TIMEOUT, exchange};
+use super::Target;
+use super::connection::Connection;
 use super::frame::Field::{Octet, Text};
 use super::frame::{self, EMPTY_TABLE, Frame, RESERVED};
-use super::{Sample, Target};
 use crate::clock::Clock;
+use crate::messaging::sample::Sample;
+use crate::messaging::socket::{TIMEOUT, exchange};
 
 const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
@@ -39,7 +41,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             if options.churn { (String::new(), EXCLUSIVE) } else { (format!("loadgen-{number}"), DURABLE) };
         connection.send(frame::QUEUE_DECLARE, &[RESERVED, Text(&name), Octet(flags), EMPTY_TABLE])
     };
-    let start = Sample::take(&options.target, clock.now(), done)?;
+    let start = Sample::take(&options.target.broker_pid, clock.now(), done)?;
     connections.iter_mut().try_for_each(&mut declare)?;
     while done < options.count {
         ensure!(exchange(&mut connections, TIMEOUT)?, "no reply within {TIMEOUT:?} after {done} queues");
@@ -64,7 +66,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             }
         }
     }
-    let throughput = Sample::take(&options.target, clock.now(), done)?.since(&start);
+    let throughput = Sample::take(&options.target.broker_pid, clock.now(), done)?.since(&start);
     connections.iter_mut().try_for_each(Connection::close)?;
     Ok(serde_json::to_string(&throughput)?)
 }

@@ -1,0 +1,152 @@
+//! `loadgen mqtt`: one publisher, and subscribers that each get all its messages. The rate counts publishes.
+//!
+//! A message that is lost, repeated or out of order fails the run, also at quality of service 0.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Buf;
+use clap::{Args, value_parser};
+use hdrhistogram::Histogram;
+
+use super::packet::{self, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL};
+use super::{Dialer, Target};
+use crate::clock::{Clock, Nanos, SECOND};
+use crate::messaging::socket::{SEND_BYTES, Socket, exchange};
+use crate::messaging::{Counts, Flow, Stamp, TICK, Timing};
+
+/// Options of `mqtt`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    target: Target,
+    /// How many subscribers there are.
+    #[arg(long, default_value_t = 1)]
+    subscribers: u16,
+    /// Bytes in each payload.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(16..=1 << 27))]
+    size: u32,
+    /// How far the publisher may be ahead of its acknowledgements and of the slowest subscriber.
+    #[arg(long, default_value_t = 1000, value_parser = value_parser!(u16).range(1..))]
+    window: u16,
+    /// Messages per second. Latency counts from the intended time of each publish.
+    #[arg(long)]
+    rate: Option<NonZeroU64>,
+    #[command(flatten)]
+    timing: Timing,
+}
+
+struct Load<'a> {
+    options: &'a Options,
+    started: Nanos,
+    /// The publisher, then the subscribers.
+    sockets: Vec<Socket>,
+    /// For each of them, how many messages are acknowledged or received.
+    done: Vec<u64>,
+    counts: Counts,
+    /// The topic name with its length.
+    topic: Vec<u8>,
+    payload: Vec<u8>,
+    latencies: Histogram<u64>,
+}
+
+/// Run the load and return its report.
+pub(crate) fn run(options: &Options) -> Result<String> {
+    let dialer = Dialer::new(&options.target, SEND_BYTES + options.size as usize);
+    let (clients, clock) = (usize::from(options.subscribers) + 1, Clock::new());
+    let mut load = Load {
+        options,
+        sockets: dialer.open(0..clients, |number| (number > 0).then(|| format!("{}/+", dialer.name)))?,
+        started: clock.now(),
+        done: vec![0; clients],
+        counts: Counts::default(),
+        topic: packet::string(&format!("{}/data", dialer.name))?,
+        payload: (0..options.size).map(|_| fastrand::u8(..)).collect(),
+        latencies: Histogram::new(3)?,
+    };
+    let figures = options.timing.measure(&mut load, clock, &options.target.broker_pid, 0)?;
+    drop(load);
+    dialer.remove_sessions(clients)?;
+    Ok(serde_json::to_string(&figures)?)
+}
+
+fn packet_id(number: u64) -> [u8; 2] {
+    let [.., high, low] = (number % u64::from(u16::MAX) + 1).to_be_bytes();
+    [high, low]
+}
+
+impl Load<'_> {
+    /// When the next message is to be published, unless a limit holds it back.
+    fn next_publish(&self, now: Nanos, limit: u64) -> Option<Nanos> {
+        let Counts { published, completed } = self.counts;
+        let time = self.options.rate.map_or(now, |rate| self.started + published * SECOND / rate);
+        (published < limit.min(completed + u64::from(self.options.window))).then_some(time)
+    }
+
+    fn publish(&mut self, due: Nanos) {
+        self.counts.published += 1;
+        let (number, qos) = (self.counts.published, self.options.target.qos);
+        Stamp { number, due }.write(&mut self.payload);
+        let id = &packet_id(number)[..if qos == 0 { 0 } else { 2 }];
+        packet::put(&mut self.sockets[0].output, PUBLISH | qos << 1, &[&self.topic, id, &self.payload]);
+        self.done[0] += u64::from(qos == 0);
+    }
+
+    fn read(&mut self, client: usize, now: Nanos) -> Result<()> {
+        let (socket, done, qos) =
+            (&mut self.sockets[client], &mut self.done[client], self.options.target.qos);
+        while let Some((kind, mut body)) = socket.parse(packet::parse)? {
+            let reply = match kind {
+                PUBACK | PUBCOMP => {
+                    *done += 1;
+                    ensure!(body == packet_id(*done), "message {done} was acknowledged out of order");
+                    None
+                }
+                PUBREC => Some((PUBREL, body.try_get_u16()?)),
+                PUBREL => Some((PUBCOMP, body.try_get_u16()?)),
+                _ if kind == PUBLISH | qos << 1 => {
+                    body = body.strip_prefix(&self.topic[..]).context("received another topic")?;
+                    let id = (qos > 0).then(|| body.try_get_u16()).transpose()?;
+                    let Stamp { number, due } = Stamp::read(body)?;
+                    *done += 1;
+                    ensure!(number == *done, "subscriber {client} expected message {done}, and got {number}");
+                    self.latencies.record(now.saturating_sub(due))?;
+                    id.map(|id| (if qos == 1 { PUBACK } else { PUBREC }, id))
+                }
+                _ => bail!("unexpected packet {kind:#04x}"),
+            };
+            if let Some((kind, id)) = reply {
+                packet::put(&mut socket.output, kind, &[&id.to_be_bytes()]);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Flow for Load<'_> {
+    fn advance(&mut self, clock: Clock, limit: u64) -> Result<Counts> {
+        let now = clock.now();
+        while self.sockets[0].output.len() < SEND_BYTES
+            && let Some(time) = self.next_publish(now, limit).filter(|&time| time <= now)
+        {
+            self.publish(time);
+        }
+        self.sockets[0].flush()?;
+        let next = self.next_publish(now, limit).filter(|_| self.sockets[0].output.is_empty());
+        let wait = next.map_or(TICK, |time| time.saturating_sub(clock.now()).min(TICK));
+        exchange(&mut self.sockets, Duration::from_nanos(wait))?;
+        let now = clock.now();
+        (0..self.sockets.len()).try_for_each(|client| self.read(client, now))?;
+        self.counts.completed = self.done.iter().copied().min().unwrap_or(0);
+        Ok(self.counts)
+    }
+
+    fn end_warmup(&mut self) {
+        self.latencies.reset();
+    }
+
+    fn latency(&self, quantile: f64) -> Nanos {
+        self.latencies.value_at_quantile(quantile)
+    }
+}
