@@ -3,7 +3,10 @@
 //! As in RabbitMQ 4, an `x-death` header from a publisher is not history. A client that republishes a message to retry it
 //! would otherwise lose it to cycle detection.
 
-use crate::{DeadLetter, DeathReason, Envelope, Message, Properties, Table, TableView, Value, ValueView};
+use crate::{
+    DeadLetter, DeathReason, Envelope, Message, Properties, QueueHeaders, Table, TableView, Value, ValueView,
+    convert,
+};
 
 const DEATHS: &str = "x-death";
 const FIRST: [&str; 3] = ["x-first-death-exchange", "x-first-death-queue", "x-first-death-reason"];
@@ -66,6 +69,9 @@ pub fn dead_letter(
     to: &DeadLetter,
     unix_ms: u64,
 ) -> Message {
+    // With its path, a record that returns to its topic as a dead letter is not delivered again.
+    let path = message.path().map(Value::from);
+    let message = &*message.to_amqp();
     let (envelope, body) = message.parts();
     let reason = reason_name(reason);
     let (same, others): (Vec<_>, Vec<_>) = deaths(message)
@@ -83,7 +89,11 @@ pub fn dead_letter(
     let summary = [Value::String(envelope.exchange.into()), queue.into(), reason.into()];
 
     let mut changes = vec![(DEATHS, Some(&history))];
+    // These have had their effect, and would apply again in a topic.
+    changes
+        .extend([QueueHeaders::DELAY, QueueHeaders::DELIVER_AT, QueueHeaders::TTL].map(|name| (name, None)));
     if !message.has_died() {
+        changes.push((convert::PATH, path.as_ref()));
         changes.extend(FIRST.into_iter().zip(summary.iter().map(Some)));
     }
     changes.extend(LAST.into_iter().zip(summary.iter().map(Some)));

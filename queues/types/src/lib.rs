@@ -3,11 +3,13 @@
 
 mod catalog;
 mod command;
+pub mod convert;
 pub mod death;
 mod event;
 mod ids;
 mod message;
 mod properties;
+mod queue_headers;
 mod table;
 
 pub use catalog::*;
@@ -16,4 +18,5 @@ pub use event::*;
 pub use ids::*;
 pub use message::*;
 pub use properties::*;
+pub use queue_headers::*;
 pub use table::*;

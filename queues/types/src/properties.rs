@@ -152,7 +152,7 @@ fn put_headers(headers: TableView<'_>, changes: &[HeaderChange<'_>], out: &mut i
 }
 
 impl Message {
-    /// Its properties. Gateways refuse malformed ones, which read as none here.
+    /// Its AMQP properties, of which other forms have none. Gateways refuse malformed ones, which read as none here.
     #[must_use]
     #[inline]
     pub fn properties(&self) -> Properties<'_> {
@@ -175,12 +175,13 @@ impl Message {
         }
     }
 
-    /// A copy with some headers changed.
+    /// A copy in the AMQP form with some headers changed.
     #[must_use]
     pub fn with_headers(&self, changes: &[HeaderChange<'_>]) -> Self {
-        let (envelope, body) = self.parts();
+        let message = self.to_amqp();
+        let (envelope, body) = message.parts();
         let mut properties = Vec::with_capacity(envelope.properties.len() + 64);
-        self.properties().encode_with_headers(changes, &mut properties);
+        message.properties().encode_with_headers(changes, &mut properties);
         Self::build(&Envelope { properties: &properties, ..envelope }, body, self.has_died())
     }
 }
