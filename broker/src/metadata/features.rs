@@ -2,6 +2,9 @@
 
 use std::ops::RangeInclusive;
 
+use super::MetadataImage;
+use super::decide::FeatureUpdate;
+
 /// Something that has levels.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Feature {
@@ -23,8 +26,8 @@ pub static FEATURES: [Feature; 7] = [
     // From Kafka's 3.3-IV3 to 4.4-IV2.
     Feature { name: "metadata.version", supported: 7..=33, default: 33, can_downgrade: false },
     // Records and fields of our own: docs/internals/replication.md.
-    Feature { name: MILLRACE_VERSION, supported: 1..=QUEUES_LEVEL, default: 1, can_downgrade: false },
-    Feature { name: "share.version", supported: 0..=1, default: 1, can_downgrade: true },
+    Feature { name: MILLRACE_VERSION, supported: 1..=BRIDGES_LEVEL, default: 1, can_downgrade: false },
+    Feature { name: SHARE_VERSION, supported: 0..=DEAD_LETTERS_LEVEL, default: 1, can_downgrade: true },
     // At 2 clients that can add partitions by writing to them, and have an epoch for each transaction (KIP-890).
     Feature { name: "transaction.version", supported: 0..=2, default: 2, can_downgrade: true },
 ];
@@ -33,6 +36,44 @@ pub(super) const MILLRACE_VERSION: &str = "millrace.version";
 
 /// The level of [`MILLRACE_VERSION`] that queues need.
 pub(super) const QUEUES_LEVEL: i16 = 2;
+
+/// The level of [`MILLRACE_VERSION`] for share groups in queue stores, schedule topics, bridges and MQTT.
+pub(super) const BRIDGES_LEVEL: i16 = 3;
+
+const SHARE_VERSION: &str = "share.version";
+
+/// The level of [`SHARE_VERSION`] with dead-letter topics (KIP-1191).
+const DEAD_LETTERS_LEVEL: i16 = 2;
+
+impl MetadataImage {
+    /// Whether the cluster has [`BRIDGES_LEVEL`].
+    pub(crate) fn has_bridges(&self) -> bool {
+        self.recorded_level(MILLRACE_VERSION) >= Some(BRIDGES_LEVEL)
+    }
+
+    /// Whether share groups write to their dead-letter topics.
+    pub(crate) fn has_share_dead_letters(&self) -> bool {
+        self.recorded_level(SHARE_VERSION).map_or(self.has_bridges(), |level| level >= DEAD_LETTERS_LEVEL)
+    }
+
+    /// The level that a feature has unless an operator sets it.
+    pub(super) fn default_level(&self, feature: &Feature) -> i16 {
+        if feature.name == SHARE_VERSION && self.has_bridges() { DEAD_LETTERS_LEVEL } else { feature.default }
+    }
+
+    /// Whether every registered broker supports [`BRIDGES_LEVEL`]. One that has always been alone lists no features.
+    pub(crate) fn supports_bridges(&self) -> bool {
+        let mut features = self.brokers().flat_map(|broker| &broker.features);
+        features.all(|it| it.name != MILLRACE_VERSION || it.max >= BRIDGES_LEVEL)
+    }
+}
+
+impl FeatureUpdate {
+    /// The upgrade to [`BRIDGES_LEVEL`].
+    pub(crate) fn bridges() -> Self {
+        Self { name: MILLRACE_VERSION.to_owned(), level: BRIDGES_LEVEL, allows_downgrade: false }
+    }
+}
 
 /// The name and level in a FeatureLevelRecord. Apache Kafka refuses to start if an unknown feature has a level above 0, so the level of
 /// Millrace's own feature is stored in its name.

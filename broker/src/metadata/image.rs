@@ -99,9 +99,13 @@ impl MetadataImage {
     /// The level of a feature that the cluster goes by.
     #[must_use]
     pub fn level_of(&self, feature: &Feature) -> i16 {
-        let level = self.features.get(feature.name).copied().unwrap_or(feature.default);
+        let level = self.recorded_level(feature.name).unwrap_or_else(|| self.default_level(feature));
         let has_queues = feature.name == MILLRACE_VERSION && self.queue_topic(QUEUE_TOPIC).is_some();
         if has_queues { level.max(QUEUES_LEVEL) } else { level }
+    }
+
+    pub(super) fn recorded_level(&self, feature: &str) -> Option<i16> {
+        self.features.get(feature).copied()
     }
 
     /// The levels that are on record, that of the metadata first: by it Apache Kafka knows how to read on.

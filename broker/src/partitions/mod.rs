@@ -5,6 +5,7 @@ pub(crate) mod append_sequence;
 mod appender;
 pub(crate) mod brokers;
 pub(crate) mod errors;
+pub(crate) mod features;
 pub(crate) mod groups;
 pub(crate) mod internal_topics;
 pub mod lag;

@@ -11,6 +11,7 @@ use net::protocol::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use net::protocol::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use net::protocol::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use net::protocol::{
     ApiKey, Decode, Encode, ErrorCode, Request, RequestHeader, Response, Segment, decode_response_frame,
     encode_request,
@@ -245,6 +246,18 @@ pub(crate) async fn change_acls_elsewhere<E: Effects>(
     }));
     let deleted = ask(shard, ACLS_VERSION, &DeleteAclsRequest { filters: filters[..].into() }).await?;
     Some(deleted.filter_results.into_iter().try_for_each(|it| outcome(it.error_code, it.error_message)))
+}
+
+/// As [`create_elsewhere`], to raise the level of a feature.
+pub(crate) async fn upgrade_elsewhere<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    feature: &str,
+    level: i16,
+) -> Option<Result<(), ControllerError>> {
+    let updates = [FeatureUpdateKey { feature, max_version_level: level, ..FeatureUpdateKey::default() }];
+    let request = UpdateFeaturesRequest { feature_updates: updates[..].into(), ..Default::default() };
+    let response = ask(shard, 2, &request).await?;
+    Some(outcome(response.error_code, response.error_message))
 }
 
 fn outcome(code: i16, message: Option<String>) -> Result<(), ControllerError> {

@@ -18,6 +18,9 @@ pub(super) fn check_creation(image: &MetadataImage, facts: &Facts) -> Result<(),
             return Err(ControllerError::new(ErrorCode::InvalidTopicException, message));
         }
     }
+    if image.has_bridges() {
+        return Ok(());
+    }
     let update =
         FeatureUpdate { name: MILLRACE_VERSION.to_owned(), level: QUEUES_LEVEL, allows_downgrade: false };
     is_change(image, facts, &update).map(drop).map_err(|reason| needs_upgrade(&reason))

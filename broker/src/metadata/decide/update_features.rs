@@ -42,6 +42,28 @@ impl Command for UpdateFeatures {
     }
 }
 
+/// The records that raise `millrace.version` to 3, unless the cluster has that level.
+pub(super) fn require_bridges(
+    image: &MetadataImage,
+    facts: &Facts,
+) -> Result<Vec<MetadataRecord>, ControllerError> {
+    if image.has_bridges() {
+        return Ok(Vec::new());
+    }
+    let update = FeatureUpdate::bridges();
+    is_change(image, facts, &update).map_err(|reason| update.refused(&reason))?;
+    Ok(vec![MetadataRecord::Feature { name: update.name, level: update.level }])
+}
+
+impl FeatureUpdate {
+    /// The error for a client that needs this level, which the cluster cannot have yet.
+    pub(crate) fn refused(&self, reason: &str) -> ControllerError {
+        let message =
+            format!("this feature needs {} {}, but {reason}; upgrade all brokers", self.name, self.level);
+        ControllerError::new(ErrorCode::UnsupportedVersion, message)
+    }
+}
+
 /// Whether an update changes anything, or why it cannot be made.
 pub(super) fn is_change(
     image: &MetadataImage,

@@ -1,0 +1,47 @@
+//! Raises `millrace.version` at the first use of a feature that needs it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use model::ErrorCode;
+use runtime::{Clock, Effects};
+
+use crate::metadata::ControllerError;
+use crate::metadata::decide::{FeatureUpdate, UpdateFeatures};
+use crate::shard::controller_requests::upgrade_elsewhere;
+use crate::shard::services::ShardServices;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Raise `millrace.version` to 3, unless the cluster has that level. Afterwards this shard's metadata has it.
+///
+/// # Errors
+/// A broker is too old, or there is no controller. The message is meant for the client.
+pub(crate) async fn ensure_bridges<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ControllerError> {
+    if shard.image().has_bridges() { Ok(()) } else { Box::pin(raise(shard)).await }
+}
+
+async fn raise<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ControllerError> {
+    let (update, clock) = (FeatureUpdate::bridges(), shard.effects.clock());
+    let too_old = || update.refused("a broker or controller runs an older release");
+    if !shard.image().supports_bridges() {
+        return Err(too_old());
+    }
+    let raised = match upgrade_elsewhere(shard, &update.name, update.level).await {
+        Some(raised) => raised,
+        None => {
+            let command = UpdateFeatures(vec![update.clone()]);
+            let changed = shard.call_controller(move |shard, controller| async move {
+                controller.change(&shard, command, false, Some(shard.effects.clock().now() + TIMEOUT)).await
+            });
+            changed.await
+        }
+    };
+    raised.map_err(|error| if error.code == ErrorCode::InvalidUpdateVersion { too_old() } else { error })?;
+    let deadline = clock.now() + TIMEOUT;
+    while !shard.image().has_bridges() {
+        let changed = clock.finish_by(deadline, Box::pin(shard.current.image_changed())).await;
+        changed.ok_or_else(ControllerError::timed_out)?;
+    }
+    Ok(())
+}
