@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use super::mqtt::Wanted;
 use super::{Acl, Acls, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use crate::{Error, Principal};
 
@@ -76,12 +77,28 @@ impl Authorizer {
         if self.is_super_user(action.principal) {
             return Verdict::SuperUser;
         }
-        let mut rules = acls.of_resource(action.resource_type, action.name).peekable();
+        match Wanted::of(action.resource_type, action.name) {
+            Some(wanted) => self.weigh(wanted.rules(acls), action, |acl| {
+                wanted.is_decided_by(acl, Some(action.principal.name()))
+            }),
+            None => self.weigh(acls.of_resource(action.resource_type, action.name), action, |_| true),
+        }
+    }
+
+    fn weigh<'a>(
+        &self,
+        rules: impl IntoIterator<Item = &'a Acl>,
+        action: Action<'_>,
+        applies: impl Fn(&Acl) -> bool,
+    ) -> Verdict<'a> {
+        let mut rules = rules.into_iter().peekable();
         if self.allows_without_acls && rules.peek().is_none() {
             return Verdict::NoAcls;
         }
         let matching = rules.filter(|acl| {
-            acl.covers_operation(action.operation) && acl.covers_client(action.principal, action.address)
+            acl.covers_operation(action.operation)
+                && acl.covers_client(action.principal, action.address)
+                && applies(acl)
         });
         matching.min_by_key(|acl| acl.permission).map_or(Verdict::NoRule, Verdict::Rule)
     }

@@ -106,6 +106,20 @@ impl Acls {
         found.into_iter().flat_map(Rules::values).map(|acl| &**acl)
     }
 
+    /// The literal ones of the type `Cluster` with exactly this name.
+    pub(super) fn of_cluster_name(&self, name: &str) -> impl Iterator<Item = &Acl> + use<'_> {
+        let rules = self.names(ResourceType::Cluster, PatternType::Literal).get(name);
+        rules.into_iter().flat_map(Rules::values).map(|acl| &**acl)
+    }
+
+    /// The literal ones of the type `Cluster` whose names begin with `start`.
+    pub(super) fn under_cluster_name(&self, start: &str) -> impl Iterator<Item = &Acl> {
+        self.names(ResourceType::Cluster, PatternType::Literal)
+            .range::<str, _>((Bound::Included(start), Bound::Unbounded))
+            .take_while(move |(name, _)| name.starts_with(start))
+            .flat_map(|(_, rules)| rules.values().map(|acl| &**acl))
+    }
+
     const fn names(&self, resource_type: ResourceType, pattern_type: PatternType) -> &ByName {
         let (row, column) = place(resource_type, pattern_type);
         &self.by_name[row][column]

@@ -5,6 +5,7 @@ mod authorizer;
 mod authorizer_test;
 mod filter;
 mod index;
+mod mqtt;
 mod queues;
 
 use std::fmt;
@@ -13,6 +14,7 @@ use std::net::IpAddr;
 pub use authorizer::{Action, Authorizer, Verdict};
 pub use filter::{AclFilter, NameMatch};
 pub use index::{AclId, Acls};
+pub use mqtt::{MQTT_PREFIX, mqtt_filter_problem};
 pub use queues::{QueueResource, revocation};
 
 use crate::Principal;
@@ -108,6 +110,9 @@ pub struct Acl {
 impl Acl {
     /// Whether the rule is about a resource of its type with this name.
     fn covers_name(&self, name: &str) -> bool {
+        if let Some(wanted) = mqtt::Wanted::of(self.resource_type, name) {
+            return wanted.is_decided_by(self, None);
+        }
         match self.pattern_type {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),

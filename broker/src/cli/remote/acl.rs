@@ -12,8 +12,8 @@ use net::protocol::describe_acls::DescribeAclsRequest;
 use net::protocol::describe_cluster::DescribeClusterRequest;
 use security::Principal;
 use security::acl::{
-    Acl, AclFilter, Acls, Action, Authorizer, CLUSTER, NameMatch, Operation, PatternType, Permission,
-    QueueResource, ResourceType, WILDCARD,
+    Acl, AclFilter, Acls, Action, Authorizer, CLUSTER, MQTT_PREFIX, NameMatch, Operation, PatternType,
+    Permission, QueueResource, ResourceType, WILDCARD,
 };
 use serde_json::json;
 
@@ -68,13 +68,13 @@ struct RuleArgs {
     /// The user, or * for all.
     user: String,
     /// Operations with commas between them: read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, all.
-    /// For a queue or an exchange: configure, write, read. For a vhost: access, and configure for its policies.
+    /// For a queue or an exchange: configure, write, read. For a vhost: access, and configure for its policies. For MQTT topics: write, read.
     #[arg(required = true, value_parser = operation, value_delimiter = ',')]
     operations: Vec<Operation>,
     #[command(flatten)]
     resource: ResourceArgs,
     /// The rule is for every resource whose name begins with the given one.
-    #[arg(long, conflicts_with = "cluster")]
+    #[arg(long, conflicts_with_all = ["cluster", "mqtt_topic"])]
     prefix: bool,
     /// The rule is only for clients at this address.
     #[arg(long, value_name = "IP")]
@@ -101,8 +101,11 @@ struct ResourceArgs {
     /// An exchange, in the same way. The default exchange is amq.default.
     #[arg(long, group = "resource", value_name = "NAME")]
     exchange: Option<String>,
+    /// An MQTT topic filter, in which the level %u is the user's name. Allowing anything on it also allows access to the vhost /.
+    #[arg(long, group = "resource", value_name = "FILTER")]
+    mqtt_topic: Option<String>,
     /// A virtual host, or * for all. With --queue or --exchange it is theirs, by default /.
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "group", "transactional_id", "cluster"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["topic", "group", "transactional_id", "cluster", "mqtt_topic"])]
     vhost: Option<String>,
 }
 
@@ -122,6 +125,9 @@ impl ResourceArgs {
         if let Some((kind, vhost, name)) = self.of_queues() {
             return Ok((ResourceType::Cluster, kind.name(vhost, name)));
         }
+        if let Some(filter) = &self.mqtt_topic {
+            return Ok((ResourceType::Cluster, format!("{MQTT_PREFIX}{filter}")));
+        }
         let names = [
             self.topic.as_deref(),
             self.group.as_deref(),
@@ -134,7 +140,7 @@ impl ResourceArgs {
             .into_iter()
             .zip(names)
             .find_map(|(resource_type, name)| Some((resource_type, name?.to_owned())));
-        named.context("name a resource with --topic, --group, --transactional-id, --cluster, --queue, --exchange or --vhost")
+        named.context("name a resource with --topic, --group, --transactional-id, --cluster, --queue, --exchange, --mqtt-topic or --vhost")
     }
 }
 
@@ -291,6 +297,11 @@ fn all(client: &mut Client) -> anyhow::Result<Vec<Acl>> {
 
 fn create(client: &mut Client, rule: &RuleArgs, permission: Permission) -> anyhow::Result<Vec<Acl>> {
     let mut acls = rule.acls(permission)?;
+    let mqtt_filter = rule.resource.mqtt_topic.as_deref();
+    if let Some(problem) = mqtt_filter.and_then(security::acl::mqtt_filter_problem) {
+        anyhow::bail!(problem);
+    }
+    ensure!(!mqtt_filter.is_some_and(|it| it.ends_with('*')), "MQTT's wildcards are + and #, not *");
     let is_glob = |acl: &Acl| acl.name.ends_with('*') && (acl.name != WILDCARD || rule.prefix);
     ensure!(
         !acls.iter().any(is_glob),
@@ -300,11 +311,16 @@ fn create(client: &mut Client, rule: &RuleArgs, permission: Permission) -> anyho
     for Acl { operation, resource_type, .. } in &acls {
         let (is_needed, what) = match of_queues {
             Some((kind, ..)) => (has_effect_on_queues(*operation, kind), kind.kind().to_owned()),
+            None if mqtt_filter.is_some() => (
+                matches!(operation, Operation::All | Operation::Read | Operation::Write),
+                "topic filter".to_owned(),
+            ),
             None => (has_effect(*operation, *resource_type), resource_type.to_string()),
         };
         ensure!(is_needed, "no request needs {operation} on a {what}; check the operation and the resource");
     }
-    if let Some((QueueResource::Queue | QueueResource::Exchange, vhost, _)) = of_queues
+    let vhost = of_queues.filter(|(kind, ..)| *kind != QueueResource::Vhost).map(|(_, vhost, _)| vhost);
+    if let Some(vhost) = vhost.or(mqtt_filter.map(|_| "/"))
         && permission == Permission::Allow
     {
         let (pattern_type, name) = queue_pattern((QueueResource::Vhost, vhost, ""), PatternType::Literal)?;

@@ -9,7 +9,8 @@ use net::protocol::ErrorCode;
 use net::protocol::create_acls::{AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use runtime::Effects;
 use security::acl::{
-    Acl, CLUSTER, Operation, PatternType, Permission, QueueResource, ResourceType, WILDCARD,
+    Acl, CLUSTER, MQTT_PREFIX, Operation, PatternType, Permission, QueueResource, ResourceType, WILDCARD,
+    mqtt_filter_problem,
 };
 
 use super::acl_fields::{audited, check_changeable, known};
@@ -67,7 +68,14 @@ fn acl(creation: &AclCreation<'_>) -> Result<Acl, ControllerError> {
         operation: known("operation", Operation::from_code(creation.operation))?,
         permission: known("permission type", Permission::from_code(creation.permission_type))?,
     };
-    let problem = if acl.resource_type == ResourceType::Cluster
+    let mqtt_filter =
+        acl.name.strip_prefix(MQTT_PREFIX).filter(|_| acl.resource_type == ResourceType::Cluster);
+    let problem = if let Some(problem) = mqtt_filter.and_then(mqtt_filter_problem) {
+        problem
+    } else if mqtt_filter.is_some() && acl.pattern_type != PatternType::Literal {
+        "An MQTT topic filter cannot be a prefix. End it with /# instead"
+    } else if acl.resource_type == ResourceType::Cluster
+        && mqtt_filter.is_none()
         && acl.name != CLUSTER
         && QueueResource::of(&acl.name).is_none()
     {
