@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
+use queue_types::mqtt::MqttCommand;
 use queue_types::{
-    BlockReason, Command, ConsumerId, Delivery, Outcome, PipeId, QueueId, Settlement, TableVersion,
+    BlockReason, Command, ConsumerId, Delivery, Message, Outcome, PipeId, QueueId, Settlement, TableVersion,
 };
 
 use crate::mutant::{Mutant, planted};
@@ -111,6 +112,7 @@ pub struct Pipe<T> {
     /// Delivered bytes that have left the gateway and are not reported yet, and their sum.
     drained: BTreeMap<ConsumerId, u64>,
     drained_bytes: u64,
+    is_kept_open: bool,
     last_frame_ms: u64,
     last_used_ms: u64,
     outputs: Vec<Output<T>>,
@@ -141,6 +143,7 @@ impl<T> Pipe<T> {
             held: BTreeMap::new(),
             drained: BTreeMap::new(),
             drained_bytes: 0,
+            is_kept_open: false,
             last_frame_ms: 0,
             last_used_ms: 0,
             outputs: Vec::new(),
@@ -152,12 +155,25 @@ impl<T> Pipe<T> {
         self.credit = bytes;
     }
 
+    /// Set whether the pipe stays open while it is idle.
+    pub const fn keep_open(&mut self, is_kept_open: bool) {
+        self.is_kept_open = is_kept_open;
+    }
+
     /// Queue a command that was made with routing table `table`. With a token, its answer is reported.
     pub fn push(&mut self, client: ClientId, table: TableVersion, command: Command, token: Option<T>) {
         self.table = self.table.max(table);
         self.release_held(client, &command);
-        if let Command::Attach { queue, consumer, .. } = command {
-            self.consumers.insert(consumer, Consumer { client, queue, received: 0, is_attached: false });
+        let new = |queue| Consumer { client, queue, received: 0, is_attached: false };
+        match &command {
+            Command::Attach { queue, consumer, .. } => _ = self.consumers.insert(*consumer, new(*queue)),
+            // The answer names the queue.
+            Command::Mqtt(MqttCommand::Connect(it)) => {
+                _ = self.consumers.insert(it.consumer, new(QueueId(0)))
+            }
+            // It is settled like a delivery.
+            Command::Mqtt(MqttCommand::Track(_)) => *self.held.entry(client).or_default() += 1,
+            _ => {}
         }
         let bytes = credit_of(&command);
         let must_wait = match bytes {
@@ -291,6 +307,8 @@ impl<T> Pipe<T> {
             Command::Detach { consumer, .. } | Command::SetPrefetch { consumer, .. } => {
                 self.consumers.get(consumer).is_none_or(|it| it.is_attached)
             }
+            Command::Topic(_) => true,
+            Command::Mqtt(command) => command.may_overtake(),
             _ => false,
         }
     }
@@ -384,8 +402,33 @@ pub fn credit_of(command: &Command) -> usize {
             PUBLISH_OVERHEAD_BYTES + message.as_bytes().len() + queues.len() * size_of::<QueueId>()
         }
         Command::Transaction(commands) => commands.iter().map(credit_of).sum(),
+        Command::Mqtt(command) => {
+            command.published().map_or(0, |it| PUBLISH_OVERHEAD_BYTES + it.as_bytes().len())
+        }
         _ => 0,
     }
+}
+
+/// About the encoded size of a command. Some commands carry messages without needing credit.
+fn encoded_bytes(command: &mut Command) -> usize {
+    let mut bytes = 0;
+    let count = &mut |message: &mut Message| bytes += message.as_bytes().len();
+    let rest = match command {
+        Command::Topic(command) => {
+            command.messages_mut(count);
+            command.bytes_without_messages()
+        }
+        Command::Mqtt(command) => {
+            command.messages_mut(count);
+            match command {
+                MqttCommand::Connect(connect) => connect.client_id.len() + connect.user.len(),
+                MqttCommand::ReadRetained { filter, from } => filter.len() + from.len(),
+                _ => 0,
+            }
+        }
+        other => credit_of(other),
+    };
+    bytes + rest
 }
 
 /// Extend `earlier` by `later` if they settle adjacent entries in the same way. Returns whether it did.

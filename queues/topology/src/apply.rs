@@ -76,6 +76,12 @@ impl RoutingTable {
             Record::Remove(Key::Queue(vhost, name)) => self.remove_queue(&vhost, &name),
             Record::Remove(Key::Binding(vhost, binding)) => self.remove_binding(&vhost, &binding),
             Record::Remove(Key::Policy(vhost, kind, name)) => self.remove_policy(&vhost, kind, &name),
+            Record::Subscription(subscription) => Arc::make_mut(&mut self.mqtt).add(subscription),
+            Record::Remove(Key::Subscription(key)) => Arc::make_mut(&mut self.mqtt).remove(&key),
+            Record::Session { id, epoch } => Arc::make_mut(&mut self.mqtt).set_epoch(id, Some(epoch)),
+            Record::Remove(Key::Session(id)) => Arc::make_mut(&mut self.mqtt).set_epoch(id, None),
+            Record::SharedQueue { name, queue } => self.set_shared_queue(&name, Some(queue)),
+            Record::Remove(Key::SharedQueue(name)) => self.set_shared_queue(&name, None),
             // The mark is removed together with its exchange.
             Record::Remove(Key::Bound(..) | Key::Version) => {}
         }
@@ -178,6 +184,9 @@ impl RoutingTable {
             self.streams.insert_mut((topic.clone(), queue.id));
             self.retention_changes += 1;
         }
+        if queue.source_topic().is_some() {
+            self.topic_queues.insert_mut(queue.id);
+        }
         self.queues.insert_mut(queue.id, queue);
     }
 
@@ -193,7 +202,21 @@ impl RoutingTable {
         if let Target::Topic(topic) = &queue.target {
             self.streams.remove_mut(&(topic.clone(), id));
         }
+        if queue.spec.source_topic().is_some() {
+            self.topic_queues.remove_mut(&id);
+        }
         self.queues.remove_mut(&id);
+        self.note_removed(id);
+    }
+
+    fn set_shared_queue(&mut self, name: &Name, queue: Option<QueueRef>) {
+        let previous = Arc::make_mut(&mut self.mqtt).set_group_queue(name, queue);
+        if let Some(previous) = previous.filter(|_| previous != queue) {
+            self.note_removed(previous.id);
+        }
+    }
+
+    fn note_removed(&mut self, id: QueueId) {
         self.removed.enqueue_mut((self.version, id));
         if self.removed.len() > REMOVED_MAX
             && let Some(&(forgotten, _)) = self.removed.peek()

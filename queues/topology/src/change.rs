@@ -3,6 +3,7 @@
 use queue_types::{GatewayId, QueueId, Target};
 use serde::{Deserialize, Serialize};
 
+use crate::mqtt::Edit;
 use crate::{Binding, ExchangeSpec, Name, Owner, PolicyKind, PolicySpec, QueueSpec, VhostSpec};
 
 /// A request to change the topology. Each is idempotent. `by` is the requesting connection, if there is one.
@@ -31,8 +32,12 @@ pub enum Change {
     PutPolicy { vhost: Name, kind: PolicyKind, name: Name, spec: PolicySpec },
     /// Delete a policy.
     DeletePolicy { vhost: Name, kind: PolicyKind, name: Name },
-    /// Remove the exclusive queues of `lost` gateways, and auto-delete exchanges that have lost their bindings.
+    /// Remove the exclusive queues and unlogged subscriptions of `lost` gateways, and auto-delete exchanges that have lost their bindings.
     CleanUp { lost: Vec<GatewayId> },
+    /// Edit MQTT subscriptions. Each edit has its connection's epoch, and is skipped if its persistent session has had a higher one.
+    Subscriptions { edits: Vec<(u64, Edit)> },
+    /// Remove the subscriptions of persistent MQTT sessions that have ended.
+    EndSessions { sessions: Vec<QueueId> },
 }
 
 /// Which side chose the name of a queue.

@@ -51,7 +51,9 @@ pub fn decide(table: &RoutingTable, change: &Change, capacity: Capacity) -> Resu
     let Some(mut next) = changed else {
         return Ok(Decision { table: table.clone(), records, logged, applied });
     };
-    if next.bytes > table.bytes.max(capacity.bytes_max) {
+    // Subscriptions of many clients share a change, so they are refused one by one.
+    if next.bytes() > table.bytes().max(capacity.bytes_max) && !matches!(change, Change::Subscriptions { .. })
+    {
         let text = format!(
             "topology memory limit of {} bytes reached: delete queues or bindings, or raise millrace.memory.per.shard.bytes",
             capacity.bytes_max
@@ -75,7 +77,7 @@ pub fn precheck(table: &RoutingTable, change: &Change) -> Result<Option<Applied>
 }
 
 /// Why a decision ends early.
-enum Stop {
+pub(crate) enum Stop {
     Refused(Error),
     Full,
 }
@@ -86,15 +88,15 @@ impl From<Error> for Stop {
     }
 }
 
-type Step = Result<(), Stop>;
+pub(crate) type Step = Result<(), Stop>;
 
 /// A decision in progress.
-struct Draft<'a> {
-    before: &'a RoutingTable,
+pub(crate) struct Draft<'a> {
+    pub(crate) before: &'a RoutingTable,
     /// The table with the records so far, if there are any.
     changed: Option<RoutingTable>,
     /// Without it, the draft stops before its first record.
-    capacity: Option<Capacity>,
+    pub(crate) capacity: Option<Capacity>,
     slice: Slice,
     logged: Vec<Record>,
     queue: Option<(QueueId, Target)>,
@@ -105,18 +107,22 @@ impl<'a> Draft<'a> {
         Self { before, changed: None, capacity, slice: Slice::default(), logged: Vec::new(), queue: None }
     }
 
-    fn table(&self) -> &RoutingTable {
+    pub(crate) fn table(&self) -> &RoutingTable {
         self.changed.as_ref().unwrap_or(self.before)
     }
 
     /// Add records that must be in the same batch. Those of an exclusive `owner` are not logged.
-    fn push(&mut self, records: impl IntoIterator<Item = Record>, owner: Option<Owner>) -> Step {
+    pub(crate) fn push(&mut self, records: impl IntoIterator<Item = Record>, owner: Option<Owner>) -> Step {
+        self.add(records, owner.is_none())
+    }
+
+    pub(crate) fn add(&mut self, records: impl IntoIterator<Item = Record>, is_logged: bool) -> Step {
         if self.capacity.is_none() || self.slice.is_full() {
             return Err(Stop::Full);
         }
         for record in records {
             self.changed.get_or_insert_with(|| self.before.clone()).apply(record.clone());
-            self.logged.extend(owner.is_none().then(|| record.clone()));
+            self.logged.extend(is_logged.then(|| record.clone()));
             self.slice.push(record);
         }
         Ok(())
@@ -148,8 +154,11 @@ impl<'a> Draft<'a> {
             Change::RemoveQueue { id } => self.remove_queues(before.queue_by_id(*id)),
             Change::Release { owner } => self.remove_queues(before.queues_of(*owner)),
             Change::CleanUp { lost } => {
-                self.remove_queues(lost.iter().flat_map(|it| before.queues_of_gateway(*it)))
+                self.remove_queues(lost.iter().flat_map(|it| before.queues_of_gateway(*it)))?;
+                self.remove_subscriptions_of(lost)
             }
+            Change::Subscriptions { edits } => self.edit_subscriptions(edits),
+            Change::EndSessions { sessions } => self.end_sessions(sessions),
             Change::Bind { vhost, binding, by } => self.bind(host(vhost)?, binding, *by),
             Change::Unbind { vhost, binding, by } => self.unbind(host(vhost)?, binding, *by),
             Change::PutPolicy { vhost, kind, name, spec } => self.put_policy(host(vhost)?, *kind, name, spec),

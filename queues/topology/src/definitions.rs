@@ -75,6 +75,22 @@ pub struct Queue {
     pub target: Target,
 }
 
+impl QueueSpec {
+    /// The Kafka topic that `x-millrace-topic` names.
+    #[must_use]
+    pub fn source_topic(&self) -> Option<&str> {
+        self.arguments.get(crate::queue_arguments::SOURCE_TOPIC)?.as_str()
+    }
+}
+
+impl Queue {
+    /// The Kafka topic whose records this queue receives.
+    #[must_use]
+    pub fn source_topic(&self) -> Option<&str> {
+        self.spec.source_topic().filter(|_| self.owner.is_none() && self.kind != QueueKind::Stream)
+    }
+}
+
 /// The properties of a policy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicySpec {

@@ -135,6 +135,7 @@ impl Exchange {
     }
 
     fn hash_of(&self, message: &Routed<'_>) -> u64 {
+        message.needs_properties.set(true);
         message.spend(message.envelope.properties.len() / BYTES_PER_STEP);
         let argument = |name| self.spec.arguments.get(name).and_then(Value::as_bytes);
         if let Some(header) = argument("hash-header") {

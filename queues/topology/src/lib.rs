@@ -1,4 +1,4 @@
-//! Virtual hosts, exchanges, queues, bindings and policies of the Millrace broker.
+//! Virtual hosts, exchanges, queues, bindings, policies and MQTT subscriptions of the Millrace broker.
 //!
 //! A [`RoutingTable`] is one version of them. [`decide()`] turns a [`Change`] into the [`Record`]s that lead to the next version, and
 //! [`cluster`] brings those to every broker. Nothing here does I/O or reads a clock.
@@ -13,6 +13,7 @@ mod definitions;
 mod error;
 mod exchange;
 mod hashing;
+pub mod mqtt;
 pub mod mutant;
 pub mod names;
 mod policy;

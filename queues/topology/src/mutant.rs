@@ -13,4 +13,6 @@ model::mutants! {
     ReusesVersions,
     /// Serve without the exclusive queues that brokers have reported.
     ForgetsExclusiveQueues,
+    /// Let an MQTT connection change subscriptions after its session has been taken over.
+    EditsAfterTakeover,
 }

@@ -7,9 +7,11 @@ use crate::checks::{
     NAME_BYTES_MAX, check_exchange_argument, check_name, check_same, check_same_argument, check_size, plain,
 };
 use crate::error::Resource;
+use crate::names::{DEFAULT_VHOST, stream_topic};
 use crate::{Error, Queue, QueueSpec, Vhost};
 
 const QUEUE_TYPE: &str = "x-queue-type";
+pub(crate) const SOURCE_TOPIC: &str = "x-millrace-topic";
 const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_LETTER_KEY: &str = "x-dead-letter-routing-key";
 
@@ -109,6 +111,7 @@ const ARGUMENTS: &[(&str, Rule, &[QueueKind])] = &[
     ("x-delayed-retry-type", Rule::RETRY, &[Classic, Quorum]),
     ("x-delayed-retry-min", Rule::Duration, &[Classic, Quorum]),
     ("x-delayed-retry-max", Rule::Duration, &[Classic, Quorum]),
+    (SOURCE_TOPIC, Rule::ShortText, &[Classic, Quorum]),
 ];
 
 /// The milliseconds of an `x-max-age` such as `7D`. The units are `Y`, `M`, `D`, `h`, `m` and `s`.
@@ -185,6 +188,18 @@ pub(crate) fn check_new(host: &Vhost, name: &str, spec: &QueueSpec) -> Result<Qu
     }
     if arguments.get(DEAD_LETTER_KEY).is_some() && arguments.get(DEAD_LETTER_EXCHANGE).is_none() {
         return Err(invalid(queue, DEAD_LETTER_KEY, "routing_key_but_no_dlx_defined"));
+    }
+    if let Some(topic) = spec.source_topic() {
+        if spec.exclusive {
+            return Err(invalid(queue, SOURCE_TOPIC, "\"an exclusive queue cannot read a topic\""));
+        }
+        if *stream_topic(DEFAULT_VHOST, topic) != *topic {
+            return Err(invalid(
+                queue,
+                SOURCE_TOPIC,
+                "\"expected the name of a topic that is not internal\"",
+            ));
+        }
     }
     match classic_property(spec).filter(|_| kind != Classic) {
         Some(property) => Err(Error::precondition(format!("invalid property '{property}' for {queue}"))),

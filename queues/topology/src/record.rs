@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use queue_types::{QueueRef, TableVersion};
+use queue_types::{QueueId, QueueRef, TableVersion};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::mqtt::{Subscription, SubscriptionKey};
 use crate::mutant::{Mutant, planted};
 use crate::names::DEFAULT_VHOST;
 use crate::{Binding, ExchangeSpec, Name, PolicyKind, PolicySpec, Queue, VhostSpec};
@@ -44,9 +45,15 @@ pub enum Record {
     Policy { vhost: Name, kind: PolicyKind, name: Name, spec: PolicySpec },
     /// The removal of the record with this key.
     Remove(Key),
+    /// An MQTT subscription.
+    Subscription(Arc<Subscription>),
+    /// The latest epoch of a persistent MQTT session.
+    Session { id: QueueId, epoch: u64 },
+    /// The queue of the shared subscription `$share/GROUP/FILTER`.
+    SharedQueue { name: Name, queue: QueueRef },
 }
 
-/// What a [`Record`] is about. The first field is the virtual host.
+/// What a [`Record`] is about. Except for MQTT, the first field is the virtual host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variants are those of Record")]
 pub enum Key {
@@ -57,6 +64,9 @@ pub enum Key {
     Queue(Name, Name),
     Binding(Name, Binding),
     Policy(Name, PolicyKind, Name),
+    Subscription(SubscriptionKey),
+    Session(QueueId),
+    SharedQueue(Name),
 }
 
 /// Bytes that this release cannot read.
@@ -83,6 +93,9 @@ impl Record {
             Self::Binding { vhost, binding } => Key::Binding(vhost.clone(), binding.clone()),
             Self::Policy { vhost, kind, name, .. } => Key::Policy(vhost.clone(), *kind, name.clone()),
             Self::Remove(key) => key.clone(),
+            Self::Subscription(subscription) => Key::Subscription(subscription.key.clone()),
+            Self::Session { id, .. } => Key::Session(*id),
+            Self::SharedQueue { name, .. } => Key::SharedQueue(name.clone()),
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use queue_types::{Envelope, TableView, Value, ValueView};
 
 use crate::Error;
+use crate::mqtt::Published;
 
 /// The headers that hold further routing keys.
 const COPY_HEADERS: [&str; 2] = ["CC", "BCC"];
@@ -24,6 +25,10 @@ pub(crate) struct Routed<'a> {
     pub(crate) copies: Vec<&'a [u8]>,
     /// Why a client must not publish it.
     pub(crate) problem: Option<Error>,
+    /// Set for a message that an MQTT client published.
+    pub(crate) mqtt: Option<Published<'a>>,
+    /// Whether it has reached an exchange that looks at more than its key.
+    pub(crate) needs_properties: Cell<bool>,
     delay_ms: OnceCell<Option<u64>>,
     scanned_bytes: Cell<usize>,
     index: OnceCell<BTreeMap<&'a [u8], Value>>,
@@ -44,6 +49,8 @@ impl<'a> Routed<'a> {
             headers,
             copies: Vec::new(),
             problem: None,
+            mqtt: None,
+            needs_properties: Cell::new(false),
             delay_ms: if is_due { OnceCell::from(None) } else { OnceCell::new() },
             scanned_bytes: Cell::new(0),
             index: OnceCell::new(),
@@ -92,6 +99,7 @@ impl<'a> Routed<'a> {
 
     /// Whether a header satisfies the condition of a binding. A void value asks only for its presence.
     pub(crate) fn has_header(&self, name: &str, wanted: &Value) -> bool {
+        self.needs_properties.set(true);
         let (is_void, text) = (matches!(wanted, Value::Void), wanted.as_bytes());
         if self.scanned_bytes.get() < SCANNED_BYTES_MAX {
             self.scanned_bytes.update(|bytes| bytes + self.headers.as_bytes().len());
@@ -113,6 +121,7 @@ impl<'a> Routed<'a> {
 
     pub(crate) fn delay_ms(&self) -> Option<u64> {
         *self.delay_ms.get_or_init(|| {
+            self.needs_properties.set(true);
             u64::try_from(integer_of(self.headers.get("x-delay")?)?).ok().filter(|delay_ms| *delay_ms > 0)
         })
     }

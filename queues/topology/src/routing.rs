@@ -1,12 +1,16 @@
 //! Routes a message through the exchanges of a virtual host.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use queue_types::{Envelope, TableView, Target};
+use queue_types::convert::{mqtt_topic, swap_separator};
+use queue_types::{Envelope, Form, MQTT_EXCHANGE, Message, TableView, Target};
 use smallvec::SmallVec;
 
 use crate::error::Resource;
 use crate::exchange::ALTERNATE;
+use crate::mqtt::{self, Published};
+use crate::names::DEFAULT_VHOST;
 use crate::routed::Routed;
 use crate::{Error, Exchange, RoutingTable, Vhost, names};
 
@@ -62,7 +66,7 @@ impl RoutingTable {
             return Err(problem);
         }
         let start = targets.len();
-        host.route(exchange, &message, targets);
+        host.route(exchange, &message, &self.mqtt, targets);
         if message.is_exhausted() {
             targets.truncate(start);
             return Err(Error::precondition(format!(
@@ -77,6 +81,102 @@ impl RoutingTable {
         Ok(())
     }
 
+    /// Append the targets of an MQTT client's message, sorted and each once.
+    ///
+    /// # Errors
+    /// Routing takes too much work. Nothing is appended.
+    pub fn route_mqtt(&self, message: &Message, targets: &mut Vec<Target>) -> Result<(), Error> {
+        let start = targets.len();
+        if self.route_topic(message, STEPS_MAX, targets) {
+            return Ok(());
+        }
+        targets.truncate(start);
+        Err(Error::precondition(format!(
+            "routing the message takes more than {STEPS_MAX} steps; use a shorter topic or fewer wildcard subscriptions"
+        )))
+    }
+
+    /// See [`queue_types::Catalog::route`]. The message is confirmed already, so no limit may keep it from a queue.
+    pub(crate) fn route_stored(
+        &self,
+        vhost: &str,
+        message: &Message,
+        due_at: Option<&str>,
+        targets: &mut Vec<Target>,
+    ) -> bool {
+        let (envelope, start) = (message.parts().0, targets.len());
+        let name = due_at.map_or(envelope.exchange, str::as_bytes);
+        let is_at_mqtt = vhost == DEFAULT_VHOST && name == MQTT_EXCHANGE.as_bytes();
+        if is_at_mqtt && message.form() == Form::Mqtt {
+            return self.route_topic(message, usize::MAX, targets);
+        }
+        let Some(first @ (host, exchange)) = self.find_exchange(vhost, name) else { return false };
+        if message.form() == Form::Amqp {
+            let headers = message.properties().headers.unwrap_or_default();
+            host.route(
+                exchange,
+                &Routed::new(&envelope, headers, due_at.is_some(), usize::MAX),
+                &self.mqtt,
+                targets,
+            );
+            if is_at_mqtt && due_at.is_some() {
+                // This copy has waited for the subscribers without a queue. The queues got theirs at the publish.
+                targets.extract_if(start.., |it| !matches!(it, Target::Subscribers(_))).for_each(drop);
+            }
+        } else {
+            self.route_foreign(first, message, due_at.is_some(), usize::MAX, targets);
+            let is_loop = |it: &mut Target| matches!(it, Target::Topic(topic) if message.has_visited(topic));
+            targets.extract_if(start.., is_loop).for_each(drop);
+        }
+        true
+    }
+
+    /// Route a message in the MQTT form. Subscriptions get it even without the default virtual host. Returns whether the steps sufficed.
+    fn route_topic(&self, message: &Message, steps_max: usize, targets: &mut Vec<Target>) -> bool {
+        if let Some(host) = self.vhost(DEFAULT_VHOST).filter(|host| !host.routes.is_empty())
+            && let Some(exchange) = host.exchange(MQTT_EXCHANGE)
+        {
+            return self.route_foreign((host, exchange), message, false, steps_max, targets);
+        }
+        let (start, steps) = (targets.len(), Cell::new(0));
+        let spend = |more| steps.replace(steps.get() + more) < steps_max;
+        if let Some(published) = published(message) {
+            self.mqtt.route(published, spend, targets);
+        }
+        deduplicate(targets, start);
+        steps.get() < steps_max
+    }
+
+    /// Route a message in the MQTT or Kafka form. It is converted only if an exchange looks at its properties. Returns whether the steps
+    /// sufficed.
+    fn route_foreign(
+        &self,
+        (host, exchange): (&Vhost, &Exchange),
+        message: &Message,
+        is_due: bool,
+        steps_max: usize,
+        targets: &mut Vec<Target>,
+    ) -> bool {
+        let (start, mqtt) = (targets.len(), published(message));
+        let swapped =
+            mqtt.map(|it| it.topic.iter().copied().map(swap_separator).collect::<SmallVec<[u8; 128]>>());
+        let routing_key = swapped.as_deref().unwrap_or_else(|| message.parts().0.routing_key);
+        let mut attempt = |properties: &[u8], headers: Option<TableView<'_>>| {
+            let envelope = Envelope { routing_key, properties, ..Envelope::default() };
+            let mut routed = Routed::new(&envelope, headers.unwrap_or_default(), is_due, steps_max);
+            (routed.mqtt, routed.copies) = (mqtt, Vec::new());
+            targets.truncate(start);
+            host.route(exchange, &routed, &self.mqtt, targets);
+            (!routed.is_exhausted(), routed.needs_properties.get())
+        };
+        let (is_complete, needs_properties) = attempt(&[], None);
+        if !needs_properties {
+            return is_complete;
+        }
+        let converted = message.to_amqp();
+        attempt(converted.parts().0.properties, converted.properties().headers).0
+    }
+
     #[inline]
     pub(crate) fn find_exchange(&self, vhost: &str, name: &[u8]) -> Option<(&Vhost, &Exchange)> {
         let host = self.vhost(vhost)?;
@@ -86,7 +186,7 @@ impl RoutingTable {
 
 impl Vhost {
     /// Append the targets of a message that arrives at `first`, sorted and each once.
-    pub(crate) fn route(&self, first: &Exchange, message: &Routed<'_>, targets: &mut Vec<Target>) {
+    fn route(&self, first: &Exchange, message: &Routed<'_>, mqtt: &mqtt::Index, targets: &mut Vec<Target>) {
         let start = targets.len();
         let mut reached = Reached::default();
         reached.in_order.push(first);
@@ -108,7 +208,9 @@ impl Vhost {
                 targets.push(Target::Delayed(queue, delay_ms.min(DELAY_MS_MAX)));
                 continue;
             }
-            let mut has_matched = false;
+            let mut has_matched = mqtt.has_filters()
+                && (&*exchange.name, &*self.name) == (MQTT_EXCHANGE, DEFAULT_VHOST)
+                && append_subscribers(mqtt, message, targets);
             exchange.visit(message, |route| {
                 has_matched = true;
                 match &route.target {
@@ -134,6 +236,23 @@ impl Vhost {
         let by_policy = || self.exchange_policy(&exchange.name)?.spec.definition.get(ALTERNATE);
         self.exchanges.get(exchange.spec.arguments.get(ALTERNATE).or_else(by_policy)?.as_bytes()?)
     }
+}
+
+#[inline]
+fn published(message: &Message) -> Option<Published<'_>> {
+    message.mqtt().map(|(it, _)| Published { topic: it.topic, qos: it.qos, publisher: it.publisher })
+}
+
+/// Returns whether there are any. Only the topic that subscribers will see is matched, and not the keys in `CC` and `BCC`.
+fn append_subscribers(mqtt: &mqtt::Index, message: &Routed<'_>, targets: &mut Vec<Target>) -> bool {
+    let (start, spend) = (targets.len(), |steps| message.spend(steps));
+    if let Some(published) = message.mqtt {
+        mqtt.route(published, spend, targets);
+    } else {
+        let topic = mqtt_topic(message.envelope.routing_key);
+        mqtt.route(Published { topic: topic.as_bytes(), qos: 2, publisher: 0 }, spend, targets);
+    }
+    targets.len() > start
 }
 
 /// Sort the targets from `start` on, and remove repeats among them.

@@ -7,8 +7,8 @@ use queue_types::{Catalog, GatewayId, Message, QueueId, QueueInfo, QueueKind, Ta
 use rpds::{QueueSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::hashing::{Map, new_map};
+use crate::mqtt;
 use crate::names::DEFAULT_VHOST;
-use crate::routed::Routed;
 use crate::{Error, Key, Name, Owner, Queue, QueueSpec, Record, Vhost, VhostSpec, queue_arguments, settings};
 
 /// One version of the whole topology. A clone shares everything with the original, and a change copies only what it touches.
@@ -30,6 +30,10 @@ pub struct RoutingTable {
     pub(crate) removed: QueueSync<(TableVersion, QueueId)>,
     /// Since this version, `removed` is complete and no policy has changed.
     pub(crate) removed_from: TableVersion,
+    /// The queues that receive the records of a topic.
+    pub(crate) topic_queues: RedBlackTreeSetSync<QueueId>,
+    pub(crate) mqtt: Arc<mqtt::Index>,
+    /// The memory of everything but `mqtt`.
     pub(crate) bytes: usize,
 }
 
@@ -47,6 +51,8 @@ impl Default for RoutingTable {
             store_sizes: Arc::default(),
             removed: QueueSync::new_sync(),
             removed_from: TableVersion(0),
+            topic_queues: RedBlackTreeSetSync::new_sync(),
+            mqtt: Arc::default(),
             bytes: 0,
         };
         let spec = VhostSpec { description: "Default virtual host".into(), ..VhostSpec::default() };
@@ -64,8 +70,8 @@ impl RoutingTable {
 
     /// An estimate of its memory.
     #[must_use]
-    pub const fn bytes(&self) -> usize {
-        self.bytes
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.mqtt.bytes
     }
 
     /// The virtual host with this name.
@@ -88,6 +94,11 @@ impl RoutingTable {
     #[must_use]
     pub fn queue_by_id(&self, id: QueueId) -> Option<&Arc<Queue>> {
         self.queues.get(&id).filter(|queue| queue.kind != QueueKind::Hidden)
+    }
+
+    /// The queues that have a [`Queue::source_topic`].
+    pub fn topic_queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
+        self.topic_queues.iter().filter_map(|id| self.queues.get(id))
     }
 
     /// The topics of all streams.
@@ -128,12 +139,13 @@ impl RoutingTable {
         owned.filter_map(|(_, id)| self.queues.get(id))
     }
 
-    /// The gateways that have exclusive queues.
+    /// The gateways that have exclusive queues, and then those that have unlogged subscriptions.
     pub fn gateways(&self) -> impl Iterator<Item = GatewayId> {
         std::iter::successors(self.exclusive.first().map(|(owner, _)| owner.gateway), |&gateway| {
             let last = (Owner { gateway, connection: u64::MAX }, QueueId(u64::MAX));
             self.exclusive.range((Excluded(last), Unbounded)).next().map(|(owner, _)| owner.gateway)
         })
+        .chain(self.mqtt.gateways())
     }
 
     /// A queue that the connection `by` wants to use.
@@ -175,7 +187,7 @@ impl RoutingTable {
     /// The records that turn the default table into this one. The last is its version.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let no_default = Record::Remove(Key::Vhost(DEFAULT_VHOST.into()));
-        let contents = self.vhosts().flat_map(records_of);
+        let contents = self.vhosts().flat_map(records_of).chain(self.mqtt.records());
         [no_default].into_iter().chain(contents).chain([Record::Version(self.version)])
     }
 }
@@ -210,7 +222,7 @@ impl Catalog for RoutingTable {
     }
 
     fn queue(&self, id: QueueId) -> Option<QueueInfo> {
-        self.queues.get(&id).map(|queue| self.queue_info(queue))
+        self.queues.get(&id).map(|queue| self.queue_info(queue)).or_else(|| self.mqtt.group_info(id))
     }
 
     fn removed_since(&self, since: TableVersion) -> Option<Vec<QueueId>> {
@@ -219,13 +231,11 @@ impl Catalog for RoutingTable {
     }
 
     fn route(&self, vhost: &str, message: &Message, due_at: Option<&str>, targets: &mut Vec<Target>) -> bool {
-        let (envelope, _) = message.parts();
-        let name = due_at.map_or(envelope.exchange, str::as_bytes);
-        let Some((host, exchange)) = self.find_exchange(vhost, name) else { return false };
-        let headers = message.properties().headers.unwrap_or_default();
-        // The message is confirmed already, so no limit may keep it from a queue.
-        host.route(exchange, &Routed::new(&envelope, headers, due_at.is_some(), usize::MAX), targets);
-        true
+        self.route_stored(vhost, message, due_at, targets)
+    }
+
+    fn next_session(&self, from: QueueId) -> Option<QueueId> {
+        self.mqtt.epochs.range(from..).next().map(|(id, _)| *id)
     }
 
     fn find(&self, vhost: &str, queue: &str) -> Option<Target> {

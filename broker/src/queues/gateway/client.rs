@@ -221,7 +221,7 @@ impl<E: Effects> Client<E> {
         awaited
     }
 
-    fn table(&self) -> TableVersion {
+    pub(super) fn table(&self) -> TableVersion {
         topology::view(&self.session().shard).newest().version()
     }
 }

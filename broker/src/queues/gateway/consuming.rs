@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use queue_engine::pipe::ClientId;
 use queue_types::{Command, ConsumerId, EntryId, QueueRef, Settlement, StoreId, TableVersion};
 
+use super::claims::Claimed;
 use super::state::{Awaited, State, Token};
 use super::{ConsumeOptions, Consumer, Event};
 
@@ -139,6 +140,8 @@ impl State {
     pub(super) fn cancelled(&mut self, client: ClientId, id: ConsumerId) {
         if let Some(&Subscription { queue, .. }) = self.subscriptions.get(&id) {
             self.pass_on(client, id, Event::Cancelled { consumer: Consumer { id, queue } });
+        } else if let Some(consumer) = self.claimed(client).map(Claimed::consumer) {
+            self.pass_on(client, id, Event::Cancelled { consumer });
         }
     }
 
@@ -152,6 +155,9 @@ impl State {
                 if is_last {
                     self.end_subscription(id);
                 }
+            }
+            (None, Some(inbox)) if inbox.claimed.as_ref().is_some_and(|it| it.consumer().id == id) => {
+                inbox.push(event)
             }
             _ => self.discard(client, event),
         }

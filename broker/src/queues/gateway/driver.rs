@@ -9,6 +9,7 @@ use std::time::Duration;
 use queue_types::{Sender, StoreId};
 use runtime::{Clock, Effects};
 
+use super::live::Live;
 use super::publishing::TopicToken;
 use super::state::State;
 use crate::queues::pipes::{self, Link};
@@ -25,6 +26,7 @@ const STOP_INTERVAL: Duration = Duration::from_millis(5);
 /// The gateway of a shard.
 pub(super) struct Gateway {
     pub(super) state: RefCell<State>,
+    pub(super) live: Live,
     links: RefCell<BTreeMap<StoreId, Link>>,
 }
 
@@ -45,7 +47,8 @@ impl Gateway {
     pub(super) fn of<E: Effects>(shard: &Rc<ShardServices<E>>) -> Rc<Self> {
         shard.existing_extension().unwrap_or_else(|| {
             let state = RefCell::new(State::new(shard.config().queue_publish_bytes()));
-            let gateway = shard.extension(|| Self { state, links: RefCell::default() });
+            let gateway =
+                shard.extension(|| Self { state, live: Live::default(), links: RefCell::default() });
             let answered = Rc::clone(&gateway);
             let topics = Publisher::new(shard, move |tokens: Vec<TopicToken>, is_stored| {
                 let mut state = answered.state.borrow_mut();
@@ -54,6 +57,8 @@ impl Gateway {
             shard.effects.spawn(Rc::clone(&gateway).send(Rc::downgrade(shard), topics));
             shard.effects.spawn(Rc::clone(&gateway).tick(Rc::clone(shard)));
             shard.effects.spawn(Rc::clone(&gateway).watch_fencing(Rc::clone(shard)));
+            shard.effects.spawn(Rc::clone(&gateway).announce(Rc::downgrade(shard)));
+            shard.effects.spawn(Rc::clone(&gateway).fan_out());
             gateway
         })
     }
@@ -81,6 +86,9 @@ impl Gateway {
             for (topic, message, token) in mem::take(&mut state.to_topics) {
                 topics.publish(&topic, message, token);
             }
+            for (to, messages) in state.take_batches() {
+                shard.effects.spawn(Rc::clone(&self).send_batch(Rc::clone(&shard), to, messages));
+            }
             for (to, message) in mem::take(&mut state.replies) {
                 pipes::send_reply(&shard, to, message);
             }
@@ -106,17 +114,26 @@ impl Gateway {
             }
             let mut state = self.state.borrow_mut();
             state.stores().into_iter().for_each(|store| state.with_pipe(store, |_| {}));
+            state.tick_outlets(shard.identity.node_id.0);
+            let State { fan_out, clients, .. } = &mut *state;
+            if fan_out.bytes() > 0 {
+                fan_out
+                    .evict(clients.values().filter_map(|inbox| Some(&*inbox.claimed.as_ref()?.subscriber)));
+            }
         }
     }
 
-    /// The cluster deletes the exclusive queues of a fenced broker, so their owners have to reconnect.
+    /// The cluster deletes the exclusive queues and unlogged subscriptions of a fenced broker, so their owners have to reconnect.
     async fn watch_fencing<E: Effects>(self: Rc<Self>, shard: Rc<ShardServices<E>>) {
         while !shard.stopping() {
             let store = StoreId::Local(pipes::gateway_id(&shard));
             shard.current.image_changed().await;
             if pipes::is_gone(&shard.image(), store) {
                 let clients = &mut self.state.borrow_mut().clients;
-                clients.values_mut().filter(|inbox| inbox.own_store.is_some()).for_each(|inbox| inbox.lose());
+                clients
+                    .values_mut()
+                    .filter(|inbox| inbox.own_store.is_some() || inbox.claimed.is_some())
+                    .for_each(|inbox| inbox.lose());
             }
         }
     }

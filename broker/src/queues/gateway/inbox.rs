@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Context, Poll, Waker};
 
-use queue_types::{BlockReason, ConsumerId, Message, StoreId};
+use queue_types::{BlockReason, ConsumerId, GatewayId, Message, StoreId};
 
+use super::claims::Claimed;
 use super::state::Token;
 use super::{Confirm, Event};
 
@@ -16,6 +17,7 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 pub(super) enum Obstacle {
     Store(StoreId),
     Topics,
+    Subscribers(GatewayId),
 }
 
 #[derive(Default)]
@@ -34,6 +36,8 @@ pub(super) struct Inbox {
     pub(super) topic_barriers: Vec<Token>,
     /// The local store that has its exclusive queues, once it has declared one.
     pub(super) own_store: Option<StoreId>,
+    /// Its MQTT session.
+    pub(super) claimed: Option<Box<Claimed>>,
     /// It takes no more deliveries.
     pub(super) is_closed: bool,
     /// It may only cancel and settle. Anything else could overtake a command that was lost.
@@ -121,6 +125,8 @@ impl Inbox {
         if self.obstacles.remove(&obstacle).is_some() {
             self.report_block();
             if self.may_publish() {
+                // This frees the map's last node.
+                self.obstacles.clear();
                 self.push(Event::Writable);
             }
         }

@@ -2,26 +2,36 @@
 
 use ::topology::{Error, ErrorKind};
 use futures_util::future::LocalBoxFuture;
-use queue_types::{BlockReason, ConsumerId, Delivery, Message, Outcome, QueueRef};
+use queue_types::{BlockReason, ConsumerId, Delivery, FromStore, Message, Outcome, QueueRef, StoreId};
 use runtime::sync::oneshot::Canceled;
 
+mod announcements;
+mod claims;
 mod client;
 mod consuming;
 mod driver;
+mod filters;
 mod inbox;
+mod live;
+mod outlets;
 mod publishing;
 mod queues;
 mod replies;
 mod session;
 mod state;
+mod stores;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use ::topology::mqtt::Grant;
 pub(crate) use client::Client;
 pub(crate) use driver::stop;
+pub(crate) use filters::Subscribed;
+pub(crate) use live::{live_dropped, receive_live, send_live};
 pub(crate) use publishing::{FlushScope, Transaction};
 pub(crate) use queues::Declared;
 pub(crate) use replies::{ReplyAddress, receive_reply, serve};
+pub(crate) use stores::{ensure_stores, local_store, store_for};
 
 /// The result of a command that has already been queued.
 pub(crate) type Answer<T> = LocalBoxFuture<'static, Result<T, QueueError>>;
@@ -64,6 +74,12 @@ pub(crate) enum Event {
     Cancelled { consumer: Consumer },
     /// A message for the [`ReplyAddress`] with this id. It needs no settlement.
     Reply { address: u64, message: Message },
+    /// The outcome of a command from [`Client::send`]. No outcome means success.
+    Answered { tag: u64, outcome: Option<Outcome> },
+    /// An event that names this client. It is in order with the answers of its store.
+    Store { store: StoreId, event: Box<FromStore> },
+    /// A watched store has a new link, so events that it does not log may have been lost.
+    Resumed { store: StoreId },
     /// A store takes no publishes of this client, or all do again.
     Blocked(Option<BlockReason>),
     /// [`Client::may_publish`] has become true.

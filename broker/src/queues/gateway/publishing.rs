@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use ::topology::names::is_reply_to;
 use queue_engine::pipe::{ClientId, Pipe, merge_settlements, rolled_back};
-use queue_types::{Command, EntryId, Message, QueueRef, Settlement, StoreId, TableVersion, Target};
+use queue_types::{
+    Command, EntryId, GatewayId, Message, QueueRef, Settlement, StoreId, TableVersion, Target,
+};
 
 use super::inbox::Obstacle;
 use super::state::{Awaited, State, Token, refused};
@@ -48,6 +50,7 @@ enum Leg {
     Store(StoreId, Command),
     Topic(Arc<str>, Message),
     Reply(QueueRef, Message),
+    Live(GatewayId, Message),
 }
 
 /// Runs of targets that share one copy of the message.
@@ -61,13 +64,14 @@ impl Leg {
     fn new(group: &[Target], message: Message) -> Self {
         let (store, delay_ms) = match &group[0] {
             Target::Topic(topic) => return Self::Topic(Arc::clone(topic), message),
+            Target::Subscribers(gateway) => return Self::Live(*gateway, message),
             Target::Queue(queue) if is_reply_to(queue.id) => return Self::Reply(*queue, message),
             Target::Queue(queue) => (queue.store, 0),
             Target::Delayed(queue, delay_ms) => (queue.store, *delay_ms),
         };
         let queues = group.iter().filter_map(|target| match target {
             Target::Queue(queue) | Target::Delayed(queue, _) => Some(queue.id),
-            Target::Topic(_) => None,
+            Target::Topic(_) | Target::Subscribers(_) => None,
         });
         Self::Store(store, Command::Publish { queues: queues.collect(), message, delay_ms })
     }
@@ -193,6 +197,10 @@ impl State {
                 return self.note_wait(client, store);
             }
             Leg::Topic(topic, message) => self.send_to_topic(client, topic, message, token),
+            Leg::Live(to, message) => {
+                self.send_live(Some(client), to, message);
+                token.into_iter().for_each(|token| self.complete(client, token, None));
+            }
             Leg::Reply(to, message) => {
                 self.replies.push((to, message));
                 self.has_work.notify_one();

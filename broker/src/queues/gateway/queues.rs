@@ -93,6 +93,7 @@ impl<E: Effects> Client<E> {
             found => found?.clone(),
         };
         let removed = match &queue.target {
+            Target::Subscribers(_) => Err(QueueError::NotFound),
             Target::Topic(topic) => Box::pin(self.delete_topic(topic, if_empty)).await,
             Target::Queue(stored) | Target::Delayed(stored, _) => {
                 self.remove(*stored, Command::Delete { queue: stored.id, if_unused, if_empty }).await
@@ -172,6 +173,7 @@ impl<E: Effects> Client<E> {
     /// A queue's counts. If its store has closed it, this finishes its removal instead.
     async fn counts_unless_closed(&self, target: &Target, touch: bool) -> Result<Option<Counts>, QueueError> {
         match target {
+            Target::Subscribers(_) => Ok(None),
             Target::Topic(topic) => Ok(Some(Counts { ready: self.count_topic(topic).await?, consumers: 0 })),
             Target::Queue(queue) | Target::Delayed(queue, _) => match self.counts(*queue, touch).await {
                 Err(QueueError::NotFound) => {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use ::topology::{Applied, Change, Owner};
 use queue_engine::pipe::ClientId;
+use queue_types::mqtt::is_session;
 use queue_types::{Outcome, StoreId};
 use runtime::Effects;
 use runtime::sync::{Notify, oneshot};
@@ -68,8 +69,8 @@ impl<E: Effects> Session<E> {
         self.run(Box::pin(async move {
             let outcome = detached.await;
             this.state().end_subscription(consumer.id);
-            if outcome? == Some(Outcome::Closed) {
-                topology::remove_closed(&this.shard, consumer.queue.id).await?;
+            if outcome? == Some(Outcome::Closed) && !is_session(consumer.queue.id) {
+                Box::pin(topology::remove_closed(&this.shard, consumer.queue.id)).await?;
             }
             Ok(())
         }))
@@ -121,9 +122,7 @@ impl<E: Effects> Session<E> {
 
     /// It may be repeated, also after an earlier one was dropped.
     pub(super) fn close(self: &Rc<Self>) -> Answer<()> {
-        let consumers = self.state().consumers_of(self.id);
-        consumers.into_iter().for_each(|consumer| drop(self.cancel(consumer)));
-        self.state().refuse_deliveries(self.id);
+        self.stop_consuming();
         let this = Rc::clone(self);
         Box::pin(async move {
             this.delete_exclusive_queues().await;
@@ -135,11 +134,20 @@ impl<E: Effects> Session<E> {
     /// Clean up after a client whose last handle is gone.
     pub(super) fn end(self: &Rc<Self>) {
         self.state().abandon(self.id);
-        let (this, closed) = (Rc::clone(self), self.close());
+        self.stop_consuming();
+        let this = Rc::clone(self);
         self.shard.effects.spawn(async move {
-            let _lost = closed.await;
+            Box::pin(this.delete_exclusive_queues()).await;
+            this.until_idle().await;
             this.state().remove_client(this.id);
         });
+    }
+
+    fn stop_consuming(self: &Rc<Self>) {
+        let consumers = self.state().consumers_of(self.id);
+        consumers.into_iter().for_each(|consumer| drop(self.cancel(consumer)));
+        self.state().refuse_deliveries(self.id);
+        self.state().disconnect(self.id, true, None, None);
     }
 
     async fn until_idle(&self) {

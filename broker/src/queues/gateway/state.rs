@@ -5,15 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ::topology::mqtt::FanOut;
 use queue_engine::pipe::{ClientId, Output, Pipe};
 use queue_types::{
-    Command, ConsumerId, Message, Outcome, QueueId, QueueRef, Settlement, StoreId, TableVersion, ToStore,
+    Command, ConsumerId, FromStore, Message, Outcome, QueueId, QueueRef, Settlement, StoreId, TableVersion,
+    ToStore,
 };
 use runtime::hash::HashMap;
 use runtime::sync::{Notify, oneshot};
 
+use super::announcements::Announcements;
+use super::claims::Connecting;
 use super::consuming::Subscription;
 use super::inbox::{Inbox, Obstacle};
+use super::outlets::Outlets;
 use super::publishing::TopicToken;
 use super::{Confirm, Consumer, Event};
 use crate::mutant::{Mutant, planted};
@@ -34,6 +39,9 @@ pub(super) enum Token {
     Get(Box<(QueueRef, oneshot::Sender<Option<Outcome>>)>),
     /// A change of this consumer's prefetch.
     Prefetch(ConsumerId),
+    /// The outcome goes to the inbox with this tag.
+    Tag(u64),
+    Connect(Box<Connecting>),
     /// One of several commands with a common answer.
     Part(Rc<Joint>),
 }
@@ -49,6 +57,14 @@ struct OpenPipe {
     is_dirty: bool,
     /// The clients whose publishes wait for credit.
     waiters: BTreeSet<ClientId>,
+    watchers: BTreeSet<ClientId>,
+}
+
+impl OpenPipe {
+    fn unwatch(&mut self, client: ClientId) {
+        self.watchers.remove(&client);
+        self.pipe.keep_open(!self.watchers.is_empty());
+    }
 }
 
 #[derive(Default)]
@@ -59,12 +75,15 @@ pub(super) struct State {
     last_id: u64,
     /// The limit on unanswered publishes to stores, and again to topics.
     pub(super) credit_bytes: usize,
-    pub(super) clients: HashMap<ClientId, Inbox>,
+    pub(super) clients: HashMap<ClientId, Box<Inbox>>,
     pub(super) subscriptions: HashMap<ConsumerId, Subscription>,
     pub(super) reply_addresses: BTreeMap<QueueId, (StoreId, ClientId)>,
     pub(super) to_topics: Vec<(Arc<str>, Message, TopicToken)>,
     pub(super) topic_bytes: usize,
     pub(super) replies: Vec<(QueueRef, Message)>,
+    pub(super) fan_out: FanOut,
+    pub(super) outlets: Outlets,
+    pub(super) announcements: Announcements,
     /// Wakes the driver.
     pub(super) has_work: Rc<Notify>,
 }
@@ -87,7 +106,7 @@ pub(super) const fn refused() -> Option<Outcome> {
 
 impl State {
     pub(super) fn new(credit_bytes: usize) -> Self {
-        Self { credit_bytes, ..Self::default() }
+        Self { credit_bytes, fan_out: FanOut::new(credit_bytes), ..Self::default() }
     }
 
     pub(super) const fn next_id(&mut self) -> u64 {
@@ -97,7 +116,7 @@ impl State {
 
     pub(super) fn add_client(&mut self) -> ClientId {
         let id = self.next_id();
-        self.clients.insert(id, Inbox::default());
+        self.clients.insert(id, Box::default());
         id
     }
 
@@ -110,7 +129,10 @@ impl State {
 
     pub(super) fn remove_client(&mut self, client: ClientId) {
         self.clients.remove(&client);
-        self.pipes.values_mut().for_each(|open| open.pipe.forget(client));
+        for open in self.pipes.values_mut() {
+            open.pipe.forget(client);
+            open.unwatch(client);
+        }
     }
 
     pub(super) fn with_inbox(&mut self, client: ClientId, change: impl FnOnce(&mut Inbox)) {
@@ -140,11 +162,40 @@ impl State {
         command: Command,
         token: Option<Token>,
     ) {
-        if !self.pipes.contains_key(&store) {
-            let pipe = Pipe::new(self.next_id(), self.pipe_credit());
-            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false, waiters: BTreeSet::new() });
-        }
+        self.open_pipe(store);
         self.with_pipe(store, |pipe| pipe.push(client, table, command, token));
+    }
+
+    /// As [`Self::push`], but for a client that is lost, the token is dropped instead.
+    pub(super) fn send(
+        &mut self,
+        client: ClientId,
+        to: (StoreId, TableVersion),
+        command: Command,
+        token: Option<Token>,
+    ) {
+        if !self.is_lost(client) {
+            self.push(client, to, command, token);
+        }
+    }
+
+    fn open_pipe(&mut self, store: StoreId) {
+        if !self.pipes.contains_key(&store) {
+            let (pipe, (waiters, watchers)) =
+                (Pipe::new(self.next_id(), self.pipe_credit()), Default::default());
+            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false, waiters, watchers });
+        }
+    }
+
+    pub(super) fn watch(&mut self, client: ClientId, store: StoreId) {
+        self.open_pipe(store);
+        if self.pipes.get_mut(&store).is_some_and(|open| open.watchers.insert(client)) {
+            self.with_pipe(store, |pipe| pipe.keep_open(true));
+        }
+    }
+
+    pub(super) fn unwatch(&mut self, client: ClientId, store: StoreId) {
+        self.pipes.entry(store).and_modify(|open| open.unwatch(client));
     }
 
     /// Whether the publish that was just pushed has to wait for credit. If so, its client learns when the wait ends.
@@ -166,9 +217,7 @@ impl State {
         command: Command,
         token: Token,
     ) {
-        if !self.is_lost(client) {
-            self.push(client, (queue.store, table), command, Some(token));
-        }
+        self.send(client, (queue.store, table), command, Some(token));
     }
 
     /// Change the pipe to `store`, if there is one, and act on what it reports.
@@ -196,7 +245,7 @@ impl State {
         open.pipe.set_credit(credit);
         let (frames, is_closed) = (open.pipe.take_frames(now_ms), open.pipe.is_closed());
         for client in open.waiters.extract_if(.., |client| !open.pipe.has_waiting(*client)) {
-            self.clients.get_mut(&client).into_iter().for_each(Inbox::end_wait);
+            self.clients.get_mut(&client).into_iter().for_each(|inbox| inbox.end_wait());
         }
         self.dispatch(store);
         if is_closed {
@@ -206,25 +255,46 @@ impl State {
     }
 
     pub(super) fn on_link_event(&mut self, store: StoreId, event: LinkEvent) {
-        self.with_pipe(store, |pipe| match event {
-            LinkEvent::Connected => {
+        match event {
+            LinkEvent::Connected => self.with_pipe(store, |pipe| {
                 if planted(Mutant::RoutesAgainOnRetry) {
                     let publishes = pipe.unanswered().filter(|(_, it)| matches!(it, Command::Publish { .. }));
                     let again: Vec<_> = publishes.map(|(client, it)| (client, it.clone())).collect();
                     again.into_iter().for_each(|(client, it)| pipe.push(client, TableVersion(0), it, None));
                 }
                 pipe.connected();
+            }),
+            LinkEvent::Broken => self.with_pipe(store, Pipe::disconnected),
+            LinkEvent::Events(events) => self.receive(store, events),
+            LinkEvent::Gone => self.with_pipe(store, Pipe::store_ended),
+        }
+    }
+
+    fn receive(&mut self, store: StoreId, events: Vec<FromStore>) {
+        let mut events = events.into_iter().peekable();
+        let is_only_for_pipe =
+            |it: &FromStore| it.client().is_none() && !matches!(it, FromStore::Resumed { .. });
+        loop {
+            let run = std::iter::from_fn(|| events.next_if(is_only_for_pipe));
+            self.with_pipe(store, |pipe| run.for_each(|event| pipe.receive(event)));
+            let (Some(event), Some(open)) = (events.next(), self.pipes.get_mut(&store)) else { return };
+            if let Some(client) = event.client() {
+                self.with_inbox(client, |inbox| inbox.push(Event::Store { store, event: Box::new(event) }));
+            } else {
+                open.pipe.receive(event);
+                for client in open.watchers.clone() {
+                    self.with_inbox(client, |inbox| inbox.push(Event::Resumed { store }));
+                }
             }
-            LinkEvent::Broken => pipe.disconnected(),
-            LinkEvent::Events(events) => events.into_iter().for_each(|event| pipe.receive(event)),
-            LinkEvent::Gone => drop(pipe.close()),
-        });
+        }
     }
 
     /// End a pipe for good, and return its last frames. The clients that depend on it are lost. A client that only used the exclusive queue of
     /// another connection is not: its publishes are refused.
     pub(super) fn close_pipe(&mut self, store: StoreId) -> Vec<ToStore> {
-        let Some(OpenPipe { mut pipe, waiters, .. }) = self.pipes.remove(&store) else { return Vec::new() };
+        let Some(OpenPipe { mut pipe, waiters, watchers, .. }) = self.pipes.remove(&store) else {
+            return Vec::new();
+        };
         let (frames, unfinished) = (pipe.close(), pipe.into_unfinished());
         for client in unfinished.clients {
             self.with_inbox(client, |inbox| {
@@ -235,6 +305,7 @@ impl State {
             });
         }
         waiters.into_iter().for_each(|client| self.with_inbox(client, Inbox::end_wait));
+        watchers.into_iter().for_each(|client| self.with_inbox(client, Inbox::lose));
         self.end_subscriptions_of(store);
         for (client, token) in unfinished.tokens {
             if matches!(token, Token::Confirm(_) | Token::Part(_)) {
@@ -255,6 +326,8 @@ impl State {
                     self.settle(client, get.0, delivery.entry, Settlement::Unseen);
                 }
             }
+            Token::Tag(tag) => self.with_inbox(client, |inbox| inbox.push(Event::Answered { tag, outcome })),
+            Token::Connect(connecting) => self.connect_answered(client, *connecting, outcome),
             Token::Prefetch(consumer) => self.prefetch_answered(consumer),
             Token::Part(joint) => {
                 joint.has_failed.update(|has_failed| has_failed || outcome.is_some());

@@ -11,6 +11,8 @@ use super::*;
 use crate::mutant::{Mutant, plant};
 use crate::queues::pipes::LinkEvent;
 
+mod mqtt;
+
 const PIPE: PipeId = PipeId(40);
 const TABLE: TableVersion = TableVersion(9);
 const A: QueueRef = QueueRef { store: StoreId::Shared(0), id: QueueId(1) };
@@ -192,4 +194,20 @@ fn a_wait_for_credit_ends_with_its_last_store() {
     bench.emit(A, FromStore::Blocked(Some(BlockReason::Disk)));
     bench.publish(2, &[Target::Queue(A)]);
     assert_eq!(wait(&bench), Some(1));
+}
+
+#[test]
+fn a_watcher_keeps_its_pipe_open_and_learns_of_new_links_and_of_its_end() {
+    let mut bench = Bench::new();
+    bench.state.watch(bench.client, A.store);
+    bench.state.send(bench.client, (A.store, TABLE), Command::Purge { queue: A.id }, Some(Token::Tag(4)));
+    (0..2).for_each(|_| assert_eq!(bench.connect(A).len(), 1));
+    let answered = FromStore::Answered { through: 1, outcomes: Vec::new() };
+    bench.state.on_link_event(A.store, LinkEvent::Events(vec![FromStore::Resumed { pipe: PIPE }, answered]));
+    assert!(bench.state.take_frames(A.store, 600_000).1);
+    bench.state.close_pipe(A.store);
+    assert_eq!(
+        bench.events(),
+        [Event::Resumed { store: A.store }, Event::Answered { tag: 4, outcome: None }, Event::Lost]
+    );
 }

@@ -1,6 +1,6 @@
 //! Requests to a named service on any shard of any broker.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use model::{NodeId, PartitionId, TopicId};
 use queue_types::{Message, QueueRef, StoreId};
-use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +46,7 @@ pub(crate) enum Service {
     Store,
     Gateway,
     Streams,
+    Shares,
 }
 
 /// Why a call has no response. It may have run all the same.
@@ -88,9 +88,8 @@ pub(crate) async fn call<E: Effects>(
     timeout: Duration,
 ) -> Result<Bytes, CallError> {
     let node = to.node(&shard.image()).ok_or(CallError::Unreachable)?;
-    let (path, (sender, response)) = (path_to(shard, node, Traffic::Calls), oneshot::channel());
-    let sender = Cell::new(Some(sender));
-    let listening = hub(shard).listen(path, Rc::new(move |it| drop(sender.take().map(|to| to.send(it)))));
+    let path = path_to(shard, node, Traffic::Calls);
+    let (listening, response) = hub(shard).listen_once(path);
     send(shard, path, to.addressee(), Request::Call { id: listening.id, service, body: request });
     let is_fenced = || shard.image().broker(node).is_none_or(|broker| broker.is_fenced);
     let moved = pin!(async {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use model::NodeId;
 use queue_types::{Sender, StoreId};
-use runtime::sync::Notify;
+use runtime::sync::{Notify, oneshot};
 
 use super::packet::{Addressee, Packet, Request, Response};
 
@@ -132,6 +132,13 @@ impl Hub {
         let id = self.next_id();
         self.listeners.borrow_mut().insert(id, (path, listener));
         Listening { hub: Rc::clone(self), id }
+    }
+
+    /// Await one response over `path`.
+    pub(super) fn listen_once(self: &Rc<Self>, path: Path) -> (Listening, oneshot::Receiver<Response>) {
+        let (sender, response) = oneshot::channel();
+        let sender = Cell::new(Some(sender));
+        (self.listen(path, Rc::new(move |it| drop(sender.take().map(|to| to.send(it))))), response)
     }
 
     /// Send a request to a known shard of the broker at the end of `path`.

@@ -12,12 +12,14 @@ mod calls;
 mod format_test;
 mod hub;
 mod link;
+mod live;
 mod packet;
 mod peers;
 mod routing;
 
 pub(crate) use calls::{Place, Service, call, register, send_reply};
 pub(crate) use link::{Link, LinkEvent};
+pub(crate) use live::{LiveBatch, Receipt, send_live};
 pub(crate) use packet::PREFACE;
 pub(crate) use peers::serve_peer;
 pub(crate) use routing::{emit, store_stopped};

@@ -1,7 +1,8 @@
 //! What links and calls exchange, and its form on a connection between brokers.
 //!
 //! A frame is a sealed header (`replication::link::seal`), followed by large messages. The header holds packets in postcard's encoding, and
-//! the position, length and CRC-32C of each large message. Those are not copied. A change to these types needs a new [`PREFACE`].
+//! the position, length and CRC-32C of each large message. Those are not copied. A new last variant needs a new
+//! `millrace.version`, and any other change to these types a new [`PREFACE`].
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,6 +14,7 @@ use replication::link::{open, seal};
 use serde::{Deserialize, Serialize};
 
 use super::calls::Service;
+use super::live::LiveBatch;
 
 /// The first frame of a connection for queues, with the format's version. It is too short to be a request, so an older broker disconnects.
 pub(crate) const PREFACE: &[u8] = b"MRQ\x01";
@@ -61,6 +63,10 @@ pub(super) enum Request {
         to: QueueRef,
         message: Message,
     },
+    Live {
+        id: u64,
+        batch: LiveBatch,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -102,7 +108,7 @@ impl Request {
     pub(super) const fn id(&self) -> Option<u64> {
         match self {
             Self::Connect { link, .. } | Self::Frames { link, .. } => Some(link.id),
-            Self::Call { id, .. } => Some(*id),
+            Self::Call { id, .. } | Self::Live { id, .. } => Some(*id),
             Self::Disconnect { .. } | Self::Reply { .. } => None,
         }
     }
@@ -127,6 +133,7 @@ impl Packet {
                 }
             }
             Self::Request(_, Request::Reply { message, .. }) => visit(message),
+            Self::Request(_, Request::Live { batch, .. }) => batch.messages.iter_mut().for_each(visit),
             Self::Response(_, Response::Events(events)) => {
                 events.iter_mut().for_each(|event| messages_of_event(event, visit));
             }
@@ -139,6 +146,8 @@ fn messages_of_commands(commands: &mut [Command], visit: &mut impl FnMut(&mut Me
     for command in commands {
         match command {
             Command::Publish { message, .. } => visit(message),
+            Command::Topic(command) => command.messages_mut(visit),
+            Command::Mqtt(command) => command.messages_mut(visit),
             Command::Transaction(commands) => messages_of_commands(commands, visit),
             _ => {}
         }
@@ -150,8 +159,10 @@ fn messages_of_event(event: &mut FromStore, visit: &mut impl FnMut(&mut Message)
         FromStore::Deliver { delivery, .. } => visit(&mut delivery.message),
         FromStore::Answered { outcomes, .. } => {
             for (_, outcome) in outcomes {
-                if let Outcome::Got(delivery, _) = outcome {
-                    visit(&mut delivery.message);
+                match outcome {
+                    Outcome::Got(delivery, _) => visit(&mut delivery.message),
+                    Outcome::Mqtt(outcome) => outcome.messages_mut(visit),
+                    _ => {}
                 }
             }
         }
@@ -214,15 +225,14 @@ fn split_events(events: &mut Vec<FromStore>) -> Option<Vec<FromStore>> {
     (!rest.is_empty()).then_some(rest)
 }
 
-/// Split off the outcomes that do not fit into a frame. One answer can hold the messages of any number of `Get` commands.
+/// Split off the outcomes that do not fit into a frame. One answer can hold the messages and listings of any number of commands.
 fn split_answer(event: &mut FromStore) -> Option<FromStore> {
     let FromStore::Answered { through, outcomes } = event else { return None };
     let mut bytes = 0;
     let first_beyond = outcomes.iter().position(|(_, outcome)| {
         let is_full = bytes >= FRAME_BYTES;
-        if let Outcome::Got(delivery, _) = outcome {
-            bytes += delivery.message.as_bytes().len();
-        }
+        bytes +=
+            postcard::serialize_with_flavor(outcome, postcard::ser_flavors::Size::default()).unwrap_or(0);
         is_full
     })?;
     let outcomes = outcomes.split_off(first_beyond);

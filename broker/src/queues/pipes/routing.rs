@@ -8,6 +8,7 @@ use runtime::Effects;
 
 use super::calls;
 use super::hub::{Accepted, Hub, Mail, Origin, Outbox, Path};
+use super::live::Receipt;
 use super::packet::{Addressee, LinkName, Packet, Request, Response};
 use crate::queues::{gateway, store};
 use crate::shard::services::ShardServices;
@@ -87,7 +88,7 @@ fn receive<E: Effects>(shard: &Rc<ShardServices<E>>, batch: Vec<Mail>) {
     }
 }
 
-fn serve<E: Effects>(shard: &Rc<ShardServices<E>>, hub: &Hub, origin: Origin, request: Request) {
+fn serve<E: Effects>(shard: &Rc<ShardServices<E>>, hub: &Rc<Hub>, origin: Origin, request: Request) {
     let current = |link: LinkName| hub.accepted.borrow().get(&(link.store, link.from)).copied();
     let is_current = |link: LinkName| current(link).is_some_and(|it| (it.origin, it.id) == (origin, link.id));
     match request {
@@ -113,6 +114,9 @@ fn serve<E: Effects>(shard: &Rc<ShardServices<E>>, hub: &Hub, origin: Origin, re
             }
         }
         Request::Call { id, service, body } => calls::serve(shard, origin, id, service, body),
+        Request::Live { id, batch } => {
+            gateway::receive_live(shard, batch, Receipt { hub: Rc::clone(hub), origin, id })
+        }
         Request::Reply { to, message } => gateway::receive_reply(shard, to, message),
     }
 }

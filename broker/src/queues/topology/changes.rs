@@ -11,7 +11,7 @@ use ::topology::{Applied, Change, Error, ErrorKind, Owner, RoutingTable, prechec
 use queue_types::{QueueId, TableVersion};
 use runtime::{Clock, Effects};
 
-use super::calls::{RETRY_PAUSE, call_leader, log_key};
+use super::calls::{RETRY_PAUSE, call_leader};
 use super::view::view;
 use crate::queues::{pipes, store};
 use crate::shard::services::ShardServices;
@@ -21,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between attempts grows up to this.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(160);
+
+const SESSIONS_PER_CHANGE: usize = 1024;
 
 /// What a shard remembers of its requests to the leader.
 #[derive(Default)]
@@ -64,15 +66,30 @@ pub(crate) async fn change<E: Effects>(
         return Ok(applied);
     }
     drop(table);
-    if log_key(&shard.image()).is_none() || store::count(&shard.image()) == 0 {
-        Box::pin(store::ensure(shard)).await.map_err(|error| unavailable(&error.message))?;
-    }
+    ensure_topics(shard).await?;
     if let Change::DeclareQueue { spec, by: Some(owner), .. } = &change
         && spec.exclusive
     {
         requests.owners.borrow_mut().insert(*owner);
     }
     Box::pin(submit(shard, &requests, &change)).await
+}
+
+/// As [`change`], but never answered from this shard's table, so that it is ordered after all changes that the leader has decided.
+pub(crate) async fn change_at_leader<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    change: &Change,
+) -> Result<Applied, Error> {
+    current(shard).await?;
+    submit(shard, &shard.extension(Requests::default), change).await
+}
+
+/// Create `__topology` and `__queues`, unless they exist.
+pub(crate) async fn ensure_topics<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), Error> {
+    if !store::is_ensured(&shard.image()) {
+        Box::pin(store::ensure(shard)).await.map_err(|error| unavailable(&error.message))?;
+    }
+    Ok(())
 }
 
 /// Send a change to the leader until it is decided.
@@ -108,6 +125,17 @@ pub(crate) async fn remove_closed<E: Effects>(
     id: QueueId,
 ) -> Result<(), Error> {
     change(shard, Change::RemoveQueue { id }).await.map(drop)
+}
+
+/// Remove the subscriptions of persistent MQTT sessions that have ended.
+pub(crate) async fn end_sessions<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    sessions: Vec<QueueId>,
+) -> Result<(), Error> {
+    for sessions in sessions.chunks(SESSIONS_PER_CHANGE) {
+        change(shard, Change::EndSessions { sessions: sessions.to_vec() }).await?;
+    }
+    Ok(())
 }
 
 /// Remove the exclusive queues of a closed connection. Retries until that is done or the broker stops.

@@ -150,7 +150,9 @@ impl<E: Effects> Leadership<E> {
     async fn propose(self: &Rc<Self>, change: &Change) -> Proposal {
         let stores = store::count(&self.shard.image());
         let capacity = Capacity { stores, bytes_max: self.shard.config().topology_memory_bytes() };
-        while self.is_active() {
+        // A gateway that is unfenced during a long clean-up may have new clients.
+        let is_back = |gateway: &GatewayId| pipes::is_alive(&self.metadata.borrow(), *gateway);
+        while self.is_active() && !matches!(change, Change::CleanUp { lost } if lost.iter().any(is_back)) {
             let proposal = self.leader.borrow_mut().propose(change, capacity, |records| self.append(records));
             self.send_committed();
             if proposal != Proposal::Partial {

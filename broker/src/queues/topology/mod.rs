@@ -17,7 +17,9 @@ use bytes::Bytes;
 use model::NodeId;
 use runtime::Effects;
 
-pub(crate) use self::changes::{change, current, release, remove_closed};
+pub(crate) use self::changes::{
+    change, change_at_leader, current, end_sessions, ensure_topics, release, remove_closed,
+};
 use self::election::leadership;
 pub(crate) use self::view::{View, view};
 use crate::mutant::probe::probe;

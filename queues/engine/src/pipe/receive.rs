@@ -1,8 +1,9 @@
 //! Applies what a link reports to a pipe.
 
+use queue_types::mqtt::{MqttCommand, MqttOutcome, is_session};
 use queue_types::{BlockReason, Command, FromStore, Outcome};
 
-use super::{Output, Phase, Pipe, Request, credit_of};
+use super::{Output, Phase, Pipe, Request, Waiting, credit_of};
 
 impl<T> Pipe<T> {
     /// Continue on a new link.
@@ -18,6 +19,20 @@ impl<T> Pipe<T> {
     pub fn disconnected(&mut self) {
         if !self.is_closed() {
             self.phase = Phase::Disconnected;
+        }
+    }
+
+    /// Close the pipe to a local store that has ended with its broker. Its MQTT sessions have ended too, so publishes to them succeed.
+    pub fn store_ended(&mut self) {
+        self.phase = Phase::Closed;
+        let waiting = self.waiting.iter_mut().filter_map(|waiting| match waiting {
+            Waiting::Request(request) => Some(request),
+            Waiting::Barrier(..) => None,
+        });
+        for Request { client, command, token } in self.unanswered.iter_mut().chain(waiting) {
+            if matches!(command, Command::Publish { queues, .. } if queues.iter().copied().all(is_session)) {
+                self.outputs.extend(token.take().map(|token| Output::Answered(*client, token, None)));
+            }
         }
     }
 
@@ -84,7 +99,21 @@ impl<T> Pipe<T> {
             (Command::Attach { consumer, .. }, None) => {
                 self.consumers.entry(consumer).and_modify(|it| it.is_attached = true);
             }
-            (Command::Attach { consumer, .. } | Command::Detach { consumer, .. }, _) => {
+            (
+                Command::Mqtt(MqttCommand::Connect(connect)),
+                Some(Outcome::Mqtt(MqttOutcome::Connected(connected))),
+            ) => {
+                if let Some(consumer) = self.consumers.get_mut(&connect.consumer) {
+                    (consumer.queue, consumer.is_attached) = (connected.claim.session, true);
+                }
+            }
+            (Command::Mqtt(MqttCommand::Connect(connect)), _) => _ = self.consumers.remove(&connect.consumer),
+            (
+                Command::Attach { consumer, .. }
+                | Command::Detach { consumer, .. }
+                | Command::Mqtt(MqttCommand::Disconnect { consumer, .. }),
+                _,
+            ) => {
                 self.consumers.remove(&consumer);
             }
             (_, Some(Outcome::Got(..))) => *self.held.entry(client).or_default() += 1,

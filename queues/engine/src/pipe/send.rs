@@ -4,7 +4,7 @@ use std::mem;
 
 use queue_types::{Command, PipeId, ToStore};
 
-use super::{Phase, Pipe, credit_of};
+use super::{Phase, Pipe, encoded_bytes};
 use crate::state::windows::WINDOW_BYTES_MIN;
 
 /// The longest time between two frames. A store closes a pipe after five times as much silence.
@@ -18,7 +18,7 @@ const FRAME_COMMANDS: usize = 4_096;
 impl<T> Pipe<T> {
     /// The frames to send now. Call it after any input, and at least once a second. It may add outputs, and close an idle pipe.
     pub fn take_frames(&mut self, now_ms: u64) -> Vec<ToStore> {
-        if !self.is_answered() || !self.consumers.is_empty() || !self.held.is_empty() {
+        if self.is_kept_open || !self.is_answered() || !self.consumers.is_empty() || !self.held.is_empty() {
             self.last_used_ms = now_ms;
         } else if now_ms >= self.last_used_ms + IDLE_MS {
             return self.close();
@@ -67,8 +67,9 @@ impl<T> Pipe<T> {
         let unsent = self.unanswered.range(self.sent..).take(FRAME_COMMANDS);
         let (mut commands, mut bytes) = (Vec::<Command>::with_capacity(unsent.len()), 0);
         for request in unsent {
-            commands.push(request.command.clone());
-            bytes += credit_of(&request.command);
+            let mut command = request.command.clone();
+            bytes += encoded_bytes(&mut command);
+            commands.push(command);
             if bytes >= FRAME_BYTES {
                 break;
             }

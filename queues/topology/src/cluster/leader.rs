@@ -44,7 +44,7 @@ pub enum Proposal {
 #[derive(Debug)]
 pub enum Next {
     /// The snapshot of this table.
-    Snapshot(RoutingTable),
+    Snapshot(Box<RoutingTable>),
     /// Changes, which lead to this version.
     Changes(Push, TableVersion),
 }
@@ -158,7 +158,7 @@ impl Leader {
     pub fn next(&self, member: Member) -> Next {
         let Some(after) = self.members.get(&member).copied().flatten().filter(|it| *it >= self.settled)
         else {
-            return Next::Snapshot(self.committed.clone());
+            return Next::Snapshot(Box::new(self.committed.clone()));
         };
         let (mut slice, mut end) = (Slice::default(), after);
         for (version, records) in self.unsettled.range(self.unsettled.partition_point(|it| it.0 <= after)..) {

@@ -1,26 +1,45 @@
-//! Builds a new leader's table from the log and from the exclusive queues that the brokers report.
+//! Builds a new leader's table from the log and from the exclusive queues and unlogged subscriptions that the brokers report.
 //!
 //! A change is answered only after its owner's broker has applied it, so the reports have every answered change. A report can
 //! conflict with the log or another report only through a deletion that its broker has missed. The newer entry wins.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
-use queue_types::{GatewayId, QueueId, TableVersion};
+use queue_types::{GatewayId, QueueId, QueueRef, StoreId, TableVersion};
 use serde::{Deserialize, Serialize};
 
 use super::Term;
+use crate::mqtt::SubscriptionKey;
 use crate::mutant::{Mutant, planted};
 use crate::record::Slice;
-use crate::{Binding, Destination, Owner, Queue, Record, RoutingTable};
+use crate::{Binding, Destination, Name, Owner, Queue, Record, RoutingTable};
 
 /// Each leader epoch has this many bits of versions.
 const EPOCH_SHIFT: u32 = 40;
 
-/// The last record of a report: a queue, or one of its bindings.
+/// The connection in a cursor that stands for a subscription. Such a cursor has the filter as its binding key.
+const SUBSCRIBER: u64 = u64::MAX;
+
+/// The last record of a report: a queue, one of its bindings, or a subscription.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Cursor((Owner, QueueId), Option<Binding>);
 
-/// Some of a broker's exclusive queues, each followed by its bindings.
+impl Cursor {
+    fn at(key: &SubscriptionKey) -> Option<Self> {
+        let owner = Owner { gateway: key.gateway()?, connection: SUBSCRIBER };
+        let binding =
+            Binding { key: key.filter.clone(), ..Binding::before(&Destination::Queue(Name::default())) };
+        Some(Self((owner, key.subscriber.id), Some(binding)))
+    }
+
+    fn subscription(&self) -> Option<SubscriptionKey> {
+        let Self((Owner { gateway, connection: SUBSCRIBER }, id), Some(binding)) = self else { return None };
+        let subscriber = QueueRef { store: StoreId::Local(*gateway), id: *id };
+        Some(SubscriptionKey { subscriber, filter: binding.key.clone() })
+    }
+}
+
+/// Some of a broker's exclusive queues, each followed by its bindings. Its unlogged subscriptions come last.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Report {
     node: i32,
@@ -33,7 +52,13 @@ pub struct Report {
 impl Report {
     pub(super) fn new(table: &RoutingTable, node: i32, after: Option<&Cursor>) -> Self {
         let mut slice = Slice::default();
-        let next = fill(&mut slice, table, node, after);
+        let first =
+            SubscriptionKey::of_gateway(GatewayId { node, incarnation: 0, shard: 0 }, Name::default());
+        let next = match after.and_then(Cursor::subscription) {
+            Some(key) => fill_subscriptions(&mut slice, table, node, key),
+            None => fill(&mut slice, table, node, after)
+                .or_else(|| fill_subscriptions(&mut slice, table, node, first)),
+        };
         Self { node, version: table.version(), records: slice.records, next }
     }
 
@@ -47,6 +72,7 @@ impl Report {
                 host.owner_of(binding).is_some_and(|owner| owner.gateway.node == self.node)
                     && host.exchange(&binding.source).is_some_and(|source| source.created < self.version)
             }),
+            Record::Subscription(_) => true,
             _ => false,
         }
     }
@@ -74,6 +100,23 @@ fn fill(slice: &mut Slice, table: &RoutingTable, node: i32, after: Option<&Curso
             if slice.is_full() {
                 return Some(Cursor(key, Some(route.binding.clone())));
             }
+        }
+    }
+    None
+}
+
+fn fill_subscriptions(
+    slice: &mut Slice,
+    table: &RoutingTable,
+    node: i32,
+    after: SubscriptionKey,
+) -> Option<Cursor> {
+    for subscription in
+        table.mqtt.after(after).take_while(|it| it.key.gateway().is_some_and(|it| it.node == node))
+    {
+        slice.push(Record::Subscription(subscription.clone().into()));
+        if slice.is_full() {
+            return Cursor::at(&subscription.key);
         }
     }
     None

@@ -13,16 +13,16 @@ fn member(node: i32) -> Member {
     Member { node, epoch: 0 }
 }
 
-fn term(index: usize) -> Term {
+pub(super) fn term(index: usize) -> Term {
     Term { epoch: index.try_into().unwrap(), load: 0 }
 }
 
-fn collect(follower: &mut Follower, term: Term, node: i32) -> Vec<Report> {
+pub(super) fn collect(follower: &mut Follower, term: Term, node: i32) -> Vec<Report> {
     let first = follower.report(term, node, None);
     std::iter::successors(first, |last| follower.report(term, node, Some(last.next.as_ref()?))).collect()
 }
 
-fn replay(log: &[Record]) -> RoutingTable {
+pub(super) fn replay(log: &[Record]) -> RoutingTable {
     let mut table = RoutingTable::default();
     log.iter().for_each(|record| table.apply(record.clone()));
     table

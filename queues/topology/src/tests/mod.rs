@@ -6,9 +6,12 @@
 
 mod changes;
 mod cluster;
+mod fan_out;
+mod filters;
 mod log;
 mod policies;
 mod routing;
+mod subscriptions;
 
 use std::collections::BTreeSet;
 
@@ -176,6 +179,7 @@ impl Broker {
                 format!("{}+{delay_ms}", self.table.queue(queue.id).unwrap().name)
             }
             Target::Topic(topic) => format!("topic {topic}"),
+            Target::Subscribers(gateway) => format!("gateway {}", gateway.node),
         };
         let mut names: Vec<_> = self.targets(line).unwrap().into_iter().map(name).collect();
         names.sort();

@@ -1,0 +1,304 @@
+//! The subscriptions of one gateway's connected clients, and the `QoS` 0 messages that wait for them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use queue_types::Message;
+use smallvec::SmallVec;
+
+use super::{FilterTree, Options};
+
+/// What may wait for one client while the gateway is within its budget, and above it.
+const BURST_BYTES_MAX: usize = 8 << 20;
+const WAITING_BYTES_MAX: usize = 256 << 10;
+
+/// The memory of a waiting message besides its bytes, and of its place in one client's queue.
+const MESSAGE_BYTES: usize = 64;
+const DELIVERY_BYTES: usize = 2 * size_of::<Delivery>();
+
+/// A smaller message is copied once, so that it does not keep its publisher's whole buffer alive.
+const LARGE_MESSAGE_BYTES: usize = 16 << 10;
+
+/// The combined options of a client's subscriptions that match a message.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Grant {
+    /// The highest of their `QoS` levels.
+    pub qos: u8,
+    /// Whether any of them keeps the retain flag.
+    pub retain_as_published: bool,
+    /// Their Subscription Identifiers.
+    pub ids: SmallVec<[u32; 2]>,
+}
+
+/// A connected client.
+#[derive(Debug)]
+pub struct Subscriber {
+    id: u64,
+    publisher: u64,
+    mailbox: RefCell<Mailbox>,
+}
+
+#[derive(Debug, Default)]
+struct Mailbox {
+    /// A message has one delivery for each subscription that it matches.
+    deliveries: VecDeque<Delivery>,
+    bytes: usize,
+    /// The number of the last message that was added, dropped, or left to the session's queue.
+    last_seen: u64,
+    /// Messages were waiting at the last [`FanOut::evict`], and none has been taken since.
+    is_stuck: bool,
+    waker: Option<Waker>,
+}
+
+#[derive(Debug)]
+struct Delivery {
+    held: Rc<Held>,
+    options: Options,
+}
+
+/// A message that all its deliveries share. Both are counted in `memory` until they are dropped.
+#[derive(Debug)]
+struct Held {
+    message: Message,
+    memory: Rc<Cell<usize>>,
+}
+
+type Listener = (Rc<Subscriber>, Options);
+
+/// The clients with one filter. Most filters have one, which needs no map.
+#[derive(Debug, Clone, Default)]
+struct Listeners {
+    first: Option<Listener>,
+    others: BTreeMap<u64, Listener>,
+    at_qos_0: usize,
+}
+
+/// Passes messages to the connected clients of a gateway.
+#[derive(Debug, Default)]
+pub struct FanOut {
+    filters: FilterTree<Listeners>,
+    budget_bytes: usize,
+    memory: Rc<Cell<usize>>,
+    messages: u64,
+    dropped: u64,
+}
+
+impl FanOut {
+    /// Above `budget_bytes` of waiting messages, each client may have fewer. At three times as much, all new ones are dropped.
+    #[must_use]
+    pub fn new(budget_bytes: usize) -> Self {
+        Self { budget_bytes, ..Self::default() }
+    }
+
+    /// How many messages were dropped, counted once for each client.
+    #[must_use]
+    pub const fn dropped(&self) -> u64 {
+        self.dropped
+    }
+
+    /// The memory of the waiting messages.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.memory.get()
+    }
+
+    /// Add or replace a subscription, or remove it if there are no `options`.
+    pub fn set(&mut self, subscriber: &Rc<Subscriber>, filter: &str, options: Option<Options>) {
+        let (listeners, id) = (self.filters.get_or_default(filter), subscriber.id);
+        let previous = listeners.first.take_if(|it| it.0.id == id).or_else(|| listeners.others.remove(&id));
+        listeners.at_qos_0 -= usize::from(previous.is_some_and(|it| it.1.qos == 0));
+        if let Some(options) = options {
+            listeners.at_qos_0 += usize::from(options.qos == 0);
+            let displaced = listeners.first.replace((Rc::clone(subscriber), options));
+            listeners.others.extend(displaced.map(|it| (it.0.id, it)));
+        } else if listeners.first.is_none() && listeners.others.is_empty() {
+            self.filters.remove(filter);
+        }
+    }
+
+    /// The options for [`super::SubscriptionKey::of_gateway`], if any client has this filter.
+    #[must_use]
+    pub fn interest(&self, filter: &str) -> Option<Options> {
+        self.filters.get(filter).map(|it| Options { qos: (it.at_qos_0 == 0).into(), ..Options::default() })
+    }
+
+    /// How a client gets a message from its session's queue. `None` if no subscription matches any more.
+    #[must_use]
+    pub fn grant(&self, subscriber: &Subscriber, topic: &[u8], publisher: u64) -> Option<Grant> {
+        let mut grant = None::<Grant>;
+        self.filters.visit(
+            topic,
+            |_| true,
+            |listeners| {
+                let first = listeners.first.as_ref().filter(|it| it.0.id == subscriber.id);
+                if let Some(listener) = first.or_else(|| listeners.others.get(&subscriber.id))
+                    && accepts(listener, publisher)
+                {
+                    grant.get_or_insert_default().add(listener.1);
+                }
+            },
+        );
+        grant
+    }
+
+    /// Give a message of any form to the clients that get it at `QoS` 0. Returns the work, in units of about one delivery.
+    pub fn deliver(&mut self, message: &Message) -> usize {
+        let message = message.to_mqtt();
+        let Some((envelope, _)) = message.mqtt() else { return 1 };
+        let (work, mut matched) = (Cell::new(0), SmallVec::<[&Listeners; 4]>::new());
+        let spend = |steps| {
+            work.update(|work| work + steps);
+            true
+        };
+        self.filters.visit(envelope.topic, spend, |listeners| matched.push(listeners));
+        let listeners = || {
+            let all = matched.iter().flat_map(|it| it.first.iter().chain(it.others.values()));
+            all.filter(|listener| accepts(listener, envelope.publisher))
+        };
+        self.messages += 1;
+        let (number, bytes_max, held) = (self.messages, self.waiting_bytes_max(), self.hold(&message));
+        if envelope.qos > 0 {
+            listeners().filter(|it| it.1.qos > 0).for_each(|it| it.0.mailbox.borrow_mut().last_seen = number);
+        }
+        listeners().for_each(|(subscriber, options)| {
+            let mut mailbox = subscriber.mailbox.borrow_mut();
+            if mem::replace(&mut mailbox.last_seen, number) == number {
+                if mailbox.deliveries.back().is_some_and(|last| Rc::ptr_eq(&last.held, &held)) {
+                    mailbox.push(&held, *options);
+                }
+            } else if mailbox.bytes < bytes_max {
+                mailbox.bytes += held.bytes();
+                mailbox.push(&held, *options);
+            } else {
+                self.dropped += 1;
+            }
+        });
+        work.get() + matched.iter().map(|it| 1 + it.others.len()).sum::<usize>()
+    }
+
+    /// While the budget is exceeded, drop the messages of clients that have taken none since the last call.
+    pub fn evict<'a>(&mut self, subscribers: impl Iterator<Item = &'a Subscriber>) {
+        for subscriber in subscribers.take_while(|_| self.memory.get() >= self.budget_bytes) {
+            let mut mailbox = subscriber.mailbox.borrow_mut();
+            if mailbox.is_stuck {
+                self.dropped += std::iter::from_fn(|| mailbox.pop()).count() as u64;
+            }
+            mailbox.is_stuck = !mailbox.deliveries.is_empty();
+        }
+    }
+
+    fn waiting_bytes_max(&self) -> usize {
+        match self.memory.get() {
+            bytes if bytes < self.budget_bytes => BURST_BYTES_MAX,
+            bytes if bytes < 2 * self.budget_bytes => WAITING_BYTES_MAX,
+            bytes => (bytes < 3 * self.budget_bytes).into(),
+        }
+    }
+
+    fn hold(&self, message: &Message) -> Rc<Held> {
+        let small = Some(message.as_bytes()).filter(|bytes| bytes.len() < LARGE_MESSAGE_BYTES);
+        let copy = small.and_then(|bytes| Bytes::copy_from_slice(bytes).try_into().ok());
+        let held = Held { message: copy.unwrap_or_else(|| message.clone()), memory: Rc::clone(&self.memory) };
+        self.memory.update(|bytes| bytes + held.bytes());
+        Rc::new(held)
+    }
+}
+
+fn accepts((subscriber, options): &Listener, publisher: u64) -> bool {
+    !options.no_local || subscriber.publisher != publisher
+}
+
+impl Grant {
+    #[inline]
+    fn add(&mut self, options: Options) {
+        self.qos = self.qos.max(options.qos);
+        self.retain_as_published |= options.retain_as_published;
+        if options.id != 0 {
+            self.ids.push(options.id);
+        }
+    }
+}
+
+impl Subscriber {
+    /// A client with an `id` that is unique in its gateway, and its [`queue_types::publisher_id`].
+    #[must_use]
+    pub fn new(id: u64, publisher: u64) -> Rc<Self> {
+        Rc::new(Self { id, publisher, mailbox: RefCell::default() })
+    }
+
+    /// Its [`queue_types::publisher_id`].
+    #[must_use]
+    pub const fn publisher(&self) -> u64 {
+        self.publisher
+    }
+
+    /// Ready while messages wait. Only the last caller is woken.
+    pub fn poll(&self, context: &Context<'_>) -> Poll<()> {
+        let mut mailbox = self.mailbox.borrow_mut();
+        if !mailbox.deliveries.is_empty() {
+            return Poll::Ready(());
+        }
+        mailbox.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+        Poll::Pending
+    }
+
+    /// Take the waiting messages in order, until `visit` returns false. They are in the MQTT form.
+    #[inline]
+    pub fn take(&self, mut visit: impl FnMut(&Message, &Grant) -> bool) {
+        let next = || self.mailbox.borrow_mut().pop();
+        while next().is_some_and(|(delivery, grant)| visit(&delivery.held.message, &grant)) {}
+    }
+}
+
+impl Mailbox {
+    #[inline]
+    fn push(&mut self, held: &Rc<Held>, options: Options) {
+        held.memory.update(|bytes| bytes + DELIVERY_BYTES);
+        self.bytes += DELIVERY_BYTES;
+        self.deliveries.push_back(Delivery { held: Rc::clone(held), options });
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
+    #[inline]
+    fn pop(&mut self) -> Option<(Delivery, Grant)> {
+        let (first, mut grant) = (self.deliveries.pop_front()?, Grant::default());
+        grant.add(first.options);
+        self.bytes -= first.held.bytes() + DELIVERY_BYTES;
+        while let Some(next) = self.deliveries.front().filter(|next| Rc::ptr_eq(&next.held, &first.held)) {
+            grant.add(next.options);
+            self.bytes -= DELIVERY_BYTES;
+            self.deliveries.pop_front();
+        }
+        if self.deliveries.is_empty() {
+            // An idle client keeps no buffer.
+            self.deliveries = VecDeque::new();
+        }
+        self.is_stuck = false;
+        Some((first, grant))
+    }
+}
+
+impl Held {
+    const fn bytes(&self) -> usize {
+        MESSAGE_BYTES + self.message.as_bytes().len()
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.memory.update(|bytes| bytes - self.bytes());
+    }
+}
+
+impl Drop for Delivery {
+    #[inline]
+    fn drop(&mut self) {
+        self.held.memory.update(|bytes| bytes - DELIVERY_BYTES);
+    }
+}
