@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use queue_types::{BlockReason, Delivery, FromStore, Message, QueueId, Sender, StoreId, ToStore};
+use queue_types::{BlockReason, Delivery, FromStore, GatewayId, Message, QueueId, Sender, StoreId, ToStore};
 
 use crate::Live;
 
@@ -86,8 +86,12 @@ pub struct Output {
     pub reads: Vec<Read>,
     /// Append these messages to topics.
     pub to_topics: Vec<TopicAppend>,
+    /// Send these to the MQTT clients of gateways, at most once.
+    pub to_subscribers: Vec<(GatewayId, Message)>,
     /// Remove these closed queues from the topology.
     pub remove: Vec<QueueId>,
+    /// Remove the subscriptions of these MQTT sessions from the topology. The store asks again if they remain.
+    pub ended_sessions: Vec<QueueId>,
     /// The results of peeks, by token.
     pub peeked: Vec<(u64, Vec<Delivery>)>,
     /// A live set that has just been committed.
@@ -142,7 +146,7 @@ pub enum TopicResult {
     },
     /// The store repeats the request after a second.
     Failed,
-    /// The topic will never take the messages. They are dropped and counted.
+    /// The topic does not exist. Feeds and share-partitions wait for it, and other messages are dropped and counted.
     Gone,
 }
 

@@ -20,4 +20,4 @@ pub use loader::Loader;
 pub use log::format::{Anchors, anchors};
 pub use log::live::Live;
 pub use mutant::*;
-pub use store::Store;
+pub use store::{MqttStats, Store};

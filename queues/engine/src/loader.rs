@@ -2,6 +2,7 @@
 
 use crate::log::Log;
 use crate::log::format::{self, Header};
+use crate::state::queue::Queue;
 use crate::state::{Common, Effect, Queues};
 use crate::{BadRecord, Config, Now, Store};
 
@@ -90,8 +91,9 @@ impl Loader {
             Effect::Create(id) => drop(self.queues.insert(id, Box::default())),
             Effect::Drop(id) => drop(self.queues.remove(&id)),
             Effect::Snapshot(id, queue) if is_restoring => {
-                drop(self.queues.insert(id, format::decode(&queue).ok()?))
+                drop(self.queues.insert(id, Queue::restore(&queue).ok()?))
             }
+            Effect::Mqtt(change) => self.common.mqtt.apply(change.into_owned()),
             Effect::End => self.phase = Phase::Complete,
             Effect::Begin(_) | Effect::Snapshot(..) | Effect::Clock => {}
         }

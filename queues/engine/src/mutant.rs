@@ -33,4 +33,40 @@ model::mutants! {
     TimersOnWallClock,
     /// A gateway holds back acknowledgements while it has no credit.
     AckWaitsForCredit,
+    /// Records are taken in although they do not start at the cursor.
+    FeedsWithoutFrom,
+    /// A cancelled record of a feed is delivered.
+    DeliversCancelled,
+    /// A share-partition accepts commands with old epochs.
+    ObeysOldShareLeader,
+    /// A member can settle the records of another.
+    SettlesForeignLock,
+    /// Locks that end with their partition leader count as deliveries.
+    CountsLostLocks,
+    /// A dead letter is accepted for a record that is not the next dead one.
+    RepeatsDeadLetter,
+    /// A resumed pipe is not told again that a share-partition has work.
+    LosesShareEvent,
+    /// The mark leaves out the pages of share-partitions.
+    SharePagesNotMarked,
+    /// An inbound `QoS` 2 message is answered before it is committed.
+    PubrecBeforeCommit,
+    /// A client's PUBREC is answered before it is committed.
+    PubrelBeforeCommit,
+    /// A connection can still change its session after a takeover.
+    AcceptsOldSessionEpoch,
+    /// A resumed session lacks the inbound packet ids that await PUBREL.
+    ForgetsPacketIds,
+    /// A client's PUBREC is not recorded, so its next connection gets the message again.
+    ForgetsPubrec,
+    /// A clean start keeps the old session.
+    CleanStartResumes,
+    /// A will is published without its delay.
+    IgnoresWillDelay,
+    /// The wills of a lost gateway's clients are discarded.
+    NoWillForLostGateway,
+    /// The mark leaves out the wills.
+    WillsNotMarked,
+    /// The mark leaves out the retained messages.
+    RetainedNotMarked,
 }

@@ -24,6 +24,11 @@ pub trait Catalog {
     /// Returns false if the exchange does not exist.
     fn route(&self, vhost: &str, message: &Message, due_at: Option<&str>, targets: &mut Vec<Target>) -> bool;
 
+    /// The first persistent MQTT session from this id on that the table knows.
+    fn next_session(&self, _from: QueueId) -> Option<QueueId> {
+        None
+    }
+
     /// The queue or stream with this name.
     fn find(&self, vhost: &str, queue: &str) -> Option<Target>;
 }
@@ -37,6 +42,8 @@ pub enum Target {
     Delayed(QueueRef, u64),
     /// The Kafka topic of a stream queue.
     Topic(Arc<str>),
+    /// The MQTT clients of a gateway that get the message at most once, without a queue.
+    Subscribers(crate::GatewayId),
 }
 
 /// A queue's name and its effective settings.

@@ -50,6 +50,10 @@ pub enum Command {
     Redrive { queue: QueueId, limit: u64 },
     /// Apply publishes and settlements in one batch. `Refused` if any publish was.
     Transaction(#[serde(deserialize_with = "without_nesting")] Vec<Command>),
+    /// A command for a share-partition or a feed: `Topic`.
+    Topic(Box<crate::TopicCommand>),
+    /// A request about an MQTT session or retained messages.
+    Mqtt(crate::mqtt::MqttCommand),
 }
 
 /// Decode the commands of a transaction. Nested transactions would let a small frame overflow the stack.

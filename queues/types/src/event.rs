@@ -22,6 +22,19 @@ pub enum FromStore {
     Blocked(Option<BlockReason>),
     /// The pipe is closed for good, and its open entries have returned.
     Closed { pipe: PipeId },
+    /// A share-partition has work for its owner.
+    Share(Box<crate::ShareEvent>),
+}
+
+impl FromStore {
+    /// The gateway's client, if the event names it.
+    #[must_use]
+    pub fn client(&self) -> Option<u64> {
+        match self {
+            Self::Share(event) => Some(event.client),
+            _ => None,
+        }
+    }
 }
 
 /// An entry that was taken from a queue.
@@ -54,6 +67,10 @@ pub enum Outcome {
     Counts { ready: u64, consumers: u32 },
     /// How many messages left the queue.
     Removed(u64),
+    /// The result for a share-partition or a feed.
+    Topic(Box<crate::TopicOutcome>),
+    /// The result of an MQTT request.
+    Mqtt(crate::mqtt::MqttOutcome),
 }
 
 /// Why a store takes no publishes.

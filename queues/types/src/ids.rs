@@ -26,6 +26,8 @@ numbers! {
 impl QueueId {
     /// Set in the id of a local queue that was created without a topology record.
     pub const UNRECORDED: u64 = 1 << 63;
+    /// Set in the id of a queue that its store defines. Bits 60 and 61 are for feeds and share-partitions.
+    pub const INTERNAL: u64 = 1 << 62;
 }
 
 /// One shard in one run of a broker.

@@ -18,11 +18,39 @@ use crate::shard::services::ShardServices;
 /// How long new topics may take to reach this shard's metadata.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
+const MIN_ISR: &str = "min.insync.replicas";
+
 /// Create `__queues` and `__topology`, unless they exist. Afterwards this shard's metadata has both.
 ///
 /// # Errors
 /// A broker is too old, a user's topic has one of the names, or there is no controller. The message is meant for the client.
 pub(crate) async fn ensure<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ControllerError> {
+    create(shard, false).await?;
+    for name in [QUEUE_TOPIC, TOPOLOGY_TOPIC] {
+        if !has_own_min_isr(&shard.image(), name) {
+            Box::pin(crate::queues::streams::configure(shard, name, vec![(MIN_ISR, "2".to_owned())])).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether [`ensure`] has nothing to do.
+pub(crate) fn is_ensured(image: &MetadataImage) -> bool {
+    [QUEUE_TOPIC, TOPOLOGY_TOPIC].iter().all(|name| has_own_min_isr(image, name))
+}
+
+fn has_own_min_isr(image: &MetadataImage, name: &str) -> bool {
+    image.queue_topic(name).is_some_and(|topic| topic.configs.contains_key(MIN_ISR))
+}
+
+/// As [`ensure`], but new topics inherit `min.insync.replicas` until that is called. So they are as available as `__consumer_offsets`.
+pub(crate) async fn ensure_for_share_groups<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+) -> Result<(), ControllerError> {
+    create(shard, true).await
+}
+
+async fn create<E: Effects>(shard: &Rc<ShardServices<E>>, inherits: bool) -> Result<(), ControllerError> {
     let exist = || [QUEUE_TOPIC, TOPOLOGY_TOPIC].iter().all(|name| shard.image().queue_topic(name).is_some());
     if exist() {
         return Ok(());
@@ -34,7 +62,10 @@ pub(crate) async fn ensure<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(
             .map(|it| it.clamp(8, 64)),
         stores => i32::try_from(stores),
     };
-    let topics = new_queue_topics(stores.unwrap_or(i32::MAX), config.queue_segment_bytes());
+    let mut topics = new_queue_topics(stores.unwrap_or(i32::MAX), config.queue_segment_bytes());
+    if inherits {
+        topics.iter_mut().for_each(|topic| topic.configs.retain(|(key, _)| key != MIN_ISR));
+    }
     for error in Box::pin(topic_creation::create(shard, topics)).await.into_iter().filter_map(Result::err) {
         match error.code {
             ErrorCode::TopicAlreadyExists => {}

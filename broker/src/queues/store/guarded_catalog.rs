@@ -31,6 +31,10 @@ impl Catalog for GuardedCatalog<'_> {
         exists
     }
 
+    fn next_session(&self, from: QueueId) -> Option<QueueId> {
+        self.0.next_session(from)
+    }
+
     fn find(&self, vhost: &str, queue: &str) -> Option<Target> {
         self.0.find(vhost, queue).filter(|target| !is_topic(target))
     }

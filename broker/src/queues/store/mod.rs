@@ -22,9 +22,9 @@ use queue_engine::Now;
 use queue_types::{QueueStats, Sender, StoreId, ToStore};
 use runtime::{Clock, Effects};
 
-pub(crate) use self::creation::{count, ensure, leader, owner};
+pub(crate) use self::creation::{count, ensure, ensure_for_share_groups, is_ensured, leader, owner};
 use self::handle::Handle;
-pub(crate) use self::statistics::{all_queue_stats, peek, queue_stats, stats};
+pub(crate) use self::statistics::{all_queue_stats, peek, queue_stats, shares, stats};
 use crate::queues::pipes::{self, Service};
 use crate::shard::services::ShardServices;
 

@@ -21,7 +21,7 @@ use super::shared_log::SharedLog;
 use super::{Stores, now, supervisor, topic_transfers, warn_limited};
 use crate::mutant::probe::probe;
 use crate::queues::pipes::{self, Link, LinkEvent};
-use crate::queues::topology;
+use crate::queues::{gateway, topology};
 use crate::shard::services::ShardServices;
 
 /// Bytes of frames that one turn takes.
@@ -124,7 +124,7 @@ impl<E: Effects> Runner<E> {
         if let Some(probe) = probe() {
             probe.configure(&mut config);
         }
-        let machine = match &self.log {
+        let mut machine = match &self.log {
             StoreLog::Local(log) => {
                 // So that the batches of short queues die before they are due for a file.
                 config.checkpoint_bytes = config.checkpoint_bytes.min(log.bytes_max as u64 / 4);
@@ -149,6 +149,7 @@ impl<E: Effects> Runner<E> {
         if let Some(probe) = probe() {
             probe.loaded((self.shard.identity.node_id, self.handle.id), &machine, self.log.committed());
         }
+        supervisor::limit_backlogs(&self.shard.config(), &mut machine);
         self.handle.machine.replace(Some(machine));
         self.stores.has_loaded.set(true);
         supervisor::fence(&self.shard.image(), &self.handle);
@@ -228,6 +229,15 @@ impl<E: Effects> Runner<E> {
         out.to_stores.drain(..).for_each(|(to, frame)| self.transfer(to, frame));
         out.reads.drain(..).for_each(|read| self.read(read));
         out.remove.drain(..).for_each(|queue| self.remove(queue));
+        for (to, message) in out.to_subscribers.drain(..) {
+            gateway::send_live(&self.shard, to, message);
+        }
+        if !out.ended_sessions.is_empty() {
+            let (shard, sessions) = (Rc::clone(&self.shard), std::mem::take(&mut out.ended_sessions));
+            self.shard.effects.spawn(async move {
+                let _asked_again = topology::end_sessions(&shard, sessions).await;
+            });
+        }
         for append in out.to_topics.drain(..) {
             let (shard, handle) = (Rc::clone(&self.shard), Rc::clone(&self.handle));
             self.shard.effects.spawn(async move {

@@ -3,8 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use queue_engine::Store;
-use queue_types::{Delivery, QueueId, QueueRef, QueueStats};
+use queue_engine::{MqttStats, Store};
+use queue_types::mqtt::is_mqtt;
+use queue_types::{Delivery, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, yield_now};
 
@@ -30,6 +31,7 @@ pub(crate) struct StoreStats {
     pub(crate) reloads: u64,
     pub(crate) queues: u64,
     pub(crate) memory_bytes: u64,
+    pub(crate) mqtt: MqttStats,
     /// The sum over the queues that exist now, about a second old.
     pub(crate) totals: QueueStats,
 }
@@ -47,6 +49,7 @@ pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> StoreStats {
             sum.loading += 1;
             continue;
         };
+        add_mqtt(&mut sum.mqtt, &handle.inspect(Store::mqtt_stats).unwrap_or_default());
         sum.serving += 1;
         sum.blocked += u64::from(stats.blocked.is_some());
         sum.queues += stats.queues;
@@ -59,6 +62,16 @@ pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> StoreStats {
 pub(crate) fn queue_stats<E: Effects>(shard: &ShardServices<E>, queue: QueueRef) -> Option<QueueStats> {
     let handle = shard.existing_extension::<Stores>()?.get(queue.store)?;
     handle.inspect(|machine| machine.queue_stats(queue.id).unwrap_or_default())
+}
+
+/// The next share-partitions of a store. There are none unless it is serving on this shard.
+pub(crate) fn shares<E: Effects>(
+    shard: &ShardServices<E>,
+    store: StoreId,
+    after: Option<&ShareKey>,
+) -> Vec<(ShareKey, ShareStatus)> {
+    let handle = shard.existing_extension::<Stores>().and_then(|stores| stores.get(store));
+    handle.and_then(|it| it.inspect(|machine| machine.shares(after))).unwrap_or_default()
 }
 
 /// All queues of this shard that have been used.
@@ -102,12 +115,23 @@ async fn visit_queues(stores: &Stores, visit: &mut dyn FnMut(QueueRef, QueueStat
                 queues
                     .by_ref()
                     .take(QUEUES_AT_ONCE)
+                    .filter(|(id, _)| !is_mqtt(*id))
                     .for_each(|(id, stats)| visit(QueueRef { store: handle.id, id }, stats));
                 next = queues.next().map(|(id, _)| id);
             });
             yield_now().await;
         }
     }
+}
+
+const fn add_mqtt(sum: &mut MqttStats, store: &MqttStats) {
+    sum.sessions += store.sessions;
+    sum.connected += store.connected;
+    sum.retained += store.retained;
+    sum.memory_bytes += store.memory_bytes;
+    sum.wills += store.wills;
+    sum.expired_sessions += store.expired_sessions;
+    sum.dropped += store.dropped;
 }
 
 const fn add(sum: &mut QueueStats, queue: &QueueStats) {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join4;
-use model::LeaderEpoch;
+use model::{LeaderEpoch, TopicId};
 use queue_engine::Store;
 use queue_types::{BlockReason, Catalog, FromStore, StoreId, TableVersion, Target};
 use runtime::{Clock, Effects, yield_now};
@@ -64,6 +64,7 @@ async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) 
             divide_memory(&shard.config(), &handles);
             for handle in handles {
                 fence(&shard.image(), &handle);
+                drop_deleted_sources(&shard, &handle);
                 report_missing_replicas(&shard, &handle);
             }
             shard.effects.clock().sleep(REVIEW_INTERVAL).await;
@@ -133,6 +134,12 @@ pub(super) fn fence(image: &MetadataImage, handle: &Handle) {
     handle.input(|machine| machine.fence(&|gateway| !pipes::is_alive(image, gateway)));
 }
 
+fn drop_deleted_sources<E: Effects>(shard: &Rc<ShardServices<E>>, handle: &Handle) {
+    let Some(table) = topology::view(shard).routable(shard) else { return };
+    let image = shard.image();
+    handle.input(|machine| machine.drop_deleted_sources(&|id| image.was_removed(TopicId(id)), &*table));
+}
+
 /// The memory of all stores of a shard: for their state, and for cached bodies.
 pub(super) fn memory_budget(config: &BrokerConfig) -> (usize, usize) {
     (config.queue_memory_bytes(), config.memory_per_shard_bytes() / CACHE_SHARE)
@@ -147,11 +154,19 @@ fn divide_memory(config: &BrokerConfig, handles: &[Rc<Handle>]) {
     let used = handles.iter().map(used_by).fold((0, 0), |sum, own| (sum.0 + own.0, sum.1 + own.1));
     let share = |budget: usize, others| budget.saturating_sub(others).max(budget / handles.len());
     let (state, cache) = memory_budget(config);
+    let shared = handles.iter().filter(|it| matches!(it.id, StoreId::Shared(_))).count().max(1);
     for handle in handles {
         let own = used_by(handle);
-        handle
-            .input(|machine| machine.set_memory(share(state, used.0 - own.0), share(cache, used.1 - own.1)));
+        handle.input(|machine| {
+            machine.set_memory(share(state, used.0 - own.0), share(cache, used.1 - own.1));
+            machine.set_mqtt_memory(state / shared);
+            limit_backlogs(config, machine);
+        });
     }
+}
+
+pub(super) fn limit_backlogs(config: &BrokerConfig, machine: &mut Store) {
+    machine.set_session_backlog(config.mqtt_backlog_messages(), config.mqtt_backlog_bytes());
 }
 
 /// With too few replicas a store can neither load nor open a pipe, so its machine cannot tell new gateways that it is blocked.

@@ -82,7 +82,7 @@ pub(crate) fn control<'a>(batch: &RecordBatch<'a>) -> Result<(Header, &'a [u8]),
     }
 }
 
-fn after_version(value: &[u8]) -> Result<&[u8], BadRecord> {
+pub(crate) fn after_version(value: &[u8]) -> Result<&[u8], BadRecord> {
     value.strip_prefix(&[VERSION]).ok_or(BadRecord("unknown format version"))
 }
 

@@ -9,9 +9,14 @@
 
 pub(crate) mod consumers;
 pub(crate) mod entry;
+pub(crate) mod feed;
 pub(crate) mod fifo;
+pub(crate) mod mqtt;
+pub(crate) mod offsets;
 pub(crate) mod pipes;
 pub(crate) mod queue;
+pub(crate) mod share;
+pub(crate) mod source;
 pub(crate) mod timers;
 pub(crate) mod transfers;
 pub(crate) mod windows;
@@ -31,6 +36,9 @@ pub(crate) struct Common {
     pub(crate) pipes: pipes::Pipes,
     pub(crate) timers: timers::Timers,
     pub(crate) transfers: transfers::Transfers,
+    /// It is logged too, but a checkpoint saves it in slices after `Begin`.
+    #[serde(skip)]
+    pub(crate) mqtt: mqtt::Mqtt,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,6 +56,7 @@ pub(crate) enum Effect<'a> {
     End,
     /// Changes nothing. Its batch records a step of the wall clock.
     Clock,
+    Mqtt(Cow<'a, mqtt::MqttChange>),
 }
 
 /// About how much memory a B-tree takes. Ascending inserts leave its nodes half full.

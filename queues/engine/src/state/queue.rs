@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use queue_types::mqtt::Stage;
 use queue_types::{ConsumerId, PipeId, QueueInfo, QueueSettings, QueueStats, TableVersion};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::consumers::{ConsumerKey, Consumers};
 use super::entry::{Entry, FifoId, Totals};
 use super::fifo::Fifo;
+use super::source::{Source, SourceChange};
 use super::{shrink_tree, tree_memory};
 
 /// The memory for a queue in the store's maps.
@@ -55,6 +57,9 @@ pub(crate) enum Change {
     Redriven,
     /// Remove all consumers of a closed pipe.
     DetachAll(PipeId),
+    Source(SourceChange),
+    /// An open entry of an MQTT session has reached this stage.
+    Stage(u64, Stage),
 }
 
 /// An entry that was taken and is not settled.
@@ -142,6 +147,9 @@ pub(crate) struct Queue {
     pub(crate) consumers: Consumers,
     pub(crate) redrive: Option<Box<Redrive>>,
     pub(crate) closed: Option<Box<QueueInfo>>,
+    /// Logged state, which [`Queue::snapshot`] saves.
+    #[serde(skip)]
+    pub(crate) source: Option<Box<Source>>,
     #[serde(skip)]
     pub(crate) volatile: Volatile,
 }
@@ -203,6 +211,8 @@ impl Queue {
                 return Some(self.clear(u64::MAX, &[FifoId::OUTBOX]).saturating_add(unacked));
             }
             Change::Redrive(redrive) => self.redrive.clone_from(redrive),
+            Change::Source(change) => self.change_source(change)?,
+            Change::Stage(id, stage) => self.open.get_mut(id)?.entry.failures = *stage as u32,
             Change::Redriven => {
                 let redrive = self.redrive.as_mut()?;
                 redrive.left = redrive.left.saturating_sub(1);
@@ -294,7 +304,8 @@ impl Queue {
             self.fifos.shrink_to_fit();
         }
         let fifos: usize = self.fifos.iter_mut().map(|fifo| size_of::<Fifo>() + fifo.shrink()).sum();
-        size_of::<Self>() + INDEX_BYTES + fifos + tree_memory(&self.open) + self.consumers.memory()
+        let source = self.source.as_mut().map_or(0, |source| source.shrink());
+        size_of::<Self>() + INDEX_BYTES + source + fifos + tree_memory(&self.open) + self.consumers.memory()
     }
 
     pub(crate) fn stats(&self) -> QueueStats {

@@ -6,6 +6,7 @@ use queue_types::QueueId;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Entry;
+use super::source::is_share;
 use super::{Queues, tree_memory};
 use crate::log::Log;
 
@@ -26,6 +27,11 @@ impl Timer {
     /// Whether its queue was neither purged nor deleted. The body of a cancelled timer may be gone.
     pub(crate) fn is_pending(&self, key: TimerKey, queues: &Queues) -> bool {
         queues.get(&self.queue).is_some_and(|queue| key.number >= queue.timers_from)
+    }
+
+    /// Whether it needs a record of the store's log.
+    pub(crate) fn has_body(&self, key: TimerKey, queues: &Queues) -> bool {
+        !is_share(self.queue) && self.is_pending(key, queues)
     }
 }
 

@@ -18,6 +18,8 @@ const BYTES_PER_WORK: usize = 64;
 #[derive(Debug, Clone, Copy)]
 struct Running {
     begin: u64,
+    /// Whether the MQTT state has yet to be saved.
+    saves_mqtt: bool,
     /// The next queue to save.
     cursor: Option<QueueId>,
     /// The header before the checkpoint, if a mark follows it.
@@ -88,26 +90,36 @@ impl Store {
             cx.change_timers(&TimerChange::Clear);
         }
         cx.log.close(cx.now);
-        let mut running =
-            Running { begin: cx.log.end(), cursor: None, before_mark: marks.then_some(cx.log.header) };
+        let mut running = Running {
+            begin: cx.log.end(),
+            saves_mqtt: false,
+            cursor: None,
+            before_mark: marks.then_some(cx.log.header),
+        };
         // A local store is never loaded, so it saves no state.
         if matches!(cx.config.id, StoreId::Shared(_)) {
             let common = format::encode(&cx.common);
             self.checkpoints.bytes = common.len() as u64;
             cx.log.add_effect(&Effect::Begin(common));
             running.cursor = Some(QueueId(0));
+            running.saves_mqtt = true;
         }
         self.checkpoints.running = Some(running);
     }
 
-    fn continue_checkpoint(&mut self, running: Running) {
+    fn continue_checkpoint(&mut self, mut running: Running) {
+        running.saves_mqtt = running.saves_mqtt && !self.cx.save_mqtt(&mut self.checkpoints.bytes);
+        if running.saves_mqtt {
+            self.checkpoints.running = Some(running);
+            return;
+        }
         let mut work = 0;
         for (&id, queue) in running.cursor.into_iter().flat_map(|cursor| self.queues.range(cursor..)) {
             if work >= self.cx.config.work_per_poll {
                 self.checkpoints.running = Some(Running { cursor: Some(id), ..running });
                 return;
             }
-            let state = format::encode(queue);
+            let state = queue.snapshot();
             work += 1 + state.len() / BYTES_PER_WORK;
             self.checkpoints.bytes += state.len() as u64;
             self.cx.log.add_effect(&Effect::Snapshot(id, state));

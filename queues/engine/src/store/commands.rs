@@ -2,6 +2,7 @@
 
 use std::task::{Poll, ready};
 
+use queue_types::mqtt::{MqttOutcome, is_session};
 use queue_types::{Catalog, Command, Message, Outcome, Overflow, PipeId, QueueId};
 
 use super::Store;
@@ -15,10 +16,17 @@ use crate::state::pipes::Note;
 use crate::state::queue::{Change, Redrive};
 
 /// The result of a command.
-enum Reply {
+pub(super) enum Reply {
     Done,
     Note(Note),
     Got(Entry, Message, u64),
+    /// The command had no effect.
+    Unchanged(Outcome),
+    /// A page of a listing, and what a gateway that misses it gets instead.
+    Page {
+        full: Outcome,
+        empty: Outcome,
+    },
 }
 
 impl From<Outcome> for Reply {
@@ -45,17 +53,33 @@ impl Store {
         self.cx.work += 1;
         let session = self.cx.session(pipe);
         session.applied = number;
-        // A successor may safely apply these two again.
-        session.must_log |=
-            !matches!(reply, Reply::Note(Note::Outcome(Outcome::Empty | Outcome::Counts { .. })));
+        // A successor may safely apply these again.
+        session.must_log |= !matches!(
+            reply,
+            Reply::Unchanged(_)
+                | Reply::Page { .. }
+                | Reply::Note(Note::Outcome(Outcome::Empty | Outcome::Counts { .. }))
+        );
         match reply {
             Reply::Done => {}
+            Reply::Page { full, empty } => {
+                session.outcomes.push((number, full));
+                session.unlogged.push_back((number, Note::Outcome(empty)));
+            }
+            Reply::Unchanged(outcome) => {
+                session.outcomes.push((number, outcome.clone()));
+                session.unlogged.push_back((number, Note::Outcome(outcome)));
+            }
             Reply::Got(entry, message, ready) => {
                 session.outcomes.push((number, Outcome::Got(Box::new(entry.delivery(message)), ready)));
                 session.unlogged.push_back((number, Note::Got(entry, ready)));
             }
             Reply::Note(note) => {
                 match &note {
+                    Note::Outcome(outcome @ Outcome::Mqtt(MqttOutcome::Connected(_))) => {
+                        session.outcomes.push((number, outcome.clone()));
+                        session.answer();
+                    }
                     Note::Outcome(outcome) => session.outcomes.push((number, outcome.clone())),
                     Note::Attached(..) => session.answer(),
                     Note::Got(..) | Note::Detached(_) => {}
@@ -85,6 +109,8 @@ impl Store {
             Command::Publish { .. } | Command::Settle { .. } => {
                 Some(self.transact(pipe, std::slice::from_ref(command), catalog))
             }
+            Command::Mqtt(ref command) => return self.execute_mqtt(pipe, command, catalog),
+            Command::Attach { queue, .. } if is_session(queue) && !self.open_local_session(queue) => None,
             Command::Transaction(ref commands) => Some(self.transact(pipe, commands, catalog)),
             Command::Attach { queue, consumer, prefetch, priority, exclusive } => self
                 .use_queue(queue, catalog)
@@ -113,6 +139,15 @@ impl Store {
             Command::Purge { queue } => self.use_queue(queue, catalog).map(|mut it| it.purge().into()),
             Command::Delete { queue, if_unused, if_empty } => {
                 self.use_queue(queue, catalog).map(|mut it| it.delete(if_unused, if_empty).into())
+            }
+            Command::Topic(ref command) => {
+                let before = self.cx.log.open_bytes();
+                let outcome = Outcome::Topic(Box::new(self.run_topic_command(pipe, command, catalog)));
+                Some(if self.cx.log.open_bytes() == before {
+                    Reply::Unchanged(outcome)
+                } else {
+                    outcome.into()
+                })
             }
             Command::Redrive { queue, limit } => {
                 self.use_queue(queue, catalog).map(|mut it| it.redrive(limit).into())

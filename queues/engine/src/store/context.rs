@@ -3,9 +3,12 @@
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 
-use queue_types::{BlockReason, Catalog, Delivery, FromStore, PipeId, QueueId, Sender, TableVersion};
+use queue_types::{
+    BlockReason, Catalog, Delivery, FromStore, GatewayId, Message, PipeId, QueueId, Sender, TableVersion,
+};
 
-use crate::clock::{Clock, RETRY_MS, Stamp};
+use super::mqtt::MqttLeader;
+use crate::clock::{Clock, NEVER, RETRY_MS, Stamp};
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
 use crate::state::fifo::PAGE_SPAN;
@@ -23,7 +26,9 @@ pub(super) const FITS: &str = "the leader derives its effects from its state";
 pub(super) enum Held {
     Events(Sender, Vec<FromStore>),
     Remove(QueueId),
+    EndedSession(QueueId),
     Live(Live),
+    ToSubscribers(GatewayId, Message),
     Peeked(u64, Vec<Delivery>),
 }
 
@@ -47,6 +52,7 @@ pub(super) struct Context {
     pub(super) table: TableVersion,
     pub(super) log: Log,
     pub(super) common: Common,
+    pub(super) mqtt: MqttLeader,
     /// Each item with the offset that must be committed first.
     pub(super) held: VecDeque<(u64, Held)>,
     pub(super) runnable: VecDeque<QueueId>,
@@ -81,6 +87,7 @@ impl Context {
             pipe.session.heard_at = now.time;
         }
         Self {
+            mqtt: MqttLeader::new(&config, now.time),
             config,
             clock,
             now,
@@ -188,7 +195,10 @@ impl Context {
 
     /// Log a step of the wall clock while anything waits for a time, or a successor would take the step for downtime.
     pub(super) fn watch_wall_clock(&mut self) {
-        if self.common.timers.first().is_some() || !self.alarms.is_empty() {
+        if self.common.timers.first().is_some()
+            || !self.alarms.is_empty()
+            || self.common.mqtt.next_deadline() != NEVER
+        {
             if self.now.has_stepped_since(self.log.header.stamp) {
                 self.log.add_effect(&Effect::Clock);
             }
@@ -241,6 +251,8 @@ impl Context {
         {
             match item {
                 Held::Events(sender, events) => out.events.push((sender, events)),
+                Held::ToSubscribers(gateway, message) => out.to_subscribers.push((gateway, message)),
+                Held::EndedSession(session) => out.ended_sessions.push(session),
                 Held::Remove(queue) => out.remove.push(queue),
                 Held::Live(live) => out.live = Some(live),
                 Held::Peeked(token, found) => out.peeked.push((token, found)),

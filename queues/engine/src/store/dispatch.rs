@@ -2,6 +2,7 @@
 
 use std::task::{Poll, ready};
 
+use queue_types::mqtt::is_session;
 use queue_types::{DeathReason, FromStore, Message, Overflow, PipeId, QueueKind, Settlement};
 
 use super::context::Pressure;
@@ -23,6 +24,7 @@ impl Visit<'_> {
         while self.queue.ready.count > 0
             && let Some((key, number)) = self.next_consumer()
             && let Poll::Ready(Some(entry)) = self.next_ready()
+            && self.may_take(entry.id)
             && let Poll::Ready(message) = self.head_message(&entry)
         {
             self.change(&Change::Take(entry, key.0, Some(key.1)));
@@ -133,7 +135,7 @@ impl Visit<'_> {
         for Open { entry, pipe, .. } in slice {
             if !self.cx.common.pipes.open.contains_key(&pipe) {
                 self.change(&Change::Settle { pipe, first: entry.id, last: entry.id });
-                self.change(&Change::Return(Entry { redelivered: true, ..entry }));
+                self.change(&Change::Return(self.interrupted(entry)));
             }
         }
         if self.queue.volatile.orphans_from.is_none() {
@@ -150,6 +152,10 @@ impl Visit<'_> {
             let count = before - self.queue.open.len();
             self.queue.volatile.counters.acked += count as u64;
             self.cx.work += count / 4;
+            return;
+        }
+        // Its entries return when its connection ends. By now they may belong to the next one.
+        if is_session(self.id) {
             return;
         }
         let held = self.queue.open.range(first..=last).filter(|(_, open)| open.pipe == pipe);

@@ -10,6 +10,7 @@ use crate::clock::NEVER;
 use crate::log::{Log, format};
 use crate::state::entry::{Body, Entry, Expiry, FifoId};
 use crate::state::queue::Change;
+use crate::state::source::is_share;
 
 /// A message on its way into queues. It is written once, when the first queue takes it.
 pub(super) struct Arrival<'a> {
@@ -45,6 +46,9 @@ impl Store {
 impl Visit<'_> {
     /// Returns false if the queue refuses the message.
     fn publish(&mut self, arrival: &mut Arrival<'_>, delay_ms: u64) -> bool {
+        if self.drops_for_backlog() {
+            return true;
+        }
         let (envelope, payload) = arrival.message.parts();
         let payload = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         let is_refused = !arrival.is_transfer && self.is_full(payload);
@@ -133,6 +137,7 @@ impl Visit<'_> {
             && self.queue.volatile.orphans_from.is_none()
             && (ttl == 0 || entry.expiry.get() > self.cx.now.time)
             && let Some((key, number)) = self.next_consumer()
+            && self.may_take(self.queue.next_id(fifo))
             && let Some(message) = message.cloned().or_else(|| self.cx.log.message(entry.body(), None))
         {
             entry.id = self.queue.next_id(fifo);
@@ -166,6 +171,9 @@ impl Visit<'_> {
 
     /// Put an entry that the queue no longer holds into the outbox, or drop it if there is no dead-letter exchange.
     pub(super) fn dead_letter(&mut self, entry: Entry, reason: DeathReason) {
+        if is_share(self.id) {
+            return self.mark_dead(entry, reason);
+        }
         self.queue.volatile.counters.expired += u64::from(reason == DeathReason::Expired);
         if self.settings().dead_letter.is_some() {
             self.push(FifoId::OUTBOX, Entry { death: Some(reason), ..entry });

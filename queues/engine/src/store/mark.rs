@@ -12,10 +12,11 @@ use crate::state::Queues;
 use crate::state::entry::{Body, Entry};
 use crate::state::fifo::Members;
 use crate::state::pipes::Note;
+use crate::state::source::is_share;
 use crate::state::timers::{Timer, TimerKey, Timers};
 
 /// About what an entry takes in a page.
-const ENTRY_BYTES: usize = 24;
+pub(super) const ENTRY_BYTES: usize = 24;
 
 /// Which entries of a page are needed.
 #[derive(Debug, Clone, Copy)]
@@ -54,8 +55,18 @@ impl Store {
         let borrowed_bytes = bodies.iter().map(|body| body.stored()).sum();
         bodies
             .extend(common.transfers.to.values().flat_map(|to| &to.transfers).map(|transfer| transfer.body));
+        bodies.extend(self.cx.mqtt_bodies());
         let (mut pages, mut timers_from) = (Vec::new(), BTreeMap::new());
         for (&id, queue) in &self.queues {
+            if is_share(id) {
+                let own = queue
+                    .fifos
+                    .iter()
+                    .flat_map(|fifo| &fifo.pages)
+                    .filter(|_| !planted(Mutant::SharePagesNotMarked));
+                bodies.extend(own.map(|page| Body::page(page.offset)));
+                continue;
+            }
             timers_from.extend((queue.delayed.count > 0).then_some((id, queue.timers_from)));
             bodies.extend(queue.open.values().map(|open| open.entry.body()));
             for fifo in &queue.fifos {
@@ -85,7 +96,7 @@ impl Store {
 
 impl Mark {
     fn add_timers(&mut self, timers: &Timers, queues: &Queues) {
-        let pending = timers.heap.iter().filter(|(key, timer)| timer.is_pending(**key, queues));
+        let pending = timers.heap.iter().filter(|(key, timer)| timer.has_body(**key, queues));
         self.bodies.extend(pending.map(|(_, timer)| timer.entry.body()));
         for (&next, run) in &timers.runs {
             self.pages.extend(run.pages.iter().map(|page| (page.offset, Needed::TimersFrom(next))));

@@ -6,13 +6,17 @@ mod context;
 mod dispatch;
 mod enqueue;
 mod expiry;
+mod feed;
 mod frames;
 mod mark;
+mod mqtt;
 mod outbox;
 mod peek;
 mod resume;
 mod schedule;
 mod sending;
+mod share;
+mod sources;
 mod timers;
 mod visit;
 
@@ -20,6 +24,7 @@ use bytes::Bytes;
 use queue_types::{BlockReason, Catalog, GatewayId, QueueId, QueueInfo, QueueStats, Sender, StoreId};
 
 use self::context::Context;
+pub use self::mqtt::MqttStats;
 use crate::clock::{NEVER, Stamp};
 use crate::log::Log;
 use crate::log::format::{Anchors, Header};
@@ -31,6 +36,7 @@ use crate::{BadRecord, Config, Now, Output, StoreStats};
 #[derive(Debug)]
 pub struct Store {
     queues: Queues,
+    sources: sources::Sources,
     cx: Context,
     scan: schedule::Scan,
     checkpoints: checkpoint::Checkpoints,
@@ -55,7 +61,15 @@ impl Store {
     pub(crate) fn lead(config: Config, log: Log, queues: Queues, common: Common, now: Now) -> Self {
         let cx = Context::new(config, log, common, now);
         let (scan, checkpoints) = Default::default();
-        Self { queues, cx, scan, checkpoints, peeks: Vec::new(), timers_read_at: 0 }
+        Self {
+            sources: sources::Sources::new(&queues),
+            queues,
+            cx,
+            scan,
+            checkpoints,
+            peeks: Vec::new(),
+            timers_read_at: 0,
+        }
     }
 
     /// Do a bounded amount of work, close the open batch, and append to `out` what the runner has to do.
@@ -67,6 +81,7 @@ impl Store {
         if self.cx.accept_table(catalog) {
             self.run_parked(catalog);
             self.fire_timers(catalog);
+            self.run_mqtt(catalog);
             self.scan_queues(catalog);
             self.run_queues(catalog);
             self.watch_timers();
@@ -139,7 +154,10 @@ impl Store {
 
     /// The same for all queues from this id on, ascending.
     pub fn all_queue_stats(&self, from: QueueId) -> impl Iterator<Item = (QueueId, QueueStats)> {
-        self.queues.range(from..).map(|(&id, queue)| (id, self.stats_of(id, queue)))
+        self.queues
+            .range(from..)
+            .filter(|(_, queue)| queue.source.is_none())
+            .map(|(&id, queue)| (id, self.stats_of(id, queue)))
     }
 
     fn stats_of(&self, id: QueueId, queue: &Queue) -> QueueStats {
@@ -152,7 +170,7 @@ impl Store {
     #[must_use]
     pub fn stats(&self) -> StoreStats {
         StoreStats {
-            queues: self.queues.len() as u64,
+            queues: (self.queues.len() - self.sources.ids.len()) as u64,
             pipes: self.cx.common.pipes.open.len() as u64,
             memory_bytes: self.cx.memory() as u64,
             cache_bytes: self.cx.log.cache.memory() as u64,
@@ -166,6 +184,7 @@ impl Store {
     #[cfg(any(test, feature = "mutants"))]
     #[must_use]
     pub fn logged_state(&self) -> Bytes {
-        crate::log::format::encode(&(&self.queues, &self.cx.common))
+        let sources: Vec<_> = self.queues.values().map(|queue| &queue.source).collect();
+        crate::log::format::encode(&(&self.queues, sources, &self.cx.common, &self.cx.common.mqtt))
     }
 }

@@ -5,22 +5,25 @@
 use std::collections::BTreeMap;
 use std::task::{Poll, ready};
 
+use queue_types::mqtt::is_mqtt;
 use queue_types::{Catalog, Message, QueueId, Target, Value, death};
 use smallvec::SmallVec;
 
 use super::Store;
+use super::context::{Context, Held};
 use super::enqueue::Arrival;
 use super::visit::Visit;
 use crate::clock::RETRY_MS;
 use crate::mutant::{Mutant, planted};
-use crate::state::entry::{Entry, FifoId};
+use crate::state::entry::{Body, Entry, FifoId};
 use crate::state::queue::Change;
+use crate::state::source::Source;
 use crate::state::transfers::{Destination, Transfer, TransferChange};
 
 /// The unconfirmed transfers to one destination. Further entries stay in their outboxes, which are paged.
 const TRANSFERS_MAX: usize = 2048;
 
-enum Route {
+pub(super) enum Route {
     /// Send the message, or this changed copy, to the targets. Without targets it is dropped.
     To(Vec<Target>, Option<Message>),
     NoExchange,
@@ -70,6 +73,13 @@ impl Visit<'_> {
     }
 
     fn route(&self, entry: &Entry, message: &Message, catalog: &dyn Catalog) -> Route {
+        if is_mqtt(self.id) {
+            let (targets, copy) = self.cx.route_mqtt(self.id, message, catalog);
+            return Route::To(targets, copy);
+        }
+        if let Some(Source::Feed(feed)) = self.queue.source.as_deref() {
+            return feed.route(entry, message, self.cx.now.wall_ms, catalog);
+        }
         let info = self.queue.volatile.info();
         if FifoId::of(entry.id).is_ready() {
             let origin = death::origin(message).and_then(|name| catalog.find(&info.vhost, name));
@@ -99,7 +109,7 @@ impl Visit<'_> {
             Target::Queue(queue) => {
                 !catalog.queue(queue.id).is_some_and(|it| death::is_cycle(&letter, &it.name))
             }
-            Target::Delayed(..) | Target::Topic(_) => true,
+            Target::Delayed(..) | Target::Topic(_) | Target::Subscribers(_) => true,
         });
         Route::To(targets, Some(letter))
     }
@@ -152,19 +162,17 @@ impl Store {
         let entry = ready!(visit.head(fifo));
         let message = ready!(visit.head_message(&entry));
         visit.cx.work += 2 + entry.bytes as usize / 1024;
-        let (targets, copy) = match visit.route(&entry, &message, catalog) {
-            Route::To(targets, copy) => (by_destination(targets), copy),
+        let (routed, copy) = match visit.route(&entry, &message, catalog) {
+            Route::To(targets, copy) => (targets, copy),
             route => {
                 visit.keep(entry, matches!(route, Route::Keep));
                 return Poll::Ready(true);
             }
         };
-        let cx = &mut *visit.cx;
-        let is_busy =
-            |to| cx.common.transfers.to.get(to).is_some_and(|it| it.transfers.len() >= TRANSFERS_MAX);
+        let (targets, cx) = (by_destination(&routed), &mut *visit.cx);
         // On a full disk, copying continues only as fast as marks free the originals.
         let needs_space = cx.is_disk_full() && copy.is_some();
-        if targets.keys().any(|(to, _)| is_busy(to))
+        if targets.keys().any(|(to, _)| cx.is_busy(to))
             || (needs_space && cx.copied_bytes >= cx.config.checkpoint_bytes)
         {
             cx.stalled.insert(id);
@@ -172,43 +180,62 @@ impl Store {
         }
         cx.copied_bytes += if needs_space { entry.body().stored() } else { 0 };
         visit.remove_outgoing(entry);
+        visit.note_routed(&message);
         let counters = &mut visit.queue.volatile.counters;
-        counters.dropped += u64::from(targets.is_empty());
-        counters.dead_lettered += u64::from(!targets.is_empty() && entry.death.is_some());
+        counters.dropped += u64::from(routed.is_empty());
+        counters.dead_lettered += u64::from(!routed.is_empty() && entry.death.is_some());
         if planted(Mutant::SplitsTransfer) {
             self.cx.log.close(self.cx.now);
         }
 
         let body = copy.is_none().then(|| entry.body());
         let mut arrival = Arrival { message: copy.as_ref().unwrap_or(&message), body, is_transfer: true };
+        self.cx.retain_routed(id, &mut arrival);
+        for target in routed {
+            if let Target::Subscribers(gateway) = target {
+                self.cx.hold(Held::ToSubscribers(gateway, arrival.message.clone()));
+            }
+        }
         for ((to, delay_ms), queues) in targets {
             if to == Destination::Store(self.cx.config.id) {
                 self.publish(&queues, &mut arrival, delay_ms, catalog, &mut Vec::new());
             } else {
                 let body = arrival.write(&mut self.cx.log);
-                let transfer = Transfer {
-                    source: id,
-                    body,
-                    queues,
-                    delay_ms,
-                    logged_by: self.cx.log.end(),
-                    was_refused: false,
-                };
-                self.cx.change_transfers(&TransferChange::Add(to, transfer));
+                self.cx.add_transfer(id, to, body, queues, delay_ms);
             }
         }
         Poll::Ready(true)
     }
 }
 
+impl Context {
+    pub(super) fn is_busy(&self, to: &Destination) -> bool {
+        self.common.transfers.to.get(to).is_some_and(|it| it.transfers.len() >= TRANSFERS_MAX)
+    }
+
+    pub(super) fn add_transfer(
+        &mut self,
+        source: QueueId,
+        to: Destination,
+        body: Body,
+        queues: SmallVec<[QueueId; 2]>,
+        delay_ms: u64,
+    ) {
+        let transfer =
+            Transfer { source, body, queues, delay_ms, logged_by: self.log.end(), was_refused: false };
+        self.change_transfers(&TransferChange::Add(to, transfer));
+    }
+}
+
 /// The target queues for each destination and delay.
-fn by_destination(targets: Vec<Target>) -> BTreeMap<(Destination, u64), SmallVec<[QueueId; 2]>> {
+fn by_destination(targets: &[Target]) -> BTreeMap<(Destination, u64), SmallVec<[QueueId; 2]>> {
     let mut groups = BTreeMap::<_, SmallVec<_>>::new();
     for target in targets {
-        let (to, delay_ms, queue) = match target {
+        let (to, delay_ms, queue) = match target.clone() {
             Target::Queue(queue) => (Destination::Store(queue.store), 0, Some(queue.id)),
             Target::Delayed(queue, delay_ms) => (Destination::Store(queue.store), delay_ms, Some(queue.id)),
             Target::Topic(topic) => (Destination::Topic(topic), 0, None),
+            Target::Subscribers(_) => continue,
         };
         groups.entry((to, delay_ms)).or_default().extend(queue);
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use queue_types::mqtt::MqttOutcome;
 use queue_types::{ConsumerId, FromStore, Outcome, PipeId, QueueId};
 
 use super::Store;
@@ -19,6 +20,9 @@ type Known = BTreeMap<ConsumerId, (QueueId, u64)>;
 fn known_consumers(received: &[(QueueId, ConsumerId, u64)], notes: &[(u64, Note)]) -> Known {
     let attached = notes.iter().filter_map(|(_, note)| match *note {
         Note::Attached(queue, consumer) => Some((queue, consumer, 0)),
+        Note::Outcome(Outcome::Mqtt(MqttOutcome::Connected(ref it))) => {
+            Some((it.claim.session, it.consumer, 0))
+        }
         _ => None,
     });
     attached
@@ -50,6 +54,7 @@ impl Store {
         self.reset_windows(pipe, &consumers, &missed);
         let cancelled = self.cancelled(pipe, consumers, &notes);
 
+        self.resume_shares(pipe);
         self.send_missed(pipe, notes, missed);
         for consumer in cancelled {
             self.cx.session(pipe).send(FromStore::Cancelled { consumer });
@@ -66,6 +71,7 @@ impl Store {
         }
         consumers.retain(|&id, (queue, _)| {
             !self.queues.get(queue).is_some_and(|it| it.consumers.contains((pipe, id)))
+                && self.cx.common.mqtt.owner(*queue).is_none_or(|owner| owner.key != (pipe, id))
         });
         consumers.into_keys().collect()
     }

@@ -10,6 +10,7 @@ use super::visit::Visit;
 use crate::clock::RETRY_MS;
 use crate::state::entry::FifoId;
 use crate::state::fifo::Fifo;
+use crate::state::source::is_share;
 
 /// A pass over all queues, so that idle ones notice a new table, a closed pipe or a shortage of memory.
 #[derive(Debug, Default)]
@@ -120,6 +121,11 @@ impl Store {
     fn run_queue(&mut self, id: QueueId, catalog: &dyn Catalog) {
         self.cx.work += 1;
         let Some(mut visit) = self.visit(id, catalog) else { return };
+        if is_share(id) {
+            visit.run_share();
+            visit.account_memory();
+            return self.cx.end_step();
+        }
         visit.dispatch();
         visit.expire();
         visit.drain_inbox();

@@ -11,6 +11,9 @@ use super::context::Context;
 use crate::clock::{NEVER, RETRY_MS};
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
+use crate::state::Queues;
+use crate::state::queue::Queue;
+use crate::state::source::{FIRST_SHARE, Source};
 use crate::state::transfers::{Destination, Outbound, Progress, Transfer, TransferChange};
 use crate::{Output, TopicAppend, TopicResult};
 
@@ -48,6 +51,7 @@ impl Store {
         };
         let count = std::mem::take(&mut outbound.progress).sent;
         match result {
+            TopicResult::Gone if is_awaited(topic, outbound, &self.queues) => outbound.progress.failures = 1,
             TopicResult::Failed => outbound.progress.failures = 1,
             TopicResult::Prepared { producer } => {
                 self.cx.prepare_append(&to, &TransferChange::Producer(to.clone(), producer))
@@ -79,7 +83,9 @@ impl Store {
         let must_keep =
             |info: &QueueInfo| info.settings.dead_letter.as_ref().is_some_and(|it| it.at_least_once);
         // A new leader may not have looked up the definition yet.
-        if source.closed.is_none() && source.volatile.info.as_ref().is_none_or(must_keep) {
+        if source.source.is_some()
+            || (source.closed.is_none() && source.volatile.info.as_ref().is_none_or(must_keep))
+        {
             let again = Transfer { was_refused: true, ..transfer.clone() };
             self.cx.change_transfers(&TransferChange::Add(to.clone(), again));
         } else {
@@ -104,6 +110,13 @@ impl Store {
         }
         self.cx.finish_transfers(to, count);
     }
+}
+
+/// Whether a feed has transfers for a missing topic, or a share-partition names it. A reset gives the latter a new queue.
+fn is_awaited(topic: &str, outbound: &Outbound, queues: &Queues) -> bool {
+    let names_it = |queue: &Queue| matches!(queue.source.as_deref(), Some(Source::Share(it)) if it.settings.dead_letter_topic.as_deref() == Some(topic));
+    outbound.transfers.iter().any(|it| queues.get(&it.source).is_some_and(|queue| queue.source.is_some()))
+        || queues.range(QueueId(FIRST_SHARE)..).any(|(_, queue)| names_it(queue))
 }
 
 impl Context {
@@ -163,7 +176,7 @@ impl Outbound {
                 break;
             };
             // An earlier leader may have routed it by a newer table. The receiver must not take its queues for deleted.
-            let recorded = transfer.queues.iter().filter(|id| id.0 < QueueId::UNRECORDED);
+            let recorded = transfer.queues.iter().filter(|id| id.0 < QueueId::INTERNAL);
             table = recorded.map(|id| TableVersion(id.0 + 1)).fold(table, Ord::max);
             commands.push(Command::Publish {
                 queues: transfer.queues.clone(),

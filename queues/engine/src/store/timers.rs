@@ -8,6 +8,7 @@ use super::visit::Visit;
 use crate::log::format;
 use crate::state::entry::{Body, Entry, FifoId};
 use crate::state::queue::Change;
+use crate::state::source::is_share;
 use crate::state::timers::{Timer, TimerChange, TimerKey, TimerPage, Timers};
 use crate::state::tree_memory;
 
@@ -31,7 +32,9 @@ impl Visit<'_> {
 
     fn fire(&mut self, due: u64, entry: Entry) {
         self.change(&Change::Due(entry));
-        if !entry.redelivered {
+        if is_share(self.id) {
+            self.offer(entry, 0);
+        } else if !entry.redelivered {
             self.admit(entry, due, None);
         } else if self.cx.pressure == Pressure::Low {
             self.change(&Change::Return(entry));
@@ -134,7 +137,7 @@ impl Store {
             }
         }
         soon.sort_unstable_by_key(|(key, _)| *key);
-        let pending = soon.iter().filter(|(key, timer)| timer.is_pending(*key, &self.queues));
+        let pending = soon.iter().filter(|(key, timer)| timer.has_body(*key, &self.queues));
         log.cache.read_ahead(pending.map(|(_, timer)| timer.entry.body()));
     }
 }

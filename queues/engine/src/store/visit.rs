@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::btree_map;
 use std::sync::Arc;
 
+use queue_types::mqtt::is_mqtt;
 use queue_types::{Catalog, FromStore, QueueId, QueueInfo, QueueSettings, TableVersion};
 
 use super::Store;
@@ -12,6 +13,7 @@ use crate::clock::NEVER;
 use crate::state::Effect;
 use crate::state::consumers::ConsumerKey;
 use crate::state::queue::{Change, Queue};
+use crate::state::source::is_share;
 
 /// How often the removal of a closed queue is requested.
 const REMOVE_AGAIN_MS: u64 = 5000;
@@ -34,7 +36,10 @@ impl Store {
     pub(super) fn use_queue(&mut self, id: QueueId, catalog: &dyn Catalog) -> Option<Visit<'_>> {
         let queue = match self.queues.entry(id) {
             btree_map::Entry::Occupied(queue) => queue.into_mut(),
-            btree_map::Entry::Vacant(place) => place.insert(self.cx.create_queue(id, catalog.queue(id)?)),
+            btree_map::Entry::Vacant(place) => {
+                let info = self.cx.definition(id, catalog)?;
+                place.insert(self.cx.create_queue(id, info))
+            }
         };
         self.cx.schedule(id, queue);
         Some(Visit::new(id, queue, &mut self.cx, catalog)).filter(|visit| visit.queue.closed.is_none())
@@ -51,9 +56,19 @@ impl Store {
 }
 
 impl Context {
-    fn create_queue(&mut self, id: QueueId, info: QueueInfo) -> Box<Queue> {
+    /// The definition of a queue, unless it has been deleted.
+    fn definition(&self, id: QueueId, catalog: &dyn Catalog) -> Option<QueueInfo> {
+        if is_mqtt(id) {
+            return self.mqtt_definition(id);
+        }
+        catalog.queue(id)
+    }
+
+    pub(super) fn create_queue(&mut self, id: QueueId, info: QueueInfo) -> Box<Queue> {
         self.log.add_effect(&Effect::Create(id));
-        self.log.header.table = self.log.header.table.max(TableVersion(id.0.saturating_add(1)));
+        if id.0 < QueueId::INTERNAL {
+            self.log.header.table = self.log.header.table.max(TableVersion(id.0 + 1));
+        }
         let mut queue = Box::<Queue>::default();
         queue.volatile.info = Some(info);
         queue.volatile.table = self.table;
@@ -63,6 +78,7 @@ impl Context {
             let purge = Change::Purge(self.common.timers.next_number);
             Visit { id, queue: &mut queue, cx: self }.change(&purge);
         }
+        Visit { id, queue: &mut queue, cx: self }.attach_owner();
         queue
     }
 
@@ -89,8 +105,15 @@ impl<'a> Visit<'a> {
     fn refresh_definition(&mut self, catalog: &dyn Catalog) {
         let volatile = &mut self.queue.volatile;
         volatile.table = self.cx.table;
-
-        if let Some(info) = catalog.queue(self.id) {
+        // An MQTT queue ends with its session, whatever the table says.
+        if is_mqtt(self.id) && volatile.info.is_some() {
+            return;
+        }
+        if self.queue.source.is_some() {
+            volatile.info.get_or_insert_with(|| super::sources::DEFINITION.clone());
+            return;
+        }
+        if let Some(info) = self.cx.definition(self.id, catalog) {
             let had_expiry = volatile.info.as_ref().is_some_and(|old| old.settings.expires_ms.is_some());
             volatile.info = Some(info);
             if !had_expiry {
@@ -121,7 +144,8 @@ impl<'a> Visit<'a> {
     /// Apply and log an effect.
     #[inline]
     pub(super) fn change(&mut self, change: &Change) {
-        self.cx.log.add_garbage(self.queue.apply(change).expect(FITS));
+        let freed = self.queue.apply(change).expect(FITS);
+        self.cx.log.add_garbage(if is_share(self.id) { 0 } else { freed });
         self.cx.log.add_effect(&Effect::Queue(self.id, Cow::Borrowed(change)));
         self.cx.work += 1;
     }
@@ -190,6 +214,7 @@ impl<'a> Visit<'a> {
 
     /// Close the queue if it has expired, and ask for its removal if it is closed.
     pub(super) fn retire(&mut self) {
+        self.retire_local_session();
         if let Some(expires_ms) = self.settings().expires_ms
             && self.queue.consumers.count() == 0
             && self.is_due(expires_ms.saturating_add(self.queue.volatile.last_used + 1))

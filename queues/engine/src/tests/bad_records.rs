@@ -19,6 +19,7 @@ fn sample() -> Vec<Vec<u8>> {
     for consumer in 0..2 {
         it.wait(600);
         it.send((0..12).map(|n| publish(queue, message(n.into(), Some(n % 2), Some(9000)), (n % 3).into())));
+        it.send(super::sources::sample_commands(10 * consumer));
         it.wait(2);
         it.get(queue);
         it.call(attach(queue, consumer, 1, 0));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use model::RecordBatch;
+use queue_types::Catalog;
 
-use super::fixtures::Topology;
 use crate::{Batch, Config, Live, Loader, Now, Output, Read, Store, anchors};
 
 pub(super) struct Node {
@@ -36,7 +36,7 @@ impl Node {
     }
 
     /// Returns the bytes that it wrote.
-    pub(super) fn poll(&mut self, now: Now, topology: &Topology) -> usize {
+    pub(super) fn poll(&mut self, now: Now, topology: &dyn Catalog) -> usize {
         self.store.poll(now, topology, &mut self.out);
         let mut bytes = 0;
         for batch in std::mem::take(&mut self.out.batches) {

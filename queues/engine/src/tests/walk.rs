@@ -54,7 +54,7 @@ fn topology() -> Topology {
     topology
 }
 
-fn tiny_config(store: u16, rng: &mut Rng) -> Config {
+pub(super) fn tiny_config(store: u16, rng: &mut Rng) -> Config {
     Config {
         cache_bytes: rng.choice([0, 4000, 100_000]).unwrap(),
         checkpoint_bytes: rng.u64(200..4000),

@@ -1,0 +1,1 @@
+//! Tests of MQTT sessions and retained messages.

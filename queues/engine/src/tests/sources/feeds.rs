@@ -1,0 +1,86 @@
+//! Cases of feeds that the walk does not reach.
+
+use queue_types::*;
+
+use super::rig::{Rig, copy};
+use crate::tests::fixtures::plain;
+use crate::tests::single::config;
+
+fn topic() -> FeedTarget {
+    FeedTarget::Topic("target".into())
+}
+
+fn one(from: u64, target: FeedTarget, unix_ms: i64, delay_ms: u64) -> FeedCommand {
+    FeedCommand::Append(FeedBatch {
+        from,
+        to: from + 1,
+        target,
+        unix_ms,
+        records: vec![(copy(from), delay_ms)],
+    })
+}
+
+#[test]
+fn waiting_records_are_listed_and_cancelled() {
+    let mut it = Rig::new(config());
+    it.feed_copies(0, &[100; 10], topic());
+    assert_eq!(it.feed(FeedCommand::Cancel(vec![3, 3, 4, 99])), TopicOutcome::Count(2));
+    let status = FeedStatus { cursor: 10, waiting: 8, listed: vec![1..3, 5..8], ..FeedStatus::default() };
+    assert_eq!(it.feed(FeedCommand::List { from: 1, limit: 5 }), TopicOutcome::Feed(status));
+    assert_eq!(it.feed(FeedCommand::CancelAll), TopicOutcome::Count(8));
+    assert_eq!(it.feed_copies(0, &[0], topic()).cursor, 10);
+    it.feed_copies(10, &[100, 1 << 30], topic());
+    it.wait(200);
+    assert_eq!((it.feed(FeedCommand::Remove), it.appended_numbers()), (TopicOutcome::Count(1), vec![10]));
+    it.assert_space_returns();
+}
+
+#[test]
+fn equal_due_times_keep_their_order_when_a_batch_is_slow() {
+    let mut it = Rig::new(config());
+    it.wait(300);
+    it.feed(one(0, topic(), 0, 1000));
+    it.feed(one(1, topic(), 300, 700));
+    it.feed(one(2, topic(), 300, 10));
+    it.wait(11);
+    assert_eq!(it.appended_numbers(), [2]);
+    it.wait(1000);
+    assert_eq!(it.appended_numbers(), [2, 0, 1]);
+}
+
+#[test]
+fn a_feed_waits_for_a_full_queue_and_ends_with_it() {
+    let mut it = Rig::new(config());
+    let id = it
+        .topology
+        .declare(0, QueueSettings { max_length: Some(2), overflow: Overflow::RejectPublish, ..plain() });
+    let (key, target) =
+        (FeedKey { queue: Some(id), ..FeedKey::default() }, QueueRef { store: config().id, id });
+    (0..9)
+        .for_each(|from| drop(it.call(TopicCommand::Feed(key, one(from, FeedTarget::Queue(target), 0, 0)))));
+    for expected in
+        [TopicOutcome::Feed(FeedStatus { cursor: 3, ..FeedStatus::default() }), TopicOutcome::Unknown]
+    {
+        it.node.store.drop_deleted_sources(&|_| false, &it.topology);
+        assert_eq!(it.call(TopicCommand::Feed(key, FeedCommand::List { from: 0, limit: 0 })), expected);
+        it.topology.remove(id);
+    }
+}
+
+#[test]
+fn the_ttl_runs_while_the_exchange_is_missing() {
+    let mut it = Rig::new(config());
+    let with_ttl = |(offset, ttl_ms)| {
+        let record = KafkaRecord { offset, exchange: "out", ttl_ms: Some(ttl_ms), ..KafkaRecord::default() };
+        (Message::from_kafka(&record, std::iter::empty()), 0)
+    };
+    let (target, records) = (FeedTarget::Exchange("/".into()), [(0, 400), (1, 600)].map(with_ttl).into());
+    it.feed(FeedCommand::Append(FeedBatch { from: 0, to: 2, target, unix_ms: 0, records }));
+    let queue = it.topology.declare(0, plain());
+    it.topology.bind("out", &[queue], None);
+    for (ms, ready) in [(500, 1), (101, 0)] {
+        it.store().set_blocked(None);
+        it.wait(ms);
+        assert_eq!(it.store().queue_stats(queue).unwrap().ready, ready);
+    }
+}
