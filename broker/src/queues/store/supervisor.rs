@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join4;
-use model::{LeaderEpoch, TopicId};
+use model::{LeaderEpoch, Uuid};
 use queue_engine::Store;
 use queue_types::{BlockReason, Catalog, FromStore, StoreId, TableVersion, Target};
 use runtime::{Clock, Effects, yield_now};
@@ -137,7 +137,7 @@ pub(super) fn fence(image: &MetadataImage, handle: &Handle) {
 fn drop_deleted_sources<E: Effects>(shard: &Rc<ShardServices<E>>, handle: &Handle) {
     let Some(table) = topology::view(shard).routable(shard) else { return };
     let image = shard.image();
-    handle.input(|machine| machine.drop_deleted_sources(&|id| image.was_removed(TopicId(id)), &*table));
+    handle.input(|machine| machine.drop_deleted_sources(&|id| image.was_removed(Uuid(id)), &*table));
 }
 
 /// The memory of all stores of a shard: for their state, and for cached bodies.

@@ -72,7 +72,13 @@ fn the_ttl_runs_while_the_exchange_is_missing() {
     let mut it = Rig::new(config());
     let with_ttl = |(offset, ttl_ms)| {
         let record = KafkaRecord { offset, exchange: "out", ttl_ms: Some(ttl_ms), ..KafkaRecord::default() };
-        (Message::from_kafka(&record, std::iter::empty()), 0)
+        (
+            Message::from_kafka(
+                &record,
+                std::iter::once(("millrace-ttl-ms", Some(ttl_ms.to_string().as_bytes()))),
+            ),
+            0,
+        )
     };
     let (target, records) = (FeedTarget::Exchange("/".into()), [(0, 400), (1, 600)].map(with_ttl).into());
     it.feed(FeedCommand::Append(FeedBatch { from: 0, to: 2, target, unix_ms: 0, records }));
