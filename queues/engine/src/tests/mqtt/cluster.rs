@@ -126,7 +126,8 @@ pub(super) struct Cluster<T> {
 
 impl<T> Cluster<T> {
     pub(super) fn new(config: impl Fn(StoreId) -> Config) -> Self {
-        let node = |index| Node::new(Config { silence_ms: 1 << 40, ..config(store_id(index)) }, Now::default());
+        let node =
+            |index| Node::new(Config { silence_ms: 1 << 40, ..config(store_id(index)) }, Now::default());
         Self {
             nodes: [0, 1].map(node),
             table: Table::default(),
@@ -145,7 +146,13 @@ impl<T> Cluster<T> {
         Now { monotonic_us: self.now_ms * 1000, wall_us: self.now_ms.cast_signed() * 1000 }
     }
 
-    pub(super) fn push(&mut self, (gateway, store): (usize, usize), client: u64, command: Command, token: Option<T>) {
+    pub(super) fn push(
+        &mut self,
+        (gateway, store): (usize, usize),
+        client: u64,
+        command: Command,
+        token: Option<T>,
+    ) {
         let link = &mut self.links[gateway][store];
         if link.pipe.is_closed() {
             self.attempts += 1;
@@ -186,7 +193,9 @@ impl<T> Cluster<T> {
         for (to, events) in out.events {
             match to {
                 Sender::Gateway(id) => self.links[usize::from(id.shard)][store].events.extend(events),
-                Sender::Store(_) => events.into_iter().for_each(|it| other.receive_answer(store_id(store), it)),
+                Sender::Store(_) => {
+                    events.into_iter().for_each(|it| other.receive_answer(store_id(store), it))
+                }
             }
         }
         for (_, frame) in out.to_stores.into_iter().filter(|_| !self.loses_transfers) {

@@ -1,1 +1,8 @@
 //! Tests of MQTT sessions and retained messages.
+
+mod cluster;
+mod retained;
+mod script;
+mod sessions;
+mod walk;
+mod walk_clients;

@@ -18,7 +18,10 @@ fn read_all() -> MqttCommand {
 
 #[test]
 fn the_hash_is_stable_and_even() {
-    assert_eq!(["", "a", "sensor-17"].map(|name| store_of(name.as_bytes(), 64)), [59, 5, 2].map(StoreId::Shared));
+    assert_eq!(
+        ["", "a", "sensor-17"].map(|name| store_of(name.as_bytes(), 64)),
+        [59, 5, 2].map(StoreId::Shared)
+    );
     for store in (0..8).map(StoreId::Shared) {
         let count = (0..4000).filter(|it| store_of(format!("sensor-{it}").as_bytes(), 8) == store).count();
         assert!((400..600).contains(&count), "{store:?} has {count}");
@@ -35,11 +38,17 @@ fn retained_messages_are_replaced_removed_and_expire() {
     it.wait(1999);
     it.restart();
     let ends = it.nodes.each_ref().map(|node| node.store.logged_state());
-    assert_eq!(["a/#", "+/b", "$x/#"].map(|filter| it.retained(filter)), [vec![0, 3, 6], vec![5, 6], vec![4]]);
+    assert_eq!(
+        ["a/#", "+/b", "$x/#"].map(|filter| it.retained(filter)),
+        [vec![0, 3, 6], vec![5, 6], vec![4]]
+    );
     assert_eq!(it.nodes.each_ref().map(|node| node.store.logged_state()), ends, "reading writes nothing");
     let list = MqttCommand::ListRetained { filter: "a/b/c".into(), from: "a/b/".into() };
     let Some(MqttOutcome::Topics(page)) = it.call((0, store_for("a/b/c")), list) else { panic!("no page") };
-    assert_eq!(page.items, [RetainedInfo { topic: "a/b/c".into(), qos: 2, payload_bytes: 8, expires_in_ms: Some(1) }]);
+    assert_eq!(
+        page.items,
+        [RetainedInfo { topic: "a/b/c".into(), qos: 2, payload_bytes: 8, expires_in_ms: Some(1) }]
+    );
     it.wait(1);
     assert_eq!(it.nodes.iter().map(|node| node.store.mqtt_stats().retained).sum::<u64>(), 4);
     assert_eq!(it.retained("#"), [0, 5, 6]);
@@ -51,7 +60,8 @@ fn large_answers_are_paged_and_old_values_free_their_space() {
     for number in 0..200 {
         it.retain(sized(&(number % 40).to_string(), 10_000));
     }
-    it.wait(100_000);
+    // The idle pipes close after a minute, and the mark follows a minute later.
+    it.wait(120_000);
     assert!(it.nodes[0].log_bytes() + it.nodes[1].log_bytes() < 41 * 10_200);
     assert_eq!(it.retained("#").len(), 40);
 }
@@ -61,7 +71,8 @@ fn a_full_store_refuses_only_new_topics() {
     let mut it = Script::new(tiny);
     it.retain(sized("old", 8));
     it.nodes.iter_mut().for_each(|node| node.store.set_mqtt_memory(0));
-    let outcomes = [("new", 8), ("new", 0), ("old", 9), ("old", 0)].map(|(topic, bytes)| it.retain(sized(topic, bytes)));
+    let outcomes =
+        [("new", 8), ("new", 0), ("old", 9), ("old", 0)].map(|(topic, bytes)| it.retain(sized(topic, bytes)));
     assert_eq!(outcomes, [Some(MqttOutcome::Full), None, None, None]);
 }
 
@@ -74,7 +85,10 @@ fn a_lost_page_is_asked_for_again() {
     it.poll(store);
     it.break_link(0, store);
     it.run();
-    assert_eq!(it.answer(), Some(MqttOutcome::Retained(Box::new(Page { items: vec![], next: Some("".into()) }))));
+    assert_eq!(
+        it.answer(),
+        Some(MqttOutcome::Retained(Box::new(Page { items: vec![], next: Some("".into()) })))
+    );
 }
 
 #[test]

@@ -42,7 +42,12 @@ impl Script {
         }
     }
 
-    pub(super) fn disconnect(&mut self, client: &Client, sends_will: bool, expiry_s: Option<u32>) -> Option<MqttOutcome> {
+    pub(super) fn disconnect(
+        &mut self,
+        client: &Client,
+        sends_will: bool,
+        expiry_s: Option<u32>,
+    ) -> Option<MqttOutcome> {
         let Connected { claim, consumer, .. } = client.got;
         self.call(client.route, MqttCommand::Disconnect { claim, consumer, sends_will, expiry_s })
     }
@@ -56,7 +61,8 @@ impl Script {
     }
 
     pub(super) fn deliveries(&mut self) -> Vec<Delivery> {
-        let delivery = |output| if let Output::Deliver(_, _, delivery) = output { Some(delivery) } else { None };
+        let delivery =
+            |output| if let Output::Deliver(_, _, delivery) = output { Some(delivery) } else { None };
         self.outputs.drain(..).filter_map(delivery).collect()
     }
 
@@ -95,9 +101,12 @@ impl Script {
         for store in 0..STORES {
             let mut next = Some("".into());
             while let Some(from) = next {
-                let outcome = self.call((0, store), MqttCommand::ReadRetained { filter: filter.into(), from });
+                let outcome =
+                    self.call((0, store), MqttCommand::ReadRetained { filter: filter.into(), from });
                 let Some(MqttOutcome::Retained(page)) = outcome else { panic!("{outcome:?}") };
-                assert!(page.items.iter().rev().skip(1).map(|it| it.as_bytes().len()).sum::<usize>() < 64 << 10);
+                assert!(
+                    page.items.iter().rev().skip(1).map(|it| it.as_bytes().len()).sum::<usize>() < 64 << 10
+                );
                 numbers.extend(page.items.iter().map(number_of));
                 next = page.next;
             }

@@ -10,7 +10,11 @@ use crate::tests::fixtures::{attach, from_env, number_of};
 use crate::tests::single::Single;
 
 fn with_will(delay_s: u32, expiry_s: u32) -> Connect {
-    Connect { will: Some((numbered(&topic_away_from("a"), 7, true, None), delay_s)), expiry_s, ..connect("a") }
+    Connect {
+        will: Some((numbered(&topic_away_from("a"), 7, true, None), delay_s)),
+        expiry_s,
+        ..connect("a")
+    }
 }
 
 #[test]
@@ -39,7 +43,8 @@ fn a_resumed_session_has_its_packet_ids_and_stages() {
 
     let new = it.connect(1, connect("a")).unwrap().got;
     assert_eq!((new.is_present, new.received, new.tracked), (true, vec![5], vec![40_000]));
-    let describe = |it: &Delivery| (number_of(&it.message), packet_id(it.entry), it.redelivered, Stage::of(it.failures));
+    let describe =
+        |it: &Delivery| (number_of(&it.message), packet_id(it.entry), it.redelivered, Stage::of(it.failures));
     let expected = [
         (9, 40_000, true, Stage::AwaitsPuback),
         (0, 1, true, Stage::AwaitsPubcomp),
@@ -198,7 +203,8 @@ fn an_operator_lists_and_ends_sessions() {
     let mut it = Script::new(tiny);
     let client = it.connect(0, Connect { prefetch: 1, ..with_will(9, 60) }).unwrap();
     it.fill(&client, 0..3, None);
-    let others = (0..20).filter(|id| it.connect(0, connect(&format!("b{id}"))).unwrap().route == client.route).count();
+    let others =
+        (0..20).filter(|id| it.connect(0, connect(&format!("b{id}"))).unwrap().route == client.route).count();
     let (mut all, mut next) = (Vec::new(), Some("".into()));
     while let Some(from) = next.take()
         && let Some(MqttOutcome::Sessions(page)) = it.call(client.route, MqttCommand::ListSessions { from })
@@ -231,7 +237,8 @@ fn a_transient_queue_lives_as_long_as_its_consumer() {
 fn the_clients_of_a_lost_gateway_are_handled_in_slices() {
     let (mut it, clients) = (Script::new(Config::new), from_env("MQTT_CLIENTS", 10_000));
     for number in 0..clients {
-        let connect = Connect { client_id: number.to_string().into(), consumer: ConsumerId(number), ..with_will(0, 0) };
+        let connect =
+            Connect { client_id: number.to_string().into(), consumer: ConsumerId(number), ..with_will(0, 0) };
         it.push((0, 0), number, MqttCommand::Connect(Box::new(connect)).into(), None);
     }
     it.run();

@@ -42,8 +42,10 @@ impl Walk {
         Self { random, cluster, oracle, devices, client_ids, connections, retained, epochs }
     }
 
-    fn step(&mut self) {
-        let (store, gateway, device) = (self.random.usize(..STORES), self.random.usize(..GATEWAYS), self.random.usize(..DEVICES));
+    /// Without `is_rough`, there are fewer faults and so more messages.
+    fn step(&mut self, is_rough: bool) {
+        let (store, gateway, device) =
+            (self.random.usize(..STORES), self.random.usize(..GATEWAYS), self.random.usize(..DEVICES));
         let connection = self.random.choice(self.connections.keys().copied());
         match (self.random.u32(..1000), connection) {
             (0..300, _) => drop(self.cluster.exchange(gateway, store, self.random.usize(..12))),
@@ -57,6 +59,7 @@ impl Walk {
             (960..964, Some(id)) => {
                 self.connections.get_mut(&id).unwrap().track(&mut self.cluster, self.oracle.new_number(0));
             }
+            _ if !is_rough && self.random.u8(..3) > 0 => {}
             (964..969, Some(id)) => self.close(id, store == 0),
             (969..977, _) if self.devices[device].has_connack => self.devices[device].connection = None,
             (977..985, _) => self.cluster.break_link(gateway, store),
@@ -74,7 +77,9 @@ impl Walk {
 
     fn open(&mut self, device: usize) {
         let (delay_s, is_steady) = (self.random.u32(..2) * 3, device < STEADY);
-        let id = self.oracle.new_number(self.cluster.now_ms + if is_steady { u64::from(delay_s) * 1000 } else { 0 });
+        let id = self
+            .oracle
+            .new_number(self.cluster.now_ms + if is_steady { u64::from(delay_s) * 1000 } else { 0 });
         let request = Connect {
             clean_start: !is_steady && self.random.bool(),
             expiry_s: if is_steady { u32::MAX } else { 1 },
@@ -112,7 +117,10 @@ impl Walk {
     fn run_connection(&mut self, id: u64) {
         let connection = self.connections.get_mut(&id).unwrap();
         // Some connections are slow once their device has left, so that takeovers do not wait for them.
-        if self.devices[connection.device].connection != Some(id) && id.is_multiple_of(2) && self.random.u8(..10) > 0 {
+        if self.devices[connection.device].connection != Some(id)
+            && id.is_multiple_of(2)
+            && self.random.u8(..10) > 0
+        {
             return;
         }
         connection.read(&mut self.cluster);
@@ -153,7 +161,12 @@ impl Walk {
             self.cluster.push(route, u64::MAX, read.into(), Some(Token::Read(number)));
         } else {
             let number = self.oracle.new_number(0);
-            self.cluster.push(route, u64::MAX, MqttCommand::Retain(numbered(&topic, number, true, None)).into(), None);
+            self.cluster.push(
+                route,
+                u64::MAX,
+                MqttCommand::Retain(numbered(&topic, number, true, None)).into(),
+                None,
+            );
             self.retained.insert(topic, number);
         }
     }
@@ -162,9 +175,15 @@ impl Walk {
         for output in mem::take(&mut self.cluster.outputs) {
             match output {
                 Output::Answered(id, token, None) => self.answered(id, token, None),
-                Output::Answered(id, token, Some(Outcome::Mqtt(outcome))) => self.answered(id, token, Some(outcome)),
-                Output::Deliver(id, _, delivery) => drop(self.connections.entry(id).and_modify(|it| it.deliver(&delivery))),
-                Output::Cancelled(id, _) => drop(self.connections.entry(id).and_modify(|it| it.is_cancelled = true)),
+                Output::Answered(id, token, Some(Outcome::Mqtt(outcome))) => {
+                    self.answered(id, token, Some(outcome))
+                }
+                Output::Deliver(id, _, delivery) => {
+                    drop(self.connections.entry(id).and_modify(|it| it.deliver(&delivery)))
+                }
+                Output::Cancelled(id, _) => {
+                    drop(self.connections.entry(id).and_modify(|it| it.is_cancelled = true))
+                }
                 _ => {}
             }
         }
@@ -176,7 +195,10 @@ impl Walk {
             (Token::Connect, Some(MqttOutcome::Connected(got)), Some(it)) => {
                 assert!(!(got.is_present && it.request.clean_start), "a clean start has resumed a session");
                 let known = self.devices[it.device].session.filter(|_| it.device < STEADY);
-                assert!(known.is_none_or(|known| got.is_present && known == got.claim.session), "a session is lost");
+                assert!(
+                    known.is_none_or(|known| got.is_present && known == got.claim.session),
+                    "a session is lost"
+                );
                 assert!(mem::replace(&mut self.epochs[it.device], got.claim.epoch) < got.claim.epoch);
                 it.claim = Some(got.claim);
                 it.output.push_back(Packet::Connack(got.claim.session));
@@ -185,10 +207,14 @@ impl Walk {
             }
             (Token::Send(packet), None, Some(it)) => it.output.push_back(packet),
             (Token::WillDiscarded, None, _) => drop(self.oracle.forbidden.insert(id)),
-            (Token::Send(_), None, None) | (Token::Send(_) | Token::WillDiscarded, Some(MqttOutcome::Stale), _) => {}
+            (Token::Send(_), None, None)
+            | (Token::Send(_) | Token::WillDiscarded, Some(MqttOutcome::Stale), _) => {}
             (Token::Read(number), Some(MqttOutcome::Retained(page)), _) => {
                 let found: Vec<_> = page.items.iter().map(number_of).collect();
-                assert!(found == [number] || (found.is_empty() && page.next.is_some()), "{found:?} is retained, not {number}");
+                assert!(
+                    found == [number] || (found.is_empty() && page.next.is_some()),
+                    "{found:?} is retained, not {number}"
+                );
             }
             other => panic!("unexpected answer: {other:?}"),
         }
@@ -220,7 +246,10 @@ impl Walk {
             self.oracle.forbidden.insert(id);
         }
         for (index, device) in self.devices.iter().enumerate() {
-            assert!(device.has_connack && device.outbound.is_empty() && device.inbound.is_empty(), "{device:?} is stuck");
+            assert!(
+                device.has_connack && device.outbound.is_empty() && device.inbound.is_empty(),
+                "{device:?} is stuck"
+            );
             assert!(device.received.is_disjoint(&self.oracle.forbidden), "a discarded will has arrived");
             let lost = self.oracle.required.difference(&device.received).next();
             assert!(index >= STEADY || lost.is_none(), "message {lost:?} is lost");
@@ -230,7 +259,10 @@ impl Walk {
             self.cluster.fail_over(store);
             for (id, it) in self.cluster.nodes[store].store.all_queue_stats(QueueId(0)) {
                 assert_eq!([it.ready, it.unacked, it.delayed, it.outbox], [0; 4], "{id:?} is not drained");
-                assert!(!is_session(id) || self.cluster.table.sessions.contains(&id), "ended {id:?} has a queue");
+                assert!(
+                    !is_session(id) || self.cluster.table.sessions.contains(&id),
+                    "ended {id:?} has a queue"
+                );
             }
         }
     }
@@ -240,7 +272,7 @@ fn passes(seed: u64) -> bool {
     catch_unwind(|| {
         let mut walk = Walk::new(seed);
         walk.calm(0);
-        (0..STEPS).for_each(|_| walk.step());
+        (0..STEPS).for_each(|_| walk.step(seed.is_multiple_of(2)));
         walk.calm(12_000);
         walk.check_end();
     })
@@ -250,7 +282,8 @@ fn passes(seed: u64) -> bool {
 #[test]
 fn walks_keep_the_invariants() {
     let first = from_env("QUEUE_SEED", 0);
-    let failed: Vec<u64> = (first..first + from_env("QUEUE_WALKS", 30)).filter(|&seed| !passes(seed)).take(10).collect();
+    let failed: Vec<u64> =
+        (first..first + from_env("QUEUE_WALKS", 30)).filter(|&seed| !passes(seed)).take(10).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 

@@ -80,8 +80,12 @@ impl Device {
             Packet::Publish(id, number) => {
                 if self.inbound.insert(id) {
                     assert!(self.received.insert(number), "message {number} arrived twice");
-                    assert!(now_ms >= oracle.not_before[usize::try_from(number).unwrap()], "{number} is early");
-                    let last = oracle.publishers.get(&number).and_then(|&it| self.last_from.insert(it, number));
+                    assert!(
+                        now_ms >= oracle.not_before[usize::try_from(number).unwrap()],
+                        "{number} is early"
+                    );
+                    let last =
+                        oracle.publishers.get(&number).and_then(|&it| self.last_from.insert(it, number));
                     assert!(last < Some(number), "message {number} arrived after {last:?}");
                 }
                 vec![Packet::Pubrec(id)]
@@ -120,7 +124,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn send(&self, cluster: &mut Cluster<Token>, command: impl Into<Command>, token: Option<Token>) {
+    pub(super) fn send(
+        &self,
+        cluster: &mut Cluster<Token>,
+        command: impl Into<Command>,
+        token: Option<Token>,
+    ) {
         cluster.push(self.route, self.request.consumer.0, command.into(), token);
     }
 
@@ -135,7 +144,9 @@ impl Connection {
                     let (message, delay_ms) = (numbered("t", number, false, None), delay_of(number));
                     (MqttCommand::Receive { claim, packet_id, message, delay_ms }, Packet::Pubrec(packet_id))
                 }
-                Packet::Pubrel(packet_id) => (MqttCommand::Release { claim, packet_id }, Packet::Pubcomp(packet_id)),
+                Packet::Pubrel(packet_id) => {
+                    (MqttCommand::Release { claim, packet_id }, Packet::Pubcomp(packet_id))
+                }
                 Packet::Pubrec(id) => {
                     let (entry, stage) = (self.entries[&id], Stage::AwaitsPubcomp);
                     (MqttCommand::Advance { claim, entry, stage }, Packet::Pubrel(id))
@@ -166,7 +177,16 @@ impl Connection {
         let Some(claim) = self.claim else { return };
         let packet_id = GATEWAY_PACKET_IDS.start() + u16::try_from(number).unwrap();
         self.entries.insert(packet_id, tracked_entry(packet_id));
-        let track = Track { claim, packet_id, stage: Stage::AwaitsPubrec, message: numbered("t", number, true, None) };
-        self.send(cluster, MqttCommand::Track(Box::new(track)), Some(Token::Send(Packet::Publish(packet_id, number))));
+        let track = Track {
+            claim,
+            packet_id,
+            stage: Stage::AwaitsPubrec,
+            message: numbered("t", number, true, None),
+        };
+        self.send(
+            cluster,
+            MqttCommand::Track(Box::new(track)),
+            Some(Token::Send(Packet::Publish(packet_id, number))),
+        );
     }
 }
