@@ -43,6 +43,7 @@ impl<E: Effects> Services<E> {
         }
         let (queue, settings) = self.readable_queue(name).await?;
         let origin = match &queue.target {
+            Target::Subscribers(_) => unreachable!("no queue has this target"),
             Target::Topic(topic) => self.consume_stream(topic, &subscription).await?,
             Target::Queue(queue) | Target::Delayed(queue, _) => {
                 self.consume_queue(*queue, &subscription).await?

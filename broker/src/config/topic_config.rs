@@ -9,6 +9,7 @@ use storage::{CompactionConfig, Packing};
 use super::broker_config::BrokerConfig;
 use super::definition::{Definition, Scope};
 use super::definitions::Definitions;
+use super::delivery::{self, DeliverTo};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::read;
 use super::value::{self, Value};
@@ -67,6 +68,19 @@ impl TopicConfig {
     /// have stored it) is left out.
     #[must_use]
     pub fn resolve(broker: &BrokerConfig, overrides: &BTreeMap<String, String>) -> TopicConfig {
+        let mut config = Self::as_set(broker, overrides);
+        if let Some(target) = DeliverTo::of(overrides) {
+            // Only the leader knows which records are delivered. It applies retention to those, and the followers adopt its log start.
+            (config.retention_ms, config.retention_bytes) = (None, None);
+            if matches!(target, DeliverTo::Topic(_)) {
+                config.cleanup_compact = false;
+            }
+        }
+        config
+    }
+
+    /// As [`Self::resolve`], but with its retention even if the topic delivers its records elsewhere.
+    pub(crate) fn as_set(broker: &BrokerConfig, overrides: &BTreeMap<String, String>) -> TopicConfig {
         let reader = Reader { broker, overrides };
         let cleanup = reader.list("cleanup.policy");
         TopicConfig {
@@ -168,7 +182,7 @@ pub(super) fn check_together(overrides: &BTreeMap<String, String>) -> Result<(),
         );
         return Err(ConfigError::new(ConfigErrorKind::InvalidValue, message));
     }
-    Ok(())
+    delivery::check(overrides)
 }
 
 /// Reads topic settings by keys of the table.

@@ -1,11 +1,12 @@
 //! The settings of a topic: every one that Kafka 4.4 has, and Millrace's own.
 
-use super::definition::Reason::{AlwaysSynced, KafkaInternal, NoTieredStorage, OtherGroups};
+use super::definition::Reason::{AlwaysSynced, KafkaInternal, NoTieredStorage};
 use super::definition::Rule::{
     AtLeast, Between, BetweenOr, EachOf, False, Fraction, OneOf, ThrottledReplicas,
 };
 use super::definition::ValueType::{Boolean, Double, Int, List, Long, String};
 use super::definition::{Definition, hours, minutes, same};
+use super::delivery::{DELIVER_TO, DELIVER_TO_EXCHANGE, QUEUE_HEADERS};
 
 /// The largest number that Kafka writes for "never".
 const NEVER: &str = "9223372036854775807";
@@ -30,7 +31,7 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(0)).from(&[same("log.cleaner.delete.retention.ms")]),
     Definition::topic("durability", String, "quorum-fsync", "What an acknowledgement guarantees. quorum-fsync: the record is on stable storage on a majority of the in-sync replicas, and on at least min.insync.replicas. all-fsync: it is on stable storage on all in-sync replicas. kafka: it is written but not synced, so a power failure can lose acknowledged records, and clients do not notice because the leader epoch does not change.")
         .rule(OneOf(DURABILITIES)).from(&[same("durability")]).high(),
-    Definition::topic("errors.deadletterqueue.group.enable", Boolean, "false", "").stored(OtherGroups),
+    Definition::topic("errors.deadletterqueue.group.enable", Boolean, "false", "Whether share groups may use this topic as their dead-letter queue."),
     Definition::topic("file.delete.delay.ms", Long, "60000", "How long a removed segment stays on disk under its .deleted name.")
         .rule(AtLeast(0)).from(&[same("log.segment.delete.delay.ms")]),
     Definition::topic("flush.messages", Long, NEVER, "")
@@ -59,6 +60,9 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(0)).from(&[same("log.message.timestamp.before.max.ms")]),
     Definition::topic("message.timestamp.type", String, "CreateTime", "Whether a record keeps the producer's timestamp or gets the time of its append.")
         .rule(OneOf(TIMESTAMP_TYPES)).from(&[same("log.message.timestamp.type")]),
+    Definition::topic(DELIVER_TO, String, "", "Makes this a schedule topic. Each committed record is appended once to the named topic, when its header millrace-delay-ms or millrace-deliver-at says that it is due."),
+    Definition::topic(DELIVER_TO_EXCHANGE, String, "", "Each committed record is published once to this exchange, written as EXCHANGE or EXCHANGE@VHOST, with its key as the routing key. amq.topic also reaches MQTT subscribers."),
+    Definition::topic(QUEUE_HEADERS, Boolean, "false", "Whether share groups apply the record headers millrace-delay-ms, millrace-deliver-at, millrace-ttl-ms and millrace-priority. A record with an invalid value is then refused."),
     Definition::topic(STREAM_RETENTION, String, "", "Set by the broker on a topic that a stream queue has created. It holds the retention.ms, retention.bytes and segment.bytes that the queue last applied. Only such a topic follows policies and is deleted with its queue."),
     Definition::topic("min.cleanable.dirty.ratio", Double, "0.5", "A partition of a compacted topic is compacted when the uncompacted share of its log exceeds this ratio.")
         .rule(Fraction).from(&[same("log.cleaner.min.cleanable.ratio")]),

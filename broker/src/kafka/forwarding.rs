@@ -16,6 +16,7 @@ use security::Principal;
 
 use super::dispatch::{Handled, dispatch_here};
 use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
+use crate::kafka::handlers::configs::scheduled::TYPE_SCHEDULED;
 use crate::kafka::reply::{ExternalPart, Reply};
 use crate::kafka::request::RequestContext;
 use crate::listeners::session::Session;
@@ -77,8 +78,8 @@ fn throttle_time(context: &RequestContext, frame: &[u8]) -> Option<Duration> {
 /// Whether only the active controller can answer a request.
 pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool {
     let version = context.api_version;
-    // The levels of its log each broker changes itself.
-    let is_shared = |kind: i8| kind != TYPE_BROKER_LOGGER;
+    // The levels of its log each broker changes itself. Scheduled records are not metadata either.
+    let is_shared = |kind: i8| kind != TYPE_BROKER_LOGGER && kind != TYPE_SCHEDULED;
     match context.api_key {
         ApiKey::AddRaftVoter
         | ApiKey::AlterClientQuotas

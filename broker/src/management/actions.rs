@@ -170,6 +170,8 @@ impl<E: Effects> Actor<E> {
         let (table, mut targets) = (topology::current(shard).await?, Vec::new());
         table.route_publish(vhost, &envelope, message.properties().headers, &mut targets)?;
         self.user.check_targets(shard, &targets)?;
+        let headers = message.properties().headers.unwrap_or_default();
+        queue_types::delay_targets(headers, || clock.unix_ms(), &mut targets).map_err(Error::bad_request)?;
         if targets.is_empty() {
             return Ok(false);
         }

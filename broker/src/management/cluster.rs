@@ -59,6 +59,7 @@ async fn ask_brokers<E: Effects, T: DeserializeOwned>(
 
 fn placement(image: &MetadataImage, target: &Target) -> Option<QueueState> {
     let partition = match target {
+        Target::Subscribers(_) => return None,
         Target::Topic(topic) => image.topic(topic)?.partition(PartitionId(0))?,
         Target::Queue(queue) | Target::Delayed(queue, _) => match queue.store {
             StoreId::Shared(index) => image.queue_topic(QUEUE_TOPIC)?.partition(PartitionId(index.into()))?,
@@ -105,6 +106,7 @@ pub(super) async fn queue_states<E: Effects>(
         let state = placement(&image, target).unwrap_or_default();
         let stats = match target {
             Target::Queue(queue) | Target::Delayed(queue, _) => stored.get(queue).copied(),
+            Target::Subscribers(_) => None,
             Target::Topic(_) if state.leader.is_none() => None,
             Target::Topic(topic) => Some(QueueStats {
                 ready: Box::pin(streams::message_count(shard, topic)).await,

@@ -2,6 +2,8 @@
 //!
 //! A Kafka record is the common ground: AMQP and MQTT properties become [`Header`]s, and are made from them.
 
+#[cfg(test)]
+mod tests;
 mod to_amqp;
 mod to_kafka;
 mod to_mqtt;
@@ -9,6 +11,7 @@ mod to_mqtt;
 use std::borrow::Cow;
 
 pub use to_amqp::record_to_amqp;
+pub use to_mqtt::mqtt_topic;
 
 use crate::{Header, Message, Value, ValueView};
 

@@ -1,6 +1,8 @@
 //! The headers that ask for a delay, a TTL or a priority, in any protocol.
 
-use crate::{Header, MqttEnvelope, MqttProperty, TableView};
+use crate::{
+    Envelope, Header, KafkaRecord, Message, MqttEnvelope, MqttProperty, QueueRef, StoreId, TableView, Target,
+};
 
 /// What the `millrace-*` headers of a message ask for. Of several headers with one name, the last applies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -102,6 +104,55 @@ impl QueueHeaders {
     #[must_use]
     pub fn shorter_ttl_ms(&self, other: Option<u64>) -> Option<u64> {
         self.ttl_ms.into_iter().chain(other).min()
+    }
+}
+
+impl Envelope<'_> {
+    /// Validate the `millrace-*` headers of an AMQP message, and apply their priority and TTL.
+    pub fn apply_queue_headers(&mut self, headers: TableView<'_>) -> Result<(), BadHeader> {
+        let found = QueueHeaders::of_amqp(headers)?;
+        self.priority = found.priority.or(self.priority);
+        self.ttl_ms = found.shorter_ttl_ms(self.ttl_ms);
+        Ok(())
+    }
+}
+
+/// Apply the delay in the `millrace-*` headers of an AMQP message to its targets. A topic gets the headers instead.
+pub fn delay_targets(
+    headers: TableView<'_>,
+    unix_ms: impl FnOnce() -> i64,
+    targets: &mut Vec<Target>,
+) -> Result<(), BadHeader> {
+    let found = QueueHeaders::of_amqp(headers)?;
+    let Some(unix_ms) = found.due_unix_ms(0).map(|_| unix_ms()) else { return Ok(()) };
+    let delay_ms = found.checked_delay_ms(unix_ms, unix_ms)?;
+    if delay_ms == 0 {
+        return Ok(());
+    }
+    // Subscribers without a queue are looked up again when the message is due.
+    if targets.extract_if(.., |target| matches!(target, Target::Subscribers(_))).count() > 0 {
+        targets.push(Target::Queue(QueueRef { store: StoreId::Shared(0), id: crate::mqtt::DELAYED }));
+    }
+    for target in targets.iter_mut() {
+        if let Target::Queue(queue) = *target {
+            *target = Target::Delayed(queue, delay_ms);
+        } else if let Target::Delayed(_, own_ms) = target {
+            *own_ms = delay_ms.max(*own_ms);
+        }
+    }
+    targets.sort_unstable();
+    Ok(())
+}
+
+impl Message {
+    /// A copy of a record whose TTL is what is left at `unix_ms`, because a queue starts the TTL when the message arrives. It is 0 if the
+    /// record has expired. `None` for other forms, and without a TTL.
+    #[must_use]
+    pub fn with_remaining_ttl(&self, unix_ms: i64) -> Option<Self> {
+        let (record, headers) = self.kafka().filter(|(record, _)| record.ttl_ms.is_some())?;
+        let age_ms = unix_ms.saturating_sub(record.unix_ms).max(0).cast_unsigned();
+        let ttl_ms = QueueHeaders::of_stored_record(headers.clone()).ttl_ms?.saturating_sub(age_ms);
+        Some(Self::from_kafka(&KafkaRecord { ttl_ms: Some(ttl_ms), ..record }, headers))
     }
 }
 

@@ -149,6 +149,41 @@ impl<E: Effects> RecordChecker<E> {
         self.aside(&batch.bytes, start).await.map(|offenders| offenders.found).unwrap_or_default()
     }
 
+    /// Let `look` decode the records of a checked batch, on a worker thread unless that is quick. A batch that no log would take gives the
+    /// default.
+    ///
+    /// # Errors
+    /// A record is larger than `record_bytes_max`.
+    pub async fn inspect<T: Default + Send + 'static>(
+        &self,
+        sent: &ClientBatch,
+        record_bytes_max: usize,
+        look: impl FnOnce(&RecordBatch<'_>) -> T + Send + 'static,
+    ) -> Result<T, AppendError> {
+        let Ok((batch, facts)) = sent.checked() else { return Ok(T::default()) };
+        let (largest, is_plain) =
+            (facts.record_size as usize, batch.compression() == Some(model::Compression::None));
+        if largest > record_bytes_max {
+            return Err(invalid(format!(
+                "a record has {largest} bytes uncompressed, but this topic allows {record_bytes_max}"
+            )));
+        }
+        let plain_bytes = match (is_plain, self.trust) {
+            (true, _) => batch.size(),
+            (false, true) => usize::MAX,
+            (false, false) => largest.saturating_mul(batch.record_count().unsigned_abs() as usize),
+        };
+        if plain_bytes <= UNPACKED_AT_ONCE_MAX && batch.size() <= size_at_once_max(&batch) {
+            self.pause(plain_bytes).await;
+            return Ok(look(&batch));
+        }
+        let needed = (mebibytes(&sent.bytes) + (largest >> 20)).min(ASIDE_MEBIBYTES_MAX);
+        let (_memory, bytes) = (self.memory.acquire(needed).await, sent.bytes.clone());
+        let looked =
+            self.effects.compute(move || RecordBatch::parse(&bytes).ok().map(|batch| look(&batch))).await;
+        looked.ok().flatten().ok_or_else(|| invalid("the records cannot be read"))
+    }
+
     /// The outcome, unless it takes long.
     fn at_once(&self, bytes: &Bytes) -> Option<Result<Facts, AppendError>> {
         let batch = match check_header(bytes) {

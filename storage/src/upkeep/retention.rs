@@ -16,7 +16,7 @@ use crate::recovery::ENDINGS;
 use crate::segment::LogSegment;
 use crate::shard::StorageShard;
 use crate::upkeep::every;
-use crate::{ReadError, SealedRead, StorageError};
+use crate::{LogConfig, ReadError, SealedRead, StorageError};
 
 /// Bytes that are given back to the file system at a time, in addition to what is appended meanwhile. It has to note each extent, and the
 /// device may have to discard them (mount option `discard`), while durable writes wait: 1,000 writes a second beside 100 MB/s of
@@ -144,18 +144,37 @@ impl<E: Effects> Log<E> {
     /// # Errors
     /// [`StorageError`] if files could not be renamed.
     pub async fn apply_retention(self: &Rc<Self>) -> Result<(), StorageError> {
+        self.apply_limits(None).await
+    }
+
+    /// As [`Self::apply_retention`] with the limits in `config`, but keep all records from `needed` on.
+    ///
+    /// # Errors
+    /// [`StorageError`] if files could not be renamed.
+    pub async fn apply_retention_before(
+        self: &Rc<Self>,
+        needed: Offset,
+        config: &LogConfig,
+    ) -> Result<(), StorageError> {
+        self.apply_limits(Some((needed, config))).await
+    }
+
+    async fn apply_limits(self: &Rc<Self>, limits: Option<(Offset, &LogConfig)>) -> Result<(), StorageError> {
         // What is counted must not change meanwhile.
         let _turn = self.retention.acquire(1).await;
         let waits = self.compacted.is_being_cleaned.get() && self.shard.disk_full.get().is_none();
         if waits || self.offline().is_some() {
             return Ok(());
         }
-        let old = self.expired().await?;
+        let own = self.config();
+        let (needed, config) = limits.unwrap_or((Offset(i64::MAX), &own));
+        let old = self.expired(config).await?;
         let start = {
             let state = self.state.borrow();
             let below_start = |segment: &&Rc<LogSegment<E>>| segment.next_offset() <= state.log_start;
             let passed = state.segments.iter().take(state.segments.len() - 1).take_while(below_start).count();
-            old.max(self.oversized()).max(passed)
+            let over = state.segments.iter().take(old.max(self.oversized(config)));
+            over.take_while(|segment| segment.next_offset() <= needed).count().max(passed)
         };
         if start == 0 && self.state.borrow().deleted.is_empty() {
             return Ok(());
@@ -164,8 +183,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// How many of the first segments are past `retention.ms`.
-    async fn expired(&self) -> Result<usize, StorageError> {
-        let config = self.config();
+    async fn expired(&self, config: &LogConfig) -> Result<usize, StorageError> {
         let Some(retention_ms) = config.retention_ms.filter(|_| config.delete_retention) else {
             return Ok(0);
         };
@@ -188,8 +206,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// How many of the first segments the log can do without and still have `retention.bytes`.
-    fn oversized(&self) -> usize {
-        let config = self.config();
+    fn oversized(&self, config: &LogConfig) -> usize {
         let Some(retention_bytes) = config.retention_bytes.filter(|_| config.delete_retention) else {
             return 0;
         };

@@ -262,7 +262,7 @@ impl Format<'_> {
 }
 
 /// RFC 3339 for the years that it can express, else the number.
-fn time_of(timestamp: i64) -> String {
+pub(super) fn time_of(timestamp: i64) -> String {
     const YEAR_10000_MS: u64 = 253_402_300_800_000;
     match u64::try_from(timestamp).ok().filter(|ms| *ms < YEAR_10000_MS) {
         Some(ms) => {

@@ -10,8 +10,10 @@ pub(super) mod group;
 mod lines;
 mod produce;
 pub(super) mod queue;
+mod scheduled;
 pub(super) mod settings;
 mod table;
+mod timing;
 pub(super) mod topic;
 pub(super) mod user;
 

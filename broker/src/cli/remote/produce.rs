@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::lines::{Framing, Lines};
 use super::settings::setting;
+use super::timing::Timing;
 use super::{Table, note, require_topic};
 
 /// How much input is read, and then sent, at a time.
@@ -31,6 +32,8 @@ pub(super) struct ProduceArgs {
     /// Add this header to every record; can be repeated
     #[arg(long, short = 'H', value_name = "KEY=VALUE", value_parser = setting)]
     header: Vec<(String, String)>,
+    #[command(flatten)]
+    timing: Timing,
     /// Write empty values as tombstones (null values), which delete their keys in a compacted topic
     #[arg(long, conflicts_with = "null_marker")]
     tombstones: bool,
@@ -53,6 +56,7 @@ impl ProduceArgs {
     /// Send what has come so far, idempotently, until the input ends.
     pub(super) fn run(&self, brokers: &mut Brokers<'_>) -> anyhow::Result<Table> {
         require_topic(brokers, &self.topic)?;
+        self.timing.warn_if_ignored(brokers, &self.topic);
         let mut producer = Producer::new(brokers, &self.topic, self.partition)?;
         if io::stdin().is_terminal() && !self.whole {
             note("type one record per line, and press Ctrl-D to finish");
@@ -110,8 +114,13 @@ impl ProduceArgs {
         producer: &mut Producer<'_>,
         lines: &[Line],
     ) -> anyhow::Result<()> {
-        let headers: Vec<_> =
-            self.header.iter().map(|(name, value)| (&**name, Some(value.as_bytes()))).collect();
+        let timing = self.timing.headers();
+        let headers: Vec<_> = self
+            .header
+            .iter()
+            .chain(&timing)
+            .map(|(name, value)| (&**name, Some(value.as_bytes())))
+            .collect();
         let is_set =
             |bytes: &&[u8]| self.null_marker.as_ref().is_none_or(|marker| marker.as_bytes() != *bytes);
         let records = lines.iter().map(|(_, line)| {

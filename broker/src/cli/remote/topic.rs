@@ -12,6 +12,7 @@ use serde_json::json;
 use super::cluster::{check_replication_factor, set_replication_factor};
 use super::consume::ConsumeArgs;
 use super::produce::ProduceArgs;
+use super::scheduled::ScheduledArgs;
 use super::settings::{self, setting};
 use super::table::SIZE;
 use super::{Remote, Table, note, one_line, require_topic};
@@ -97,6 +98,10 @@ enum Verb {
     /// A terminal shows control characters and invalid UTF-8 as escapes; a pipe or a file gets the exact bytes. With
     /// --json, each line is an object, in which key_base64, value_base64 and headers_base64 hold what is not UTF-8.
     Consume(ConsumeArgs),
+    /// List or cancel the records that a topic has yet to deliver
+    ///
+    /// This applies to topics with the setting millrace.deliver.to or millrace.deliver.to.exchange.
+    Scheduled(ScheduledArgs),
 }
 
 #[derive(Debug, Args)]
@@ -147,6 +152,7 @@ impl TopicArgs {
                 purge(brokers, topic, *partition, *before)?
             }
             Verb::Produce(args) => args.run(brokers)?,
+            Verb::Scheduled(args) => args.run(brokers)?,
             Verb::Consume(args) => return args.run(brokers, self.remote.json),
         })
     }

@@ -1,6 +1,7 @@
 //! Authorization of Kafka requests. [`table`] says what each API needs. Dispatch refuses whole requests ([`Guarded`]), and handlers check the
 //! resources that have a result of their own.
 
+mod deliveries;
 mod refusals;
 #[cfg(debug_assertions)]
 mod removed_checks;

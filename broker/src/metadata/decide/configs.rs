@@ -57,7 +57,8 @@ impl Command for AlterTopicConfigs {
         let altered = altered.map_err(|error| ControllerError::of_config(Scope::Topic, &error))?;
         difference(&topic.configs, &altered).try_for_each(|(key, _)| check_alteration(topic, &key))?;
         let record = |(key, value)| MetadataRecord::TopicConfig { topic: self.name.clone(), key, value };
-        let mut records: Vec<_> = difference(&topic.configs, &altered).map(record).collect();
+        let mut records = super::deliveries::admit(image, facts, &self.name, &altered)?;
+        records.extend(difference(&topic.configs, &altered).map(record));
         let after = image.with(&records);
         let mut partitions = PartitionChanges::new(&after, facts);
         if let Some(topic) = after.topic(&self.name) {

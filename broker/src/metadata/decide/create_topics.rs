@@ -119,6 +119,7 @@ impl<'a> TopicCreation<'a> {
         self.check_name(&topic.name)?;
         let replicas = self.replicas(id, &topic.assignment)?;
         let configs = own_configs(&topic.configs)?;
+        self.records.extend(super::deliveries::admit(self.image, self.facts, &topic.name, &configs)?);
         let replication_factor =
             replicas.first().map_or(0, |first| i16::try_from(first.len()).unwrap_or(i16::MAX));
         let created = CreatedTopic { id, partitions: replicas.len(), replication_factor };

@@ -11,6 +11,7 @@ mod configs;
 mod create_partitions;
 mod create_topics;
 mod delete_topics;
+mod deliveries;
 mod draining;
 mod elect_leaders;
 mod internal_replicas;

@@ -1,8 +1,8 @@
-//! Appends dead letters and delayed messages to the topic of a stream queue, exactly once.
+//! Appends dead letters, delayed messages and scheduled records to a topic, exactly once.
 //!
 //! The store is an idempotent producer whose state is in its own log. One round sends at most one batch to each partition. Those batches
 //! depend only on the committed state and the messages, so a new leader repeats their sequences and the topic drops the duplicates.
-//! A batch that is too large for the topic is split. A single message that is too large is reported to the store.
+//! A batch that the topic refuses for its size or its content is split. A single message that it refuses is reported to the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,7 +11,9 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use model::{ErrorCode, Offset, PartitionId, ProducerEpoch, ProducerId, RecordBatchBuilder, Sequence};
+use model::{
+    ErrorCode, Offset, PartitionId, ProducerEpoch, ProducerId, RecordBatch, RecordBatchBuilder, Sequence,
+};
 use queue_engine::{TopicAppend, TopicResult};
 use queue_types::Message;
 use replication::lane::PartitionKey;
@@ -46,7 +48,7 @@ struct Producer {
     /// Earlier rounds have finished this many of the transfer's first messages, and the later ones in `ahead`.
     done: usize,
     ahead: BTreeSet<usize>,
-    /// The finished messages that were too large.
+    /// The finished messages that the topic refused.
     refused: BTreeSet<usize>,
     /// The epoch and next sequence number for each partition.
     sequences: BTreeMap<i32, (i16, i32)>,
@@ -69,7 +71,7 @@ pub(super) async fn append<E: Effects>(shard: &Rc<ShardServices<E>>, transfer: &
         return if shard.replicas.has_lease() { TopicResult::Gone } else { TopicResult::Failed };
     };
     round(shard, &topic, transfer).await.unwrap_or_else(|error| {
-        warn_limited(shard, &topic.name, "cannot move messages to a stream queue", &error);
+        warn_limited(shard, &topic.name, "cannot move messages to a topic", &error);
         TopicResult::Failed
     })
 }
@@ -84,7 +86,7 @@ async fn round<E: Effects>(
     let bytes_max = config.max_message_bytes.min(BATCH_BYTES_MAX);
     if producer.topic == topic.id.0 {
         // The time of an earlier attempt may be too old for the topic by now.
-        let parts = producer.parts(&transfer.messages, shard.effects.clock().unix_ms());
+        let parts = producer.parts(&topic.name, &transfer.messages, shard.effects.clock().unix_ms());
         let sent = parts.iter().map(async |part| {
             let key = PartitionKey { topic: topic.id, partition: PartitionId(part.partition) };
             let request = RecordsRequest { key, operation: RecordsOperation::Append };
@@ -106,7 +108,7 @@ async fn round<E: Effects>(
         tracing::warn!(
             topic = %topic.name,
             messages = refused.len(),
-            "dead letters or delayed messages are too large for a stream queue, and are dropped unless their strategy is at-least-once; raise the topic's max.message.bytes or segment.bytes"
+            "a topic refuses messages that exceed its max.message.bytes or segment.bytes, or lack the key that compaction needs; Kafka records and at-least-once dead letters are retried, and others are dropped"
         );
     }
     Ok(TopicResult::Appended { producer: producer.encode()?, refused })
@@ -126,7 +128,7 @@ impl Producer {
     }
 
     /// The batches of the next round.
-    fn parts(&self, messages: &[Message], unix_ms: i64) -> Vec<Part> {
+    fn parts(&self, topic: &str, messages: &[Message], unix_ms: i64) -> Vec<Part> {
         let mut parts = BTreeMap::new();
         for (at, message) in
             messages.iter().enumerate().skip(self.done).filter(|(at, _)| !self.ahead.contains(at))
@@ -141,12 +143,16 @@ impl Producer {
                 )
             };
             let (positions, batch) = parts.entry(partition).or_insert_with(|| (Vec::new(), empty()));
-            let mut alone = empty();
-            streams::push_record(&mut alone, message, unix_ms);
-            if batch.count() > 0 && batch.size() + alone.size() > self.batch_bytes {
+            let is_over = |bytes| batch.count() > 0 && batch.size() + bytes > self.batch_bytes;
+            let size_alone = || {
+                let mut alone = empty();
+                streams::push_record(&mut alone, topic, message, unix_ms);
+                alone.size()
+            };
+            if is_over(RecordBatch::HEADER_SIZE + message.record_bytes_max()) && is_over(size_alone()) {
                 break;
             }
-            streams::push_record(batch, message, unix_ms);
+            streams::push_record(batch, topic, message, unix_ms);
             positions.push(at);
         }
         parts
@@ -167,7 +173,10 @@ impl Producer {
             match error_of(reply) {
                 // The partition has lost the batch before this one, so it cannot have this one.
                 (ErrorCode::OutOfOrderSequenceNumber, _) => {}
-                (ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge, _) => match part.messages[..] {
+                (
+                    ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord,
+                    _,
+                ) => match part.messages[..] {
                     [only] => {
                         self.ahead.insert(only);
                         self.refused.insert(only);
@@ -210,9 +219,9 @@ mod tests {
         let mut producer = Producer { id: 7, partitions: 3, batch_bytes: 1_000, ..Producer::default() };
         let (mut ends, mut stored) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
         while producer.done < messages.len() {
-            let parts = producer.parts(&messages, 5);
+            let parts = producer.parts("t", &messages, 5);
             producer = Producer::decode(&producer.encode().expect("encodes")).expect("decodes");
-            let repeated = producer.parts(&messages, i64::MAX / 2);
+            let repeated = producer.parts("t", &messages, i64::MAX / 2);
             assert!(repeated.iter().map(|it| &it.messages).eq(parts.iter().map(|it| &it.messages)));
             let replies = repeated.iter().map(|part| {
                 let batch = RecordBatch::parse(&part.batch).expect("whole");

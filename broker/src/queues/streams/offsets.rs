@@ -27,9 +27,9 @@ type Response = Option<(Offset, Offset)>;
 
 /// The committed offsets of a partition, or those since a time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Range {
-    pub(super) start: Offset,
-    pub(super) end: Offset,
+pub(crate) struct Range {
+    pub(crate) start: Offset,
+    pub(crate) end: Offset,
 }
 
 /// Respond to [`range`], on the shard that owns the partition.
@@ -53,7 +53,7 @@ async fn range_here<E: Effects>(shard: &Rc<ShardServices<E>>, request: Bytes) ->
 }
 
 /// `None` if the partition is gone, or no leader responds by the deadline.
-pub(super) async fn range<E: Effects>(
+pub(crate) async fn range<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     key: PartitionKey,
     since_unix_ms: Option<i64>,

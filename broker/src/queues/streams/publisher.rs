@@ -13,7 +13,7 @@ use queue_types::Message;
 use replication::lane::PartitionKey;
 use runtime::{Clock, Effects};
 
-use super::records::{push_record, record_bytes_max};
+use super::records::push_record;
 use super::topics;
 use crate::metadata::TopicImage;
 use crate::partitions::{Appender, append};
@@ -110,7 +110,7 @@ impl<T> Writer<T> {
     ) -> BTreeMap<PartitionKey, (RecordBatchBuilder, Vec<T>)> {
         let (mut waiting, mut bytes) = (self.waiting.borrow_mut(), RecordBatch::HEADER_SIZE);
         let fitting = waiting.iter().take_while(|(message, _)| {
-            bytes += record_bytes_max(message);
+            bytes += message.record_bytes_max();
             bytes <= bytes_max
         });
         let (count, mut batches) = (fitting.count().max(1), BTreeMap::new());
@@ -119,7 +119,7 @@ impl<T> Writer<T> {
             let new = || (RecordBatchBuilder::new(Offset::ZERO), Vec::new());
             let (batch, tokens) =
                 batches.entry(PartitionKey { topic: topic.id, partition }).or_insert_with(new);
-            push_record(batch, &message, unix_ms);
+            push_record(batch, &topic.name, &message, unix_ms);
             tokens.push(token);
         }
         batches

@@ -71,7 +71,8 @@ pub(crate) async fn apply_policies<E: Effects>(
     is_complete
 }
 
-async fn configure<E: Effects>(
+/// Set some settings of a topic.
+pub(crate) async fn configure<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     topic: &str,
     settings: Settings,

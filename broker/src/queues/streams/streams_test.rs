@@ -8,7 +8,7 @@ use queue_types::{Envelope, Message, Properties, Table, Value};
 
 use super::arguments::{OFFSET, Selection, Start, retention};
 use super::decode::Chunk;
-use super::records::{push_record, record_bytes_max};
+use super::records::push_record;
 
 fn chunk(batches: Bytes, arguments: &Table) -> Chunk {
     let selection = Arc::new(Selection::parse("s", arguments, 0).unwrap());
@@ -44,8 +44,8 @@ fn a_message_comes_back_unchanged_and_kafka_sees_text() {
         .with_header("nested", &Table::new().with("a", 1).into())
         .with_header("millrace-exchange", &"forged".into());
     let mut records = batch();
-    push_record(&mut records, &sent.with_header("BCC", &vec![Value::from("hidden")].into()), 7);
-    assert!(records.size() <= RecordBatch::HEADER_SIZE + record_bytes_max(&sent));
+    push_record(&mut records, "s", &sent.with_header("BCC", &vec![Value::from("hidden")].into()), 7);
+    assert!(records.size() <= RecordBatch::HEADER_SIZE + sent.record_bytes_max());
     let bytes = records.build();
     let record = RecordBatch::parse(&bytes).unwrap().iter().next().unwrap().unwrap();
     assert_eq!((record.key, record.value), (Some(&b"k"[..]), Some(&b"body"[..])));

@@ -14,6 +14,7 @@ use runtime::{Clock, Effects};
 
 use super::retention::{difference, is_owned};
 use super::{LOOKUPS_MAX, arguments, offsets};
+use crate::config::BrokerConfig;
 use crate::metadata::decide::DeleteTopics;
 use crate::metadata::{
     ControllerError, MetadataImage, NewTopic, QUEUE_TOPIC, TopicAssignment, TopicImage, is_reserved,
@@ -29,6 +30,11 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 const DELETE_TIMEOUT_MS: i32 = 30_000;
 /// What a record may have besides the largest body.
 const RECORD_OVERHEAD_BYTES: usize = 1 << 20;
+
+/// The largest record that passes between topics and queues.
+pub(crate) fn record_bytes_max(config: &BrokerConfig) -> usize {
+    config.amqp_message_bytes_max() + RECORD_OVERHEAD_BYTES
+}
 
 /// Create the topic of a stream. An existing topic keeps its settings.
 pub(crate) async fn create<E: Effects>(
@@ -57,7 +63,7 @@ pub(crate) async fn create<E: Effects>(
     let fixed = [
         ("cleanup.policy", "delete".to_owned()),
         ("durability", "quorum-fsync".to_owned()),
-        ("max.message.bytes", (shard.config().amqp_message_bytes_max() + RECORD_OVERHEAD_BYTES).to_string()),
+        ("max.message.bytes", record_bytes_max(&shard.config()).to_string()),
         ("min.insync.replicas", replication_factor.min(2).to_string()),
         ("unclean.leader.election.enable", "false".to_owned()),
     ];
@@ -130,10 +136,16 @@ pub(super) fn keys(topic: &TopicImage) -> impl Iterator<Item = PartitionKey> {
     topic.partition_ids().map(|partition| PartitionKey { topic: topic.id, partition })
 }
 
-/// The partition that Kafka's Java producer chooses for the message's routing key.
+/// The partition that Kafka's Java producer chooses for the message's key. Records without one go to each partition in turn.
 pub(crate) fn partition_among(partitions: usize, message: &Message) -> PartitionId {
-    let hash = murmur2::murmur2(message.parts().0.routing_key, murmur2::KAFKA_SEED).cast_signed() & i32::MAX;
-    PartitionId(hash % i32::try_from(partitions).unwrap_or(i32::MAX).max(1))
+    let hash = |key: &[u8]| i64::from(murmur2::murmur2(key, murmur2::KAFKA_SEED).cast_signed() & i32::MAX);
+    let number = match message.kafka() {
+        Some((record, _)) if record.keeps_partition => record.partition.into(),
+        Some((record, _)) => record.key.map_or(record.offset.wrapping_add(record.partition.into()), hash),
+        None => hash(&message.routing_key()),
+    };
+    let count = i32::try_from(partitions).unwrap_or(i32::MAX).max(1);
+    PartitionId(number.rem_euclid(count.into()).try_into().unwrap_or(0))
 }
 
 fn find<'a>(image: &'a MetadataImage, topic: &str) -> Option<&'a Arc<TopicImage>> {

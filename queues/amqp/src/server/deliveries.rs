@@ -1,5 +1,6 @@
 //! Sends messages to consumers, as fast as the socket takes them.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
 use queue_types::{Delivery, Envelope, Message, Value};
@@ -132,6 +133,15 @@ impl Connection {
     }
 }
 
+/// Windows count the bytes that the store sent, so a message of another protocol is converted only as it is written out.
+#[inline]
+fn in_amqp_form(delivery: &Delivery) -> Cow<'_, Delivery> {
+    match delivery.message.to_amqp() {
+        Cow::Borrowed(_) => Cow::Borrowed(delivery),
+        Cow::Owned(message) => Cow::Owned(Delivery { message, ..*delivery }),
+    }
+}
+
 impl Channel {
     /// Notifications follow the reply to the method in progress, as in RabbitMQ. py-amqp fails a `queue.delete` if
     /// the `basic.cancel` that it causes comes first.
@@ -147,6 +157,7 @@ impl Channel {
 
     pub(super) fn send_delivery(&mut self, shared: &mut Shared, origin: Origin, delivery: &Delivery) {
         let Some(consumer) = shared.consumers.get(&origin) else { return };
+        let delivery = &*in_amqp_form(delivery);
         let (Envelope { exchange, routing_key, .. }, _) = delivery.message.parts();
         let (consumer_tag, tag, redelivered) =
             (&*consumer.subscription.tag, self.last_tag + 1, delivery.redelivered);
@@ -164,6 +175,7 @@ impl Channel {
         no_ack: bool,
         messages: u32,
     ) {
+        let delivery = &*in_amqp_form(delivery);
         let (Envelope { exchange, routing_key, .. }, _) = delivery.message.parts();
         let (tag, redelivered) = (self.last_tag + 1, delivery.redelivered);
         self.reply(shared, &Method::BasicGetOk { tag, redelivered, exchange, routing_key, messages });

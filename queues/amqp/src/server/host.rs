@@ -80,6 +80,7 @@ impl Destinations {
                 Target::Queue(QueueRef { store: StoreId::Local(_), .. })
                     if self.stores.len() >= STORES_MAX => {}
                 Target::Queue(queue) | Target::Delayed(queue, _) => _ = self.stores.insert(queue.store),
+                Target::Subscribers(_) => {}
                 Target::Topic(_) => self.has_topics = true,
             }
         }

@@ -1,7 +1,7 @@
 //! Assembles, checks and publishes messages.
 
 use bytes::{Bytes, BytesMut};
-use queue_types::{Envelope, Message, Properties};
+use queue_types::{Envelope, Message, Properties, QueueHeaders};
 
 use super::channel::Channel;
 use super::{Host, REPLY_TO, Shared};
@@ -14,8 +14,6 @@ pub(super) const PUBLISH: (u16, u16) = (60, 40);
 const ARENA_BYTES: usize = 16 << 10;
 /// The incomplete messages of a connection may be as large as this many of the largest.
 const INCOMPLETE_MESSAGES_MAX: usize = 4;
-/// Ten years, as in RabbitMQ.
-const TTL_MS_MAX: u64 = 315_360_000_000;
 
 /// The arguments of `basic.publish`.
 #[derive(Clone, Copy)]
@@ -246,7 +244,13 @@ fn check<'a>(
         return Err(Code::PreconditionFailed.because(text));
     }
     let (Publish { exchange, routing_key, .. }, priority) = (publish, properties.priority);
-    Ok((Envelope { exchange, routing_key, properties: header.properties, priority, ttl_ms }, properties))
+    let mut envelope = Envelope { exchange, routing_key, properties: header.properties, priority, ttl_ms };
+    if let Some(headers) = properties.headers {
+        envelope
+            .apply_queue_headers(headers)
+            .map_err(|error| Code::PreconditionFailed.because(error.to_string()))?;
+    }
+    Ok((envelope, properties))
 }
 
 fn parse_expiration(bytes: &[u8]) -> Result<u64, Exception> {
@@ -258,7 +262,7 @@ fn parse_expiration(bytes: &[u8]) -> Result<u64, Exception> {
         _ if !leftover.is_empty() => format!("{{leftover_string,{leftover:?}}}"),
         Ok(0) => return Ok(0),
         _ if text.starts_with('-') => format!("{{value_negative,{text}}}"),
-        Ok(ttl_ms @ ..=TTL_MS_MAX) => return Ok(ttl_ms),
+        Ok(ttl_ms @ ..=QueueHeaders::TTL_MS_MAX) => return Ok(ttl_ms),
         _ => format!("{{value_too_large,{unsigned}}}"),
     };
     Err(Code::PreconditionFailed.because(format!("invalid expiration '{text}': {why}")))

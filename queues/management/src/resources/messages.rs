@@ -118,7 +118,7 @@ pub(crate) fn publish(call: &Call<'_>) -> Result<Reply> {
             .map_err(|error| Error::bad_request(format!("the payload is not base64: {error}")))?;
     }
     let properties = &encode_properties(&input.properties.0)?;
-    let Properties { priority, expiration, user_id, .. } =
+    let Properties { priority, expiration, user_id, headers, .. } =
         Properties::parse(properties).map_err(Error::bad_request)?;
     let user = &call.context().user;
     if let Some(claimed) = user_id.map(String::from_utf8_lossy).filter(|claimed| claimed != user) {
@@ -127,13 +127,14 @@ pub(crate) fn publish(call: &Call<'_>) -> Result<Reply> {
         )));
     }
     let ttl_ms = expiration.map(parse_expiration).transpose()?;
-    let envelope = Envelope {
+    let mut envelope = Envelope {
         exchange: exchange.as_bytes(),
         routing_key: routing_key.as_bytes(),
         properties,
         priority,
         ttl_ms,
     };
+    envelope.apply_queue_headers(headers.unwrap_or_default()).map_err(Error::bad_request)?;
     call.respond(json!({"routed": call.session.publish(&vhost.name, Message::new(&envelope, &body))?}))
 }
 
@@ -167,7 +168,7 @@ impl ReadInput {
     }
 
     fn render(&self, delivery: &Delivery) -> Json {
-        let message = delivery.message.without_header("BCC");
+        let message = delivery.message.to_amqp().without_header("BCC");
         let (envelope, body) = message.parts();
         let shown = self.truncate.0.and_then(|length| body.get(..length)).unwrap_or(body);
         let (payload, encoding) = match str::from_utf8(shown) {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::to_kafka::Headers;
 use super::{
-    AMQP_PROPERTIES, CORRELATION_ID, EXCHANGE, LONG_CORRELATION_ID, PAYLOAD_FORMAT, REPLY_TO, REPLY_TO_TOPIC,
+    AMQP_PROPERTIES, CORRELATION_ID, EXCHANGE, LONG_CORRELATION_ID, REPLY_TO, REPLY_TO_TOPIC,
     TEXT_PROPERTIES, is_internal, last_header, swapped,
 };
 use crate::{
@@ -114,7 +114,7 @@ fn encode_properties<'a>(
     let (mut fields, mut bytes_left) = (Vec::new(), HEADER_BYTES_MAX);
     // AMQP's `reply-to` names a queue, so it must not get an MQTT topic.
     let response_topic = last_header(headers.clone(), REPLY_TO_TOPIC).map(swapped);
-    for (name, value) in headers.filter(|&(name, _)| !is_internal(name) && name != PAYLOAD_FORMAT) {
+    for (name, value) in headers.filter(|&(name, _)| !is_internal(name)) {
         // With the lengths and the type of a field.
         let bytes = 8 + name.len() + value.map_or(0, <[u8]>::len);
         match TEXT_PROPERTIES.iter().position(|known| *known == name) {

@@ -34,7 +34,10 @@ impl<'a> Headers<'a> {
         for property in envelope.each_property() {
             match property {
                 MqttProperty::User(name, value) => {
-                    let name = str::from_utf8(name).ok().filter(|name| !is_internal(name));
+                    // The delay has passed, and would apply again in a topic.
+                    let name = str::from_utf8(name)
+                        .ok()
+                        .filter(|&name| !is_internal(name) && name != QueueHeaders::DELAY);
                     headers.0.extend(name.map(|name| (name, value.into())));
                 }
                 MqttProperty::PayloadFormat(0) => {}

@@ -36,10 +36,9 @@ impl Message {
                 0,
             )
         };
-        let topic =
-            String::from_utf8_lossy(&swapped(envelope.routing_key)).replace(|it| !is_topic_char(it), "_");
+        let topic = mqtt_topic(envelope.routing_key);
         let envelope = MqttEnvelope {
-            topic: if topic.is_empty() { b"_" } else { topic.as_bytes() },
+            topic: topic.as_bytes(),
             qos: self.qos(),
             properties: &properties,
             priority: envelope.priority,
@@ -49,6 +48,13 @@ impl Message {
         };
         Self::from_mqtt(&envelope, payload)
     }
+}
+
+/// The MQTT topic for a routing key. `_` stands for each character that a topic cannot have, and for an empty key.
+#[must_use]
+pub fn mqtt_topic(routing_key: &[u8]) -> String {
+    let key = swapped(if routing_key.is_empty() { b"_" } else { routing_key });
+    String::from_utf8_lossy(&key).replace(|it| !is_topic_char(it), "_")
 }
 
 /// If the publisher `is_amqp`, `reply-to` names a queue, and stays a user property.

@@ -27,7 +27,7 @@ pub struct KafkaRecord<'a> {
     pub partition: i32,
     /// Its offset there.
     pub offset: i64,
-    /// Its timestamp there.
+    /// Its timestamp there. With a TTL, the time from which that runs.
     pub unix_ms: i64,
     /// In a target topic it goes to `partition` modulo the partition count, whatever its key.
     pub keeps_partition: bool,

@@ -36,6 +36,10 @@ pub(crate) async fn alter<E: Effects>(
     let access = Access::of(shard, context);
     authorize(&access, kind, name)?;
     let (ConfigChange::Incremental(changes) | ConfigChange::Replace(changes)) = &change;
+    if kind == TYPE_TOPIC {
+        let set = changes.iter().filter(|it| it.op != AlterOp::Delete);
+        access.deliveries(name, set.map(|it| (&*it.name, it.value.as_deref())))?;
+    }
     // Secret settings cannot be changed this way, so none is among the values of a change that succeeds.
     let audited = changes.iter().map(|it| json!({"name": it.name, "operation": it.op.name(), "value": it.value.as_ref().filter(|_| it.op != AlterOp::Delete)}));
     let details = json!({"resource_type": type_name(kind), "resource": name, "changes": Vec::from_iter(audited), "replaces_all": matches!(change, ConfigChange::Replace(_))});

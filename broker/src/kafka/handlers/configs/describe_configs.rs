@@ -16,6 +16,7 @@ use runtime::Effects;
 
 use super::config_resources::{Resource, authorize, resource};
 use super::loggers;
+use super::scheduled::{self, TYPE_SCHEDULED};
 use crate::config::{
     ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
@@ -50,8 +51,12 @@ pub async fn handle<E: Effects>(
     let (image, version) = (shard.image(), context.api_version);
     let mut answer = Answer { image: &image, request: &request, version, room, by_settings: BTreeMap::new() };
     for asked in request.resources.iter() {
-        let allowed = authorize(&Access::of(shard, context), asked.resource_type, asked.resource_name);
-        let described = allowed.and_then(|()| answer.configs_of(shard, &asked));
+        let described = if asked.resource_type == TYPE_SCHEDULED {
+            Box::pin(answer.scheduled(shard, context, &asked)).await
+        } else {
+            let allowed = authorize(&Access::of(shard, context), asked.resource_type, asked.resource_name);
+            allowed.and_then(|()| answer.configs_of(shard, &asked))
+        };
         pace.worked(1 + described.as_ref().map_or(0, |(_, work)| *work)).await;
         let (resource_type, name) = (asked.resource_type, asked.resource_name.to_owned());
         results.push(DescribedResource {
@@ -103,6 +108,23 @@ impl<'a> Answer<'a> {
         self.room.take(bytes.len());
         self.by_settings.extend(settings.map(|settings| (settings, bytes.clone())));
         Ok((bytes, configs.len()))
+    }
+
+    /// The same for the scheduled records of a partition.
+    async fn scheduled<E: Effects>(
+        &mut self,
+        shard: &Rc<ShardServices<E>>,
+        context: &RequestContext,
+        asked: &DescribeConfigsResource<'a>,
+    ) -> Result<(Bytes, usize), ControllerError> {
+        if !self.room.is_left() {
+            return Err(too_many());
+        }
+        let page = asked.configuration_keys.and_then(|keys| keys.iter().next());
+        let bytes =
+            encoded(&scheduled::describe(shard, context, asked.resource_name, page).await?, self.version)?;
+        self.room.take(bytes.len());
+        Ok((bytes, 0))
     }
 }
 

@@ -11,6 +11,7 @@ use net::protocol::incremental_alter_configs::{
 use runtime::Effects;
 
 use super::config_changes::alter;
+use super::scheduled::{TYPE_SCHEDULED, cancel};
 use crate::config::{AlterOp, Alteration};
 use crate::kafka::named_twice::times_named;
 use crate::kafka::request::RequestContext;
@@ -32,23 +33,25 @@ pub async fn handle<E: Effects>(
     for asked in request.resources.iter() {
         let named = (asked.resource_type, asked.resource_name);
         let outcome = match alterations(&asked) {
-            Ok(changes) => {
-                alter(
-                    shard,
-                    context,
-                    named,
-                    times[&named],
-                    ConfigChange::Incremental(changes),
-                    request.validate_only,
-                )
-                .await
+            Ok(changes) if asked.resource_type == TYPE_SCHEDULED => {
+                let cancelled = cancel(shard, context, asked.resource_name, &changes, request.validate_only);
+                Box::pin(cancelled).await.map(|count| Some(count.to_string()))
             }
+            Ok(changes) => alter(
+                shard,
+                context,
+                named,
+                times[&named],
+                ConfigChange::Incremental(changes),
+                request.validate_only,
+            )
+            .await
+            .map(|()| None),
             Err(error) => Err(error),
         };
-        let error = outcome.err();
         responses.push(AlterConfigsResourceResponse {
-            error_code: error.as_ref().map_or(0, |error| error.code.code()),
-            error_message: error.map(|error| error.message),
+            error_code: outcome.as_ref().err().map_or(0, |error| error.code.code()),
+            error_message: outcome.unwrap_or_else(|error| Some(error.message)),
             resource_type: asked.resource_type,
             resource_name: asked.resource_name.to_owned(),
         });

@@ -9,3 +9,4 @@ pub mod describe_configs;
 pub mod incremental_alter_configs;
 pub mod list_config_resources;
 pub(crate) mod loggers;
+pub(crate) mod scheduled;

@@ -22,6 +22,7 @@ use replication::lane::PartitionKey;
 use runtime::sync::Permit;
 use runtime::{Clock, Effects};
 
+use crate::config::delivery::reads_headers;
 use crate::kafka::access::Access;
 use crate::kafka::cluster::{ReachableBroker, reachable};
 use crate::kafka::dispatch::Started;
@@ -35,6 +36,7 @@ use crate::mutant::{Mutant, planted};
 pub use crate::partitions::append::{Appends, Outcome};
 use crate::partitions::append::{InTransaction, Item, append_on, batch_bytes, name_offenders};
 use crate::partitions::transactions::verification::{Writer, verify};
+use crate::queues::streams::check_headers;
 use crate::shard::append_gate::Pass;
 use crate::shard::growth::Growth;
 use crate::shard::services::ShardServices;
@@ -159,6 +161,7 @@ async fn sort_out<E: Effects>(
         let partitions = Vec::with_capacity(data.partition_data.len());
         let config = topic.ok().map(|topic| shard.replicas.topic_config(topic));
         let repacking = config.and_then(|config| Some((config.packing?, config.max_message_bytes)));
+        let with_headers = topic.ok().filter(|topic| reads_headers(&topic.configs));
         let mut slots = TopicSlots { name: data.name.to_owned(), topic_id: data.topic_id, partitions };
         for partition in data.partition_data.iter() {
             place += 1;
@@ -174,6 +177,12 @@ async fn sort_out<E: Effects>(
             match keep_order(shard, (data.name, data.topic_id), &partition, item) {
                 Ok((topic_id, partition, records)) => {
                     let mut batch = shard.records.check(records).await;
+                    if let Some(topic) = with_headers
+                        && let Err(refusal) = Box::pin(check_headers(shard, topic, &batch)).await
+                    {
+                        batches.answer(refusal);
+                        continue;
+                    }
                     if let Some(repacking) = repacking {
                         batch =
                             Box::pin(growth.repack(&shard.growth, &shard.records, batch, repacking)).await;

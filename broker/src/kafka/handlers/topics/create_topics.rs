@@ -45,6 +45,10 @@ pub async fn handle<E: Effects>(
                 Err(refused(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
             }
             1 => new_topic(&image, topic, context.is_of_broker).and_then(|topic| {
+                access.deliveries(
+                    &topic.name,
+                    topic.configs.iter().map(|(key, value)| (&**key, value.as_deref())),
+                )?;
                 let is_new = image.topic(&topic.name).is_none();
                 let partitions = if is_new { topic.partitions(shard.config().num_partitions()) } else { 0 };
                 mutate(shard, context, VERSION_STRICT_QUOTA, partitions).map(|()| topic)

@@ -1,0 +1,121 @@
+//! Delivers the committed records of topics to other topics, exchanges and queues, exactly once.
+//!
+//! The leader of each partition sends copies to a store, which commits them together with a cursor. It accepts only copies that start at
+//! that cursor, so a new leader or a repeated command adds nothing twice. The store holds each copy until it is due, and then transfers it.
+
+mod copies;
+mod feeder;
+mod supervisor;
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Context;
+use model::ErrorCode;
+use queue_types::{
+    Command, FeedCommand, FeedKey, Outcome, QueueRef, StoreId, TopicCommand, TopicOutcome, TopicPartition,
+};
+use replication::lane::PartitionKey;
+use runtime::{Clock, Effects};
+
+pub(crate) use self::supervisor::start;
+use crate::config::delivery::DeliverTo;
+use crate::metadata::{ControllerError, MetadataImage};
+use crate::partitions::features::ensure_bridges;
+use crate::queues::gateway::{self, Client, QueueError};
+use crate::queues::streams;
+use crate::shard::services::ShardServices;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a request waits for the store to get the records that were committed before it.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
+
+/// Asks only for the status.
+const PROBE: FeedCommand = FeedCommand::List { from: 0, limit: 0 };
+
+/// A connection to the state of one feed.
+struct FeedClient<E: Effects> {
+    client: Client<E>,
+    store: StoreId,
+    key: FeedKey,
+}
+
+fn store_of(image: &MetadataImage, key: PartitionKey) -> Option<StoreId> {
+    let name = [&key.topic.0[..], &key.partition.0.to_be_bytes()].concat();
+    gateway::store_for(image, &name).filter(|_| image.has_bridges())
+}
+
+impl<E: Effects> FeedClient<E> {
+    /// The feed of a `queue` is in that queue's store.
+    async fn connect(
+        shard: &Rc<ShardServices<E>>,
+        key: PartitionKey,
+        queue: Option<QueueRef>,
+    ) -> anyhow::Result<Self> {
+        Box::pin(ensure_bridges(shard)).await?;
+        Box::pin(gateway::ensure_stores(shard)).await?;
+        let store = queue
+            .map(|it| it.store)
+            .or_else(|| store_of(&shard.image(), key))
+            .context("there are no queue stores yet")?;
+        let partition = TopicPartition { topic: key.topic.0, index: key.partition.0 };
+        Ok(Self {
+            client: Client::new(shard),
+            store,
+            key: FeedKey { partition, queue: queue.map(|it| it.id) },
+        })
+    }
+
+    async fn call(&self, command: FeedCommand) -> Result<TopicOutcome, QueueError> {
+        let command = Command::Topic(Box::new(TopicCommand::Feed(self.key, command)));
+        Ok(match self.client.call(self.store, command).await? {
+            Some(Outcome::Topic(outcome)) => *outcome,
+            _ => TopicOutcome::Unknown,
+        })
+    }
+
+    /// Send a command, and return the cursor after it, unless the feed has no state.
+    async fn cursor_after(&self, command: FeedCommand) -> Result<Option<i64>, QueueError> {
+        let TopicOutcome::Feed(status) = self.call(command).await? else { return Ok(None) };
+        Ok(Some(status.cursor.cast_signed()))
+    }
+}
+
+/// List or cancel waiting records for an operator. Also returns the number of committed offsets that the store does not have yet.
+pub(crate) async fn request<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    key: PartitionKey,
+    command: FeedCommand,
+) -> Result<(TopicOutcome, u64), ControllerError> {
+    let (clock, image) = (shard.effects.clock(), shard.image());
+    let is_fed = image.topic_by_id(key.topic).is_some_and(|topic| DeliverTo::of(&topic.configs).is_some());
+    if !is_fed && store_of(&image, key).is_none() {
+        return Ok((TopicOutcome::Unknown, 0));
+    }
+    let asking = pin!(async {
+        let (feed, mut unread) = (FeedClient::connect(shard, key, None).await?, 0);
+        let deadline = clock.now() + CATCH_UP_TIMEOUT;
+        if is_fed && let Some(committed) = streams::committed_range(shard, key, None, deadline).await {
+            loop {
+                let cursor = feed.cursor_after(PROBE).await?.unwrap_or(0).max(committed.start.0);
+                unread = u64::try_from(committed.end.0 - cursor).unwrap_or(0);
+                if unread == 0 || clock.now() >= deadline {
+                    break;
+                }
+                clock.sleep(CATCH_UP_PAUSE).await;
+            }
+        }
+        anyhow::Ok((feed.call(command).await?, unread))
+    });
+    let problem = match clock.finish_by(clock.now() + REQUEST_TIMEOUT, asking).await {
+        Some(Ok(answer)) => return Ok(answer),
+        Some(Err(error)) => error.to_string(),
+        None => "it did not respond".to_owned(),
+    };
+    Err(ControllerError::new(
+        ErrorCode::RequestTimedOut,
+        format!("The store of the scheduled records is unavailable: {problem}."),
+    ))
+}
