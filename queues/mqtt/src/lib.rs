@@ -7,6 +7,8 @@ mod packet;
 mod property;
 mod reason;
 pub mod server;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod topic;
 mod websocket;
 

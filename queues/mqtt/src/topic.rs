@@ -5,7 +5,7 @@ use queue_types::QueueHeaders;
 use crate::reason::require;
 use crate::{Error, Reason};
 
-/// The most levels of a name or a filter, as in Mosquitto.
+/// The most levels of a name or a filter from a client, as in Mosquitto.
 pub const LEVELS_MAX: usize = 201;
 
 fn has_wildcard(text: &str) -> bool {
@@ -13,7 +13,7 @@ fn has_wildcard(text: &str) -> bool {
 }
 
 #[inline]
-fn check_depth(text: &str, reason: Reason) -> Result<(), Error> {
+pub(crate) fn check_depth(text: &str, reason: Reason) -> Result<(), Error> {
     if text.len() >= LEVELS_MAX && text.split('/').nth(LEVELS_MAX).is_some() {
         return Err(reason.because(format!("the topic has more than {LEVELS_MAX} levels")));
     }
@@ -24,8 +24,7 @@ fn check_depth(text: &str, reason: Reason) -> Result<(), Error> {
 #[inline]
 pub fn check_name(name: &str) -> Result<(), Error> {
     require(!name.is_empty(), Reason::PROTOCOL_ERROR, "the topic name is empty")?;
-    require(!has_wildcard(name), Reason::MALFORMED_PACKET, "a topic name must not contain + or #")?;
-    check_depth(name, Reason::TOPIC_NAME_INVALID)
+    require(!has_wildcard(name), Reason::MALFORMED_PACKET, "a topic name must not contain + or #")
 }
 
 /// Check the filter of a subscription, which may be shared.

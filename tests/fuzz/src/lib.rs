@@ -45,6 +45,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "security_settings", case: targets::security_settings::case, cost: 10 },
     Target { name: "amqp_fields", case: targets::amqp_fields::case, cost: 1 },
     Target { name: "amqp_connection", case: targets::amqp_connection::case, cost: 10 },
+    Target { name: "mqtt_packets", case: targets::mqtt_packets::case, cost: 1 },
+    Target { name: "mqtt_connection", case: targets::mqtt_connection::case, cost: 10 },
+    Target { name: "message_forms", case: targets::message_forms::case, cost: 20 },
 ];
 
 /// Run `cases` cases of a target, from `seed` on.

@@ -43,6 +43,9 @@ impl<'a> Packet<'a> {
             let id = read_id(rest)?;
             read_ending(rest, version, kind).map(|(reason, properties)| Ack { id, reason, properties })
         };
+        // The standard names no code for this. Mosquitto's differs from that for other packets.
+        let lacks_id = matches!(kind, SUBSCRIBE | UNSUBSCRIBE) && rest.starts_with(&[0, 0]);
+        require(!lacks_id, MALFORMED, "the packet identifier is 0")?;
         let packet = match kind {
             CONNECT => Self::Connect(Box::new(read_connect(rest)?)),
             CONNACK => Self::ConnAck {

@@ -75,7 +75,7 @@ impl Connection {
         {
             host.release_window(origin, delivery.message.as_bytes().len());
         } else {
-            // An exchange that has begun must be finished.
+            // A QoS 2 exchange that has begun must be finished, so `try_send` decides on redeliveries.
             let has_begun = delivery.redelivered && !origin.is_shared();
             let expires_ms = if has_begun { u64::MAX } else { self.expires_ms(&delivery.message) };
             self.waiting.bytes += delivery.message.as_bytes().len();
@@ -134,6 +134,11 @@ impl Connection {
             Stage::AwaitsPuback => 1,
             Stage::AwaitsPubrec | Stage::AwaitsPubcomp => 2,
         };
+        if delivery.redelivered && qos < 2 && publish.expiry_s == Some(0) {
+            host.report(Report::Expired);
+            host.settle(origin, entry, Settlement::Ack);
+            return true;
+        }
         if !self.has_window(qos) {
             return false;
         }

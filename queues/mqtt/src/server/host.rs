@@ -11,8 +11,13 @@ use crate::{Error, Options, Reason, Version};
 
 /// The broker, as one connection sees it. No call blocks, and calls take effect in their order.
 pub trait Host {
-    /// Whether to accept a WebSocket upgrade with these `Origin` and `Host` headers.
-    fn allows_origin(&mut self, origin: &str, host: &str) -> bool;
+    /// A web page has opened this connection, with these `Origin` and `Host` headers. Its CONNECT follows.
+    fn note_origin(&mut self, origin: &str, host: &str) {
+        self.allows_origin(origin, host);
+    }
+    fn allows_origin(&mut self, _: &str, _: &str) -> bool {
+        true
+    }
     /// A client id that is unique in the cluster, for a client that has none.
     fn assign_client_id(&mut self) -> String;
     /// Start a request, and call [`super::Connection::complete`] later. There is one at a time.

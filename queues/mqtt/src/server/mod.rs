@@ -14,6 +14,8 @@ mod receipts;
 mod receiving;
 mod retained;
 mod subscribing;
+#[cfg(test)]
+mod tests;
 mod timers;
 
 use bytes::Bytes;

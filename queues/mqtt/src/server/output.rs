@@ -37,7 +37,7 @@ pub(super) struct Outgoing<'a> {
     owner: &'a Bytes,
     pub(super) envelope: MqttEnvelope<'a>,
     pub(super) payload: &'a [u8],
-    expiry_s: Option<u32>,
+    pub(super) expiry_s: Option<u32>,
     pub(super) subscription_ids: &'a [u32],
     pub(super) id: u16,
     pub(super) dup: bool,

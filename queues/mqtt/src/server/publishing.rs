@@ -121,6 +121,7 @@ pub(super) fn prepare<'a>(
     unix_ms: i64,
 ) -> Result<(&'a str, u64), Error> {
     let (delay_ms, name) = topic::split_delay(name)?;
+    topic::check_depth(name, Reason::TOPIC_NAME_INVALID)?;
     let is_reserved =
         name.starts_with('$') && matches!(name.split('/').next(), Some("$SYS" | "$share" | "$delayed"));
     require(!is_reserved, Reason::NOT_AUTHORIZED, "the topics $SYS, $share and $delayed are reserved")?;

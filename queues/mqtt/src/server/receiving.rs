@@ -60,7 +60,7 @@ impl Connection {
             if !self.wants_input() {
                 break;
             }
-            match websocket.read(input, &mut |origin, name| host.allows_origin(origin, name)) {
+            match websocket.read(input, &mut |origin, name| host.note_origin(origin, name)) {
                 Err(error) => self.close(host, &error),
                 Ok(_) if websocket.is_closed() => self.disconnect(host),
                 Ok(true) => {}

@@ -1,5 +1,7 @@
 //! The server's side of WebSocket (RFC 6455), as a byte stream. Frames are unmasked as they arrive, so their size costs nothing.
 
+#[cfg(test)]
+mod tests;
 mod upgrade;
 
 use std::mem::take;
@@ -76,10 +78,10 @@ impl WebSocket {
     pub(crate) fn read(
         &mut self,
         input: &mut &[u8],
-        allows_origin: &mut dyn FnMut(&str, &str) -> bool,
+        note_origin: &mut dyn FnMut(&str, &str),
     ) -> Result<bool, Error> {
         if self.state == State::Upgrading {
-            let Some(answer) = upgrade::answer(input, allows_origin) else { return Ok(false) };
+            let Some(answer) = upgrade::answer(input, note_origin) else { return Ok(false) };
             self.state = if answer.is_ok() { State::Open } else { State::Closed };
             self.response = upgrade::response(&answer).into();
             return answer.map(|_| true).map_err(|refusal| Reason::PROTOCOL_ERROR.because(refusal.text));

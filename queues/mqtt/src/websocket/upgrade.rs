@@ -26,14 +26,14 @@ pub(super) struct Refusal {
 /// Take the request off `input` and decide on it, or return `None` if it is incomplete.
 pub(super) fn answer(
     input: &mut &[u8],
-    allows_origin: &mut dyn FnMut(&str, &str) -> bool,
+    note_origin: &mut dyn FnMut(&str, &str),
 ) -> Option<Result<Accepted, Refusal>> {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = Request::new(&mut headers);
     Some(match request.parse(&input[..input.len().min(REQUEST_BYTES_MAX)]) {
         Ok(Status::Complete(bytes)) => {
             *input = &input[bytes..];
-            check(&request, allows_origin)
+            check(&request, note_origin)
         }
         Ok(Status::Partial) if input.len() < REQUEST_BYTES_MAX => return None,
         Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => Err(Refusal {
@@ -44,10 +44,7 @@ pub(super) fn answer(
     })
 }
 
-fn check(
-    request: &Request<'_, '_>,
-    allows_origin: &mut dyn FnMut(&str, &str) -> bool,
-) -> Result<Accepted, Refusal> {
+fn check(request: &Request<'_, '_>, note_origin: &mut dyn FnMut(&str, &str)) -> Result<Accepted, Refusal> {
     let values = |name: &'static str| {
         let named = request.headers.iter().filter(move |header| header.name.eq_ignore_ascii_case(name));
         named.map(|header| str::from_utf8(header.value).unwrap_or("invalid"))
@@ -72,12 +69,7 @@ fn check(
         "the WebSocket subprotocol must be mqtt",
     )?;
     let host = values("Host").next().unwrap_or_default();
-    let is_allowed = values("Origin").all(|origin| allows_origin(origin, host));
-    require(
-        is_allowed,
-        "403 Forbidden",
-        "the broker does not accept WebSocket connections from this origin",
-    )?;
+    values("Origin").for_each(|origin| note_origin(origin, host));
     let digest = Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize();
     Ok(Accepted { digest: BASE64_STANDARD.encode(digest), subprotocol })
 }
