@@ -190,7 +190,10 @@ impl Visit<'_> {
         if is_connected.is_none() {
             self.drop_locks();
         }
-        self.check_deadlines();
+        // Until the owner resumes or is fenced, it is not known whether a timeout is the fault of a consumer.
+        if is_connected != Some(false) {
+            self.check_deadlines();
+        }
         self.expire();
         self.drop_unwanted_dead();
         if is_connected == Some(true) {

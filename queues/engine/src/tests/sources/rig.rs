@@ -87,7 +87,7 @@ impl Rig {
         Self { rng, has_faults: true, ..Self::new(config) }
     }
 
-    const fn now(&self) -> Now {
+    pub(super) const fn now(&self) -> Now {
         Now { monotonic_us: self.now_ms * 1000, wall_us: self.now_ms.cast_signed() * 1000 }
     }
 

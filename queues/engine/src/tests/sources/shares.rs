@@ -156,3 +156,15 @@ fn state_is_listed_and_ends_with_its_group_or_topic() {
     }
     assert!(kept.eq(listed) && it.node.store.stats().memory_bytes < 300 * 1000);
 }
+
+#[test]
+fn a_lock_that_times_out_while_all_brokers_are_down_does_not_count() {
+    let mut it = opened();
+    it.step(&[feed(0, 5), take(1, 5)]);
+    it.now_ms += 2 * opening().settings.lock_ms;
+    it.fail_over();
+    it.node.poll(it.now(), &it.topology);
+    it.restart_sender();
+    it.share(ShareCommand::Open(opening()));
+    assert_eq!(it.step(&[take(1, 5)]), taken(0..5, 1));
+}
