@@ -18,6 +18,7 @@ pub mod mesh;
 pub mod metadata;
 pub mod metrics;
 mod mutant;
+mod mqtt;
 pub mod node;
 pub mod partitions;
 pub mod peers;

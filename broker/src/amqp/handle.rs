@@ -4,13 +4,13 @@ use std::cell::{Cell, OnceCell, RefCell};
 
 use ::amqp::server::{ChannelStatus, Connection, Settings};
 use ::amqp::{Code, Exception};
-use futures_util::task::AtomicWaker;
-use runtime::{Clock, Effects, Monotonic};
+use runtime::{Effects, Monotonic};
 use security::Principal;
 
 use crate::listeners::connections::OpenConnection;
 use crate::listeners::session::Session;
 use crate::queues::access::User;
+use crate::queues::connection::Status;
 use crate::queues::registry::{self, ChannelInfo, ConnectionInfo, ConsumerInfo};
 use crate::shard::services::ShardServices;
 use crate::transport::slow_arrivals::Arrival;
@@ -21,16 +21,9 @@ pub(super) struct Handle {
     pub(super) protocol: RefCell<Connection>,
     pub(super) user: OnceCell<User>,
     pub(super) vhost: OnceCell<String>,
-    pub(super) waker: AtomicWaker,
+    pub(super) status: Status,
     /// Why the connection is to be closed in its next turn.
     pub(super) close_reason: Cell<Option<Exception>>,
-    pub(super) is_aborted: Cell<bool>,
-    pub(super) is_drained: Cell<bool>,
-    /// Since when it has held request memory, less the time that it waited for more, and how much it holds.
-    pub(super) arriving: Cell<Option<(Monotonic, usize)>>,
-    pub(super) received_bytes: Cell<u64>,
-    pub(super) sent_bytes: Cell<u64>,
-    connected_at_ms: u64,
 }
 
 impl Handle {
@@ -46,30 +39,28 @@ impl Handle {
             transaction_bytes_max: config.amqp_transaction_bytes_max(),
         };
         Self {
+            status: Status::new(session.connection_id, shard.effects.clock()),
             session,
             protocol: RefCell::new(Connection::new(settings)),
             user: OnceCell::new(),
             vhost: OnceCell::new(),
-            waker: AtomicWaker::new(),
             close_reason: Cell::new(None),
-            is_aborted: Cell::new(false),
-            is_drained: Cell::new(false),
-            arriving: Cell::new(None),
-            received_bytes: Cell::new(0),
-            sent_bytes: Cell::new(0),
-            connected_at_ms: shard.effects.clock().unix_ms().try_into().unwrap_or(0),
         }
     }
 
     pub(super) fn close_with(&self, exception: Exception) {
         self.close_reason.set(Some(exception));
-        self.waker.wake();
+        self.status.waker.wake();
     }
 }
 
 impl OpenConnection for Handle {
-    fn session(&self) -> &Session {
-        &self.session
+    fn listener(&self) -> &str {
+        &self.session.listener
+    }
+
+    fn client(&self) -> (std::net::SocketAddr, String) {
+        (self.session.peer_addr, self.session.to_string())
     }
 
     /// A consumer may wait for days, so heartbeats take the place of `connections.max.idle.ms`.
@@ -83,8 +74,7 @@ impl OpenConnection for Handle {
     }
 
     fn arrival(&self, now: Monotonic) -> Option<Arrival> {
-        let (since, bytes) = self.arriving.get().filter(|_| !self.is_aborted.get())?;
-        Some(Arrival { connection_id: self.session.connection_id, bytes, received_for: now.since(since) })
+        self.status.arrival(now)
     }
 
     fn drain(&self) {
@@ -92,12 +82,11 @@ impl OpenConnection for Handle {
     }
 
     fn is_drained(&self) -> bool {
-        self.is_drained.get()
+        self.status.is_drained.get()
     }
 
     fn abort(&self) {
-        self.is_aborted.set(true);
-        self.waker.wake();
+        self.status.abort();
     }
 }
 
@@ -114,15 +103,19 @@ impl registry::Client for Handle {
             mechanism: peer.mechanism.into(),
             tls: self.session.login.borrow().is_encrypted,
             blocked: protocol.is_blocked(),
-            connected_at_ms: self.connected_at_ms,
+            connected_at_ms: self.status.connected_at_ms,
             heartbeat_s: peer.heartbeat_s,
             frame_max: peer.frame_max,
             channel_max: peer.channel_max,
             client_properties: peer.properties,
-            received_bytes: self.received_bytes.get(),
-            sent_bytes: self.sent_bytes.get(),
+            received_bytes: self.status.received_bytes.get(),
+            sent_bytes: self.status.sent_bytes.get(),
             channels: protocol.channels().map(describe_channel).collect(),
         }
+    }
+
+    fn login(&self) -> Option<(&User, &str)> {
+        Some((self.user.get()?, self.vhost.get()?))
     }
 
     fn close(&self, reason: &str) {

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use ::amqp::server::{ChannelId, Connection, Host, Origin, Request, Response, Route};
 use ::amqp::{Code, Exception};
@@ -13,16 +12,13 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use queue_types::{BlockReason, Delivery, EntryId, Envelope, Message, Settlement, TableView};
-use runtime::{Clock, Effects, Monotonic};
+use runtime::{Clock, Effects};
 
 use super::consumers::StreamConsumer;
 use super::requests::{Cancel, Outcome, Services, lost, refused};
+use crate::queues::connection::PublishRun;
 use crate::queues::gateway::{Confirm, Consumer, Event};
 use crate::queues::topology::{self, View};
-
-/// Routing can be slow, so a run of publishes is interrupted after this long.
-const PUBLISH_TIME_MAX: Duration = Duration::from_micros(500);
-const PUBLISHES_PER_CLOCK_READ: u32 = 16;
 
 pub(super) struct BrokerHost<E: Effects> {
     services: Rc<Services<E>>,
@@ -30,9 +26,7 @@ pub(super) struct BrokerHost<E: Effects> {
     /// The table for the frames that are being processed, or the wait for one.
     table: Option<Rc<RoutingTable>>,
     table_wait: Option<LocalBoxFuture<'static, ()>>,
-    /// The length of the current run of publishes, and when it has to end.
-    publishes: u32,
-    publish_until: Option<Monotonic>,
+    run: PublishRun,
     requests: FuturesUnordered<LocalBoxFuture<'static, (u16, Outcome)>>,
     /// For the next request to wait for.
     cancels: Vec<Cancel>,
@@ -50,8 +44,7 @@ impl<E: Effects> BrokerHost<E> {
             view: topology::view(&services.shard),
             table: None,
             table_wait: None,
-            publishes: 0,
-            publish_until: None,
+            run: PublishRun::default(),
             requests: FuturesUnordered::new(),
             cancels: Vec::new(),
             events: VecDeque::new(),
@@ -68,16 +61,7 @@ impl<E: Effects> BrokerHost<E> {
 
     /// A table is only valid within the turn in which it was taken.
     pub(super) fn end_publishing(&mut self) {
-        (self.table, self.publishes, self.publish_until) = (None, 0, None);
-    }
-
-    fn is_out_of_time(&mut self) -> bool {
-        self.publishes += 1;
-        // The early reads keep a run short if every publish is slow.
-        (matches!(self.publishes, 2 | 3) || self.publishes.is_multiple_of(PUBLISHES_PER_CLOCK_READ)) && {
-            let now = self.services.shard.effects.clock().now();
-            now > *self.publish_until.get_or_insert(now + PUBLISH_TIME_MAX)
-        }
+        (self.table, self.run) = (None, PublishRun::default());
     }
 
     /// Give the state machine all responses, events and stream messages that are ready.
@@ -135,7 +119,7 @@ impl<E: Effects> BrokerHost<E> {
                 BlockReason::Memory => "low on memory",
                 BlockReason::Replicas => "too few replicas are in sync",
             })),
-            Event::Writable => {}
+            Event::Writable | Event::Answered { .. } | Event::Store { .. } | Event::Resumed { .. } => {}
             Event::Lost => protocol.close(self, &lost()),
         }
     }
@@ -161,7 +145,7 @@ const fn unqueued(message: Message) -> Delivery {
 
 impl<E: Effects> Host for BrokerHost<E> {
     fn may_publish(&mut self) -> bool {
-        if self.is_out_of_time() {
+        if self.run.is_out_of_time(self.services.shard.effects.clock()) {
             self.has_new_work = true;
             return false;
         }
@@ -192,6 +176,10 @@ impl<E: Effects> Host for BrokerHost<E> {
         user.check_publish(shard, vhost, envelope.exchange)?;
         table.route_publish(vhost, envelope, headers, &mut route.targets).map_err(refused)?;
         user.check_targets(shard, &route.targets)?;
+        if let Some(headers) = headers {
+            queue_types::delay_targets(headers, || shard.effects.clock().unix_ms(), &mut route.targets)
+                .map_err(|error| Code::PreconditionFailed.because(error.to_string()))?;
+        }
         route.table = table.version();
         services.counters.published.update(|count| count + 1);
         services.counters.unroutable.update(|count| count + u64::from(route.targets.is_empty()));

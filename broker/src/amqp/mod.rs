@@ -6,11 +6,7 @@ mod definitions;
 mod driver;
 mod handle;
 mod host;
-mod memory;
 mod requests;
-mod socket;
-mod unsent;
-mod watch;
 
 use std::rc::Rc;
 
@@ -20,6 +16,7 @@ use self::driver::Driver;
 use self::handle::Handle;
 use crate::listeners::connections::{Connections, OpenConnection};
 use crate::listeners::protocol::{Admitted, Protocol};
+use crate::queues::connection;
 use crate::shard::services::ShardServices;
 use crate::transport::Transport;
 
@@ -34,7 +31,7 @@ impl Protocol for Amqp {
     ) -> (Rc<dyn OpenConnection>, impl Future<Output = ()> + use<E, T>) {
         let Admitted { transport, session, slot, received } = admitted;
         let handle = Rc::new(Handle::new(shard, session));
-        let driver = Box::new(Driver::new(shard, connections, &handle, received));
-        (handle, socket::serve(driver, transport, slot))
+        let driver = Driver::new(shard, connections, &handle, received);
+        (handle, connection::serve(Box::new((driver, transport, slot))))
     }
 }

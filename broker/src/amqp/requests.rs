@@ -13,10 +13,10 @@ use runtime::{Clock, Effects};
 
 use super::consumers::StreamConsumer;
 use super::handle::Handle;
-use super::unsent::Unsent;
 use crate::listeners::connections::Connections;
 use crate::metrics::AmqpCounters;
 use crate::queues::access::{self, Credentials, Denied, LoginError, Role, User};
+use crate::queues::connection::{Served, Status, Unsent};
 use crate::queues::gateway::{Client, FlushScope, QueueError, ReplyAddress, Transaction};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
@@ -35,9 +35,7 @@ pub(super) struct Services<E: Effects> {
     pub(super) streams: RefCell<BTreeMap<u64, StreamConsumer>>,
     pub(super) next_stream: Cell<u64>,
     pub(super) replies: RefCell<Vec<ReplyAddress>>,
-    /// The total of the shard, and this connection's share of it.
     pub(super) unsent: Rc<Unsent>,
-    pub(super) unsent_bytes: Cell<usize>,
 }
 
 impl<E: Effects> Services<E> {
@@ -56,7 +54,6 @@ impl<E: Effects> Services<E> {
             next_stream: Cell::new(0),
             replies: RefCell::default(),
             unsent: shard.extension(Unsent::default),
-            unsent_bytes: Cell::new(0),
         }
     }
 
@@ -181,6 +178,35 @@ impl<E: Effects> Services<E> {
         match error {
             QueueError::Lost => lost(),
             error => refused(error.for_queue(self.vhost(), name)),
+        }
+    }
+}
+
+impl<E: Effects> Served<E> for Services<E> {
+    fn shard(&self) -> &ShardServices<E> {
+        &self.shard
+    }
+
+    fn connections(&self) -> &Connections {
+        &self.connections
+    }
+
+    fn status(&self) -> &Status {
+        &self.handle.status
+    }
+
+    fn close_for_memory(&self, bytes: usize) {
+        let text = format!("no memory for {bytes} bytes of incomplete or uncommitted messages");
+        self.handle.close_with(Code::ResourceError.because(text));
+    }
+
+    fn report_stall(&self) {
+        self.counters.connection_errors.update(|count| count + 1);
+        if let Some(left_out) = self.connections.closing_lines.next(self.shard.effects.clock().now()) {
+            let (peer, unsent_bytes) = (self.handle.session.peer_addr, self.status().unsent_bytes.get());
+            let reason =
+                "memory for deliveries is short and the client does not read; lower its prefetch count";
+            tracing::warn!(%peer, unsent_bytes, reason, left_out, "closing AMQP connection");
         }
     }
 }

@@ -107,6 +107,8 @@ pub(crate) struct QueueBanner<'a> {
     pub(crate) addresses: &'a [(&'static ListenerKind, SocketAddr)],
     /// The user that has the password `guest`.
     pub(crate) guest: Option<&'a str>,
+    /// MQTT clients need no login.
+    pub(crate) is_mqtt_open: bool,
 }
 
 impl QueueBanner<'_> {
@@ -123,6 +125,10 @@ impl fmt::Display for QueueBanner<'_> {
             if let Some(urls) = self.urls(protocol) {
                 writeln!(formatter, "  {label:<10} {urls}{login}")?;
             }
+        }
+        if let Some(urls) = self.urls(QueueProtocol::Mqtt) {
+            let login = if self.is_mqtt_open { " (no login needed)" } else { &login };
+            writeln!(formatter, "  {:<10} {urls}, also WebSocket{login}", "MQTT")?;
         }
         Ok(())
     }
@@ -145,6 +151,7 @@ impl Banner {
             admin = self.admin.as_deref().unwrap_or("off"),
             amqp = queues.urls(QueueProtocol::Amqp),
             management = queues.urls(QueueProtocol::Management),
+            mqtt = queues.urls(QueueProtocol::Mqtt),
             "started"
         );
     }

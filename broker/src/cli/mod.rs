@@ -29,7 +29,7 @@ pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
-pub use remote::{acl::AclArgs, queue::ExchangeArgs, queue::QueueArgs, user::UserArgs};
+pub use remote::{acl::AclArgs, queue::ExchangeArgs, queue::MqttArgs, queue::QueueArgs, user::UserArgs};
 pub use security_init::SecurityArgs;
 pub use serve_args::ServeArgs;
 
@@ -187,6 +187,8 @@ pub enum MoreCommands {
     Exchange(ExchangeArgs),
     /// List, change and explain ACLs.
     Acl(AclArgs),
+    /// List and delete MQTT sessions and retained messages.
+    Mqtt(MqttArgs),
 }
 
 impl MoreCommands {
@@ -199,6 +201,7 @@ impl MoreCommands {
             Self::Security(args) => args.run().map(|()| ExitCode::SUCCESS),
             Self::Queue(args) => args.run().map(|()| ExitCode::SUCCESS),
             Self::Exchange(args) => args.run().map(|()| ExitCode::SUCCESS),
+            Self::Mqtt(args) => args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => args.run(),
         }

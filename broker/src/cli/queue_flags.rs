@@ -5,7 +5,7 @@ use clap::{Arg, ArgMatches, Command};
 use super::ServeArgs;
 
 /// Names and help texts. A flag `a-b` stands for the setting `millrace.a.b`.
-const FLAGS: [(&str, &str); 4] = [
+const FLAGS: [(&str, &str); 6] = [
     (
         "amqp-listen",
         "Address for AMQP 0-9-1; empty disables it [default: 127.0.0.1:5672, unless listeners or security are configured]",
@@ -16,6 +16,11 @@ const FLAGS: [(&str, &str); 4] = [
         "Address for the management HTTP API; empty disables it [default: 127.0.0.1:15672, unless listeners or security are configured]",
     ),
     ("management-tls-listen", "Address for the management API over TLS"),
+    (
+        "mqtt-listen",
+        "Address for MQTT over TCP and WebSocket; empty disables it [default: 127.0.0.1:1883, unless listeners or security are configured]",
+    ),
+    ("mqtt-tls-listen", "Address for MQTT over TLS"),
 ];
 
 /// Add the flags to `command`, and to each of its subcommands that takes the flags of `serve`.

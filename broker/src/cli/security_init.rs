@@ -49,6 +49,9 @@ struct InitArgs {
     /// Also serve the management API over TLS on this port, usually 15671.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     management_port: Option<u16>,
+    /// Also serve MQTT over TLS on this port, usually 8883.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    mqtt_port: Option<u16>,
     /// How many days the certificates are valid.
     #[arg(long, default_value_t = 3_650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
@@ -138,7 +141,9 @@ impl InitArgs {
         let replicas = self.hosts.len().min(3);
         // A name may resolve to an address that the machine does not have, as behind NAT.
         let bound = if host.parse::<IpAddr>().is_ok() { host } else { "" };
-        let for_queues = [("amqp", self.amqp_port), ("management", self.management_port)].into_iter();
+        let for_queues =
+            [("amqp", self.amqp_port), ("management", self.management_port), ("mqtt", self.mqtt_port)]
+                .into_iter();
         let for_queues = for_queues.filter_map(|(name, port)| {
             Some(format!("millrace.{name}.tls.listen={}\n", address(bound, port?)))
         });

@@ -55,6 +55,7 @@ typed_settings! {
     amqp_handshake_timeout: Duration = "millrace.login.timeout.ms" by milliseconds;
     amqp_heartbeat_seconds: u32 = "millrace.amqp.heartbeat.seconds" by u32;
     chosen_message_bytes_max: usize = "millrace.amqp.message.max.bytes" by usize;
+    chosen_packet_bytes_max: usize = "millrace.mqtt.packet.max.bytes" by usize;
     chosen_transaction_bytes_max: usize = "millrace.amqp.transaction.max.bytes" by usize;
     auto_create_topics: bool = "auto.create.topics.enable" by boolean;
     broker_session: Duration = "broker.session.timeout.ms" by milliseconds;
@@ -90,6 +91,9 @@ typed_settings! {
     leader_bytes_per_s: u64 = "leader.replication.throttled.rate" by u64;
     login_timeout: Duration = "millrace.login.timeout.ms" by milliseconds;
     max_connections: usize = "max.connections" by usize;
+    mqtt_backlog_bytes: u64 = "millrace.mqtt.session.backlog.bytes" by u64;
+    mqtt_backlog_messages: u64 = "millrace.mqtt.session.backlog.messages" by u64;
+    mqtt_session_expiry_max_s: u64 = "millrace.mqtt.session.expiry.max.seconds" by u64;
     memory_per_shard_bytes: usize = "millrace.memory.per.shard.bytes" by usize;
     metadata_retention: Option<Duration> = "metadata.max.retention.ms" by optional_milliseconds;
     metadata_retention_bytes: Option<u64> = "metadata.max.retention.bytes" by optional_u64;

@@ -40,6 +40,8 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("delete.topic.enable", Boolean, "true", "Whether topics can be deleted.").high(),
     Definition::broker("durability", String, "quorum-fsync", "The durability of topics that do not set their own.")
         .rule(OneOf(DURABILITIES)).cluster_wide().high(),
+    Definition::broker("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", "Whether the broker creates a share group's dead-letter topic if it does not exist.").cluster_wide(),
+    Definition::broker("errors.deadletterqueue.topic.name.prefix", String, "dlq.", "The prefix that the dead-letter topics of share groups must have. If it is empty, any name is allowed.").cluster_wide(),
     Definition::broker("fetch.max.bytes", Int, "57671680", "Maximum size of a fetch response. A lower limit in the request applies instead.")
         .rule(AtLeast(1024)),
     Definition::broker("follower.replication.throttled.rate", Long, "9223372036854775807", "Maximum bytes per second that this broker receives for all replicas in follower.replication.throttled.replicas.").rule(AtLeast(0)).cluster_wide(),
@@ -168,6 +170,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.quorum.voters", Int, "3", "How many nodes are promoted to voters of the metadata quorum automatically: 1, 3 or 5. Unless it is set, it is 5 if the quorum settings list five or more controllers. Lowering it removes no voter; use kafka-metadata-quorum remove-controller for that.").rule(Between(1, 5)).cluster_wide(),
     Definition::broker("millrace.quorum.votes", Boolean, "true", "Whether this broker may vote in the metadata quorum. Applies only as a dynamic setting, which the remove-controller and add-controller commands of kafka-metadata-quorum change.").per_broker().low(),
     Definition::broker("millrace.read.cache.bytes.per.shard", Long, "-1", "Size of each shard's cache for data read from disk, in addition to millrace.memory.per.shard.bytes. Data that is not read again within a minute is evicted. -1 divides an eighth of the machine's or the cgroup's memory among the shards. 0 disables the cache.").rule(AtLeast(-1)),
+    Definition::broker("millrace.share.stores.enable", Boolean, "true", "Whether share groups move their state to queue stores. If false, only groups that need dead letters, backoff or record headers do."),
     Definition::broker("millrace.spin.us", Int, "5", "How long an idle shard polls for work before it sleeps. 0 disables polling.").rule(Between(0, 10_000)),
     Definition::broker("millrace.stall.us", Int, "1000", "A task that blocks its shard for longer than this is counted as a stall.").rule(AtLeast(1)).low(),
     Definition::broker("millrace.start.eager.partitions.max", Int, "1000", "A single broker with more partitions than this starts listening before their logs are open. It opens them in the background, and those that clients ask for first.").rule(AtLeast(0)).low(),
@@ -193,7 +196,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("replica.selector.class", String, "", "Which replica consumers fetch from. With RackAwareReplicaSelector, a consumer that sets client.rack fetches from an in-sync replica with the same broker.rack. Otherwise consumers fetch from the leader.")
         .null().rule(OneOf(&[RACK_AWARE_SELECTOR, "org.apache.kafka.common.replica.LeaderSelector"])),
     Definition::broker("security.inter.broker.protocol", String, "PLAINTEXT", "Names the listener that brokers use to reach each other, if that is called after its protocol. inter.broker.listener.name takes precedence.").rule(OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
-    Definition::broker("socket.listen.backlog.size", Int, "50", "Maximum number of connections waiting to be accepted, per shard.").rule(AtLeast(1)),
+    Definition::broker("socket.listen.backlog.size", Int, "50", "Maximum number of connections waiting to be accepted, per shard. If it is not set, MQTT listeners use 4096.").rule(AtLeast(1)),
     Definition::broker("socket.request.max.bytes", Int, "104857600", "Maximum size of a request. A connection that announces a larger one is closed. If millrace.memory.per.shard.bytes was lowered to fit the machine, the default is a quarter of it.").rule(AtLeast(1)).high(),
     Definition::broker("telemetry.max.bytes", Int, "1048576", "Maximum size of the metrics that a client pushes in one request.").rule(AtLeast(1)).low(),
     Definition::broker("transaction.max.timeout.ms", Int, "900000", "The longest transaction timeout a producer may ask for.").rule(AtLeast(1)).high(),

@@ -98,6 +98,10 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             | "millrace.amqp.heartbeat.seconds"
             | "millrace.amqp.message.max.bytes"
             | "millrace.amqp.transaction.max.bytes"
+            | "millrace.mqtt.packet.max.bytes"
+            | "millrace.mqtt.session.backlog.bytes"
+            | "millrace.mqtt.session.backlog.messages"
+            | "millrace.mqtt.session.expiry.max.seconds"
             | "millrace.metrics.queues.max" => UpdateMode::ClusterWide,
             "durability"
             | "millrace.quorum.voters"

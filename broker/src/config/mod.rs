@@ -11,6 +11,7 @@ mod broker_definitions;
 mod cores;
 mod definition;
 mod definitions;
+pub(crate) mod delivery;
 mod describe;
 mod effective;
 mod environment;

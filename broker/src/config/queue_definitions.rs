@@ -1,7 +1,7 @@
-//! The settings for queues, AMQP and the management API.
+//! The settings for queues, AMQP, MQTT and the management API.
 
 use super::definition::Definition;
-use super::definition::Rule::{AtLeast, Between, BetweenOr, HostPortOrEmpty};
+use super::definition::Rule::{AtLeast, Between, BetweenOr, HostPortOrEmpty, OneOf};
 use super::definition::ValueType::{Int, List, Long, String};
 
 /// Rows in alphabetical order; a test says so.
@@ -11,7 +11,7 @@ pub(super) static QUEUES: &[Definition] = &[
     Definition::broker("millrace.amqp.consumer.timeout.ms", Long, "1800000", "A channel is closed when one of its deliveries stays unacknowledged for this long. A queue can override it with x-consumer-timeout.")
         .rule(Between(1, 3_153_600_000_000)).cluster_wide(),
     Definition::broker("millrace.amqp.default.password", String, "", "The password of the default user. If it is not set, the password is guest, but a broker with logins or ACLs has no default user.").secret(),
-    Definition::broker("millrace.amqp.default.user", String, "guest", "The name of the default user of AMQP and the management API, or empty for none."),
+    Definition::broker("millrace.amqp.default.user", String, "guest", "The name of the default user of AMQP, MQTT and the management API, or empty for none."),
     Definition::broker("millrace.amqp.frame.max.bytes", Int, "131072", "The maximum frame size that the broker offers to AMQP clients.").rule(Between(8192, 1_048_576)).low(),
     Definition::broker("millrace.amqp.heartbeat.seconds", Int, "60", "The heartbeat timeout that the broker proposes to AMQP clients. 0 proposes none.").rule(Between(0, 65_535)).cluster_wide(),
     Definition::broker("millrace.amqp.listen", String, "", "Where the broker listens for AMQP 0-9-1. If neither this, its TLS form, listeners nor any security is configured, it uses 127.0.0.1:5672 if that is free.").rule(HostPortOrEmpty).high(),
@@ -22,6 +22,14 @@ pub(super) static QUEUES: &[Definition] = &[
     Definition::broker("millrace.management.listen", String, "", "Where the management HTTP API listens. If neither this, its TLS form, listeners nor any security is configured, it uses 127.0.0.1:15672 if that is free.").rule(HostPortOrEmpty).high(),
     Definition::broker("millrace.management.tls.listen", String, "", "Where the management API listens for HTTPS. It reads the ssl.* settings as a listener named management_tls does.").rule(HostPortOrEmpty),
     Definition::broker("millrace.metrics.queues.max", Int, "200", "Maximum number of queues per shard that /metrics reports by name. Those with the most messages are taken. 0 disables these metrics.").rule(Between(0, 10_000)).cluster_wide(),
+    Definition::broker("millrace.mqtt.allow.anonymous", String, "auto", "Whether MQTT clients may connect without a login, as User:ANONYMOUS. auto allows it unless the broker has logins, ACLs or a changed default user password.").rule(OneOf(&["auto", "true", "false"])),
+    Definition::broker("millrace.mqtt.allowed.origins", List, "", "Origins of web pages that may use MQTT over WebSocket without a password, such as https://app.example, or * for all. Pages from localhost always may.").low(),
+    Definition::broker("millrace.mqtt.listen", String, "", "Where the broker listens for MQTT, over TCP and WebSocket. If neither this, its TLS form, listeners nor any security is configured, it uses 127.0.0.1:1883 if that is free.").rule(HostPortOrEmpty).high(),
+    Definition::broker("millrace.mqtt.packet.max.bytes", Int, "1048576", "Maximum size of an MQTT packet. A larger one closes the connection with 0x95. It is at most socket.request.max.bytes and a quarter of millrace.memory.per.shard.bytes.").rule(Between(128, 33_554_432)).cluster_wide(),
+    Definition::broker("millrace.mqtt.session.backlog.bytes", Long, "1073741824", "Maximum size of the messages that wait in one MQTT session. Further ones are dropped and counted.").rule(AtLeast(1)).cluster_wide(),
+    Definition::broker("millrace.mqtt.session.backlog.messages", Long, "1000000", "Maximum number of messages that wait in one MQTT session. Further ones are dropped and counted.").rule(AtLeast(1)).cluster_wide(),
+    Definition::broker("millrace.mqtt.session.expiry.max.seconds", Long, "604800", "How long an MQTT session may outlast its connection. Persistent sessions of MQTT 3 get this value. 4294967295 means no limit.").rule(Between(1, 4_294_967_295)).cluster_wide(),
+    Definition::broker("millrace.mqtt.tls.listen", String, "", "Where the broker listens for MQTT over TLS, with or without WebSocket. It reads the ssl.* settings as a listener named mqtt_tls does.").rule(HostPortOrEmpty),
     Definition::broker("millrace.queue.checkpoint.bytes", Long, "16777216", "A queue store writes a checkpoint after at least this much log. Less makes failover faster and writes more.").rule(AtLeast(1024)).low(),
     Definition::broker("millrace.queue.memory.per.shard.bytes", Long, "-1", "Memory for the state of the queues on each shard. -1 is an eighth of millrace.memory.per.shard.bytes.").rule(BetweenOr(65_536, 1 << 40, -1)),
     Definition::broker("millrace.queue.segment.bytes", Int, "67108864", "The segment size of the queue stores, which return disk space by segment. Applies when the stores are created.").rule(AtLeast(1_048_576)).low(),

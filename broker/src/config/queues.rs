@@ -11,6 +11,7 @@ use super::read::Reader;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueProtocol {
     Amqp,
+    Mqtt,
     Management,
 }
 
@@ -26,12 +27,17 @@ pub(crate) struct ListenerKind {
 }
 
 #[rustfmt::skip]
-pub(super) static KINDS: [ListenerKind; 4] = [
+pub(super) static KINDS: [ListenerKind; 6] = [
     ListenerKind { name: "amqp", key: "millrace.amqp.listen", protocol: QueueProtocol::Amqp, has_tls: false, default_port: Some(5672) },
     ListenerKind { name: "amqp_tls", key: "millrace.amqp.tls.listen", protocol: QueueProtocol::Amqp, has_tls: true, default_port: None },
     ListenerKind { name: "management", key: "millrace.management.listen", protocol: QueueProtocol::Management, has_tls: false, default_port: Some(15672) },
     ListenerKind { name: "management_tls", key: "millrace.management.tls.listen", protocol: QueueProtocol::Management, has_tls: true, default_port: None },
+    ListenerKind { name: "mqtt", key: "millrace.mqtt.listen", protocol: QueueProtocol::Mqtt, has_tls: false, default_port: Some(1883) },
+    ListenerKind { name: "mqtt_tls", key: "millrace.mqtt.tls.listen", protocol: QueueProtocol::Mqtt, has_tls: true, default_port: None },
 ];
+
+/// Devices reconnect in crowds, which Kafka's default of 50 would turn away.
+const MQTT_BACKLOG: u32 = 4096;
 
 impl ListenerKind {
     pub(crate) fn named(name: &str) -> Option<&'static Self> {
@@ -42,6 +48,7 @@ impl ListenerKind {
         let secure = if self.has_tls { "s" } else { "" };
         match self.protocol {
             QueueProtocol::Amqp => format!("amqp{secure}://{address}"),
+            QueueProtocol::Mqtt => format!("mqtt{secure}://{address}"),
             QueueProtocol::Management => format!("http{secure}://{address}/api/"),
         }
     }
@@ -92,6 +99,34 @@ impl BrokerConfig {
     /// `millrace.management.allowed.hosts`.
     pub(crate) fn management_allowed_hosts(&self) -> Vec<String> {
         Reader { layers: &self.layers }.list("millrace.management.allowed.hosts")
+    }
+
+    /// How many connections may wait to be accepted at a listener.
+    pub(crate) fn backlog_of(&self, listener: &str) -> u32 {
+        let is_mqtt = ListenerKind::named(listener).is_some_and(|it| it.protocol == QueueProtocol::Mqtt);
+        if is_mqtt && !self.is_set("socket.listen.backlog.size") {
+            MQTT_BACKLOG
+        } else {
+            self.socket_backlog()
+        }
+    }
+
+    /// Whether MQTT clients may connect without a login.
+    pub(crate) fn mqtt_allows_anonymous(&self) -> bool {
+        let chosen = Reader { layers: &self.layers }.optional_text("millrace.mqtt.allow.anonymous");
+        chosen.and_then(|it| it.parse().ok()).unwrap_or_else(|| self.security().is_open())
+    }
+
+    /// `millrace.mqtt.allowed.origins`.
+    pub(crate) fn mqtt_allowed_origins(&self) -> Vec<String> {
+        Reader { layers: &self.layers }.list("millrace.mqtt.allowed.origins")
+    }
+
+    /// The largest packet, within the same bounds as an AMQP message.
+    pub(crate) fn mqtt_packet_bytes_max(&self) -> usize {
+        self.chosen_packet_bytes_max()
+            .min(self.memory_per_shard_bytes() / 4)
+            .min(self.socket_request_bytes_max())
     }
 
     /// The largest body. It must fit into a shard's memory for requests, and its batch into that for appends.
@@ -145,9 +180,10 @@ mod tests {
             ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),
         ];
         for (settings, expected) in [
-            (&[][..], &[5672, 15672][..]),
-            (&[("millrace.amqp.listen", "")], &[15672]),
-            (&[("millrace.management.listen", ":1")], &[5672, 1]),
+            (&[][..], &[5672, 15672, 1883][..]),
+            (&[("millrace.amqp.listen", "")], &[15672, 1883]),
+            (&[("millrace.mqtt.listen", "")], &[5672, 15672]),
+            (&[("millrace.management.listen", ":1")], &[5672, 1, 1883]),
             (&[("listeners", "PLAINTEXT://:2")], &[]),
             (&[("listeners", "PLAINTEXT://:0"), ("millrace.amqp.listen", ":0")], &[0]),
             (&[("authorizer.class.name", AUTHORIZER)], &[]),

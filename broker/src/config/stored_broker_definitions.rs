@@ -36,8 +36,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("create.topic.policy.class.name", Class, "", NoJvm).null().low(),
     Definition::stored_broker("delete.records.purgatory.purge.interval.requests", Int, "1", KafkaInternal),
     Definition::stored_broker("early.start.listeners", List, "", NoController).null().high(),
-    Definition::stored_broker("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", OtherGroups).cluster_wide(),
-    Definition::stored_broker("errors.deadletterqueue.topic.name.prefix", String, "dlq.", OtherGroups).cluster_wide(),
     Definition::stored_broker("fetch.purgatory.purge.interval.requests", Int, "1000", KafkaInternal),
     Definition::stored_broker("follower.fetch.last.tiered.offset.enable", Boolean, "false", NoTieredStorage).cluster_wide(),
     Definition::stored_broker("group.consumer.assignors", List, "uniform,range", OtherGroups),

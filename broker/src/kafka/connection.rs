@@ -461,8 +461,12 @@ impl<E: Effects, T: Transport<E>> OpenConnection for Connection<E, T> {
         self.last_active.get()
     }
 
-    fn session(&self) -> &Session {
-        &self.session
+    fn listener(&self) -> &str {
+        &self.session.listener
+    }
+
+    fn client(&self) -> (std::net::SocketAddr, String) {
+        (self.session.peer_addr, self.session.to_string())
     }
 
     fn is_idle(&self, now: Monotonic) -> bool {

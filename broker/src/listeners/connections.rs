@@ -27,8 +27,10 @@ use crate::transport::slow_arrivals::{Arrival, too_slow};
 
 /// What the connections of a shard have in common, whatever their transport. For what is seldom done.
 pub(crate) trait OpenConnection {
-    /// What is known of the client.
-    fn session(&self) -> &Session;
+    /// The name of its listener.
+    fn listener(&self) -> &str;
+    /// The client's address and description, for the log.
+    fn client(&self) -> (SocketAddr, String);
     /// When it last received or sent something.
     fn last_active(&self) -> Monotonic;
     /// Whether no request is being worked on, and has not been for so long that its client has its answer.
@@ -116,7 +118,7 @@ impl Connections {
     pub(crate) async fn drain_queue_clients<E: Effects>(&self, shard: &ShardServices<E>) {
         self.refuses_queue_clients.set(true);
         let mut clients = self.all();
-        clients.retain(|it| self.refuses(&it.session().listener));
+        clients.retain(|it| self.refuses(it.listener()));
         clients.iter().for_each(|it| it.drain());
         let clients: Vec<_> = clients.into_iter().map(|it| Rc::downgrade(&it)).collect();
         self.wait_until(shard, DRAIN, || {
@@ -177,9 +179,9 @@ impl Connections {
         let arrivals = arrivals.filter_map(|(_, connection)| connection.arrival(now)).collect();
         for id in too_slow(arrivals, waited, wanted_bytes) {
             let connection = &open[&id];
-            let session = connection.session();
+            let (peer, client) = connection.client();
             if let Some(left_out) = self.closing_lines.next(now) {
-                tracing::warn!(peer = %session.peer_addr, client = %session, left_out, "closing connection: a large request arrives too slowly while other clients wait for memory");
+                tracing::warn!(%peer, %client, left_out, "closing connection: a large request arrives too slowly while other clients wait for memory");
             }
             connection.abort();
         }

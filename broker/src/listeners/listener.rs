@@ -27,7 +27,7 @@ pub(crate) fn listen_for<P: Protocol, E: Effects>(
     address: SocketAddr,
     v6_only: bool,
 ) -> Result<SocketAddr, String> {
-    let backlog = i32::try_from(shard.config().socket_backlog()).unwrap_or(i32::MAX);
+    let backlog = i32::try_from(shard.config().backlog_of(&name)).unwrap_or(i32::MAX);
     let options = ListenOptions { reuse_port: true, backlog, v6_only };
     let socket = shard.effects.net().listen(address, options).map_err(|error| error.to_string())?;
     let bound = socket.local_addr();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Shard;
 use crate::config::QueueProtocol;
 use crate::listeners::listener::QueueAddresses;
-use crate::metrics::AmqpCounters;
+use crate::metrics::{AmqpCounters, MqttCounters};
 use crate::queues::registry::{self, Client, ConnectionInfo};
 use crate::queues::store;
 
@@ -117,9 +117,13 @@ async fn visit<E: Effects>(
 async fn node_state<E: Effects>(shard: &Shard<E>) -> NodeState {
     let mut node = NodeState { is_running: true, ..NodeState::default() };
     let shards = shard.call_all(|shard| async move {
-        let amqp = shard.extension(AmqpCounters::default);
-        let counts =
-            [&amqp.opened, &amqp.connections, &amqp.channels, &amqp.consumers].map(std::cell::Cell::get);
+        let (amqp, mqtt) = (shard.extension(AmqpCounters::default), shard.extension(MqttCounters::default));
+        let counts = [
+            amqp.opened.get() + mqtt.opened.get(),
+            amqp.connections.get() + mqtt.connections.get(),
+            amqp.channels.get(),
+            amqp.consumers.get(),
+        ];
         (counts, store::stats(&shard), shard.logs.stats().disk_full)
     });
     for ([opened, connections, channels, consumers], stores, is_disk_full) in shards.await {
@@ -140,6 +144,8 @@ async fn node_state<E: Effects>(shard: &Shard<E>) -> NodeState {
         let protocol = match (kind.protocol, kind.has_tls) {
             (QueueProtocol::Amqp, false) => "amqp",
             (QueueProtocol::Amqp, true) => "amqp/ssl",
+            (QueueProtocol::Mqtt, false) => "mqtt",
+            (QueueProtocol::Mqtt, true) => "mqtt/ssl",
             (QueueProtocol::Management, false) => "http",
             (QueueProtocol::Management, true) => "https",
         };

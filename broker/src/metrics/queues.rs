@@ -1,4 +1,4 @@
-//! The statistics of queues, stores and AMQP, and their rendering.
+//! The statistics of queues, stores, AMQP and MQTT, and their rendering.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -27,10 +27,30 @@ pub(crate) struct AmqpCounters {
     pub(crate) connection_errors: Cell<u64>,
 }
 
+/// The same for MQTT.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MqttCounters {
+    pub(crate) connections: Cell<u64>,
+    pub(crate) blocked: Cell<u64>,
+    pub(crate) opened: Cell<u64>,
+    pub(crate) connection_errors: Cell<u64>,
+    pub(crate) takeovers: Cell<u64>,
+    pub(crate) published: Cell<u64>,
+    pub(crate) published_bytes: Cell<u64>,
+    pub(crate) refused: Cell<u64>,
+    pub(crate) unroutable: Cell<u64>,
+    pub(crate) delivered: Cell<u64>,
+    pub(crate) delivered_bytes: Cell<u64>,
+    pub(crate) skipped: Cell<u64>,
+}
+
 /// What one shard publishes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct QueueMetrics {
     pub(crate) amqp: AmqpCounters,
+    pub(crate) mqtt: MqttCounters,
+    pub(crate) mqtt_stores: queue_engine::MqttStats,
+    pub(crate) mqtt_live_dropped: u64,
     pub(crate) stores_serving: u64,
     pub(crate) stores_loading: u64,
     pub(crate) stores_blocked: u64,
@@ -72,6 +92,25 @@ const OF_SHARDS: &[Metric<QueueMetrics>] = &[
     ("millrace_amqp_unroutable_total", Counter, "Published messages that matched no queue.", |it| it.amqp.unroutable.get()),
     ("millrace_amqp_delivered_total", Counter, "Messages sent to AMQP clients.", |it| it.amqp.delivered.get()),
     ("millrace_amqp_delivered_bytes_total", Counter, "Bytes of messages sent to AMQP clients.", |it| it.amqp.delivered_bytes.get()),
+    ("millrace_mqtt_connections", Gauge, "Open MQTT connections.", |it| it.mqtt.connections.get()),
+    ("millrace_mqtt_connections_blocked", Gauge, "MQTT connections whose publishing is blocked.", |it| it.mqtt.blocked.get()),
+    ("millrace_mqtt_connections_opened_total", Counter, "MQTT connections that have been accepted.", |it| it.mqtt.opened.get()),
+    ("millrace_mqtt_connection_errors_total", Counter, "MQTT connections that the broker has refused, or closed with an error.", |it| it.mqtt.connection_errors.get()),
+    ("millrace_mqtt_takeovers_total", Counter, "MQTT connections that were closed because another used their client id.", |it| it.mqtt.takeovers.get()),
+    ("millrace_mqtt_published_total", Counter, "Messages received from MQTT clients.", |it| it.mqtt.published.get()),
+    ("millrace_mqtt_published_bytes_total", Counter, "Payload bytes received from MQTT clients.", |it| it.mqtt.published_bytes.get()),
+    ("millrace_mqtt_refused_total", Counter, "Messages from MQTT clients that were denied, invalid or over a limit.", |it| it.mqtt.refused.get()),
+    ("millrace_mqtt_unroutable_total", Counter, "Messages from MQTT clients that matched no subscription or binding.", |it| it.mqtt.unroutable.get()),
+    ("millrace_mqtt_delivered_total", Counter, "Messages sent to MQTT clients.", |it| it.mqtt.delivered.get()),
+    ("millrace_mqtt_delivered_bytes_total", Counter, "Payload bytes sent to MQTT clients.", |it| it.mqtt.delivered_bytes.get()),
+    ("millrace_mqtt_skipped_total", Counter, "Messages not sent to an MQTT client because of its ACLs, its Maximum Packet Size or their expiry.", |it| it.mqtt.skipped.get()),
+    ("millrace_mqtt_qos0_dropped_total", Counter, "QoS 0 messages that were dropped because a subscriber or a broker was too slow.", |it| it.mqtt_live_dropped),
+    ("millrace_mqtt_sessions", Gauge, "MQTT sessions in this broker's stores.", |it| it.mqtt_stores.sessions),
+    ("millrace_mqtt_retained_messages", Gauge, "Retained messages in this broker's stores.", |it| it.mqtt_stores.retained),
+    ("millrace_mqtt_memory_bytes", Gauge, "Memory that those sessions and the names of those messages take.", |it| it.mqtt_stores.memory_bytes),
+    ("millrace_mqtt_wills_total", Counter, "Wills that the stores which this broker leads have published.", |it| it.mqtt_stores.wills),
+    ("millrace_mqtt_sessions_expired_total", Counter, "MQTT sessions that have expired in those stores.", |it| it.mqtt_stores.expired_sessions),
+    ("millrace_mqtt_backlog_dropped_total", Counter, "Messages that those stores have dropped at the backlog limit of a session.", |it| it.mqtt_stores.dropped),
     ("millrace_queue_stores_serving", Gauge, "Queue stores that this broker serves.", |it| it.stores_serving),
     ("millrace_queue_stores_loading", Gauge, "Queue stores that this broker leads and is still loading.", |it| it.stores_loading),
     ("millrace_queue_stores_blocked", Gauge, "Queue stores that take no messages, for lack of disk space, memory or in-sync replicas.", |it| it.stores_blocked),

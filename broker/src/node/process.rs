@@ -327,7 +327,11 @@ async fn open_listeners<E: Effects>(shard: &Rc<Shard<E>>, start: &Start) -> anyh
     let served = queue_ports::serve(shard, &start.queue_ports).await?;
     let banner =
         Banner { listeners: bound.iter().map(ToString::to_string).collect(), ..(*start.banner).clone() };
-    let queues = QueueBanner { addresses: &served.addresses, guest: start.options.config.security().guest() };
+    let queues = QueueBanner {
+        addresses: &served.addresses,
+        guest: start.options.config.security().guest(),
+        is_mqtt_open: start.options.config.mqtt_allows_anonymous(),
+    };
     match start.log_format {
         LogFormat::Text => logging::say(&format!("{banner}{queues}")),
         LogFormat::Json => banner.log_with(&queues),

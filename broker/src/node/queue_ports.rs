@@ -1,4 +1,4 @@
-//! The ports of a process for AMQP and the management API: reserved before the shards start, and served when the broker is up.
+//! The ports of a process for AMQP, MQTT and the management API: reserved before the shards start, and served when the broker is up.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
@@ -25,7 +25,7 @@ pub(super) struct Port {
 }
 
 enum Reservation {
-    Amqp { _lock: Option<UnixDatagram> },
+    Shards { _lock: Option<UnixDatagram> },
     Management(TcpListener),
 }
 
@@ -56,7 +56,12 @@ pub(super) fn reserve(config: &BrokerConfig) -> anyhow::Result<Vec<Port>> {
         }
     }
     for port in ports.iter().filter(|it| !it.address.ip().is_loopback()) {
-        if let Some(user) = config.security().guest() {
+        if port.kind.protocol == QueueProtocol::Mqtt
+            && config.mqtt_allows_anonymous()
+            && config.security().authorizer.is_none()
+        {
+            tracing::warn!(listening = %port.address, "other machines can use MQTT without a login; see millrace.mqtt.allow.anonymous");
+        } else if let Some(user) = config.security().guest() {
             tracing::warn!(listening = %port.address, user, "other machines can log in with the password guest; set millrace.amqp.default.password");
         }
     }
@@ -67,7 +72,7 @@ fn reserve_one(QueueListener { kind, listener, is_optional }: &QueueListener) ->
     let address = resolve(listener)?;
     wait_for_port(address, if *is_optional { OPTIONAL_PORT_TIMEOUT } else { PORT_PATIENCE })?;
     let reservation = match kind.protocol {
-        QueueProtocol::Amqp => Reservation::Amqp { _lock: lock(address)? },
+        QueueProtocol::Amqp | QueueProtocol::Mqtt => Reservation::Shards { _lock: lock(address)? },
         QueueProtocol::Management => Reservation::Management(
             TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?,
         ),
@@ -94,7 +99,7 @@ pub(super) async fn serve<E: Effects>(shard: &Rc<Shard<E>>, ports: &[Port]) -> a
     let mut served = Served::default();
     for Port { kind, address, reservation } in ports {
         let bound = match reservation {
-            Reservation::Amqp { .. } => super::queues::listen(shard, kind, *address).await?,
+            Reservation::Shards { .. } => super::queues::listen(shard, kind, *address).await?,
             Reservation::Management(socket) => {
                 let server = crate::management::start(&shard.services, socket.try_clone()?, kind.name);
                 served.servers.push(server.context("cannot start the management API")?);

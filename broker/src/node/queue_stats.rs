@@ -7,8 +7,8 @@ use std::sync::Arc;
 use queue_types::StoreId;
 use runtime::Effects;
 
-use crate::metrics::{AmqpCounters, NamedQueue, QueueMetrics, StatsBoard};
-use crate::queues::{store, topology};
+use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard};
+use crate::queues::{gateway, store, topology};
 use crate::shard::services::ShardServices;
 
 /// A shard with more queues than this looks at them only once after each scrape.
@@ -25,7 +25,8 @@ impl QueuePublisher {
     /// It publishes nothing until queues are in use.
     pub(super) async fn publish<E: Effects>(&mut self, shard: &Rc<ShardServices<E>>, board: &StatsBoard) {
         let amqp = shard.existing_extension::<AmqpCounters>();
-        if amqp.is_none() && store::count(&shard.image()) == 0 {
+        let mqtt = shard.existing_extension::<MqttCounters>();
+        if amqp.is_none() && mqtt.is_none() && store::count(&shard.image()) == 0 {
             return;
         }
         let (stores, config, scrapes) = (store::stats(shard), shard.config(), board.scrapes());
@@ -35,6 +36,9 @@ impl QueuePublisher {
         let once = |bytes: usize| if shard.index == 0 { bytes as u64 } else { 0 };
         let metrics = QueueMetrics {
             amqp: amqp.as_deref().cloned().unwrap_or_default(),
+            mqtt: mqtt.as_deref().cloned().unwrap_or_default(),
+            mqtt_stores: stores.mqtt,
+            mqtt_live_dropped: gateway::live_dropped(shard),
             stores_serving: stores.serving,
             stores_loading: stores.loading,
             stores_blocked: stores.blocked,

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use runtime::Effects;
 
 use crate::amqp::Amqp;
-use crate::config::ListenerKind;
+use crate::config::{ListenerKind, QueueProtocol};
 use crate::listeners::listener::listen_for;
+use crate::mqtt::Mqtt;
 use crate::node::shard::Shard;
 use crate::queues::pipes::{self, Service};
 use crate::queues::{gateway, store, streams, topology};
@@ -17,31 +18,38 @@ use crate::shard::services::ShardServices;
 pub(super) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     topology::start(shard);
     store::start(shard);
+    crate::queues::shares::start(shard);
+    crate::queues::feeds::start(shard);
     pipes::register(shard, Service::Management, crate::management::answer_peer);
     pipes::register(shard, Service::Streams, |shard, _, request| {
         Box::pin(streams::answer_peer(shard, request))
     });
 }
 
-/// Serve AMQP on all shards, and return the bound address.
+/// Serve AMQP or MQTT on all shards, and return the bound address.
 pub(super) async fn listen<E: Effects>(
     shard: &Rc<Shard<E>>,
     kind: &'static ListenerKind,
     mut address: SocketAddr,
 ) -> anyhow::Result<SocketAddr> {
+    let (name, listen): (_, fn(&_, &_, _, _, _) -> _) = if kind.protocol == QueueProtocol::Mqtt {
+        ("MQTT", listen_for::<Mqtt, E>)
+    } else {
+        ("AMQP", listen_for::<Amqp, E>)
+    };
     for target in 0..shard.services.placement.shards() {
         let listening = shard.call(target, move |shard| async move {
-            listen_for::<Amqp, E>(&shard.services, &shard.connections, kind.name.into(), address, false)
+            listen(&shard.services, &shard.connections, kind.name.into(), address, false)
         });
         // The first shard chooses a port for port 0, and the others join it.
         address = listening
             .await
-            .map_err(|error| anyhow::anyhow!("cannot listen on {address} for AMQP: {error}"))?;
+            .map_err(|error| anyhow::anyhow!("cannot listen on {address} for {name}: {error}"))?;
     }
     Ok(address)
 }
 
-/// Close the AMQP connections while the broker is still a member of its cluster, so that their acknowledgements can commit.
+/// Close the AMQP and MQTT connections while the broker is still a member of its cluster, so that their acknowledgements can commit.
 pub(super) async fn close_clients<E: Effects>(shard: &Rc<Shard<E>>) {
     shard.call_all(|shard| async move { shard.connections.drain_queue_clients(&shard.services).await }).await;
     shard.services.call_all(|shard| async move { gateway::stop(&shard).await }).await;

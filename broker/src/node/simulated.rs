@@ -12,7 +12,7 @@ use crate::node::start::{StartOptions, bring_up, shard_ports, start_first, start
 
 /// Start a node with a shard on each of `effects`, at `ip`; yield the first shard and the addresses that it listens on. `descriptors` and
 /// `join` are as in [`StartOptions`]. Another shard that cannot start says so through `fail`: the others may wait for it for ever.
-/// The node serves AMQP only if `millrace.amqp.listen` is set, and has no management API.
+/// The node serves AMQP and MQTT only if their listeners are set, and has no management API.
 ///
 /// # Errors
 /// Why the first shard does not start.
@@ -55,7 +55,7 @@ pub async fn start<E: Effects>(
     let shard = start_first(effects, &options, ports, shards).await?;
     let bound = bring_up(&shard, &options).await?;
     for queues in options.config.queue_listeners() {
-        if queues.kind.protocol == QueueProtocol::Amqp && !queues.is_optional {
+        if queues.kind.protocol != QueueProtocol::Management && !queues.is_optional {
             super::queues::listen(&shard, queues.kind, SocketAddr::new(ip, queues.listener.port)).await?;
         }
     }

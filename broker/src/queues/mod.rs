@@ -2,10 +2,13 @@
 
 pub(crate) mod access;
 pub(crate) mod acquire;
+pub(crate) mod connection;
+pub(crate) mod feeds;
 pub(crate) mod gateway;
 pub(crate) mod pipes;
 pub(crate) mod registry;
 pub(crate) mod sharer;
+pub(crate) mod shares;
 pub(crate) mod store;
 pub(crate) mod streams;
 pub(crate) mod topology;

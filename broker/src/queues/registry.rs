@@ -9,11 +9,15 @@ use std::rc::{Rc, Weak};
 pub(crate) use ::management::{ChannelInfo, ConnectionInfo, ConsumerInfo};
 use runtime::Effects;
 
+use super::access::User;
 use crate::shard::services::ShardServices;
 
-/// A connection of any queue protocol. Both methods are called from other tasks of its shard.
+/// A connection of any queue protocol. The methods are called from other tasks of its shard.
 pub(crate) trait Client {
     fn describe(&self) -> ConnectionInfo;
+
+    /// Its user and its virtual host.
+    fn login(&self) -> Option<(&User, &str)>;
 
     /// Start closing the connection, and give the client this reason.
     fn close(&self, reason: &str);

@@ -191,26 +191,29 @@ impl Stream for UringStream {
         }
         let poll_first = connection.drained.get() && connection.reactor.features.has(Feature::PollFirst);
         loop {
-            let socket = Rc::clone(&connection.socket);
-            let outcome = connection.reactor.submit(Payload::Recv { socket, buffer, poll_first }).await;
-            let Payload::Recv { buffer: back, .. } = outcome.payload else {
-                unreachable!("an operation keeps its kind")
-            };
-            buffer = back;
-            match outcome.result {
-                Ok(count) => {
-                    connection.drained.set(!io_uring::cqueue::sock_nonempty(outcome.flags));
-                    let len = buffer.len() + count;
-                    // SAFETY: the kernel has written `count` bytes behind the former end, within the capacity.
-                    unsafe { buffer.set_len(len) };
-                    return (Ok(count), buffer);
-                }
-                Err(error) if is_transient(&error) => {
-                    if let Err(error) = self.ready(libc::POLLIN).await {
-                        return (Err(error), buffer);
+            // The block keeps the outcome out of this future, which every idle connection holds.
+            {
+                let socket = Rc::clone(&connection.socket);
+                let receiving = connection.reactor.submit(Payload::Recv { socket, buffer, poll_first });
+                let outcome = receiving.await;
+                let Payload::Recv { buffer: back, .. } = outcome.payload else {
+                    unreachable!("an operation keeps its kind")
+                };
+                buffer = back;
+                match outcome.result {
+                    Ok(count) => {
+                        connection.drained.set(!io_uring::cqueue::sock_nonempty(outcome.flags));
+                        let len = buffer.len() + count;
+                        // SAFETY: the kernel has written `count` bytes behind the former end, within the capacity.
+                        unsafe { buffer.set_len(len) };
+                        return (Ok(count), buffer);
                     }
+                    Err(error) if is_transient(&error) => {}
+                    Err(error) => return (Err(error), buffer),
                 }
-                Err(error) => return (Err(error), buffer),
+            }
+            if let Err(error) = self.ready(libc::POLLIN).await {
+                return (Err(error), buffer);
             }
         }
     }

@@ -45,6 +45,11 @@ impl Security {
         self.authorizer.is_some() || self.listeners.values().any(|it| it.server.authenticates())
     }
 
+    /// Whether anybody can log in and do anything.
+    pub(crate) fn is_open(&self) -> bool {
+        !self.is_restricted() && self.guest().is_some()
+    }
+
     /// The PLAIN users and OAuth issuers of the listeners for Kafka clients.
     pub(crate) fn client_logins(&self) -> Vec<&SaslServer> {
         self.for_clients.iter().filter_map(|it| it.server.sasl.as_ref()).collect()

@@ -60,6 +60,10 @@ pub(crate) enum Credentials {
     Token(String),
     /// The subject of a certificate that the TLS handshake has verified.
     Certificate(Principal),
+    /// Nothing, where the protocol's settings allow that.
+    Anonymous,
+    /// Something that the protocol refuses for this reason.
+    Unacceptable(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +120,8 @@ async fn verify<E: Effects>(
             return Err((None, "no client certificate"));
         }
         Credentials::Certificate(principal) => return Ok((principal, Validity::default())),
+        Credentials::Anonymous => return Ok((Principal::ANONYMOUS, Validity::default())),
+        Credentials::Unacceptable(cause) => return Err((None, cause)),
         Credentials::Password { user, password } => (Some(user), password),
         Credentials::Token(token) => (None, token),
     };

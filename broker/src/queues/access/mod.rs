@@ -1,11 +1,13 @@
 //! Logins, permissions and quotas of the clients of queues, for any protocol.
 
 mod login;
+mod mqtt;
 mod needs;
 mod quotas;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use ::topology::{Change, Destination, Queue, RoutingTable};
 use queue_types::Target;
@@ -57,6 +59,8 @@ pub(crate) struct Denied(pub(crate) String);
 #[derive(Debug)]
 pub(crate) struct User {
     principal: Principal,
+    /// For quotas. AMQP has none.
+    client_id: Option<Arc<str>>,
     listener: Box<str>,
     address: SocketAddr,
     /// There is no authorizer, or it is a super user.
@@ -65,7 +69,7 @@ pub(crate) struct User {
     decisions: RefCell<Decisions>,
     /// The ACL name of the last check, kept for its allocation.
     acl_name: RefCell<String>,
-    limits: RefCell<Option<ClientLimits>>,
+    limits: RefCell<Option<Box<ClientLimits>>>,
 }
 
 impl Right {
@@ -119,6 +123,7 @@ impl User {
         Self {
             is_unrestricted: guard.restriction(&principal).is_none(),
             principal,
+            client_id: None,
             listener: listener.into(),
             address,
             validity: Cell::new(validity),
@@ -130,6 +135,18 @@ impl User {
 
     pub(crate) fn name(&self) -> &str {
         self.principal.name()
+    }
+
+    pub(crate) fn with_client_id(self, client_id: Arc<str>) -> Self {
+        Self { client_id: Some(client_id), ..self }
+    }
+
+    pub(crate) fn client_id(&self) -> &str {
+        self.client_id.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) const fn is_unrestricted(&self) -> bool {
+        self.is_unrestricted
     }
 
     /// As [`Self::check`], but a denial is not recorded.
@@ -225,7 +242,7 @@ impl User {
         }
         targets.iter().try_for_each(|target| match target {
             Target::Topic(topic) => self.check_topic(shard, Operation::Write, topic),
-            Target::Queue(_) | Target::Delayed(..) => Ok(()),
+            Target::Queue(_) | Target::Delayed(..) | Target::Subscribers(_) => Ok(()),
         })
     }
 

@@ -55,6 +55,10 @@ impl<'a> Request<'a> {
             }
             Change::DeclareQueue { vhost, name, spec, .. } => {
                 let mut needs = to_declare(Kind::Queue, name, &spec.arguments);
+                let source = spec.arguments.get("x-millrace-topic").and_then(Value::as_bytes);
+                needs.extend(
+                    source.map(|it| Need::Topic(Operation::Read, String::from_utf8_lossy(it).into())),
+                );
                 needs.extend(to_declare_stream(table, image, vhost, name, spec));
                 ("queue.declare", vhost, name, needs)
             }
@@ -72,7 +76,9 @@ impl<'a> Request<'a> {
             Change::Unbind { vhost, binding, .. } => {
                 ("unbind", vhost, binding.destination.name(), to_bind(table, vhost, binding))
             }
-            Change::CleanUp { .. } => ("clean-up", "", "", administrator()),
+            Change::CleanUp { .. } | Change::Subscriptions { .. } | Change::EndSessions { .. } => {
+                ("clean-up", "", "", administrator())
+            }
             Change::Release { .. } => return None,
         };
         Some(Self { action, vhost, name, needs })

@@ -25,10 +25,11 @@ impl User {
             return Duration::ZERO;
         }
         let (image, now) = (shard.image(), shard.effects.clock().now());
-        let (quotas, names, mut kept) = (image.client_quotas(), [self.name(), ""], self.limits.borrow_mut());
+        let (quotas, names, mut kept) =
+            (image.client_quotas(), [self.name(), self.client_id()], self.limits.borrow_mut());
         kept.take_if(|limits| !limits.are_of(quotas, names));
         let limits = kept.get_or_insert_with(|| {
-            ClientLimits::find(&shard.quota_usage, quotas, &shard.config(), names, now)
+            Box::new(ClientLimits::find(&shard.quota_usage, quotas, &shard.config(), names, now))
         });
         let amount = f64::from(u32::try_from(bytes).unwrap_or(u32::MAX));
         let delay = limits.of(key).map_or(Duration::ZERO, |limit| limit.record(now, amount));

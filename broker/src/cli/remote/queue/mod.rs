@@ -4,6 +4,7 @@ mod api;
 mod common;
 mod definitions;
 mod exchange;
+mod mqtt;
 mod publish;
 
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ use self::api::Kind::Queue;
 use self::api::{Api, ApiArgs, cells, items};
 use self::common::{BindArgs, Field, field, milliseconds};
 pub use self::exchange::ExchangeArgs;
+pub use self::mqtt::MqttArgs;
 use self::publish::MessageArgs;
 use super::table::{SIZE, Table};
 use super::{one_line, print_json};

@@ -5,43 +5,62 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use ::amqp::Code;
-use ::amqp::server::Connection;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use runtime::{Clock, Effects};
 
-use super::requests::Services;
+use super::Served;
 use crate::transport::request_memory::{FREE_BYTES, RequestGrant};
 use crate::transport::slow_arrivals::PATIENCE;
 
 /// A connection that gets no memory for this long is closed.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// Why a connection holds memory for input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Holding {
+    /// The client has more to send.
+    Arriving,
+    /// Its last message waits in the gateway for credit.
+    Waiting,
+    /// The same, at a store that grants none.
+    Blocked,
+}
+
+impl Holding {
+    pub(crate) const fn new(lacks_credit: bool, is_blocked: bool) -> Self {
+        match (lacks_credit, is_blocked) {
+            (false, _) => Self::Arriving,
+            (true, false) => Self::Waiting,
+            (true, true) => Self::Blocked,
+        }
+    }
+}
+
 #[derive(Default)]
-pub(super) struct Charge {
-    grant: Option<RequestGrant>,
-    growing: Option<LocalBoxFuture<'static, RequestGrant>>,
+pub(crate) struct Charge {
+    grant: Option<Box<RequestGrant>>,
+    growing: Option<LocalBoxFuture<'static, Box<RequestGrant>>>,
 }
 
 impl Charge {
-    /// Ready once all that the connection holds is charged. The socket must not be read before.
-    pub(super) fn poll<E: Effects>(
+    /// Ready once the `bytes` that the connection holds are charged. The socket must not be read before.
+    pub(crate) fn poll<E: Effects>(
         &mut self,
         context: &mut Context<'_>,
-        services: &Rc<Services<E>>,
-        protocol: &Connection,
+        served: &Rc<impl Served<E>>,
+        bytes: usize,
+        holding: impl Fn() -> Holding,
     ) -> Poll<()> {
-        let (shard, arriving, bytes) = (&services.shard, &services.handle.arriving, protocol.held_bytes());
+        let (shard, arriving) = (served.shard(), &served.status().arriving);
         // The last message still waits in the gateway. That is not the client's slowness, but a block can last too long
         // to keep the memory from other clients.
         if let Some(grant) = self.grant.as_mut().filter(|grant| bytes <= grant.bytes())
-            && protocol.is_open()
-            && !services.client.may_publish()
+            && holding() != Holding::Arriving
         {
             grant.arrived();
             let since = || arriving.get().unwrap_or((shard.effects.clock().now(), grant.bytes()));
-            arriving.set(protocol.is_blocked().then(since));
+            arriving.set((holding() == Holding::Blocked).then(since));
             return Poll::Ready(());
         }
         if bytes <= FREE_BYTES {
@@ -50,14 +69,14 @@ impl Charge {
             return Poll::Ready(());
         }
         if self.growing.is_none() {
-            let mut grant = self.grant.take().unwrap_or_else(|| shard.request_memory.begin());
+            let mut grant = self.grant.take().unwrap_or_else(|| Box::new(shard.request_memory.begin()));
             let since = arriving.get().filter(|_| bytes >= grant.bytes()).map(|(since, _)| since);
             arriving.set(Some((since.unwrap_or_else(|| shard.effects.clock().now()), bytes)));
             grant.shrink(bytes);
             if grant.grow(bytes).now_or_never().is_some() {
                 self.grant = Some(grant);
             } else {
-                self.growing = Some(Box::pin(grow(Rc::clone(services), grant, bytes)));
+                self.growing = Some(Box::pin(grow(Rc::clone(served), grant, bytes)));
             }
         }
         if let Some(growing) = &mut self.growing {
@@ -68,21 +87,24 @@ impl Charge {
 }
 
 /// Wait for memory, at the expense of connections that hold some and send too slowly.
-async fn grow<E: Effects>(services: Rc<Services<E>>, mut grant: RequestGrant, bytes: usize) -> RequestGrant {
-    let (clock, handle) = (services.shard.effects.clock(), &services.handle);
+async fn grow<E: Effects>(
+    served: Rc<impl Served<E>>,
+    mut grant: Box<RequestGrant>,
+    bytes: usize,
+) -> Box<RequestGrant> {
+    let (clock, status) = (served.shard().effects.clock(), served.status());
     let (began, missing_bytes) = (clock.now(), bytes - grant.bytes());
-    let arriving = handle.arriving.get();
+    let arriving = status.arriving.get();
     loop {
         let granted = clock.finish_by(clock.now() + PATIENCE, pin!(grant.grow(bytes))).await;
         let waited = clock.now().since(began);
-        handle.arriving.set(arriving.map(|(since, bytes)| (since + waited, bytes)));
+        status.arriving.set(arriving.map(|(since, bytes)| (since + waited, bytes)));
         if granted.is_some() {
             return grant;
         }
         if waited > WAIT_MAX {
-            let text = format!("no memory for {bytes} bytes of incomplete or uncommitted messages");
-            handle.close_with(Code::ResourceError.because(text));
+            served.close_for_memory(bytes);
         }
-        services.connections.make_way(handle.session.connection_id, clock.now(), waited, missing_bytes);
+        served.connections().make_way(status.id, clock.now(), waited, missing_bytes);
     }
 }

@@ -1,0 +1,197 @@
+//! One turn of a connection: feeds the state machine with all that has happened, and says what to send and receive.
+
+use std::future::pending;
+use std::mem::replace;
+use std::rc::Rc;
+use std::task::Context;
+
+use ::mqtt::Reason;
+use ::mqtt::server::Connection;
+use bytes::BytesMut;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use runtime::{Clock, Effects, Monotonic};
+
+use super::VHOST;
+use super::handle::Handle;
+use super::host::{BrokerHost, Waits};
+use crate::queues::connection::{Charge, Deadlines, Drive, Holding, Input, Next, Watched};
+
+/// An idle connection keeps a buffer of about this size.
+const RECEIVE_BYTES_MIN: usize = 64;
+/// How often one turn resumes the input, after a request or a run of publishes.
+const ROUNDS_MAX: usize = 4;
+/// A client that has sent more than this counts toward the limit on pending logins. A crowd that reconnects at once does not.
+const CHEAP_LOGIN_BYTES: u64 = 4 << 10;
+
+pub(super) struct Driver<E: Effects> {
+    handle: Rc<Handle<E>>,
+    waits: Waits,
+    input: Input<RECEIVE_BYTES_MIN>,
+    is_sending: bool,
+    charge: Charge,
+    deadlines: Deadlines,
+    pending_login: Option<LocalBoxFuture<'static, ()>>,
+    watched: Option<Watched>,
+    /// Whether the gauges count this connection as open, and as blocked.
+    counted: [bool; 2],
+}
+
+impl<E: Effects> Drive<E> for Driver<E> {
+    type Served = Handle<E>;
+
+    fn served(&self) -> &Rc<Handle<E>> {
+        &self.handle
+    }
+
+    fn received(&mut self, bytes: usize, buffer: BytesMut) {
+        self.input.received(bytes, buffer);
+    }
+
+    fn sent(&mut self, _is_ok: bool) {
+        self.is_sending = false;
+        self.handle.protocol.borrow_mut().sent();
+    }
+
+    fn turn(&mut self, context: &mut Context<'_>) -> Next {
+        let handle = Rc::clone(&self.handle);
+        let (status, clock) = (&handle.status, handle.shard.effects.clock());
+        let (protocol, now) = (&mut *handle.protocol.borrow_mut(), clock.now());
+        status.waker.register(context.waker());
+        protocol.set_time(now.as_millis(), clock.unix_ms());
+        if self.input.shows_life(protocol.wants_input()) {
+            protocol.note_client_alive();
+        }
+        self.deadlines.expire(now, status);
+        protocol.pause_deliveries(self.deadlines.paused_until.is_some());
+
+        let mut host = BrokerHost::new(&handle, std::mem::take(&mut self.waits));
+        for _ in 0..ROUNDS_MAX {
+            host.poll(context, protocol);
+            self.input.consume(|input| protocol.receive(&mut host, input));
+            if !host.has_new_work {
+                break;
+            }
+        }
+        host.deliver_live(context, protocol);
+        self.supervise(context, protocol, &mut host, now);
+        let (was_output_full, accepted_live) = (protocol.is_output_full(), protocol.accepts_live());
+        let send =
+            (!self.is_sending).then(|| protocol.take_output(&mut host)).filter(|parts| !parts.is_empty());
+        self.is_sending |= send.is_some();
+        if host.has_new_work
+            || (was_output_full && send.is_some())
+            || (!accepted_live && protocol.accepts_live())
+        {
+            context.waker().wake_by_ref();
+        }
+        self.account(protocol, &host, now);
+        self.waits = host.waits;
+
+        let holding = || {
+            Holding::new(
+                protocol.has_backlog() || !handle.client.may_publish(),
+                handle.is_blocked.get() || protocol.is_output_full(),
+            )
+        };
+        let held_bytes = protocol.held_bytes() + self.input.unused_bytes();
+        let may_receive = self.charge.poll(context, &handle, held_bytes, holding).is_ready()
+            && protocol.wants_input()
+            && self.deadlines.muted_until.is_none();
+        self.deadlines.arm(context, clock, protocol.deadline_ms());
+        if protocol.is_finished() && !self.is_sending && !status.is_drained.replace(true) {
+            handle.connections.note_answered();
+        }
+        // A client that waits for the socket to close then knows that its session has been left.
+        let has_ended = protocol.has_ended()
+            && (protocol.is_finished()
+                || status.is_aborted.get()
+                || handle.is_blocked.get()
+                || handle.client.is_lost());
+        Next { send, receive: may_receive.then(|| self.input.lend()).flatten(), has_ended }
+    }
+
+    fn leave_socket(&mut self) -> bool {
+        self.input.discard();
+        self.handle.client.abandon();
+        self.input.has_ended()
+    }
+}
+
+impl<E: Effects> Driver<E> {
+    pub(super) fn new(handle: &Rc<Handle<E>>, received: &[u8]) -> Self {
+        Self {
+            handle: Rc::clone(handle),
+            waits: Waits::default(),
+            input: Input::new(received),
+            is_sending: false,
+            charge: Charge::default(),
+            deadlines: Deadlines::default(),
+            pending_login: None,
+            watched: None,
+            counted: [false; 2],
+        }
+    }
+
+    /// Follow the connection through its life, and end it when there is a reason to.
+    fn supervise(
+        &mut self,
+        context: &mut Context<'_>,
+        protocol: &mut Connection,
+        host: &mut BrokerHost<'_, E>,
+        now: Monotonic,
+    ) {
+        let (handle, status) = (&self.handle, &self.handle.status);
+        if handle.user.get().is_some() || protocol.has_ended() {
+            self.pending_login = None;
+        } else if status.received_bytes.get() > CHEAP_LOGIN_BYTES {
+            self.pending_login.get_or_insert_with(|| Box::pin(count_as_pending(Rc::clone(handle))));
+            self.pending_login.take_if(|login| login.poll_unpin(context).is_ready());
+        }
+        if let Some(error) = handle.close_reason.take() {
+            protocol.close(host, &error);
+        }
+        protocol.run_timers(host);
+        let has_work = protocol.has_backlog() && !handle.is_blocked.get();
+        if status.is_aborted.get() || (self.input.has_ended() && !has_work) {
+            protocol.disconnect(host);
+        }
+        if protocol.has_ended() && handle.user.get().is_none() {
+            host.cancel_login(protocol);
+        }
+        handle.has_ended.set(protocol.has_ended());
+        if !status.is_aborted.get() && (protocol.has_ended() || self.input.has_ended()) {
+            self.deadlines.limit_ending(now, protocol.has_ended());
+        }
+        if !protocol.is_open() {
+            self.watched = None;
+        } else if self.watched.is_none() {
+            self.watched = Some(Watched::new(&handle.shard, Rc::<Handle<E>>::downgrade(handle), VHOST));
+        }
+    }
+
+    /// Update quotas and gauges.
+    fn account(&mut self, protocol: &Connection, host: &BrokerHost<'_, E>, now: Monotonic) {
+        let Handle { shard, shared, status, user, is_blocked, .. } = &*self.handle;
+        shared.unsent.set(status, protocol.unsent_bytes());
+        let Some(user) = user.get() else { return };
+        self.deadlines.throttle(
+            now,
+            user.published(shard, host.published_bytes),
+            user.delivered(shard, host.delivered_bytes),
+        );
+        let counts = [protocol.is_open(), protocol.is_open() && is_blocked.get()];
+        let gauges = [&shared.counters.connections, &shared.counters.blocked];
+        for ((gauge, old), new) in gauges.into_iter().zip(replace(&mut self.counted, counts)).zip(counts) {
+            gauge.update(|total| total + u64::from(new) - u64::from(old));
+        }
+    }
+}
+
+/// Counts the connection as a pending login until it is dropped, and closes the connection if it has to give way.
+async fn count_as_pending<E: Effects>(handle: Rc<Handle<E>>) {
+    let logins = handle.connections.logins(&handle.shard, &handle.listener);
+    if let Err(reason) = logins.supervise(&handle.shard, handle.status.id, pending::<()>()).await {
+        handle.close_with(Reason::SERVER_BUSY.because(format!("the login failed: {reason}")));
+    }
+}

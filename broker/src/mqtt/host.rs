@@ -1,0 +1,250 @@
+//! Passes the calls of the state machine to the gateway, and the gateway's events back.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use ::mqtt::server::{Connection, Grant, Host, Origin, Report, Request, Response};
+use ::mqtt::{Error, Reason};
+use ::topology::RoutingTable;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use queue_types::mqtt::{DELAYED, MqttCommand, home_of, is_session};
+use queue_types::{EntryId, Message, QueueRef, Settlement, StoreId, Target};
+use runtime::Effects;
+
+use super::handle::Handle;
+use super::{origin, refused};
+use crate::queues::connection::PublishRun;
+use crate::queues::gateway::{Confirm, Consumer, Event, QueueError};
+use crate::queues::topology;
+
+/// What a message counts toward quotas besides its payload, so that empty messages are not free.
+const MESSAGE_QUOTA_BYTES: usize = 32;
+
+/// What a connection waits for between its turns.
+#[derive(Default)]
+pub(super) struct Waits {
+    request: Option<LocalBoxFuture<'static, Result<Response, Error>>>,
+    table: Option<LocalBoxFuture<'static, ()>>,
+}
+
+/// It lasts for one turn, as a routing table does.
+pub(super) struct BrokerHost<'a, E: Effects> {
+    handle: &'a Rc<Handle<E>>,
+    pub(super) waits: Waits,
+    table: Option<Rc<RoutingTable>>,
+    run: PublishRun,
+    /// Whether [`Self::poll`] has to be called again, although nothing will wake the task.
+    pub(super) has_new_work: bool,
+    /// For the user's quotas.
+    pub(super) published_bytes: usize,
+    pub(super) delivered_bytes: usize,
+}
+
+impl<'a, E: Effects> BrokerHost<'a, E> {
+    pub(super) fn new(handle: &'a Rc<Handle<E>>, waits: Waits) -> Self {
+        Self {
+            handle,
+            waits,
+            table: None,
+            run: PublishRun::default(),
+            has_new_work: false,
+            published_bytes: 0,
+            delivered_bytes: 0,
+        }
+    }
+
+    /// Give the state machine the response and the events that are ready.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, protocol: &mut Connection) {
+        let client = &self.handle.client;
+        (self.has_new_work, self.run) = (false, PublishRun::default());
+        self.waits.table.take_if(|wait| wait.poll_unpin(context).is_ready());
+        if let Some(Poll::Ready(response)) = self.waits.request.as_mut().map(|it| it.poll_unpin(context)) {
+            self.waits.request = None;
+            protocol.complete(self, response);
+        }
+        while client.poll_events(context).is_ready() {
+            let mut events = VecDeque::new();
+            client.take_events(&mut events);
+            events.into_iter().for_each(|event| self.apply(protocol, event));
+        }
+    }
+
+    /// Give the state machine the messages that use no queue, as far as it takes them.
+    pub(super) fn deliver_live(&mut self, context: &Context<'_>, protocol: &mut Connection) {
+        let client = &self.handle.client;
+        while protocol.accepts_live() && client.poll_live(context).is_ready() {
+            client.take_live(|message, grant| {
+                protocol.deliver_live(self, message, grant.retain_as_published, &grant.ids);
+                protocol.accepts_live()
+            });
+        }
+    }
+
+    /// The password of a client that has left need not wait for its check.
+    pub(super) fn cancel_login(&mut self, protocol: &mut Connection) {
+        if self.waits.request.take().is_some() {
+            protocol.complete(self, Err(super::session::client_left()));
+        }
+    }
+
+    fn apply(&mut self, protocol: &mut Connection, event: Event) {
+        let handle = self.handle;
+        match event {
+            Event::Confirmed { first, last, is_stored, .. } => protocol.confirm(first..=last, is_stored),
+            Event::Answered { tag, outcome } => protocol.answered(self, tag, outcome),
+            Event::Deliver { consumer: Consumer { id, queue }, delivery } => {
+                protocol.deliver(self, Origin { consumer: id, queue }, delivery)
+            }
+            Event::Cancelled { consumer } if is_session(consumer.queue.id) => {
+                handle.close_with(
+                    Reason::SESSION_TAKEN_OVER
+                        .because("another connection uses this client id, or the session was deleted"),
+                );
+            }
+            Event::Cancelled { consumer } => handle.leave_share(consumer.queue),
+            Event::Blocked(reason) => handle.is_blocked.set(reason.is_some()),
+            Event::Lost => handle.close_with(QueueError::Lost.into()),
+            Event::Writable | Event::Reply { .. } | Event::Store { .. } | Event::Resumed { .. } => {}
+        }
+    }
+}
+
+impl<E: Effects> Host for BrokerHost<'_, E> {
+    /// A foreign page is refused at CONNECT, unless it has a password.
+    fn note_origin(&mut self, origin: &str, host: &str) {
+        let Handle { shard, local, is_encrypted, is_foreign_page, .. } = &**self.handle;
+        let trusts_names = *is_encrypted || !local.ip().to_canonical().is_loopback();
+        is_foreign_page.set(!origin::is_trusted(
+            origin,
+            host,
+            &shard.config().mqtt_allowed_origins(),
+            trusts_names,
+        ));
+    }
+
+    fn assign_client_id(&mut self) -> String {
+        let effects = &self.handle.shard.effects;
+        format!("auto-{:016x}{:016x}", effects.random(), effects.random())
+    }
+
+    fn request(&mut self, request: Request) {
+        (self.waits.request, self.has_new_work) = (Some(self.handle.start(request)), true);
+    }
+
+    fn send(&mut self, store: StoreId, command: MqttCommand, tag: Option<u64>) {
+        self.handle.client.send(store, command.into(), tag);
+    }
+
+    fn may_publish(&mut self) -> bool {
+        let Handle { shard, shared, client, .. } = &**self.handle;
+        if self.run.is_out_of_time(shard.effects.clock()) {
+            self.has_new_work = true;
+            return false;
+        }
+        if self.table.is_none() {
+            self.table = shared.view.routable(shard);
+        }
+        if self.table.is_none() && self.waits.table.is_none() {
+            let handle = Rc::clone(self.handle);
+            self.has_new_work = true;
+            self.waits.table = Some(Box::pin(async move {
+                if let Err(error) = topology::current(&handle.shard).await {
+                    handle.close_with(refused(error));
+                }
+            }));
+        }
+        self.table.is_some() && client.may_publish()
+    }
+
+    fn authorize_publish(&mut self, topic: &str) -> Result<(), Error> {
+        self.handle.authorize_publish(topic)
+    }
+
+    fn publish(&mut self, message: Message, delay_ms: u64, number: Option<u64>) -> Result<bool, Error> {
+        let Handle { shard, shared, client, consumers, .. } = &**self.handle;
+        let table = self.table.as_ref().ok_or_else(|| Reason::UNSPECIFIED.because("no routing table"))?;
+        let mut targets = shared.targets.take();
+        targets.clear();
+        if delay_ms == 0 {
+            table.route_mqtt(&message, &mut targets).map_err(refused)?;
+            self.handle.user()?.check_targets(shard, &targets)?;
+        } else {
+            let store = home_of(consumers.borrow().claim.session);
+            targets.push(Target::Delayed(QueueRef { store, id: DELAYED }, delay_ms));
+        }
+        let has_target = !targets.is_empty();
+        if has_target {
+            consumers.borrow_mut().has_published |= number.is_some();
+            client.publish(
+                table.version(),
+                &targets,
+                message,
+                number.map(|number| Confirm { channel: 0, number }),
+            );
+        } else {
+            add(&shared.counters.unroutable, 1);
+        }
+        shared.targets.set(targets);
+        Ok(has_target)
+    }
+
+    fn grant(&mut self, origin: Origin, topic: &[u8], publisher: u64) -> Option<Grant> {
+        if !origin.is_shared() {
+            let grant = self.handle.client.grant(topic, publisher)?;
+            return Some(Grant {
+                qos: grant.qos,
+                retain_as_published: grant.retain_as_published,
+                ids: grant.ids,
+            });
+        }
+        // A member that has lost its permission must leave the messages to the rest of its group.
+        if !self.may_deliver(topic) {
+            self.handle.leave_share(origin.queue);
+        }
+        self.handle.consumers.borrow().grant_of_share(origin.queue)
+    }
+
+    fn may_deliver(&mut self, topic: &[u8]) -> bool {
+        self.handle.user.get().is_some_and(|user| user.may_read_mqtt(&self.handle.shard, topic))
+    }
+
+    fn settle(&mut self, origin: Origin, entry: EntryId, how: Settlement) {
+        self.handle.client.settle(origin.queue, entry, how);
+    }
+
+    fn release_window(&mut self, Origin { consumer, queue }: Origin, bytes: usize) {
+        self.handle.client.sent(Consumer { id: consumer, queue }, bytes as u64);
+    }
+
+    fn report(&mut self, event: Report<'_>) {
+        let counters = &self.handle.shared.counters;
+        match event {
+            Report::Received { payload_bytes, .. } => {
+                self.published_bytes += payload_bytes + MESSAGE_QUOTA_BYTES;
+                add(&counters.published, 1);
+                add(&counters.published_bytes, payload_bytes);
+            }
+            Report::Delivered { payload_bytes, .. } => {
+                self.delivered_bytes += payload_bytes + MESSAGE_QUOTA_BYTES;
+                add(&counters.delivered, 1);
+                add(&counters.delivered_bytes, payload_bytes);
+            }
+            Report::Dropped(_) | Report::Expired => add(&counters.skipped, 1),
+            Report::Refused(error) => {
+                add(&counters.refused, 1);
+                // A denial has been logged with its rule.
+                if error.reason != Reason::NOT_AUTHORIZED {
+                    self.handle.log("refusing MQTT message", error);
+                }
+            }
+            Report::Closed(error) => self.handle.report_close(error),
+        }
+    }
+}
+
+fn add(counter: &Cell<u64>, amount: usize) {
+    counter.update(|count| count + amount as u64);
+}

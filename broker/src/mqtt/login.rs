@@ -1,0 +1,106 @@
+//! Decides who an MQTT client is, and what it may publish.
+
+use std::sync::Arc;
+
+use ::mqtt::server::Login;
+use ::mqtt::{Error, Reason};
+use queue_types::{Message, MqttEnvelope};
+use runtime::Effects;
+use security::Principal;
+
+use super::handle::Handle;
+use super::{VHOST, refused};
+use crate::queues::access::{self, Credentials, LoginError, Role};
+
+const NEEDS_LOGIN: &str = "this broker needs a user name and password, or a client certificate";
+const FOREIGN_PAGE: &str =
+    "a web page needs a user other than guest, unless millrace.mqtt.allowed.origins lists its origin";
+
+/// How a client has logged in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mechanism {
+    Anonymous,
+    Password,
+    Certificate,
+}
+
+impl Mechanism {
+    /// The SASL mechanism that does the same.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Anonymous => "ANONYMOUS",
+            Self::Password => "PLAIN",
+            Self::Certificate => "EXTERNAL",
+        }
+    }
+}
+
+impl<E: Effects> Handle<E> {
+    /// Set the connection's user.
+    pub(super) async fn log_in(&self, login: &mut Login) -> Result<(), Error> {
+        let shard = &self.shard;
+        shard.replicas.up_to_date().await;
+        let (mechanism, credentials) = self
+            .credentials(login.user.take().unwrap_or_default(), login.password.take().unwrap_or_default());
+        let refusal = match credentials {
+            Credentials::Unacceptable(cause) => Reason::NOT_AUTHORIZED.because(cause),
+            _ => Reason::BAD_CREDENTIALS.because("the login was refused; the broker's log has the reason"),
+        };
+        let user = access::log_in(shard, &self.listener, self.peer, mechanism.name(), credentials).await;
+        let user = user.map_err(|error| match error {
+            LoginError::Refused => refusal,
+            LoginError::NotReady => {
+                Reason::SERVER_UNAVAILABLE.because("this broker has not caught up with its cluster")
+            }
+        })?;
+        self.mechanism.set(mechanism);
+        let user = self.user.get_or_init(|| user.with_client_id(Arc::clone(&login.client_id)));
+        Ok(user.check_role(shard, Role::Member(VHOST))?)
+    }
+
+    fn credentials(&self, user: String, password: Vec<u8>) -> (Mechanism, Credentials) {
+        let (security, allows_anonymous) =
+            (&self.shard.current.guard.security, self.shard.config().mqtt_allows_anonymous());
+        let is_guest = password == b"guest" && security.guest() == Some(&user);
+        // An open broker ignores names that it does not know, as Mosquitto does without a password file.
+        let is_checked = if allows_anonymous && security.is_open() {
+            is_guest || self.shard.image().access().users.contains(&user)
+        } else {
+            !user.is_empty() || !password.is_empty()
+        };
+        // A browser presents its certificate on behalf of any page.
+        if self.is_foreign_page.get() && (is_guest || !is_checked || password.is_empty()) {
+            (Mechanism::Anonymous, Credentials::Unacceptable(FOREIGN_PAGE))
+        } else if self.certified != Principal::ANONYMOUS && (password.is_empty() || !is_checked) {
+            (Mechanism::Certificate, Credentials::Certificate(self.certified.clone()))
+        } else if is_checked {
+            let credentials =
+                String::from_utf8(password).map(|password| Credentials::Password { user, password });
+            (
+                Mechanism::Password,
+                credentials.unwrap_or(Credentials::Unacceptable("the password is not UTF-8")),
+            )
+        } else if allows_anonymous {
+            (Mechanism::Anonymous, Credentials::Anonymous)
+        } else {
+            (Mechanism::Anonymous, Credentials::Unacceptable(NEEDS_LOGIN))
+        }
+    }
+
+    /// Check the ACLs of an MQTT topic, and of the Kafka topics that are bound to it. Stores route some messages, and know no users.
+    pub(super) fn authorize_publish(&self, topic: &str) -> Result<(), Error> {
+        let user = self.user()?;
+        if user.is_unrestricted() {
+            return Ok(());
+        }
+        user.check_mqtt_publish(&self.shard, topic)?;
+        let probe =
+            Message::from_mqtt(&MqttEnvelope { topic: topic.as_bytes(), ..MqttEnvelope::default() }, &[]);
+        let mut targets = self.shared.targets.take();
+        targets.clear();
+        self.shared.view.newest().route_mqtt(&probe, &mut targets).map_err(refused)?;
+        user.check_targets(&self.shard, &targets)?;
+        self.shared.targets.set(targets);
+        Ok(())
+    }
+}

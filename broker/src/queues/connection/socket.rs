@@ -1,0 +1,126 @@
+//! The task of a connection. It keeps one receive and one send in progress.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
+use futures_util::future::{Fuse, join};
+use runtime::Effects;
+
+use super::Served;
+use super::unsent::watch_stalled_send;
+use crate::listeners::slots::Slot;
+use crate::transport::Transport;
+use crate::transport::connection_end::discard;
+
+/// A protocol's side of a connection.
+pub(crate) trait Drive<E: Effects> {
+    type Served: Served<E>;
+
+    fn served(&self) -> &Rc<Self::Served>;
+    /// A receive has added `bytes` to the buffer. 0 is the end of the input.
+    fn received(&mut self, bytes: usize, buffer: BytesMut);
+    fn sent(&mut self, is_ok: bool);
+    /// Handle all that has happened.
+    fn turn(&mut self, context: &mut Context<'_>) -> Next;
+    /// The last send has ended. Turns go on until the connection is drained. Returns whether the client had closed its side.
+    fn leave_socket(&mut self) -> bool;
+}
+
+/// What to do with the socket after a turn.
+pub(crate) struct Next {
+    pub(crate) send: Option<Vec<Bytes>>,
+    pub(crate) receive: Option<BytesMut>,
+    pub(crate) has_ended: bool,
+}
+
+/// Serve a connection until its socket is closed and it holds nothing in the broker.
+/// The arguments are boxed, because a future keeps two copies of them.
+pub(crate) async fn serve<E: Effects>(mut parts: Box<(impl Drive<E>, impl Transport<E>, Slot)>) {
+    exchange(&mut parts.0, &parts.1).await;
+    let (driver, transport) = (&mut parts.0, Box::new(parts.1));
+    let (served, has_input_ended) = (Rc::clone(driver.served()), driver.leave_socket());
+    let served = &*served;
+    let closing = async move {
+        if served.status().is_aborted.get() {
+            return transport.abort();
+        }
+        transport.end_sending().await;
+        if !has_input_ended {
+            Box::pin(discard(served.shard().effects.clock(), &*transport)).await;
+        }
+    };
+    let releasing = poll_fn(|context| {
+        driver.turn(context);
+        if served.status().is_drained.get() { Poll::Ready(()) } else { Poll::Pending }
+    });
+    join(closing, releasing).await;
+}
+
+async fn exchange<E: Effects>(driver: &mut impl Drive<E>, transport: &impl Transport<E>) {
+    let served = &*Rc::clone(driver.served());
+    // An idle connection has no send, so that future is on the heap.
+    let (mut receiving, mut sending) = (pin!(Fuse::terminated()), None);
+    poll_fn(move |context| {
+        poll_send(driver, &mut sending, context);
+        poll_receive(driver, receiving.as_mut(), context);
+        let (next, mut has_completed) = (driver.turn(context), false);
+        if let Some(parts) = next.send {
+            sending = Some(Box::pin(transport.send_while(parts, move || watch_stalled_send(served))));
+            has_completed |= poll_send(driver, &mut sending, context);
+        }
+        if let Some(buffer) = next.receive {
+            receiving.set(transport.recv(buffer).fuse());
+            has_completed |= poll_receive(driver, receiving.as_mut(), context);
+        }
+        if has_completed {
+            context.waker().wake_by_ref();
+        }
+        // This ends a send that is stuck. Its result still decides what happens to deliveries that need no acknowledgement.
+        if served.status().is_aborted.get() && sending.is_some() {
+            transport.abort();
+        }
+        if next.has_ended && sending.is_none() { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
+/// Returns whether the send has completed.
+fn poll_send<E: Effects>(
+    driver: &mut impl Drive<E>,
+    sending: &mut Option<impl Future<Output = io::Result<usize>> + Unpin>,
+    context: &mut Context<'_>,
+) -> bool {
+    let Some(Poll::Ready(result)) = sending.as_mut().map(|send| send.poll_unpin(context)) else {
+        return false;
+    };
+    *sending = None;
+    driver.sent(result.is_ok());
+    let served = driver.served();
+    match result {
+        Ok(bytes) => {
+            served.shard().stats.sent(bytes);
+            served.status().sent_bytes.update(|total| total + bytes as u64);
+        }
+        Err(_) => served.status().is_aborted.set(true),
+    }
+    true
+}
+
+/// Returns whether the receive has completed.
+fn poll_receive<E: Effects>(
+    driver: &mut impl Drive<E>,
+    receiving: Pin<&mut impl Future<Output = (io::Result<usize>, BytesMut)>>,
+    context: &mut Context<'_>,
+) -> bool {
+    let Poll::Ready((result, buffer)) = receiving.poll(context) else { return false };
+    let (bytes, served) = (result.unwrap_or(0), driver.served());
+    served.shard().stats.received(bytes);
+    served.status().received_bytes.update(|total| total + bytes as u64);
+    driver.received(bytes, buffer);
+    true
+}
