@@ -13,6 +13,6 @@ USER 10001:10001
 # The default data directory is millrace-data in here. A variable for it would override log.dirs in a settings file.
 WORKDIR /var/lib/millrace
 VOLUME /var/lib/millrace
-EXPOSE 9092 5672 15672
+EXPOSE 9092 5672 15672 1883
 ENTRYPOINT ["/usr/bin/millrace"]
 CMD ["serve"]

@@ -1,6 +1,6 @@
 # Three brokers for development, without authentication. In this directory: docker compose up --wait
 # Clients on this machine use 127.0.0.1:19092, and those in other containers millrace-1:9092.
-# AMQP is at 127.0.0.1:5672 and the management API at 127.0.0.1:15672, for guest with the password guest.
+# AMQP is at 127.0.0.1:5672 and the management API at 127.0.0.1:15672, for guest with the password guest. MQTT is at 127.0.0.1:1883.
 name: millrace
 
 x-broker: &broker
@@ -26,6 +26,7 @@ x-settings: &settings
   MILLRACE_ADMIN_LISTEN: 0.0.0.0:9644
   MILLRACE_AMQP_LISTEN: 0.0.0.0:5672
   MILLRACE_MANAGEMENT_LISTEN: 0.0.0.0:15672
+  MILLRACE_MQTT_LISTEN: 0.0.0.0:1883
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
 
@@ -36,7 +37,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "1"
       MILLRACE_ADVERTISE: INTERNAL://millrace-1:9092,HOST://127.0.0.1:19092
-    ports: ["127.0.0.1:19092:19092", "127.0.0.1:5672:5672", "127.0.0.1:15672:15672"]
+    ports: ["127.0.0.1:19092:19092", "127.0.0.1:5672:5672", "127.0.0.1:15672:15672", "127.0.0.1:1883:1883"]
     volumes: ["data-1:/var/lib/millrace"]
   millrace-2:
     <<: *broker
@@ -44,7 +45,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "2"
       MILLRACE_ADVERTISE: INTERNAL://millrace-2:9092,HOST://127.0.0.1:19093
-    ports: ["127.0.0.1:19093:19092", "127.0.0.1:5673:5672", "127.0.0.1:15673:15672"]
+    ports: ["127.0.0.1:19093:19092", "127.0.0.1:5673:5672", "127.0.0.1:15673:15672", "127.0.0.1:1884:1883"]
     volumes: ["data-2:/var/lib/millrace"]
   millrace-3:
     <<: *broker
@@ -52,7 +53,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "3"
       MILLRACE_ADVERTISE: INTERNAL://millrace-3:9092,HOST://127.0.0.1:19094
-    ports: ["127.0.0.1:19094:19092", "127.0.0.1:5674:5672", "127.0.0.1:15674:15672"]
+    ports: ["127.0.0.1:19094:19092", "127.0.0.1:5674:5672", "127.0.0.1:15674:15672", "127.0.0.1:1885:1883"]
     volumes: ["data-3:/var/lib/millrace"]
 
 volumes:

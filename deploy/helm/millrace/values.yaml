@@ -31,6 +31,9 @@ admin:
 # Also serve AMQP on port 5671 and the management API on port 15671, with TLS and the same users.
 amqp: false
 
+# Also serve MQTT on port 8883, with TLS and the same users.
+mqtt: false
+
 storage:
   size: 100Gi
   className: ""

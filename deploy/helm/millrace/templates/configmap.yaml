@@ -21,6 +21,9 @@ listener.security.protocol.map: CLIENT:SASL_SSL,BROKER:SSL,CONTROLLER:SSL
 inter.broker.listener.name: BROKER
 controller.listener.names: CONTROLLER
 millrace.admin.listen: 0.0.0.0:9644
+{{- if .Values.mqtt }}
+millrace.mqtt.tls.listen: ":8883"
+{{- end }}
 {{- if .Values.amqp }}
 millrace.amqp.tls.listen: ":5671"
 millrace.management.tls.listen: ":15671"

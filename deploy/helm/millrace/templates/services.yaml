@@ -8,6 +8,9 @@ spec:
     {{- include "millrace.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 9092}
+    {{- if .Values.mqtt }}
+    - {name: mqtts, port: 8883}
+    {{- end }}
     {{- if .Values.amqp }}
     - {name: amqps, port: 5671}
     - {name: management, port: 15671}

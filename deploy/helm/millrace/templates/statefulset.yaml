@@ -80,6 +80,9 @@ spec:
             - {name: broker, containerPort: 9093}
             - {name: controller, containerPort: 9094}
             - {name: admin, containerPort: 9644}
+            {{- if .Values.mqtt }}
+            - {name: mqtts, containerPort: 8883}
+            {{- end }}
             {{- if .Values.amqp }}
             - {name: amqps, containerPort: 5671}
             - {name: management, containerPort: 15671}

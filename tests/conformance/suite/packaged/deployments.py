@@ -165,8 +165,10 @@ def chart_variants(home):
         "settings": {"log.retention.bytes": 10_000_000_000, "auto.create.topics.enable": False, "broker.rack": "${env:ZONE}"},
         "env": [{"name": "ZONE", "value": "a"}], "storage": {"className": "fast"}, "podAnnotations": {"team": "shop"},
         "seccompProfile": {"type": "Localhost", "localhostProfile": "millrace.json"}, "updateStrategy": "OnDelete", "amqp": True,
+        "mqtt": True,
     })
     check_equal([name for kind, name in objects if kind == "Secret"], [], "the chart's own Secrets")
     settings = objects["ConfigMap", "millrace"]["data"]["server.properties"].splitlines()
     check({"log.retention.bytes=10000000000", "auto.create.topics.enable=false", "millrace.amqp.tls.listen=:5671"} <= set(settings), settings)
+    check("millrace.mqtt.tls.listen=:8883" in settings, settings)
     run_pods(home, objects | {("Secret", "keys"): first["Secret", "millrace-tls"], ("Secret", "login"): first["Secret", "millrace-admin"]})
