@@ -127,6 +127,20 @@ groups:
         annotations:
           summary: "dead letters of queue {{ $labels.queue }} in {{ $labels.vhost }} are waiting"
           description: "The dead-letter exchange is missing, or a target queue is full."
+      - alert: MillraceMqttBacklogFull
+        expr: rate(millrace_mqtt_backlog_dropped_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "MQTT sessions on {{ $labels.instance }} drop QoS 1 and 2 messages"
+          description: "A client is offline or too slow, and its session is at the backlog limit."
+      - alert: MillraceMqttTakeovers
+        expr: rate(millrace_mqtt_takeovers_total[5m]) > 0.2
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "MQTT clients on {{ $labels.instance }} keep disconnecting each other"
+          description: "Several clients use the same client id."
       - alert: MillraceTopologyMemory
         expr: millrace_queue_topology_bytes > 0.8 * millrace_queue_topology_budget_bytes
         for: 10m
