@@ -56,7 +56,7 @@ pub fn listed(brokers: &mut Brokers<'_>) -> Result<BTreeMap<String, (i32, Listed
     Ok(all)
 }
 
-fn list(client: &mut Client) -> Result<Vec<ListedGroup>> {
+pub(crate) fn list(client: &mut Client) -> Result<Vec<ListedGroup>> {
     let told = client.call(4, &ListGroupsRequest::default())?;
     check(told.error_code, None).map(|()| told.groups)
 }

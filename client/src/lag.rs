@@ -1,6 +1,6 @@
 //! How far groups are behind. Coordinators are asked about many groups at a time, and leaders once about each position.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::SystemTime;
 
@@ -10,7 +10,7 @@ use net::protocol::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use crate::brokers::{Brokers, EARLIEST, LATEST, READ_UNCOMMITTED, Target, unix_ms};
 use crate::consumer::judged;
 use crate::groups::{Member, Offsets, committed, describe_classic, describe_modern, listed, members};
-use crate::{Client, Error, Result};
+use crate::{Client, Error, Result, share_groups};
 
 /// Groups in one request.
 const GROUPS_AT_ONCE: usize = 200;
@@ -32,13 +32,15 @@ pub struct Lag {
     pub end: Option<i64>,
     /// The age of the oldest record that the group has not consumed, if both offsets are known.
     pub seconds: Option<i64>,
+    /// For a share group, the records that it has not finished.
+    unfinished: Option<i64>,
 }
 
 impl Lag {
     /// The lag in offsets.
     #[must_use]
     pub fn offsets(&self) -> Option<i64> {
-        self.end.zip(self.committed).map(|(end, committed)| (end - committed).max(0))
+        self.unfinished.or(self.end.zip(self.committed).map(|(end, committed)| (end - committed).max(0)))
     }
 }
 
@@ -51,7 +53,9 @@ type Positions = BTreeMap<(String, i32), Option<i64>>;
 /// # Errors
 /// As [`Brokers::ask`]. A partition without a leader is no error.
 pub fn lag(brokers: &mut Brokers<'_>, group: &str) -> Result<Option<Vec<Lag>>> {
-    positions_of(brokers, group)?.map(|positions| Leaders::default().measure(brokers, positions)).transpose()
+    let Some(positions) = positions_of(brokers, group)? else { return Ok(None) };
+    let shared = share_groups::exists(brokers, group)?.then_some(group);
+    Leaders::default().measure(brokers, positions, shared).map(Some)
 }
 
 /// As [`lag`], for all groups.
@@ -60,7 +64,9 @@ pub fn lag(brokers: &mut Brokers<'_>, group: &str) -> Result<Option<Vec<Lag>>> {
 /// As [`lag`].
 pub fn lag_of_all(brokers: &mut Brokers<'_>) -> Result<BTreeMap<String, Vec<Lag>>> {
     let mut by_coordinator = BTreeMap::<i32, Vec<ListedGroup>>::new();
+    let mut shared = BTreeSet::new();
     for (coordinator, group) in listed(brokers)?.into_values() {
+        shared.extend((group.protocol_type == "share").then(|| group.group_id.clone()));
         by_coordinator.entry(coordinator).or_default().push(group);
     }
     let mut all = BTreeMap::new();
@@ -81,7 +87,11 @@ pub fn lag_of_all(brokers: &mut Brokers<'_>) -> Result<BTreeMap<String, Vec<Lag>
     }
     // The ends are read after all offsets, so that no group seems to be ahead of one.
     let mut leaders = Leaders::default();
-    all.into_iter().map(|(id, positions)| Ok((id, leaders.measure(brokers, positions)?))).collect()
+    all.into_iter()
+        .map(|(id, positions)| {
+            leaders.measure(brokers, positions, shared.get(&id).map(String::as_str)).map(|rows| (id, rows))
+        })
+        .collect()
 }
 
 fn positions(members: &[Member], offsets: Offsets) -> Positions {
@@ -143,9 +153,19 @@ struct Known {
 }
 
 impl Leaders {
-    fn measure(&mut self, brokers: &mut Brokers<'_>, positions: Positions) -> Result<Vec<Lag>> {
+    fn measure(
+        &mut self,
+        brokers: &mut Brokers<'_>,
+        positions: Positions,
+        share_group: Option<&str>,
+    ) -> Result<Vec<Lag>> {
+        // Kafka before 4.2 does not report this lag. The committed offsets then stand in for it.
+        let progress =
+            share_group.and_then(|id| share_groups::progress(brokers, id).ok()).unwrap_or_default();
         let mut rows = Vec::with_capacity(positions.len());
         for (key, committed) in positions {
+            let (start, unfinished) = progress.get(&key).copied().unzip();
+            let committed = start.or(committed);
             let measured = match self.measure_one(brokers, &key, committed) {
                 Err(error) if error.needs_operator() || matches!(error, Error::NoLeader { .. }) => {
                     self.known.insert(key.clone(), None);
@@ -154,7 +174,7 @@ impl Leaders {
                 measured => measured?,
             };
             let (end, seconds) = measured.map_or((None, None), |(end, seconds)| (Some(end), seconds));
-            rows.push(Lag { topic: key.0, partition: key.1, committed, end, seconds });
+            rows.push(Lag { topic: key.0, partition: key.1, committed, end, seconds, unfinished });
         }
         Ok(rows)
     }

@@ -16,6 +16,7 @@ pub mod groups;
 mod lag;
 mod position;
 pub mod producer;
+pub mod share_groups;
 pub mod topics;
 
 pub use client::Client;

@@ -5,6 +5,8 @@ use std::time::Duration;
 use super::definition::Scope;
 use super::{BrokerConfig, ConfigError, ConfigErrorKind, Definitions, Settings, read, value};
 
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
 /// What counts for one group.
 #[derive(Debug)]
 pub struct GroupSettings<'a> {
@@ -33,9 +35,17 @@ impl GroupSettings<'_> {
     #[must_use]
     pub fn number(&self, key: &str) -> u32 {
         let definition = Definitions::find(Scope::Group, key).expect("a key of the table");
-        let number = match self.own.get(key).map(|text| value::parse(definition, text)) {
+        let default = definition.default.filter(|_| definition.synonyms.is_empty());
+        let number = match self
+            .own
+            .get(key)
+            .map(String::as_str)
+            .or(default)
+            .map(|text| value::parse(definition, text))
+        {
             Some(Ok(value::Value::Integer(own))) => own,
-            _ => read::integer(&self.broker.layers.effective(definition).expect("numbers have defaults")),
+            // A stored value that this release cannot parse has nothing to inherit if the broker lacks the setting.
+            _ => self.broker.layers.effective(definition).map_or(0, |found| read::integer(&found)),
         };
         u32::try_from(number).expect("the table declares it as INT of at least 0")
     }
@@ -65,6 +75,19 @@ impl GroupSettings<'_> {
         }
     }
 
+    /// `errors.deadletterqueue.topic.name`, unless it is blank.
+    pub(crate) fn dead_letter_topic(&self) -> Option<&str> {
+        self.own.get(DEAD_LETTER_TOPIC).map(|name| name.trim()).filter(|name| !name.is_empty())
+    }
+
+    /// The first and the longest delay before a record is delivered again.
+    pub(crate) fn retry_backoff_ms(&self) -> (u64, u64) {
+        match self.number("millrace.share.retry.backoff.ms") {
+            0 => (0, 0),
+            first => (first.into(), self.number("millrace.share.retry.backoff.max.ms").max(first).into()),
+        }
+    }
+
     /// Check the group's own settings against the broker's bounds, and against each other.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let refuse = |message| Err(ConfigError::new(ConfigErrorKind::InvalidValue, message));
@@ -83,6 +106,9 @@ impl GroupSettings<'_> {
                 return refuse(format!("{key} must be from {min} ({min_name}) to {max} ({max_name})"));
             }
         }
+        if self.dead_letter_topic().is_some_and(|name| name.starts_with("__")) {
+            return refuse(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
+        }
         for kind in ["consumer", "share"] {
             let (session, heartbeat) =
                 (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
@@ -96,6 +122,21 @@ impl GroupSettings<'_> {
                 "share.auto.offset.reset must be earliest, latest or by_duration:PnDTnHnMn.nS".to_owned(),
             ),
         }
+    }
+}
+
+impl BrokerConfig {
+    pub(crate) fn share_stores_enable(&self) -> bool {
+        read::Reader { layers: &self.layers }.boolean("millrace.share.stores.enable")
+    }
+
+    pub(crate) fn creates_dead_letter_topics(&self) -> bool {
+        read::Reader { layers: &self.layers }.boolean("errors.deadletterqueue.auto.create.topics.enable")
+    }
+
+    pub(crate) fn dead_letter_prefix(&self) -> String {
+        let reader = read::Reader { layers: &self.layers };
+        reader.optional_text("errors.deadletterqueue.topic.name.prefix").unwrap_or_default()
     }
 }
 
@@ -115,6 +156,9 @@ mod tests {
             with(reset, "by_duration:P1DT2M").offset_reset(),
             Some(OffsetReset::ByDuration(Duration::from_secs(86_520)))
         );
+        let backoff = |first| with("millrace.share.retry.backoff.ms", first).retry_backoff_ms();
+        assert_eq!(["5", "70000", "x"].map(backoff), [(5, 60_000), (70_000, 70_000), (0, 0)]);
+        assert_eq!(with(limit, "7").retry_backoff_ms(), (0, 0));
         for refused in ["none", "by_duration:P1M", "by_duration:1h", "by_duration:P"] {
             assert!(with(reset, refused).check().is_err(), "{refused}");
         }

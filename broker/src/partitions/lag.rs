@@ -14,6 +14,7 @@ use runtime::{Clock, Effects};
 use storage::Log;
 
 use crate::coordination::groups::{FetchOffsetsRequest, ListRequest, Request, Response};
+use crate::coordination::shares::StoreMark;
 use crate::metadata::GROUP_TOPIC;
 use crate::metrics::GroupLag;
 use crate::partitions::brokers::ask_broker;
@@ -39,7 +40,7 @@ pub async fn watch<E: Effects>(shard: Rc<ShardServices<E>>) {
     while !shard.stopping() {
         let committed = committed(&shard).await;
         let mut by_leader = BTreeMap::<NodeId, BTreeSet<Position>>::new();
-        for (.., position) in &committed {
+        for (.., position, _) in &committed {
             shard
                 .image()
                 .partition(position.0)
@@ -52,13 +53,13 @@ pub async fn watch<E: Effects>(shard: Rc<ShardServices<E>>) {
                 .flatten()
                 .collect();
         let now_ms = clock.unix_ms();
-        let lags = committed.into_iter().filter_map(|(group, partition, position)| {
+        let lags = committed.into_iter().filter_map(|(group, partition, position, finished)| {
             let (end, since_ms) = known.get(&position)?;
             let age_ms = since_ms.and_then(|since_ms| u64::try_from(now_ms.saturating_sub(since_ms)).ok());
             Some(GroupLag {
                 group,
                 partition,
-                offsets: (end.0 - position.1.0).max(0),
+                offsets: (end.0 - position.1.0).saturating_sub_unsigned(finished).max(0),
                 age: Duration::from_millis(age_ms.unwrap_or(0)),
             })
         });
@@ -67,8 +68,8 @@ pub async fn watch<E: Effects>(shard: Rc<ShardServices<E>>) {
     }
 }
 
-/// The first committed offsets, those of groups with members before others.
-async fn committed<E: Effects>(shard: &ShardServices<E>) -> Vec<(Arc<str>, TopicPartition, Position)> {
+/// The first committed offsets, those of groups with members before others. Each comes with the number of later offsets that a share group has finished.
+async fn committed<E: Effects>(shard: &ShardServices<E>) -> Vec<(Arc<str>, TopicPartition, Position, u64)> {
     let (groups, max, mut found) =
         (&shard.coordinators.groups, shard.config().metrics_lags_max(), Vec::new());
     if max == 0 || groups.count() == 0 {
@@ -77,7 +78,8 @@ async fn committed<E: Effects>(shard: &ShardServices<E>) -> Vec<(Arc<str>, Topic
     let listed = groups.ask_all(&Request::List(ListRequest { states: Vec::new(), types: Vec::new() })).await;
     let (idle, busy): (Vec<_>, Vec<_>) =
         listed.into_iter().flat_map(Response::into_list).flatten().partition(|group| group.state == "Empty");
-    for group_id in busy.into_iter().chain(idle).take(max).map(|group| group.group_id) {
+    for listed in busy.into_iter().chain(idle).take(max) {
+        let (group_id, is_shared) = (listed.group_id, listed.protocol_type == "share");
         let Some(at) = locate(shard, GROUP_TOPIC, &group_id).filter(|_| found.len() < max) else { break };
         let (group, image) = (Arc::<str>::from(&*group_id), shard.image());
         let told = groups
@@ -100,6 +102,10 @@ async fn committed<E: Effects>(shard: &ShardServices<E>) -> Vec<(Arc<str>, Topic
                         Arc::clone(&group),
                         TopicPartition::new(Arc::clone(&topic.name), partition),
                         (PartitionKey { topic: topic.id, partition }, Offset(it.offset)),
+                        StoreMark::in_metadata(&it.metadata)
+                            .0
+                            .filter(|_| is_shared)
+                            .map_or(0, |mark| mark.finished),
                     )
                 },
             ));

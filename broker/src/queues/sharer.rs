@@ -3,15 +3,17 @@
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{ErrorCode, LeaderEpoch, Offset};
 use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest, ShareState, ShareWrite};
 use runtime::{Clock, Effects, Monotonic};
 
+use super::shares::{Owner, Placement, place};
 use crate::config::{OffsetReset, millis};
 use crate::coordination::shares::{
-    Acknowledgement, Acquirer, DeliveryLimits, Lock, SharePartition, ShareWindow,
+    Acknowledgement, Acquirer, DeliveryLimits, Lock, SharePartition, ShareWindow, StoreMark,
 };
 use crate::metadata::GROUP_TOPIC;
 use crate::partitions::brokers::{PATIENCE, ask_broker};
@@ -23,14 +25,25 @@ use crate::shard::services::ShardServices;
 /// A session, with the settings of its group.
 #[derive(Debug, Clone)]
 pub(crate) struct Sharer {
-    id: Acquirer,
+    pub(super) id: Acquirer,
     group_id: Arc<str>,
     reset: OffsetReset,
     pub(crate) limits: DeliveryLimits,
     pub(crate) committed_only: bool,
     pub(crate) lock_ms: u32,
     pub(crate) may_renew: bool,
+    /// The group has dead letters or backoff, which a window lacks.
+    pub(super) needs_store: bool,
 }
+
+/// Where the state of a share-partition is.
+pub(super) enum Entered<E: Effects> {
+    Window(Rc<SharePartition>),
+    Store(Rc<Owner<E>>),
+}
+
+/// How often a session checks whether the stores have been created.
+const CREATION_POLL: Duration = Duration::from_millis(10);
 
 impl Sharer {
     pub(crate) fn new<E: Effects>(shard: &ShardServices<E>, id: Acquirer, group_id: &Arc<str>) -> Self {
@@ -48,29 +61,70 @@ impl Sharer {
             committed_only: settings.is("share.isolation.level", "read_committed"),
             lock_ms: settings.number("share.record.lock.duration.ms"),
             may_renew: !settings.is("share.renew.acknowledge.enable", "false"),
+            needs_store: settings.dead_letter_topic().is_some() || settings.retry_backoff_ms().0 > 0,
         }
     }
 
     /// The share-partition, loaded and with its changes stored; `None` if that cannot be had now.
-    pub(crate) async fn enter<E: Effects>(
+    pub(super) async fn enter<E: Effects>(
         &self,
         shard: &Rc<ShardServices<E>>,
         partition: &Partition<E>,
-    ) -> Option<Rc<SharePartition>> {
+    ) -> Option<Entered<E>> {
         let (key, all) = (partition.key(), &shard.coordinators);
         let life = (partition.leader_epoch(), shard.effects.random());
         let shared = all.shares.enter(self.id, (Arc::clone(&self.group_id), key), life, &all.group_memory)?;
-        if shared.with_window(|_| ()).is_none() {
-            let first = ShareState {
-                start: self.first_offset(partition, shard.effects.clock().unix_ms()).await?,
-                deliveries: String::new(),
-            };
-            shared.load(ShareWindow::from_state(&self.write(shard, key, &shared, (0, first)).await.ok()?));
+        if !is_loaded(shard, &shared) {
+            Box::pin(self.load(shard, partition, &shared)).await?;
+        }
+        if let Some(owner) = Owner::find(shard, &shared) {
+            return owner.ready().await.map(|()| Entered::Store(owner));
+        }
+        match place(shard, self, key, false) {
+            Placement::Window => {}
+            // As after a leader change, the next attempt takes over what the coordinator has.
+            Placement::Store => {
+                shared.is_fenced.set(true);
+                return None;
+            }
+            Placement::Soon | Placement::Unavailable => return None,
         }
         self.expire(shard, &shared);
         shared.with_window(|window| window.skip(0..partition.log.log_start_offset().0, self.limits));
         self.store(shard, key, &shared).await.ok()?;
-        Some(shared)
+        Some(Entered::Window(shared))
+    }
+
+    /// Take over the coordinator's state, as a window or in a store. Other sessions may be doing the same.
+    async fn load<E: Effects>(
+        &self,
+        shard: &Rc<ShardServices<E>>,
+        partition: &Partition<E>,
+        shared: &Rc<SharePartition>,
+    ) -> Option<()> {
+        let (name, clock) = ((&*self.group_id, partition.key()), shard.effects.clock());
+        let first = ShareState {
+            start: self.first_offset(partition, clock.unix_ms()).await?,
+            deliveries: if shard.image().supports_bridges() {
+                StoreMark::NEW.join("")
+            } else {
+                String::new()
+            },
+        };
+        let state = write_state(shard, name, shared, (0, first)).await.ok()?;
+        while !is_loaded(shard, shared) && !shared.is_fenced.get() {
+            let placement = match StoreMark::split(&state.deliveries).0 {
+                Some(mark) if mark != StoreMark::NEW => Placement::Store,
+                mark => place(shard, self, name.1, mark.is_some()),
+            };
+            match placement {
+                Placement::Store => return Owner::start(shard, name, shared, state),
+                Placement::Window => shared.load(ShareWindow::from_state(&state)),
+                Placement::Soon => clock.sleep(CREATION_POLL).await,
+                Placement::Unavailable => return None,
+            }
+        }
+        (!shared.is_fenced.get()).then_some(())
     }
 
     /// Enter a partition that is new to the session, or back in it: the group may have been reset meanwhile.
@@ -81,7 +135,7 @@ impl Sharer {
         deadline: Monotonic,
     ) {
         if let Some(shared) = shard.coordinators.shares.used(self.id, key) {
-            shared.with_window(ShareWindow::touch);
+            shared.touch();
         }
         if let Ok(partition) = led(shard, key)
             && shard.effects.clock().now() < deadline
@@ -123,6 +177,11 @@ impl Sharer {
             .used(self.id, key)
             .filter(|it| it.leader_epoch == epoch)
             .ok_or(ErrorCode::InvalidRecordState)?;
+        if shared.is_fenced.get() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        } else if let Some(owner) = Owner::find(shard, &shared) {
+            return owner.acknowledge(self.id, said).await;
+        }
         self.expire(shard, &shared);
         if shared.with_window(|window| window.acknowledge(self.lock(shard), said, self.limits)) != Some(true)
         {
@@ -137,6 +196,9 @@ impl Sharer {
     /// Release what the session still has.
     pub(crate) async fn leave<E: Effects>(&self, shard: &Rc<ShardServices<E>>, key: PartitionKey) {
         if let Some(shared) = shard.coordinators.shares.used(self.id, key) {
+            if let Some(owner) = Owner::find(shard, &shared) {
+                owner.leave(self.id);
+            }
             self.release(&shared, |lock| lock.by == self.id);
             if !shard.stopping() {
                 // If not, these deliveries are not counted.
@@ -179,38 +241,36 @@ impl Sharer {
             .ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let newer = shared.with_window(|window| is_due().then(|| (window.version(), window.state())));
         let Some(newer) = newer.flatten() else { return Ok(()) };
-        self.write(shard, key, shared, newer).await.map(drop)
+        write_state(shard, (&self.group_id, key), shared, newer).await.map(drop)
     }
+}
 
-    async fn write<E: Effects>(
-        &self,
-        shard: &Rc<ShardServices<E>>,
-        key: PartitionKey,
-        shared: &SharePartition,
-        (sequence, state): (u64, ShareState),
-    ) -> Result<ShareState, ErrorCode> {
-        let SharePartition { leader_epoch, holder, .. } = *shared;
-        let write = Box::new(ShareWrite {
-            group_id: self.group_id.to_string(),
-            key,
-            leader_epoch,
-            holder,
-            sequence,
-            state,
-        });
-        let coordinator =
-            coordinator_of(shard, GROUP_TOPIC, &self.group_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        match Box::pin(ask_broker(shard, coordinator, LeaderRequest::Share { write })).await {
-            Some(LeaderReply::Shared { state: Ok(state) }) => {
-                shared.stored.update(|stored| stored.max(sequence));
-                Ok(state)
-            }
-            Some(LeaderReply::Shared { state: Err(code) }) if code == ErrorCode::FencedStateEpoch.code() => {
-                shared.is_fenced.set(true);
-                Err(ErrorCode::NotLeaderOrFollower)
-            }
-            _ => Err(ErrorCode::CoordinatorNotAvailable),
+fn is_loaded<E: Effects>(shard: &ShardServices<E>, shared: &SharePartition) -> bool {
+    shared.with_window(|_| ()).is_some() || Owner::find(shard, shared).is_some()
+}
+
+/// Write to the group's coordinator, and return what it has afterwards.
+pub(super) async fn write_state<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    (group_id, key): (&str, PartitionKey),
+    shared: &SharePartition,
+    (sequence, state): (u64, ShareState),
+) -> Result<ShareState, ErrorCode> {
+    let SharePartition { leader_epoch, holder, .. } = *shared;
+    let write =
+        Box::new(ShareWrite { group_id: group_id.to_owned(), key, leader_epoch, holder, sequence, state });
+    let coordinator =
+        coordinator_of(shard, GROUP_TOPIC, group_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    match Box::pin(ask_broker(shard, coordinator, LeaderRequest::Share { write })).await {
+        Some(LeaderReply::Shared { state: Ok(state) }) => {
+            shared.stored.update(|stored| stored.max(sequence));
+            Ok(state)
         }
+        Some(LeaderReply::Shared { state: Err(code) }) if code == ErrorCode::FencedStateEpoch.code() => {
+            shared.is_fenced.set(true);
+            Err(ErrorCode::NotLeaderOrFollower)
+        }
+        _ => Err(ErrorCode::CoordinatorNotAvailable),
     }
 }
 

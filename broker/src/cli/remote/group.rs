@@ -1,9 +1,12 @@
 //! `millrace group`.
 
+mod redrive;
+
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
 use client::brokers::{Brokers, Position};
 use client::groups::{self, Offsets};
+use client::share_groups;
 use serde_json::json;
 
 use super::{Remote, Table, note, one_line, require_topic, suggestion};
@@ -33,6 +36,8 @@ enum Verb {
     },
     /// Set the committed offsets of a group that has no active members
     ResetOffsets(ResetArgs),
+    /// Deliver the records in a share group's dead-letter topic to that group again
+    Redrive(redrive::RedriveArgs),
     /// Delete a group that has no active members, and its offsets
     Delete {
         /// The group id
@@ -80,6 +85,7 @@ impl GroupArgs {
             Verb::Describe { group } => describe(brokers, group)?,
             Verb::Lag { groups } => lag(brokers, groups)?,
             Verb::ResetOffsets(args) => reset(brokers, args)?,
+            Verb::Redrive(args) => redrive::run(brokers, args)?,
             Verb::Delete { group } => match groups::delete(brokers, group) {
                 Err(client::Error::UnknownGroup(_)) => return Err(unknown(brokers, group)),
                 deleted => {
@@ -155,7 +161,8 @@ fn reset(brokers: &mut Brokers<'_>, args: &ResetArgs) -> anyhow::Result<Table> {
         after.insert((topic, partition), offset);
     }
     if !args.dry_run {
-        groups::commit(brokers, group, &after)
+        let commit = if share_groups::exists(brokers, group)? { share_groups::reset } else { groups::commit };
+        commit(brokers, group, &after)
             .with_context(|| format!("cannot reset the offsets of group {group}"))?;
     }
     if members.is_none() {

@@ -10,6 +10,7 @@ use super::group_coordinator::GroupCoordinator;
 use super::offset_store::{CommittedOffset, OFFSET_BYTES};
 use super::records;
 use crate::coordination::runner::RequestToken;
+use crate::coordination::shares::StoreMark;
 
 impl GroupCoordinator {
     /// A leader takes over the state of a share-partition, or has a newer one.
@@ -52,14 +53,21 @@ impl GroupCoordinator {
             .find_map(|it| it.metadata.split_once('/')?.0.parse().ok())
             .unwrap_or(topic.partitions.len());
         let is_added = usize::try_from(write.key.partition.0).is_ok_and(|index| index >= first_partitions);
+        let new_at = |start| ShareState { start, deliveries: write.state.deliveries.clone() };
+        // A leader of release 0.1.0 would misread the mark, so only a leader that sends it gets it back.
+        let is_new = |state: &ShareState| {
+            stored.is_some_and(|it| it.metadata.is_empty())
+                || StoreMark::split(&state.deliveries).0 == Some(StoreMark::NEW)
+        };
         let (sequence, state) = match stored.map(|it| decode(it, write.holder)) {
             Some((Some(sequence), _)) if sequence < write.sequence => (write.sequence, write.state.clone()),
             Some((Some(sequence), newer)) => (sequence, newer),
             _ if !takes_over => return Err(GroupError::FencedState),
+            Some((None, inherited)) if is_new(&inherited) => (0, new_at(inherited.start)),
             Some((None, inherited)) => (0, inherited),
             None if !config.memory.has_lasting_room(OFFSET_BYTES) => return Err(GroupError::NoRoomForOffset),
             // All that it has is newer than the group.
-            None if is_added => (0, ShareState { start: Offset(0), deliveries: String::new() }),
+            None if is_added => (0, new_at(Offset(0))),
             None => (0, write.state.clone()),
         };
         let committed = CommittedOffset {
@@ -104,8 +112,8 @@ impl GroupCoordinator {
 
 /// The last sequence number of `holder`, if the state is its own, and the state.
 fn decode(stored: &CommittedOffset, holder: u64) -> (Option<u64>, ShareState) {
-    let (writer, deliveries) = stored.metadata.rsplit_once(':').unwrap_or_default();
-    let sequence =
-        writer.split_once(&format!("/{holder:x}:")).and_then(|(_, sequence)| sequence.parse().ok());
+    let mut fields = stored.metadata.splitn(3, ':');
+    let [writer, sequence, deliveries] = [(); 3].map(|()| fields.next().unwrap_or_default());
+    let sequence = sequence.parse().ok().filter(|_| writer.ends_with(&format!("/{holder:x}")));
     (sequence, ShareState { start: Offset(stored.offset), deliveries: deliveries.to_owned() })
 }

@@ -1,6 +1,7 @@
 //! Share-partitions (KIP-932): which records of a partition the members of a share group have, kept by its leader while a session reads there.
-//! What has to outlive that is stored by the group's coordinator.
+//! What has to outlive that is stored by the group's coordinator, or by a queue store (`queues::shares`).
 
+mod mark;
 mod window;
 #[cfg(test)]
 mod window_test;
@@ -17,6 +18,7 @@ use runtime::sync::Semaphore;
 use super::groups::{GroupMemory, MemoryShare};
 use crate::replicas::fetch_waits::FetchWaiters;
 
+pub(crate) use mark::StoreMark;
 pub(crate) use window::{
     AcknowledgeType, Acknowledgement, Acquired, Acquirer, DeliveryLimits, Lock, ShareWindow,
 };
@@ -33,13 +35,15 @@ pub(crate) struct SharePartition {
     pub(crate) is_fenced: Cell<bool>,
     /// The last version of the window that is known to be stored.
     pub(crate) stored: Cell<u64>,
+    /// Counts the calls of [`SharePartition::touch`].
+    pub(crate) entries: Cell<u64>,
     /// One write at a time, which takes along all that has changed before its turn.
     pub(crate) writing: Semaphore,
     /// Bytes of the batches that were acquired last.
     pub(crate) last_bytes: Cell<usize>,
     /// Fetches that wait for others to let go of records.
     pub(crate) waiters: FetchWaiters,
-    /// `None` until the coordinator has told it.
+    /// `None` until the coordinator has told it, and for good if the state is in a store.
     window: RefCell<Option<ShareWindow>>,
     memory: RefCell<MemoryShare>,
 }
@@ -48,6 +52,12 @@ impl SharePartition {
     /// Take what the coordinator has, unless that was done meanwhile.
     pub(crate) fn load(&self, window: ShareWindow) {
         self.window.borrow_mut().get_or_insert(window);
+    }
+
+    /// Require a write to the coordinator before the next delivery. It fails if the group was reset.
+    pub(crate) fn touch(&self) {
+        self.entries.update(|count| count + 1);
+        self.with_window(ShareWindow::touch);
     }
 
     /// Look at the window or change it, if it is loaded.
@@ -75,6 +85,10 @@ impl SharePartitions {
     /// The share-partition that `user` has entered.
     pub(crate) fn used(&self, user: Acquirer, key: PartitionKey) -> Option<Rc<SharePartition>> {
         self.by_user.borrow().get(&(user, key)).map(|(used, _)| Rc::clone(used))
+    }
+
+    pub(crate) fn named(&self, name: &Name) -> Option<Rc<SharePartition>> {
+        self.by_name.borrow().get(name)?.upgrade()
     }
 
     /// Have `user` keep a share-partition alive until it leaves; a new one is known as `holder`. `None` if there is no memory.
@@ -105,6 +119,7 @@ impl SharePartitions {
                 holder,
                 is_fenced: Cell::new(false),
                 stored: Cell::new(0),
+                entries: Cell::new(0),
                 writing: Semaphore::new(1),
                 last_bytes: Cell::new(0),
                 waiters: FetchWaiters::default(),
@@ -113,7 +128,7 @@ impl SharePartitions {
             })
         });
         // The group may have been reset since the others came: a write finds that out.
-        entered.with_window(ShareWindow::touch);
+        entered.touch();
         *named = Rc::downgrade(&entered);
         self.by_user.borrow_mut().insert((user, key), (Rc::clone(&entered), counted(bytes)));
         Some(entered)
@@ -128,8 +143,13 @@ impl SharePartitions {
     /// The last to leave a share-partition ends it.
     pub(crate) fn leave(&self, user: Acquirer, name: &Name) {
         self.by_user.borrow_mut().remove(&(user, name.1));
+        self.prune(name);
+    }
+
+    /// Forget the name of a share-partition that has ended or is fenced.
+    pub(crate) fn prune(&self, name: &Name) {
         let mut by_name = self.by_name.borrow_mut();
-        if by_name.get(name).is_some_and(|named| named.strong_count() == 0) {
+        if by_name.get(name).is_some_and(|named| named.upgrade().is_none_or(|it| it.is_fenced.get())) {
             by_name.remove(name);
         }
     }

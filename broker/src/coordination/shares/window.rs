@@ -41,8 +41,9 @@ pub(crate) struct DeliveryLimits {
 /// What a member says of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcknowledgeType {
-    /// It is accepted, rejected, or not there.
+    /// It is accepted, or not there.
     Complete,
+    Reject,
     Release,
     /// KIP-1222.
     Renew,
@@ -94,7 +95,7 @@ impl ShareWindow {
         };
         Self {
             start: state.start.0.max(0),
-            records: state.deliveries.chars().map(delivery).collect(),
+            records: super::StoreMark::split(&state.deliveries).1.chars().map(delivery).collect(),
             version: 0,
         }
     }
@@ -212,7 +213,7 @@ impl ShareWindow {
                 *record = match (said, *record) {
                     (AcknowledgeType::Renew, Delivery::Acquired(count, _)) => Delivery::Acquired(count, lock),
                     (_, Delivery::Acquired(count, lock)) => {
-                        let completes = *said == AcknowledgeType::Complete
+                        let completes = *said != AcknowledgeType::Release
                             || record.released(limits) == Delivery::Complete;
                         Delivery::Acknowledged { count, lock, completes }
                     }

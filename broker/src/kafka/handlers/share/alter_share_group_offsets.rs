@@ -12,13 +12,14 @@ use net::protocol::alter_share_group_offsets::{
 use runtime::Effects;
 
 use crate::coordination::groups::{
-    CommitPartition, CommitRequest, CommitTopic, GroupError, GroupKind, Request,
+    CommitPartition, CommitRequest, CommitTopic, GroupError, GroupKind, Request, keys_of,
 };
 use crate::kafka::access::Access;
 use crate::kafka::handlers::groups::modern_groups::refusal;
 use crate::kafka::named_topic::named_partition;
 use crate::kafka::request::RequestContext;
 use crate::partitions::groups::{ask, fill_in, pending};
+use crate::queues::shares::announce_reset;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -58,6 +59,10 @@ pub async fn handle<E: Effects>(
     )
     .await
     .into_commit();
+    let reset = altered.topics.iter().flat_map(|topic| {
+        keys_of(topic.topic_id, topic.partitions.iter().filter(|it| it.1.is_none()).map(|it| it.0))
+    });
+    announce_reset(shard, id, reset.collect()).await;
     let results = altered.topics.into_iter().flat_map(|topic| topic.partitions);
     let of_group =
         results.clone().find_map(|(_, error)| error.filter(|error| *error != GroupError::NoRoomForOffset));

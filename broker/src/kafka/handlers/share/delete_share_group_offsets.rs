@@ -12,11 +12,12 @@ use net::protocol::delete_share_group_offsets::{
 };
 use runtime::Effects;
 
-use crate::coordination::groups::{GroupKind, OffsetDeleteRequest, Request};
+use crate::coordination::groups::{GroupKind, OffsetDeleteRequest, Request, keys_of};
 use crate::kafka::access::Access;
 use crate::kafka::handlers::groups::modern_groups::refusal;
 use crate::kafka::request::RequestContext;
 use crate::partitions::groups::ask;
+use crate::queues::shares::announce_reset;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -50,6 +51,13 @@ pub async fn handle<E: Effects>(
             .into_offset_delete();
     let (error_code, error_message) =
         deleted.error.map(|error| refusal(error, GroupKind::Share, id)).unwrap_or_default();
+    if error_code == 0 {
+        let keys = named
+            .values()
+            .flatten()
+            .flat_map(|topic| keys_of(topic.id, topic.partition_ids().map(|id| id.0)));
+        announce_reset(shard, id, keys.collect()).await;
+    }
     let told = named.into_iter().filter(|_| error_code == 0).map(|(name, topic)| ToldTopic {
         topic_name: name.to_owned(),
         topic_id: topic.map(|it| it.id).unwrap_or_default(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use futures_util::{StreamExt, stream};
 use model::{NodeId, Offset, PartitionId};
 use net::protocol::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup as AskedGroup,
@@ -13,19 +14,22 @@ use net::protocol::describe_share_group_offsets::{
 };
 use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest, ShareState};
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
-use crate::coordination::groups::{FetchTopic, GroupKind, keys_of};
+use crate::coordination::groups::{FetchTopic, FetchedOffset, GroupKind};
 use crate::kafka::access::{Access, denied};
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::handlers::groups::modern_groups::{Refusal, refusal, summary};
 use crate::kafka::handlers::groups::offset_fetch::{current_topics, fetch, id_of, take_denied};
 use crate::kafka::request::RequestContext;
-use crate::partitions::brokers::ask_broker;
+use crate::partitions::brokers::{PATIENCE, ask_broker};
+use crate::queues::shares;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=1;
+
+const LOOKUPS_AT_ONCE: usize = 64;
 
 /// Answer one request.
 pub async fn handle<E: Effects>(
@@ -76,21 +80,14 @@ async fn describe<E: Effects>(
     let mut topics = current_topics(&image, fetched.topics, false);
     topics.retain(|topic| access.has_topic(&topic.name));
     room.take(topics.iter().map(|topic| 512 + 128 * topic.partitions.len()).sum());
-    let ends = ends(
-        shard,
-        topics
-            .iter()
-            .flat_map(|topic| keys_of(topic.topic_id, topic.partitions.iter().map(|it| it.partition))),
-    )
-    .await;
+    let key_of = |topic, it: &FetchedOffset| PartitionKey { topic, partition: PartitionId(it.partition) };
+    let offsets =
+        topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (key_of(topic.topic_id, it), it)));
+    let known = progress(shard, id, offsets.filter(|(_, it)| is_shared && it.offset >= 0).collect()).await;
     let told = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|it| {
-            let start_offset = if is_shared { it.offset } else { -1 };
-            let end = ends
-                .get(&PartitionKey { topic: topic.topic_id, partition: PartitionId(it.partition) })
-                .filter(|_| start_offset >= 0);
-            let complete = it.metadata.matches(ShareState::COMPLETE).count() as u64;
-            let lag = end.map_or(-1, |end| (end.0 - start_offset).saturating_sub_unsigned(complete).max(0));
+            let unknown = (if is_shared { it.offset } else { -1 }, -1);
+            let (start_offset, lag) = known.get(&key_of(topic.topic_id, it)).copied().unwrap_or(unknown);
             ToldPartition {
                 partition_index: it.partition,
                 start_offset,
@@ -113,6 +110,30 @@ async fn describe<E: Effects>(
         ToldTopic { partitions: partitions.collect(), topic_name: topic.name, topic_id: model::TopicId::ZERO }
     });
     Ok(told.chain(refused).collect())
+}
+
+/// The start offset and the lag of each partition whose leader and store respond.
+async fn progress<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    group: &str,
+    offsets: BTreeMap<PartitionKey, &FetchedOffset>,
+) -> BTreeMap<PartitionKey, (i64, i64)> {
+    if shard.image().has_bridges() {
+        let lookups = stream::iter(offsets).map(async |(key, it)| {
+            let (start, lag) =
+                shares::progress(shard, (group, key), (Offset(it.offset), &it.metadata)).await?;
+            Some((key, (start.0, lag)))
+        });
+        let found =
+            lookups.buffer_unordered(LOOKUPS_AT_ONCE).take_until(shard.effects.clock().sleep(PATIENCE * 3));
+        return found.filter_map(std::future::ready).collect().await;
+    }
+    let lags = ends(shard, offsets.keys().copied()).await.into_iter().map(|(key, end)| {
+        let (start, complete) =
+            (offsets[&key].offset, offsets[&key].metadata.matches(ShareState::COMPLETE).count());
+        (key, (start, (end.0 - start).saturating_sub_unsigned(complete as u64).max(0)))
+    });
+    lags.collect()
 }
 
 /// The high watermarks of partitions, as far as their leaders tell them.

@@ -1,14 +1,15 @@
-//! ShareFetch: a member of a share group acknowledges records and acquires more (KIP-932). It is answered as soon as it has any, whatever its `min_bytes`.
+//! ShareFetch: a member of a share group acknowledges records and acquires more (KIP-932).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::{join, maybe_done};
 use model::{PartitionId, TopicId};
 use net::protocol::ErrorCode;
 use net::protocol::share_fetch::{
-    AcquiredRecords, LeaderIdAndEpoch, PartitionData, ShareFetchRequest, ShareFetchResponse,
+    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest, ShareFetchResponse,
     ShareFetchableTopicResponse,
 };
 use replication::lane::PartitionKey;
@@ -16,17 +17,20 @@ use runtime::sync::Permit;
 use runtime::{Clock, Effects};
 
 use super::shares::{
-    Acknowledgements, CLOSE, NO_LEADER, OPEN, acknowledge, add, check_exists, check_readable, keep_session,
+    Acknowledgements, CLOSE, OPEN, acknowledge, add, check_exists, check_readable, keep_session, leader_hint,
     leave, read_batches, take_session,
 };
 use crate::coordination::groups::keys_of;
+use crate::coordination::shares::AcknowledgeType;
 use crate::kafka::access::Access;
+use crate::kafka::cluster::{ReachableBroker, reachable};
 use crate::kafka::handlers::records::fetch::{external_records, positive};
 use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
 use crate::kafka::throttle::fetch_bytes_max;
 use crate::listeners::share_session::ShareSession;
 use crate::partitions::read::Part;
+use crate::partitions::response_records::ResponseRecords;
 use crate::queues::acquire::{Acquisition, Delivered};
 use crate::queues::sharer::Sharer;
 use crate::shard::services::ShardServices;
@@ -84,25 +88,26 @@ pub(crate) async fn handle<E: Effects>(
             )
         })
         .collect();
-    let mut codes = acknowledge(shard, context, &sharer, said).await;
-    drop(granted);
-    let mut added = Vec::new();
+    let releases = said.values().flatten().flatten().any(|it| it.types.contains(&AcknowledgeType::Release));
+    let mut acknowledging = Box::pin(maybe_done(async {
+        let _granted = granted;
+        acknowledge(shard, context, &sharer, said).await
+    }));
+    // Released records come first in this very response. Other acknowledgements share a commit with the take.
+    if releases || !shard.image().has_bridges() {
+        acknowledging.as_mut().await;
+    }
+    let fetching = Box::pin(async {
+        let added = update_session(shard, context, &request, named().map(|(key, _)| key), &mut session);
+        add(shard, &sharer, added).await;
+        fetch(shard, context, &request, &mut session, &sharer).await
+    });
+    let ((), mut found) = join(acknowledging.as_mut(), fetching).await;
+    let (mut codes, access) =
+        (acknowledging.as_mut().take_output().unwrap_or_default(), Access::of(shard, context));
     for (key, _) in named() {
-        added.extend((session.fetched.insert(key) && epoch != CLOSE).then_some(key));
         codes.entry(key).or_insert(ErrorCode::None);
     }
-    for key in request
-        .forgotten_topics_data
-        .iter()
-        .flat_map(|topic| keys_of(topic.topic_id, topic.partitions.iter()))
-    {
-        session.fetched.remove(&key);
-    }
-    let (image, access) = (shard.image(), Access::of(shard, context));
-    added.retain(|key| image.topic_by_id(key.topic).is_none_or(|topic| access.has_topic(&topic.name)));
-    session.entered.extend(&added);
-    add(shard, &sharer, added).await;
-    let mut found = Box::pin(fetch(shard, context, &request, &mut session, &sharer)).await;
     // An ACL may have been removed during the wait. The locks of records that are withheld then expire.
     for (key, delivered) in
         found.iter_mut().filter(|(_, delivered)| delivered.is_ok() && access.is_restricted())
@@ -113,6 +118,29 @@ pub(crate) async fn handle<E: Effects>(
     }
     keep_session(context, session);
     respond(shard, context, &sharer, codes, found)
+}
+
+/// Add the named partitions to the session and remove the forgotten ones. Returns those that it has to enter.
+fn update_session<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    request: &ShareFetchRequest<'_>,
+    named: impl Iterator<Item = PartitionKey>,
+    session: &mut ShareSession,
+) -> Vec<PartitionKey> {
+    let mut added: Vec<_> =
+        named.filter(|key| session.fetched.insert(*key) && session.epoch != CLOSE).collect();
+    for key in request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| keys_of(topic.topic_id, topic.partitions.iter()))
+    {
+        session.fetched.remove(&key);
+    }
+    let (image, access) = (shard.image(), Access::of(shard, context));
+    added.retain(|key| image.topic_by_id(key.topic).is_none_or(|topic| access.has_topic(&topic.name)));
+    session.entered.extend(&added);
+    added
 }
 
 /// Partitions that a session keeps although they do not exist: this broker may be yet to hear of them.
@@ -148,6 +176,7 @@ async fn fetch<E: Effects>(
             .min(quota)
             .min(shard.config().fetch_bytes_max())
             .clamp(1, shard.fetch_memory.allowance_bytes()),
+        bytes_missing: Some(positive(request.min_bytes.min(request.max_bytes))).filter(|bytes| *bytes > 1),
         whole_batches: request.share_acquire_mode != RECORD_LIMIT,
         wake_at: shard.effects.clock().now()
             + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0)),
@@ -164,11 +193,8 @@ fn respond<E: Effects>(
     codes: BTreeMap<PartitionKey, ErrorCode>,
     found: Found,
 ) -> Result<Reply<E>, CloseReason> {
-    let blank = |key: &PartitionKey| PartitionData {
-        partition_index: key.partition.0,
-        current_leader: LeaderIdAndEpoch { leader_id: NO_LEADER.0, leader_epoch: NO_LEADER.1 },
-        ..PartitionData::default()
-    };
+    let blank =
+        |key: &PartitionKey| PartitionData { partition_index: key.partition.0, ..PartitionData::default() };
     let mut told: BTreeMap<_, _> = codes
         .into_iter()
         .map(|(key, code)| (key, PartitionData { acknowledge_error_code: code.code(), ..blank(&key) }))
@@ -178,12 +204,15 @@ fn respond<E: Effects>(
         let data = told.entry(key).or_insert_with_key(blank);
         match delivered {
             Ok((records, acquired)) => {
-                shard.stats.fetched(key.topic, records.length());
-                data.records = external_records(
-                    records.pieces.into_iter().map(Part::Memory).collect(),
-                    Some(records.source),
-                    &mut external,
-                );
+                shard.stats.fetched(key.topic, records.iter().map(ResponseRecords::length).sum());
+                for ResponseRecords { pieces, source } in records {
+                    let added = external_records(
+                        pieces.into_iter().map(Part::Memory).collect(),
+                        Some(source),
+                        &mut external,
+                    );
+                    added.parts().iter().for_each(|part| data.records.push(part.clone()));
+                }
                 data.acquired_records.extend(acquired.into_iter().map(|(offsets, count)| AcquiredRecords {
                     first_offset: offsets.start,
                     last_offset: offsets.end - 1,
@@ -194,7 +223,15 @@ fn respond<E: Effects>(
         }
     }
     let mut topics: BTreeMap<TopicId, Vec<_>> = BTreeMap::new();
-    told.into_iter().for_each(|(key, data)| topics.entry(key.topic).or_default().push(data));
+    let mut leaders = BTreeSet::new();
+    for (key, mut data) in told {
+        let (leader_id, leader_epoch) =
+            leader_hint(shard, key, &[data.error_code, data.acknowledge_error_code], &mut leaders);
+        data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+        topics.entry(key.topic).or_default().push(data);
+    }
+    let endpoint =
+        |ReachableBroker { id, host, port, rack, .. }| NodeEndpoint { node_id: id.0, host, port, rack };
     let responses = topics
         .into_iter()
         .map(|(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions })
@@ -202,6 +239,7 @@ fn respond<E: Effects>(
     let response = ShareFetchResponse {
         acquisition_lock_timeout_ms: sharer.lock_ms.cast_signed(),
         responses,
+        node_endpoints: reachable(shard, context, leaders).into_iter().map(endpoint).collect(),
         ..ShareFetchResponse::default()
     };
     Reply::encode_with_external(context, &response, external)

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use model::LeaderEpoch;
+use model::{LeaderEpoch, NodeId};
 use net::protocol::{Array, ErrorCode};
 use replication::lane::PartitionKey;
 use runtime::sync::oneshot;
@@ -108,9 +108,10 @@ pub(crate) fn read_batches<'a>(
     may_renew: bool,
 ) -> Option<Vec<Acknowledgement>> {
     let read_type = |number| match number {
-        // Gap, accept, reject.
-        0 | 1 | 3 => Some(AcknowledgeType::Complete),
+        // Gap and accept.
+        0 | 1 => Some(AcknowledgeType::Complete),
         2 => Some(AcknowledgeType::Release),
+        3 => Some(AcknowledgeType::Reject),
         4 if may_renew => Some(AcknowledgeType::Renew),
         _ => None,
     };
@@ -178,7 +179,27 @@ pub(crate) fn check_exists(image: &MetadataImage, key: PartitionKey) -> Result<(
 }
 
 /// Id and epoch that name no leader: the client asks for metadata.
-pub(crate) const NO_LEADER: (i32, i32) = (-1, LeaderEpoch::NONE.0);
+const NO_LEADER: (i32, i32) = (-1, LeaderEpoch::NONE.0);
+
+/// The leader and its epoch, if one of a partition's error codes sends the client elsewhere (KIP-951). It is added to `named`.
+pub(super) fn leader_hint<E: Effects>(
+    shard: &ShardServices<E>,
+    key: PartitionKey,
+    codes: &[i16],
+    named: &mut BTreeSet<NodeId>,
+) -> (i32, i32) {
+    if !codes.contains(&ErrorCode::NotLeaderOrFollower.code()) || !shard.replicas.has_lease() {
+        return NO_LEADER;
+    }
+    let image = shard.image();
+    image.partition(key).filter(|it| it.leader.0 >= 0 && it.leader != shard.identity.node_id).map_or(
+        NO_LEADER,
+        |it| {
+            named.insert(it.leader);
+            (it.leader.0, it.leader_epoch.0)
+        },
+    )
+}
 
 /// Check that the topic of a partition exists, and that the client may read it.
 #[cfg_attr(debug_assertions, track_caller)]

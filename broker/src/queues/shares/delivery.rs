@@ -1,0 +1,135 @@
+//! Locks records in the store, and reads their batches for a fetch.
+
+use queue_types::{ShareOp, ShareRecords, ShareReply, ShareTake};
+use runtime::sync::oneshot;
+use runtime::{Clock, Effects, Monotonic};
+use storage::{ReadError, ReadLimits};
+
+use super::owner::Owner;
+use super::runs::saturated;
+use super::selection::{Selection, expired, overlapping};
+use super::{signed, unsigned};
+use crate::coordination::shares::{Acquired, Acquirer};
+use crate::partitions::brokers::PATIENCE;
+use crate::partitions::read::read_charged;
+use crate::queues::acquire::{RETRY_PAUSE, in_memory};
+use crate::replicas::Partition;
+use crate::shard::memory::Patience;
+
+const READ_BYTES_MIN: usize = 4 << 10;
+
+/// A take that the store has not answered yet.
+pub(crate) struct PendingTake {
+    /// How many records it asks for, and about their size.
+    pub(crate) records: usize,
+    pub(crate) bytes: usize,
+    member: Acquirer,
+    deadline: Monotonic,
+    reply: oneshot::Receiver<ShareReply>,
+}
+
+/// What a take gives its member.
+#[derive(Default)]
+pub(crate) struct Taken {
+    /// Each part is contiguous in the log.
+    pub(crate) parts: Vec<Vec<bytes::Bytes>>,
+    pub(crate) acquired: Acquired,
+    /// The store had records, but none could be read.
+    pub(crate) is_starved: bool,
+}
+
+impl<E: Effects> Owner<E> {
+    fn takeable(&self, wanted: u64) -> u64 {
+        let ledger = self.ledger.borrow();
+        let lacks_priorities = self.options.borrow().has_headers && ledger.cursor < self.backlog_end.get();
+        if lacks_priorities { 0 } else { ledger.takeable(wanted) }
+    }
+
+    /// About how many bytes wait for a fetch. Records of unknown size count as enough for any.
+    pub(crate) fn available_bytes(&self, partition: &Partition<E>) -> usize {
+        let ledger = self.ledger.borrow();
+        let unfed = self.readable_end(partition).saturating_sub(ledger.cursor);
+        match self.takeable(u64::MAX) {
+            0 => 0,
+            ready => ledger.bytes_of(ready.saturating_add(unfed)).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Ask for records, unless the store has none to give.
+    pub(crate) fn take(
+        &self,
+        member: Acquirer,
+        (records, bytes): (usize, usize),
+        whole_runs: bool,
+    ) -> Option<PendingTake> {
+        let max_records = Some(saturated(self.takeable(records as u64))).filter(|count| *count > 0)?;
+        let max_bytes = saturated(bytes as u64);
+        let take =
+            ShareTake { member: member.0, max_records, max_bytes, whole_runs, isolates_last_attempt: true };
+        let bytes = self.ledger.borrow().bytes_of(max_records.into()).unwrap_or(0).min(bytes);
+        let (deadline, reply) = (self.now() + PATIENCE, self.send(ShareOp::Take(take)));
+        Some(PendingTake { records: max_records as usize, bytes, member, deadline, reply })
+    }
+
+    /// Wait for a take and read its records. Those beyond the limit go back to the store, and their delivery does not count.
+    pub(crate) async fn collect(&self, take: PendingTake, limit: (usize, bool)) -> Result<Taken, ReadError> {
+        let clock = self.shard.effects.clock();
+        let Some(Ok(ShareReply::Taken(taken))) = clock.finish_by(take.deadline, take.reply).await else {
+            return Ok(Taken::default());
+        };
+        let Some(first) = taken.first().map(|it| it.offsets.start) else { return Ok(Taken::default()) };
+        self.forget_timed_out(take.member, first);
+        let mut selection = Selection::default();
+        let read = self.read(&taken, limit, &mut selection).await;
+        // A feed or a take may have been slow. Redriven records have no size, and no TTL either.
+        let mut overdue = Vec::new();
+        if self.options.borrow().has_headers {
+            let (fed, unix_ms) =
+                (Vec::from_iter(taken.iter().filter(|it| it.bytes > 0).cloned()), clock.unix_ms());
+            match self.decode(selection.batches.clone(), move |batches| expired(batches, &fed, unix_ms)).await
+            {
+                Some(found) => overdue = found,
+                None => selection = Selection::default(),
+            }
+        }
+        let (acquired, ranges) = selection.divide(&taken, &overdue);
+        if !ranges.is_empty() {
+            self.post(ShareOp::Settle { member: take.member.0, ranges });
+        }
+        if acquired.is_empty() {
+            read?;
+        }
+        Ok(Taken { is_starved: selection.until <= first, parts: selection.parts, acquired })
+    }
+
+    /// Read the batches of ascending ranges, as far as the limit and memory allow.
+    pub(super) async fn read(
+        &self,
+        wanted: &[ShareRecords],
+        (max_bytes, min_one): (usize, bool),
+        into: &mut Selection,
+    ) -> Result<(), ReadError> {
+        let Some(partition) = self.partition() else { return Ok(()) };
+        loop {
+            into.until = into.until.max(unsigned(partition.log.log_start_offset()));
+            let Some(next) = overlapping(wanted, into.until..u64::MAX) else { return Ok(()) };
+            let (from, is_first) = (into.until.max(next.offsets.start), min_one && into.bytes == 0);
+            let left = max_bytes.saturating_sub(into.bytes);
+            if left == 0 && !is_first {
+                return Ok(());
+            }
+            let limits = ReadLimits {
+                max_bytes: READ_BYTES_MIN.max(next.bytes as usize).min(left.max(1)),
+                min_one: true,
+                up_to: partition.high_watermark(),
+            };
+            let patience = if is_first { Patience::Until(self.now() + RETRY_PAUSE) } else { Patience::None };
+            into.until = from;
+            let found =
+                read_charged(&self.shard, &partition.log, signed(from), limits, false, patience).await?;
+            if !into.add(&in_memory(found.parts), wanted, (max_bytes, min_one)) || into.until == from {
+                return Ok(());
+            }
+        }
+    }
+}

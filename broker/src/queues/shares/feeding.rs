@@ -1,0 +1,158 @@
+//! Tells the store which offsets have records: a little ahead of the fetches, or up to the log end where headers apply.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use queue_types::ShareOp;
+use runtime::sync::Semaphore;
+use runtime::{Clock, Effects, yield_now};
+use storage::{ReadError, ReadLimits};
+
+use super::owner::Owner;
+use super::runs::{feed_of, is_cheap, needs_records, parsed, split_batches};
+use super::{partition_key, signed, unsigned};
+use crate::partitions::read::partitions::with_aborted;
+use crate::partitions::read::read_charged;
+use crate::queues::acquire::{RETRY_PAUSE, in_memory};
+use crate::replicas::{FetchWait, Partition};
+use crate::shard::memory::Patience;
+
+const READ_BYTES: usize = 256 << 10;
+/// The most reads for one fetch, and the most unanswered feeds.
+const FEEDS_MAX: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why feeding has stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fed {
+    /// The store has all records, or enough.
+    Enough,
+    /// There is more, after the store's next answers.
+    Partly,
+    /// Memory is short, or the store has refused a feed.
+    Paused,
+}
+
+/// Limits the memory for decompression on a shard.
+struct Decoders(Semaphore);
+
+impl<E: Effects> Owner<E> {
+    pub(super) fn readable_end(&self, partition: &Partition<E>) -> u64 {
+        let committed_only = self.options.borrow().committed_only;
+        unsigned(if committed_only { partition.last_stable_offset() } else { partition.high_watermark() })
+    }
+
+    /// Feed until `wanted` records are ready. It does not wait for the store.
+    pub(crate) async fn feed(
+        &self,
+        partition: &Partition<E>,
+        wanted: usize,
+        patience: Patience,
+    ) -> Result<Fed, ReadError> {
+        let _turn = self.feeding.acquire(1).await;
+        for _ in 0..FEEDS_MAX {
+            let (start, end) = (unsigned(partition.log.log_start_offset()), self.readable_end(partition));
+            if start > self.ledger.borrow().trimmed.max(self.ledger.borrow().status.start) {
+                self.post(ShareOp::Trim(start));
+            }
+            let from = {
+                let ledger = self.ledger.borrow();
+                let has_enough = ledger.ready() >= ledger.max_locks.min(wanted as u64);
+                if ledger.cursor >= end || (has_enough && !self.options.borrow().has_headers) {
+                    return Ok(Fed::Enough);
+                } else if ledger.feeds_in_flight >= FEEDS_MAX {
+                    break;
+                }
+                ledger.cursor
+            };
+            let is_paused = self.now() < self.feeds_from.get() || self.shared.is_fenced.get();
+            if is_paused || !Box::pin(self.feed_once(partition, (from, end), patience)).await? {
+                return Ok(Fed::Paused);
+            }
+        }
+        Ok(Fed::Partly)
+    }
+
+    /// Returns whether it has fed anything.
+    async fn feed_once(
+        &self,
+        partition: &Partition<E>,
+        (from, end): (u64, u64),
+        patience: Patience,
+    ) -> Result<bool, ReadError> {
+        let (shard, log) = (&*self.shard, &partition.log);
+        let (committed_only, has_headers) =
+            (self.options.borrow().committed_only, self.options.borrow().has_headers);
+        let max_bytes = READ_BYTES.min(shard.fetch_memory.allowance_bytes());
+        let read = async |up_to| {
+            let limits = ReadLimits { max_bytes, min_one: true, up_to };
+            read_charged(shard, log, signed(from), limits, false, patience).await
+        };
+        let (found, aborted) = if committed_only {
+            Box::pin(with_aborted(log, signed(from), signed(end), read)).await?
+        } else {
+            (read(signed(end)).await?, Vec::new())
+        };
+        let (batches, unix_ms) = (split_batches(&in_memory(found.parts)), shard.effects.clock().unix_ms());
+        let (began, describe) = (self.now(), move |batches: &[Bytes]| {
+            feed_of(batches, from, &aborted, has_headers.then_some(unix_ms))
+        });
+        let feed = if parsed(&batches).any(|batch| needs_records(&batch, has_headers)) {
+            self.decode(batches, describe).await
+        } else {
+            Some(describe(&batches))
+        };
+        let Some(mut feed) = feed.filter(|feed| feed.to > from && self.ledger.borrow().cursor == from) else {
+            return Ok(false);
+        };
+        let elapsed_ms = crate::config::millis(self.now().since(began));
+        feed.runs.iter_mut().for_each(|run| run.delay_ms = run.delay_ms.saturating_sub(elapsed_ms));
+        self.post(ShareOp::Feed(feed));
+        Ok(true)
+    }
+
+    /// Run a job that visits records, on a worker thread unless it is cheap.
+    pub(super) async fn decode<T: Send + 'static>(
+        &self,
+        batches: Vec<Bytes>,
+        job: impl FnOnce(&[Bytes]) -> T + Send + 'static,
+    ) -> Option<T> {
+        if is_cheap(&batches) {
+            return Some(job(&batches));
+        }
+        let decoders = self.shard.extension(|| Decoders(Semaphore::new(2)));
+        let _turn = decoders.0.acquire(1).await;
+        self.shard.effects.compute(move || job(&batches)).await.ok()
+    }
+
+    /// Where headers apply, feed records as they arrive, so that their timers run without a fetch.
+    pub(super) async fn follow_log(&self) {
+        let (key, clock) = (partition_key(&self.key), self.shard.effects.clock());
+        loop {
+            while !self.options.borrow().has_headers || self.ledger.borrow().feeds_in_flight >= FEEDS_MAX {
+                self.changed.notified().await;
+            }
+            let wait = Rc::new(FetchWait::default());
+            self.shard.replicas.register_fetch(key.topic, key.partition, &wait);
+            let fed = match self.partition() {
+                Some(partition) => self.feed(&partition, 0, Patience::Until(self.now() + RETRY_PAUSE)).await,
+                None => Ok(Fed::Paused),
+            };
+            match fed {
+                Ok(Fed::Enough) => {
+                    self.backlog_end.set(0);
+                    clock.finish_by(self.now() + POLL_INTERVAL, pin!(wait.woken())).await;
+                }
+                Ok(Fed::Partly) => yield_now().await,
+                Ok(Fed::Paused) => clock.sleep(RETRY_PAUSE).await,
+                // Fetches get the records before the damage, and then report it.
+                Err(_) => {
+                    self.backlog_end.set(0);
+                    clock.sleep(POLL_INTERVAL).await;
+                }
+            }
+        }
+    }
+}
