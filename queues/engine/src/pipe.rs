@@ -99,6 +99,9 @@ pub struct Pipe<T> {
     /// The highest number that was sent on any link. Commands up to it must not change.
     sent_through: u64,
     barriers: BTreeMap<u64, Vec<(ClientId, T)>>,
+    /// Each client's last command up to `indexed_through`. Barriers keep it, so that each of them need not search all commands.
+    last_numbers: BTreeMap<ClientId, u64>,
+    indexed_through: u64,
     waiting: VecDeque<Waiting<T>>,
     waiting_by_client: BTreeMap<ClientId, usize>,
     credit: usize,
@@ -132,6 +135,8 @@ impl<T> Pipe<T> {
             sent: 0,
             sent_through: 0,
             barriers: BTreeMap::new(),
+            last_numbers: BTreeMap::new(),
+            indexed_through: 0,
             waiting: VecDeque::new(),
             waiting_by_client: BTreeMap::new(),
             credit,
@@ -369,10 +374,14 @@ impl<T> Pipe<T> {
 
     /// As [`Pipe::barrier`], but without the commands that wait for credit.
     pub fn numbered_barrier(&mut self, client: ClientId, token: T) {
-        match self.unanswered.iter().rposition(|request| request.client == client) {
-            Some(index) => {
-                self.barriers.entry(self.seen + 1 + index as u64).or_default().push((client, token));
-            }
+        let end = self.seen + self.unanswered.len() as u64;
+        for (number, request) in (self.indexed_through + 1..=end).rev().zip(self.unanswered.iter().rev()) {
+            let last = self.last_numbers.entry(request.client).or_default();
+            *last = number.max(*last);
+        }
+        self.indexed_through = end;
+        match self.last_numbers.get(&client) {
+            Some(number) => self.barriers.entry(*number).or_default().push((client, token)),
             None => self.outputs.push(Output::Answered(client, token, None)),
         }
     }

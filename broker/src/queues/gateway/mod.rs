@@ -23,7 +23,6 @@ mod stores;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use ::topology::mqtt::Grant;
 pub(crate) use client::Client;
 pub(crate) use driver::stop;
 pub(crate) use filters::Subscribed;

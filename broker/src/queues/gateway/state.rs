@@ -60,13 +60,6 @@ struct OpenPipe {
     watchers: BTreeSet<ClientId>,
 }
 
-impl OpenPipe {
-    fn unwatch(&mut self, client: ClientId) {
-        self.watchers.remove(&client);
-        self.pipe.keep_open(!self.watchers.is_empty());
-    }
-}
-
 #[derive(Default)]
 pub(super) struct State {
     pipes: BTreeMap<StoreId, OpenPipe>,
@@ -131,7 +124,8 @@ impl State {
         self.clients.remove(&client);
         for open in self.pipes.values_mut() {
             open.pipe.forget(client);
-            open.unwatch(client);
+            open.watchers.remove(&client);
+            open.pipe.keep_open(!open.watchers.is_empty());
         }
     }
 
@@ -192,10 +186,6 @@ impl State {
         if self.pipes.get_mut(&store).is_some_and(|open| open.watchers.insert(client)) {
             self.with_pipe(store, |pipe| pipe.keep_open(true));
         }
-    }
-
-    pub(super) fn unwatch(&mut self, client: ClientId, store: StoreId) {
-        self.pipes.entry(store).and_modify(|open| open.unwatch(client));
     }
 
     /// Whether the publish that was just pushed has to wait for credit. If so, its client learns when the wait ends.

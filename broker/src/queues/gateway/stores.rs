@@ -47,10 +47,6 @@ impl<E: Effects> Client<E> {
         self.session().state().watch(self.id(), store);
     }
 
-    pub(crate) fn unwatch(&self, store: StoreId) {
-        self.session().state().unwatch(self.id(), store);
-    }
-
     /// Whether it has got [`super::Event::Lost`], or is about to.
     pub(crate) fn is_lost(&self) -> bool {
         self.session().state().is_lost(self.id())

@@ -83,6 +83,9 @@ impl<T> Pipe<T> {
             && let Some(request) = self.unanswered.pop_front()
         {
             self.seen += 1;
+            if self.last_numbers.get(&request.client) == Some(&self.seen) {
+                self.last_numbers.remove(&request.client);
+            }
             self.sent = self.sent.saturating_sub(1);
             let outcome = outcomes.next_if(|(number, _)| *number == self.seen);
             self.finish(request, outcome.map(|(_, outcome)| outcome));
