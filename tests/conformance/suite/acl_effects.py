@@ -112,5 +112,17 @@ def waiting_share_fetch(node, client_id):
         return errors(receive(connection, "ShareFetch", 1)) == [29]
 
 
+def no_hidden_target(node, client_id):
+    topic = {"Name": new_name(), "NumPartitions": 1, "ReplicationFactor": 1, "Configs": [{"Name": "millrace.deliver.to", "Value": "hidden"}]}
+    return creates_no_topic(node, "owner", "CreateTopics", 7, client_id=client_id, Topics=[topic], timeoutMs=60_000)
+
+
+def no_scheduled_records(node, client_id):
+    resources = [{"ResourceType": 101, "ResourceName": "hidden:0"}]
+    with logged_in(node.users, "owner") as connection:
+        return all(errors(call(connection, api, 1, client_id=client_id, Resources=resources)) == [29] for api in ("DescribeConfigs", "IncrementalAlterConfigs"))
+
+
 ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic]
-AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch]
+AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch,
+                no_hidden_target, no_scheduled_records]
