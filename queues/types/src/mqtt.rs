@@ -236,11 +236,12 @@ pub struct SessionInfo {
 }
 
 impl MqttCommand {
-    /// The message that needs a pipe's credit. A will needs none, so that clients can connect to drain a blocked store.
+    /// The message that needs a pipe's credit. A will or a removal needs none, so that clients can drain a blocked store.
     #[must_use]
-    pub const fn published(&self) -> Option<&Message> {
+    pub fn published(&self) -> Option<&Message> {
         match self {
-            Self::Receive { message, .. } | Self::Retain(message) => Some(message),
+            Self::Receive { message, .. } => Some(message),
+            Self::Retain(message) if !message.parts().1.is_empty() => Some(message),
             _ => None,
         }
     }

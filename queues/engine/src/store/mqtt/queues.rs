@@ -18,7 +18,7 @@ use crate::store::context::{Context, Pressure};
 use crate::store::enqueue::Arrival;
 use crate::store::visit::Visit;
 
-/// The most deliveries in flight while memory is short. They stay in memory for as long as their client is offline.
+/// The most deliveries in flight to a persistent session while memory is short. They stay in memory while its client is offline.
 const CAPPED_IN_FLIGHT: usize = 16;
 
 #[derive(Debug)]
@@ -135,8 +135,9 @@ impl Visit<'_> {
             return true;
         }
         let open = &self.queue.open;
+        let is_capped = self.cx.pressure > Pressure::Low && matches!(self.cx.config.id, StoreId::Shared(_));
         open.keys().next().is_none_or(|&oldest| entry.saturating_sub(oldest) < QUEUE_PACKET_IDS.into())
-            && (self.cx.pressure == Pressure::Low || open.len() < CAPPED_IN_FLIGHT)
+            && (!is_capped || open.len() < CAPPED_IN_FLIGHT)
     }
 
     /// Whether this is a session at its backlog limit. If so, the new message is counted as dropped.

@@ -12,6 +12,8 @@ use crate::store::context::{Context, Held};
 
 /// How long a takeover waits for the acknowledgements and the DISCONNECT of the previous connection.
 const EVICTION_MS: u64 = 500;
+/// The largest will that may be written into the reserve of a full disk.
+const RESERVE_WILL_BYTES: usize = 4 << 10;
 
 impl Store {
     pub(super) fn connect(
@@ -21,6 +23,10 @@ impl Store {
         catalog: &dyn Catalog,
     ) -> Result<Connected, MqttOutcome> {
         let StoreId::Shared(home) = self.cx.config.id else { return Err(MqttOutcome::Stale) };
+        let will_bytes = connect.will.as_ref().map_or(0, |(message, _)| message.as_bytes().len());
+        if will_bytes > RESERVE_WILL_BYTES && self.cx.is_disk_full() {
+            return Err(MqttOutcome::Full);
+        }
         self.vacate(connect, catalog)?;
         if self.awaits_will(&connect.client_id) {
             return Err(MqttOutcome::Retry);

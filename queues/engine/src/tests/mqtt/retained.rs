@@ -77,6 +77,19 @@ fn a_full_store_refuses_only_new_topics() {
 }
 
 #[test]
+fn a_full_disk_allows_removals_and_small_wills() {
+    let mut it = Script::new(tiny);
+    it.retain(sized("t", 8));
+    it.nodes.iter_mut().for_each(|node| node.store.set_blocked(Some(BlockReason::Disk)));
+    it.run();
+    it.retain(sized("t", 0));
+    assert_eq!(it.retained("#").len(), 0);
+    let with_will = |bytes| Connect { will: Some((sized("t", bytes), 0)), ..connect("a") };
+    assert_eq!(it.connect(0, with_will(5000)).unwrap_err(), MqttOutcome::Full);
+    assert!(it.connect(0, with_will(100)).is_ok());
+}
+
+#[test]
 fn a_lost_page_is_asked_for_again() {
     let (mut it, store) = (Script::new(Config::new), store_for("t"));
     it.retain(sized("t", 8));

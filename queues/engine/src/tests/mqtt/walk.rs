@@ -179,10 +179,10 @@ impl Walk {
                     self.answered(id, token, Some(outcome))
                 }
                 Output::Deliver(id, _, delivery) => {
-                    drop(self.connections.entry(id).and_modify(|it| it.deliver(&delivery)))
+                    self.connections.entry(id).and_modify(|it| it.deliver(&delivery));
                 }
                 Output::Cancelled(id, _) => {
-                    drop(self.connections.entry(id).and_modify(|it| it.is_cancelled = true))
+                    self.connections.entry(id).and_modify(|it| it.is_cancelled = true);
                 }
                 _ => {}
             }
