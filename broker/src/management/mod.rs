@@ -3,6 +3,7 @@
 mod acls;
 mod actions;
 mod cluster;
+mod mqtt;
 mod queries;
 mod session;
 

@@ -11,6 +11,7 @@ use ::management::{
 };
 use ::topology::{Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
+use queue_types::mqtt::{MqttCommand, MqttOutcome};
 use queue_types::{Delivery, Message, Settlement, Target};
 use runtime::{Clock, Effects, Injector, injector};
 
@@ -168,6 +169,10 @@ impl<E: Effects> Session for ShardSession<E> {
             }
         }
         Ok(connections)
+    }
+
+    fn mqtt(&self, command: MqttCommand) -> Result<Vec<MqttOutcome>> {
+        self.run(async move |actor| actor.mqtt(command).await)
     }
 
     fn close_connections(&self, filter: ConnectionFilter, reason: String) -> Result<usize> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use admin::Caller;
 use admin::rustls::ServerConfig;
+use queue_types::mqtt::{MqttCommand, MqttOutcome};
 use queue_types::{Delivery, Message, QueueStats, Settlement, Target};
 use security::acl::{Acl, Acls, Authorizer};
 use security::sasl::ScramUsers;
@@ -75,6 +76,9 @@ pub trait Session: Send {
 
     /// The matching connections of all reachable brokers, each with its broker's id.
     fn connections(&self, filter: ConnectionFilter) -> Result<Vec<(i32, ConnectionInfo)>>;
+
+    /// Send an MQTT listing to all stores, or a removal to the one that it concerns. Returns the outcomes other than success.
+    fn mqtt(&self, command: MqttCommand) -> Result<Vec<MqttOutcome>>;
 
     /// Close the matching connections, and return their number.
     fn close_connections(&self, filter: ConnectionFilter, reason: String) -> Result<usize>;

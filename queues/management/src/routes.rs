@@ -5,7 +5,7 @@ use crate::call::Call;
 use crate::definitions::{export, import};
 use crate::reply::Reply;
 use crate::resources::{
-    bindings, cluster, connections, exchanges, health, messages, policies, queues, users, vhosts,
+    bindings, cluster, connections, exchanges, health, messages, mqtt, policies, queues, users, vhosts,
 };
 use topology::PolicyKind::{Operator, User};
 
@@ -96,6 +96,10 @@ const ROUTES: &[Route] = &[
     ("GET", "channels/NAME", connections::channel),
     ("GET", "consumers", connections::consumers),
     ("GET", "consumers/VHOST", connections::consumers),
+    ("GET", "mqtt/sessions", mqtt::sessions),
+    ("DELETE", "mqtt/sessions/CLIENT", mqtt::end_session),
+    ("GET", "mqtt/retained", mqtt::retained),
+    ("DELETE", "mqtt/retained/TOPIC", mqtt::delete_retained),
     ("GET", "definitions", export),
     ("POST", "definitions", import),
     ("GET", "definitions/VHOST", export),

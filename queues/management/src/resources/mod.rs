@@ -6,6 +6,7 @@ pub(crate) mod connections;
 pub(crate) mod exchanges;
 pub(crate) mod health;
 pub(crate) mod messages;
+pub(crate) mod mqtt;
 pub(crate) mod policies;
 pub(crate) mod queues;
 pub(crate) mod users;

@@ -3,6 +3,7 @@
 use ::management::escape;
 use admin::http::Method;
 use anyhow::bail;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -49,6 +50,7 @@ enum Verb {
     /// Delete a session with its subscriptions and messages. Its client is disconnected, and its will is published.
     DeleteSession {
         /// The client id.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         client_id: String,
         /// Do not ask for confirmation on a terminal.
         #[arg(long, short)]
@@ -57,6 +59,7 @@ enum Verb {
     /// Delete the retained message of a topic, if it has one. Subscribers are not notified.
     DeleteRetained {
         /// The topic, without wildcards.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         topic: String,
     },
 }
