@@ -62,7 +62,7 @@ impl<E: Effects> Drive<E> for Driver<E> {
             protocol.note_client_alive();
         }
         self.deadlines.expire(now, status);
-        protocol.pause_deliveries(self.deadlines.paused_until.is_some());
+        protocol.pause_deliveries(self.deadlines.is_paused());
 
         self.process(context, protocol);
         self.supervise(context, protocol, now);
@@ -79,7 +79,7 @@ impl<E: Effects> Drive<E> for Driver<E> {
             || Holding::new(protocol.is_open() && !services.client.may_publish(), protocol.is_blocked());
         let may_receive = self.charge.poll(context, &services, protocol.held_bytes(), holding).is_ready()
             && protocol.wants_input()
-            && self.deadlines.muted_until.is_none();
+            && !self.deadlines.is_muted();
         self.deadlines.arm(context, clock, protocol.deadline_ms());
         if protocol.is_released() && !self.is_sending && !status.is_drained.replace(true) {
             services.connections.note_answered();
@@ -158,7 +158,8 @@ impl<E: Effects> Driver<E> {
             self.deadlines.limit_ending(now, protocol.has_ended());
         }
         if !protocol.is_open() {
-            (self.watched, self.deadlines.muted_until) = (None, None);
+            self.watched = None;
+            self.deadlines.unmute();
         }
     }
 

@@ -120,7 +120,7 @@ impl<E: Effects> Services<E> {
             }
             None => Credentials::Certificate(session.user().clone()),
         };
-        match access::log_in(&self.shard, &session.listener, session.peer_addr, mechanism, credentials).await
+        match access::log_in(&self.shard, &*session.listener, session.peer_addr, mechanism, credentials).await
         {
             Ok(user) => Ok(Response::LoggedIn { user: self.handle.user.get_or_init(|| user).name().into() }),
             Err(LoginError::Refused) => Err(refusal()),

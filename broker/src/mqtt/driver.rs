@@ -18,7 +18,9 @@ use super::host::{BrokerHost, Waits};
 use crate::queues::connection::{Charge, Deadlines, Drive, Holding, Input, Next, Watched};
 
 /// An idle connection keeps a buffer of about this size.
-const RECEIVE_BYTES_MIN: usize = 64;
+const RECEIVE_BYTES_MIN: usize = 16;
+/// Enough for most CONNECT packets.
+const FIRST_RECEIVE_BYTES: usize = 256;
 /// How often one turn resumes the input, after a request or a run of publishes.
 const ROUNDS_MAX: usize = 4;
 /// A client that has sent more than this counts toward the limit on pending logins. A crowd that reconnects at once does not.
@@ -63,7 +65,7 @@ impl<E: Effects> Drive<E> for Driver<E> {
             protocol.note_client_alive();
         }
         self.deadlines.expire(now, status);
-        protocol.pause_deliveries(self.deadlines.paused_until.is_some());
+        protocol.pause_deliveries(self.deadlines.is_paused());
 
         let mut host = BrokerHost::new(&handle, std::mem::take(&mut self.waits));
         for _ in 0..ROUNDS_MAX {
@@ -87,6 +89,10 @@ impl<E: Effects> Drive<E> for Driver<E> {
         }
         self.account(protocol, &host, now);
         self.waits = host.waits;
+        // Many clients send only pings after CONNECT or SUBSCRIBE.
+        if self.waits.has_request() && self.input.unused_bytes() == 0 {
+            self.input.expect(RECEIVE_BYTES_MIN);
+        }
 
         let holding = || {
             Holding::new(
@@ -97,10 +103,10 @@ impl<E: Effects> Drive<E> for Driver<E> {
         let held_bytes = protocol.held_bytes() + self.input.unused_bytes();
         let may_receive = self.charge.poll(context, &handle, held_bytes, holding).is_ready()
             && protocol.wants_input()
-            && self.deadlines.muted_until.is_none();
+            && !self.deadlines.is_muted();
         self.deadlines.arm(context, clock, protocol.deadline_ms());
         if protocol.is_finished() && !self.is_sending && !status.is_drained.replace(true) {
-            handle.connections.note_answered();
+            handle.shared.connections.note_answered();
         }
         // A client that waits for the socket to close then knows that its session has been left.
         let has_ended = protocol.has_ended()
@@ -120,10 +126,12 @@ impl<E: Effects> Drive<E> for Driver<E> {
 
 impl<E: Effects> Driver<E> {
     pub(super) fn new(handle: &Rc<Handle<E>>, received: &[u8]) -> Self {
+        let mut input = Input::new(received);
+        input.expect(FIRST_RECEIVE_BYTES);
         Self {
             handle: Rc::clone(handle),
             waits: Waits::default(),
-            input: Input::new(received),
+            input,
             is_sending: false,
             charge: Charge::default(),
             deadlines: Deadlines::default(),
@@ -190,7 +198,7 @@ impl<E: Effects> Driver<E> {
 
 /// Counts the connection as a pending login until it is dropped, and closes the connection if it has to give way.
 async fn count_as_pending<E: Effects>(handle: Rc<Handle<E>>) {
-    let logins = handle.connections.logins(&handle.shard, &handle.listener);
+    let logins = handle.shared.connections.logins(&handle.shard, &handle.shared.listener);
     if let Err(reason) = logins.supervise(&handle.shard, handle.status.id, pending::<()>()).await {
         handle.close_with(Reason::SERVER_BUSY.because(format!("the login failed: {reason}")));
     }

@@ -3,7 +3,6 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use ::mqtt::server::{Connection, Settings};
 use ::mqtt::{Error, Reason};
@@ -28,15 +27,12 @@ const LOGGED_ID_BYTES_MAX: usize = 128;
 
 pub(super) struct Handle<E: Effects> {
     pub(super) shard: Rc<ShardServices<E>>,
-    pub(super) connections: Rc<Connections>,
     pub(super) shared: Rc<Shared>,
     pub(super) status: Status,
     /// Borrowed for the length of the connection's turn.
     pub(super) protocol: RefCell<Connection>,
     pub(super) client: Client<E>,
     pub(super) consumers: RefCell<Consumers>,
-    pub(super) listener: Arc<str>,
-    pub(super) local: SocketAddr,
     pub(super) peer: SocketAddr,
     pub(super) is_encrypted: bool,
     /// The subject of the client's certificate, or anonymous.
@@ -65,14 +61,11 @@ impl<E: Effects> Handle<E> {
         };
         Self {
             shard: Rc::clone(shard),
-            connections: Rc::clone(connections),
-            shared: Shared::of(shard),
+            shared: Shared::of(shard, connections, session),
             status: Status::new(session.connection_id, clock),
             protocol: RefCell::new(Connection::new(settings, clock.now().as_millis())),
             client: Client::new(shard),
             consumers: RefCell::default(),
-            listener: Arc::clone(&session.listener),
-            local: session.local_addr,
             peer: session.peer_addr,
             is_encrypted: session.login.borrow().is_encrypted,
             certified: session.user().clone(),
@@ -96,7 +89,7 @@ impl<E: Effects> Handle<E> {
     }
 
     pub(super) fn log(&self, event: &str, error: &Error) {
-        if let Some(left_out) = self.connections.closing_lines.next(self.shard.effects.clock().now()) {
+        if let Some(left_out) = self.shared.connections.closing_lines.next(self.shard.effects.clock().now()) {
             let (user, reason) = (self.user.get().map(User::name), error.to_string());
             tracing::info!(peer = %self.peer, user, client_id = self.logged_id(), reason, left_out, "{event}");
         }
@@ -125,7 +118,7 @@ impl<E: Effects> Served<E> for Handle<E> {
     }
 
     fn connections(&self) -> &Connections {
-        &self.connections
+        &self.shared.connections
     }
 
     fn status(&self) -> &Status {
@@ -145,11 +138,11 @@ impl<E: Effects> Served<E> for Handle<E> {
 
 impl<E: Effects> OpenConnection for Handle<E> {
     fn listener(&self) -> &str {
-        &self.listener
+        &self.shared.listener
     }
 
     fn client(&self) -> (SocketAddr, String) {
-        (self.peer, format!("{:?} on {}", self.logged_id().unwrap_or_default(), self.listener))
+        (self.peer, format!("{:?} on {}", self.logged_id().unwrap_or_default(), self.shared.listener))
     }
 
     /// Keep Alive takes the place of `connections.max.idle.ms`.
@@ -187,7 +180,6 @@ impl<E: Effects> registry::Client for Handle<E> {
         ConnectionInfo {
             protocol: format!("{web}MQTT {}", protocol.version().name()),
             peer: Some(self.peer),
-            local: Some(self.local),
             vhost: VHOST.into(),
             user: user.map_or("", User::name).into(),
             mechanism: self.mechanism.get().name().into(),

@@ -30,6 +30,12 @@ pub(super) struct Waits {
     table: Option<LocalBoxFuture<'static, ()>>,
 }
 
+impl Waits {
+    pub(super) const fn has_request(&self) -> bool {
+        self.request.is_some()
+    }
+}
+
 /// It lasts for one turn, as a routing table does.
 pub(super) struct BrokerHost<'a, E: Effects> {
     handle: &'a Rc<Handle<E>>,
@@ -115,8 +121,8 @@ impl<'a, E: Effects> BrokerHost<'a, E> {
 impl<E: Effects> Host for BrokerHost<'_, E> {
     /// A foreign page is refused at CONNECT, unless it has a password.
     fn note_origin(&mut self, origin: &str, host: &str) {
-        let Handle { shard, local, is_encrypted, is_foreign_page, .. } = &**self.handle;
-        let trusts_names = *is_encrypted || !local.ip().to_canonical().is_loopback();
+        let Handle { shard, shared, is_encrypted, is_foreign_page, .. } = &**self.handle;
+        let trusts_names = *is_encrypted || !shared.local.ip().to_canonical().is_loopback();
         is_foreign_page.set(!origin::is_trusted(
             origin,
             host,

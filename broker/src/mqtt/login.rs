@@ -46,7 +46,14 @@ impl<E: Effects> Handle<E> {
             Credentials::Unacceptable(cause) => Reason::NOT_AUTHORIZED.because(cause),
             _ => Reason::BAD_CREDENTIALS.because("the login was refused; the broker's log has the reason"),
         };
-        let user = access::log_in(shard, &self.listener, self.peer, mechanism.name(), credentials).await;
+        let user = access::log_in(
+            shard,
+            Arc::clone(&self.shared.listener),
+            self.peer,
+            mechanism.name(),
+            credentials,
+        )
+        .await;
         let user = user.map_err(|error| match error {
             LoginError::Refused => refusal,
             LoginError::NotReady => {

@@ -10,8 +10,10 @@ mod login;
 mod origin;
 mod session;
 
-use std::cell::Cell;
-use std::rc::Rc;
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
 use ::mqtt::{Error, Reason};
 use ::topology::ErrorKind;
@@ -22,6 +24,7 @@ use self::driver::Driver;
 use self::handle::Handle;
 use crate::listeners::connections::{Connections, OpenConnection};
 use crate::listeners::protocol::{Admitted, Protocol};
+use crate::listeners::session::Session;
 use crate::metrics::MqttCounters;
 use crate::queues::access::Denied;
 use crate::queues::connection::{self, Unsent};
@@ -32,6 +35,8 @@ use crate::transport::Transport;
 
 /// The virtual host of all MQTT clients.
 const VHOST: &str = "/";
+/// The local addresses whose [`Shared`] a shard can find again.
+const ADDRESSES_MAX: usize = 16;
 
 /// MQTT 3.1, 3.1.1 and 5, directly or in WebSocket frames.
 pub(crate) struct Mqtt;
@@ -49,8 +54,11 @@ impl Protocol for Mqtt {
     }
 }
 
-/// What the connections of a shard share.
+/// What the connections of a shard to one local address share.
 struct Shared {
+    connections: Rc<Connections>,
+    listener: Arc<str>,
+    local: SocketAddr,
     counters: Rc<MqttCounters>,
     unsent: Rc<Unsent>,
     view: Rc<View>,
@@ -59,13 +67,29 @@ struct Shared {
 }
 
 impl Shared {
-    fn of<E: Effects>(shard: &ShardServices<E>) -> Rc<Self> {
-        shard.extension(|| Self {
+    fn of<E: Effects>(
+        shard: &ShardServices<E>,
+        connections: &Rc<Connections>,
+        session: &Session,
+    ) -> Rc<Self> {
+        let recent = shard.extension(RefCell::<Vec<Weak<Self>>>::default);
+        let mut recent = recent.borrow_mut();
+        if let Some(known) = recent.iter().filter_map(Weak::upgrade).find(|it| it.local == session.local_addr)
+        {
+            return known;
+        }
+        let new = Rc::new(Self {
+            connections: Rc::clone(connections),
+            listener: Arc::clone(&session.listener),
+            local: session.local_addr,
             counters: shard.extension(MqttCounters::default),
             unsent: shard.extension(Unsent::default),
             view: topology::view(shard),
             targets: Cell::default(),
-        })
+        });
+        recent.insert(0, Rc::downgrade(&new));
+        recent.truncate(ADDRESSES_MAX);
+        new
     }
 }
 

@@ -86,12 +86,13 @@ type Failure = (Option<String>, &'static str);
 /// Check a client's credentials. A refusal is counted, logged, audited and delayed.
 pub(crate) async fn log_in<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    listener: &str,
+    listener: impl Into<Arc<str>>,
     address: SocketAddr,
     mechanism: &str,
     credentials: Credentials,
 ) -> Result<User, LoginError> {
     let (guard, clock) = (&shard.current.guard, shard.effects.clock());
+    let listener = &listener.into();
     shard.replicas.up_to_date().await;
     if shard.replicas.may_lag() {
         return Err(LoginError::NotReady);
@@ -174,7 +175,8 @@ impl User {
         secret: String,
     ) -> Result<(), LoginError> {
         let credentials = Credentials::Password { user: self.name().to_owned(), password: secret };
-        let renewed = log_in(shard, &self.listener, self.address, "update-secret", credentials).await?;
+        let renewed =
+            log_in(shard, Arc::clone(&self.listener), self.address, "update-secret", credentials).await?;
         if renewed.principal != self.principal {
             return Err(LoginError::Refused);
         }

@@ -5,7 +5,7 @@ mod mqtt;
 mod needs;
 mod quotas;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -61,11 +61,17 @@ pub(crate) struct User {
     principal: Principal,
     /// For quotas. AMQP has none.
     client_id: Option<Arc<str>>,
-    listener: Box<str>,
+    listener: Arc<str>,
     address: SocketAddr,
     /// There is no authorizer, or it is a super user.
     is_unrestricted: bool,
     validity: Cell<Validity>,
+    caches: OnceCell<Box<Caches>>,
+}
+
+/// Only needed with ACLs or quotas.
+#[derive(Debug, Default)]
+struct Caches {
     decisions: RefCell<Decisions>,
     /// The ACL name of the last check, kept for its allocation.
     acl_name: RefCell<String>,
@@ -116,7 +122,7 @@ impl User {
     fn new(
         guard: &Guard,
         principal: Principal,
-        listener: &str,
+        listener: &Arc<str>,
         address: SocketAddr,
         validity: Validity,
     ) -> Self {
@@ -124,12 +130,10 @@ impl User {
             is_unrestricted: guard.restriction(&principal).is_none(),
             principal,
             client_id: None,
-            listener: listener.into(),
+            listener: Arc::clone(listener),
             address,
             validity: Cell::new(validity),
-            decisions: RefCell::default(),
-            acl_name: RefCell::default(),
-            limits: RefCell::default(),
+            caches: OnceCell::new(),
         }
     }
 
@@ -159,7 +163,7 @@ impl User {
         name: &str,
     ) -> bool {
         self.is_unrestricted || {
-            let ((resource, name), mut acl_name) = (kind.resource(name), self.acl_name.borrow_mut());
+            let ((resource, name), mut acl_name) = (kind.resource(name), self.caches().acl_name.borrow_mut());
             resource.write_name(vhost, name, &mut acl_name);
             self.allows(&shard.current.guard, right.operation(), (ResourceType::Cluster, &acl_name))
         }
@@ -324,12 +328,17 @@ impl User {
         Err(self.deny(shard, operation, (ResourceType::Topic, topic), &what))
     }
 
+    fn caches(&self) -> &Caches {
+        self.caches.get_or_init(Box::default)
+    }
+
     const fn client(&self) -> Client<'_> {
         Client { principal: &self.principal, address: self.address }
     }
 
     fn allows(&self, guard: &Guard, operation: Operation, resource: Resource<'_>) -> bool {
-        guard.allows(self.client(), &mut self.decisions.borrow_mut(), operation, resource)
+        self.is_unrestricted
+            || guard.allows(self.client(), &mut self.caches().decisions.borrow_mut(), operation, resource)
     }
 
     #[cold]

@@ -52,11 +52,11 @@ impl User {
             return Ok(());
         }
         let what = format!("{action} '{}'", &topic[..topic.floor_char_boundary(QUOTED_BYTES_MAX)]);
-        Err(self.deny(shard, operation, (ResourceType::Cluster, &self.acl_name.take()), &what))
+        Err(self.deny(shard, operation, (ResourceType::Cluster, &self.caches().acl_name.take()), &what))
     }
 
     fn allows_mqtt<E: Effects>(&self, shard: &ShardServices<E>, operation: Operation, topic: &str) -> bool {
-        let mut name = self.acl_name.borrow_mut();
+        let mut name = self.caches().acl_name.borrow_mut();
         name.clear();
         name.extend([MQTT_PREFIX, topic]);
         self.allows(&shard.current.guard, operation, (ResourceType::Cluster, &name))

@@ -26,7 +26,7 @@ impl User {
         }
         let (image, now) = (shard.image(), shard.effects.clock().now());
         let (quotas, names, mut kept) =
-            (image.client_quotas(), [self.name(), self.client_id()], self.limits.borrow_mut());
+            (image.client_quotas(), [self.name(), self.client_id()], self.caches().limits.borrow_mut());
         kept.take_if(|limits| !limits.are_of(quotas, names));
         let limits = kept.get_or_insert_with(|| {
             Box::new(ClientLimits::find(&shard.quota_usage, quotas, &shard.config(), names, now))

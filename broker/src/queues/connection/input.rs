@@ -51,6 +51,11 @@ impl<const MIN: usize> Input<MIN> {
         }
     }
 
+    /// Size the next receive for this much, whatever the traffic was.
+    pub(crate) const fn expect(&mut self, bytes: usize) {
+        self.receive_bytes = bytes;
+    }
+
     /// The buffer for the next receive, unless one is in progress.
     pub(crate) fn lend(&mut self) -> Option<BytesMut> {
         self.buffer.take_if(|_| !self.has_ended).map(|buffer| with_space(buffer, self.receive_bytes))
