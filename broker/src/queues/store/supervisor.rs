@@ -159,7 +159,7 @@ fn divide_memory(config: &BrokerConfig, handles: &[Rc<Handle>]) {
         let own = used_by(handle);
         handle.input(|machine| {
             machine.set_memory(share(state, used.0 - own.0), share(cache, used.1 - own.1));
-            machine.set_mqtt_memory(state / shared);
+            machine.set_mqtt_memory(state.saturating_mul(2) / shared, state / shared);
             limit_backlogs(config, machine);
         });
     }

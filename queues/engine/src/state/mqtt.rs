@@ -14,8 +14,9 @@ use crate::clock::NEVER;
 
 /// The memory for the indexes and string headers of a session or a retained message.
 const INDEX_BYTES: usize = 160;
-/// What a persistent session is charged for its queue, so that idle queues cannot use up the memory for queue state.
-const QUEUE_RESERVE_BYTES: usize = 1536;
+/// This much of a session's queue is not charged as queue state: it cannot be paged, so idle sessions would block publishers.
+/// A persistent session is charged for it instead, and transient ones are bounded by the limit on connections.
+pub(crate) const QUEUE_RESERVE_BYTES: usize = 960;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum MqttChange {

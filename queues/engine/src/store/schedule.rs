@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use queue_types::mqtt::is_session;
 use queue_types::{Catalog, QueueId, TableVersion};
 
 use super::Store;
@@ -10,6 +11,7 @@ use super::visit::Visit;
 use crate::clock::RETRY_MS;
 use crate::state::entry::FifoId;
 use crate::state::fifo::Fifo;
+use crate::state::mqtt::QUEUE_RESERVE_BYTES;
 use crate::state::source::is_share;
 
 /// A pass over all queues, so that idle ones notice a new table, a closed pipe or a shortage of memory.
@@ -158,7 +160,8 @@ impl Visit<'_> {
                 self.page_out(self.queue.fifos[index].id);
             }
         }
-        let memory = self.queue.shrink();
+        let reserved = if is_session(self.id) { QUEUE_RESERVE_BYTES } else { 0 };
+        let memory = self.queue.shrink().saturating_sub(reserved);
         self.cx.queue_memory += memory;
         self.cx.queue_memory -= std::mem::replace(&mut self.queue.volatile.memory, memory);
         self.cx.update_pressure();

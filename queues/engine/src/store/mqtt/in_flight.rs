@@ -34,7 +34,8 @@ impl Store {
         if received.binary_search(&packet_id).is_ok() {
             return Ok(());
         }
-        if received.len() >= IN_FLIGHT_MAX.into() && state.indexes.session_memory > self.cx.mqtt.memory_bytes
+        if received.len() >= IN_FLIGHT_MAX.into()
+            && state.indexes.session_memory > self.cx.mqtt.session_memory_max
         {
             return Err(MqttOutcome::Full);
         }

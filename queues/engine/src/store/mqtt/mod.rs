@@ -51,8 +51,8 @@ pub struct MqttStats {
 /// What only the leader knows about MQTT.
 #[derive(Debug)]
 pub(super) struct MqttLeader {
-    /// The limit for sessions. Retained messages have the same again.
-    memory_bytes: usize,
+    session_memory_max: usize,
+    retained_memory_max: usize,
     backlog_messages: u64,
     backlog_bytes: u64,
     definitions: queues::Definitions,
@@ -67,7 +67,8 @@ pub(super) struct MqttLeader {
 impl MqttLeader {
     pub(super) fn new(config: &Config, now: u64) -> Self {
         Self {
-            memory_bytes: config.memory_bytes,
+            session_memory_max: config.memory_bytes,
+            retained_memory_max: config.memory_bytes,
             backlog_messages: 1_000_000,
             backlog_bytes: 1 << 30,
             definitions: queues::Definitions::new(),
@@ -86,9 +87,9 @@ impl Store {
         (self.cx.mqtt.backlog_messages, self.cx.mqtt.backlog_bytes) = (messages, bytes);
     }
 
-    /// Limit the memory for MQTT sessions. Retained messages may take the same again.
-    pub const fn set_mqtt_memory(&mut self, bytes: usize) {
-        self.cx.mqtt.memory_bytes = bytes;
+    /// Limit the bytes of memory for MQTT sessions, and for the topics of retained messages.
+    pub const fn set_mqtt_memory(&mut self, sessions: usize, retained: usize) {
+        (self.cx.mqtt.session_memory_max, self.cx.mqtt.retained_memory_max) = (sessions, retained);
     }
 
     /// The size of the MQTT state.

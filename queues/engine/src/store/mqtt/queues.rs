@@ -41,9 +41,7 @@ impl Definitions {
 impl Store {
     /// Create the queue of a transient session for its consumer. Returns whether the consumer may attach.
     pub(in crate::store) fn open_local_session(&mut self, id: QueueId) -> bool {
-        // Idle queues cannot be paged, so they must leave memory for messages.
-        let has_memory = self.cx.memory() < self.cx.config.memory_bytes / 8 * 7;
-        let may_open = has_memory && matches!(self.cx.config.id, StoreId::Local(_));
+        let may_open = matches!(self.cx.config.id, StoreId::Local(_));
         if may_open && !self.queues.contains_key(&id) {
             self.queues.insert(id, self.cx.create_queue(id, self.cx.mqtt.definitions.session.clone()));
         }

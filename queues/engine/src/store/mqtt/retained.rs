@@ -26,7 +26,9 @@ impl Context {
         let topic = match state.retained.get_key_value(&*name) {
             Some((topic, _)) => Arc::clone(topic),
             None if payload.is_empty() => return Ok(()),
-            None if state.indexes.retained_memory >= self.mqtt.memory_bytes => return Err(MqttOutcome::Full),
+            None if state.indexes.retained_memory >= self.mqtt.retained_memory_max => {
+                return Err(MqttOutcome::Full);
+            }
             None => name.into(),
         };
         let retained = (!payload.is_empty()).then(|| Retained {

@@ -49,7 +49,7 @@ impl Store {
                 session.received.clone_from(&old.received);
             }
             self.cx.discard_will(old.will);
-        } else if cx.common.mqtt.indexes.session_memory + session.memory() > cx.mqtt.memory_bytes {
+        } else if cx.common.mqtt.indexes.session_memory + session.memory() > cx.mqtt.session_memory_max {
             return Err(MqttOutcome::Full);
         }
         if let Some((ref message, delay_s)) = connect.will {

@@ -70,7 +70,7 @@ fn large_answers_are_paged_and_old_values_free_their_space() {
 fn a_full_store_refuses_only_new_topics() {
     let mut it = Script::new(tiny);
     it.retain(sized("old", 8));
-    it.nodes.iter_mut().for_each(|node| node.store.set_mqtt_memory(0));
+    it.nodes.iter_mut().for_each(|node| node.store.set_mqtt_memory(usize::MAX, 0));
     let outcomes =
         [("new", 8), ("new", 0), ("old", 9), ("old", 0)].map(|(topic, bytes)| it.retain(sized(topic, bytes)));
     assert_eq!(outcomes, [Some(MqttOutcome::Full), None, None, None]);

@@ -188,7 +188,7 @@ fn limits_drop_new_messages_and_refuse_new_sessions() {
         it.disconnect(&client, false, None);
         for node in &mut it.nodes {
             node.store.set_session_backlog(messages, bytes);
-            node.store.set_mqtt_memory(0);
+            node.store.set_mqtt_memory(0, usize::MAX);
         }
         it.fill(&client, 0..5, None);
         assert_eq!(it.connect(0, connect("b")).unwrap_err(), MqttOutcome::Full);
@@ -231,6 +231,18 @@ fn a_transient_queue_lives_as_long_as_its_consumer() {
     assert_eq!(it.call(Command::Detach { queue, consumer: ConsumerId(1) }), None);
     it.fill(queue, 5..6);
     assert_eq!((it.node.store.stats().queues, it.node.store.stats().memory_bytes), (0, 0));
+}
+
+#[test]
+fn idle_sessions_leave_the_memory_for_queue_state_to_messages() {
+    let mut it = Single::new(Config { memory_bytes: 4096, ..Config::new(StoreId::Local(gateway_id(0))) });
+    for number in 1..200 {
+        let queue = session_id(0, number);
+        assert_eq!(it.call(attach(queue, number, 1, 0)), None);
+        it.fill(queue, 0..1);
+        assert_eq!(it.settle_all(queue, Settlement::Ack), [(number, 0)]);
+    }
+    assert_eq!(it.node.store.stats().memory_bytes, 0);
 }
 
 #[test]
