@@ -1,12 +1,12 @@
 //! The consumers of a queue, and whose turn it is.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use queue_types::{ConsumerId, PipeId, QueueKind, QueueSettings};
 use serde::{Deserialize, Serialize};
 
-use super::{shrink_tree, tree_memory};
+use super::sorted_map::SortedMap;
 
 pub(crate) type ConsumerKey = (PipeId, ConsumerId);
 
@@ -26,7 +26,7 @@ pub(crate) struct Consumer {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Consumers {
-    all: BTreeMap<ConsumerKey, Box<Consumer>>,
+    all: SortedMap<ConsumerKey, Box<Consumer>>,
     attached: u64,
     last_served: Option<ConsumerKey>,
     /// The consumers that may have credit, by descending priority.
@@ -43,7 +43,7 @@ impl Consumers {
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = ConsumerKey> {
-        self.all.keys().copied()
+        self.all.iter().map(|(key, _)| *key)
     }
 
     pub(crate) fn contains(&self, key: ConsumerKey) -> bool {
@@ -51,12 +51,12 @@ impl Consumers {
     }
 
     pub(crate) fn has_exclusive(&self) -> bool {
-        self.all.values().next().is_some_and(|only| only.exclusive)
+        self.all.iter().next().is_some_and(|(_, only)| only.exclusive)
     }
 
     /// Whether it had consumers and all have left.
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.attached > 0 && self.all.is_empty()
+        self.attached > 0 && self.count() == 0
     }
 
     pub(super) fn attach(&mut self, key: ConsumerKey, prefetch: u32, priority: i32, exclusive: bool) {
@@ -64,6 +64,7 @@ impl Consumers {
         let consumer = Consumer { prefetch, priority, exclusive, rank: self.attached, ..Consumer::default() };
         self.active.take_if(|active| self.all.get(active).is_none_or(|active| active.priority < priority));
         self.all.insert(key, Box::new(consumer));
+        self.turns.reserve_exact(self.turns.is_empty().into());
         self.update(key, |_| ());
     }
 
@@ -73,7 +74,7 @@ impl Consumers {
     }
 
     pub(super) fn detach_all(&mut self, pipe: PipeId) {
-        self.all.retain(|key, _| key.0 != pipe);
+        self.all.retain(|key| key.0 != pipe);
         self.forget_detached();
     }
 
@@ -83,7 +84,7 @@ impl Consumers {
             self.turns.retain(|(_, key)| self.all.contains_key(key));
             self.turns.shrink_to_fit();
         }
-        shrink_tree(&mut self.all);
+        self.all.shrink();
     }
 
     /// Change a consumer in a way that may give it credit.
@@ -161,7 +162,7 @@ impl Consumers {
     }
 
     pub(super) fn memory(&self) -> usize {
-        tree_memory(&self.all)
+        self.all.memory()
             + self.all.len() * size_of::<Consumer>()
             + self.turns.capacity() * size_of::<(i32, ConsumerKey)>()
     }

@@ -16,6 +16,7 @@ pub(crate) mod offsets;
 pub(crate) mod pipes;
 pub(crate) mod queue;
 pub(crate) mod share;
+mod sorted_map;
 pub(crate) mod source;
 pub(crate) mod timers;
 pub(crate) mod transfers;
