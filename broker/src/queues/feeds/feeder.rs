@@ -14,8 +14,7 @@ use runtime::{Clock, Effects, Monotonic};
 
 use super::copies::{Copier, Copies, Destination};
 use super::supervisor::Assignment;
-use super::{FeedClient, PROBE};
-use crate::config::TopicConfig;
+use super::{FeedClient, PROBE, retention};
 use crate::partitions::leader_calls::retry_pauses;
 use crate::partitions::{ReadFrom, read};
 use crate::queues::{streams, topology};
@@ -174,25 +173,16 @@ impl<E: Effects> Feeder<'_, E> {
         Ok(has_moved)
     }
 
-    /// The log of a topic with a target has no retention of its own: see [`TopicConfig::resolve`].
     fn apply_retention(&mut self, partition: &Partition<E>) {
-        let config = self.shard.config();
-        self.next_retention = self.shard.effects.clock().now() + config.retention_check_interval();
-        let image = self.shard.image();
-        let (Some(cursor), Some(topic)) = (self.cursor, image.topic_by_id(self.feed.key.topic)) else {
-            return;
-        };
-        if self.feed.to.queue().is_some() || cursor > partition.log.log_end_offset() {
-            return;
+        let shard = self.shard;
+        self.next_retention = shard.effects.clock().now() + shard.config().retention_check_interval();
+        if self.feed.to.queue().is_none()
+            && let Some(cursor) = self.cursor.filter(|cursor| *cursor <= partition.log.log_end_offset())
+            && let Some(topic) = shard.image().topic_by_id(self.feed.key.topic)
+        {
+            // In a task of its own, so that it is not cancelled halfway and delays no record.
+            shard.effects.spawn(retention::apply(shard, topic, Rc::clone(&partition.log), cursor));
         }
-        let (limits, log) =
-            (TopicConfig::as_set(&config, &topic.configs).to_log_config(), Rc::clone(&partition.log));
-        // In a task of its own, so that it is not cancelled halfway and delays no record.
-        self.shard.effects.spawn(async move {
-            if let Err(error) = Box::pin(log.apply_retention_before(cursor, &limits)).await {
-                tracing::warn!(partition = %log.topic_partition(), %error, "retention failed");
-            }
-        });
     }
 
     fn report_missing_target(&self) {

@@ -5,6 +5,7 @@
 
 mod copies;
 mod feeder;
+mod retention;
 mod supervisor;
 
 use std::pin::pin;
@@ -27,6 +28,7 @@ use crate::queues::gateway::{self, Client, QueueError};
 use crate::queues::streams;
 use crate::shard::services::ShardServices;
 
+const TOPICS_PER_TURN: usize = 2048;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a request waits for the store to get the records that were committed before it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);

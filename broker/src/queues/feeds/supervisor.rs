@@ -13,13 +13,12 @@ use replication::lane::PartitionKey;
 use runtime::{Clock, Effects, yield_now};
 
 use super::copies::Destination;
-use super::feeder;
+use super::{TOPICS_PER_TURN, feeder, retention};
 use crate::config::delivery::DeliverTo;
 use crate::metadata::{TopicImage, is_reserved};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
 
-const TOPICS_PER_TURN: usize = 2048;
 /// A review reads all topics, so the pause after it grows with their number.
 const PAUSE_PER_TOPIC: Duration = Duration::from_micros(10);
 
@@ -51,6 +50,7 @@ async fn follow_topics<E: Effects>(shard: Rc<ShardServices<E>>) {
     while !shard.image().has_bridges() {
         shard.current.image_changed().await;
     }
+    shard.effects.spawn(retention::run_for_followers(Rc::clone(&shard)));
     let mut running = BTreeMap::new();
     while !shard.stopping() {
         let (image, mut wanted) = (shard.image(), Vec::new());
