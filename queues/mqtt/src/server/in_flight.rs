@@ -6,6 +6,7 @@ use std::mem::{replace, take};
 use queue_types::mqtt::{Connected, GATEWAY_PACKET_IDS, IN_FLIGHT_MAX, MqttCommand, Stage};
 use queue_types::{EntryId, Settlement};
 
+use super::lazy::Empty;
 use super::{Connection, Host, Origin, Tag};
 use crate::mutant::{Mutant, planted};
 use crate::reason::require;
@@ -25,13 +26,19 @@ pub(super) struct Flight {
 
 impl Flight {
     fn session_entry(&self) -> Option<EntryId> {
-        self.source.filter(|(origin, _)| !origin.is_shared()).map(|(_, entry)| entry)
+        self.source
+            .filter(|(origin, _)| !origin.is_shared())
+            .map(|(_, entry)| entry)
     }
 }
 
 /// The stage of a delivery that was just sent at QoS 1 or 2.
 pub(super) const fn first_stage(qos: u8) -> Stage {
-    if qos == 1 { Stage::AwaitsPuback } else { Stage::AwaitsPubrec }
+    if qos == 1 {
+        Stage::AwaitsPuback
+    } else {
+        Stage::AwaitsPubrec
+    }
 }
 
 #[derive(Debug, Default)]
@@ -39,14 +46,37 @@ pub(super) struct InFlight {
     flights: BTreeMap<u16, Flight>,
     /// The ids of an earlier connection whose messages the store will deliver again.
     reserved: BTreeSet<u16>,
-    last_id: u16,
+}
+
+impl Empty for InFlight {
+    const EMPTY: &'static Self = &Self {
+        flights: BTreeMap::new(),
+        reserved: BTreeSet::new(),
+    };
 }
 
 impl InFlight {
-    pub(super) fn resume(session: &Connected) -> Self {
+    pub(super) fn insert(&mut self, id: u16, flight: Flight) {
+        self.reserved.remove(&id);
+        self.flights.insert(id, flight);
+    }
+
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = (Origin, EntryId)> {
+        take(&mut self.flights)
+            .into_values()
+            .filter_map(|flight| flight.source)
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.flights.is_empty() && self.reserved.is_empty()
+    }
+}
+
+impl Connection {
+    pub(super) fn resume_flights(&mut self, session: &Connected) {
         // Some clients acknowledge on a new connection what they got on the old one, so each starts at another id.
-        let last_id = ((session.claim.epoch & 0xFFFF) as u16).wrapping_mul(IN_FLIGHT_MAX + 1);
-        Self { reserved: session.tracked.iter().copied().collect(), last_id, ..Self::default() }
+        self.last_id = ((session.claim.epoch & 0xFFFF) as u16).wrapping_mul(IN_FLIGHT_MAX + 1);
+        self.in_flight.reserved.extend(&session.tracked);
     }
 
     /// An unused id for a message that is not in the session's queue.
@@ -55,31 +85,14 @@ impl InFlight {
             let id = self.last_id.wrapping_add(1) | (GATEWAY_PACKET_IDS.start() - 1);
             self.last_id = id;
             if GATEWAY_PACKET_IDS.contains(&id)
-                && !self.flights.contains_key(&id)
-                && !self.reserved.contains(&id)
+                && !self.in_flight.flights.contains_key(&id)
+                && !self.in_flight.reserved.contains(&id)
             {
                 return id;
             }
         }
     }
 
-    pub(super) fn insert(&mut self, id: u16, flight: Flight) {
-        self.reserved.remove(&id);
-        self.flights.insert(id, flight);
-    }
-
-    pub(super) fn drain(&mut self) -> impl Iterator<Item = (Origin, EntryId)> {
-        take(&mut self.flights).into_values().filter_map(|flight| flight.source)
-    }
-
-    pub(super) fn shrink(&mut self) {
-        if self.flights.is_empty() {
-            self.flights.clear();
-        }
-    }
-}
-
-impl Connection {
     /// Whether the client's Receive Maximum allows another delivery at this QoS.
     pub(super) fn has_window(&self, qos: u8) -> bool {
         qos == 0 || self.in_flight.flights.len() < self.peer.window.into()
@@ -92,10 +105,15 @@ impl Connection {
         id: u16,
         expected: Stage,
     ) -> Result<(), Error> {
-        let std::collections::btree_map::Entry::Occupied(flight) = self.in_flight.flights.entry(id) else {
+        let std::collections::btree_map::Entry::Occupied(flight) = self.in_flight.flights.entry(id)
+        else {
             return Ok(());
         };
-        require(flight.get().stage == expected, Reason::PROTOCOL_ERROR, WRONG_ACK)?;
+        require(
+            flight.get().stage == expected,
+            Reason::PROTOCOL_ERROR,
+            WRONG_ACK,
+        )?;
         if let Some((origin, entry)) = flight.remove().source {
             host.settle(origin, entry, Settlement::Ack);
         }
@@ -115,10 +133,14 @@ impl Connection {
             (Stage::Queued, _) => {}
             (Stage::AwaitsPubrec, Some(entry)) if self.session.is_persistent => {
                 (flight.stage, flight.follows_subscriptions) = (Stage::Queued, false);
-                let command =
-                    MqttCommand::Advance { claim: self.session.claim, entry, stage: Stage::AwaitsPubcomp };
+                let command = MqttCommand::Advance {
+                    claim: self.session.claim,
+                    entry,
+                    stage: Stage::AwaitsPubcomp,
+                };
                 let waits = !planted(Mutant::PubrelBeforeCommit);
-                self.session.send_home(host, command, waits.then_some(Tag::Advance(id)));
+                self.session
+                    .send_home(host, command, waits.then_some(Tag::Advance(id)));
                 if !waits {
                     self.send_pubrel(id);
                 }
@@ -141,10 +163,15 @@ impl Connection {
             return;
         }
         for flight in self.in_flight.flights.values_mut() {
-            if let (Some(entry), true) =
-                (flight.session_entry(), replace(&mut flight.follows_subscriptions, false))
-            {
-                let command = MqttCommand::Advance { claim: self.session.claim, entry, stage: flight.stage };
+            if let (Some(entry), true) = (
+                flight.session_entry(),
+                replace(&mut flight.follows_subscriptions, false),
+            ) {
+                let command = MqttCommand::Advance {
+                    claim: self.session.claim,
+                    entry,
+                    stage: flight.stage,
+                };
                 self.session.send_home(host, command, None);
             }
         }

@@ -8,6 +8,7 @@ mod deliveries;
 mod handshake;
 mod host;
 mod in_flight;
+mod lazy;
 mod output;
 mod publishing;
 mod receipts;
@@ -27,6 +28,7 @@ use self::deliveries::Waiting;
 use self::handshake::Peer;
 pub use self::host::*;
 use self::in_flight::InFlight;
+use self::lazy::Lazy;
 use self::output::Output;
 use self::publishing::Aliases;
 use self::receipts::Receipts;
@@ -51,7 +53,10 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { packet_bytes_max: 1 << 20, session_expiry_max_s: 7 * 24 * 60 * 60 }
+        Self {
+            packet_bytes_max: 1 << 20,
+            session_expiry_max_s: 7 * 24 * 60 * 60,
+        }
     }
 }
 
@@ -150,10 +155,12 @@ pub struct Connection {
     unused_bytes: usize,
     /// The next packet of the input has to wait.
     is_stalled: bool,
-    aliases: Aliases,
-    receipts: Receipts,
-    waiting: Waiting,
-    in_flight: InFlight,
+    aliases: Lazy<Aliases>,
+    receipts: Lazy<Receipts>,
+    waiting: Lazy<Waiting>,
+    in_flight: Lazy<InFlight>,
+    /// The latest packet id of a message that is not in the session's queue.
+    last_id: u16,
     retained: Option<Box<Retained>>,
     is_delivery_paused: bool,
     out: Output,
@@ -164,7 +171,12 @@ impl Connection {
     /// A connection that was accepted at `now_ms`.
     #[must_use]
     pub fn new(settings: Settings, now_ms: u64) -> Self {
-        Self { settings, now_ms, since_ms: now_ms, ..Self::default() }
+        Self {
+            settings,
+            now_ms,
+            since_ms: now_ms,
+            ..Self::default()
+        }
     }
 
     /// Whether the CONNECT is accepted and no close has begun.
@@ -196,14 +208,23 @@ impl Connection {
     pub fn held_bytes(&self) -> usize {
         self.receipts.bytes()
             + self.aliases.bytes
-            + self.websocket.as_ref().map_or(0, |websocket| websocket.data.len())
-            + self.retained.as_ref().map_or(0, |retained| retained.filter_bytes)
+            + self
+                .websocket
+                .as_ref()
+                .map_or(0, |websocket| websocket.data.len())
+            + self
+                .retained
+                .as_ref()
+                .map_or(0, |retained| retained.filter_bytes)
     }
 
     /// The bytes of deliveries and replies that are not written to the socket yet.
     #[must_use]
     pub fn unsent_bytes(&self) -> usize {
-        let retained = self.retained.as_ref().map_or(0, |retained| retained.message_bytes);
+        let retained = self
+            .retained
+            .as_ref()
+            .map_or(0, |retained| retained.message_bytes);
         self.waiting.bytes + retained + self.out.bytes() + self.sending_bytes
     }
 
@@ -235,15 +256,22 @@ impl Connection {
                     &Reason::SESSION_TAKEN_OVER.because("another connection has this client id"),
                 );
             }
-            (Tag::Publish(number), outcome) => self.receipts.answered(host, number, outcome.is_none()),
+            (Tag::Publish(number), outcome) => {
+                self.receipts.answered(host, number, outcome.is_none())
+            }
             _ if !self.is_open() => {}
             (Tag::Release(id), None) => self.released(id),
             (Tag::Advance(id), None) => self.send_pubrel(id),
             (Tag::Track, outcome @ (None | Some(Outcome::Mqtt(Full)))) => {
                 self.tracked(host, outcome.is_none())
             }
-            (Tag::Read(number), Some(Outcome::Mqtt(Retained(page)))) => self.add_page(host, number, *page),
-            _ => self.close(host, &Reason::UNSPECIFIED.because("a queue store refused a request")),
+            (Tag::Read(number), Some(Outcome::Mqtt(Retained(page)))) => {
+                self.add_page(host, number, *page)
+            }
+            _ => self.close(
+                host,
+                &Reason::UNSPECIFIED.because("a queue store refused a request"),
+            ),
         }
     }
 
@@ -251,7 +279,7 @@ impl Connection {
     pub fn take_output(&mut self, host: &mut dyn Host) -> Vec<Bytes> {
         self.continue_retained(host);
         self.deliver_waiting(host);
-        self.in_flight.shrink();
+        self.in_flight.free_if(InFlight::is_unused);
         let (has_ended, mut parts) = (self.has_ended(), self.out.take());
         if let Some(websocket) = &mut self.websocket {
             websocket.wrap(&mut parts, has_ended);

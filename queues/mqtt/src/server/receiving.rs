@@ -6,7 +6,7 @@ use bytes::{Buf, BytesMut};
 use queue_types::mqtt::Stage;
 
 use super::publishing::Arena;
-use super::{Connection, Host, Phase};
+use super::{Connection, Host, Phase, Receipts};
 use crate::websocket::WebSocket;
 use crate::{Error, Packet, Reason, Version};
 
@@ -29,9 +29,13 @@ impl Connection {
         } else {
             self.receive_packets(host, &mut rest);
         }
-        self.receipts.shrink();
+        self.receipts.free_if(Receipts::is_unused);
         self.continue_closing(host);
-        if self.has_ended() { input.len() } else { input.len() - rest.len() }
+        if self.has_ended() {
+            input.len()
+        } else {
+            input.len() - rest.len()
+        }
     }
 
     /// Whether all complete packets were taken, so that the socket should be read.
@@ -52,7 +56,12 @@ impl Connection {
         self.out.reply_bytes > REPLY_BYTES_MAX
     }
 
-    fn receive_frames(&mut self, host: &mut dyn Host, websocket: &mut WebSocket, input: &mut &[u8]) {
+    fn receive_frames(
+        &mut self,
+        host: &mut dyn Host,
+        websocket: &mut WebSocket,
+        input: &mut &[u8],
+    ) {
         while !self.has_ended() {
             let mut rest = &websocket.data[..];
             self.receive_packets(host, &mut rest);
@@ -99,14 +108,20 @@ impl Connection {
         arena: &mut Arena,
     ) -> Result<bool, Error> {
         if self.phase == Phase::Starting {
-            let Some(version) = Version::of_connect(input)? else { return Ok(false) };
+            let Some(version) = Version::of_connect(input)? else {
+                return Ok(false);
+            };
             (self.phase, self.out.version) = (Phase::Connecting, version);
         }
         self.is_stalled = self.is_output_full() || !self.is_open() && self.pending.is_some();
         if self.is_stalled {
             return Ok(false);
         }
-        let Some(packet) = Packet::read(input, self.version(), self.settings.packet_bytes_max as usize)?
+        let Some(packet) = Packet::read(
+            input,
+            self.version(),
+            self.settings.packet_bytes_max as usize,
+        )?
         else {
             return Ok(false);
         };
@@ -136,7 +151,12 @@ impl Connection {
     }
 
     #[inline]
-    fn dispatch(&mut self, host: &mut dyn Host, packet: &Packet<'_>, arena: &mut Arena) -> Result<(), Error> {
+    fn dispatch(
+        &mut self,
+        host: &mut dyn Host,
+        packet: &Packet<'_>,
+        arena: &mut Arena,
+    ) -> Result<(), Error> {
         let unexpected = |text| Err(Reason::PROTOCOL_ERROR.because(text));
         match packet {
             Packet::Publish(publish) => self.receive_publish(host, publish, arena)?,
@@ -147,9 +167,11 @@ impl Connection {
             Packet::PubRec(ack) => self.receive_pubrec(host, ack.id)?,
             Packet::PubRel(ack) => self.receive_pubrel(host, ack.id),
             Packet::PubComp(ack) => self.finish_delivery(host, ack.id, Stage::AwaitsPubcomp)?,
-            Packet::Subscribe { id, properties, filters } => {
-                self.receive_subscribe(host, *id, *properties, filters)?
-            }
+            Packet::Subscribe {
+                id,
+                properties,
+                filters,
+            } => self.receive_subscribe(host, *id, *properties, filters)?,
             Packet::Unsubscribe { id, filters, .. } => self.receive_unsubscribe(host, *id, filters),
             Packet::PingReq => _ = self.out.reply(&Packet::PingResp),
             Packet::Disconnect { reason, properties } => {
@@ -157,8 +179,13 @@ impl Connection {
             }
             Packet::Connect(connect) if !self.is_open() => self.receive_connect(host, connect)?,
             Packet::Connect(_) => return unexpected("the client sent a second CONNECT"),
-            Packet::Auth { .. } => return unexpected("AUTH needs an Authentication Method in CONNECT"),
-            Packet::ConnAck { .. } | Packet::SubAck { .. } | Packet::UnsubAck { .. } | Packet::PingResp => {
+            Packet::Auth { .. } => {
+                return unexpected("AUTH needs an Authentication Method in CONNECT");
+            }
+            Packet::ConnAck { .. }
+            | Packet::SubAck { .. }
+            | Packet::UnsubAck { .. }
+            | Packet::PingResp => {
                 return unexpected("only a server may send this packet type");
             }
         }
