@@ -31,9 +31,7 @@ impl Connection {
             return;
         }
         host.report(Report::Closed(error));
-        if self.phase == Phase::Connecting
-            || error.reason == Reason::UNSUPPORTED_VERSION && !self.is_open()
-        {
+        if self.phase == Phase::Connecting || error.reason == Reason::UNSUPPORTED_VERSION && !self.is_open() {
             self.refuse_connect(error);
         } else if self.is_open() && self.version() == Version::V5 {
             let reason = error.reason.for_packet(DISCONNECT);
@@ -47,13 +45,7 @@ impl Connection {
     /// The socket has ended.
     pub fn disconnect(&mut self, host: &mut dyn Host) {
         if !self.has_ended() {
-            self.end(
-                host,
-                Closing {
-                    sends_will: true,
-                    expiry_s: None,
-                },
-            );
+            self.end(host, Closing { sends_will: true, expiry_s: None });
         }
     }
 
@@ -69,18 +61,11 @@ impl Connection {
         reason: Reason,
         properties: Properties<'_>,
     ) -> Result<(), Error> {
-        let mut closing = Closing {
-            sends_will: reason != Reason::SUCCESS,
-            expiry_s: None,
-        };
+        let mut closing = Closing { sends_will: reason != Reason::SUCCESS, expiry_s: None };
         for property in properties.iter() {
             if let Property::SessionExpiry(seconds) = property {
                 let text = "DISCONNECT cannot set a Session Expiry Interval if it was 0 in CONNECT";
-                require(
-                    seconds == 0 || self.peer.has_session_expiry,
-                    Reason::PROTOCOL_ERROR,
-                    text,
-                )?;
+                require(seconds == 0 || self.peer.has_session_expiry, Reason::PROTOCOL_ERROR, text)?;
                 closing.expiry_s = Some(seconds.min(self.settings.session_expiry_max_s));
             }
         }
@@ -98,11 +83,7 @@ impl Connection {
     }
 
     pub(super) fn continue_closing(&mut self, host: &mut dyn Host) {
-        let Phase::Closing(Closing {
-            sends_will,
-            expiry_s,
-        }) = self.phase
-        else {
+        let Phase::Closing(Closing { sends_will, expiry_s }) = self.phase else {
             return;
         };
         if self.pending.is_some() || self.receipts.has_unrouted() {
@@ -113,11 +94,7 @@ impl Connection {
             let held = self.in_flight.drain().chain(self.waiting.drain());
             let unsettled = held.filter(|(origin, _)| origin.is_shared()).collect();
             self.pending = Some(Pending::Close);
-            host.request(Request::Close {
-                sends_will,
-                expiry_s,
-                unsettled,
-            });
+            host.request(Request::Close { sends_will, expiry_s, unsettled });
         }
     }
 }

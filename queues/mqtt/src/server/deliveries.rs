@@ -24,18 +24,12 @@ pub(super) struct Waiting {
 }
 
 impl Empty for Waiting {
-    const EMPTY: &'static Self = &Self {
-        queue: VecDeque::new(),
-        bytes: 0,
-    };
+    const EMPTY: &'static Self = &Self { queue: VecDeque::new(), bytes: 0 };
 }
 
 impl Waiting {
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (Origin, EntryId)> {
-        take(self)
-            .queue
-            .into_iter()
-            .map(|(origin, delivery, _)| (origin, delivery.entry))
+        take(self).queue.into_iter().map(|(origin, delivery, _)| (origin, delivery.entry))
     }
 }
 
@@ -48,8 +42,7 @@ impl Connection {
     /// Whether to call [`Connection::deliver_live`] now. A SUBACK and its retained messages precede new messages.
     #[must_use]
     pub fn accepts_live(&self) -> bool {
-        let is_subscribing =
-            self.retained.is_some() || matches!(self.pending, Some(Pending::Subscribe(_)));
+        let is_subscribing = self.retained.is_some() || matches!(self.pending, Some(Pending::Subscribe(_)));
         self.has_output_space() && (!is_subscribing || planted(Mutant::LiveBeforeRetained))
     }
 
@@ -89,11 +82,7 @@ impl Connection {
         } else {
             // A QoS 2 exchange that has begun must be finished, so `try_send` decides on redeliveries.
             let has_begun = delivery.redelivered && !origin.is_shared();
-            let expires_ms = if has_begun {
-                u64::MAX
-            } else {
-                self.expires_ms(&delivery.message)
-            };
+            let expires_ms = if has_begun { u64::MAX } else { self.expires_ms(&delivery.message) };
             self.waiting.bytes += delivery.message.as_bytes().len();
             self.waiting.queue.push_back((origin, delivery, expires_ms));
         }
@@ -104,15 +93,8 @@ impl Connection {
         let Some(ttl_ms) = message.parts().0.ttl_ms else {
             return u64::MAX;
         };
-        let since = message
-            .to_mqtt()
-            .mqtt()
-            .map_or(0, |(envelope, _)| envelope.since_unix_ms);
-        let age_ms = if since == 0 {
-            0
-        } else {
-            self.unix_ms.saturating_sub(since).max(0).cast_unsigned()
-        };
+        let since = message.to_mqtt().mqtt().map_or(0, |(envelope, _)| envelope.since_unix_ms);
+        let age_ms = if since == 0 { 0 } else { self.unix_ms.saturating_sub(since).max(0).cast_unsigned() };
         self.now_ms.saturating_add(ttl_ms.saturating_sub(age_ms))
     }
 
@@ -143,16 +125,9 @@ impl Connection {
             return false;
         }
         let (entry, is_shared) = (delivery.entry, origin.is_shared());
-        let stage = if is_shared {
-            Stage::Queued
-        } else {
-            Stage::of(delivery.failures)
-        };
-        let mut flight = Flight {
-            stage,
-            source: Some((origin, entry)),
-            follows_subscriptions: stage == Stage::Queued,
-        };
+        let stage = if is_shared { Stage::Queued } else { Stage::of(delivery.failures) };
+        let mut flight =
+            Flight { stage, source: Some((origin, entry)), follows_subscriptions: stage == Stage::Queued };
         if stage == Stage::AwaitsPubcomp {
             self.in_flight.insert(packet_id(entry), flight);
             self.send_pubrel(packet_id(entry));
@@ -162,15 +137,7 @@ impl Connection {
         let mut publish = Outgoing::new(&message, self.unix_ms);
         let grant = host.grant(origin, publish.envelope.topic, publish.envelope.publisher);
         let Some(grant) = grant.or_else(|| (stage != Stage::Queued).then(Grant::default)) else {
-            host.settle(
-                origin,
-                entry,
-                if is_shared {
-                    Settlement::Unseen
-                } else {
-                    Settlement::Ack
-                },
-            );
+            host.settle(origin, entry, if is_shared { Settlement::Unseen } else { Settlement::Ack });
             return true;
         };
         let qos = match stage {
@@ -186,11 +153,7 @@ impl Connection {
         if !self.has_window(qos) {
             return false;
         }
-        publish.id = if is_shared {
-            self.next_id()
-        } else {
-            packet_id(entry)
-        };
+        publish.id = if is_shared { self.next_id() } else { packet_id(entry) };
         publish.dup = delivery.redelivered && !is_shared;
         publish.subscription_ids = &grant.ids;
         publish.envelope.qos = qos;
@@ -224,9 +187,6 @@ impl Connection {
     #[inline]
     pub(super) fn send_publish(&mut self, host: &mut dyn Host, publish: &Outgoing<'_>) {
         self.out.publish(publish);
-        host.report(Report::Delivered {
-            qos: publish.envelope.qos,
-            payload_bytes: publish.payload.len(),
-        });
+        host.report(Report::Delivered { qos: publish.envelope.qos, payload_bytes: publish.payload.len() });
     }
 }

@@ -30,11 +30,7 @@ impl Connection {
         host: &mut dyn Host,
         connect: &Connect<'_>,
     ) -> Result<(), Error> {
-        let Connect {
-            version,
-            clean_start,
-            ..
-        } = *connect;
+        let Connect { version, clean_start, .. } = *connect;
         let asked_expiry_s = self.negotiate(connect)?;
         let expiry_s = asked_expiry_s.min(self.settings.session_expiry_max_s);
         let mut properties = Property::list(&[
@@ -47,11 +43,7 @@ impl Connection {
         }
         let client_id: std::sync::Arc<str> = if connect.client_id.is_empty() {
             let may_be_empty = version == Version::V5 || version == Version::V311 && clean_start;
-            require(
-                may_be_empty,
-                Reason::CLIENT_ID_INVALID,
-                "the client id is empty",
-            )?;
+            require(may_be_empty, Reason::CLIENT_ID_INVALID, "the client id is empty")?;
             let assigned = host.assign_client_id();
             Property::AssignedClientId(&assigned).encode(&mut properties);
             assigned.into()
@@ -66,10 +58,7 @@ impl Connection {
             password: connect.password.map(<[u8]>::to_vec),
             clean_start,
             expiry_s,
-            will: connect
-                .will
-                .map(|will| self.will_message(&will))
-                .transpose()?,
+            will: connect.will.map(|will| self.will_message(&will)).transpose()?,
             prefetch: self.peer.window,
         };
         self.pending = Some(Pending::Connect(properties));
@@ -79,11 +68,7 @@ impl Connection {
 
     /// Apply the client's limits. Returns the Session Expiry Interval that it asks for.
     fn negotiate(&mut self, connect: &Connect<'_>) -> Result<u32, Error> {
-        let Connect {
-            keep_alive_s,
-            is_bridge,
-            ..
-        } = *connect;
+        let Connect { keep_alive_s, is_bridge, .. } = *connect;
         let is_v5 = connect.version == Version::V5;
         self.peer = Peer {
             keep_alive_s,
@@ -92,20 +77,14 @@ impl Connection {
             wants_reason_strings: is_v5,
             ..Peer::default()
         };
-        let mut expiry_s = if is_v5 || connect.clean_start {
-            0
-        } else {
-            u32::MAX
-        };
+        let mut expiry_s = if is_v5 || connect.clean_start { 0 } else { u32::MAX };
         let (mut has_method, mut has_data) = (false, false);
         for property in connect.properties.iter() {
             match property {
                 Property::SessionExpiry(seconds) => expiry_s = seconds,
                 Property::ReceiveMaximum(max) => self.peer.window = max.min(IN_FLIGHT_MAX),
                 Property::MaximumPacketSize(max) => self.out.packet_bytes_max = Some(max),
-                Property::RequestProblemInformation(wants) => {
-                    self.peer.wants_reason_strings = wants
-                }
+                Property::RequestProblemInformation(wants) => self.peer.wants_reason_strings = wants,
                 Property::AuthenticationMethod(_) => has_method = true,
                 Property::AuthenticationData(_) => has_data = true,
                 _ => {}
@@ -113,11 +92,7 @@ impl Connection {
         }
         let text = "enhanced authentication is not supported: send a user name and password";
         require(!has_method, Reason::BAD_AUTHENTICATION_METHOD, text)?;
-        require(
-            !has_data,
-            Reason::PROTOCOL_ERROR,
-            "Authentication Data needs an Authentication Method",
-        )?;
+        require(!has_data, Reason::PROTOCOL_ERROR, "Authentication Data needs an Authentication Method")?;
         self.peer.has_session_expiry = expiry_s > 0;
         Ok(expiry_s)
     }
@@ -129,21 +104,11 @@ impl Connection {
         let text = "a will can be delayed only by the Will Delay Interval";
         require(delay_ms == 0, Reason::IMPLEMENTATION_SPECIFIC, text)?;
         // Its expiry starts when the store publishes it.
-        let envelope = MqttEnvelope {
-            since_unix_ms: 0,
-            ..envelope
-        };
-        Ok((
-            Message::from_mqtt(&envelope, will.payload),
-            properties.will_delay_s,
-        ))
+        let envelope = MqttEnvelope { since_unix_ms: 0, ..envelope };
+        Ok((Message::from_mqtt(&envelope, will.payload), properties.will_delay_s))
     }
 
-    pub(super) fn complete_connect(
-        &mut self,
-        response: Response,
-        properties: &[u8],
-    ) -> Result<(), Error> {
+    pub(super) fn complete_connect(&mut self, response: Response, properties: &[u8]) -> Result<(), Error> {
         let Response::Connected { session, stores } = response else {
             return Err(Reason::SERVER_UNAVAILABLE.because("the session could not be opened"));
         };
@@ -195,11 +160,7 @@ impl Connection {
             _ => Reason(3),
         };
         self.out.explain(Some(&error.text), |out, properties| {
-            out.reply(&Packet::ConnAck {
-                session_present: false,
-                reason,
-                properties,
-            })
+            out.reply(&Packet::ConnAck { session_present: false, reason, properties })
         });
     }
 }

@@ -25,12 +25,7 @@ pub trait Host {
     fn authorize_publish(&mut self, topic: &str) -> Result<(), Error>;
     /// Route and store a message, or with a delay, put it into the home store's `DELAYED` queue. Returns whether it has
     /// a target. If so, a number asks for [`super::Connection::confirm`].
-    fn publish(
-        &mut self,
-        message: Message,
-        delay_ms: u64,
-        number: Option<u64>,
-    ) -> Result<bool, Error>;
+    fn publish(&mut self, message: Message, delay_ms: u64, number: Option<u64>) -> Result<bool, Error>;
     /// The options for a delivery: those of the matching subscriptions, or of the shared one. `None` if there is none.
     fn grant(&mut self, origin: Origin, topic: &[u8], publisher: u64) -> Option<Grant>;
     /// Whether the client may read a topic. It is asked for every message.
@@ -71,19 +66,12 @@ pub enum Request {
     /// Authenticate, authorize the will, claim the session and resume its subscriptions: `Connected`.
     Connect(Box<Login>),
     /// Add or replace subscriptions with the Subscription Identifier `id`, where 0 means none: `Filters`.
-    Subscribe {
-        filters: Vec<(Arc<str>, Options)>,
-        id: u32,
-    },
+    Subscribe { filters: Vec<(Arc<str>, Options)>, id: u32 },
     /// Remove subscriptions: `Filters`.
     Unsubscribe(Vec<Arc<str>>),
     /// Disconnect from the session: `Done`. It is the last request, and follows every `Connected`. Return the
     /// `unsettled` deliveries of shared subscriptions once their consumers are cancelled.
-    Close {
-        sends_will: bool,
-        expiry_s: Option<u32>,
-        unsettled: Vec<(Origin, EntryId)>,
-    },
+    Close { sends_will: bool, expiry_s: Option<u32>, unsettled: Vec<(Origin, EntryId)> },
 }
 
 /// A valid CONNECT.

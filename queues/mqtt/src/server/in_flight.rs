@@ -26,19 +26,13 @@ pub(super) struct Flight {
 
 impl Flight {
     fn session_entry(&self) -> Option<EntryId> {
-        self.source
-            .filter(|(origin, _)| !origin.is_shared())
-            .map(|(_, entry)| entry)
+        self.source.filter(|(origin, _)| !origin.is_shared()).map(|(_, entry)| entry)
     }
 }
 
 /// The stage of a delivery that was just sent at QoS 1 or 2.
 pub(super) const fn first_stage(qos: u8) -> Stage {
-    if qos == 1 {
-        Stage::AwaitsPuback
-    } else {
-        Stage::AwaitsPubrec
-    }
+    if qos == 1 { Stage::AwaitsPuback } else { Stage::AwaitsPubrec }
 }
 
 #[derive(Debug, Default)]
@@ -49,10 +43,7 @@ pub(super) struct InFlight {
 }
 
 impl Empty for InFlight {
-    const EMPTY: &'static Self = &Self {
-        flights: BTreeMap::new(),
-        reserved: BTreeSet::new(),
-    };
+    const EMPTY: &'static Self = &Self { flights: BTreeMap::new(), reserved: BTreeSet::new() };
 }
 
 impl InFlight {
@@ -62,9 +53,7 @@ impl InFlight {
     }
 
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (Origin, EntryId)> {
-        take(&mut self.flights)
-            .into_values()
-            .filter_map(|flight| flight.source)
+        take(&mut self.flights).into_values().filter_map(|flight| flight.source)
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -105,15 +94,10 @@ impl Connection {
         id: u16,
         expected: Stage,
     ) -> Result<(), Error> {
-        let std::collections::btree_map::Entry::Occupied(flight) = self.in_flight.flights.entry(id)
-        else {
+        let std::collections::btree_map::Entry::Occupied(flight) = self.in_flight.flights.entry(id) else {
             return Ok(());
         };
-        require(
-            flight.get().stage == expected,
-            Reason::PROTOCOL_ERROR,
-            WRONG_ACK,
-        )?;
+        require(flight.get().stage == expected, Reason::PROTOCOL_ERROR, WRONG_ACK)?;
         if let Some((origin, entry)) = flight.remove().source {
             host.settle(origin, entry, Settlement::Ack);
         }
@@ -133,14 +117,10 @@ impl Connection {
             (Stage::Queued, _) => {}
             (Stage::AwaitsPubrec, Some(entry)) if self.session.is_persistent => {
                 (flight.stage, flight.follows_subscriptions) = (Stage::Queued, false);
-                let command = MqttCommand::Advance {
-                    claim: self.session.claim,
-                    entry,
-                    stage: Stage::AwaitsPubcomp,
-                };
+                let command =
+                    MqttCommand::Advance { claim: self.session.claim, entry, stage: Stage::AwaitsPubcomp };
                 let waits = !planted(Mutant::PubrelBeforeCommit);
-                self.session
-                    .send_home(host, command, waits.then_some(Tag::Advance(id)));
+                self.session.send_home(host, command, waits.then_some(Tag::Advance(id)));
                 if !waits {
                     self.send_pubrel(id);
                 }
@@ -163,15 +143,10 @@ impl Connection {
             return;
         }
         for flight in self.in_flight.flights.values_mut() {
-            if let (Some(entry), true) = (
-                flight.session_entry(),
-                replace(&mut flight.follows_subscriptions, false),
-            ) {
-                let command = MqttCommand::Advance {
-                    claim: self.session.claim,
-                    entry,
-                    stage: flight.stage,
-                };
+            if let (Some(entry), true) =
+                (flight.session_entry(), replace(&mut flight.follows_subscriptions, false))
+            {
+                let command = MqttCommand::Advance { claim: self.session.claim, entry, stage: flight.stage };
                 self.session.send_home(host, command, None);
             }
         }

@@ -53,10 +53,7 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            packet_bytes_max: 1 << 20,
-            session_expiry_max_s: 7 * 24 * 60 * 60,
-        }
+        Self { packet_bytes_max: 1 << 20, session_expiry_max_s: 7 * 24 * 60 * 60 }
     }
 }
 
@@ -171,12 +168,7 @@ impl Connection {
     /// A connection that was accepted at `now_ms`.
     #[must_use]
     pub fn new(settings: Settings, now_ms: u64) -> Self {
-        Self {
-            settings,
-            now_ms,
-            since_ms: now_ms,
-            ..Self::default()
-        }
+        Self { settings, now_ms, since_ms: now_ms, ..Self::default() }
     }
 
     /// Whether the CONNECT is accepted and no close has begun.
@@ -208,23 +200,14 @@ impl Connection {
     pub fn held_bytes(&self) -> usize {
         self.receipts.bytes()
             + self.aliases.bytes
-            + self
-                .websocket
-                .as_ref()
-                .map_or(0, |websocket| websocket.data.len())
-            + self
-                .retained
-                .as_ref()
-                .map_or(0, |retained| retained.filter_bytes)
+            + self.websocket.as_ref().map_or(0, |websocket| websocket.data.len())
+            + self.retained.as_ref().map_or(0, |retained| retained.filter_bytes)
     }
 
     /// The bytes of deliveries and replies that are not written to the socket yet.
     #[must_use]
     pub fn unsent_bytes(&self) -> usize {
-        let retained = self
-            .retained
-            .as_ref()
-            .map_or(0, |retained| retained.message_bytes);
+        let retained = self.retained.as_ref().map_or(0, |retained| retained.message_bytes);
         self.waiting.bytes + retained + self.out.bytes() + self.sending_bytes
     }
 
@@ -256,22 +239,15 @@ impl Connection {
                     &Reason::SESSION_TAKEN_OVER.because("another connection has this client id"),
                 );
             }
-            (Tag::Publish(number), outcome) => {
-                self.receipts.answered(host, number, outcome.is_none())
-            }
+            (Tag::Publish(number), outcome) => self.receipts.answered(host, number, outcome.is_none()),
             _ if !self.is_open() => {}
             (Tag::Release(id), None) => self.released(id),
             (Tag::Advance(id), None) => self.send_pubrel(id),
             (Tag::Track, outcome @ (None | Some(Outcome::Mqtt(Full)))) => {
                 self.tracked(host, outcome.is_none())
             }
-            (Tag::Read(number), Some(Outcome::Mqtt(Retained(page)))) => {
-                self.add_page(host, number, *page)
-            }
-            _ => self.close(
-                host,
-                &Reason::UNSPECIFIED.because("a queue store refused a request"),
-            ),
+            (Tag::Read(number), Some(Outcome::Mqtt(Retained(page)))) => self.add_page(host, number, *page),
+            _ => self.close(host, &Reason::UNSPECIFIED.because("a queue store refused a request")),
         }
     }
 

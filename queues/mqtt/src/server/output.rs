@@ -63,18 +63,12 @@ impl<'a> Outgoing<'a> {
     /// The Remaining Length and the Property Length.
     #[inline]
     fn lengths(&self, version: Version) -> (usize, usize) {
-        let common = 2
-            + self.envelope.topic.len()
-            + if self.envelope.qos > 0 { 2 } else { 0 }
-            + self.payload.len();
+        let common =
+            2 + self.envelope.topic.len() + if self.envelope.qos > 0 { 2 } else { 0 } + self.payload.len();
         if version != Version::V5 {
             return (common, 0);
         }
-        let ids: usize = self
-            .subscription_ids
-            .iter()
-            .map(|&id| 1 + varint_bytes(id as usize))
-            .sum();
+        let ids: usize = self.subscription_ids.iter().map(|&id| 1 + varint_bytes(id as usize)).sum();
         let properties = self.envelope.properties.len() + self.expiry_s.map_or(0, |_| 5) + ids;
         (common + varint_bytes(properties) + properties, properties)
     }
@@ -86,10 +80,7 @@ impl Output {
     }
 
     fn allows(&self, bytes: usize) -> bool {
-        bytes <= PACKET_BYTES_MAX
-            && self
-                .packet_bytes_max
-                .is_none_or(|max| bytes <= max as usize)
+        bytes <= PACKET_BYTES_MAX && self.packet_bytes_max.is_none_or(|max| bytes <= max as usize)
     }
 
     /// Append a packet. Returns false, and appends nothing, if it is too large for the client.
@@ -111,15 +102,9 @@ impl Output {
         reply: impl Fn(&mut Self, Properties<'_>) -> bool,
     ) -> bool {
         let is_sent = text.is_some_and(|text| {
-            let text: String = text
-                .chars()
-                .filter(|it| is_allowed(*it))
-                .take(REASON_STRING_CHARS_MAX)
-                .collect();
-            reply(
-                self,
-                Properties(&Property::list(&[Property::ReasonString(&text)])),
-            )
+            let text: String =
+                text.chars().filter(|it| is_allowed(*it)).take(REASON_STRING_CHARS_MAX).collect();
+            reply(self, Properties(&Property::list(&[Property::ReasonString(&text)])))
         });
         is_sent || reply(self, Properties::NONE)
     }
@@ -132,18 +117,12 @@ impl Output {
 
     #[inline]
     pub(super) fn publish(&mut self, publish: &Outgoing<'_>) {
-        let Outgoing {
-            envelope, payload, ..
-        } = publish;
+        let Outgoing { envelope, payload, .. } = publish;
         let (length, properties) = publish.lengths(self.version);
         let is_shared = payload.len() >= SHARED_BYTES_MIN;
         self.reserve(5 + length - if is_shared { payload.len() } else { 0 });
         let out = &mut self.tail;
-        out.push(Publish::first_byte(
-            publish.dup && envelope.qos > 0,
-            envelope.qos,
-            envelope.retain,
-        ));
+        out.push(Publish::first_byte(publish.dup && envelope.qos > 0, envelope.qos, envelope.retain));
         length.write(out);
         envelope.topic.write(out);
         if envelope.qos > 0 {
@@ -151,15 +130,9 @@ impl Output {
         }
         if self.version == Version::V5 {
             properties.write(out);
-            publish
-                .subscription_ids
-                .iter()
-                .for_each(|&id| Property::SubscriptionId(id as usize).encode(out));
+            publish.subscription_ids.iter().for_each(|&id| Property::SubscriptionId(id as usize).encode(out));
             out.extend_from_slice(envelope.properties);
-            publish
-                .expiry_s
-                .into_iter()
-                .for_each(|seconds| Property::MessageExpiry(seconds).encode(out));
+            publish.expiry_s.into_iter().for_each(|seconds| Property::MessageExpiry(seconds).encode(out));
         }
         if is_shared {
             self.replace_tail(Vec::new());
@@ -180,8 +153,8 @@ impl Output {
     #[inline]
     fn reserve(&mut self, bytes: usize) {
         if self.tail.capacity() - self.tail.len() < bytes {
-            let size = (self.expected_bytes + 4 * self.tail.len() + bytes)
-                .clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
+            let size =
+                (self.expected_bytes + 4 * self.tail.len() + bytes).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
             self.replace_tail(Vec::with_capacity(size.max(bytes)));
         }
     }

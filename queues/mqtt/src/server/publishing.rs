@@ -33,11 +33,7 @@ impl Arena {
         }
         envelope.encode(&mut self.buffer);
         self.buffer.extend_from_slice(payload);
-        self.buffer
-            .split()
-            .freeze()
-            .try_into()
-            .expect("an encoded envelope is valid")
+        self.buffer.split().freeze().try_into().expect("an encoded envelope is valid")
     }
 }
 
@@ -49,10 +45,7 @@ pub(super) struct Aliases {
 }
 
 impl Empty for Aliases {
-    const EMPTY: &'static Self = &Self {
-        names: Vec::new(),
-        bytes: 0,
-    };
+    const EMPTY: &'static Self = &Self { names: Vec::new(), bytes: 0 };
 }
 
 impl Aliases {
@@ -61,18 +54,13 @@ impl Aliases {
             let text = format!("Topic Alias {alias} is not between 1 and {TOPIC_ALIAS_MAX}");
             return Err(Reason::TOPIC_ALIAS_INVALID.because(text));
         }
-        self.names
-            .resize_with(self.names.len().max(alias.into()), Box::default);
+        self.names.resize_with(self.names.len().max(alias.into()), Box::default);
         let known = &mut self.names[usize::from(alias) - 1];
         if !name.is_empty() && **known != *name {
             self.bytes = self.bytes + name.len() - known.len();
             *known = name.into();
         }
-        require(
-            !known.is_empty(),
-            Reason::PROTOCOL_ERROR,
-            "the Topic Alias is not set on this connection",
-        )?;
+        require(!known.is_empty(), Reason::PROTOCOL_ERROR, "the Topic Alias is not set on this connection")?;
         Ok(known)
     }
 }
@@ -90,27 +78,24 @@ impl<'a> MessageProperties<'a> {
     #[inline]
     pub(super) fn of(properties: Properties<'a>) -> Result<Self, Error> {
         use Property::{MessageExpiry, SubscriptionId, TopicAlias, WillDelay};
-        let mut found = Self {
-            forwarded: properties.0.into(),
-            ..Self::default()
-        };
+        let mut found = Self { forwarded: properties.0.into(), ..Self::default() };
         for property in properties.iter() {
             match property {
                 MessageExpiry(seconds) => found.expiry_s = Some(seconds),
                 TopicAlias(alias) => found.alias = Some(alias),
                 WillDelay(seconds) => found.will_delay_s = seconds,
                 SubscriptionId(_) => {
-                    return Err(Reason::PROTOCOL_ERROR
-                        .because("a client cannot publish a Subscription Identifier"));
+                    return Err(
+                        Reason::PROTOCOL_ERROR.because("a client cannot publish a Subscription Identifier")
+                    );
                 }
                 _ => continue,
             }
             found.forwarded = Vec::new().into();
         }
         if let Cow::Owned(forwarded) = &mut found.forwarded {
-            for property in properties
-                .iter()
-                .filter(|it| !matches!(it, MessageExpiry(_) | TopicAlias(_) | WillDelay(_)))
+            for property in
+                properties.iter().filter(|it| !matches!(it, MessageExpiry(_) | TopicAlias(_) | WillDelay(_)))
             {
                 forwarded.reserve(properties.0.len() - forwarded.len());
                 property.encode(forwarded);
@@ -142,13 +127,9 @@ pub(super) fn prepare<'a>(
 ) -> Result<(&'a str, u64), Error> {
     let (delay_ms, name) = topic::split_delay(name)?;
     topic::check_depth(name, Reason::TOPIC_NAME_INVALID)?;
-    let is_reserved = name.starts_with('$')
-        && matches!(name.split('/').next(), Some("$SYS" | "$share" | "$delayed"));
-    require(
-        !is_reserved,
-        Reason::NOT_AUTHORIZED,
-        "the topics $SYS, $share and $delayed are reserved",
-    )?;
+    let is_reserved =
+        name.starts_with('$') && matches!(name.split('/').next(), Some("$SYS" | "$share" | "$delayed"));
+    require(!is_reserved, Reason::NOT_AUTHORIZED, "the topics $SYS, $share and $delayed are reserved")?;
     envelope.topic = name.as_bytes();
     match envelope.apply_queue_headers(unix_ms, delay_ms) {
         Ok(delay_ms) => Ok((name, delay_ms)),
@@ -164,17 +145,8 @@ impl Connection {
         publish: &Publish<'_>,
         arena: &mut Arena,
     ) -> Result<(), Error> {
-        let Publish {
-            qos,
-            retain,
-            id,
-            payload,
-            ..
-        } = *publish;
-        host.report(Report::Received {
-            qos,
-            payload_bytes: payload.len(),
-        });
+        let Publish { qos, retain, id, payload, .. } = *publish;
+        host.report(Report::Received { qos, payload_bytes: payload.len() });
         let properties = MessageProperties::of(publish.properties)?;
         let name = match properties.alias {
             Some(alias) => self.aliases.resolve(alias, publish.topic)?,
@@ -182,9 +154,9 @@ impl Connection {
         };
         let mut envelope = properties.envelope(qos, retain, self.peer.publisher);
         let message = match prepare(&mut envelope, name, self.unix_ms) {
-            Ok((name, delay_ms)) => host
-                .authorize_publish(name)
-                .map(|()| (arena.message(&envelope, payload), delay_ms)),
+            Ok((name, delay_ms)) => {
+                host.authorize_publish(name).map(|()| (arena.message(&envelope, payload), delay_ms))
+            }
             // QoS 0 has no acknowledgement that could report the client's error.
             Err(error) if qos == 0 && error.reason != Reason::NOT_AUTHORIZED => return Err(error),
             Err(error) => Err(error),

@@ -73,11 +73,7 @@ impl Empty for Receipts {
 impl Receipts {
     pub(super) fn resume(ids: &[u16]) -> Self {
         let exchanges = ids.iter().map(|&id| (id, Exchange::AwaitsPubrel)).collect();
-        Self {
-            exchanges,
-            resumed: ids.len(),
-            ..Self::default()
-        }
+        Self { exchanges, resumed: ids.len(), ..Self::default() }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -109,17 +105,14 @@ impl Receipts {
     }
 
     fn find(&mut self, number: u64) -> Option<&mut Receipt> {
-        self.queue
-            .get_mut(usize::try_from(number.checked_sub(self.finished + 1)?).ok()?)
+        self.queue.get_mut(usize::try_from(number.checked_sub(self.finished + 1)?).ok()?)
     }
 
     pub(super) fn answered(&mut self, host: &mut dyn Host, number: u64, is_stored: bool) {
         let Some(receipt) = self.find(number) else {
             return;
         };
-        let full = || {
-            Reason::QUOTA_EXCEEDED.because("the memory for sessions and retained messages is full")
-        };
+        let full = || Reason::QUOTA_EXCEEDED.because("the memory for sessions and retained messages is full");
         match replace(&mut receipt.step, Step::Done(Reason::SUCCESS)) {
             Step::Retaining(message) if is_stored || receipt.qos == 0 => {
                 if !is_stored {
@@ -141,17 +134,12 @@ impl Connection {
     /// Confirm publishes, in any order. Call [`Connection::receive`] afterwards, which acknowledges them.
     pub fn confirm(&mut self, numbers: RangeInclusive<u64>, is_stored: bool) {
         for number in numbers {
-            if let Some(Receipt {
-                step: step @ Step::Storing,
-                ..
-            }) = self.receipts.find(number)
-            {
+            if let Some(Receipt { step: step @ Step::Storing, .. }) = self.receipts.find(number) {
                 *step = if is_stored {
                     Step::Done(Reason::SUCCESS)
                 } else {
                     Step::Refused(
-                        Reason::QUOTA_EXCEEDED
-                            .because("a bound queue or stream refused the message"),
+                        Reason::QUOTA_EXCEEDED.because("a bound queue or stream refused the message"),
                     )
                 };
             }
@@ -171,17 +159,11 @@ impl Connection {
         let number = self.receipts.number_at(self.receipts.queue.len());
         let is_next = !self.receipts.has_unrouted() || qos == 0 && planted(Mutant::OvertakesRetain);
         let step = match message {
-            _ if is_repeated && !planted(Mutant::RoutesRepeatedPublish) => {
-                Step::Done(Reason::SUCCESS)
-            }
+            _ if is_repeated && !planted(Mutant::RoutesRepeatedPublish) => Step::Done(Reason::SUCCESS),
             Err(error) => Step::Refused(error),
             Ok((message, 0)) if retain => {
                 let store = store_of(message.parts().0.routing_key, self.session.stores);
-                host.send(
-                    store,
-                    MqttCommand::Retain(message.clone()),
-                    Some(Tag::Publish(number).encode()),
-                );
+                host.send(store, MqttCommand::Retain(message.clone()), Some(Tag::Publish(number).encode()));
                 Step::Retaining(message)
             }
             Ok((message, delay_ms)) if is_next => self.route(host, number, id, message, delay_ms),
@@ -201,11 +183,7 @@ impl Connection {
 
     /// Returns whether the packet id is already known.
     fn begin_exchange(&mut self, id: u16) -> Result<bool, Error> {
-        let is_known = self
-            .receipts
-            .exchanges
-            .insert(id, Exchange::Storing)
-            .is_some();
+        let is_known = self.receipts.exchanges.insert(id, Exchange::Storing).is_some();
         let limit = self.receipts.resumed + usize::from(RECEIVE_MAX);
         if self.version() == Version::V5 && self.receipts.exchanges.len() > limit {
             let text = format!("more than {RECEIVE_MAX} QoS 2 messages are unfinished");
@@ -225,14 +203,8 @@ impl Connection {
     ) -> Step {
         let qos = message.qos();
         if qos == 2 && self.session.is_persistent {
-            let command = MqttCommand::Receive {
-                claim: self.session.claim,
-                packet_id,
-                message,
-                delay_ms,
-            };
-            self.session
-                .send_home(host, command, Some(Tag::Publish(number)));
+            let command = MqttCommand::Receive { claim: self.session.claim, packet_id, message, delay_ms };
+            self.session.send_home(host, command, Some(Tag::Publish(number)));
             return if planted(Mutant::PubrecBeforeCommit) {
                 Step::Done(Reason::SUCCESS)
             } else {
@@ -272,8 +244,7 @@ impl Connection {
             }
             self.receipts.routed += 1;
         }
-        let is_decided =
-            |receipt: &mut Receipt| matches!(receipt.step, Step::Done(_) | Step::Refused(_));
+        let is_decided = |receipt: &mut Receipt| matches!(receipt.step, Step::Done(_) | Step::Refused(_));
         while let Some(receipt) = self.receipts.queue.pop_front_if(is_decided) {
             self.receipts.finished += 1;
             self.receipts.routed -= 1;
@@ -294,10 +265,7 @@ impl Connection {
                 if qos > 0 && self.version() != Version::V5 {
                     self.close(host, error);
                 }
-                (
-                    error.reason.for_packet(PUBACK),
-                    self.peer.wants_reason_strings.then_some(&*error.text),
-                )
+                (error.reason.for_packet(PUBACK), self.peer.wants_reason_strings.then_some(&*error.text))
             }
             _ => return,
         };
@@ -308,16 +276,8 @@ impl Connection {
             _ => {}
         }
         self.out.explain(text, |out, properties: Properties<'_>| {
-            let ack = Ack {
-                id,
-                reason,
-                properties,
-            };
-            out.reply(&if qos == 1 {
-                Packet::PubAck(ack)
-            } else {
-                Packet::PubRec(ack)
-            })
+            let ack = Ack { id, reason, properties };
+            out.reply(&if qos == 1 { Packet::PubAck(ack) } else { Packet::PubRec(ack) })
         });
     }
 
@@ -325,12 +285,8 @@ impl Connection {
         match self.receipts.exchanges.get_mut(&id) {
             Some(exchange) if self.session.is_persistent => {
                 *exchange = Exchange::Storing;
-                let command = MqttCommand::Release {
-                    claim: self.session.claim,
-                    packet_id: id,
-                };
-                self.session
-                    .send_home(host, command, Some(Tag::Release(id)));
+                let command = MqttCommand::Release { claim: self.session.claim, packet_id: id };
+                self.session.send_home(host, command, Some(Tag::Release(id)));
             }
             // An unknown id also succeeds, as in Mosquitto: the client has missed the first PUBCOMP.
             _ => self.released(id),

@@ -31,11 +31,7 @@ impl Connection {
         }
         self.receipts.free_if(Receipts::is_unused);
         self.continue_closing(host);
-        if self.has_ended() {
-            input.len()
-        } else {
-            input.len() - rest.len()
-        }
+        if self.has_ended() { input.len() } else { input.len() - rest.len() }
     }
 
     /// Whether all complete packets were taken, so that the socket should be read.
@@ -56,12 +52,7 @@ impl Connection {
         self.out.reply_bytes > REPLY_BYTES_MAX
     }
 
-    fn receive_frames(
-        &mut self,
-        host: &mut dyn Host,
-        websocket: &mut WebSocket,
-        input: &mut &[u8],
-    ) {
+    fn receive_frames(&mut self, host: &mut dyn Host, websocket: &mut WebSocket, input: &mut &[u8]) {
         while !self.has_ended() {
             let mut rest = &websocket.data[..];
             self.receive_packets(host, &mut rest);
@@ -117,11 +108,7 @@ impl Connection {
         if self.is_stalled {
             return Ok(false);
         }
-        let Some(packet) = Packet::read(
-            input,
-            self.version(),
-            self.settings.packet_bytes_max as usize,
-        )?
+        let Some(packet) = Packet::read(input, self.version(), self.settings.packet_bytes_max as usize)?
         else {
             return Ok(false);
         };
@@ -151,12 +138,7 @@ impl Connection {
     }
 
     #[inline]
-    fn dispatch(
-        &mut self,
-        host: &mut dyn Host,
-        packet: &Packet<'_>,
-        arena: &mut Arena,
-    ) -> Result<(), Error> {
+    fn dispatch(&mut self, host: &mut dyn Host, packet: &Packet<'_>, arena: &mut Arena) -> Result<(), Error> {
         let unexpected = |text| Err(Reason::PROTOCOL_ERROR.because(text));
         match packet {
             Packet::Publish(publish) => self.receive_publish(host, publish, arena)?,
@@ -167,11 +149,9 @@ impl Connection {
             Packet::PubRec(ack) => self.receive_pubrec(host, ack.id)?,
             Packet::PubRel(ack) => self.receive_pubrel(host, ack.id),
             Packet::PubComp(ack) => self.finish_delivery(host, ack.id, Stage::AwaitsPubcomp)?,
-            Packet::Subscribe {
-                id,
-                properties,
-                filters,
-            } => self.receive_subscribe(host, *id, *properties, filters)?,
+            Packet::Subscribe { id, properties, filters } => {
+                self.receive_subscribe(host, *id, *properties, filters)?
+            }
             Packet::Unsubscribe { id, filters, .. } => self.receive_unsubscribe(host, *id, filters),
             Packet::PingReq => _ = self.out.reply(&Packet::PingResp),
             Packet::Disconnect { reason, properties } => {
@@ -182,10 +162,7 @@ impl Connection {
             Packet::Auth { .. } => {
                 return unexpected("AUTH needs an Authentication Method in CONNECT");
             }
-            Packet::ConnAck { .. }
-            | Packet::SubAck { .. }
-            | Packet::UnsubAck { .. }
-            | Packet::PingResp => {
+            Packet::ConnAck { .. } | Packet::SubAck { .. } | Packet::UnsubAck { .. } | Packet::PingResp => {
                 return unexpected("only a server may send this packet type");
             }
         }

@@ -78,24 +78,12 @@ impl Retained {
         self.filter_bytes >= FILTER_BYTES_MAX
     }
 
-    pub(super) fn add(
-        &mut self,
-        filter: Arc<str>,
-        options: Options,
-        subscription_id: u32,
-        stores: u16,
-    ) {
+    pub(super) fn add(&mut self, filter: Arc<str>, options: Options, subscription_id: u32, stores: u16) {
         let stores = match store_of(filter.as_bytes(), stores) {
             StoreId::Shared(store) if !filter.contains(['+', '#']) => store..store + 1,
             _ => 0..stores,
         };
-        let scan = Scan {
-            filter,
-            options,
-            subscription_id,
-            stores,
-            from: Arc::default(),
-        };
+        let scan = Scan { filter, options, subscription_id, stores, from: Arc::default() };
         self.filter_bytes += scan.bytes();
         self.scans.push_back(scan);
     }
@@ -115,22 +103,10 @@ impl Retained {
             };
             if let Some(store) = scan.stores.next() {
                 self.last_read += 1;
-                self.reads.insert(
-                    self.last_read,
-                    Some(Scan {
-                        stores: store..store + 1,
-                        ..scan.clone()
-                    }),
-                );
-                let command = MqttCommand::ReadRetained {
-                    filter: scan.filter.clone(),
-                    from: scan.from.clone(),
-                };
-                host.send(
-                    StoreId::Shared(store),
-                    command,
-                    Some(Tag::Read(self.last_read).encode()),
-                );
+                self.reads.insert(self.last_read, Some(Scan { stores: store..store + 1, ..scan.clone() }));
+                let command =
+                    MqttCommand::ReadRetained { filter: scan.filter.clone(), from: scan.from.clone() };
+                host.send(StoreId::Shared(store), command, Some(Tag::Read(self.last_read).encode()));
             }
             if scan.stores.is_empty() {
                 self.filter_bytes -= scan.bytes();
@@ -153,16 +129,8 @@ impl Connection {
                 if scan.options.no_local && envelope.publisher == self.peer.publisher {
                     continue;
                 }
-                let (qos, expires_ms) = (
-                    envelope.qos.min(scan.options.qos),
-                    self.expires_ms(&message),
-                );
-                let found = Found {
-                    message,
-                    qos,
-                    subscription_id: scan.subscription_id,
-                    expires_ms,
-                };
+                let (qos, expires_ms) = (envelope.qos.min(scan.options.qos), self.expires_ms(&message));
+                let found = Found { message, qos, subscription_id: scan.subscription_id, expires_ms };
                 if self.admits(host, &found.outgoing(0, self.unix_ms)) {
                     retained.message_bytes += found.message.as_bytes().len();
                     retained.found.push_back(found);
@@ -187,18 +155,13 @@ impl Connection {
             return self.close(host, &error);
         }
         while retained.suback.is_none() && self.has_output_space() {
-            let Some(found) = retained
-                .found
-                .pop_front_if(|found| self.has_window(found.qos))
-            else {
+            let Some(found) = retained.found.pop_front_if(|found| self.has_window(found.qos)) else {
                 break;
             };
             if found.expires_ms < self.now_ms {
                 host.report(Report::Expired);
             } else if found.qos > 0 && self.session.is_persistent {
-                retained
-                    .tracking
-                    .push_back((self.track(host, &found), found));
+                retained.tracking.push_back((self.track(host, &found), found));
                 continue;
             } else {
                 let id = self.next_id();
@@ -215,22 +178,10 @@ impl Connection {
     /// Reserve a packet id, and have the session keep the message for a resend.
     fn track(&mut self, host: &mut dyn Host, found: &Found) -> u16 {
         let (packet_id, stage) = (self.next_id(), first_stage(found.qos));
-        self.in_flight.insert(
-            packet_id,
-            Flight {
-                stage: Stage::Queued,
-                source: None,
-                follows_subscriptions: false,
-            },
-        );
-        let track = Track {
-            claim: self.session.claim,
-            packet_id,
-            stage,
-            message: found.message.clone(),
-        };
-        self.session
-            .send_home(host, MqttCommand::Track(Box::new(track)), Some(Tag::Track));
+        self.in_flight
+            .insert(packet_id, Flight { stage: Stage::Queued, source: None, follows_subscriptions: false });
+        let track = Track { claim: self.session.claim, packet_id, stage, message: found.message.clone() };
+        self.session.send_home(host, MqttCommand::Track(Box::new(track)), Some(Tag::Track));
         packet_id
     }
 
@@ -248,25 +199,12 @@ impl Connection {
     fn send_retained(&mut self, host: &mut dyn Host, id: u16, found: &Found, is_tracked: bool) {
         self.send_publish(host, &found.outgoing(id, self.unix_ms));
         if found.qos > 0 {
-            let queue = QueueRef {
-                store: home_of(self.session.claim.session),
-                id: self.session.claim.session,
-            };
-            let source = is_tracked.then_some((
-                Origin {
-                    consumer: self.session.consumer,
-                    queue,
-                },
-                tracked_entry(id),
-            ));
-            self.in_flight.insert(
-                id,
-                Flight {
-                    stage: first_stage(found.qos),
-                    source,
-                    follows_subscriptions: false,
-                },
-            );
+            let queue =
+                QueueRef { store: home_of(self.session.claim.session), id: self.session.claim.session };
+            let source =
+                is_tracked.then_some((Origin { consumer: self.session.consumer, queue }, tracked_entry(id)));
+            self.in_flight
+                .insert(id, Flight { stage: first_stage(found.qos), source, follows_subscriptions: false });
         }
     }
 }

@@ -27,11 +27,8 @@ pub(super) struct Reply {
 
 impl Reply {
     fn refuse(&mut self, error: Error, version: Version) {
-        let reason = if version == Version::V5 {
-            error.reason.for_packet(self.kind)
-        } else {
-            Reason::UNSPECIFIED
-        };
+        let reason =
+            if version == Version::V5 { error.reason.for_packet(self.kind) } else { Reason::UNSPECIFIED };
         self.reasons.push(reason.0);
         self.first_error.get_or_insert(error);
     }
@@ -41,21 +38,14 @@ impl Reply {
 fn results(result: Result<Response, Error>, filters: usize) -> Vec<Result<bool, Error>> {
     match result {
         Ok(Response::Filters(results)) if results.len() == filters => results,
-        Ok(_) => vec![
-            Err(Reason::UNSPECIFIED.because("the subscriptions could not be changed"));
-            filters
-        ],
+        Ok(_) => vec![Err(Reason::UNSPECIFIED.because("the subscriptions could not be changed")); filters],
         Err(error) => vec![Err(error); filters],
     }
 }
 
 impl Connection {
     pub(super) fn is_changing_subscriptions(&self) -> bool {
-        self.pending.is_some()
-            || self
-                .retained
-                .as_ref()
-                .is_some_and(|retained| retained.suback.is_some())
+        self.pending.is_some() || self.retained.as_ref().is_some_and(|retained| retained.suback.is_some())
     }
 
     pub(super) fn receive_subscribe(
@@ -69,44 +59,25 @@ impl Connection {
             Property::SubscriptionId(id) => u32::try_from(id).ok(),
             _ => None,
         });
-        let filters = filters
-            .iter()
-            .map(|&(filter, options)| (filter.into(), self.granted(filter, options)));
-        let change = Change {
-            id,
-            subscription_id: subscription_id.unwrap_or(0),
-            filters: filters.collect(),
-        };
-        if self
-            .retained
-            .as_ref()
-            .is_some_and(|retained| retained.has_too_many_filters())
-        {
-            let error = Reason::QUOTA_EXCEEDED
-                .because("too many subscriptions wait for their retained messages");
+        let filters = filters.iter().map(|&(filter, options)| (filter.into(), self.granted(filter, options)));
+        let change = Change { id, subscription_id: subscription_id.unwrap_or(0), filters: filters.collect() };
+        if self.retained.as_ref().is_some_and(|retained| retained.has_too_many_filters()) {
+            let error =
+                Reason::QUOTA_EXCEEDED.because("too many subscriptions wait for their retained messages");
             return self.complete_subscribe(host, change, Err(error));
         }
         self.prepare_change(host);
-        host.request(Request::Subscribe {
-            filters: change.filters.clone(),
-            id: change.subscription_id,
-        });
+        host.request(Request::Subscribe { filters: change.filters.clone(), id: change.subscription_id });
         self.pending = Some(Pending::Subscribe(Box::new(change)));
         Ok(())
     }
 
     fn granted(&self, filter: &str, asked: Options) -> Options {
         match split_share(filter) {
-            (Some(_), _) => Options {
-                qos: asked.qos.min(1),
-                retain_handling: RetainHandling::Never,
-                ..asked
-            },
-            _ if self.peer.is_bridge => Options {
-                no_local: true,
-                retain_as_published: true,
-                ..asked
-            },
+            (Some(_), _) => {
+                Options { qos: asked.qos.min(1), retain_handling: RetainHandling::Never, ..asked }
+            }
+            _ if self.peer.is_bridge => Options { no_local: true, retain_as_published: true, ..asked },
             _ => asked,
         }
     }
@@ -122,15 +93,9 @@ impl Connection {
         change: Change,
         result: Result<Response, Error>,
     ) -> Result<(), Error> {
-        let mut reply = Reply {
-            kind: SUBACK,
-            id: change.id,
-            reasons: Vec::new(),
-            first_error: None,
-        };
-        for (result, (filter, options)) in results(result, change.filters.len())
-            .into_iter()
-            .zip(change.filters)
+        let mut reply = Reply { kind: SUBACK, id: change.id, reasons: Vec::new(), first_error: None };
+        for (result, (filter, options)) in
+            results(result, change.filters.len()).into_iter().zip(change.filters)
         {
             match (result, options.retain_handling) {
                 (Err(error), _) => reply.refuse(error, self.version()),
@@ -157,13 +122,8 @@ impl Connection {
         if let Some(retained) = &mut self.retained {
             retained.cancel(&filters.iter().copied().collect());
         }
-        self.pending = Some(Pending::Unsubscribe {
-            id,
-            filters: filters.len(),
-        });
-        host.request(Request::Unsubscribe(
-            filters.iter().map(|&filter| filter.into()).collect(),
-        ));
+        self.pending = Some(Pending::Unsubscribe { id, filters: filters.len() });
+        host.request(Request::Unsubscribe(filters.iter().map(|&filter| filter.into()).collect()));
     }
 
     pub(super) fn complete_unsubscribe(
@@ -172,12 +132,7 @@ impl Connection {
         filters: usize,
         result: Result<Response, Error>,
     ) -> Result<(), Error> {
-        let mut reply = Reply {
-            kind: UNSUBACK,
-            id,
-            reasons: Vec::new(),
-            first_error: None,
-        };
+        let mut reply = Reply { kind: UNSUBACK, id, reasons: Vec::new(), first_error: None };
         for result in results(result, filters) {
             match result {
                 Ok(true) => reply.reasons.push(Reason::SUCCESS.0),
@@ -192,30 +147,13 @@ impl Connection {
 
     pub(super) fn send_reply(&mut self, reply: &Reply) -> Result<(), Error> {
         let (id, reasons) = (reply.id, &reply.reasons[..]);
-        let error = reply
-            .first_error
-            .as_ref()
-            .filter(|_| self.peer.wants_reason_strings);
-        let is_sent = self
-            .out
-            .explain(error.map(|error| &*error.text), |out, properties| {
-                out.reply(&match reply.kind {
-                    SUBACK => Packet::SubAck {
-                        id,
-                        properties,
-                        reasons,
-                    },
-                    _ => Packet::UnsubAck {
-                        id,
-                        properties,
-                        reasons,
-                    },
-                })
-            });
-        require(
-            is_sent,
-            Reason::PACKET_TOO_LARGE,
-            "the reply exceeds the Maximum Packet Size",
-        )
+        let error = reply.first_error.as_ref().filter(|_| self.peer.wants_reason_strings);
+        let is_sent = self.out.explain(error.map(|error| &*error.text), |out, properties| {
+            out.reply(&match reply.kind {
+                SUBACK => Packet::SubAck { id, properties, reasons },
+                _ => Packet::UnsubAck { id, properties, reasons },
+            })
+        });
+        require(is_sent, Reason::PACKET_TOO_LARGE, "the reply exceeds the Maximum Packet Size")
     }
 }

@@ -28,9 +28,7 @@ impl Connection {
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
         let timeout_ms = match self.phase {
-            Phase::Running if self.peer.keep_alive_s > 0 => {
-                u64::from(self.peer.keep_alive_s) * 1500
-            }
+            Phase::Running if self.peer.keep_alive_s > 0 => u64::from(self.peer.keep_alive_s) * 1500,
             Phase::Starting | Phase::Connecting if self.pending.is_none() => CONNECT_TIMEOUT_MS,
             Phase::Closing(_) if self.receipts.has_unrouted() => CLOSE_TIMEOUT_MS,
             _ => return None,
@@ -40,10 +38,7 @@ impl Connection {
 
     /// Do what is due.
     pub fn run_timers(&mut self, host: &mut dyn Host) {
-        if self
-            .deadline_ms()
-            .is_none_or(|deadline| deadline > self.now_ms)
-        {
+        if self.deadline_ms().is_none_or(|deadline| deadline > self.now_ms) {
             return;
         }
         let text = match self.phase {
@@ -52,10 +47,7 @@ impl Connection {
                 return self.continue_closing(host);
             }
             Phase::Running => {
-                format!(
-                    "no packet within 1.5 times the Keep Alive of {} s",
-                    self.peer.keep_alive_s
-                )
+                format!("no packet within 1.5 times the Keep Alive of {} s", self.peer.keep_alive_s)
             }
             _ => format!("no complete CONNECT within {} s", CONNECT_TIMEOUT_MS / 1000),
         };

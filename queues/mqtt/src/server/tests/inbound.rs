@@ -3,23 +3,16 @@ use super::*;
 #[test]
 pub(super) fn acknowledgements_follow_commits_in_order() {
     let mut it = connected(Version::V5, &[]);
-    for packet in [
-        publish("a", 1, 7),
-        publish("a", 0, 0),
-        publish("denied", 1, 8),
-        publish("a", 1, 9),
-        Packet::PingReq,
-    ] {
+    for packet in
+        [publish("a", 1, 7), publish("a", 0, 0), publish("denied", 1, 8), publish("a", 1, 9), Packet::PingReq]
+    {
         it.send(&packet);
     }
     it.confirm(3, true);
     it.expect(&["PINGRESP"]);
     it.confirm(1, true);
     it.expect(&["PUBACK 7 0", "PUBACK 8 87!", "PUBACK 9 0"]);
-    assert_eq!(
-        (it.host.published.len(), it.connection.held_bytes()),
-        (3, 0)
-    );
+    assert_eq!((it.host.published.len(), it.connection.held_bytes()), (3, 0));
 }
 
 #[test]
@@ -35,10 +28,7 @@ fn unstored_message_is_never_acknowledged() {
         it.send(&retain("a", 1));
         it.answer(Some(MqttOutcome::Full.into()));
         it.expect(expected);
-        assert_eq!(
-            (it.host.published.len(), it.connection.held_bytes()),
-            (0, 0)
-        );
+        assert_eq!((it.host.published.len(), it.connection.held_bytes()), (0, 0));
     }
 }
 
@@ -50,15 +40,9 @@ pub(super) fn qos_2_steps_wait_for_the_store() {
     it.expect(&[]);
     it.answer(Some(MqttOutcome::Full.into()));
     it.expect(&["PUBREC 5 97!"]);
-    assert!(matches!(
-        it.answer(None),
-        MqttCommand::Receive { packet_id: 5, .. }
-    ));
+    assert!(matches!(it.answer(None), MqttCommand::Receive { packet_id: 5, .. }));
     it.expect(&["PUBREC 5 0", "PUBREC 5 0"]);
-    assert!(matches!(
-        it.answer(None),
-        MqttCommand::Release { packet_id: 5, .. }
-    ));
+    assert!(matches!(it.answer(None), MqttCommand::Release { packet_id: 5, .. }));
     it.expect(&["PUBCOMP 5", "PUBCOMP 5"]);
     it.send(&publish("a", 2, 5));
     it.answer(Some(MqttOutcome::Stale.into()));
@@ -76,29 +60,14 @@ pub(super) fn accepted_messages_are_routed_in_order_before_the_close() {
     assert!(it.connection.has_ended() && it.host.request.is_none());
     it.host.is_blocked = false;
     it.feed(&[]);
-    let topics: Vec<_> = it
-        .host
-        .published
-        .iter()
-        .map(|(message, _)| message.parts().0.routing_key)
-        .collect();
+    let topics: Vec<_> = it.host.published.iter().map(|(message, _)| message.parts().0.routing_key).collect();
     assert_eq!(topics, [b"a", b"b"]);
-    assert!(matches!(
-        it.host.request,
-        Some(Request::Close {
-            sends_will: false,
-            ..
-        })
-    ));
+    assert!(matches!(it.host.request, Some(Request::Close { sends_will: false, .. })));
 }
 
 #[test]
 fn input_stops_when_stores_or_the_client_fall_behind() {
-    for (packet, count) in [
-        (publish("a", 1, 1), 5000),
-        (retain("a", 0), 2000),
-        (Packet::PingReq, 140_000),
-    ] {
+    for (packet, count) in [(publish("a", 1, 1), 5000), (retain("a", 0), 2000), (Packet::PingReq, 140_000)] {
         let mut it = connected(Version::V311, &[]);
         it.feed(&encoded(&packet, Version::V311).repeat(count));
         assert!(it.connection.is_open() && !it.connection.wants_input() && !it.input.is_empty());

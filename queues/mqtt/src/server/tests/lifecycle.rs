@@ -2,11 +2,7 @@ use super::*;
 
 #[test]
 fn idle_connection_is_small() {
-    assert!(
-        size_of::<Connection>() <= 288,
-        "{} bytes",
-        size_of::<Connection>()
-    );
+    assert!(size_of::<Connection>() <= 288, "{} bytes", size_of::<Connection>());
     let mut it = connecting(Version::V5, &[]);
     it.deliver(SESSION, 0, message("a", 1, 0));
     it.complete();
@@ -15,13 +11,7 @@ fn idle_connection_is_small() {
     it.send(&Packet::PubAck(1.into()));
     it.confirm(1, true);
     it.expect(&["PUBACK 1 0"]);
-    let Connection {
-        aliases,
-        receipts,
-        waiting,
-        in_flight,
-        ..
-    } = it.connection;
+    let Connection { aliases, receipts, waiting, in_flight, .. } = it.connection;
     assert!(aliases.is_free() && receipts.is_free() && waiting.is_free() && in_flight.is_free());
 }
 
@@ -53,16 +43,10 @@ fn connack_reports_a_lowered_expiry_and_precedes_deliveries() {
     it.deliver(SESSION, 0, message("a", 1, 0));
     it.complete();
     let output = it.output();
-    let [Packet::ConnAck { properties, .. }, Packet::Publish(_)] =
-        decoded(&output, Version::V5)[..]
-    else {
+    let [Packet::ConnAck { properties, .. }, Packet::Publish(_)] = decoded(&output, Version::V5)[..] else {
         panic!("{output:?}")
     };
-    assert!(
-        properties
-            .iter()
-            .any(|property| property == Property::SessionExpiry(604_800))
-    );
+    assert!(properties.iter().any(|property| property == Property::SessionExpiry(604_800)));
 }
 
 #[test]
@@ -78,13 +62,7 @@ fn keep_alive_counts_only_time_spent_reading() {
     it.expect(&[]);
     it.advance_to(115_000);
     it.expect(&["DISCONNECT 8d!"]);
-    assert!(matches!(
-        it.host.request,
-        Some(Request::Close {
-            sends_will: true,
-            ..
-        })
-    ));
+    assert!(matches!(it.host.request, Some(Request::Close { sends_will: true, .. })));
 }
 
 #[test]
@@ -117,13 +95,7 @@ fn reason_strings_are_left_out_of_small_packets() {
         it.send(&packet);
         it.complete();
     }
-    it.expect(&[
-        "PUBACK 1 87",
-        "PUBREC 2 87",
-        "SUBACK [87]",
-        "UNSUBACK [87]",
-        "DISCONNECT 82",
-    ]);
+    it.expect(&["PUBACK 1 87", "PUBREC 2 87", "SUBACK [87]", "UNSUBACK [87]", "DISCONNECT 82"]);
     let mut it = connecting(Version::V5, &small);
     it.complete_with(Err(denied()));
     it.expect(&["CONNACK 87"]);
@@ -135,8 +107,6 @@ fn bridge_does_not_get_its_own_messages() {
     it.feed(b"\x10\x0f\0\x06MQIsdp\x83\x02\0\0\0\x01b");
     it.complete();
     it.send(&subscribe(&["#"]));
-    let Some(Request::Subscribe { filters, .. }) = it.host.request else {
-        panic!("no request")
-    };
+    let Some(Request::Subscribe { filters, .. }) = it.host.request else { panic!("no request") };
     assert!(filters[0].1.no_local && filters[0].1.retain_as_published);
 }

@@ -34,126 +34,54 @@ fn connected(version: Version, properties: &[Property<'_>]) -> Harness {
 }
 
 fn publish(topic: &str, qos: u8, id: u16) -> Packet<'_> {
-    Packet::Publish(Publish {
-        topic,
-        qos,
-        id,
-        ..Publish::default()
-    })
+    Packet::Publish(Publish { topic, qos, id, ..Publish::default() })
 }
 
 fn retain(topic: &str, qos: u8) -> Packet<'_> {
-    Packet::Publish(Publish {
-        topic,
-        qos,
-        id: 1,
-        retain: true,
-        payload: &[0; 1000],
-        ..Publish::default()
-    })
+    Packet::Publish(Publish { topic, qos, id: 1, retain: true, payload: &[0; 1000], ..Publish::default() })
 }
 
 fn subscribe<'a>(filters: &[&'a str]) -> Packet<'a> {
-    let filters = filters
-        .iter()
-        .map(|&filter| {
-            (
-                filter,
-                Options {
-                    qos: 2,
-                    ..Options::default()
-                },
-            )
-        })
-        .collect();
-    Packet::Subscribe {
-        id: 1,
-        properties: Properties::NONE,
-        filters,
-    }
+    let filters = filters.iter().map(|&filter| (filter, Options { qos: 2, ..Options::default() })).collect();
+    Packet::Subscribe { id: 1, properties: Properties::NONE, filters }
 }
 
 fn unsubscribe(filter: &str) -> Packet<'_> {
-    Packet::Unsubscribe {
-        id: 1,
-        properties: Properties::NONE,
-        filters: vec![filter],
-    }
+    Packet::Unsubscribe { id: 1, properties: Properties::NONE, filters: vec![filter] }
 }
 
 fn message(topic: &str, qos: u8, bytes: usize) -> Message {
     Message::from_mqtt(
-        &MqttEnvelope {
-            topic: topic.as_bytes(),
-            qos,
-            ..MqttEnvelope::default()
-        },
+        &MqttEnvelope { topic: topic.as_bytes(), qos, ..MqttEnvelope::default() },
         &vec![0; bytes],
     )
 }
 
 fn page(items: Vec<Message>, next: Option<&str>) -> Option<Outcome> {
-    Some(
-        MqttOutcome::Retained(Box::new(Page {
-            items,
-            next: next.map(Into::into),
-        }))
-        .into(),
-    )
+    Some(MqttOutcome::Retained(Box::new(Page { items, next: next.map(Into::into) })).into())
 }
 
 /// A packet in a few words, with reason codes in hexadecimal. `!` stands for a Reason String.
 fn summary(packet: &Packet<'_>) -> String {
     let (text, properties) = match *packet {
-        Packet::ConnAck {
-            reason, properties, ..
-        } => (format!("CONNACK {:x}", reason.0), properties),
-        Packet::Publish(it) => (
-            format!("PUBLISH {} qos {}", it.topic, it.qos),
-            it.properties,
-        ),
-        Packet::PubAck(ack) => (
-            format!("PUBACK {} {:x}", ack.id, ack.reason.0),
-            ack.properties,
-        ),
-        Packet::PubRec(ack) => (
-            format!("PUBREC {} {:x}", ack.id, ack.reason.0),
-            ack.properties,
-        ),
+        Packet::ConnAck { reason, properties, .. } => (format!("CONNACK {:x}", reason.0), properties),
+        Packet::Publish(it) => (format!("PUBLISH {} qos {}", it.topic, it.qos), it.properties),
+        Packet::PubAck(ack) => (format!("PUBACK {} {:x}", ack.id, ack.reason.0), ack.properties),
+        Packet::PubRec(ack) => (format!("PUBREC {} {:x}", ack.id, ack.reason.0), ack.properties),
         Packet::PubRel(ack) => (format!("PUBREL {}", ack.id), ack.properties),
         Packet::PubComp(ack) => (format!("PUBCOMP {}", ack.id), ack.properties),
-        Packet::SubAck {
-            reasons,
-            properties,
-            ..
-        } => (format!("SUBACK {reasons:x?}"), properties),
-        Packet::UnsubAck {
-            reasons,
-            properties,
-            ..
-        } => (format!("UNSUBACK {reasons:x?}"), properties),
-        Packet::Disconnect { reason, properties } => {
-            (format!("DISCONNECT {:x}", reason.0), properties)
-        }
+        Packet::SubAck { reasons, properties, .. } => (format!("SUBACK {reasons:x?}"), properties),
+        Packet::UnsubAck { reasons, properties, .. } => (format!("UNSUBACK {reasons:x?}"), properties),
+        Packet::Disconnect { reason, properties } => (format!("DISCONNECT {:x}", reason.0), properties),
         _ => (format!("{packet:?}").to_uppercase(), Properties::NONE),
     };
-    text + if properties
-        .iter()
-        .any(|it| matches!(it, Property::ReasonString(_)))
-    {
-        "!"
-    } else {
-        ""
-    }
+    text + if properties.iter().any(|it| matches!(it, Property::ReasonString(_))) { "!" } else { "" }
 }
 
 impl Harness {
     #[track_caller]
     fn expect(&mut self, expected: &[&str]) {
-        let found: Vec<_> = decoded(&self.output(), self.connection.version())
-            .iter()
-            .map(summary)
-            .collect();
+        let found: Vec<_> = decoded(&self.output(), self.connection.version()).iter().map(summary).collect();
         assert_eq!(found, expected);
     }
 
@@ -163,12 +91,7 @@ impl Harness {
     }
 
     fn deliver(&mut self, origin: Origin, entry: u64, message: Message) {
-        let delivery = Delivery {
-            entry: EntryId(entry),
-            redelivered: false,
-            failures: 0,
-            message,
-        };
+        let delivery = Delivery { entry: EntryId(entry), redelivered: false, failures: 0, message };
         self.connection.deliver(&mut self.host, origin, delivery);
     }
 }
@@ -176,30 +99,12 @@ impl Harness {
 #[test]
 fn planted_bugs_are_caught() {
     let catchers: [(Mutant, fn()); 6] = [
-        (
-            Mutant::PubackBeforeCommit,
-            inbound::acknowledgements_follow_commits_in_order,
-        ),
-        (
-            Mutant::PubrecBeforeCommit,
-            inbound::qos_2_steps_wait_for_the_store,
-        ),
-        (
-            Mutant::RoutesRepeatedPublish,
-            inbound::qos_2_steps_wait_for_the_store,
-        ),
-        (
-            Mutant::OvertakesRetain,
-            inbound::accepted_messages_are_routed_in_order_before_the_close,
-        ),
-        (
-            Mutant::PubrelBeforeCommit,
-            outbound::pubrel_waits_for_the_store,
-        ),
-        (
-            Mutant::LiveBeforeRetained,
-            outbound::retained_messages_precede_new_ones,
-        ),
+        (Mutant::PubackBeforeCommit, inbound::acknowledgements_follow_commits_in_order),
+        (Mutant::PubrecBeforeCommit, inbound::qos_2_steps_wait_for_the_store),
+        (Mutant::RoutesRepeatedPublish, inbound::qos_2_steps_wait_for_the_store),
+        (Mutant::OvertakesRetain, inbound::accepted_messages_are_routed_in_order_before_the_close),
+        (Mutant::PubrelBeforeCommit, outbound::pubrel_waits_for_the_store),
+        (Mutant::LiveBeforeRetained, outbound::retained_messages_precede_new_ones),
     ];
     for (mutant, test) in catchers {
         plant(Some(mutant));

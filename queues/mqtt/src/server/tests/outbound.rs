@@ -8,13 +8,7 @@ pub(super) fn pubrel_waits_for_the_store() {
     it.deliver(SESSION, 0, message("a", 2, 0));
     (0..2).for_each(|_| it.send(&Packet::PubRec(1.into())));
     it.expect(&["PUBLISH a qos 2"]);
-    assert!(matches!(
-        it.answer(None),
-        MqttCommand::Advance {
-            stage: Stage::AwaitsPubcomp,
-            ..
-        }
-    ));
+    assert!(matches!(it.answer(None), MqttCommand::Advance { stage: Stage::AwaitsPubcomp, .. }));
     it.expect(&["PUBREL 1"]);
     assert!(it.host.settled.is_empty() && it.host.commands.is_empty());
     it.send(&Packet::PubComp(1.into()));
@@ -27,10 +21,7 @@ pub(super) fn retained_messages_precede_new_ones() {
     it.send(&subscribe(&["#"]));
     it.deliver(SESSION, 0, message("new", 1, 0));
     it.complete();
-    it.answer(page(
-        vec![message("denied", 0, 1), message("a", 0, 1)],
-        None,
-    ));
+    it.answer(page(vec![message("denied", 0, 1), message("a", 0, 1)], None));
     it.expect(&[]);
     it.answer(page(vec![message("b", 2, 1)], None));
     it.expect(&["SUBACK [2]", "PUBLISH a qos 0"]);
@@ -48,10 +39,7 @@ fn retained_messages_are_read_as_the_client_takes_them() {
         it.answer(page(vec![message("a", 0, 60_000)], Some("more")));
         assert!(it.connection.unsent_bytes() < 1 << 20);
     }
-    assert_eq!(
-        summary(&decoded(&it.output(), Version::V5)[0]),
-        "SUBACK [2]"
-    );
+    assert_eq!(summary(&decoded(&it.output(), Version::V5)[0]), "SUBACK [2]");
     while !it.output().is_empty() {}
     it.send(&unsubscribe("#"));
     it.complete();
@@ -66,12 +54,9 @@ fn retained_messages_are_read_as_the_client_takes_them() {
 fn expiry_applies_until_qos_2_has_begun() {
     let mut it = connected(Version::V5, &[]);
     it.connection.pause_deliveries(true);
-    for (entry, qos, redelivered, ttl_ms) in [
-        (0, 2, false, 99),
-        (1, 1, true, 99),
-        (2, 2, true, 99),
-        (3, 1, false, 999),
-    ] {
+    for (entry, qos, redelivered, ttl_ms) in
+        [(0, 2, false, 99), (1, 1, true, 99), (2, 2, true, 99), (3, 1, false, 999)]
+    {
         let envelope = MqttEnvelope {
             topic: b"a",
             qos,
@@ -90,10 +75,7 @@ fn expiry_applies_until_qos_2_has_begun() {
     it.advance_to(200);
     it.connection.pause_deliveries(false);
     it.expect(&["PUBLISH a qos 2", "PUBLISH a qos 1"]);
-    assert_eq!(
-        it.host.settled,
-        [0, 1].map(|entry| (EntryId(entry), Settlement::Ack))
-    );
+    assert_eq!(it.host.settled, [0, 1].map(|entry| (EntryId(entry), Settlement::Ack)));
 }
 
 #[test]
@@ -105,14 +87,9 @@ fn shared_messages_return_unless_acknowledged() {
     it.expect(&["PUBLISH sent qos 1"]);
     it.connection.disconnect(&mut it.host);
     it.deliver(SHARED, 3, message("late", 1, 0));
-    let Some(Request::Close { unsettled, .. }) = it.host.request else {
-        panic!("no close")
-    };
+    let Some(Request::Close { unsettled, .. }) = it.host.request else { panic!("no close") };
     assert_eq!(unsettled, [1, 2].map(|entry| (SHARED, EntryId(entry))));
-    assert_eq!(
-        it.host.settled,
-        [0, 3].map(|entry| (EntryId(entry), Settlement::Unseen))
-    );
+    assert_eq!(it.host.settled, [0, 3].map(|entry| (EntryId(entry), Settlement::Unseen)));
 }
 
 #[test]
@@ -133,20 +110,14 @@ fn large_payloads_are_not_copied_and_wait_for_the_socket() {
     let (mut it, large) = (connected(Version::V311, &[]), message("a", 1, 300_000));
     (0..2).for_each(|entry| it.deliver(SESSION, entry, large.clone()));
     let parts = it.connection.take_output(&mut it.host);
-    assert_eq!(
-        (parts.len(), parts[1].as_ptr()),
-        (2, large.parts().1.as_ptr())
-    );
+    assert_eq!((parts.len(), parts[1].as_ptr()), (2, large.parts().1.as_ptr()));
     assert_eq!(it.host.released_bytes, large.as_bytes().len());
     it.expect(&["PUBLISH a qos 1"]);
 }
 
 #[test]
 fn each_filter_gets_its_own_reason() {
-    for (version, expected) in [
-        (Version::V5, "SUBACK [2, 87, 1]!"),
-        (Version::V311, "SUBACK [2, 80, 1]"),
-    ] {
+    for (version, expected) in [(Version::V5, "SUBACK [2, 87, 1]!"), (Version::V311, "SUBACK [2, 80, 1]")] {
         let mut it = connected(version, &[]);
         it.send(&subscribe(&["a", "denied", "$share/g/a"]));
         it.complete();
