@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The gateway's identity, and a table that has its changes.
 type Announced = Result<(GatewayId, Rc<RoutingTable>), Error>;
 
-enum Item {
+pub(super) enum Item {
     Edit(u64, Edit),
     /// The connected clients with this filter have changed.
     Interest(Name),
@@ -35,6 +35,8 @@ enum Item {
 #[derive(Default)]
 pub(super) struct Announcements {
     items: VecDeque<Item>,
+    /// The removals for clients that have ended. They go last, so that a mass disconnect delays no SUBSCRIBE.
+    removals: VecDeque<Item>,
     bytes: usize,
     filled: Rc<Notify>,
 }
@@ -59,7 +61,13 @@ impl Announcements {
         self.push(Item::Interest(filter));
     }
 
-    /// Completes when every broker has the earlier changes.
+    pub(super) fn remove_later(&mut self, item: Item) {
+        self.bytes += item.bytes();
+        self.removals.push_back(item);
+        self.filled.notify_one();
+    }
+
+    /// Completes when every broker has the earlier changes of connected clients.
     pub(super) fn barrier(&mut self) -> oneshot::Receiver<Announced> {
         let (sender, receiver) = oneshot::channel();
         self.push(Item::Barrier(sender));
@@ -81,8 +89,8 @@ impl Announcements {
 
     fn take_barriers(&mut self) -> Vec<oneshot::Sender<Announced>> {
         let mut barriers = Vec::new();
-        self.bytes = 0;
         for item in std::mem::take(&mut self.items) {
+            self.bytes -= item.bytes();
             match item {
                 Item::Barrier(barrier) => barriers.push(barrier),
                 other => self.push(other),
@@ -101,7 +109,7 @@ impl State {
         let (mut edits, mut barriers, mut bytes) = (Vec::new(), Vec::new(), 0);
         let waiting = &mut self.announcements;
         while bytes < CHANGE_BYTES
-            && let Some(item) = waiting.items.pop_front()
+            && let Some(item) = waiting.items.pop_front().or_else(|| waiting.removals.pop_front())
         {
             bytes += item.bytes();
             match item {
@@ -117,8 +125,9 @@ impl State {
             }
         }
         waiting.bytes -= bytes;
-        if waiting.items.is_empty() {
+        if waiting.bytes == 0 {
             waiting.items.shrink_to_fit();
+            waiting.removals.shrink_to_fit();
         } else {
             waiting.filled.notify_one();
         }

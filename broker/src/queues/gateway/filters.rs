@@ -10,6 +10,7 @@ use queue_types::{GatewayId, QueueRef, StoreId};
 use runtime::Effects;
 
 use super::Client;
+use super::announcements::Item;
 use super::claims::Claimed;
 use super::driver::Gateway;
 use super::inbox::Inbox;
@@ -172,10 +173,10 @@ impl State {
         for (filter, options) in &claimed.filters.sorted {
             if shared_filter(filter).is_none() {
                 self.fan_out.set(&claimed.subscriber, filter, None);
-                self.announcements.interest(filter.clone());
+                self.announcements.remove_later(Item::Interest(filter.clone()));
             }
             if !claimed.is_persistent() && claimed.is_recorded(filter, *options) {
-                self.announcements.edit(claimed.epoch, Edit::Remove(claimed.key(filter)));
+                self.announcements.remove_later(Item::Edit(claimed.epoch, Edit::Remove(claimed.key(filter))));
             }
         }
     }

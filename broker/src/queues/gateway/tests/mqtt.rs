@@ -84,6 +84,21 @@ fn a_takeover_cancels_the_client_and_only_persistent_subscriptions_outlive_it() 
 }
 
 #[test]
+fn a_request_does_not_wait_for_the_removals_of_ended_clients() {
+    let mut bench = Bench::new();
+    let consumer = bench.send_connect();
+    bench.grant_session(consumer, false);
+    for number in 0..5_000 {
+        bench.state.set_filter(bench.client, &number.to_string().into(), Some(Options::default()));
+    }
+    while bench.state.next_announcement(HERE).0.is_some() {}
+    bench.state.disconnect(bench.client, true, None, None);
+    drop(bench.state.announcements.barrier());
+    assert_eq!(bench.state.next_announcement(HERE).1.len(), 1);
+    assert!(bench.state.next_announcement(HERE).0.is_some());
+}
+
+#[test]
 fn a_publish_to_a_session_that_ended_with_its_broker_is_confirmed() {
     let (mut bench, store) = (Bench::new(), StoreId::Local(THERE));
     bench.publish(1, &[Target::Queue(QueueRef { store, id: CLAIM.session })]);
