@@ -14,6 +14,8 @@ fn everything_holds_under_a_few_seeds() {
     }
     let outcome = run(&Plan::of_seed(0, 3).with_queues(), false);
     assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "with queues");
+    let outcome = run(&Plan::of_seed(4, 3).with_bridges(), false);
+    assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "with bridges");
 }
 
 #[test]

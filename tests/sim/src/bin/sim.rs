@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use sim_tests::cluster::{
-    Mutant, Outcome, Plan, Workload, keep_panics, mutants, queue_mutants, run, shrink, tell_log_lines,
+    Mutant, Outcome, Plan, Workload, bridge_mutants, keep_panics, mutants, queue_mutants, run, shrink,
+    tell_log_lines,
 };
 
 const USAGE: &str = "usage: scripts/sim --seed N [--world N] [--trouble MS] [--only ITEM,ITEM…]   one run, in words
@@ -16,7 +17,8 @@ const USAGE: &str = "usage: scripts/sim --seed N [--world N] [--trouble MS] [--o
        scripts/sim --seeds A..B [--hours H] [--jobs N] [--shrink RUNS]       many, on all cores
        scripts/sim --mutants A..B [--mutant NAME,NAME…] [--jobs N]           how many it takes to notice planted bugs
        each with --brokers N                                                 in clusters of so many
-       each with --workload queues                                           with AMQP clients";
+       each with --workload queues                                           with AMQP clients
+       each with --workload bridges                                          with MQTT, schedules and bridges";
 
 struct Options {
     seeds: Range<u64>,
@@ -37,7 +39,11 @@ struct Options {
 impl Options {
     fn plan(&self, seed: u64) -> Plan {
         let plan = Plan::of_seed(seed, self.brokers);
-        if self.workload == Workload::Queues { plan.with_queues() } else { plan }
+        match self.workload {
+            Workload::Kafka => plan,
+            Workload::Queues => plan.with_queues(),
+            Workload::Bridges => plan.with_bridges(),
+        }
     }
 }
 
@@ -117,7 +123,12 @@ fn run_mutants(options: &Options) -> bool {
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
         while let Some(mutant) = options.mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let seeds = |aimed| options.seeds.clone().filter(move |seed| mutant.has_scene_in(*seed) == aimed);
+            let seeds = |aimed| {
+                options
+                    .seeds
+                    .clone()
+                    .filter(move |seed| mutant.has_scene_in(options.workload, *seed) == aimed)
+            };
             let noticed = seeds(true).chain(seeds(false)).zip(1..).find_map(|(seed, tried)| {
                 let broken = mutant.run(&options.plan(seed), false).broken?;
                 Some((tried, broken.invariant))
@@ -144,7 +155,11 @@ fn report(plan: &Plan, outcome: &Outcome, shrink_runs: usize) {
     let items: Vec<String> = small.item_numbers().iter().map(ToString::to_string).collect();
     println!(
         "  smaller: scripts/sim{} --brokers {} --seed {} --world {} --trouble {} --only {}",
-        if small.workload == Workload::Queues { " --workload queues" } else { "" },
+        match small.workload {
+            Workload::Kafka => "",
+            Workload::Queues => " --workload queues",
+            Workload::Bridges => " --workload bridges",
+        },
         small.brokers,
         small.seed,
         small.world_seed,
@@ -191,6 +206,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
                 options.brokers = value.parse().ok().filter(|count| *count > 0).ok_or_else(wrong)?
             }
             "--workload" if value == "queues" => options.workload = Workload::Queues,
+            "--workload" if value == "bridges" => options.workload = Workload::Bridges,
             "--workload" => return Err(wrong()),
             "--world" => options.world = Some(number(&value)?),
             "--trouble" => options.trouble_ms = Some(number(&value)?),
@@ -208,10 +224,14 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
             _ => return Err(format!("unknown option {flag}")),
         }
     }
-    let all = if options.workload == Workload::Queues { queue_mutants() } else { mutants(options.brokers) };
+    let all = match options.workload {
+        Workload::Kafka => mutants(options.brokers).to_vec(),
+        Workload::Queues => queue_mutants().to_vec(),
+        Workload::Bridges => bridge_mutants(),
+    };
     let find = |name: &String| all.iter().find(|mutant| mutant.to_string() == *name).copied();
     options.mutants = match &named[..] {
-        [] if plants => all.to_vec(),
+        [] if plants => all,
         names => {
             let found = names.iter().map(|name| find(name).ok_or_else(|| format!("no planted bug {name:?}")));
             found.collect::<Result<_, _>>()?

@@ -23,7 +23,7 @@ use super::operator;
 use super::oracle::Broken;
 use super::plan::{COMPACTED, Item, LASTING, Plan, TOPICS, Workload};
 use super::progress::AtWork;
-use super::queues;
+use super::queues::{self, bridges};
 use super::replicas;
 use super::several::Aim;
 use super::stage::Stage;
@@ -84,8 +84,12 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         .spawn(forming.clone().during("the cluster".into(), form_cluster(Rc::clone(stage), brokers.clone())));
     forming.ended(stage, &brokers).await?;
     let (at_work, client) = (AtWork::default(), Client::new(stage, OFFICE, plan.seed));
-    if plan.workload == Workload::Queues {
-        office.spawn(forming.clone().during("the declarations".into(), queues::declare_all(client)));
+    if matches!(plan.workload, Workload::Queues | Workload::Bridges) {
+        if plan.workload == Workload::Queues {
+            office.spawn(forming.clone().during("the declarations".into(), queues::declare_all(client)));
+        } else {
+            bridges::set_up(stage, plan, &forming);
+        }
         forming.ended(stage, &brokers).await?;
         if plan.is_short {
             slow_down(&stage.world, plan);
@@ -116,10 +120,10 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     }
     at_work.ended(stage, &brokers).await?;
     end_brokers(stage, plan, &brokers).await?;
-    if plan.workload == Workload::Queues {
-        queues::finish(stage, plan, &brokers).await?;
-    } else {
-        read_all(stage, plan, &brokers).await?;
+    match plan.workload {
+        Workload::Kafka => read_all(stage, plan, &brokers).await?,
+        Workload::Queues => queues::finish(stage, plan, &brokers).await?,
+        Workload::Bridges => bridges::finish(stage, plan, &brokers).await?,
     }
     replicas::check(stage, &brokers).await?;
     for broker in &brokers {
@@ -234,6 +238,10 @@ fn start_clients(stage: &Rc<Stage>, plan: &Plan, at_work: &AtWork) {
             Item::Transactor(what) => effects
                 .spawn(at_work.during(format!("transactor {name}"), Transactor::new(client(), what).run())),
             Item::Amqp(role) => effects.spawn(at_work.during(format!("AMQP {name}"), role.run(client()))),
+            Item::Source(source) => {
+                effects.spawn(at_work.during(format!("source {name}"), source.run(client())))
+            }
+            Item::Sink(sink) => effects.spawn(sink.run(client())),
             Item::Drill(_) | Item::Admin { .. } | Item::Trouble { .. } | Item::Ending { .. } => {}
         }
     }

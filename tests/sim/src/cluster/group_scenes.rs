@@ -2,6 +2,7 @@
 
 use super::clients::{LOCK_MS, ModernPlan, ProducerPlan, RestarterPlan, SESSION_MS};
 use super::faults::Trouble;
+use super::nodes::UNTIL_RESTART;
 use super::oracle::DELIVERY_LIMIT;
 use super::plan::{Draft, Item, LASTING};
 use super::scenes::{add_producer, busy, set};
@@ -18,6 +19,13 @@ pub(super) fn add(draft: &mut Draft, seed: u64, brokers: usize) {
         set(draft, "group.share.min.record.lock.duration.ms", "1000");
         set(draft, "group.share.record.lock.duration.ms", &LOCK_MS.to_string());
         set(draft, "group.share.delivery.count.limit", &DELIVERY_LIMIT.to_string());
+        set(draft, "millrace.queue.stores", "2");
+        // The state is in the coordinator's windows, moves from there to the stores as brokers restart, or is in the stores.
+        match seed % 3 {
+            0 => set(draft, SHARE_STORES, "false"),
+            1 => set(draft, &format!("{UNTIL_RESTART}{SHARE_STORES}"), "false"),
+            _ => {}
+        }
     }
     if has_restarts {
         add_restarts(draft, &mut rng, brokers);
@@ -72,5 +80,6 @@ fn add_restarts(draft: &mut Draft, rng: &mut fastrand::Rng, brokers: usize) {
     draft.troubles.push((at_ms, cut_off));
 }
 
+const SHARE_STORES: &str = "millrace.share.stores.enable";
 /// Long enough for a failover, and for consumers to get ahead of the former leader.
 const CUT_OFF_MS: u64 = 6_000;

@@ -19,7 +19,7 @@ pub(super) async fn check(stage: &Stage, node: &Rc<Node>, workload: Workload) ->
     let broken = |what: String| Broken { invariant: "leftovers", what: format!("{}: {what}", node.name) };
     let clock = stage.world.clock();
     // Waits of requests whose client is gone may last for as long as those asked for.
-    let quiet = if workload == Workload::Queues { AMQP_QUIET } else { QUIET };
+    let quiet = if workload == Workload::Kafka { QUIET } else { AMQP_QUIET };
     clock.sleep_until(clock.now() + quiet).await;
     let Some(shard) = node.running() else { return Err(broken(node.trouble().unwrap_or_default())) };
     let offline = node.offline();

@@ -36,6 +36,7 @@ use std::rc::Rc;
 pub use mutants::{Mutant, mutants, queue_mutants};
 pub use oracle::Broken;
 pub use plan::{Plan, Workload};
+pub use queues::bridges::bridge_mutants;
 pub use shrink::shrink;
 
 /// What came of a run.
@@ -45,7 +46,7 @@ pub struct Outcome {
     pub broken: Option<Broken>,
     /// All that has happened, if that was asked for.
     pub story: Vec<String>,
-    /// Batches and AMQP messages that clients have sent.
+    /// Batches and messages that clients have sent.
     pub batches: usize,
     /// Effects of the run, as a hash: equal for equal runs.
     pub trace: u64,
@@ -68,7 +69,8 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
         Err(_) => Some(Broken { invariant: "assertion", what: PANIC.take().unwrap_or_default() }),
     };
     let (story, trace) = (stage.oracle.story(), world.trace().hash);
-    let batches = stage.oracle.batches.count() + stage.ledger.borrow().count();
+    let batches =
+        stage.oracle.batches.count() + stage.ledger.borrow().count() + stage.traffic.borrow().count();
     STAGE.take();
     broker::set_probe(None);
     // Behind a panic destructors may panic again.

@@ -15,6 +15,8 @@ pub enum Mutant {
     Replication(replication::Mutant),
     /// In a queue store.
     Engine(queue_engine::Mutant),
+    /// In an MQTT connection.
+    Mqtt(mqtt::mutant::Mutant),
     /// In the distribution of the routing table.
     Topology(topology::mutant::Mutant),
 }
@@ -145,6 +147,7 @@ impl fmt::Display for Mutant {
         match self {
             Self::Broker(mutant) => write!(f, "{mutant:?}"),
             Self::Engine(mutant) => write!(f, "{mutant:?}"),
+            Self::Mqtt(mutant) => write!(f, "Mqtt{mutant:?}"),
             Self::Topology(mutant) => write!(f, "{mutant:?}"),
             Self::Storage(mutant) => write!(f, "{mutant:?}"),
             Self::Replication(mutant) => write!(f, "{mutant:?}"),
@@ -159,6 +162,7 @@ impl Mutant {
         match self {
             Self::Broker(mutant) => broker::plant(Some(mutant)),
             Self::Engine(mutant) => queue_engine::plant(Some(mutant)),
+            Self::Mqtt(mutant) => mqtt::mutant::plant(Some(mutant)),
             Self::Topology(mutant) => topology::mutant::plant(Some(mutant)),
             Self::Storage(mutant) => storage::plant(Some(mutant)),
             Self::Replication(mutant) => replication::plant(Some(mutant)),
@@ -167,6 +171,7 @@ impl Mutant {
         broker::plant(None);
         queue_engine::plant(None);
         topology::mutant::plant(None);
+        mqtt::mutant::plant(None);
         storage::plant(None);
         replication::plant(None);
         outcome

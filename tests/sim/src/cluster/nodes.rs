@@ -31,6 +31,7 @@ pub(crate) struct Node {
     join: Vec<(String, u16)>,
     rng: RefCell<fastrand::Rng>,
     life: RefCell<Life>,
+    has_started: Cell<bool>,
     /// It is to stay down for now.
     pub(crate) is_held_down: Cell<bool>,
     /// Damage to its logs.
@@ -77,6 +78,7 @@ impl Node {
             settings,
             rng: RefCell::new(fastrand::Rng::with_seed(seed)),
             life: RefCell::new(Life::Down),
+            has_started: Cell::new(false),
             is_held_down: Cell::new(false),
             rotten: RefCell::default(),
         })
@@ -252,7 +254,10 @@ impl Node {
         effects: SimEffects,
         shards: usize,
     ) -> Result<Rc<Shard<SimEffects>>, String> {
-        let settings = [("log.dirs".into(), self.dir.get().into())].into_iter().chain(self.settings.clone());
+        let is_first = !self.has_started.replace(true);
+        let own = self.settings.iter().filter(|(key, _)| is_first || !key.starts_with(UNTIL_RESTART));
+        let own = own.map(|(key, value)| (key.trim_start_matches(UNTIL_RESTART).to_owned(), value.clone()));
+        let settings = [("log.dirs".into(), self.dir.get().into())].into_iter().chain(own);
         let config = BrokerConfig::from_static(settings.collect()).map_err(|error| error.to_string())?;
         let ip = effects.net().ip();
         let buffers = self.memory_bytes() / 4 * 3 + READ_CACHE_BYTES;
@@ -274,6 +279,8 @@ impl Node {
 pub(crate) const DATA_DIR: &str = "/data";
 /// The setting that says how much memory a shard has.
 pub(crate) const MEMORY_KEY: &str = "millrace.memory.per.shard.bytes";
+/// The prefix of a setting that a broker has only at its first start.
+pub(crate) const UNTIL_RESTART: &str = "until-restart:";
 /// Why a broker has ended that was told to.
 const STOPPED: &str = "it was stopped";
 /// Files and connections that a broker may have.

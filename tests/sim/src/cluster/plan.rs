@@ -13,7 +13,7 @@ use super::clients::{
 use super::faults::Trouble;
 use super::nodes::{DATA_DIR, MEMORY_KEY};
 use super::oracle::Promise;
-use super::queues::{Drill, Limits, Role};
+use super::queues::{Drill, Limits, Role, bridges};
 use super::several::{Aim, Several};
 use super::{group_scenes, scenes};
 
@@ -53,6 +53,8 @@ pub enum Workload {
     Kafka,
     /// AMQP publishers and consumers.
     Queues,
+    /// MQTT clients, schedule topics, share groups with headers, and messages that cross between protocols.
+    Bridges,
 }
 
 /// A run.
@@ -96,6 +98,8 @@ pub(crate) enum Item {
     Restarter(RestarterPlan),
     Transactor(TransactorPlan),
     Amqp(Role),
+    Source(bridges::Source),
+    Sink(bridges::Sink),
     Drill(Drill),
     Admin {
         at_ms: u64,

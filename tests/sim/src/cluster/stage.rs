@@ -19,7 +19,7 @@ use runtime::sync::Notify;
 use super::nodes::name_of;
 use super::oracle::{Oracle, PartitionKey, TopicsAsked};
 use super::plan::Plan;
-use super::queues::{Ledger, Stores};
+use super::queues::{Ledger, Stores, bridges};
 use super::rule::Rule;
 
 /// Shared by clients, brokers and whoever makes trouble.
@@ -27,6 +27,7 @@ pub(crate) struct Stage {
     pub(crate) world: SimWorld,
     pub(crate) oracle: Oracle,
     pub(crate) ledger: RefCell<Ledger>,
+    pub(crate) traffic: RefCell<bridges::Traffic>,
     pub(crate) stores: RefCell<Stores>,
     /// Wakes resting AMQP clients before a fault, and when all faults are over.
     pub(crate) fault_is_near: Notify,
@@ -56,6 +57,7 @@ impl Stage {
         Self {
             oracle: Oracle::new(world.clock(), tells),
             ledger: RefCell::default(),
+            traffic: RefCell::new(bridges::Traffic::new(plan)),
             stores: RefCell::new(Stores::new(plan)),
             fault_is_near: Notify::new(),
             request_ms: (3 * plan.net_us_max + plan.disk_us_max).div_ceil(1_000),

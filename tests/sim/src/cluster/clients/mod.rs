@@ -31,10 +31,10 @@ pub(crate) use ledger::{LEDGER, LEDGER_PARTITIONS, TRANSACTIONAL_IDS, audit};
 pub(crate) use member::{Member, MemberPlan, read_commits};
 pub(crate) use modern_member::{MODERN_GROUP, ModernMember, ModernPlan, SESSION_MS};
 pub(crate) use producer::{Producer, ProducerPlan};
-pub(crate) use reader::{FetchStyle, read_everything};
+pub(crate) use reader::{FetchStyle, bytes_of, read_everything};
 pub(crate) use restarter::{RestarterPlan, restart_repeatedly};
-pub(crate) use share_member::{LOCK_MS, ShareMember};
-pub(crate) use transactor::{Transactor, TransactorPlan};
+pub(crate) use share_member::{ACCEPT, GROUP as SHARE_GROUP, LOCK_MS, REJECT, RELEASE, ShareMember};
+pub(crate) use transactor::{ENDS_LIFE, Transactor, TransactorPlan};
 
 use self::connection::Connection;
 use super::oracle::PartitionKey;

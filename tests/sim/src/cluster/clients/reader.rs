@@ -416,7 +416,7 @@ const MOVE_NS_MAX: u64 = 4_000_000_000;
 const VERSION_TOPIC_IDS: i16 = 13;
 
 /// The batches of an answer, in one piece.
-pub(super) fn bytes_of(records: Option<&Records>) -> Vec<u8> {
+pub(crate) fn bytes_of(records: Option<&Records>) -> Vec<u8> {
     let parts = records.into_iter().flat_map(|records| records.parts()).map(|part| match part {
         RecordsPart::Memory(bytes) => &bytes[..],
         _ => unreachable!("decoded from a frame"),

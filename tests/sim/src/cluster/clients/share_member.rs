@@ -23,11 +23,11 @@ use crate::cluster::plan::LASTING;
 
 /// How long a member has to acknowledge a record, in every run that has share groups.
 pub(crate) const LOCK_MS: u64 = 2_000;
-const GROUP: &str = "packing";
+pub(crate) const GROUP: &str = "packing";
 
 /// A member at work.
 pub(crate) struct ShareMember {
-    client: Client,
+    pub(crate) client: Client,
     coordinator: Option<SocketAddr>,
     id: String,
     epoch: i32,
@@ -37,11 +37,11 @@ pub(crate) struct ShareMember {
 }
 
 /// Records that a member has acquired.
-struct Acquired {
+pub(crate) struct Acquired {
     leader: SocketAddr,
     key: PartitionKey,
     /// With their delivery counts.
-    ranges: Vec<(Range<i64>, i16)>,
+    pub(crate) ranges: Vec<(Range<i64>, i16)>,
 }
 
 impl ShareMember {
@@ -70,9 +70,14 @@ impl ShareMember {
         }
     }
 
-    async fn take_turn(&mut self, plan: &ModernPlan) -> Option<()> {
+    /// Send a heartbeat, and choose one of the assigned partitions.
+    pub(crate) async fn choose_partition(&mut self) -> Option<i32> {
         self.heartbeat(self.epoch).await?;
-        let partition = self.client.rng.choice(&self.assigned).copied()?;
+        self.client.rng.choice(&self.assigned).copied()
+    }
+
+    async fn take_turn(&mut self, plan: &ModernPlan) -> Option<()> {
+        let partition = self.choose_partition().await?;
         let acquired = self.fetch(partition).await?;
         match self.client.rng.u8(0..16) {
             0 if plan.dawdles => self.client.pause(LOCK_MS * 2).await,
@@ -139,6 +144,16 @@ impl ShareMember {
 
     /// Acquire records of a partition; `None` if there are none.
     async fn fetch(&mut self, partition: i32) -> Option<Acquired> {
+        let (mut acquired, asked, data) = self.request_records(partition).await?;
+        acquired.ranges = self.note_deliveries(acquired.key, asked, &data);
+        (!acquired.ranges.is_empty()).then_some(acquired)
+    }
+
+    /// Send one `ShareFetch`. Returns an `Acquired` without ranges, what was known at the request and its time, and the response.
+    pub(crate) async fn request_records(
+        &mut self,
+        partition: i32,
+    ) -> Option<(Acquired, (Asked, u64), PartitionData)> {
         let topic = self.client.topic(LASTING).await?;
         let Some(leader) = topic.leaders.get(&partition).copied() else {
             self.client.forget_topic(LASTING);
@@ -168,11 +183,10 @@ impl ShareMember {
         let response: ShareFetchResponse = self.client.receive(leader, 1, wait).await?;
         self.check("ShareFetch", response.error_code)?;
         self.sessions.insert(leader, (epoch + 1, partition));
-        let mut answers = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let mut answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
         let data = answers.find(|it| it.partition_index == partition)?;
         self.check("ShareFetch", data.error_code)?;
-        let ranges = self.note_deliveries(key, (asked, sent), data);
-        (!ranges.is_empty()).then_some(Acquired { leader, key, ranges })
+        Some((Acquired { leader, key, ranges: Vec::new() }, (asked, sent), data))
     }
 
     fn note_deliveries(
@@ -183,8 +197,12 @@ impl ShareMember {
     ) -> Vec<(Range<i64>, i16)> {
         let (oracle, bytes) = (&self.client.stage.oracle, bytes_of(Some(&data.records)));
         let whole: Vec<_> = batches(&bytes).map_while(Result::ok).collect();
-        let start = whole.first().map_or(0, |batch| batch.base_offset().0);
-        let end = oracle.read(key, asked, start, None, &whole);
+        // Batches without acquired records may be left out.
+        let runs = whole
+            .chunk_by(|a, b| a.next_offset() == b.base_offset())
+            .map(|run| (run[0].base_offset().0, run));
+        let runs: Vec<_> =
+            runs.map(|(start, run)| start..oracle.read(key, asked, start, None, run)).collect();
         let ranges =
             data.acquired_records.iter().map(|it| (it.first_offset..it.last_offset + 1, it.delivery_count));
         let ranges: Vec<_> = ranges.collect();
@@ -192,11 +210,8 @@ impl ShareMember {
             oracle.tell(|| {
                 format!("{} acquires {offsets:?} of {}, delivery {count}", self.client.name, key.partition)
             });
-            if offsets.start < start || offsets.end > end {
-                oracle.broke(
-                    "deliveries",
-                    format!("{key:?}: {offsets:?} are acquired, {start}..{end} are sent"),
-                );
+            if !runs.iter().any(|run| run.start <= offsets.start && offsets.end <= run.end) {
+                oracle.broke("deliveries", format!("{key:?}: {offsets:?} are acquired, {runs:?} are sent"));
             }
             let noted = oracle.deliveries.borrow_mut().entry(key).or_default().delivered(
                 offsets.clone(),
@@ -208,7 +223,11 @@ impl ShareMember {
         ranges
     }
 
-    async fn acknowledge(&mut self, Acquired { leader, key, ranges }: &Acquired, kind: i8) -> Option<()> {
+    pub(crate) async fn acknowledge(
+        &mut self,
+        Acquired { leader, key, ranges }: &Acquired,
+        kind: i8,
+    ) -> Option<()> {
         let (stage, id, kinds) = (std::rc::Rc::clone(&self.client.stage), self.id.clone(), [kind]);
         let accepted = || ranges.iter().filter(|_| kind == ACCEPT).map(|(offsets, _)| offsets.clone());
         let batch = |(offsets, _): &(Range<i64>, i16)| AcknowledgementBatch {
@@ -260,6 +279,7 @@ impl ShareMember {
     }
 }
 
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
+pub(crate) const ACCEPT: i8 = 1;
+pub(crate) const RELEASE: i8 = 2;
+pub(crate) const REJECT: i8 = 3;
 const WAIT_MS: u16 = 100;

@@ -31,7 +31,7 @@ pub(crate) struct TransactorPlan {
 }
 
 /// What a producer may be told whose transaction has timed out, or that has a successor.
-const ENDS_LIFE: [ErrorCode; 4] = [
+pub(crate) const ENDS_LIFE: [ErrorCode; 4] = [
     ErrorCode::ProducerFenced,
     ErrorCode::InvalidProducerEpoch,
     ErrorCode::InvalidTxnState,

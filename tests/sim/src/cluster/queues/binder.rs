@@ -32,7 +32,7 @@ pub(super) async fn bind(stage: &Stage, owner: &mut Channel, queue: &str, exclus
     stage.oracle.promises.give(Promise::Topic);
     owner.bind(queue, "amq.direct", queue).await?;
     stage.oracle.promises.give(Promise::Change);
-    stage.oracle.tell(|| format!("{} has bound {queue}", owner.name));
+    stage.oracle.tell(|| format!("{} has bound {queue}", owner.socket.name));
     Some(())
 }
 

@@ -3,36 +3,19 @@
 //! **Invariant**: these clients make no mistakes, so the broker never closes a channel, and closes a connection only for reasons of its own.
 //! Once faults are over, every request is answered in time, even one from before.
 
-use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use amqp::{ContentHeader, FRAME_MAX, Frame, LongString, Method, Output, PROTOCOL_HEADER, TableBuf};
-use bytes::{Buf, BytesMut};
+use bytes::Buf;
 use model::NodeId;
 use queue_types::{Properties, Table, TableView};
-use runtime::sim::SimEffects;
-use runtime::{Clock, Effects, Net, Stream};
 
 use super::AMQP_PORT;
+use super::socket::{LIVENESS_INTERVAL, Socket, any_broker};
 use crate::cluster::clients::Client;
-use crate::cluster::stage::{Stage, within};
-
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-const REPLY_TIME_MAX: Duration = Duration::from_secs(20);
-/// How often a waiting client looks whether its broker has restarted. This stands in for heartbeats.
-const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Channel {
-    stage: Rc<Stage>,
-    effects: SimEffects,
-    /// The client and its broker, for the story.
-    pub(super) name: String,
-    broker: NodeId,
-    /// How often the broker had ended when the client connected.
-    broker_life: u64,
-    stream: <<SimEffects as Effects>::Net as Net>::Stream,
-    input: BytesMut,
+    pub(super) socket: Socket,
     output: Output,
     /// The channel that it sends on.
     pub(super) number: u16,
@@ -72,27 +55,13 @@ impl Received {
 impl Channel {
     /// Connect to a random broker.
     pub(super) async fn open(client: &mut Client) -> Option<Self> {
-        let broker = client.rng.usize(1..=client.stage.brokers.len());
-        Self::open_at(client, NodeId(broker.try_into().ok()?)).await
+        let broker = any_broker(client);
+        Self::open_at(client, broker).await
     }
 
     pub(super) async fn open_at(client: &Client, broker: NodeId) -> Option<Self> {
-        let (stage, effects) = (Rc::clone(&client.stage), client.effects.clone());
-        let address = SocketAddr::new(stage.brokers[usize::try_from(broker.0 - 1).ok()?].ip(), AMQP_PORT);
-        let broker_life = stage.rule.borrow().life_of(broker);
-        let stream = within(&effects, CONNECT_TIME_MAX, effects.net().connect(address)).await?.ok()?;
-        let name = format!("{} at {}", client.name, address.ip());
-        let mut this = Self {
-            stage,
-            effects,
-            name,
-            broker,
-            broker_life,
-            stream,
-            input: BytesMut::new(),
-            output: Output::default(),
-            number: 1,
-        };
+        let socket = Socket::open(client, broker, AMQP_PORT).await?;
+        let mut this = Self { socket, output: Output::default(), number: 1 };
         this.output.raw(PROTOCOL_HEADER);
         this.reply("the protocol header").await?;
         let (properties, response) = (TableView::default(), LongString(b"\0guest\0guest"));
@@ -187,35 +156,27 @@ impl Channel {
     /// The next method, which the broker owes.
     pub(super) async fn reply(&mut self, to: &str) -> Option<Received> {
         let mut waited = Duration::ZERO;
-        while waited < REPLY_TIME_MAX {
+        loop {
             if let Some(reply) = self.receive(LIVENESS_INTERVAL).await? {
                 return Some(reply);
             }
-            let is_calm = self.stage.was_calm(self.effects.clock().now().0);
-            waited = if is_calm { waited + LIVENESS_INTERVAL } else { Duration::ZERO };
+            self.socket.keep_waiting(&mut waited, to)?;
         }
-        self.stage.oracle.broke("replies", format!("{} has no reply to {to}", self.name));
-        None
     }
 
     /// The next method, or `Some(None)` after `patience` without a byte.
     pub(super) async fn receive(&mut self, patience: Duration) -> Option<Option<Received>> {
         loop {
-            let mut rest = &self.input[..];
+            let mut rest = &self.socket.input[..];
             if let Some(received) = Received::parse(&mut rest) {
-                self.input.advance(self.input.len() - rest.len());
+                self.socket.input.advance(self.socket.input.len() - rest.len());
                 return self.unless_closed(received).map(Some);
             }
             if self.output.bytes() > 0 {
-                within(&self.effects, REPLY_TIME_MAX, self.stream.send(self.output.take())).await?.ok()?;
+                self.socket.send(self.output.take()).await?;
             }
-            match within(&self.effects, patience, self.stream.recv(BytesMut::with_capacity(64 << 10))).await {
-                None => {
-                    return (self.stage.rule.borrow().life_of(self.broker) == self.broker_life)
-                        .then_some(None);
-                }
-                Some((Ok(1..), bytes)) => self.input.extend_from_slice(&bytes),
-                Some(_) => return None,
+            if !self.socket.read(patience).await? {
+                return Some(None);
             }
         }
     }
@@ -226,10 +187,10 @@ impl Channel {
         else {
             return Some(received);
         };
-        let what = format!("{} is closed with {code} {}", self.name, String::from_utf8_lossy(text));
+        let what = format!("{} is closed with {code} {}", self.socket.name, String::from_utf8_lossy(text));
         match code {
-            320 | 541 => self.stage.oracle.tell(|| what),
-            _ => self.stage.oracle.broke("replies", what),
+            320 | 541 => self.socket.stage.oracle.tell(|| what),
+            _ => self.socket.stage.oracle.broke("replies", what),
         }
         None
     }

@@ -106,7 +106,10 @@ impl Session {
             (&client.stage, self.reading.queue, client.stage.ledger.borrow_mut());
         let message = ledger.identify(&received.body).map_err(|broken| report(stage, Err(broken))).ok()?;
         stage.oracle.tell(|| {
-            format!("{}: {verdict:?} {message} from {queue}, redelivered={redelivered}", self.channel.name)
+            format!(
+                "{}: {verdict:?} {message} from {queue}, redelivered={redelivered}",
+                self.channel.socket.name
+            )
         });
         report(stage, ledger.delivered(&mut self.reading, message, redelivered, verdict, client.now()));
         match verdict {

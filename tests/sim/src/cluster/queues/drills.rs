@@ -103,7 +103,7 @@ async fn consume_while_blocked(client: &mut Client, brokers: &[Rc<Node>]) -> Opt
     channel.publish("", QUEUE, &Properties::default(), b"");
     for count in 0..MESSAGES {
         if channel.receive(DELIVERY_TIME_MAX).await?.is_none() {
-            let what = format!("{} gets only {count} of {MESSAGES} messages", channel.name);
+            let what = format!("{} gets only {count} of {MESSAGES} messages", channel.socket.name);
             client.stage.oracle.broke("blocked queues drain", what);
         }
     }

@@ -14,9 +14,9 @@ pub(crate) struct Ledger {
     sessions: u64,
     /// The total of all bodies.
     pub(super) bytes: usize,
-    has_clock_jumped: bool,
+    pub(super) has_clock_jumped: bool,
     /// A store has loaded after a jump of a wall clock, which may have shifted its timers.
-    are_timers_shifted: bool,
+    pub(super) are_timers_shifted: bool,
 }
 
 #[derive(Debug)]

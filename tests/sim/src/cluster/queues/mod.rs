@@ -3,6 +3,7 @@
 //! `ledger.rs` has the invariants that clients can see, `stores.rs` those of a store's leader, and `logs.rs` those of its replicas.
 
 mod binder;
+pub(super) mod bridges;
 mod channel;
 mod consumer;
 mod drills;
@@ -13,6 +14,7 @@ mod logs;
 mod plan;
 mod publisher;
 mod scenes;
+mod socket;
 mod stores;
 
 use std::rc::Rc;

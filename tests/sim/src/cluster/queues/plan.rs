@@ -72,6 +72,15 @@ impl Plan {
                 _ => *item = Item::Amqp(load.role(*number, rng)),
             }
         }
+        self.draw_stores(rng, is_heavy);
+        if !is_heavy {
+            scenes::add_one(&mut self, rng);
+        }
+        self
+    }
+
+    /// Draw the settings, limits and faults of the stores.
+    pub(super) fn draw_stores(&mut self, rng: &mut Rng, is_heavy: bool) {
         self.set("millrace.amqp.listen", format!("0.0.0.0:{AMQP_PORT}"));
         self.set("millrace.queue.stores", rng.u8(1..5));
         self.set("millrace.queue.segment.bytes", SEGMENT_BYTES);
@@ -87,13 +96,11 @@ impl Plan {
         }
         if !is_heavy {
             self.store_limits = (rng.u8(0..4) > 0).then(|| Limits::draw(rng));
-            scenes::add_one(&mut self, rng);
         }
-        self
     }
 
     /// Keep the last faults, and leave frequent retention checks and metadata snapshots to the other runs.
-    fn shorten(&mut self) {
+    pub(super) fn shorten(&mut self) {
         let skipped_ms = self.trouble_ms.saturating_sub(SHORT_RUN_MS);
         self.trouble_ms -= skipped_ms;
         self.items.retain(|_, item| match item {
@@ -118,7 +125,7 @@ impl Plan {
 }
 
 /// Make a disk fault hit files that this workload writes, within the operations that it causes.
-fn adapt(trouble: &mut Trouble, is_heavy: bool) {
+pub(super) fn adapt(trouble: &mut Trouble, is_heavy: bool) {
     if let Trouble::PowerCutAt { path, .. }
     | Trouble::DiskError { path, .. }
     | Trouble::BitFlips { path, .. }

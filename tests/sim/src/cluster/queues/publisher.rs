@@ -61,8 +61,8 @@ impl Publisher {
                 };
                 let answered = waiting.extract_if(..=last, |tag, _| multiple || *tag == last);
                 let answered: Vec<_> = answered.map(|(_, message)| message).collect();
-                assert!(!answered.is_empty(), "{} has a second confirm for {last}", channel.name);
-                stage.oracle.tell(|| format!("{}: stored={is_stored} {answered:?}", channel.name));
+                assert!(!answered.is_empty(), "{} has a second confirm for {last}", channel.socket.name);
+                stage.oracle.tell(|| format!("{}: stored={is_stored} {answered:?}", channel.socket.name));
                 for message in answered {
                     report(&stage, stage.ledger.borrow_mut().answered(message, is_stored, client.now()));
                 }

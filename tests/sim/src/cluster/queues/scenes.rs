@@ -19,13 +19,13 @@ use super::publisher::Publisher;
 use super::{Drill, Limits, Role, StoreFault};
 use crate::cluster::Mutant::{self, Broker, Engine, Topology};
 use crate::cluster::faults::Trouble;
-use crate::cluster::plan::{Item, Plan};
+use crate::cluster::plan::{Item, Plan, Workload};
 use crate::cluster::several::Aim;
 
-const STORES: &str = "millrace.queue.stores";
+pub(super) const STORES: &str = "millrace.queue.stores";
 
 /// Sets up a scene.
-type Scene = fn(&mut Plan, &mut Rng);
+pub(super) type Scene = fn(&mut Plan, &mut Rng);
 
 /// Each with the planted bugs that it is most likely to show. Consecutive seeds take turns, so that a short range has every scene.
 const SCENES: [(Scene, &[Mutant]); 12] = [
@@ -61,9 +61,10 @@ pub(super) fn add_one(plan: &mut Plan, rng: &mut Rng) {
 }
 
 impl Mutant {
-    /// Whether this seed of the queue workload has the scene for the bug.
+    /// Whether this seed of the workload has the scene for the bug.
     #[must_use]
-    pub fn has_scene_in(self, seed: u64) -> bool {
+    pub fn has_scene_in(self, workload: Workload, seed: u64) -> bool {
+        let scene_of = if workload == Workload::Bridges { super::bridges::scene_of } else { scene_of };
         scene_of(seed).1.contains(&self)
     }
 }
@@ -137,7 +138,11 @@ fn add_publisher(plan: &mut Plan, queue: &str, burst: usize) {
 }
 
 /// Add faults, and postpone the others by `delay_ms`.
-fn begin_with(plan: &mut Plan, delay_ms: u64, faults: impl IntoIterator<Item = (u64, Aim, Trouble)>) {
+pub(super) fn begin_with(
+    plan: &mut Plan,
+    delay_ms: u64,
+    faults: impl IntoIterator<Item = (u64, Aim, Trouble)>,
+) {
     plan.trouble_ms += delay_ms;
     for item in plan.items.values_mut() {
         if let Item::Trouble { at_ms, .. } = item {

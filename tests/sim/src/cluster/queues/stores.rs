@@ -18,7 +18,7 @@ use super::faults::{Faults, Limits};
 use super::layout::QUEUES;
 use super::report;
 use crate::cluster::oracle::Broken;
-use crate::cluster::plan::Plan;
+use crate::cluster::plan::{Plan, Workload};
 use crate::cluster::stage::Stage;
 
 /// A larger state is too expensive to encode after every write.
@@ -36,6 +36,7 @@ pub(crate) struct Stores {
     shared: BTreeMap<StoreId, History>,
     /// Whether the last readers empty a queue.
     is_drained: BTreeMap<QueueId, bool>,
+    are_all_drained: bool,
 }
 
 /// One store on one broker, since it was last loaded.
@@ -149,6 +150,7 @@ impl Stores {
             leaders,
             shared,
             is_drained,
+            are_all_drained: plan.workload == Workload::Bridges,
         }
     }
 
@@ -177,7 +179,7 @@ impl Stores {
     fn count_backlog(&mut self, store: StoreId, machine: &Store, catalog: &dyn Catalog) {
         let drained = machine.all_queue_stats(QueueId(0)).filter(|&(id, _)| {
             let look_up = || catalog.queue(id).is_some_and(|it| QUEUES.contains(&&*it.name));
-            *self.is_drained.entry(id).or_insert_with(look_up)
+            self.are_all_drained || *self.is_drained.entry(id).or_insert_with(look_up)
         });
         let backlog = drained.map(|(_, it)| it.ready + it.unacked + it.delayed + it.outbox).sum();
         self.shared.entry(store).or_default().backlog = backlog;

@@ -1,0 +1,170 @@
+//! Draws the clients and faults of a run. Each run has one scene, since its cost grows with its partitions and commits.
+
+use fastrand::Rng;
+use mqtt::mutant::Mutant as connection;
+use queue_engine::Mutant as store;
+
+use super::layout::{BOUND, DELIVERY_LIMIT, FED};
+use super::mqtt_link::MQTT_PORT;
+use super::{DEAD_LETTERS, DUE, EVENTS, JOBS, SCHEDULE, Sink, Source};
+use crate::cluster::Mutant::{self, Engine, Mqtt};
+use crate::cluster::faults::Trouble;
+use crate::cluster::plan::{Item, Plan, Workload};
+use crate::cluster::queues::StoreFault;
+use crate::cluster::queues::faults::Moment;
+use crate::cluster::queues::plan::{adapt, pick};
+use crate::cluster::queues::scenes::{STORES, Scene, begin_with};
+use crate::cluster::several::Aim;
+
+/// Each with the planted bugs that it is most likely to show. Consecutive seeds take turns.
+const SCENES: [(Scene, &[Mutant]); 6] = [
+    (
+        sessions,
+        &[
+            Engine(store::PubrecBeforeCommit),
+            Engine(store::PubrelBeforeCommit),
+            Engine(store::ForgetsPacketIds),
+            Engine(store::ForgetsPubrec),
+            Mqtt(connection::PubackBeforeCommit),
+            Mqtt(connection::PubrecBeforeCommit),
+            Mqtt(connection::PubrelBeforeCommit),
+        ],
+    ),
+    (
+        visitors,
+        &[
+            Engine(store::CleanStartResumes),
+            Engine(store::IgnoresWillDelay),
+            Engine(store::NoWillForLostGateway),
+            Engine(store::WillsNotMarked),
+            Engine(store::RetainedNotMarked),
+        ],
+    ),
+    (schedule, &[Engine(store::FeedsWithoutFrom), Engine(store::TimersOnWallClock)]),
+    (
+        share_group,
+        &[
+            Engine(store::ObeysOldShareLeader),
+            Engine(store::SettlesForeignLock),
+            Engine(store::RepeatsDeadLetter),
+            Engine(store::LosesShareEvent),
+            Engine(store::SharePagesNotMarked),
+        ],
+    ),
+    (crossings, &[]),
+    (takeovers, &[Engine(store::AcceptsOldSessionEpoch)]),
+];
+
+const SHARE_SETTINGS_MS: [(&str, u64); 7] = [
+    ("min.record.lock.duration", 1_000),
+    ("record.lock.duration", 1_000),
+    ("min.session.timeout", 4_000),
+    ("session.timeout", 4_000),
+    ("min.heartbeat.interval", 500),
+    ("heartbeat.interval", 500),
+    ("assignment.interval", 0),
+];
+
+pub(in crate::cluster::queues) fn scene_of(seed: u64) -> (Scene, &'static [Mutant]) {
+    SCENES[usize::try_from(seed % SCENES.len() as u64).expect("few scenes")]
+}
+
+/// The planted bugs that the bridge workload is to show on three brokers.
+#[must_use]
+pub fn bridge_mutants() -> Vec<Mutant> {
+    SCENES.iter().flat_map(|(_, mutants)| *mutants).copied().collect()
+}
+
+impl Plan {
+    /// The faults of the queue workload, with the clients of the bridge workload.
+    #[must_use]
+    pub fn with_bridges(mut self) -> Self {
+        let rng = &mut Rng::with_seed(self.seed.rotate_left(8) ^ 0x6d71_7474);
+        self.workload = Workload::Bridges;
+        self.items.retain(|_, item| match item {
+            Item::Trouble { what, .. } => {
+                adapt(what, false);
+                !matches!(what, Trouble::Rot { .. })
+            }
+            _ => matches!(item, Item::Ending { .. }),
+        });
+        self.draw_stores(rng, false);
+        if rng.u8(0..4) > 0 {
+            self.shorten();
+        }
+        self.set("millrace.mqtt.listen", format!("0.0.0.0:{MQTT_PORT}"));
+        self.set(STORES, pick(rng, [1, 2, 2, 3]));
+        self.set("offsets.topic.num.partitions", 1);
+        self.set("transaction.state.log.num.partitions", 1);
+        add_opening(&mut self, rng);
+        scene_of(self.seed).0(&mut self, rng);
+        self
+    }
+
+    /// Clients get the lowest numbers, at which network faults are aimed.
+    fn add_clients(&mut self, sources: &[Source], sinks: &[Sink]) {
+        for item in sources.iter().copied().map(Item::Source).chain(sinks.iter().copied().map(Item::Sink)) {
+            let free = (0..=self.items.len()).find(|number| !self.items.contains_key(number));
+            self.items.insert(free.expect("there are more numbers than items"), item);
+        }
+    }
+}
+
+/// Half of the runs begin with a combination of faults that chance would rarely produce.
+fn add_opening(plan: &mut Plan, rng: &mut Rng) {
+    let (at_ms, aim) = (rng.u64(200..600), Aim::One(rng.usize(0..plan.brokers)));
+    let fail =
+        Trouble::Store(StoreFault::FailAppend(pick(rng, [Moment::Message, Moment::Transfer, Moment::Any])));
+    match rng.u8(0..8) {
+        0 => begin_with(
+            plan,
+            1_000,
+            [(at_ms, Aim::All, Trouble::ClockJump { by_ms: pick(rng, [60_000, 60_000, -60_000]) })],
+        ),
+        // The gateways die while a store is down.
+        1 => {
+            begin_with(plan, 800, [(at_ms - 200, aim, fail), (at_ms, Aim::All, Trouble::Kill { down_ms: 1 })])
+        }
+        // A leader is replaced, and then goes on where it stood.
+        2 => begin_with(plan, 1_500, [(at_ms, aim, Trouble::Stall { for_ms: 3_000 })]),
+        3 => begin_with(plan, 600, [(at_ms - 200, aim, fail), (at_ms, aim, Trouble::Stop)]),
+        _ => {}
+    }
+}
+
+fn sessions(plan: &mut Plan, rng: &mut Rng) {
+    plan.add_clients(&[Source::Mqtt { qos: 2 }, Source::Mqtt { qos: 1 }], &[Sink::Session { qos: 2 }]);
+    plan.add_clients(&[], if rng.bool() { &[Sink::Shared; 2] } else { &[Sink::Session { qos: 1 }] });
+}
+
+fn visitors(plan: &mut Plan, rng: &mut Rng) {
+    plan.add_clients(&[Source::Visitor, Source::Mqtt { qos: rng.u8(1..=2) }], &[Sink::Session { qos: 2 }]);
+}
+
+/// A gateway is cut off, too briefly to be fenced. Its commands reach the store after its clients have moved.
+fn takeovers(plan: &mut Plan, rng: &mut Rng) {
+    plan.add_clients(&[Source::Mqtt { qos: 2 }; 2], &[Sink::Session { qos: 2 }]);
+    let apart = Trouble::Apart { others: (0..plan.brokers).collect(), hears: rng.bool(), for_ms: 1_500 };
+    let aim = Aim::One(rng.usize(0..plan.brokers));
+    begin_with(plan, 1_500, [(300, aim, apart)]);
+}
+
+fn schedule(plan: &mut Plan, rng: &mut Rng) {
+    let sources = [true, false].map(|transactional| Source::Kafka { topic: SCHEDULE, transactional });
+    plan.add_clients(&sources[rng.usize(0..2)..], &[Sink::Topic(DUE)]);
+}
+
+fn share_group(plan: &mut Plan, rng: &mut Rng) {
+    SHARE_SETTINGS_MS.into_iter().for_each(|(key, ms)| plan.set(&format!("group.share.{key}.ms"), ms));
+    plan.set("group.share.delivery.count.limit", DELIVERY_LIMIT);
+    let source = Source::Kafka { topic: JOBS, transactional: rng.u8(0..3) == 0 };
+    plan.add_clients(&[source], &[Sink::ShareGroup, Sink::Topic(DEAD_LETTERS)]);
+    plan.add_clients(&[], pick(rng, [&[][..], &[Sink::ShareGroup; 2], &[Sink::Queue(FED)]]));
+}
+
+fn crossings(plan: &mut Plan, rng: &mut Rng) {
+    let kafka = Source::Kafka { topic: EVENTS, transactional: rng.u8(0..3) == 0 };
+    let sources = [kafka, Source::Amqp, Source::Mqtt { qos: rng.u8(1..=2) }];
+    let subscriber = pick(rng, [Sink::Queue(BOUND), Sink::Session { qos: 2 }]);
+    plan.add_clients(&sources, &[Sink::Topic(EVENTS), subscriber]);
+}
