@@ -13,15 +13,21 @@ use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::share_acknowledge::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
 };
-use net::protocol::share_fetch::{FetchPartition, FetchTopic, ShareFetchRequest};
+use net::protocol::share_fetch::{FetchPartition, FetchTopic, ShareFetchRequest, ShareFetchResponse};
 use net::protocol::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use runtime::Clock;
 use runtime::sim::SimWorld;
 
+use crate::elections::{client_of, cluster_with, record, write};
 use crate::harness::{Broker, Client, in_world};
+use crate::quorum::pause;
+use crate::reassignment::create_on;
 use crate::records::{create_topic, produce};
 
-const SETTINGS: &[(&str, &str)] = &[("offsets.topic.num.partitions", "1")];
+type Settings = &'static [(&'static str, &'static str)];
+
+const STORES: Settings = &[("offsets.topic.num.partitions", "1"), ("millrace.queue.stores", "2")];
+const WINDOWS: Settings = &[("offsets.topic.num.partitions", "1"), ("millrace.share.stores.enable", "false")];
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 
@@ -31,16 +37,26 @@ struct Member {
     id: &'static str,
     topic_id: Uuid,
     epoch: i32,
+    min_bytes: i32,
 }
 
 impl Member {
     async fn join(world: &SimWorld, broker: &Broker, id: &'static str) -> Self {
-        let mut client = Client::connect(&world.node(id), broker.address).await;
-        client.call(2, &FindCoordinatorRequest { key: "g", ..Default::default() }).await;
-        let mut member =
-            Self { client, id, topic_id: broker.shard.image().topic("t").expect("created").id, epoch: -1 };
+        let mut member = Self::connect(world, broker, id).await;
         member.beat(0).await;
         member
+    }
+
+    async fn connect(world: &SimWorld, broker: &Broker, id: &'static str) -> Self {
+        let mut client = Client::connect(&world.node(id), broker.address).await;
+        client.call(2, &FindCoordinatorRequest { key: "g", ..Default::default() }).await;
+        Self {
+            client,
+            id,
+            topic_id: broker.shard.image().topic("t").expect("created").id,
+            epoch: -1,
+            min_bytes: 1,
+        }
     }
 
     async fn beat(&mut self, member_epoch: i32) {
@@ -56,6 +72,12 @@ impl Member {
 
     /// First offset, last offset and delivery count of up to three records.
     async fn fetch(&mut self, max_wait_ms: i32) -> Vec<(i64, i64, i16)> {
+        let told = self.respond(max_wait_ms).await;
+        let acquired = told.responses[0].partitions[0].acquired_records.iter();
+        acquired.map(|it| (it.first_offset, it.last_offset, it.delivery_count)).collect()
+    }
+
+    async fn respond(&mut self, max_wait_ms: i32) -> ShareFetchResponse {
         self.epoch += 1;
         let partitions =
             [0, 1].map(|partition_index| FetchPartition { partition_index, ..Default::default() });
@@ -65,16 +87,12 @@ impl Member {
             member_id: Some(self.id),
             share_session_epoch: self.epoch,
             max_wait_ms,
+            min_bytes: self.min_bytes,
             max_records: 3,
             topics: topics[..].into(),
             ..Default::default()
         };
-        let told = self.client.call(2, &request).await.expect("an answer");
-        told.responses[0].partitions[0]
-            .acquired_records
-            .iter()
-            .map(|it| (it.first_offset, it.last_offset, it.delivery_count))
-            .collect()
+        self.client.call(2, &request).await.expect("an answer")
     }
 
     async fn acknowledge(&mut self, first_offset: i64, last_offset: i64, types: &[i8]) -> ErrorCode {
@@ -110,8 +128,8 @@ impl Member {
 }
 
 /// A member that has acquired the offsets 1 to 3; the record before them is older than its group.
-async fn start(world: &SimWorld) -> (Broker, Member) {
-    let broker = Broker::start(world.node("broker"), 2, SETTINGS).await;
+async fn start(world: &SimWorld, settings: Settings) -> (Broker, Member) {
+    let broker = Broker::start(world.node("broker"), 2, settings).await;
     let mut client = Client::connect(&world.node("producer"), broker.address).await;
     create_topic(&mut client, "t", 2).await;
     produce(&mut client, "t", &[0], -1, "old").await;
@@ -126,9 +144,9 @@ async fn start(world: &SimWorld) -> (Broker, Member) {
 
 #[test]
 fn who_waits_gets_what_is_released_or_produced_and_what_others_lose() {
-    for seed in 0..8 {
+    for (seed, settings) in (0..8).flat_map(|seed| [(seed, STORES), (seed, WINDOWS)]) {
         in_world(seed, async |world| {
-            let ((broker, mut a), clock) = (start(&world).await, world.clock());
+            let ((broker, mut a), clock) = (start(&world, settings).await, world.clock());
             let (mut b, began) = (Member::join(&world, &broker, "b").await, clock.now());
             assert_eq!(join(b.fetch(20_000), a.acknowledge(1, 2, &[ACCEPT, RELEASE])).await.0, [(2, 2, 2)]);
             assert_eq!(
@@ -148,33 +166,35 @@ fn who_waits_gets_what_is_released_or_produced_and_what_others_lose() {
 
 #[test]
 fn acknowledgements_outlive_a_kill_and_bad_ones_change_nothing() {
-    in_world(1, async |world| {
-        let (_killed, mut a) = start(&world).await;
-        for (first, last, types) in [
-            (2, 1, &[ACCEPT][..]),
-            (1, 3, &[ACCEPT; 2]),
-            (1, 1, &[]),
-            (1, 1, &[4]),
-            (i64::MIN, i64::MAX, &[ACCEPT]),
-        ] {
-            assert_eq!(a.acknowledge(first, last, types).await, ErrorCode::InvalidRequest);
-        }
-        assert_eq!(a.acknowledge(1, i64::MAX - 1, &[ACCEPT]).await, ErrorCode::InvalidRecordState);
-        a.epoch -= 1;
-        assert_eq!(a.acknowledge(1, 1, &[ACCEPT]).await, ErrorCode::InvalidShareSessionEpoch);
-        world.disk("broker").stall(Duration::from_millis(100));
-        assert_eq!(a.acknowledge(2, 3, &[ACCEPT, RELEASE]).await, ErrorCode::None);
-        world.kill("broker");
-        let broker = Broker::start(world.node("broker"), 2, SETTINGS).await;
-        assert_eq!(Member::join(&world, &broker, "b").await.fetch(1_000).await, [(1, 1, 1), (3, 3, 2)]);
-    });
+    for (before, after) in [(STORES, STORES), (WINDOWS, WINDOWS), (WINDOWS, STORES), (STORES, WINDOWS)] {
+        in_world(1, async |world| {
+            let (_killed, mut a) = start(&world, before).await;
+            for (first, last, types) in [
+                (2, 1, &[ACCEPT][..]),
+                (1, 3, &[ACCEPT; 2]),
+                (1, 1, &[]),
+                (1, 1, &[4]),
+                (i64::MIN, i64::MAX, &[ACCEPT]),
+            ] {
+                assert_eq!(a.acknowledge(first, last, types).await, ErrorCode::InvalidRequest);
+            }
+            assert_eq!(a.acknowledge(1, i64::MAX - 1, &[ACCEPT]).await, ErrorCode::InvalidRecordState);
+            a.epoch -= 1;
+            assert_eq!(a.acknowledge(1, 1, &[ACCEPT]).await, ErrorCode::InvalidShareSessionEpoch);
+            world.disk("broker").stall(Duration::from_millis(100));
+            assert_eq!(a.acknowledge(2, 3, &[ACCEPT, RELEASE]).await, ErrorCode::None);
+            world.kill("broker");
+            let broker = Broker::start(world.node("broker"), 2, after).await;
+            assert_eq!(Member::join(&world, &broker, "b").await.fetch(1_000).await, [(1, 1, 1), (3, 3, 2)]);
+        });
+    }
 }
 
 #[test]
 fn a_reset_holds_against_a_session_that_has_outlived_its_member() {
-    for acknowledges in [false, true] {
+    for (acknowledges, settings) in [(false, STORES), (true, STORES), (false, WINDOWS), (true, WINDOWS)] {
         in_world(2, async |world| {
-            let (broker, mut a) = start(&world).await;
+            let (broker, mut a) = start(&world, settings).await;
             assert_eq!(a.reset_to(0).await, ErrorCode::NonEmptyGroup.code());
             a.beat(-1).await;
             assert_eq!(a.reset_to(0).await, 0);
@@ -188,7 +208,7 @@ fn a_reset_holds_against_a_session_that_has_outlived_its_member() {
 fn an_acknowledgement_that_could_not_be_stored_can_be_sent_again_or_changed() {
     for (retry, left) in [([ACCEPT, RELEASE, ACCEPT], (2, 2, 2)), ([RELEASE, ACCEPT, ACCEPT], (1, 1, 2))] {
         in_world(3, async |world| {
-            let (_killed, mut a) = start(&world).await;
+            let (_killed, mut a) = start(&world, WINDOWS).await;
             world.disk("broker").stall(Duration::from_secs(4));
             for _ in 0..2 {
                 let code = a.acknowledge(1, 3, &[ACCEPT, RELEASE, ACCEPT]).await;
@@ -198,8 +218,83 @@ fn an_acknowledgement_that_could_not_be_stored_can_be_sent_again_or_changed() {
             assert_eq!(a.acknowledge(1, 3, &retry).await, ErrorCode::None);
             assert_eq!(a.acknowledge(1, 3, &retry).await, ErrorCode::InvalidRecordState);
             world.kill("broker");
-            let broker = Broker::start(world.node("broker"), 2, SETTINGS).await;
+            let broker = Broker::start(world.node("broker"), 2, WINDOWS).await;
             assert_eq!(Member::join(&world, &broker, "b").await.fetch(1_000).await, [left]);
         });
     }
+}
+
+#[test]
+fn the_retry_of_an_acknowledgement_that_timed_out_in_a_store_gets_its_result() {
+    in_world(3, async |world| {
+        let ((_killed, mut a), types) = (start(&world, STORES).await, [ACCEPT, RELEASE, ACCEPT]);
+        world.disk("broker").stall(Duration::from_secs(7));
+        assert_eq!(a.acknowledge(1, 3, &types).await, ErrorCode::CoordinatorNotAvailable);
+        assert_eq!(a.acknowledge(1, 3, &[RELEASE]).await, ErrorCode::CoordinatorNotAvailable);
+        assert_eq!(a.acknowledge(1, 3, &types).await, ErrorCode::None);
+        assert_eq!(a.acknowledge(1, 3, &types).await, ErrorCode::InvalidRecordState);
+        world.kill("broker");
+        let broker = Broker::start(world.node("broker"), 2, STORES).await;
+        assert_eq!(Member::join(&world, &broker, "b").await.fetch(1_000).await, [(2, 2, 2)]);
+    });
+}
+
+#[test]
+fn a_fetch_waits_for_its_min_bytes_and_locks_nothing_meanwhile() {
+    in_world(4, async |world| {
+        let ((broker, mut a), clock) = (start(&world, STORES).await, world.clock());
+        let (mut b, began) = (Member::join(&world, &broker, "b").await, clock.now());
+        b.min_bytes = 1_000;
+        let others = async {
+            produce(&mut a.client, "t", &[0], -1, "small").await;
+            pause(&world, 500).await;
+            assert_eq!(a.fetch(0).await, [(4, 4, 1)]);
+            produce(&mut a.client, "t", &[0], -1, "small").await;
+        };
+        assert_eq!(join(b.fetch(2_000), others).await.0, [(5, 5, 1)]);
+        assert!(clock.now().since(began) >= Duration::from_secs(2));
+        let large = "x".repeat(1_000);
+        assert_eq!(join(b.fetch(20_000), produce(&mut a.client, "t", &[0], -1, &large)).await.0, [(6, 6, 1)]);
+        assert!(clock.now().since(began) < Duration::from_secs(3));
+    });
+}
+
+#[test]
+fn the_sweep_keeps_the_state_of_an_idle_group() {
+    in_world(5, async |world| {
+        let (broker, mut a) = start(&world, STORES).await;
+        assert_eq!(a.acknowledge(2, 3, &[ACCEPT]).await, ErrorCode::None);
+        a.client.end();
+        pause(&world, 130_000).await;
+        assert_eq!(Member::join(&world, &broker, "b").await.fetch(1_000).await, [(1, 1, 2)]);
+    });
+}
+
+#[test]
+fn a_follower_names_the_leader() {
+    in_world(6, async |world| {
+        let brokers = cluster_with(&world, &[2, 1]).await;
+        let told = Member::connect(&world, &brokers[0], "a").await.respond(0).await;
+        let hint = &told.responses[0].partitions[0].current_leader;
+        assert_eq!((hint.leader_id, hint.leader_epoch), (2, record(&brokers[0]).leader_epoch.0));
+        assert_eq!(Vec::from_iter(told.node_endpoints.iter().map(|it| it.node_id)), [2]);
+    });
+}
+
+#[test]
+fn one_of_two_brokers_is_enough() {
+    in_world(7, async |world| {
+        let first = Broker::start(world.node("broker"), 2, STORES).await;
+        create_on(&mut client_of(&world, &first).await, "t", &[1]).await;
+        let mut a = Member::join(&world, &first, "a").await;
+        let _second = Broker::join_with(world.node("second"), 2, STORES, first.address).await;
+        pause(&world, 3_000).await;
+        assert_eq!(a.fetch(1_000).await, []);
+        assert_eq!(first.shard.image().topic("__queues").expect("created").partitions[0].replicas.len(), 2);
+        write(&world, &first, -1).await;
+        assert_eq!(a.fetch(1_000).await, [(0, 0, 1)]);
+        world.kill("second");
+        assert_eq!(a.acknowledge(0, 0, &[RELEASE]).await, ErrorCode::None);
+        assert_eq!(a.fetch(1_000).await, [(0, 0, 2)]);
+    });
 }

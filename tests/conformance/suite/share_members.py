@@ -60,9 +60,8 @@ class Java(Member):
         return answer.split()
 
     def poll(self, judge):
-        record = self.ask("poll")
-        while record:
-            record = self.ask(judge(record[0], int(record[1])))
+        fields = self.ask("poll")
+        self.ask(" ".join(map(judge, fields[::2], map(int, fields[1::2]))))
 
     def __exit__(self, *_):
         try:

@@ -89,7 +89,7 @@ class Session:
         # Who leads is chance, and Kafka's voters have a port of their own and, named in its settings, no directory.
         self.step("metadata-quorum describe --status", r'(?<=:) +-?\d+$|:909\d|"directoryId": [^,]*, ')
         self.step("metadata-quorum describe --replication", r"(?<=^\d)\s.*")
-        # Those that only one of them has (share.version 2), or can turn off.
+        # Those that only one of them has, can turn off, or raises at first use (share.version).
         self.step("features describe", r"Epoch: \d+|^Feature: (share|streams|millrace|eligible|kraft).*")
         self.step("features upgrade --metadata 4.4 --dry-run")
         self.step("features upgrade --feature nothing=1", r"(?<=to 1\.).*")
@@ -110,7 +110,7 @@ class Session:
         self.step("configs --alter --broker-defaults --add-config log.retention.ms=99999999")
         self.step("configs --describe --broker-defaults", r"^ *min.insync.replicas=.*")
         # One setting is ours, and of three Kafka does not tell the coarser key that their default comes from.
-        self.step("configs --describe --all --topic pair", COPIED_MIN_ISR + r"|^ *durability=.*|DEFAULT_CONFIG:log.(roll.*hours|flush.scheduler.*ms)=\d+")
+        self.step("configs --describe --all --topic pair", COPIED_MIN_ISR + r"|^ *(?:durability|millrace\.[a-z.]+)=.*|DEFAULT_CONFIG:log.(roll.*hours|flush.scheduler.*ms)=\d+")
         self.step("configs --alter --broker-defaults --delete-config log.retention.ms")
         self.step("acls --list")
         self.step("client-metrics --alter --name m --metrics org.apache.kafka.producer. --interval 1000 --match client_id=a.*")

@@ -14,6 +14,8 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use model::{Offset, PartitionId, Uuid};
@@ -21,6 +23,7 @@ use queue_types::{
     Command, Outcome, ShareCommand, ShareKey, StoreId, TopicCommand, TopicOutcome, TopicPartition,
 };
 use replication::lane::PartitionKey;
+use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 
 pub(crate) use self::calls::{announce_reset, progress, redrive};
@@ -34,6 +37,13 @@ use super::topology;
 use crate::metadata::MetadataImage;
 use crate::partitions::brokers::PATIENCE;
 use crate::shard::services::ShardServices;
+
+/// The most commands of [`ask_store`] that a shard has in flight to one store.
+const UNANSWERED_MAX: usize = 256;
+
+/// Each of those commands holds a reference, which counts them.
+#[derive(Default)]
+struct Unanswered(RefCell<BTreeMap<StoreId, Rc<()>>>);
 
 /// Call it once on every shard.
 pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
@@ -70,14 +80,20 @@ async fn ask_store<E: Effects>(
     asked: ShareCommand,
 ) -> Option<TopicOutcome> {
     let (store, clock) = (store_of(&shard.image(), key)?, shard.effects.clock());
-    let asking = Box::pin(async {
-        // A command waits in the gateway for as long as its store has no leader.
-        super::store::leader(&shard.image(), store)?;
-        topology::current(shard).await.ok()?;
-        let client = Client::new(shard);
-        topic_outcome(client.call(store, command(key, asked)).await.ok()?)
+    let deadline = clock.now() + PATIENCE;
+    clock.finish_by(deadline, Box::pin(topology::current(shard))).await?.ok()?;
+    let slot = Rc::clone(shard.extension(Unanswered::default).0.borrow_mut().entry(store).or_default());
+    if Rc::strong_count(&slot) > UNANSWERED_MAX {
+        return None;
+    }
+    let (client, (sender, outcome)) = (Client::new(shard), oneshot::channel());
+    let answer = client.call(store, command(key, asked));
+    // The command stays in the gateway until the store answers, so it keeps its slot for as long.
+    shard.effects.spawn(async move {
+        let _timed_out = sender.send(answer.await);
+        drop((client, slot));
     });
-    clock.finish_by(clock.now() + PATIENCE, asking).await?
+    topic_outcome(clock.finish_by(deadline, outcome).await?.ok()?.ok()?)
 }
 
 /// Stores count offsets without a sign.

@@ -7,7 +7,7 @@ import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** Polls once for each input line. It prints each record and reads its acknowledgement type, then commits and prints an empty line. */
+/** Polls once for each input line. It prints the records in one line and reads their acknowledgement types, then commits and prints an empty line. */
 public class ShareMember {
     public static void main(String[] arguments) throws Exception {
         Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "group.id", arguments[1],
@@ -16,10 +16,12 @@ public class ShareMember {
         try (var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(arguments[2]));
             while (input.readLine() != null) {
-                for (var record : consumer.poll(Duration.ofMillis(100))) {
-                    System.out.println(record.value() + " " + record.deliveryCount().orElseThrow());
-                    consumer.acknowledge(record, AcknowledgeType.valueOf(input.readLine()));
-                }
+                var records = consumer.poll(Duration.ofMillis(100));
+                var line = new StringBuilder();
+                records.forEach(record -> line.append(record.value() + " " + record.deliveryCount().orElseThrow() + " "));
+                System.out.println(line);
+                var types = List.of(input.readLine().split(" ")).iterator();
+                records.forEach(record -> consumer.acknowledge(record, AcknowledgeType.valueOf(types.next())));
                 for (var error : consumer.commitSync().values()) {
                     if (error.isPresent()) {
                         throw error.get();
