@@ -35,6 +35,10 @@ impl Members {
         self.place(id).is_some_and(|(word, bit)| self.bits[word] & bit != 0)
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.bits.iter().map(|word| word.count_ones() as usize).sum()
+    }
+
     fn lowest(&self) -> Option<u64> {
         let word = self.bits.iter().position(|&word| word != 0)?;
         self.first.checked_add(word as u64 * 64 + u64::from(self.bits[word].trailing_zeros()))

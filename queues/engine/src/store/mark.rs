@@ -18,6 +18,10 @@ use crate::state::timers::{Timer, TimerKey, Timers};
 /// About what an entry takes in a page.
 pub(super) const ENTRY_BYTES: usize = 24;
 
+fn page_of(offset: u64, entries: usize) -> Body {
+    Body { offset, bytes: u32::try_from(entries * ENTRY_BYTES).unwrap_or(u32::MAX) }
+}
+
 /// Which entries of a page are needed.
 #[derive(Debug, Clone, Copy)]
 enum Needed {
@@ -64,7 +68,7 @@ impl Store {
                     .iter()
                     .flat_map(|fifo| &fifo.pages)
                     .filter(|_| !planted(Mutant::SharePagesNotMarked));
-                bodies.extend(own.map(|page| Body::page(page.offset)));
+                bodies.extend(own.map(|page| page_of(page.offset, page.members.count())));
                 continue;
             }
             timers_from.extend((queue.delayed.count > 0).then_some((id, queue.timers_from)));
@@ -155,7 +159,7 @@ impl Mark {
             }
         };
         if !planted(Mutant::PagesNotMarked) {
-            self.live.insert(Body { offset, bytes: u32::try_from(count * ENTRY_BYTES).unwrap_or(u32::MAX) });
+            self.live.insert(page_of(offset, count));
         }
         Some(count)
     }
