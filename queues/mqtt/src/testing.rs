@@ -20,6 +20,7 @@ pub const SHARED: Origin =
 #[derive(Default)]
 pub struct FakeHost {
     pub is_blocked: bool,
+    pub is_block_lasting: bool,
     pub origin: Option<[String; 2]>,
     pub request: Option<Request>,
     pub commands: VecDeque<(MqttCommand, Option<u64>)>,
@@ -48,6 +49,10 @@ impl Host for FakeHost {
 
     fn may_publish(&mut self) -> bool {
         !self.is_blocked
+    }
+
+    fn is_store_blocked(&self) -> bool {
+        self.is_blocked && self.is_block_lasting
     }
 
     fn authorize_publish(&mut self, topic: &str) -> Result<(), Error> {

@@ -86,6 +86,10 @@ impl Connection {
         let Phase::Closing(Closing { sends_will, expiry_s }) = self.phase else {
             return;
         };
+        // These messages are not acknowledged, and must not delay the will or the client's next connection.
+        if sends_will && host.is_store_blocked() {
+            self.receipts = super::Lazy::default();
+        }
         if self.pending.is_some() || self.receipts.has_unrouted() {
             return;
         }

@@ -21,6 +21,10 @@ pub trait Host {
     fn send(&mut self, store: StoreId, command: MqttCommand, tag: Option<u64>);
     /// Whether a message can be routed and published now.
     fn may_publish(&mut self) -> bool;
+    /// Whether publishes wait for a store that grants no credit, which can last longer than a client waits for a PINGRESP.
+    fn is_store_blocked(&self) -> bool {
+        false
+    }
     /// Authorize a publish. The topic has no `$delayed` prefix.
     fn authorize_publish(&mut self, topic: &str) -> Result<(), Error>;
     /// Route and store a message, or with a delay, put it into the home store's `DELAYED` queue. Returns whether it has

@@ -12,6 +12,8 @@ use crate::{Error, Properties, Property, Publish, Reason, topic};
 
 /// One message keeps its whole arena alive, so arenas are small.
 const ARENA_BYTES: usize = 16 << 10;
+/// By default a Mosquitto bridge publishes its state here, and cannot connect unless its will may too.
+const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 
 /// One allocation for the small messages of a receive.
 #[derive(Default)]
@@ -127,8 +129,9 @@ pub(super) fn prepare<'a>(
 ) -> Result<(&'a str, u64), Error> {
     let (delay_ms, name) = topic::split_delay(name)?;
     topic::check_depth(name, Reason::TOPIC_NAME_INVALID)?;
-    let is_reserved =
-        name.starts_with('$') && matches!(name.split('/').next(), Some("$SYS" | "$share" | "$delayed"));
+    let is_reserved = name.starts_with('$')
+        && matches!(name.split('/').next(), Some("$SYS" | "$share" | "$delayed"))
+        && !topic::matches(BRIDGE_STATE, name.as_bytes());
     require(!is_reserved, Reason::NOT_AUTHORIZED, "the topics $SYS, $share and $delayed are reserved")?;
     envelope.topic = name.as_bytes();
     match envelope.apply_queue_headers(unix_ms, delay_ms) {

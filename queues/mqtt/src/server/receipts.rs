@@ -11,11 +11,13 @@ use super::lazy::Empty;
 use super::{Connection, Host, RECEIVE_MAX, Report, Tag};
 use crate::mutant::{Mutant, planted};
 use crate::packet::kind::PUBACK;
-use crate::{Ack, Error, Packet, Properties, Reason, Version};
+use crate::{Ack, Error, Packet, Properties, Publish, Reason, Version};
 
 /// Beyond either limit the socket is not read. Many clients ignore Receive Maximum, so QoS 1 is slowed and not refused.
 const RECEIPTS_MAX: usize = 4096;
 const UNROUTED_BYTES_MAX: usize = 1 << 20;
+/// This much waits for a blocked store while the client's later pings and acknowledgements are handled.
+const BLOCKED_BYTES_MAX: usize = 32 << 10;
 /// An empty queue keeps no more than this while the client owes a PUBREL.
 const IDLE_CAPACITY_MAX: usize = 16;
 
@@ -88,6 +90,12 @@ impl Receipts {
         self.queue.len() >= RECEIPTS_MAX || self.unrouted_bytes >= UNROUTED_BYTES_MAX
     }
 
+    /// Whether a publish can wait here for a blocked store. A retained one cannot, because it is sent to a store at once.
+    pub(super) fn can_hold(&self, publish: &Publish<'_>) -> bool {
+        let bytes = publish.topic.len() + publish.properties.0.len() + publish.payload.len();
+        !publish.retain && self.bytes() + bytes <= BLOCKED_BYTES_MAX
+    }
+
     pub(super) fn has_unrouted(&self) -> bool {
         self.routed < self.queue.len()
     }
@@ -146,7 +154,7 @@ impl Connection {
         }
     }
 
-    /// Take a message and its delay, or the reason why it is refused. The host has just allowed a publish.
+    /// Take a message and its delay, or the reason why it is refused. The host has just allowed a publish, or is blocked.
     #[inline]
     pub(super) fn accept(
         &mut self,
@@ -166,7 +174,9 @@ impl Connection {
                 host.send(store, MqttCommand::Retain(message.clone()), Some(Tag::Publish(number).encode()));
                 Step::Retaining(message)
             }
-            Ok((message, delay_ms)) if is_next => self.route(host, number, id, message, delay_ms),
+            Ok((message, delay_ms)) if is_next && !host.is_store_blocked() => {
+                self.route(host, number, id, message, delay_ms)
+            }
             Ok((message, delay_ms)) => Step::Ready(message, delay_ms),
         };
         match &step {

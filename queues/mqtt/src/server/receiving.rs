@@ -127,8 +127,10 @@ impl Connection {
                 self.is_changing_subscriptions()
                     || self.receipts.is_full()
                     || publish.qos == 2 && self.receipts.is_storing(publish.id)
-                    || !host.may_publish()
+                    || !(host.may_publish() || host.is_store_blocked() && self.receipts.can_hold(publish))
             }
+            // Closing would drop the messages that wait for the store.
+            Packet::Disconnect { .. } => self.receipts.has_unrouted() && host.is_store_blocked(),
             Packet::PubRel(ack) => self.receipts.is_storing(ack.id),
             Packet::Subscribe { .. } | Packet::Unsubscribe { .. } => {
                 self.is_changing_subscriptions() || !self.receipts.is_empty()

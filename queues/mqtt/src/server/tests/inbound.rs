@@ -74,3 +74,40 @@ fn input_stops_when_stores_or_the_client_fall_behind() {
         assert!(it.connection.held_bytes() + it.connection.unsent_bytes() < 1_200_000);
     }
 }
+
+fn blocked() -> Harness {
+    let mut it = connected(Version::V311, &[]);
+    (it.host.is_blocked, it.host.is_block_lasting) = (true, true);
+    it
+}
+
+#[test]
+fn pings_and_acknowledgements_pass_publishes_to_a_blocked_store() {
+    let mut it = blocked();
+    it.deliver(SESSION, 0, message("in", 1, 0));
+    for packet in [publish("a", 1, 7), publish("b", 0, 0), Packet::PubAck(1.into()), Packet::PingReq] {
+        it.send(&packet);
+    }
+    it.feed(&[0xE0, 0]);
+    it.advance_to(100_000);
+    it.expect(&["PUBLISH in qos 1", "PINGRESP"]);
+    assert_eq!(it.host.settled, [(EntryId(0), Settlement::Ack)]);
+    it.host.is_blocked = false;
+    it.feed(&[]);
+    let topics: Vec<_> = it.host.published.iter().map(|(message, _)| message.parts().0.routing_key).collect();
+    assert_eq!(topics, [b"a", b"b"]);
+    assert!(matches!(it.host.request, Some(Request::Close { sends_will: false, .. })));
+}
+
+#[test]
+fn publishes_to_a_blocked_store_are_bounded_and_do_not_delay_the_will() {
+    for packet in [publish("a", 0, 0), publish("a", 1, 1), retain("a", 1)] {
+        let mut it = blocked();
+        it.feed(&encoded(&packet, Version::V311).repeat(1000));
+        assert!(!it.connection.wants_input() && it.connection.held_bytes() < 33 << 10);
+        it.connection.disconnect(&mut it.host);
+        it.expect(&[]);
+        assert!(it.host.commands.is_empty());
+        assert!(matches!(it.host.request, Some(Request::Close { sends_will: true, .. })));
+    }
+}

@@ -110,3 +110,16 @@ fn bridge_does_not_get_its_own_messages() {
     let Some(Request::Subscribe { filters, .. }) = it.host.request else { panic!("no request") };
     assert!(filters[0].1.no_local && filters[0].1.retain_as_published);
 }
+
+#[test]
+fn bridge_may_publish_its_state() {
+    let (mut it, topic) = (Harness::default(), "$SYS/broker/connection/edge.cloud/state");
+    let will = Some(crate::Will { topic, qos: 1, retain: true, payload: b"0", ..crate::Will::default() });
+    it.send(&Packet::Connect(Connect { client_id: "edge.cloud", will, ..Connect::default() }.into()));
+    it.complete();
+    it.send(&publish(topic, 1, 1));
+    it.confirm(1, true);
+    it.send(&publish("$SYS/broker/connection/edge.cloud/other", 1, 2));
+    it.expect(&["CONNACK 0", "PUBACK 1 0"]);
+    assert!(it.connection.has_ended());
+}
