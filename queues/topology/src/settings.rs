@@ -93,5 +93,6 @@ fn combine(kind: QueueKind, spec: &QueueSpec, policy: &Table) -> QueueSettings {
         single_active_consumer: spec.arguments.get("x-single-active-consumer") == Some(&Value::Bool(true)),
         consumer_timeout_ms: sources.duration_ms("x-consumer-timeout"),
         retry: sources.retry(),
+        has_mqtt_backlog: false,
     }
 }

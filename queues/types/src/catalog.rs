@@ -88,6 +88,9 @@ pub struct QueueSettings {
     pub consumer_timeout_ms: Option<u64>,
     /// The backoff before a returned message is delivered again.
     pub retry: Option<Retry>,
+    /// Drop new messages at the backlog limit for MQTT. It is not stored, because a closed queue takes no messages.
+    #[serde(skip)]
+    pub has_mqtt_backlog: bool,
 }
 
 /// The type of a queue.

@@ -59,6 +59,7 @@ pub(crate) struct Page {
     /// The earliest expiry that remained when the page was last checked.
     #[serde(skip)]
     pub(crate) earliest_checked: u64,
+    /// Its decoded entries, or only the first ones.
     #[serde(skip)]
     loaded: Box<[Entry]>,
 }
@@ -69,8 +70,12 @@ impl Page {
         self.earliest_written.get().max(self.earliest_checked)
     }
 
+    fn lacks_head(&self) -> bool {
+        self.loaded.last().map(|last| last.id) < self.members.lowest()
+    }
+
     fn load(&mut self, log: &mut Log, waiter: Option<QueueId>) {
-        if self.loaded.is_empty() {
+        if self.lacks_head() {
             self.loaded = log.page(self.offset, waiter).unwrap_or_default().into();
         }
     }
@@ -176,6 +181,26 @@ impl Fifo {
         Some(())
     }
 
+    /// The offset of the last page, if it and the tail together cover at most `span` ids.
+    pub(crate) fn extensible_page(&self, span: usize) -> Option<u64> {
+        // A running search for expired entries must not continue in the middle of a page.
+        let page = self.pages.back().filter(|_| self.scan.cursor.is_none())?;
+        (self.tail.back()?.id - page.members.first < span as u64).then_some(page.offset)
+    }
+
+    /// Replace the last page and the tail by the page at `offset`, which has the entries of both.
+    pub(super) fn extend_page(&mut self, offset: u64) -> Option<()> {
+        let page = self.pages.back_mut()?;
+        page.offset = offset;
+        for entry in self.tail.drain(..) {
+            let (word, bit) = page.members.place(entry.id)?;
+            page.members.bits[word] |= bit;
+            page.earliest_written = Expiry::new(page.earliest_written.get().min(entry.expiry.get()));
+            page.earliest_checked = page.earliest_checked.min(entry.expiry.get());
+        }
+        Some(())
+    }
+
     /// The index of the first page with a member from `id` on.
     pub(crate) fn page_from(&self, id: u64) -> usize {
         self.pages.partition_point(|page| page.members.end() <= id)
@@ -211,7 +236,7 @@ impl Fifo {
     /// The first entry of a FIFO that has one. Pending while its page is read.
     pub(crate) fn head(&mut self, log: &mut Log, queue: QueueId) -> Poll<Entry> {
         if self.returned.is_empty()
-            && let Some(page) = self.pages.front_mut().filter(|page| page.loaded.is_empty())
+            && let Some(page) = self.pages.front_mut().filter(|page| page.lacks_head())
         {
             page.load(log, Some(queue));
             log.cache.read_ahead(self.pages.iter().skip(1).take(4).map(|page| Body::page(page.offset)));
@@ -245,8 +270,8 @@ impl Fifo {
         let Some(page) = self.pages.get(self.page_from(from)) else {
             return Poll::Ready(self.tail.iter().filter(|entry| entry.id >= from).copied().collect());
         };
-        let entries =
-            if page.loaded.is_empty() { log.page(page.offset, waiter) } else { Some(page.loaded.to_vec()) };
+        let is_loaded = page.loaded.last().is_some_and(|last| last.id + 1 >= page.members.end());
+        let entries = if is_loaded { Some(page.loaded.to_vec()) } else { log.page(page.offset, waiter) };
         let Some(mut entries) = entries else { return Poll::Pending };
         entries.retain(|entry| entry.id >= from && page.members.contains(entry.id));
         Poll::Ready(entries)
@@ -254,6 +279,16 @@ impl Fifo {
 
     pub(crate) fn unload(&mut self) {
         self.pages.iter_mut().take(LOADED_PAGES).for_each(|page| page.loaded = Box::default());
+    }
+
+    /// Keep only the next `count` decoded entries of the first page, and one of each later page so that it is not decoded again early.
+    pub(crate) fn unload_after(&mut self, mut count: usize) {
+        for page in self.pages.iter_mut().take(LOADED_PAGES) {
+            if page.loaded.len() > count {
+                page.loaded = page.loaded_members().take(count).copied().collect();
+            }
+            count = 1;
+        }
     }
 
     /// Free unused capacity, and return the memory that remains.

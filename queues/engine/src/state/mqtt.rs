@@ -73,7 +73,7 @@ impl MqttSession {
     }
 
     /// When it will have been offline for this long.
-    fn offline_for(&self, seconds: u32) -> u64 {
+    pub(crate) fn offline_for(&self, seconds: u32) -> u64 {
         match (self.presence, seconds) {
             (Presence::Online(_), _) | (_, u32::MAX) => NEVER,
             (Presence::Offline { since }, 0) => since,

@@ -60,6 +60,8 @@ pub(crate) enum Change {
     Source(SourceChange),
     /// An open entry of an MQTT session has reached this stage.
     Stage(u64, Stage),
+    /// A FIFO's last page and its tail are now the page at this offset. Only MQTT sessions use it.
+    ExtendPage(FifoId, u64),
 }
 
 /// An entry that was taken and is not settled.
@@ -127,6 +129,8 @@ pub(crate) struct Volatile {
     pub(crate) reroute: Reroute,
     /// Its share of the store's memory total.
     pub(crate) memory: usize,
+    /// Its share of the pages of all MQTT sessions.
+    pub(crate) session_pages: usize,
     pub(crate) counters: Counters,
 }
 
@@ -192,6 +196,7 @@ impl Queue {
             Change::Return(entry) => self.count_ready(entry).put_back(entry),
             Change::Remove(entry) => return self.remove(entry).map(|()| entry.body().stored()),
             Change::Page(fifo, offset) => self.fifo_mut(*fifo).page_out(*offset)?,
+            Change::ExtendPage(fifo, offset) => self.fifo_mut(*fifo).extend_page(*offset)?,
             &Change::Attach { key, prefetch, priority, exclusive } => {
                 self.consumers.attach(key, prefetch, priority, exclusive);
             }

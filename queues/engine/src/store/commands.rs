@@ -95,7 +95,9 @@ impl Store {
         if let Command::Publish { queues, message, delay_ms } = command {
             let has_backlog =
                 |id| self.queues.get(id).is_some_and(|it| it.ready.count >= CAPPED_PREFETCH.into());
-            if self.cx.blocked.is_some() && queues.iter().all(has_backlog) {
+            if self.cx.blocked.is_some()
+                && (queues.iter().all(has_backlog) || self.cx.lacks_memory_for_broadcast(queues))
+            {
                 return Poll::Pending;
             }
             let mut arrival = Arrival { message, body: None, is_transfer: true };

@@ -68,6 +68,8 @@ pub(super) struct Context {
     /// The bytes that outboxes have copied on a full disk since the last mark.
     pub(super) copied_bytes: u64,
     pub(super) queue_memory: usize,
+    /// The number of pages in the queues of MQTT sessions.
+    pub(super) session_pages: usize,
     common_memory: usize,
     pub(super) pressure: Pressure,
     pub(super) blocked_by_runner: Option<BlockReason>,
@@ -104,6 +106,7 @@ impl Context {
             work: 0,
             copied_bytes: 0,
             queue_memory: 0,
+            session_pages: 0,
             common_memory: 0,
             pressure: Pressure::Low,
             blocked_by_runner: None,

@@ -170,9 +170,10 @@ impl Store {
             }
         };
         let (targets, cx) = (by_destination(&routed), &mut *visit.cx);
+        cx.work += routed.len() / 4;
         // On a full disk, copying continues only as fast as marks free the originals.
         let needs_space = cx.is_disk_full() && copy.is_some();
-        if targets.keys().any(|(to, _)| cx.is_busy(to))
+        if targets.iter().any(|((to, _), queues)| cx.is_busy(to) || cx.delays_broadcast(to, queues))
             || (needs_space && cx.copied_bytes >= cx.config.checkpoint_bytes)
         {
             cx.stalled.insert(id);

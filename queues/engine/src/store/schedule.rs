@@ -75,7 +75,8 @@ impl Store {
             } else if let Some(cursor) = self.scan.cursor.take() {
                 let Some((&id, queue)) = self.queues.range_mut(cursor..).next() else { break };
                 self.scan.cursor = id.0.checked_add(1).map(QueueId);
-                if self.cx.pressure > Pressure::Low {
+                // A session keeps its head, and unloads the rest when it runs.
+                if self.cx.pressure > Pressure::Low && !is_session(id) {
                     queue.fifos.iter_mut().for_each(Fifo::unload);
                 }
                 self.cx.schedule(id, queue);
@@ -157,8 +158,11 @@ impl Visit<'_> {
         for index in 0..self.queue.fifos.len() {
             if self.queue.fifos[index].tail.len() > longest_tail {
                 self.cx.work += self.queue.fifos[index].tail.len() / 4;
-                self.page_out(self.queue.fifos[index].id);
+                self.page_out_early(self.queue.fifos[index].id);
             }
+        }
+        if is_session(self.id) {
+            self.account_session_pages(longest_tail);
         }
         let reserved = if is_session(self.id) { QUEUE_RESERVE_BYTES } else { 0 };
         let memory = self.queue.shrink().saturating_sub(reserved);

@@ -18,8 +18,9 @@ const FILTER_BYTES: usize = 128;
 const SESSION_BYTES: usize = 72;
 const GROUP_BYTES: usize = 384;
 
-static GROUP_SETTINGS: LazyLock<Arc<QueueSettings>> =
-    LazyLock::new(|| Arc::new(QueueSettings { max_priority: u8::MAX, ..QueueSettings::default() }));
+static GROUP_SETTINGS: LazyLock<Arc<QueueSettings>> = LazyLock::new(|| {
+    Arc::new(QueueSettings { max_priority: u8::MAX, has_mqtt_backlog: true, ..QueueSettings::default() })
+});
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Index {

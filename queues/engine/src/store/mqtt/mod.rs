@@ -1,6 +1,7 @@
 //! The leader's decisions about MQTT sessions and retained messages. `docs/internals/mqtt.md` describes them.
 
 mod background;
+mod backlogs;
 mod filter;
 mod in_flight;
 mod listing;

@@ -138,19 +138,6 @@ impl Visit<'_> {
             && (!is_capped || open.len() < CAPPED_IN_FLIGHT)
     }
 
-    /// Whether this is a session at its backlog limit. If so, the new message is counted as dropped.
-    #[inline]
-    pub(in crate::store) fn drops_for_backlog(&mut self) -> bool {
-        let (ready, mqtt) = (self.queue.ready, &mut self.cx.mqtt);
-        let drops = is_session(self.id)
-            && (ready.count >= mqtt.backlog_messages.max(1) || ready.payload >= mqtt.backlog_bytes.max(1));
-        if drops {
-            mqtt.counters.dropped += 1;
-            self.queue.volatile.counters.dropped += 1;
-        }
-        drops
-    }
-
     /// Delete the queue of a transient session whose consumer has left.
     pub(in crate::store) fn retire_local_session(&mut self) {
         if is_session(self.id)

@@ -14,6 +14,8 @@ use crate::store::context::{Context, Held};
 const EVICTION_MS: u64 = 500;
 /// The largest will that may be written into the reserve of a full disk.
 const RESERVE_WILL_BYTES: usize = 4 << 10;
+/// Transient sessions may exceed the memory for sessions by this fraction, so that abandoned persistent ones do not lock them out.
+const TRANSIENT_SHARE: usize = 8;
 
 impl Store {
     pub(super) fn connect(
@@ -49,7 +51,7 @@ impl Store {
                 session.received.clone_from(&old.received);
             }
             self.cx.discard_will(old.will);
-        } else if cx.common.mqtt.indexes.session_memory + session.memory() > cx.mqtt.session_memory_max {
+        } else if !cx.has_memory_for(&session) {
             return Err(MqttOutcome::Full);
         }
         if let Some((ref message, delay_s)) = connect.will {
@@ -163,6 +165,12 @@ impl Store {
 }
 
 impl Context {
+    fn has_memory_for(&self, session: &MqttSession) -> bool {
+        let limit = self.mqtt.session_memory_max;
+        let extra = if session.is_persistent { 0 } else { limit / TRANSIENT_SHARE };
+        self.common.mqtt.indexes.session_memory + session.memory() <= limit.saturating_add(extra)
+    }
+
     fn find_session(&self, client_id: &str) -> Option<QueueId> {
         self.common.mqtt.indexes.by_client.get(client_id).copied()
     }

@@ -1,5 +1,6 @@
 //! Tests of MQTT sessions and retained messages.
 
+mod backlogs;
 mod cluster;
 mod retained;
 mod script;
