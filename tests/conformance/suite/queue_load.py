@@ -163,15 +163,16 @@ class Load:
         for client in self.clients:
             client.is_stopping = True
 
-    def wait_for_progress(self, nodes):
-        """Waits until each client of these brokers has begun and finished a batch."""
-        targets = {client: client.rounds + 2 for client in self.clients if client.node in nodes}
+    def wait_for_progress(self, nodes, others=()):
+        """Waits until each client of these brokers, and each of the `others`, has begun and finished a batch."""
+        clients = [*self.clients, *others]
+        targets = {client: client.rounds + 2 for client in clients if client in others or client.node in nodes}
 
         def stuck():
             return [f"{client.name} (last error: {client.last_loss})" for client in targets if client.rounds < targets[client]]
         with contextlib.suppress(Failure):
-            until("progress", lambda: not stuck() or any(client.error for client in self.clients), 60, 0.02)
-        for client in self.clients:
+            until("progress", lambda: not stuck() or any(client.error for client in clients), 60, 0.02)
+        for client in clients:
             check(not client.error, f"{client.name}: {client.error!r}")
         check(not stuck(), f"no progress for 60 s: {', '.join(stuck())}")
 
