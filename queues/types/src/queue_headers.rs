@@ -145,14 +145,27 @@ pub fn delay_targets(
 }
 
 impl Message {
+    /// What is left at `unix_ms` of the TTL of an MQTT message or a record. `None` without a TTL, or if its start is unknown.
+    #[must_use]
+    pub fn remaining_ttl_ms(&self, unix_ms: i64) -> Option<u64> {
+        let (ttl_ms, since) = if let Some((record, headers)) = self.kafka() {
+            (record.ttl_ms.and_then(|_| QueueHeaders::of_stored_record(headers).ttl_ms)?, record.unix_ms)
+        } else {
+            let (envelope, _) = self.mqtt().filter(|(it, _)| it.since_unix_ms != 0)?;
+            (envelope.ttl_ms?, envelope.since_unix_ms)
+        };
+        Some(ttl_ms.saturating_sub(unix_ms.saturating_sub(since).max(0).cast_unsigned()))
+    }
+
     /// A copy of a record whose TTL is what is left at `unix_ms`, because a queue starts the TTL when the message arrives. It is 0 if the
     /// record has expired. `None` for other forms, and without a TTL.
     #[must_use]
     pub fn with_remaining_ttl(&self, unix_ms: i64) -> Option<Self> {
         let (record, headers) = self.kafka().filter(|(record, _)| record.ttl_ms.is_some())?;
-        let age_ms = unix_ms.saturating_sub(record.unix_ms).max(0).cast_unsigned();
-        let ttl_ms = QueueHeaders::of_stored_record(headers.clone()).ttl_ms?.saturating_sub(age_ms);
-        Some(Self::from_kafka(&KafkaRecord { ttl_ms: Some(ttl_ms), ..record }, headers))
+        Some(Self::from_kafka(
+            &KafkaRecord { ttl_ms: Some(self.remaining_ttl_ms(unix_ms)?), ..record },
+            headers,
+        ))
     }
 }
 

@@ -29,6 +29,9 @@ pub(crate) struct Feed {
     /// The store time that was chosen for some recent due times of the sender.
     #[serde(skip)]
     pub(crate) recent: BTreeMap<i64, u64>,
+    /// The store time that was chosen for the last record without a delay.
+    #[serde(skip)]
+    pub(crate) undelayed: u64,
 }
 
 impl Feed {
@@ -39,6 +42,10 @@ impl Feed {
     pub(super) fn apply(&mut self, change: &FeedChange) {
         match *change {
             FeedChange::Fed(cursor, ref runs) => {
+                if cursor < self.cursor {
+                    // The log has lost records, and new ones get their offsets.
+                    self.cancelled.remove(cursor..self.cursor);
+                }
                 self.cursor = cursor;
                 runs.iter().for_each(|&(first, count)| self.waiting.insert(first, count));
             }

@@ -58,8 +58,11 @@ impl Visit<'_> {
         }
         let Body { offset, bytes } = arrival.write(&mut self.cx.log);
         let settings = self.settings();
-        let expiry =
-            Expiry::new(envelope.ttl_ms.unwrap_or(NEVER).min(settings.message_ttl_ms.unwrap_or(NEVER)));
+        // A transfer may have waited out a failover, which must not extend the TTL.
+        let has_aged = arrival.is_transfer && envelope.ttl_ms > Some(0) && settings.kind != QueueKind::Hidden;
+        let left_ms = if has_aged { arrival.message.remaining_ttl_ms(self.cx.now.wall_ms) } else { None };
+        let ttl_ms = left_ms.or(envelope.ttl_ms).unwrap_or(NEVER);
+        let expiry = Expiry::new(ttl_ms.min(settings.message_ttl_ms.unwrap_or(NEVER)));
         let priority = envelope.priority.unwrap_or(settings.default_priority).min(settings.max_priority);
         let is_dead_letter = arrival.message.has_died();
         let entry = Entry { offset, bytes, payload, expiry, priority, is_dead_letter, ..Entry::default() };
@@ -68,7 +71,9 @@ impl Visit<'_> {
             return false;
         }
         self.queue.volatile.counters.published += 1;
-        if delay_ms > 0 {
+        if left_ms == Some(0) {
+            self.dead_letter(entry, DeathReason::Expired);
+        } else if delay_ms > 0 {
             self.delay(entry, delay_ms);
         } else {
             self.admit(entry, self.cx.now.time, Some(arrival.message));

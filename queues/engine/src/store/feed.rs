@@ -164,7 +164,12 @@ impl Visit<'_> {
             }
             // Even without a delay it needs a timer, so that it follows the timers that are due.
             let due_unix_ms = batch.unix_ms.saturating_add_unsigned(delay_ms);
-            let due = self.feed().in_order(due_unix_ms, now.saturating_add(delay_ms));
+            let feed = self.feed();
+            let mut due = feed.in_order(due_unix_ms, now.saturating_add(delay_ms));
+            if delay_ms == 0 {
+                due = due.max(feed.undelayed);
+                feed.undelayed = due;
+            }
             self.delay(entry, due - now);
         }
     }

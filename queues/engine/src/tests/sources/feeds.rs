@@ -49,6 +49,34 @@ fn equal_due_times_keep_their_order_when_a_batch_is_slow() {
 }
 
 #[test]
+fn records_without_a_delay_keep_their_order_among_many_due_times() {
+    let mut it = Rig::new(config());
+    it.wait(300);
+    it.feed(one(0, topic(), 0, 200));
+    let delays = Vec::from_iter([0].into_iter().chain(9000..9040).chain([0]));
+    it.feed_copies(1, &delays, topic());
+    it.wait(1000);
+    assert_eq!(it.appended_numbers(), [0, 1, 42]);
+}
+
+#[test]
+fn a_cancellation_does_not_apply_to_a_new_record_with_the_same_offset() {
+    let mut it = Rig::new(config());
+    it.feed_copies(0, &[9000], topic());
+    it.feed(FeedCommand::Cancel(vec![0]));
+    it.feed(FeedCommand::Append(FeedBatch {
+        from: 1,
+        to: 0,
+        target: topic(),
+        unix_ms: 0,
+        records: Vec::new(),
+    }));
+    it.feed_copies(0, &[0], topic());
+    it.wait(10);
+    assert_eq!(it.appended_numbers(), [0]);
+}
+
+#[test]
 fn a_feed_waits_for_a_full_queue_and_ends_with_it() {
     let mut it = Rig::new(config());
     let id = it
@@ -85,6 +113,29 @@ fn the_ttl_runs_while_the_exchange_is_missing() {
     let queue = it.topology.declare(0, plain());
     it.topology.bind("out", &[queue], None);
     for (ms, ready) in [(500, 1), (101, 0)] {
+        it.store().set_blocked(None);
+        it.wait(ms);
+        assert_eq!(it.store().queue_stats(queue).unwrap().ready, ready);
+    }
+}
+
+#[test]
+fn the_ttl_runs_while_a_transfer_waits() {
+    let mut it = Rig::new(config());
+    let queue = it.topology.declare(0, plain());
+    let publish = |ttl_ms| {
+        let envelope = MqttEnvelope { ttl_ms: Some(ttl_ms), since_unix_ms: 1, ..MqttEnvelope::default() };
+        Command::Publish {
+            queues: vec![queue].into(),
+            message: Message::from_mqtt(&envelope, &[0; 8]),
+            delay_ms: 0,
+        }
+    };
+    it.wait(500);
+    let (table, commands, now) = (it.topology.version(), [400, 600].map(publish).into(), it.now());
+    let frame = ToStore::Commands { pipe: PipeId(0), first: 1, seen: 0, table, commands };
+    it.node.store.receive(Sender::Store(StoreId::Shared(1)), frame, now, &it.topology);
+    for (ms, ready) in [(0, 1), (110, 0)] {
         it.store().set_blocked(None);
         it.wait(ms);
         assert_eq!(it.store().queue_stats(queue).unwrap().ready, ready);
