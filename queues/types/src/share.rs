@@ -99,7 +99,7 @@ pub struct ShareTake {
     pub max_records: u32,
     /// The first run may exceed it.
     pub max_bytes: u32,
-    /// The last run is taken whole, even beyond `max_records` and the limit on locks.
+    /// The last run is taken whole, even beyond `max_records`, as far as the limit on locks allows.
     pub whole_runs: bool,
     /// A record is delivered alone in its last attempt, so that it cannot use up the last attempt of others.
     pub isolates_last_attempt: bool,

@@ -83,7 +83,7 @@ impl Visit<'_> {
         {
             let deliveries = run.failures.saturating_add(1);
             let is_alone = take.isolates_last_attempt && deliveries >= self.share().settings.delivery_limit;
-            let count = if take.whole_runs { run.payload } else { wanted };
+            let count = if take.whole_runs { self.free_locks() } else { wanted };
             let Some(part) = run.part(span(run.offset, if is_alone { 1 } else { count })) else { break };
             // A consumer sees the records of one fetch in the order of their offsets, so they must not differ in priority.
             if priority

@@ -147,7 +147,7 @@ impl Walk {
         assert!(
             count <= (max_records + excess) as usize && taken.iter().map(|it| it.bytes).sum::<u32>() <= 90
         );
-        assert!(count == 0 || self.status.locked <= (self.model.settings.max_locks + excess).into());
+        assert!(count == 0 || self.status.locked <= self.model.settings.max_locks.into());
     }
 
     fn settle(&mut self, member: u64, verdict: Verdict) {
