@@ -4,6 +4,7 @@ use std::future::pending;
 use std::mem::replace;
 use std::rc::Rc;
 use std::task::Context;
+use std::time::Duration;
 
 use ::mqtt::Reason;
 use ::mqtt::server::Connection;
@@ -25,6 +26,8 @@ const FIRST_RECEIVE_BYTES: usize = 256;
 const ROUNDS_MAX: usize = 4;
 /// A client that has sent more than this counts toward the limit on pending logins. A crowd that reconnects at once does not.
 const CHEAP_LOGIN_BYTES: u64 = 4 << 10;
+/// How long the socket stays open, unread, while the session is being left.
+const LEAVE_WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub(super) struct Driver<E: Effects> {
     handle: Rc<Handle<E>>,
@@ -108,12 +111,9 @@ impl<E: Effects> Drive<E> for Driver<E> {
         if protocol.is_finished() && !self.is_sending && !status.is_drained.replace(true) {
             handle.shared.connections.note_answered();
         }
-        // A client that waits for the socket to close then knows that its session has been left.
+        // A client that waits for the socket to close then usually finds its session left.
         let has_ended = protocol.has_ended()
-            && (protocol.is_finished()
-                || status.is_aborted.get()
-                || handle.is_blocked.get()
-                || handle.client.is_lost());
+            && (protocol.is_finished() || status.is_aborted.get() || !self.deadlines.is_muted());
         Next { send, receive: may_receive.then(|| self.input.lend()).flatten(), has_ended }
     }
 
@@ -167,7 +167,10 @@ impl<E: Effects> Driver<E> {
         if protocol.has_ended() && handle.user.get().is_none() {
             host.cancel_login(protocol);
         }
-        handle.has_ended.set(protocol.has_ended());
+        if protocol.has_ended() && !handle.has_ended.replace(true) {
+            self.deadlines.unmute();
+            self.deadlines.throttle(now, LEAVE_WAIT_MAX, Duration::ZERO);
+        }
         if !status.is_aborted.get() && (protocol.has_ended() || self.input.has_ended()) {
             self.deadlines.limit_ending(now, protocol.has_ended());
         }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use ::mqtt::server::{Connection, Grant, Host, Origin, Report, Request, Response};
 use ::mqtt::{Error, Reason};
@@ -12,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use queue_types::mqtt::{DELAYED, MqttCommand, home_of, is_session};
 use queue_types::{EntryId, Message, QueueRef, Settlement, StoreId, Target};
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
 use super::handle::Handle;
 use super::{origin, refused};
@@ -22,6 +23,7 @@ use crate::queues::topology;
 
 /// What a message counts toward quotas besides its payload, so that empty messages are not free.
 const MESSAGE_QUOTA_BYTES: usize = 32;
+const TABLE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a connection waits for between its turns.
 #[derive(Default)]
@@ -159,10 +161,17 @@ impl<E: Effects> Host for BrokerHost<'_, E> {
             self.waits.table = Some(Box::pin(async move {
                 if let Err(error) = topology::current(&handle.shard).await {
                     handle.close_with(refused(error));
+                    // A stopping broker fails at once, and a message that is retained but not routed would ask again in the same turn.
+                    handle.shard.effects.clock().sleep(TABLE_RETRY_PAUSE).await;
                 }
             }));
         }
         self.table.is_some() && client.may_publish()
+    }
+
+    /// Without a current table, a publish could not be authorized.
+    fn is_store_blocked(&self) -> bool {
+        self.handle.is_blocked.get() && self.table.is_some() && !self.handle.client.may_publish()
     }
 
     fn authorize_publish(&mut self, topic: &str) -> Result<(), Error> {
