@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::config::queues::QueueProtocol;
 use crate::config::{BrokerConfig, Settings};
 
 /// What the process takes at least beside what is planned: code, metadata, connections.
@@ -30,6 +31,8 @@ const QUEUE_BODIES_PART: u64 = 4;
 /// Unanswered publishes take this part of a shard's memory three times: on their way to stores, to topics, and from other brokers.
 pub(super) const PUBLISH_SHARE: usize = 8;
 const PUBLISH_USES: u64 = 3;
+/// MQTT sessions and retained topics together take this multiple of the memory for queue state.
+const MQTT_STATES: u64 = 3;
 /// The routing table takes this part of one shard's memory, unless a setting says otherwise.
 pub(super) const TOPOLOGY_SHARE: usize = 4;
 
@@ -162,7 +165,10 @@ fn queue_bytes(config: &BrokerConfig, shards: u64, shard_bytes: u64) -> u64 {
     let state = config.chosen_queue_memory_bytes().unwrap_or(shard_bytes / BESIDE_SHARE as u64);
     let topology = config.chosen_topology_memory_bytes().unwrap_or(shard_bytes / TOPOLOGY_SHARE as u64);
     let messages = shard_bytes / QUEUE_BODIES_PART + shard_bytes / PUBLISH_SHARE as u64 * PUBLISH_USES;
-    shards.saturating_mul(state + messages).saturating_add(topology)
+    let has_mqtt =
+        config.queue_listeners().iter().any(|it| !it.is_optional && it.kind.protocol == QueueProtocol::Mqtt);
+    let states = state.saturating_mul(if has_mqtt { 1 + MQTT_STATES } else { 1 });
+    shards.saturating_mul(states.saturating_add(messages)).saturating_add(topology)
 }
 
 /// What all shards together may take beside their memory for data.
@@ -270,6 +276,16 @@ mod tests {
         }
         let refusal = plan(&[amqp, (PER_SHARD, "268435456")], 2, 900).unwrap_err();
         assert!(refusal.contains("queues need 448 MiB, but only 68 MiB"), "{refusal}");
+    }
+
+    #[test]
+    fn an_mqtt_listener_sets_memory_aside_for_sessions() {
+        let mqtt = ("millrace.mqtt.listen", ":1");
+        for (shards, limit_mib) in [(2, 128), (1, 512), (2, 2048), (64, 8192)] {
+            assert!(plan(&[mqtt], shards, limit_mib).is_ok(), "{shards} {limit_mib}");
+        }
+        let refusal = plan(&[mqtt, (PER_SHARD, "268435456")], 2, 900).unwrap_err();
+        assert!(refusal.contains("queues need 640 MiB"), "{refusal}");
     }
 
     #[test]
