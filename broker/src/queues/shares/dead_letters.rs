@@ -156,7 +156,9 @@ impl<E: Effects> Owner<E> {
         for ascending in dead.chunk_by(|a, b| a.0.offsets.end <= b.0.offsets.start) {
             let mut found = Selection { until: if copies { 0 } else { u64::MAX }, ..Selection::default() };
             let wanted = Vec::from_iter(ascending.iter().map(|it| it.0.clone()));
-            self.read(&wanted, (BYTES_MAX, true), &mut found).await.context("cannot read the records")?;
+            self.read(&wanted, (BYTES_MAX, true), false, &mut found)
+                .await
+                .context("cannot read the records")?;
             let (template, some, until) = (template.clone(), ascending.to_vec(), found.until);
             let built = self
                 .decode(found.batches, move |batches| template.letters(&some, batches, until))

@@ -11,6 +11,7 @@ use super::selection::{Selection, expired, overlapping};
 use super::{signed, unsigned};
 use crate::coordination::shares::{Acquired, Acquirer};
 use crate::partitions::brokers::PATIENCE;
+use crate::partitions::read::partitions::with_aborted;
 use crate::partitions::read::read_charged;
 use crate::queues::acquire::{RETRY_PAUSE, in_memory};
 use crate::replicas::Partition;
@@ -80,7 +81,9 @@ impl<E: Effects> Owner<E> {
         let Some(first) = taken.first().map(|it| it.offsets.start) else { return Ok(Taken::default()) };
         self.forget_timed_out(take.member, first);
         let mut selection = Selection::default();
-        let read = self.read(&taken, limit, &mut selection).await;
+        // The records may have been fed or imported under another isolation level.
+        let committed_only = self.options.borrow().committed_only;
+        let read = self.read(&taken, limit, committed_only, &mut selection).await;
         // A feed or a take may have been slow. Redriven records have no size, and no TTL either.
         let mut overdue = Vec::new();
         if self.options.borrow().has_headers {
@@ -107,6 +110,7 @@ impl<E: Effects> Owner<E> {
         &self,
         wanted: &[ShareRecords],
         (max_bytes, min_one): (usize, bool),
+        committed_only: bool,
         into: &mut Selection,
     ) -> Result<(), ReadError> {
         let Some(partition) = self.partition() else { return Ok(()) };
@@ -115,19 +119,25 @@ impl<E: Effects> Owner<E> {
             let Some(next) = overlapping(wanted, into.until..u64::MAX) else { return Ok(()) };
             let (from, is_first) = (into.until.max(next.offsets.start), min_one && into.bytes == 0);
             let left = max_bytes.saturating_sub(into.bytes);
-            if left == 0 && !is_first {
+            let end =
+                if committed_only { partition.last_stable_offset() } else { partition.high_watermark() };
+            if (left == 0 && !is_first) || from >= unsigned(end) {
                 return Ok(());
             }
-            let limits = ReadLimits {
-                max_bytes: READ_BYTES_MIN.max(next.bytes as usize).min(left.max(1)),
-                min_one: true,
-                up_to: partition.high_watermark(),
-            };
+            let read_bytes = READ_BYTES_MIN.max(next.bytes as usize).min(left.max(1));
             let patience = if is_first { Patience::Until(self.now() + RETRY_PAUSE) } else { Patience::None };
             into.until = from;
-            let found =
-                read_charged(&self.shard, &partition.log, signed(from), limits, false, patience).await?;
-            if !into.add(&in_memory(found.parts), wanted, (max_bytes, min_one)) || into.until == from {
+            let read = async |up_to| {
+                let limits = ReadLimits { max_bytes: read_bytes, min_one: true, up_to };
+                read_charged(&self.shard, &partition.log, signed(from), limits, false, patience).await
+            };
+            let (found, aborted) = if committed_only {
+                Box::pin(with_aborted(&partition.log, signed(from), end, read)).await?
+            } else {
+                (read(end).await?, Vec::new())
+            };
+            let fits = into.add(&in_memory(found.parts), wanted, &aborted, (max_bytes, min_one));
+            if !fits || into.until == from {
                 return Ok(());
             }
         }

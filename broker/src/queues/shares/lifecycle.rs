@@ -23,6 +23,8 @@ use crate::queues::topology;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// Keeps a failure from being retried at full speed.
 const FAILURE_PAUSE: Duration = Duration::from_millis(50);
+/// The pause after a store had no memory for a new share-partition.
+const MEMORY_RETRY: Duration = Duration::from_secs(1);
 
 /// The last write to the coordinator.
 #[derive(Debug, Clone, Copy, Default)]
@@ -82,19 +84,32 @@ impl<E: Effects> Owner<E> {
         let mark = mark.filter(|it| it.epoch >= stored.max(1)).unwrap_or(StoreMark { epoch, finished: 0 });
         // The coordinator keeps the window until the store has committed it.
         self.write(ShareState { start: state.start, deliveries: mark.join(window) }, None).await?;
-        self.refresh();
-        let settings = self.options.borrow().settings.clone();
-        let open = ShareOpen {
-            client: self.client.id(),
-            epochs: ShareEpochs { state: mark.epoch, leader },
-            settings: settings.clone(),
-            initial: import(unsigned(state.start), window),
-            log_end: unsigned(
-                self.partition().filter(|_| !self.shared.is_fenced.get())?.log.log_end_offset(),
-            ),
+        let mut has_warned = false;
+        let ledger = loop {
+            self.refresh();
+            let settings = self.options.borrow().settings.clone();
+            let open = ShareOpen {
+                client: self.client.id(),
+                epochs: ShareEpochs { state: mark.epoch, leader },
+                settings: settings.clone(),
+                initial: import(unsigned(state.start), window),
+                log_end: unsigned(
+                    self.partition().filter(|_| !self.shared.is_fenced.get())?.log.log_end_offset(),
+                ),
+            };
+            match call(ShareCommand::Open(open)).await? {
+                TopicOutcome::Share(status, _) => break Ledger::new(status, settings.max_locks),
+                // A new owner for each attempt would write to the coordinator and delay the other partitions of each fetch.
+                TopicOutcome::Unknown if Rc::strong_count(&self.shared) > 1 => {}
+                _ => return None,
+            }
+            if !has_warned && self.shard.failure_lines.next(self.now()).is_some() {
+                has_warned = true;
+                tracing::warn!(group = ?self.key.group, "a share group cannot start on a partition: queue memory limit reached; delete unused share groups or raise millrace.queue.memory.per.shard.bytes");
+            }
+            self.shard.effects.clock().sleep(MEMORY_RETRY).await;
         };
-        let TopicOutcome::Share(status, _) = call(ShareCommand::Open(open)).await? else { return None };
-        self.ledger.replace(Ledger::new(status, settings.max_locks));
+        self.ledger.replace(ledger);
         self.backlog_end.set(self.readable_end(&*self.partition()?));
         self.is_open.set(true);
         self.changed.notify_all();

@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use model::{RawRecord, RecordBatch};
 use queue_types::{QueueHeaders, ShareRecords, Verdict};
+use storage::AbortedTxn;
 
 use super::runs::{parsed, remaining_ms, split_batches};
 use super::unsigned;
@@ -66,7 +67,7 @@ pub(super) struct Selection {
     /// The same bytes as they were read. Each part is contiguous in the log.
     pub(super) parts: Vec<Vec<Bytes>>,
     pub(super) bytes: usize,
-    /// A wanted offset below this one that is in no batch has been deleted.
+    /// A wanted offset below this one that is in no batch has been deleted or aborted.
     pub(super) until: u64,
 }
 
@@ -76,11 +77,12 @@ impl Selection {
         &mut self,
         pieces: &[Bytes],
         wanted: &[ShareRecords],
+        aborted: &[AbortedTxn],
         (max_bytes, min_one): (usize, bool),
     ) -> bool {
         let (batches, mut spans, mut position, mut fits) = (split_batches(pieces), Vec::new(), 0, true);
         for (batch, bytes) in parsed(&batches).zip(&batches) {
-            if !is_void(&batch, &[]) && overlapping(wanted, offsets_of(&batch)).is_some() {
+            if !is_void(&batch, aborted) && overlapping(wanted, offsets_of(&batch)).is_some() {
                 fits = self.bytes + bytes.len() <= max_bytes || (min_one && self.bytes == 0);
                 if !fits {
                     break;

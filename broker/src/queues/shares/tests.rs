@@ -82,7 +82,7 @@ fn each_taken_offset_is_delivered_or_settled() {
         batch(12, 2),
     ];
     let (taken, mut selection) = ([records(0..5), records(8..20)], Selection::default());
-    assert!(!selection.add(&read, &taken, (read[0].len() + read[2].len(), true)));
+    assert!(!selection.add(&read, &taken, &[], (read[0].len() + read[2].len(), true)));
     assert_eq!(selection.parts, [[read[0].clone()], [read[2].clone()]]);
     let (acquired, others) = selection.divide(&taken, &expired(&selection.batches, &taken, 1_005));
     assert_eq!(acquired, [(2..3, 1), (4..5, 1), (10..12, 1)]);

@@ -17,8 +17,8 @@ use runtime::sync::Permit;
 use runtime::{Clock, Effects};
 
 use super::shares::{
-    Acknowledgements, CLOSE, OPEN, acknowledge, add, check_exists, check_readable, keep_session, leader_hint,
-    leave, read_batches, take_session,
+    Acknowledgements, CLOSE, OPEN, PARTITIONS_AT_ONCE, acknowledge, add, check_exists, check_readable,
+    keep_session, leader_hint, leave, read_batches, take_session,
 };
 use crate::coordination::groups::keys_of;
 use crate::coordination::shares::AcknowledgeType;
@@ -89,12 +89,14 @@ pub(crate) async fn handle<E: Effects>(
         })
         .collect();
     let releases = said.values().flatten().flatten().any(|it| it.types.contains(&AcknowledgeType::Release));
+    // A take could overtake a later round, and lock an expired record again that this response then confirms as accepted.
+    let needs_rounds = said.len() > PARTITIONS_AT_ONCE;
     let mut acknowledging = Box::pin(maybe_done(async {
         let _granted = granted;
         acknowledge(shard, context, &sharer, said).await
     }));
     // Released records come first in this very response. Other acknowledgements share a commit with the take.
-    if releases || !shard.image().has_bridges() {
+    if releases || needs_rounds || !shard.image().has_bridges() {
         acknowledging.as_mut().await;
     }
     let fetching = Box::pin(async {

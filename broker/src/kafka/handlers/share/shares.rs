@@ -171,7 +171,7 @@ async fn at_owners<E: Effects, Q: Send + 'static, A: Send + 'static>(
     answers
 }
 
-const PARTITIONS_AT_ONCE: usize = 64;
+pub(super) const PARTITIONS_AT_ONCE: usize = 64;
 
 pub(crate) fn check_exists(image: &MetadataImage, key: PartitionKey) -> Result<(), ErrorCode> {
     let topic = image.topic_by_id(key.topic).ok_or(ErrorCode::UnknownTopicId)?;
