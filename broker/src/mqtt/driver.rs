@@ -113,7 +113,11 @@ impl<E: Effects> Drive<E> for Driver<E> {
         }
         // A client that waits for the socket to close then usually finds its session left.
         let has_ended = protocol.has_ended()
-            && (protocol.is_finished() || status.is_aborted.get() || !self.deadlines.is_muted());
+            && (protocol.is_finished()
+                || status.is_aborted.get()
+                || handle.is_blocked.get()
+                || handle.client.is_lost()
+                || !self.deadlines.is_muted());
         Next { send, receive: may_receive.then(|| self.input.lend()).flatten(), has_ended }
     }
 
