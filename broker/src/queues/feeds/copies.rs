@@ -14,7 +14,7 @@ use crate::partitions::ReadRecords;
 use crate::queues::streams::{each_committed, read_record};
 
 /// The limits on one command. The record that exceeds the bytes is still included.
-const RECORDS_MAX: usize = 2048;
+pub(super) const RECORDS_MAX: usize = 2048;
 const BYTES_MAX: usize = 512 << 10;
 
 /// Where a feed delivers.
@@ -60,6 +60,7 @@ impl Destination {
 pub(super) struct Copier {
     pub(super) feed: Assignment,
     pub(super) unix_ms: i64,
+    pub(super) records_max: usize,
     pub(super) record_bytes_max: usize,
 }
 
@@ -85,7 +86,7 @@ impl Copier {
     pub(super) fn copy(&self, read: ReadRecords, from: Offset) -> io::Result<Copies> {
         let (mut copies, mut bytes) = (Copies::none(from, self.unix_ms), 0);
         copies.next = each_committed(&read.batches, read.aborted, from, &mut |batch, raw| {
-            if bytes >= BYTES_MAX || copies.records.len() >= RECORDS_MAX {
+            if bytes >= BYTES_MAX || copies.records.len() >= self.records_max {
                 return Err(io::ErrorKind::QuotaExceeded.into());
             }
             let (record, headers) = read_record(batch, raw)?;

@@ -12,7 +12,7 @@ use queue_types::{FeedBatch, FeedCommand, StoreId};
 use runtime::sync::Semaphore;
 use runtime::{Clock, Effects, Monotonic};
 
-use super::copies::{Copier, Copies, Destination};
+use super::copies::{Copier, Copies, Destination, RECORDS_MAX};
 use super::supervisor::Assignment;
 use super::{FeedClient, PROBE, retention};
 use crate::partitions::leader_calls::retry_pauses;
@@ -22,6 +22,7 @@ use crate::replicas::{FetchWait, Partition};
 use crate::shard::services::ShardServices;
 
 const READ_BYTES: u32 = 256 << 10;
+const RETRY_READ_BYTES: u32 = 4 << 10;
 /// The commands that a shard prepares or has in flight for one store. An unavailable store holds up only its own feeds.
 const COMMANDS_PER_STORE: usize = 2;
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
@@ -35,13 +36,18 @@ struct Feeder<'a, E: Effects> {
     store: FeedClient<E>,
     /// The store's committed cursor, unless it has none.
     cursor: Option<Offset>,
+    /// The log end when this task started, until the cursor has been checked against it. New records may hide a loss later.
+    first_end: &'a mut Option<Offset>,
+    /// A queue may be full for hours, so a retry offers only one record.
+    was_refused: bool,
     next_retention: Monotonic,
 }
 
 /// Feed until the future is dropped or the broker stops.
 pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>, feed: Assignment) {
+    let mut first_end = end_as_leader(&shard, &feed).await;
     while !shard.stopping() {
-        if let Err(error) = Box::pin(connect_and_feed(&shard, &feed)).await {
+        if let Err(error) = Box::pin(connect_and_feed(&shard, &feed, &mut first_end)).await {
             // A change of the leader causes errors too, and ends this task during the pause.
             shard.effects.clock().sleep(FAILURE_PAUSE).await;
             warn_limited(
@@ -51,6 +57,19 @@ pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>, feed: Assignmen
             );
         }
     }
+}
+
+/// Wait until the partition is led here, and return its log end, unless the log is damaged.
+async fn end_as_leader<E: Effects>(shard: &Rc<ShardServices<E>>, feed: &Assignment) -> Option<Offset> {
+    let (key, mut next_pause) = (feed.key, retry_pauses());
+    while !shard.stopping() {
+        shard.replicas.opened(std::iter::once((key.topic, key.partition))).await;
+        if let Ok(partition) = shard.replicas.led(key.topic, key.partition, feed.epoch) {
+            return partition.log.offline().is_none().then(|| partition.log.log_end_offset());
+        }
+        shard.effects.clock().sleep(next_pause()).await;
+    }
+    None
 }
 
 fn warn_limited<E: Effects>(shard: &ShardServices<E>, feed: &Assignment, what: &str) {
@@ -65,12 +84,16 @@ impl Assignment {
     }
 }
 
-async fn connect_and_feed<E: Effects>(shard: &Rc<ShardServices<E>>, feed: &Assignment) -> anyhow::Result<()> {
+async fn connect_and_feed<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    feed: &Assignment,
+    first_end: &mut Option<Offset>,
+) -> anyhow::Result<()> {
     let (clock, key) = (shard.effects.clock(), feed.key);
     let store = FeedClient::connect(shard, key, feed.to.queue()).await?;
-    shard.replicas.opened(std::iter::once((key.topic, key.partition))).await;
     let cursor = store.cursor_after(PROBE).await?.map(Offset);
-    let mut feeder = Feeder { shard, feed, store, cursor, next_retention: clock.now() };
+    let mut feeder =
+        Feeder { shard, feed, store, cursor, first_end, was_refused: false, next_retention: clock.now() };
     let mut next_pause = retry_pauses();
     while !shard.stopping() {
         match feeder.step().await? {
@@ -85,17 +108,20 @@ impl<E: Effects> Feeder<'_, E> {
     /// Send the next records, or wait for some. Returns false if that has to be tried again after a pause.
     async fn step(&mut self) -> anyhow::Result<bool> {
         let (replicas, key) = (&self.shard.replicas, self.feed.key);
-        // The lease is checked after the cursor was read. So the cursor does not come from a later leader.
-        let Ok(partition) = replicas.led_with_lease(key.topic, key.partition, self.feed.epoch) else {
-            return Ok(false);
-        };
+        let Some(partition) = self.led() else { return Ok(false) };
+        let (start, end) = (partition.log.log_start_offset(), partition.log.log_end_offset());
+        let (from, known_end) =
+            (self.cursor.unwrap_or(start), self.first_end.unwrap_or(end).min(end).max(start));
+        if from > known_end {
+            drop(partition);
+            return self.rewind(from, known_end).await;
+        }
+        *self.first_end = None;
         if self.shard.effects.clock().now() >= self.next_retention {
             self.apply_retention(&partition);
         }
-        let (start, end) = (partition.log.log_start_offset(), partition.log.log_end_offset());
-        let from = self.cursor.unwrap_or(start);
-        if !(start..=end).contains(&from) {
-            return self.resume_inside(&partition, from).await;
+        if from < start {
+            return self.move_cursor(from, start, "records were deleted before they were delivered").await;
         }
         if from >= partition.last_stable_offset() {
             let more = Rc::new(FetchWait::default());
@@ -109,7 +135,14 @@ impl<E: Effects> Feeder<'_, E> {
         let turns = self.turns();
         let _turn = turns.acquire(1).await;
         let copies = self.read(from).await?;
-        Ok(copies.next != from && self.append(from, copies).await?)
+        // A read follows a change of the leader. The new one would take a cursor beyond its first log end for a loss.
+        let is_own = self.led().is_some_and(|it| copies.next <= it.log.log_end_offset());
+        Ok(is_own && copies.next != from && self.append(from, copies).await?)
+    }
+
+    fn led(&self) -> Option<Rc<Partition<E>>> {
+        let Assignment { key, epoch, .. } = *self.feed;
+        self.shard.replicas.led_with_lease(key.topic, key.partition, epoch).ok()
     }
 
     fn turns(&self) -> Rc<Semaphore> {
@@ -120,13 +153,15 @@ impl<E: Effects> Feeder<'_, E> {
 
     async fn read(&self, from: Offset) -> anyhow::Result<Copies> {
         let (shard, clock) = (self.shard, self.shard.effects.clock());
-        let wanted =
-            ReadFrom { key: self.feed.key, offset: from, max_bytes: READ_BYTES, committed_only: true };
+        let (max_bytes, records_max) =
+            if self.was_refused { (RETRY_READ_BYTES, 1) } else { (READ_BYTES, RECORDS_MAX) };
+        let wanted = ReadFrom { key: self.feed.key, offset: from, max_bytes, committed_only: true };
         let found = read(shard, wanted, clock.now())
             .await
             .map_err(|code| anyhow!("reading offset {from}: {code}"))?;
         let record_bytes_max = streams::record_bytes_max(&shard.config());
-        let copier = Copier { feed: self.feed.clone(), unix_ms: clock.unix_ms(), record_bytes_max };
+        let copier =
+            Copier { feed: self.feed.clone(), unix_ms: clock.unix_ms(), records_max, record_bytes_max };
         let copies = match streams::is_cheap(&found.batches) {
             true => copier.copy(found, from),
             false => shard.effects.compute(move || copier.copy(found, from)).await?,
@@ -151,21 +186,30 @@ impl<E: Effects> Feeder<'_, E> {
                 "the record at offset {offset} is too large for a queue, and is not delivered"
             ));
         }
-        Ok(self.cursor.is_some_and(|cursor| cursor != from))
+        self.was_refused = self.cursor.is_none_or(|cursor| cursor == from);
+        Ok(!self.was_refused)
     }
 
-    /// Move a cursor that is outside the log, after records were deleted on request or lost in an unclean election.
-    async fn resume_inside(&mut self, partition: &Partition<E>, cursor: Offset) -> anyhow::Result<bool> {
-        let (log, start) = (&partition.log, partition.log.log_start_offset());
-        let (next, what) = if cursor < start {
-            (start, "records were deleted before they were delivered")
-        } else {
-            let own = log.epochs().into_iter().find(|(epoch, _)| *epoch == self.feed.epoch);
-            (
-                own.map_or(log.log_end_offset(), |(_, first)| first.max(start)),
-                "the log has lost records that were delivered",
-            )
-        };
+    /// Move the cursor back after an unclean election, or a power cut with `durability=kafka`.
+    async fn rewind(&mut self, cursor: Offset, end: Offset) -> anyhow::Result<bool> {
+        // The cursor may be that of a newer leader. This broker then hears of it, or loses its lease, within one session.
+        let key = self.feed.key;
+        let replicas = self
+            .shard
+            .image()
+            .topic_by_id(key.topic)
+            .and_then(|it| Some(it.partition(key.partition)?.replicas.len()));
+        if replicas != Some(1) {
+            self.shard.effects.clock().sleep(self.shard.config().broker_session()).await;
+        }
+        // A damaged log may get its records back.
+        if self.led().is_none_or(|it| it.log.offline().is_some()) {
+            return Ok(false);
+        }
+        self.move_cursor(cursor, end, "the log has lost records that were delivered").await
+    }
+
+    async fn move_cursor(&mut self, cursor: Offset, next: Offset, what: &str) -> anyhow::Result<bool> {
         let has_moved = self.append(cursor, Copies::none(next, self.shard.effects.clock().unix_ms())).await?;
         if self.cursor == Some(next) {
             self.feed.warn(&format!("{what}; continuing at offset {next} instead of {cursor}"));
@@ -177,7 +221,7 @@ impl<E: Effects> Feeder<'_, E> {
         let shard = self.shard;
         self.next_retention = shard.effects.clock().now() + shard.config().retention_check_interval();
         if self.feed.to.queue().is_none()
-            && let Some(cursor) = self.cursor.filter(|cursor| *cursor <= partition.log.log_end_offset())
+            && let Some(cursor) = self.cursor
             && let Some(topic) = shard.image().topic_by_id(self.feed.key.topic)
         {
             // In a task of its own, so that it is not cancelled halfway and delays no record.
