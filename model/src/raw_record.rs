@@ -23,6 +23,7 @@ pub struct RawRecord<'a> {
 
 impl<'a> RawRecord<'a> {
     /// Its value, and its headers up to the first malformed one. Nothing is allocated, however many there are.
+    /// A header name that is not UTF-8 becomes the replacement character.
     ///
     /// # Errors
     /// The record ends before its headers.
@@ -33,7 +34,7 @@ impl<'a> RawRecord<'a> {
         let mut rest = self.rest;
         let (_offset_delta, _key, value) = (varint(&mut rest)?, nullable(&mut rest)?, nullable(&mut rest)?);
         let headers = (0..varint(&mut rest)?).map_while(move |_| {
-            let key = str::from_utf8(nullable(&mut rest).ok()??).ok()?;
+            let key = str::from_utf8(nullable(&mut rest).ok()??).unwrap_or("\u{fffd}");
             Some(RecordHeader { key, value: nullable(&mut rest).ok()? })
         });
         Ok((value, headers))
@@ -105,5 +106,13 @@ mod tests {
         for cut in 0..batch.records().len() {
             assert!(raw_records(&batch.records()[..cut], 2).any(|record| record.is_err()), "{cut}");
         }
+    }
+
+    #[test]
+    fn a_header_name_that_is_not_utf8_hides_no_later_header() {
+        let bytes = [24, 0, 0, 0, 1, 1, 4, 2, 0xff, 1, 2, b'a', 1];
+        let record = raw_records(&bytes, 1).next().unwrap().unwrap();
+        let names: Vec<_> = record.value_and_headers().unwrap().1.map(|header| header.key).collect();
+        assert_eq!(names, ["\u{fffd}", "a"]);
     }
 }
