@@ -13,6 +13,7 @@ use super::mqtt_link::Link;
 use super::traffic::{self, Arrival, Message};
 use super::{BURST_MAX, REST_MS, Sink, Source};
 use crate::cluster::clients::Client;
+use crate::cluster::oracle::Promise;
 use crate::cluster::queues::plan::pick;
 use crate::cluster::queues::socket::{LIVENESS_INTERVAL, any_broker};
 use crate::cluster::queues::{report, rest};
@@ -109,6 +110,7 @@ impl Inbox {
     ) -> Option<(Publish<'a>, Message)> {
         if let Packet::PubRel(ack) = packet {
             self.0.remove(&ack.id);
+            client.stage.oracle.promises.give(Promise::Commit);
             link.send(&Packet::PubComp(ack.id.into()));
             return None;
         }

@@ -23,13 +23,14 @@ const DISCONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn visit(client: &mut Client) -> Option<()> {
     let (key, brokers) = (traffic::new_key(client), [any_broker(client), any_broker(client)]);
-    let delay_s = u32::from(client.rng.u8(0..4) == 0 && !client.stage.is_healed());
+    let delay_s = u32::from(client.rng.u8(0..3) == 0 && !client.stage.is_healed());
+    let expiry_s = delay_s.max(client.rng.u32(0..=1));
     let message = traffic::draw(client, Source::Visitor, key, |it| {
         (it.delay_ms, it.ttl_ms) = (u64::from(delay_s) * 1_000, None)
     });
     let (id, topic, payload) = (format!("visitor-{key}"), message.mqtt_topic(), message.body());
     let [delay, expiry] =
-        [Property::WillDelay(delay_s), Property::SessionExpiry(delay_s)].map(|it| Property::list(&[it]));
+        [Property::WillDelay(delay_s), Property::SessionExpiry(expiry_s)].map(|it| Property::list(&[it]));
     let will = Some(Will {
         qos: 2,
         retain: false,
@@ -48,6 +49,10 @@ pub(super) async fn visit(client: &mut Client) -> Option<()> {
             let successor = Link::open(client, brokers[1], connect).await?;
             assert!(!successor.is_resumed, "a clean start has resumed a session");
             link.until_closed("a takeover").await;
+        }
+        // The delay starts now, unless a fault has ended the connection earlier.
+        _ if client.stage.was_calm(link.opened_at) => {
+            traffic::update(client, message.number, |it| it.sent_at = client.now())
         }
         _ => {}
     }
@@ -73,7 +78,8 @@ async fn listen(client: &mut Client, link: &mut Link) -> Option<()> {
     let mut retained: BTreeMap<_, _> = confirmed(client, |it| it.retain.then_some((it.key, it.number)));
     link.subscribe(FILTER, qos).await?;
     let subscribed_at = client.now();
-    rest(client, REST_MS).await;
+    let stay_ms = if client.rng.bool() { REST_MS } else { 10 };
+    rest(client, stay_ms).await;
     let mut live: BTreeSet<_> = confirmed(client, |it| {
         let is_published = it.source != Source::Visitor && it.sent_at > subscribed_at && it.is_plain();
         (qos > 0 && is_published && it.goes_to(Sink::Session { qos })).then_some(it.number)

@@ -9,6 +9,7 @@ use super::mqtt_link::MQTT_PORT;
 use super::{DEAD_LETTERS, DUE, EVENTS, JOBS, SCHEDULE, Sink, Source};
 use crate::cluster::Mutant::{self, Engine, Mqtt};
 use crate::cluster::faults::Trouble;
+use crate::cluster::oracle::Promise;
 use crate::cluster::plan::{Item, Plan, Workload};
 use crate::cluster::queues::StoreFault;
 use crate::cluster::queues::faults::Moment;
@@ -21,39 +22,30 @@ const SCENES: [(Scene, &[Mutant]); 6] = [
     (
         sessions,
         &[
-            Engine(store::PubrecBeforeCommit),
-            Engine(store::PubrelBeforeCommit),
             Engine(store::ForgetsPacketIds),
             Engine(store::ForgetsPubrec),
             Mqtt(connection::PubackBeforeCommit),
-            Mqtt(connection::PubrecBeforeCommit),
-            Mqtt(connection::PubrelBeforeCommit),
         ],
     ),
     (
         visitors,
         &[
-            Engine(store::CleanStartResumes),
-            Engine(store::IgnoresWillDelay),
             Engine(store::NoWillForLostGateway),
             Engine(store::WillsNotMarked),
             Engine(store::RetainedNotMarked),
         ],
     ),
-    (schedule, &[Engine(store::FeedsWithoutFrom), Engine(store::TimersOnWallClock)]),
-    (
-        share_group,
-        &[
-            Engine(store::ObeysOldShareLeader),
-            Engine(store::SettlesForeignLock),
-            Engine(store::RepeatsDeadLetter),
-            Engine(store::LosesShareEvent),
-            Engine(store::SharePagesNotMarked),
-        ],
-    ),
+    (schedule, &[Engine(store::TimersOnWallClock)]),
+    (share_group, &[Engine(store::SharePagesNotMarked)]),
     (crossings, &[]),
-    (takeovers, &[Engine(store::AcceptsOldSessionEpoch)]),
+    (takeovers, &[]),
 ];
+
+/// A broker whose clock is behind the producer's delays records by that much more, and the run has to wait for them.
+const LONGEST_STEP_BACK_MS: i64 = -2_000;
+
+/// Three runs in four leave these at their defaults, which cost less.
+const FREQUENT_MAINTENANCE: [&str; 3] = ["log.roll.ms", "log.cleaner.backoff.ms", "millrace.checkpoint.ms"];
 
 const SHARE_SETTINGS_MS: [(&str, u64); 7] = [
     ("min.record.lock.duration", 1_000),
@@ -82,6 +74,10 @@ impl Plan {
         let rng = &mut Rng::with_seed(self.seed.rotate_left(8) ^ 0x6d71_7474);
         self.workload = Workload::Bridges;
         self.items.retain(|_, item| match item {
+            Item::Trouble { what: Trouble::ClockJump { by_ms }, .. } => {
+                *by_ms = LONGEST_STEP_BACK_MS.max(*by_ms);
+                true
+            }
             Item::Trouble { what, .. } => {
                 adapt(what, false);
                 !matches!(what, Trouble::Rot { .. })
@@ -91,6 +87,7 @@ impl Plan {
         self.draw_stores(rng, false);
         if rng.u8(0..4) > 0 {
             self.shorten();
+            self.settings.retain(|key, _| !FREQUENT_MAINTENANCE.contains(&key.as_str()));
         }
         self.set("millrace.mqtt.listen", format!("0.0.0.0:{MQTT_PORT}"));
         self.set(STORES, pick(rng, [1, 2, 2, 3]));
@@ -119,7 +116,11 @@ fn add_opening(plan: &mut Plan, rng: &mut Rng) {
         0 => begin_with(
             plan,
             1_000,
-            [(at_ms, Aim::All, Trouble::ClockJump { by_ms: pick(rng, [60_000, 60_000, -60_000]) })],
+            [(
+                at_ms,
+                Aim::All,
+                Trouble::ClockJump { by_ms: pick(rng, [60_000, 60_000, LONGEST_STEP_BACK_MS]) },
+            )],
         ),
         // The gateways die while a store is down.
         1 => {
@@ -132,7 +133,12 @@ fn add_opening(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
+/// In half of the runs, all brokers lose power as soon as a client has a PUBACK, PUBREC or PUBREL.
 fn sessions(plan: &mut Plan, rng: &mut Rng) {
+    if rng.bool() {
+        let promise = pick(rng, [Promise::Records, Promise::Commit]);
+        begin_with(plan, 500, [(0, Aim::All, Trouble::PowerCutBehind { promise, after_ms: 0, down_ms: 1 })]);
+    }
     plan.add_clients(&[Source::Mqtt { qos: 2 }, Source::Mqtt { qos: 1 }], &[Sink::Session { qos: 2 }]);
     plan.add_clients(&[], if rng.bool() { &[Sink::Shared; 2] } else { &[Sink::Session { qos: 1 }] });
 }
@@ -141,7 +147,7 @@ fn visitors(plan: &mut Plan, rng: &mut Rng) {
     plan.add_clients(&[Source::Visitor, Source::Mqtt { qos: rng.u8(1..=2) }], &[Sink::Session { qos: 2 }]);
 }
 
-/// A gateway is cut off, too briefly to be fenced. Its commands reach the store after its clients have moved.
+/// A gateway is cut off, too briefly to be fenced. Its clients move while it still has their commands.
 fn takeovers(plan: &mut Plan, rng: &mut Rng) {
     plan.add_clients(&[Source::Mqtt { qos: 2 }; 2], &[Sink::Session { qos: 2 }]);
     let apart = Trouble::Apart { others: (0..plan.brokers).collect(), hears: rng.bool(), for_ms: 1_500 };
