@@ -1,7 +1,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use model::{Offset, RecordBatchBuilder, RecordHeader};
+use model::{Offset, RecordBatchBuilder};
 use queue_types::{
     QueueHeaders, ShareOp, ShareRecords, ShareReply, ShareStatus, ShareTake, ShareWork, Verdict,
 };
@@ -14,12 +14,7 @@ use crate::coordination::shares::StoreMark;
 /// A batch with timestamp 1,000, whose records have these values of one header.
 fn with_header(base: i64, key: &str, values: impl Iterator<Item = usize>) -> Bytes {
     let add = |batch: RecordBatchBuilder, value: usize| {
-        batch.record_with_headers(
-            1_000,
-            None,
-            None,
-            &[RecordHeader { key, value: Some(value.to_string().as_bytes()) }],
-        )
+        batch.record_with_headers(1_000, None, None, &[(key, Some(value.to_string().as_bytes()))])
     };
     values.fold(RecordBatchBuilder::new(Offset(base)), add).build()
 }
