@@ -8,7 +8,7 @@ x-broker: &broker
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 1m
-  # Without a limit, each broker would size itself for the whole machine.
+  # Without a limit, each broker would size itself for the whole machine. With more than 16 cores, raise it or set MILLRACE_CORES.
   mem_limit: 1g
   read_only: true
   cap_drop: [ALL]
