@@ -16,6 +16,8 @@ pub(crate) enum FeedChange {
     Cancel(u64),
     /// The copy of this offset has left the queue.
     Routed(u64),
+    /// A record without a delay waits until this store time.
+    Undelayed(u64),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -29,8 +31,7 @@ pub(crate) struct Feed {
     /// The store time that was chosen for some recent due times of the sender.
     #[serde(skip)]
     pub(crate) recent: BTreeMap<i64, u64>,
-    /// The store time that was chosen for the last record without a delay.
-    #[serde(skip)]
+    /// Records without a delay wait until this store time, so that they keep their order under the next leader too.
     pub(crate) undelayed: u64,
 }
 
@@ -58,6 +59,7 @@ impl Feed {
                 self.cancelled.remove(span(offset, 1))
             }
             FeedChange::Routed(offset) => self.waiting.remove(span(offset, 1)),
+            FeedChange::Undelayed(time) => self.undelayed = time,
         }
     }
 

@@ -168,7 +168,9 @@ impl Visit<'_> {
             let mut due = feed.in_order(due_unix_ms, now.saturating_add(delay_ms));
             if delay_ms == 0 {
                 due = due.max(feed.undelayed);
-                feed.undelayed = due;
+                if due > now.max(feed.undelayed) {
+                    self.change_feed(FeedChange::Undelayed(due));
+                }
             }
             self.delay(entry, due - now);
         }
