@@ -24,12 +24,17 @@ const SCENES: [(Scene, &[Mutant]); 6] = [
         &[
             Engine(store::ForgetsPacketIds),
             Engine(store::ForgetsPubrec),
+            Engine(store::PubrecBeforeCommit),
             Mqtt(connection::PubackBeforeCommit),
+            Mqtt(connection::PubrecBeforeCommit),
+            Mqtt(connection::PubrelBeforeCommit),
         ],
     ),
     (
         visitors,
         &[
+            Engine(store::CleanStartResumes),
+            Engine(store::IgnoresWillDelay),
             Engine(store::NoWillForLostGateway),
             Engine(store::WillsNotMarked),
             Engine(store::RetainedNotMarked),
