@@ -6,7 +6,7 @@
   qos1-clean  the same with clean sessions
   qos2        like qos1
   latency     publish to delivery at 1,000 messages/s, at QoS 0 and at QoS 1 with persistent sessions
-  idle        memory for 100,000 connections with a subscription each, or as many as the limit on open files allows
+  idle        memory for 25,000 connections with a subscription each, or as many as the limit on open files allows
 
 The brokers share one core and loadgen has the other. Mosquitto drops a client's messages beyond 1,000, hence the 900. It runs with
 TCP_NODELAY, and with 1,000 messages in flight instead of 20. Cells are medians with their ranges.
@@ -113,7 +113,8 @@ def main() -> None:
                     table.compare(label, {broker.name: flow(broker, load, options.seconds) for broker in brokers})
                     brokers.reverse()
         if "idle" in options.only:
-            table.compare("idle", {broker.name: idle(broker, min(100_000, files * 9 // 10)) for broker in brokers})
+            # One address has about 28,000 client ports, and Millrace gives connections half of its open files.
+            table.compare("idle", {broker.name: idle(broker, min(25_000, files * 45 // 100)) for broker in brokers})
 
 
 if __name__ == "__main__":
