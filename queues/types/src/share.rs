@@ -125,6 +125,9 @@ pub enum ShareOp {
     /// The dead letters for the first of those offsets, in their order. Each is appended to the dead-letter topic once, and `None` skips
     /// a record. `Refused` at the first offset that is not the next dead one, so a repeat does no harm.
     DeadLetters(Vec<(u64, Option<Message>)>),
+    /// Feed records without headers that the owner has already delivered, and lock them for their member. The owner observes the limit on
+    /// locks. `Refused` only if the feed does not start at the cursor or is out of order. `LockLimit` if no locks are free afterwards.
+    FeedLocked { member: u64, feed: ShareFeed },
 }
 
 /// A request about one share-partition. Each may get `Unknown`, and the first two `Fenced`.
@@ -160,6 +163,8 @@ pub enum ShareReply {
     /// In ascending order, with adjacent runs merged. All have the same priority.
     Taken(Vec<ShareRecords>),
     Dead(Vec<(ShareRecords, DeathReason)>),
+    /// Done, but the owner must not send another [`ShareOp::FeedLocked`] until a take gets records.
+    LockLimit,
 }
 
 /// A share-partition after a command. Its lag is `unfinished` plus the records from `cursor` on.

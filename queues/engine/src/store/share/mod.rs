@@ -157,6 +157,7 @@ impl Visit<'_> {
             ShareOp::Configure(ref settings) => self.configure(settings),
             ShareOp::Trim(log_start) => self.move_log_start(log_start),
             ShareOp::Feed(ref feed) => return self.feed_runs(feed),
+            ShareOp::FeedLocked { member, ref feed } => return self.feed_locked(member, feed),
             ShareOp::Settle { member, ref ranges } => return self.settle_ranges(member, ranges),
             ShareOp::SettleAll { member, verdict } => {
                 self.settle_where(verdict, &|lock| lock.member == member)

@@ -2,11 +2,12 @@
 
 use std::task::Poll;
 
-use queue_types::{DeathReason, ShareRecords, ShareTake};
+use queue_types::{DeathReason, ShareFeed, ShareRecords, ShareReply, ShareTake};
 
-use super::intake::RUNS_UNDER_PRESSURE;
-use crate::state::entry::Entry;
-use crate::state::offsets::span;
+use super::intake::{RUNS_UNDER_PRESSURE, is_in_order};
+use crate::clock::NEVER;
+use crate::state::entry::{Entry, Expiry};
+use crate::state::offsets::{joined, span};
 use crate::state::queue::Change;
 use crate::state::share::{Lock, ShareChange};
 use crate::store::context::Pressure;
@@ -73,6 +74,20 @@ impl Visit<'_> {
         // The time is rounded down, so the extra millisecond keeps the lock from ending early.
         let until = self.share().settings.lock_ms.saturating_add(self.cx.now.time + 1);
         self.change_share(ShareChange::Lock(Lock { run, member, until }));
+    }
+
+    pub(super) fn feed_locked(&mut self, member: u64, feed: &ShareFeed) -> ShareReply {
+        if feed.from != self.share().cursor || !is_in_order(feed) {
+            return ShareReply::Refused;
+        }
+        let runs = feed.runs.iter().filter(|run| run.count > 0);
+        self.change_share(ShareChange::Fed(feed.to, joined(runs.clone().map(|run| (run.first, run.count)))));
+        let delivered =
+            Entry { expiry: Expiry::new(NEVER), failures: 1, redelivered: true, ..Entry::default() };
+        for run in runs {
+            self.lock(Entry { offset: run.first, payload: run.count, bytes: run.bytes, ..delivered }, member);
+        }
+        if self.free_locks() == 0 { ShareReply::LockLimit } else { ShareReply::Done }
     }
 
     pub(super) fn take_runs(&mut self, mut take: ShareTake) -> Vec<ShareRecords> {

@@ -70,6 +70,20 @@ fn a_step_without_effect_writes_nothing() {
 }
 
 #[test]
+fn records_that_are_fed_locked_belong_to_their_member() {
+    let locked = |first, count| {
+        let ShareOp::Feed(feed) = feed(first, count) else { unreachable!() };
+        ShareOp::FeedLocked { member: 1, feed }
+    };
+    let mut it = opened();
+    assert_eq!(it.step(&[feed(0, 1), locked(1, 4)]), ShareReply::Done);
+    assert_eq!(it.step(&[locked(1, 4)]), ShareReply::Refused);
+    assert_eq!(it.step(&[take(2, 9)]), taken(0..1, 1));
+    assert_eq!(it.step(&[settle_all(Verdict::Release), take(2, 9)]), taken(1..5, 2));
+    assert_eq!(it.step(&[locked(5, 1995)]), ShareReply::LockLimit);
+}
+
+#[test]
 fn returned_records_go_first_and_alone_in_their_last_attempt() {
     let mut it = opened();
     assert_eq!(it.step(&[feed(0, 1), feed(1, 9), take(1, 2)]), taken(0..2, 1));
