@@ -1,12 +1,13 @@
 """Measures share groups beside Apache Kafka 4.4, and delayed records. Writes shares.md.
 
-  drain     a group drains 4 partitions of 100-byte records: 4 or 16 members that fetch 500 records, and 16 that fetch 10
+  drain     a group drains 4 partitions of 100-byte records: 4 or 16 members that fetch 500 records, and 16 that fetch 10. Fetches are limited
+            to 64 KiB, which suits Kafka, and in one row to 50 MiB, the default of its consumer
   latency   produce to delivery at 1,000 and at 50,000 records/s, with 4 members
   lateness  how late records arrive at 10,000/s with random delays of 4 to 8 s, by header and through a schedule topic
   delayed   memory for 10 million records with random delays, in the same two ways
 
 The brokers share one core and loadgen has the other. Millrace syncs each record and acknowledgement. Kafka runs with its defaults,
-which sync nothing, and as "kafka-fsync" with log.flush.interval.messages=1. Each row first runs unmeasured, to warm up the JVM.
+which sync nothing, and as "kafka-fsync" with log.flush.interval.messages=1. Unmeasured runs warm up the JVM.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
@@ -22,8 +23,8 @@ from paired import Build, Table, benchmark, parse_timed, parser_for
 from queue_rows import LATENCY, RATE, titled
 
 NAMES = ["drain", "latency", "lateness", "delayed"]
-# Members, records in a fetch, records in a batch, and records in all.
-DRAINS = [(4, 500, 100, 3_000_000), (16, 500, 100, 3_000_000), (16, 10, 10, 200_000)]
+# Members, records and KiB in a fetch, records in a batch, records in all, and unmeasured runs. The JVM speeds up over some 30,000 fetches.
+DRAINS = [(16, 10, 64, 10, 50_000, 6), (4, 500, 64, 100, 1_000_000, 3), (16, 500, 64, 100, 1_000_000, 0), (4, 500, 51_200, 100, 500_000, 1)]
 DELAYED = 10_000_000
 TOPIC_NUMBERS = itertools.count()
 
@@ -47,16 +48,16 @@ def share(broker: Broker, *arguments: object) -> Figures:
 
 
 def drain(brokers: list[Broker], table: Table, repeats: int) -> None:
-    for members, fetched, batch, count in DRAINS:
+    for members, fetched, kib, batch, count, warmups in DRAINS:
         records = {broker: ["--topic", new_topic(broker), "--messages", count] for broker in brokers}
         for broker in brokers:
             share(broker, *records[broker], "--only=publish", "--batch", batch)
         brokers[0].tools.rest()
-        load = ["--only=consume", "--members", members, "--max-records", fetched]
-        for repeat in range(-2, repeats):
+        load = ["--only=consume", "--members", members, "--max-records", fetched, "--max-bytes", kib << 10]
+        for repeat in range(-warmups, repeats):
             results = {broker.name: titled(share(broker, *records[broker], *load), RATE) for broker in brokers}
             if repeat >= 0:
-                table.compare(f"drain ({members} members, {fetched} records)", results)
+                table.compare(f"drain ({members} members, {fetched} records, {kib:,} KiB)", results)
             brokers.reverse()
 
 
@@ -91,7 +92,11 @@ def delayed(broker: Build, way: str) -> Figures:
         seconds = time.monotonic() - started
         # Gauges are updated once a second.
         time.sleep(1.5)
-        return {"added per second": DELAYED / seconds, "queue memory, MB": broker.metric("millrace_queue_memory_bytes") / 1e6,
+        with_cache = broker.metric("millrace_queue_memory_bytes")
+        # A store caches what it wrote for up to 10 s.
+        time.sleep(11)
+        return {"added per second": DELAYED / seconds, "queue memory after the load, MB": with_cache / 1e6,
+                "queue memory at rest, MB": broker.metric("millrace_queue_memory_bytes") / 1e6,
                 "growth of resident memory, MB": (broker.resident_bytes() - before) / 1e6}
 
 

@@ -64,7 +64,7 @@ impl Member {
             .with_member_id(Some(id))
             .with_max_wait_ms(500)
             .with_min_bytes(1)
-            .with_max_bytes(50 << 20)
+            .with_max_bytes(options.max_bytes)
             .with_max_records(options.max_records)
             .with_batch_size(options.max_records);
         Self { control, heartbeat, fetch }

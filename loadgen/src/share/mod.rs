@@ -40,6 +40,9 @@ pub(crate) struct Options {
     /// The records that a member asks for in one fetch.
     #[arg(long, default_value_t = 500, value_parser = value_parser!(i32).range(1..))]
     max_records: i32,
+    /// The bytes that a member asks for in one fetch. The default is that of Kafka's consumer.
+    #[arg(long, default_value_t = 50 << 20, value_parser = value_parser!(i32).range(1..))]
+    max_bytes: i32,
     /// Bytes in each value.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(16..=1 << 20))]
     size: u32,
