@@ -120,6 +120,13 @@ groups:
         annotations:
           summary: "queue {{ $labels.queue }} in {{ $labels.vhost }} grows and has no consumers"
           description: "Its consumers are down, or it is a dead-letter queue."
+      - alert: MillraceFeedBehind
+        expr: min_over_time(millrace_feed_due[15m]) > 1000 or min_over_time(millrace_feed_unread[15m]) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "records of topic {{ $labels.topic }} reach their target late or not at all"
+          description: "The target is missing, unavailable or full, or it refuses the records."
       - alert: MillraceDeadLettersStuck
         expr: min_over_time(millrace_queue_transferring[15m]) > 0
         for: 15m

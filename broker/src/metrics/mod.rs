@@ -21,7 +21,7 @@ mod thread_clock;
 pub use client_stats::{GroupLag, Sample};
 pub use cluster_stats::{ClusterStats, FollowerStats, ReplicationStats};
 pub use latency_histogram::LatencyHistogram;
-pub(crate) use queues::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics};
+pub(crate) use queues::{AmqpCounters, FeedMetrics, FeedSize, MqttCounters, NamedQueue, QueueMetrics};
 pub use render::{TOPICS_MAX, render_metrics};
 pub use server::{AdminServer, Readiness};
 pub use shard_stats::{

@@ -1,6 +1,7 @@
-//! The statistics of queues, stores, AMQP and MQTT, and their rendering.
+//! The statistics of queues, stores, feeds, AMQP and MQTT, and their rendering.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use queue_types::QueueStats;
@@ -44,6 +45,24 @@ pub(crate) struct MqttCounters {
     pub(crate) skipped: Cell<u64>,
 }
 
+/// The feeders of a shard, and the feeds in its stores.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FeedMetrics {
+    pub(crate) connecting: u64,
+    pub(crate) errors: u64,
+    pub(crate) skipped: u64,
+    /// At most `millrace.metrics.queues.max`.
+    pub(crate) topics: Arc<[(Arc<str>, FeedSize)]>,
+}
+
+/// [`OF_FEEDS`] describes the fields.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct FeedSize {
+    pub(crate) unread: u64,
+    pub(crate) delayed: u64,
+    pub(crate) due: u64,
+}
+
 /// What one shard publishes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct QueueMetrics {
@@ -61,6 +80,11 @@ pub(crate) struct QueueMetrics {
     /// Only shard 0 reports the routing table.
     pub(crate) topology_bytes: u64,
     pub(crate) topology_budget_bytes: u64,
+    pub(crate) transfers: u64,
+    pub(crate) clock_steps: u64,
+    pub(crate) feed_routed: u64,
+    pub(crate) feed_dropped: u64,
+    pub(crate) feeds: FeedMetrics,
     pub(crate) totals: QueueStats,
     /// At most `millrace.metrics.queues.max`.
     pub(crate) named: Arc<[NamedQueue]>,
@@ -120,6 +144,20 @@ const OF_SHARDS: &[Metric<QueueMetrics>] = &[
     ("millrace_queue_topology_bytes", Gauge, "Memory that the definitions of queues, exchanges and bindings take.", |it| it.topology_bytes),
     ("millrace_queue_topology_budget_bytes", Gauge, "Memory that those definitions may take.", |it| it.topology_budget_bytes),
     ("millrace_queues", Gauge, "Queues that have state in this broker's stores.", |it| it.queues),
+    ("millrace_queue_store_transfers", Gauge, "Messages that this broker's stores have routed to a topic or another store, which has not confirmed them.", |it| it.transfers),
+    ("millrace_clock_steps_total", Counter, "Steps of the wall clock by 1 ms or more.", |it| it.clock_steps),
+    ("millrace_feeds_connecting", Gauge, "Feeds whose store has not answered yet. A feed copies one partition to a topic, an exchange or a queue.", |it| it.feeds.connecting),
+    ("millrace_feed_errors_total", Counter, "Failed attempts of feeds to read their partition or reach their store.", |it| it.feeds.errors),
+    ("millrace_feed_skipped_total", Counter, "Offsets that feeds have skipped because the records were deleted or too large.", |it| it.feeds.skipped),
+    ("millrace_feed_routed_total", Counter, "Due records that the stores which this broker leads have routed to their targets.", |it| it.feed_routed),
+    ("millrace_feed_dropped_total", Counter, "Due records that those stores have discarded: cancelled, expired or without a matching binding.", |it| it.feed_dropped),
+];
+
+#[rustfmt::skip]
+const OF_FEEDS: &[Metric<FeedSize>] = &[
+    ("millrace_feed_unread", Gauge, "Committed offsets that are not copied to a store yet, by source topic.", |it| it.unread),
+    ("millrace_feed_delayed", Gauge, "Copied records that are not due yet, by source topic.", |it| it.delayed),
+    ("millrace_feed_due", Gauge, "Due records that their targets have not confirmed, by source topic.", |it| it.due),
 ];
 
 /// Each is reported by queue as `millrace_queue_NAME`, and a gauge also for the broker as `millrace_queues_NAME`.
@@ -149,6 +187,16 @@ pub(super) fn render(shards: &[QueueMetrics]) -> String {
     for (name, kind, help, value) in OF_SHARDS {
         out.family(name, *kind, help);
         out.sample(name, &[], shards.iter().map(value).sum::<u64>());
+    }
+    for (name, kind, help, value) in OF_FEEDS {
+        let mut sums = BTreeMap::<&str, u64>::new();
+        for (topic, size) in shards.iter().flat_map(|it| &*it.feeds.topics) {
+            *sums.entry(topic).or_default() += value(size);
+        }
+        out.family(name, *kind, help);
+        for (topic, sum) in sums {
+            out.sample(name, &[("topic", &topic)], sum);
+        }
     }
     let mut queues: Vec<_> = shards.iter().flat_map(|it| &*it.named).collect();
     queues.sort_by_key(|&it| (&it.vhost, &it.name));

@@ -153,7 +153,9 @@ fn families() -> Vec<String> {
         &[ShardExtras::default()],
         config.security(),
     );
-    let queues = crate::metrics::QueueMetrics { named: [Default::default()].into(), ..Default::default() };
+    let feeds = crate::metrics::FeedMetrics { topics: [Default::default()].into(), ..Default::default() };
+    let queues =
+        crate::metrics::QueueMetrics { named: [Default::default()].into(), feeds, ..Default::default() };
     let text = text + &crate::metrics::queues::render(&[queues]);
     let mut rows = Vec::new();
     let mut help = "";

@@ -8,7 +8,7 @@ use queue_types::StoreId;
 use runtime::Effects;
 
 use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard};
-use crate::queues::{gateway, store, topology};
+use crate::queues::{feeds, gateway, store, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// A shard with more queues than this looks at them only once after each scrape.
@@ -48,6 +48,11 @@ impl QueuePublisher {
             memory_budget_bytes: config.queue_memory_bytes() as u64,
             topology_bytes: once(topology::view(shard).newest().bytes()),
             topology_budget_bytes: once(config.topology_memory_bytes()),
+            transfers: stores.transfers,
+            clock_steps: if shard.index == 0 { wall_clock::steps(shard) } else { 0 },
+            feed_routed: stores.feed_routed,
+            feed_dropped: stores.feed_dropped,
+            feeds: feeds::metrics(shard, config.metrics_queues_max()).await,
             totals: stores.totals,
             named: Arc::clone(&self.named),
         };

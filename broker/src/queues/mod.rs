@@ -12,3 +12,4 @@ pub(crate) mod shares;
 pub(crate) mod store;
 pub(crate) mod streams;
 pub(crate) mod topology;
+pub(crate) mod wall_clock;

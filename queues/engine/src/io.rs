@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use queue_types::{BlockReason, Delivery, FromStore, GatewayId, Message, QueueId, Sender, StoreId, ToStore};
+use queue_types::{
+    BlockReason, Delivery, FromStore, GatewayId, Message, QueueId, Sender, StoreId, TableVersion, ToStore,
+};
 
 use crate::Live;
 
@@ -41,6 +43,8 @@ pub struct Config {
     pub heap_entries: usize,
     /// About how many entries each kind of background work handles in one poll.
     pub work_per_poll: usize,
+    /// The unconfirmed transfers to one destination. Further messages wait in backlogs and outboxes, which are paged.
+    pub transfers_max: usize,
 }
 
 impl Config {
@@ -59,6 +63,7 @@ impl Config {
             page_entries: 512,
             heap_entries: 32_768,
             work_per_poll: 2048,
+            transfers_max: 2048,
         }
     }
 
@@ -86,8 +91,8 @@ pub struct Output {
     pub reads: Vec<Read>,
     /// Append these messages to topics.
     pub to_topics: Vec<TopicAppend>,
-    /// Send these to the MQTT clients of gateways, at most once.
-    pub to_subscribers: Vec<(GatewayId, Message)>,
+    /// Send these to the MQTT clients of gateways, at most once. Each has the version of the table that routed it.
+    pub to_subscribers: Vec<(GatewayId, (TableVersion, Message))>,
     /// Remove these closed queues from the topology.
     pub remove: Vec<QueueId>,
     /// Remove the subscriptions of these MQTT sessions from the topology. The store asks again if they remain.
@@ -165,6 +170,12 @@ pub struct StoreStats {
     pub live_bytes: u64,
     /// Checkpoints that this leader has written.
     pub checkpoints: u64,
+    /// Routed messages that other stores and topics have not confirmed, including those in backlogs.
+    pub transfers: u64,
+    /// Records of feeds that this leader has routed to a target.
+    pub feed_routed: u64,
+    /// Those that it has discarded when they were due: cancelled, expired or without a matching binding.
+    pub feed_dropped: u64,
     /// Why publishers are blocked.
     pub blocked: Option<BlockReason>,
 }

@@ -1,5 +1,7 @@
 //! Rebuilds a store from its log.
 
+use queue_types::WallTime;
+
 use crate::log::Log;
 use crate::log::format::{self, Header};
 use crate::state::queue::Queue;
@@ -98,6 +100,14 @@ impl Loader {
             Effect::Begin(_) | Effect::Snapshot(..) | Effect::Clock => {}
         }
         Some(())
+    }
+
+    /// The time to [`finish`](Self::finish) at. It is on the clock of the last batch, so that a step since then does not count as downtime.
+    #[must_use]
+    pub fn without_steps(&self, now: Now, wall: &WallTime) -> Now {
+        let logged = self.last.map_or(wall.unix_ms, |(header, _)| header.stamp.wall_ms);
+        let ahead_ms = wall.for_timestamp(logged).saturating_sub(wall.unix_ms);
+        Now { wall_us: now.wall_us.saturating_add(ahead_ms.saturating_mul(1000)), ..now }
     }
 
     /// The store, ready to lead. All replayed batches must be committed.

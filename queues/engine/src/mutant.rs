@@ -69,4 +69,6 @@ model::mutants! {
     WillsNotMarked,
     /// The mark leaves out the retained messages.
     RetainedNotMarked,
+    /// A message becomes a transfer although earlier ones wait in a backlog.
+    OvertakesBacklog,
 }

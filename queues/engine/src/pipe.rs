@@ -224,17 +224,22 @@ impl<T> Pipe<T> {
         self.drained_bytes += bytes;
     }
 
-    /// Note that a client has disconnected. Its waiting publishes are dropped if the store is blocked, or unreachable with a backlog.
+    /// Note that clients have disconnected. Their waiting publishes are dropped if the store is blocked, or unreachable with a backlog.
     /// Otherwise publishers that keep reconnecting would fill the memory.
-    pub fn abandon(&mut self, client: ClientId) {
+    pub fn abandon(&mut self, clients: &[ClientId]) {
         let is_stuck =
             self.blocked.is_some() || (self.phase != Phase::Live && self.waiting_bytes > self.credit);
-        if !is_stuck || self.waiting_by_client.remove(&client).is_none() {
+        if !is_stuck || clients.is_empty() {
             return;
         }
+        for client in clients {
+            self.waiting_by_client.remove(client);
+            self.stalled.remove(client);
+        }
         for waiting in mem::take(&mut self.waiting) {
+            let client = waiting.client();
             match waiting {
-                other if other.client() != client => self.waiting.push_back(other),
+                other if self.has_waiting(client) => self.waiting.push_back(other),
                 Waiting::Barrier(_, token) => self.numbered_barrier(client, token),
                 Waiting::Request(request) if credit_of(&request.command) == 0 => self.number(request, 0),
                 Waiting::Request(Request { command, token, .. }) => {
@@ -247,7 +252,6 @@ impl<T> Pipe<T> {
                 }
             }
         }
-        self.stalled.remove(&client);
     }
 
     /// Stop keeping the pipe open for a client that will settle nothing more.

@@ -14,6 +14,7 @@ mod properties;
 mod queue_headers;
 mod share;
 mod table;
+mod wall_clock;
 
 pub use catalog::*;
 pub use command::*;
@@ -25,3 +26,4 @@ pub use properties::*;
 pub use queue_headers::*;
 pub use share::*;
 pub use table::*;
+pub use wall_clock::*;

@@ -2,6 +2,7 @@
 
 use crate::{
     Envelope, Header, KafkaRecord, Message, MqttEnvelope, MqttProperty, QueueRef, StoreId, TableView, Target,
+    WallTime,
 };
 
 /// What the `millrace-*` headers of a message ask for. Of several headers with one name, the last applies.
@@ -145,27 +146,24 @@ pub fn delay_targets(
 }
 
 impl Message {
-    /// What is left at `unix_ms` of the TTL of an MQTT message or a record. `None` without a TTL, or if its start is unknown.
+    /// What is left of the TTL of an MQTT message or a record. `None` without a TTL, or if its start is unknown.
     #[must_use]
-    pub fn remaining_ttl_ms(&self, unix_ms: i64) -> Option<u64> {
+    pub fn remaining_ttl_ms(&self, now: &WallTime) -> Option<u64> {
         let (ttl_ms, since) = if let Some((record, headers)) = self.kafka() {
             (record.ttl_ms.and_then(|_| QueueHeaders::of_stored_record(headers).ttl_ms)?, record.unix_ms)
         } else {
             let (envelope, _) = self.mqtt().filter(|(it, _)| it.since_unix_ms != 0)?;
             (envelope.ttl_ms?, envelope.since_unix_ms)
         };
-        Some(ttl_ms.saturating_sub(unix_ms.saturating_sub(since).max(0).cast_unsigned()))
+        Some(ttl_ms.saturating_sub(now.for_due_time(since).saturating_sub(since).max(0).cast_unsigned()))
     }
 
-    /// A copy of a record whose TTL is what is left at `unix_ms`, because a queue starts the TTL when the message arrives. It is 0 if the
+    /// A copy of a record whose TTL is what is left `now`, because a queue starts the TTL when the message arrives. It is 0 if the
     /// record has expired. `None` for other forms, and without a TTL.
     #[must_use]
-    pub fn with_remaining_ttl(&self, unix_ms: i64) -> Option<Self> {
+    pub fn with_remaining_ttl(&self, now: &WallTime) -> Option<Self> {
         let (record, headers) = self.kafka().filter(|(record, _)| record.ttl_ms.is_some())?;
-        Some(Self::from_kafka(
-            &KafkaRecord { ttl_ms: Some(self.remaining_ttl_ms(unix_ms)?), ..record },
-            headers,
-        ))
+        Some(Self::from_kafka(&KafkaRecord { ttl_ms: Some(self.remaining_ttl_ms(now)?), ..record }, headers))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::Offset;
 use queue_types::convert::{PATH, is_echo, last_header};
-use queue_types::{FeedTarget, Header, KafkaRecord, Message, QueueHeaders, QueueRef};
+use queue_types::{FeedTarget, Header, KafkaRecord, Message, QueueHeaders, QueueRef, WallTime};
 
 use super::supervisor::Assignment;
 use crate::config::delivery::DeliverTo;
@@ -59,7 +59,7 @@ impl Destination {
 
 pub(super) struct Copier {
     pub(super) feed: Assignment,
-    pub(super) unix_ms: i64,
+    pub(super) now: WallTime,
     pub(super) records_max: usize,
     pub(super) record_bytes_max: usize,
 }
@@ -75,6 +75,13 @@ pub(super) struct Copies {
 }
 
 impl Copies {
+    /// Count the delays from a later time.
+    pub(super) fn after(mut self, elapsed_ms: u64) -> Self {
+        self.unix_ms = self.unix_ms.saturating_add_unsigned(elapsed_ms);
+        self.records.iter_mut().for_each(|(_, delay_ms)| *delay_ms = delay_ms.saturating_sub(elapsed_ms));
+        self
+    }
+
     /// Only moves the cursor.
     pub(super) const fn none(next: Offset, unix_ms: i64) -> Self {
         Self { unix_ms, records: Vec::new(), too_large: Vec::new(), next }
@@ -84,7 +91,7 @@ impl Copies {
 impl Copier {
     /// Fails only if the record at `from` is malformed.
     pub(super) fn copy(&self, read: ReadRecords, from: Offset) -> io::Result<Copies> {
-        let (mut copies, mut bytes) = (Copies::none(from, self.unix_ms), 0);
+        let (mut copies, mut bytes) = (Copies::none(from, self.now.unix_ms), 0);
         copies.next = each_committed(&read.batches, read.aborted, from, &mut |batch, raw| {
             if bytes >= BYTES_MAX || copies.records.len() >= self.records_max {
                 return Err(io::ErrorKind::QuotaExceeded.into());
@@ -110,8 +117,9 @@ impl Copier {
         let mut record =
             KafkaRecord { topic: &self.feed.topic, partition: self.feed.key.partition.0, ..*record };
         let asked = QueueHeaders::of_stored_record(headers.clone());
-        let timestamp = if record.unix_ms < 0 { self.unix_ms } else { record.unix_ms };
-        let delay_ms = asked.remaining_delay_ms(timestamp, self.unix_ms);
+        let timestamp = if record.unix_ms < 0 { self.now.unix_ms } else { record.unix_ms };
+        let unix_ms = self.now.for_timestamp(timestamp);
+        let delay_ms = asked.remaining_delay_ms(timestamp, unix_ms);
         let mut new_path = None;
         match &self.feed.to {
             Destination::Topic { forwards, .. } => {
@@ -125,7 +133,7 @@ impl Copier {
             record.unix_ms = asked.due_unix_ms(timestamp).map_or(timestamp, |due| due.max(timestamp));
             record.priority = asked.priority;
             if let Some(ttl_ms) = asked.ttl_ms {
-                let age_ms = self.unix_ms.saturating_sub(record.unix_ms).max(0).cast_unsigned();
+                let age_ms = unix_ms.saturating_sub(record.unix_ms).max(0).cast_unsigned();
                 record.ttl_ms = Some(ttl_ms.checked_sub(age_ms)?);
             }
         }

@@ -13,11 +13,12 @@ use runtime::sync::Semaphore;
 use runtime::{Clock, Effects, Monotonic};
 
 use super::copies::{Copier, Copies, Destination, RECORDS_MAX};
+use super::statistics::{Feeders, Progress};
 use super::supervisor::Assignment;
 use super::{FeedClient, PROBE, retention};
 use crate::partitions::leader_calls::retry_pauses;
 use crate::partitions::{ReadFrom, read};
-use crate::queues::{streams, topology};
+use crate::queues::{streams, topology, wall_clock};
 use crate::replicas::{FetchWait, Partition};
 use crate::shard::services::ShardServices;
 
@@ -33,6 +34,7 @@ struct Turns(RefCell<BTreeMap<StoreId, Rc<Semaphore>>>);
 struct Feeder<'a, E: Effects> {
     shard: &'a Rc<ShardServices<E>>,
     feed: &'a Assignment,
+    progress: &'a Progress,
     store: FeedClient<E>,
     /// The store's committed cursor, unless it has none.
     cursor: Option<Offset>,
@@ -45,11 +47,14 @@ struct Feeder<'a, E: Effects> {
 
 /// Feed until the future is dropped or the broker stops.
 pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>, feed: Assignment) {
+    let feeders = shard.extension(Feeders::default);
+    let progress = feeders.register(feed.key);
     let mut first_end = end_as_leader(&shard, &feed).await;
     while !shard.stopping() {
-        if let Err(error) = Box::pin(connect_and_feed(&shard, &feed, &mut first_end)).await {
+        if let Err(error) = Box::pin(connect_and_feed(&shard, &feed, &progress, &mut first_end)).await {
             // A change of the leader causes errors too, and ends this task during the pause.
             shard.effects.clock().sleep(FAILURE_PAUSE).await;
+            feeders.errors.update(|count| count + 1);
             warn_limited(
                 &shard,
                 &feed,
@@ -87,13 +92,22 @@ impl Assignment {
 async fn connect_and_feed<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     feed: &Assignment,
+    progress: &Progress,
     first_end: &mut Option<Offset>,
 ) -> anyhow::Result<()> {
     let (clock, key) = (shard.effects.clock(), feed.key);
     let store = FeedClient::connect(shard, key, feed.to.queue()).await?;
     let cursor = store.cursor_after(PROBE).await?.map(Offset);
-    let mut feeder =
-        Feeder { shard, feed, store, cursor, first_end, was_refused: false, next_retention: clock.now() };
+    let mut feeder = Feeder {
+        shard,
+        feed,
+        progress,
+        store,
+        cursor,
+        first_end,
+        was_refused: false,
+        next_retention: clock.now(),
+    };
     let mut next_pause = retry_pauses();
     while !shard.stopping() {
         match feeder.step().await? {
@@ -112,6 +126,7 @@ impl<E: Effects> Feeder<'_, E> {
         let (start, end) = (partition.log.log_start_offset(), partition.log.log_end_offset());
         let (from, known_end) =
             (self.cursor.unwrap_or(start), self.first_end.unwrap_or(end).min(end).max(start));
+        self.progress.next.set(Some(from));
         if from > known_end {
             drop(partition);
             return self.rewind(from, known_end).await;
@@ -161,12 +176,13 @@ impl<E: Effects> Feeder<'_, E> {
             .map_err(|code| anyhow!("reading offset {from}: {code}"))?;
         let record_bytes_max = streams::record_bytes_max(&shard.config());
         let copier =
-            Copier { feed: self.feed.clone(), unix_ms: clock.unix_ms(), records_max, record_bytes_max };
+            Copier { feed: self.feed.clone(), now: wall_clock::now(shard), records_max, record_bytes_max };
+        let began = clock.now();
         let copies = match streams::is_cheap(&found.batches) {
             true => copier.copy(found, from),
             false => shard.effects.compute(move || copier.copy(found, from)).await?,
         };
-        copies.with_context(|| {
+        copies.map(|it| it.after(crate::config::millis(clock.now().since(began)))).with_context(|| {
             format!("the record at offset {from} is malformed; `millrace topic purge` can skip it")
         })
     }
@@ -182,6 +198,7 @@ impl<E: Effects> Feeder<'_, E> {
         };
         self.cursor = self.store.cursor_after(FeedCommand::Append(batch)).await?.map(Offset);
         for offset in copies.too_large.iter().filter(|_| self.cursor == Some(copies.next)) {
+            self.count_skipped(1);
             self.feed.warn(&format!(
                 "the record at offset {offset} is too large for a queue, and is not delivered"
             ));
@@ -212,9 +229,14 @@ impl<E: Effects> Feeder<'_, E> {
     async fn move_cursor(&mut self, cursor: Offset, next: Offset, what: &str) -> anyhow::Result<bool> {
         let has_moved = self.append(cursor, Copies::none(next, self.shard.effects.clock().unix_ms())).await?;
         if self.cursor == Some(next) {
+            self.count_skipped((next.0 - cursor.0).max(0).cast_unsigned());
             self.feed.warn(&format!("{what}; continuing at offset {next} instead of {cursor}"));
         }
         Ok(has_moved)
+    }
+
+    fn count_skipped(&self, offsets: u64) {
+        self.shard.extension(Feeders::default).skipped.update(|count| count + offsets);
     }
 
     fn apply_retention(&mut self, partition: &Partition<E>) {

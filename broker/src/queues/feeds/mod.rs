@@ -6,6 +6,7 @@
 mod copies;
 mod feeder;
 mod retention;
+mod statistics;
 mod supervisor;
 
 use std::pin::pin;
@@ -20,6 +21,7 @@ use queue_types::{
 use replication::lane::PartitionKey;
 use runtime::{Clock, Effects};
 
+pub(crate) use self::statistics::metrics;
 pub(crate) use self::supervisor::start;
 use crate::config::delivery::DeliverTo;
 use crate::metadata::{ControllerError, MetadataImage};

@@ -24,8 +24,9 @@ use runtime::{Clock, Effects};
 
 pub(crate) use self::creation::{count, ensure, ensure_for_share_groups, is_ensured, leader, owner};
 use self::handle::Handle;
-pub(crate) use self::statistics::{all_queue_stats, peek, queue_stats, shares, stats};
+pub(crate) use self::statistics::{all_queue_stats, peek, queue_stats, shares, stats, visit_feeds};
 use crate::queues::pipes::{self, Service};
+use crate::queues::wall_clock;
 use crate::shard::services::ShardServices;
 
 /// A read of cold messages ends after about this many bytes.
@@ -70,6 +71,7 @@ impl Stores {
 
 /// Run this shard's stores as soon as `__queues` exists.
 pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
+    wall_clock::read(shard);
     pipes::register(shard, Service::Store, disk_space::answer);
     let here = Rc::clone(shard);
     shard.effects.spawn(async move {

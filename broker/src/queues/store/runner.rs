@@ -21,7 +21,7 @@ use super::shared_log::SharedLog;
 use super::{Stores, now, supervisor, topic_transfers, warn_limited};
 use crate::mutant::probe::probe;
 use crate::queues::pipes::{self, Link, LinkEvent};
-use crate::queues::{gateway, topology};
+use crate::queues::{gateway, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// Bytes of frames that one turn takes.
@@ -143,7 +143,7 @@ impl<E: Effects> Runner<E> {
                     Rc::clone(&self.handle),
                     Rc::clone(log),
                 ));
-                log.load(config).await?
+                log.load(&self.shard, config).await?
             }
         };
         if let Some(probe) = probe() {
@@ -166,8 +166,8 @@ impl<E: Effects> Runner<E> {
                 self.wait(None).await;
                 continue;
             };
-            let (now, committed, blocked) =
-                (now(&self.shard.effects), self.log.committed(), self.block_reason());
+            let ((now, wall), committed, blocked) =
+                (wall_clock::read(&self.shard), self.log.committed(), self.block_reason());
             let catalog: &dyn Catalog = if has_acls { &GuardedCatalog(&*table) } else { &*table };
             let (at, mut may_append) = ((self.shard.identity.node_id, self.handle.id), true);
             let deadline = self.handle.machine.borrow_mut().as_mut().and_then(|machine| {
@@ -176,6 +176,7 @@ impl<E: Effects> Runner<E> {
                 }
                 machine.committed(committed);
                 machine.set_blocked(blocked);
+                machine.set_wall_time(wall);
                 for (from, frame) in self.handle.inbox.borrow_mut().take(TURN_BYTES) {
                     machine.receive(from, frame, now, catalog);
                 }

@@ -13,7 +13,9 @@ use runtime::{Clock, Effects};
 use storage::{AppendError, Log, LogManager, ReadError, ReadLimits, StorageError};
 
 use super::{READ_BYTES_MAX, now};
+use crate::queues::wall_clock;
 use crate::replicas::{Changes, Partition};
+use crate::shard::services::ShardServices;
 
 /// An append or read that finds no memory is retried at this interval, this many times.
 const MEMORY_PAUSE: Duration = Duration::from_millis(2);
@@ -55,7 +57,7 @@ impl<E: Effects> SharedLog<E> {
     }
 
     /// Replay the log from its last checkpoint.
-    pub(super) async fn load(&self, config: Config) -> anyhow::Result<Store> {
+    pub(super) async fn load(&self, shard: &ShardServices<E>, config: Config) -> anyhow::Result<Store> {
         let (log, effects) = (&self.partition.log, &self.partition.effects);
         let end = log.log_end_offset();
         if end == log.log_start_offset() {
@@ -76,7 +78,9 @@ impl<E: Effects> SharedLog<E> {
         });
         replay.await.inspect_err(note)?;
         outcome?;
-        Ok(loader.finish(now(effects))?)
+        let (now, wall) = wall_clock::read(shard);
+        let now = loader.without_steps(now, &wall);
+        Ok(loader.finish(now)?)
     }
 
     /// Append batches as memory allows, without waiting for their commit.

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use queue_engine::{MqttStats, Store};
 use queue_types::mqtt::is_mqtt;
-use queue_types::{Delivery, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId};
+use queue_types::{
+    Delivery, FeedKey, FeedStatus, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId,
+};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, yield_now};
 
 use super::Stores;
+use crate::queues::wall_clock;
 use crate::shard::services::ShardServices;
 
 /// Queues that are visited between two yields.
@@ -31,6 +34,9 @@ pub(crate) struct StoreStats {
     pub(crate) reloads: u64,
     pub(crate) queues: u64,
     pub(crate) memory_bytes: u64,
+    pub(crate) transfers: u64,
+    pub(crate) feed_routed: u64,
+    pub(crate) feed_dropped: u64,
     pub(crate) mqtt: MqttStats,
     /// The sum over the queues that exist now, about a second old.
     pub(crate) totals: QueueStats,
@@ -52,6 +58,9 @@ pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> StoreStats {
         add_mqtt(&mut sum.mqtt, &handle.inspect(Store::mqtt_stats).unwrap_or_default());
         sum.serving += 1;
         sum.blocked += u64::from(stats.blocked.is_some());
+        sum.transfers += stats.transfers;
+        sum.feed_routed += stats.feed_routed;
+        sum.feed_dropped += stats.feed_dropped;
         sum.queues += stats.queues;
         sum.memory_bytes += stats.memory_bytes + stats.cache_bytes;
     }
@@ -102,7 +111,28 @@ pub(super) async fn keep_totals<E: Effects>(shard: Rc<ShardServices<E>>, stores:
         let mut totals = QueueStats::default();
         visit_queues(&stores, &mut |_, stats| add(&mut totals, &stats)).await;
         stores.totals.set(totals);
+        // Two steps that cancel out must be noticed even if this shard reads no record between them.
+        wall_clock::read(&shard);
         shard.effects.clock().sleep(TOTALS_INTERVAL).await;
+    }
+}
+
+/// Visit the feeds in this shard's stores.
+pub(crate) async fn visit_feeds<E: Effects>(
+    shard: &ShardServices<E>,
+    visit: &mut dyn FnMut(FeedKey, &FeedStatus),
+) {
+    for handle in shard.extension(Stores::default).all() {
+        let mut last = None;
+        while let Some(feeds) = handle.inspect(|it| Vec::from_iter(it.feeds(last).take(QUEUES_AT_ONCE)))
+            && !feeds.is_empty()
+        {
+            for (key, status) in feeds {
+                visit(key, &status);
+                last = Some(key);
+            }
+            yield_now().await;
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! A batch that the topic refuses for its size or its content is split. A single message that it refuses is reported to the store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -64,9 +65,12 @@ struct Part {
 
 /// Run one round.
 pub(super) async fn append<E: Effects>(shard: &Rc<ShardServices<E>>, transfer: &TopicAppend) -> TopicResult {
-    if shard.image().topic(&transfer.topic).is_none() {
-        shard.effects.clock().sleep(MISSING_TIMEOUT).await;
-    }
+    let created = pin!(async {
+        while shard.image().topic(&transfer.topic).is_none() {
+            shard.current.image_changed().await;
+        }
+    });
+    shard.effects.clock().finish_by(shard.effects.clock().now() + MISSING_TIMEOUT, created).await;
     let Some(topic) = shard.image().topic(&transfer.topic).filter(|topic| !topic.internal).cloned() else {
         return if shard.replicas.has_lease() { TopicResult::Gone } else { TopicResult::Failed };
     };

@@ -156,7 +156,7 @@ fn publishers_that_keep_reconnecting_to_a_stuck_store_leave_a_bounded_backlog() 
         }
         for client in 1..100 {
             pipe.push(client.into(), TABLE, publish(client), None);
-            pipe.abandon(client.into());
+            pipe.abandon(&[client.into()]);
         }
         assert_eq!(pipe.into_unfinished().clients, (1..=kept).collect());
     }

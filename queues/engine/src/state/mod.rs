@@ -7,6 +7,7 @@
 //! These types are the stored format: add enum variants only at the end, and change fields only with the format version. Fields
 //! marked `serde(skip)` are the leader's own, and a successor rebuilds them.
 
+pub(crate) mod backlog;
 pub(crate) mod consumers;
 pub(crate) mod entry;
 pub(crate) mod feed;

@@ -1,16 +1,17 @@
-//! The state that ties a queue to a Kafka partition, which is its *source*.
+//! The state that ties a queue to a Kafka partition, which is its *source*. The source of a backlog is another queue.
 
 use bytes::Bytes;
 use queue_types::{FeedKey, QueueId, ShareKey};
 use serde::{Deserialize, Serialize};
 
+use super::backlog::{Address, Backlog, BacklogKey};
 use super::feed::{Feed, FeedChange};
 use super::queue::Queue;
 use super::share::{Share, ShareChange};
 use crate::BadRecord;
 use crate::log::format;
 
-/// The number of ids for each kind of source.
+/// The number of ids for each kind of source. Backlogs use those of feeds.
 pub(crate) const SOURCE_IDS: u64 = 1 << 60;
 pub(crate) const FIRST_FEED: u64 = QueueId::INTERNAL + SOURCE_IDS;
 pub(crate) const FIRST_SHARE: u64 = FIRST_FEED + SOURCE_IDS;
@@ -24,12 +25,14 @@ pub(crate) const fn is_share(id: QueueId) -> bool {
 pub(crate) enum SourceKey {
     Feed(FeedKey),
     Share(ShareKey),
+    Backlog(BacklogKey),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Source {
     Feed(Feed),
     Share(Share),
+    Backlog(Backlog),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -38,6 +41,8 @@ pub(crate) enum SourceChange {
     Create(Box<SourceKey>, u64),
     Feed(FeedChange),
     Share(ShareChange),
+    /// The next messages of a backlog have this address.
+    Address(Address),
 }
 
 impl Source {
@@ -45,6 +50,7 @@ impl Source {
         match self {
             Self::Feed(feed) => SourceKey::Feed(feed.key),
             Self::Share(share) => SourceKey::Share(share.key.clone()),
+            Self::Backlog(backlog) => SourceKey::Backlog(backlog.key.clone()),
         }
     }
 
@@ -53,6 +59,7 @@ impl Source {
         let own = match self {
             Self::Feed(feed) => feed.memory(),
             Self::Share(share) => share.shrink(),
+            Self::Backlog(backlog) => backlog.memory(),
         };
         size_of::<Self>() + 2 * size_of::<(SourceKey, QueueId)>() + own
     }
@@ -65,10 +72,14 @@ impl Queue {
                 self.source = Some(Box::new(match &**key {
                     SourceKey::Feed(key) => Source::Feed(Feed::new(*key, *cursor)),
                     SourceKey::Share(key) => Source::Share(Share::new(key.clone(), *cursor)),
+                    SourceKey::Backlog(key) => Source::Backlog(Backlog::new(key.clone())),
                 }));
             }
             (SourceChange::Feed(change), Some(Source::Feed(feed))) => feed.apply(change),
             (SourceChange::Share(change), Some(Source::Share(share))) => share.apply(change)?,
+            (SourceChange::Address(address), Some(Source::Backlog(backlog))) => {
+                backlog.first.clone_from(address)
+            }
             _ => return None,
         }
         Some(())

@@ -38,6 +38,10 @@ pub(crate) enum TransferChange {
     Seal(Destination, usize),
     /// The producer state for a topic's next append.
     Producer(Destination, Vec<u8>),
+    /// A message of this queue has entered a backlog.
+    Defer(QueueId),
+    /// One has left it.
+    Resume(QueueId),
 }
 
 /// The leader's progress in sending to one destination.
@@ -72,8 +76,17 @@ pub(crate) struct Transfers {
     /// How many there have been. A new `Outbound` counts from here, so no destination gets a number twice.
     total: u64,
     pub(crate) to: BTreeMap<Destination, Outbound>,
-    /// The transfers of each queue that has any.
+    /// The transfers of each queue that has any, including the messages in its backlogs.
     pub(crate) by_source: BTreeMap<QueueId, u64>,
+}
+
+fn count_for(counts: &mut BTreeMap<QueueId, u64>, source: QueueId, change: i64) -> Option<()> {
+    let count = counts.entry(source).or_default();
+    *count = count.checked_add_signed(change)?;
+    if *count == 0 {
+        counts.remove(&source);
+    }
+    Some(())
 }
 
 impl Transfers {
@@ -84,9 +97,10 @@ impl Transfers {
                 let new = || Outbound { done: self.total, ..Outbound::default() };
                 self.to.entry(to.clone()).or_insert_with(new).transfers.push_back(transfer.clone());
                 self.total = self.total.checked_add(1)?;
-                let count = self.by_source.entry(transfer.source).or_default();
-                *count = count.checked_add(1)?;
+                count_for(&mut self.by_source, transfer.source, 1)?;
             }
+            TransferChange::Defer(source) => count_for(&mut self.by_source, *source, 1)?,
+            TransferChange::Resume(source) => count_for(&mut self.by_source, *source, -1)?,
             TransferChange::Done(to, count) => return self.finish(to, *count),
             TransferChange::Seal(to, count) => self.to.get_mut(to)?.sealed = Some(*count),
             TransferChange::Producer(to, producer) => self.to.get_mut(to)?.producer.clone_from(producer),
@@ -100,10 +114,7 @@ impl Transfers {
         for _ in 0..count {
             let transfer = outbound.transfers.pop_front()?;
             freed += transfer.body.stored();
-            match self.by_source.get_mut(&transfer.source)? {
-                0 | 1 => drop(self.by_source.remove(&transfer.source)),
-                count => *count -= 1,
-            }
+            count_for(&mut self.by_source, transfer.source, -1)?;
         }
         outbound.done = outbound.done.checked_add(count as u64)?;
         outbound.sealed = None;

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use queue_types::{
     BlockReason, Catalog, Delivery, FromStore, GatewayId, Message, PipeId, QueueId, Sender, TableVersion,
+    WallTime,
 };
 
 use super::mqtt::MqttLeader;
@@ -28,7 +29,7 @@ pub(super) enum Held {
     Remove(QueueId),
     EndedSession(QueueId),
     Live(Live),
-    ToSubscribers(GatewayId, Message),
+    ToSubscribers(GatewayId, (TableVersion, Message)),
     Peeked(u64, Vec<Delivery>),
 }
 
@@ -47,6 +48,7 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) clock: Clock,
     pub(super) now: Stamp,
+    pub(super) wall: WallTime,
     pub(super) wake_at: u64,
     /// The newest routing table that this leader has used.
     pub(super) table: TableVersion,
@@ -59,6 +61,8 @@ pub(super) struct Context {
     pub(super) alarms: BTreeSet<(u64, QueueId)>,
     /// Queues whose outbox waits for other transfers to finish, or for disk space.
     pub(super) stalled: BTreeSet<QueueId>,
+    /// The one that ran first when they were last released.
+    first_released: QueueId,
     /// Queues with dead letters that the next routing table may have a target for.
     pub(super) unrouted: BTreeSet<QueueId>,
     /// Grows when all queues must check their consumers and open entries.
@@ -67,7 +71,11 @@ pub(super) struct Context {
     pub(super) work: usize,
     /// The bytes that outboxes have copied on a full disk since the last mark.
     pub(super) copied_bytes: u64,
+    pub(super) feed_routed: u64,
+    pub(super) feed_dropped: u64,
     pub(super) queue_memory: usize,
+    /// The part of it that share-partitions take.
+    pub(super) share_memory: usize,
     /// The number of pages in the queues of MQTT sessions.
     pub(super) session_pages: usize,
     common_memory: usize,
@@ -81,6 +89,7 @@ impl Context {
     pub(super) fn new(mut config: Config, log: Log, mut common: Common, now: Now) -> Self {
         config.page_entries = config.page_entries.clamp(1, PAGE_SPAN);
         config.work_per_poll = config.work_per_poll.max(1);
+        config.transfers_max = config.transfers_max.max(1);
         config.window_bytes = config.window_bytes.max(1);
         let clock = Clock::after(log.header.stamp, now);
         let now = clock.read(now);
@@ -93,6 +102,7 @@ impl Context {
             config,
             clock,
             now,
+            wall: WallTime::new(now.wall_ms),
             wake_at: 0,
             table: log.header.table,
             log,
@@ -101,11 +111,15 @@ impl Context {
             runnable: VecDeque::new(),
             alarms: BTreeSet::new(),
             stalled: BTreeSet::new(),
+            first_released: QueueId(0),
             unrouted: BTreeSet::new(),
             pipe_epoch: 1,
             work: 0,
             copied_bytes: 0,
+            feed_routed: 0,
+            feed_dropped: 0,
             queue_memory: 0,
+            share_memory: 0,
             session_pages: 0,
             common_memory: 0,
             pressure: Pressure::Low,
@@ -121,6 +135,7 @@ impl Context {
             self.common.pipes.open.values_mut().for_each(|pipe| pipe.session.heard_at = now.time);
         }
         self.now = Stamp { time: now.time.max(self.now.time), ..now };
+        self.wall.unix_ms = now.wall_ms;
     }
 
     /// Whether `time` has come. If not, the store polls again then.
@@ -183,8 +198,13 @@ impl Context {
         self.held.push_back((self.log.end(), item));
     }
 
+    /// The first queue to run may take all that has become free, so they take turns.
     pub(super) fn release_stalled(&mut self) {
-        self.runnable.extend(std::mem::take(&mut self.stalled));
+        let mut stalled = Vec::from_iter(std::mem::take(&mut self.stalled));
+        let served = stalled.partition_point(|&id| id <= self.first_released);
+        stalled.rotate_left(served);
+        self.first_released = stalled.first().copied().unwrap_or(self.first_released);
+        self.runnable.extend(stalled);
         self.poll_again();
     }
 

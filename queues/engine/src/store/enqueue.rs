@@ -60,7 +60,7 @@ impl Visit<'_> {
         let settings = self.settings();
         // A transfer may have waited out a failover, which must not extend the TTL.
         let has_aged = arrival.is_transfer && envelope.ttl_ms > Some(0) && settings.kind != QueueKind::Hidden;
-        let left_ms = if has_aged { arrival.message.remaining_ttl_ms(self.cx.now.wall_ms) } else { None };
+        let left_ms = if has_aged { arrival.message.remaining_ttl_ms(&self.cx.wall) } else { None };
         let ttl_ms = left_ms.or(envelope.ttl_ms).unwrap_or(NEVER);
         let expiry = Expiry::new(ttl_ms.min(settings.message_ttl_ms.unwrap_or(NEVER)));
         let priority = envelope.priority.unwrap_or(settings.default_priority).min(settings.max_priority);

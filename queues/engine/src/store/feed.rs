@@ -1,6 +1,10 @@
 //! Takes in copies of a partition's records once, and routes each when it is due.
 
-use queue_types::{Catalog, FeedBatch, FeedCommand, FeedStatus, FeedTarget, Message, Target, TopicOutcome};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use queue_types::{
+    Catalog, FeedBatch, FeedCommand, FeedKey, FeedStatus, FeedTarget, Message, Target, TopicOutcome, WallTime,
+};
 
 use super::Store;
 use super::outbox::Route;
@@ -10,7 +14,7 @@ use crate::mutant::{Mutant, planted};
 use crate::state::entry::{Body, Entry, FifoId};
 use crate::state::feed::{Feed, FeedChange};
 use crate::state::offsets::{joined, span};
-use crate::state::queue::Change;
+use crate::state::queue::{Change, Queue};
 use crate::state::source::{Source, SourceChange, SourceKey};
 
 /// A feed takes nothing while this many bytes are due and wait for their target. Further records are safe in their topic.
@@ -27,7 +31,22 @@ fn source_offset(message: &Message) -> Option<u64> {
     message.kafka()?.0.offset.try_into().ok()
 }
 
+fn status_of(queue: &Queue, sending: u64) -> Option<FeedStatus> {
+    let Source::Feed(feed) = queue.source.as_deref()? else { return None };
+    let due = queue.length(FifoId::OUTBOX) + queue.length(FifoId::UNROUTED);
+    Some(FeedStatus { cursor: feed.cursor, waiting: feed.waiting.count(), due, sending, listed: Vec::new() })
+}
+
 impl Store {
+    /// The feeds after this one, in the order of their keys.
+    pub fn feeds(&self, after: Option<FeedKey>) -> impl Iterator<Item = (FeedKey, FeedStatus)> {
+        let from = after.map(SourceKey::Feed).map_or(Unbounded, Excluded);
+        self.sources.ids.range((from, Unbounded)).map_while(|(key, id)| {
+            let SourceKey::Feed(key) = key else { return None };
+            Some((*key, status_of(self.queues.get(id)?, self.cx.unconfirmed_transfers(*id))?))
+        })
+    }
+
     fn is_target_full(&self, target: &FeedTarget) -> bool {
         let FeedTarget::Queue(target) = target else { return false };
         self.queues.get(&target.id).is_some_and(|queue| {
@@ -101,11 +120,11 @@ impl Feed {
         &self,
         entry: &Entry,
         message: &Message,
-        wall_ms: i64,
+        now: &WallTime,
         catalog: &dyn Catalog,
     ) -> Route {
         // The TTL must not start again after a wait in the feed.
-        let aged = message.with_remaining_ttl(wall_ms);
+        let aged = message.with_remaining_ttl(now);
         let has_expired = aged.as_ref().is_some_and(|it| it.parts().0.ttl_ms == Some(0));
         let is_cancelled = source_offset(message).is_some_and(|offset| self.cancelled.contains(offset))
             && !planted(Mutant::DeliversCancelled);
@@ -135,25 +154,25 @@ impl Visit<'_> {
         self.change(&Change::Source(SourceChange::Feed(change)));
     }
 
-    fn feed_status(&mut self) -> FeedStatus {
-        FeedStatus {
-            cursor: self.feed().cursor,
-            waiting: self.feed().waiting.count(),
-            due: self.queue.length(FifoId::OUTBOX) + self.queue.length(FifoId::UNROUTED),
-            sending: self.cx.unconfirmed_transfers(self.id),
-            listed: Vec::new(),
-        }
+    fn feed_status(&self) -> FeedStatus {
+        status_of(self.queue, self.cx.unconfirmed_transfers(self.id)).unwrap_or_default()
     }
 
     fn append(&mut self, batch: &FeedBatch) {
-        let backlog: u64 = self.queue.fifos.iter().map(|fifo| fifo.totals.stored).sum();
         let follows = batch.from == self.feed().cursor || planted(Mutant::FeedsWithoutFrom);
-        if !follows || batch.from == batch.to || self.cx.blocked.is_some() || backlog >= BACKLOG_BYTES {
+        if !follows || batch.from == batch.to || self.cx.blocked.is_some() {
+            return;
+        }
+        let [due, unrouted] =
+            [FifoId::OUTBOX, FifoId::UNROUTED].map(|id| self.queue.fifo(id).map_or(0, |it| it.totals.stored));
+        // Even a refused batch adds its target. The outbox then sets aside what waits for an earlier one.
+        let target = self.target_index(&batch.target, due + unrouted + self.queue.delayed.count == 0);
+        let is_for_exchange = matches!(batch.target, FeedTarget::Exchange(_));
+        if due + if is_for_exchange { unrouted } else { 0 } >= BACKLOG_BYTES {
             return;
         }
         let offsets = batch.records.iter().filter_map(|(message, _)| Some((source_offset(message)?, 1)));
         self.change_feed(FeedChange::Fed(batch.to, joined(offsets)));
-        let target = self.target_index(&batch.target, backlog + self.queue.delayed.count == 0);
         let now = self.cx.now.time;
         for &(ref message, delay_ms) in &batch.records {
             let Body { offset, bytes } = self.cx.log.add_body(message);
@@ -187,11 +206,13 @@ impl Visit<'_> {
     }
 
     /// Note that a message has left the outbox, if this is a feed.
-    pub(super) fn note_routed(&mut self, message: &Message) {
+    pub(super) fn note_routed(&mut self, message: &Message, has_target: bool) {
         if self.queue.source.is_some()
             && let Some(offset) = source_offset(message)
         {
             self.change_feed(FeedChange::Routed(offset));
+            self.cx.feed_routed += u64::from(has_target);
+            self.cx.feed_dropped += u64::from(!has_target);
         }
     }
 }

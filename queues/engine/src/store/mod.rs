@@ -1,5 +1,6 @@
 //! The leader of a store: it turns commands and time into effects.
 
+mod backlog;
 mod checkpoint;
 mod commands;
 mod context;
@@ -21,7 +22,9 @@ mod timers;
 mod visit;
 
 use bytes::Bytes;
-use queue_types::{BlockReason, Catalog, GatewayId, QueueId, QueueInfo, QueueStats, Sender, StoreId};
+use queue_types::{
+    BlockReason, Catalog, GatewayId, QueueId, QueueInfo, QueueStats, Sender, StoreId, WallTime,
+};
 
 use self::context::Context;
 pub use self::mqtt::MqttStats;
@@ -122,6 +125,11 @@ impl Store {
         self.cx.blocked_by_runner = reason;
     }
 
+    /// Tell the store of the steps of the wall clock, so that they shorten no TTL.
+    pub fn set_wall_time(&mut self, time: WallTime) {
+        self.cx.wall = time;
+    }
+
     /// Change the memory limits.
     pub fn set_memory(&mut self, memory_bytes: usize, cache_bytes: usize) {
         self.cx.config.memory_bytes = memory_bytes;
@@ -176,8 +184,16 @@ impl Store {
             cache_bytes: self.cx.log.cache.memory() as u64,
             live_bytes: self.checkpoints.live_bytes,
             checkpoints: self.checkpoints.count,
+            transfers: self.cx.common.transfers.by_source.values().sum(),
+            feed_routed: self.cx.feed_routed,
+            feed_dropped: self.cx.feed_dropped,
             blocked: self.cx.blocked,
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn transfers_in_memory(&self) -> usize {
+        self.cx.common.transfers.to.values().map(|to| to.transfers.len()).sum()
     }
 
     /// The encoded logged state, which replay must reproduce.

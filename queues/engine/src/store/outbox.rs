@@ -15,13 +15,11 @@ use super::enqueue::Arrival;
 use super::visit::Visit;
 use crate::clock::RETRY_MS;
 use crate::mutant::{Mutant, planted};
+use crate::state::backlog::Address;
 use crate::state::entry::{Body, Entry, FifoId};
 use crate::state::queue::Change;
 use crate::state::source::Source;
 use crate::state::transfers::{Destination, Transfer, TransferChange};
-
-/// The unconfirmed transfers to one destination. Further entries stay in their outboxes, which are paged.
-const TRANSFERS_MAX: usize = 2048;
 
 pub(super) enum Route {
     /// Send the message, or this changed copy, to the targets. Without targets it is dropped.
@@ -78,7 +76,7 @@ impl Visit<'_> {
             return Route::To(targets, copy);
         }
         if let Some(Source::Feed(feed)) = self.queue.source.as_deref() {
-            return feed.route(entry, message, self.cx.now.wall_ms, catalog);
+            return feed.route(entry, message, &self.cx.wall, catalog);
         }
         let info = self.queue.volatile.info();
         if FifoId::of(entry.id).is_ready() {
@@ -169,19 +167,20 @@ impl Store {
                 return Poll::Ready(true);
             }
         };
-        let (targets, cx) = (by_destination(&routed), &mut *visit.cx);
+        let targets = by_destination(&routed);
+        let must_wait = targets.iter().any(|((to, _), queues)| self.holds_up_outbox(id, to, queues));
+        let Some(mut visit) = self.visit(id, catalog) else { return Poll::Ready(false) };
+        let cx = &mut *visit.cx;
         cx.work += routed.len() / 4;
         // On a full disk, copying continues only as fast as marks free the originals.
         let needs_space = cx.is_disk_full() && copy.is_some();
-        if targets.iter().any(|((to, _), queues)| cx.is_busy(to) || cx.delays_broadcast(to, queues))
-            || (needs_space && cx.copied_bytes >= cx.config.checkpoint_bytes)
-        {
+        if must_wait || (needs_space && cx.copied_bytes >= cx.config.checkpoint_bytes) {
             cx.stalled.insert(id);
             return Poll::Pending;
         }
         cx.copied_bytes += if needs_space { entry.body().stored() } else { 0 };
         visit.remove_outgoing(entry);
-        visit.note_routed(&message);
+        visit.note_routed(&message, !routed.is_empty());
         let counters = &mut visit.queue.volatile.counters;
         counters.dropped += u64::from(routed.is_empty());
         counters.dead_lettered += u64::from(!routed.is_empty() && entry.death.is_some());
@@ -194,7 +193,7 @@ impl Store {
         self.cx.retain_routed(id, &mut arrival);
         for target in routed {
             if let Target::Subscribers(gateway) = target {
-                self.cx.hold(Held::ToSubscribers(gateway, arrival.message.clone()));
+                self.cx.hold(Held::ToSubscribers(gateway, (catalog.version(), arrival.message.clone())));
             }
         }
         for ((to, delay_ms), queues) in targets {
@@ -202,7 +201,7 @@ impl Store {
                 self.publish(&queues, &mut arrival, delay_ms, catalog, &mut Vec::new());
             } else {
                 let body = arrival.write(&mut self.cx.log);
-                self.cx.add_transfer(id, to, body, queues, delay_ms);
+                self.transfer_or_defer(id, to, body, Address { queues, delay_ms }, catalog);
             }
         }
         Poll::Ready(true)
@@ -211,7 +210,7 @@ impl Store {
 
 impl Context {
     pub(super) fn is_busy(&self, to: &Destination) -> bool {
-        self.common.transfers.to.get(to).is_some_and(|it| it.transfers.len() >= TRANSFERS_MAX)
+        self.common.transfers.to.get(to).is_some_and(|it| it.transfers.len() >= self.config.transfers_max)
     }
 
     pub(super) fn add_transfer(

@@ -1,6 +1,7 @@
 //! Which queues run in a poll.
 
 use std::collections::BTreeSet;
+use std::task::Poll;
 
 use queue_types::mqtt::is_session;
 use queue_types::{Catalog, QueueId, TableVersion};
@@ -12,7 +13,7 @@ use crate::clock::RETRY_MS;
 use crate::state::entry::FifoId;
 use crate::state::fifo::Fifo;
 use crate::state::mqtt::QUEUE_RESERVE_BYTES;
-use crate::state::source::is_share;
+use crate::state::source::{Source, is_share};
 
 /// A pass over all queues, so that idle ones notice a new table, a closed pipe or a shortage of memory.
 #[derive(Debug, Default)]
@@ -129,6 +130,13 @@ impl Store {
             visit.account_memory();
             return self.cx.end_step();
         }
+        if let Some(Source::Backlog(_)) = visit.queue.source.as_deref() {
+            match visit.run_backlog() {
+                Poll::Ready(key) => self.end_backlog(key),
+                Poll::Pending => visit.account_memory(),
+            }
+            return self.cx.end_step();
+        }
         visit.dispatch();
         visit.expire();
         visit.drain_inbox();
@@ -149,7 +157,7 @@ impl Store {
 }
 
 impl Visit<'_> {
-    fn account_memory(&mut self) {
+    pub(super) fn account_memory(&mut self) {
         let longest_tail = match self.cx.pressure {
             Pressure::Low => usize::MAX,
             Pressure::High => 64,
@@ -166,6 +174,9 @@ impl Visit<'_> {
         }
         let reserved = if is_session(self.id) { QUEUE_RESERVE_BYTES } else { 0 };
         let memory = self.queue.shrink().saturating_sub(reserved);
+        if is_share(self.id) {
+            self.cx.share_memory = self.cx.share_memory + memory - self.queue.volatile.memory;
+        }
         self.cx.queue_memory += memory;
         self.cx.queue_memory -= std::mem::replace(&mut self.queue.volatile.memory, memory);
         self.cx.update_pressure();

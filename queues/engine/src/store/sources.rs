@@ -1,4 +1,4 @@
-//! Finds, creates and drops the queues of share-partitions and feeds. They have no record in the topology.
+//! Finds, creates and drops the queues of share-partitions, feeds and backlogs. They have no record in the topology.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -70,6 +70,7 @@ impl Store {
                 is_deleted(key.partition.topic) || key.queue.is_some_and(is_queue_deleted)
             }
             SourceKey::Share(key) => is_deleted(key.partition.topic),
+            SourceKey::Backlog(_) => false,
         };
         let (after, count) =
             (self.sources.checked.take().map_or(Unbounded, Excluded), self.cx.config.work_per_queue());

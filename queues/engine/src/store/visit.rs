@@ -49,6 +49,7 @@ impl Store {
         let Some(queue) = self.queues.remove(&id) else { return };
         self.cx.log.add_effect(&Effect::Drop(id));
         self.cx.queue_memory -= queue.volatile.memory;
+        self.cx.share_memory -= if is_share(id) { queue.volatile.memory } else { 0 };
         self.cx.session_pages -= queue.volatile.session_pages;
         if let Some(alarm) = queue.volatile.alarm {
             self.cx.alarms.remove(&(alarm, id));

@@ -103,3 +103,22 @@ fn a_resume_that_waits_for_a_read_keeps_a_consumer_that_it_does_not_name() {
     let mut events = it.node.out.events.iter().flat_map(|(_, events)| events);
     assert!(events.any(|event| matches!(event, FromStore::Deliver { number: 1, .. })));
 }
+
+#[test]
+fn a_clock_step_that_only_the_next_leader_has_seen_moves_no_timer() {
+    for step_us in [3_600_000_000, -3_600_000_000] {
+        let mut it = Single::cold();
+        let queue = it.declare(plain());
+        it.send([publish(queue, message(1, None, None), 1000)]);
+        it.skip(400);
+        for by_us in [0, step_us] {
+            it.now.wall_us += by_us;
+            it.node.clock.observe(it.now.monotonic_us, it.now.wall_us, it.now.monotonic_us);
+        }
+        it.fail_over();
+        for (ms, ready) in [(599, 0), (2, 1)] {
+            it.wait(ms);
+            assert_eq!(it.stats(queue).ready, ready);
+        }
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use model::RecordBatch;
-use queue_types::Catalog;
+use queue_types::{Catalog, WallClock};
 
 use crate::{Batch, Config, Live, Loader, Now, Output, Read, Store, anchors};
 
@@ -15,12 +15,21 @@ pub(super) struct Node {
     pub(super) log: BTreeMap<u64, Batch>,
     pub(super) committed: u64,
     pub(super) out: Output,
+    /// The steps that the next leader has seen.
+    pub(super) clock: WallClock,
 }
 
 impl Node {
     pub(super) fn new(config: Config, now: Now) -> Self {
         let store = Store::new(config.clone(), 0, now);
-        Self { config, store, log: BTreeMap::new(), committed: 0, out: Output::default() }
+        Self {
+            config,
+            store,
+            log: BTreeMap::new(),
+            committed: 0,
+            out: Output::default(),
+            clock: WallClock::default(),
+        }
     }
 
     pub(super) fn end(&self) -> u64 {
@@ -90,6 +99,7 @@ impl Node {
         for (_, batch) in self.log.range(anchors.replay_from + 1..) {
             loader.replay(&batch.bytes).unwrap();
         }
+        let now = loader.without_steps(now, &self.clock.at(now.wall_us / 1000));
         loader.finish(now).unwrap()
     }
 

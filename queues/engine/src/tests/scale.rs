@@ -4,7 +4,7 @@ use fastrand::Rng;
 use queue_types::*;
 
 use super::fixtures::*;
-use super::single::{Single, config};
+use super::single::{GATEWAY, Single, config};
 use crate::Config;
 
 /// The message numbers, a thousand at a time.
@@ -169,4 +169,29 @@ fn a_mass_requeue_is_spread_over_polls() {
     it.peaks.written_bytes = 0;
     assert_eq!(it.settle_all(queue, Settlement::Requeue).len(), 10_000);
     assert!(it.stats(queue).ready == 10_000 && it.peaks.written_bytes < 20_000, "{:?}", it.peaks);
+}
+
+#[test]
+fn another_queue_is_served_in_every_poll_while_all_timers_fall_due() {
+    let mut it = Single::new(config());
+    let (burst, other) = (it.declare(plain()), it.declare(plain()));
+    it.call(attach(other, 1, 0, 0));
+    thousands().for_each(|numbers| it.send(numbers.map(|n| publish(burst, message(n, None, None), 1000))));
+    it.fail_over();
+    it.skip(1001);
+    for number in 0..count() / 16 {
+        let fired = it.stats(burst).ready;
+        if fired == count() {
+            return;
+        }
+        it.pipe.push(0, it.topology.version(), publish(other, message(number, None, None), 0), None);
+        for frame in it.pipe.take_frames(1001) {
+            it.node.store.receive(GATEWAY, frame, it.now, &it.topology);
+        }
+        it.node.poll(it.now, &it.topology);
+        it.carry_out();
+        assert_eq!(it.deliveries.len() as u64, number, "a delivery follows its commit");
+        assert!(it.stats(burst).ready - fired <= 512);
+    }
+    panic!("the timers have not all fired");
 }

@@ -91,7 +91,7 @@ impl Single {
         }
     }
 
-    fn carry_out(&mut self) {
+    pub(super) fn carry_out(&mut self) {
         self.node.commit(usize::MAX);
         self.node.out.remove.drain(..).for_each(|queue| self.topology.remove(queue));
         for read in std::mem::take(&mut self.node.out.reads) {

@@ -64,6 +64,7 @@ pub(super) fn tiny_config(store: u16, rng: &mut Rng) -> Config {
         page_entries: rng.usize(1..12),
         heap_entries: rng.usize(1..8),
         work_per_poll: rng.choice([1, 4, 16, 500]).unwrap(),
+        transfers_max: rng.choice([1, 3, 2048]).unwrap(),
         ..Config::new(StoreId::Shared(store))
     }
 }

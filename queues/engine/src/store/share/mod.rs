@@ -23,6 +23,8 @@ use crate::state::source::{FIRST_SHARE, Source, SourceChange, SourceKey};
 
 /// The share-partitions in one listing.
 const LISTED_MAX: usize = 256;
+/// A full store still opens share-partitions while they take less than this fraction of its budget, so that queues cannot lock them out.
+const RESERVE_SHARE: usize = 4;
 const IS_SHARE: &str = "the id of a share-partition leads to one";
 
 impl Store {
@@ -63,11 +65,12 @@ impl Store {
         let owner = Owner { epochs: open.epochs, pipe, client: open.client };
         let known = self.use_source(key, catalog).map(|it| (it.share().owner, it.share_status()));
         let is_new = known.is_none_or(|(old, _)| old.epochs.state < open.epochs.state);
+        let has_reserve = self.cx.share_memory < self.cx.config.memory_bytes / RESERVE_SHARE;
         match known {
             Some((old, _)) if old.epochs > open.epochs && !planted(Mutant::ObeysOldShareLeader) => {
                 return Some(TopicOutcome::Fenced(old.epochs));
             }
-            None if self.cx.pressure == Pressure::Full => return None,
+            None if self.cx.pressure == Pressure::Full && !has_reserve => return None,
             _ if is_new && !intake::is_in_order(&open.initial) => return None,
             _ if is_new => self.create_source(key, open.initial.from),
             // The log has lost records, and other records will get their offsets.
@@ -86,6 +89,7 @@ impl Store {
         }
         if is_new {
             visit.add_runs(&open.initial);
+            visit.account_memory();
         }
         Some(visit.answer_owner(Vec::new()))
     }

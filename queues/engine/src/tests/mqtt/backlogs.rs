@@ -121,10 +121,11 @@ fn transfers_to_a_stalled_store_name_a_bounded_number_of_sessions() {
     (1..=2000).for_each(|epoch| it.table.subscribe(session_id(0, epoch)));
     it.loses_transfers = true;
     broadcast(&mut it, 1, 0..50, None);
-    assert_eq!(it.routed.len(), 33);
+    assert_eq!(it.nodes[1].store.transfers_in_memory(), 33);
     it.loses_transfers = false;
     it.wait(10_000);
     assert_eq!(it.routed_numbers(), Vec::from_iter(0..50));
+    assert_eq!(it.nodes[1].store.stats().transfers, 0);
 }
 
 #[test]

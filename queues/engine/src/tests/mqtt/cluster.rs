@@ -91,6 +91,7 @@ pub(super) const fn tiny(id: StoreId) -> Config {
         page_entries: 2,
         heap_entries: 3,
         work_per_poll: 6,
+        transfers_max: 2,
         ..Config::new(id)
     }
 }
@@ -211,7 +212,7 @@ impl<T> Cluster<T> {
         for session in out.ended_sessions {
             self.table.version += u64::from(self.table.sessions.remove(&session));
         }
-        self.routed.extend(out.to_subscribers.into_iter().map(|(_, message)| message));
+        self.routed.extend(out.to_subscribers.into_iter().map(|(_, (_, message))| message));
         is_busy || self.nodes[store].is_due(now)
     }
 

@@ -5,5 +5,6 @@ mod cluster;
 mod retained;
 mod script;
 mod sessions;
+mod stalls;
 mod walk;
 mod walk_clients;

@@ -3,6 +3,7 @@
 use queue_types::*;
 
 use super::rig::{Rig, copy};
+use crate::Config;
 use crate::tests::fixtures::plain;
 use crate::tests::single::config;
 
@@ -139,5 +140,53 @@ fn the_ttl_runs_while_a_transfer_waits() {
         it.store().set_blocked(None);
         it.wait(ms);
         assert_eq!(it.store().queue_stats(queue).unwrap().ready, ready);
+    }
+}
+
+#[test]
+fn a_missing_topic_does_not_hold_up_the_next_target() {
+    let mut it = Rig::new(Config { transfers_max: 10, page_entries: 128, ..config() });
+    it.feed_copies(0, &[0; 2000], FeedTarget::Topic("missing".into()));
+    assert_eq!(it.store().stats().transfers, 10);
+    it.feed_copies(2000, &[0], topic());
+    assert_eq!(it.appended_numbers(), [2000]);
+    let stats = it.store().stats();
+    assert!(stats.transfers == 2000 && stats.memory_bytes < 30_000, "{stats:?}");
+    it.feed(FeedCommand::Remove);
+    it.assert_space_returns();
+}
+
+#[test]
+fn feeds_take_turns_at_a_busy_topic() {
+    let mut it = Rig::new(Config { transfers_max: 10, ..config() });
+    it.feed_copies(0, &[5; 400], topic());
+    let other = FeedKey { partition: TopicPartition { index: 1, ..TopicPartition::default() }, queue: None };
+    it.call(TopicCommand::Feed(other, one(999, topic(), 0, 6)));
+    it.wait(10);
+    assert!(it.appended_numbers()[..30].contains(&999));
+}
+
+#[test]
+fn a_clock_step_does_not_expire_a_record() {
+    let mut it = Rig::new(config());
+    let queue = QueueRef { store: config().id, id: it.topology.declare(0, plain()) };
+    let mut clock = WallClock::default();
+    clock.observe(0, 0, 0);
+    clock.observe(0, 60_000_000, 0);
+    it.store().set_wall_time(clock.at(60_000));
+    it.wait(60_100);
+    let record = KafkaRecord { ttl_ms: Some(400), ..KafkaRecord::default() };
+    let records =
+        vec![(Message::from_kafka(&record, std::iter::once((QueueHeaders::TTL, Some(&b"400"[..])))), 0)];
+    it.feed(FeedCommand::Append(FeedBatch {
+        from: 0,
+        to: 1,
+        target: FeedTarget::Queue(queue),
+        unix_ms: 0,
+        records,
+    }));
+    for (ms, ready) in [(299, 1), (2, 0)] {
+        it.wait(ms);
+        assert_eq!(it.store().queue_stats(queue.id).unwrap().ready, ready);
     }
 }

@@ -75,6 +75,11 @@ fn walks_catch_each_planted_bug() {
     assert_catches(share_walk::run, &of_shares);
     assert_catches(
         feed_walk::run,
-        &[Mutant::FeedsWithoutFrom, Mutant::DeliversCancelled, Mutant::TimersNotMarked],
+        &[
+            Mutant::FeedsWithoutFrom,
+            Mutant::DeliversCancelled,
+            Mutant::TimersNotMarked,
+            Mutant::OvertakesBacklog,
+        ],
     );
 }

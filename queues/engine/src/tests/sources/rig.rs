@@ -169,7 +169,7 @@ impl Rig {
 
     /// A topic with idempotent producers.
     fn append(&mut self, append: &TopicAppend) -> TopicResult {
-        if !self.has_topics {
+        if !self.has_topics || &*append.topic == "missing" {
             return TopicResult::Gone;
         }
         let Some(&state) = append.producer.first_chunk() else {

@@ -182,3 +182,26 @@ fn a_lock_that_times_out_while_all_brokers_are_down_does_not_count() {
     it.share(ShareCommand::Open(opening()));
     assert_eq!(it.step(&[take(1, 5)]), taken(0..5, 1));
 }
+
+#[test]
+fn a_store_that_queues_have_filled_has_a_bounded_reserve() {
+    let mut it = Rig::new(crate::Config { memory_bytes: 40_000, ..config() });
+    for _ in 0..200 {
+        let queue =
+            it.topology.declare(0, QueueSettings { expires_ms: Some(1 << 30), ..QueueSettings::default() });
+        it.node.store.watch(queue, &it.topology);
+    }
+    it.wait(1);
+    let full = it.store().stats();
+    assert_eq!(full.blocked, Some(BlockReason::Memory));
+    it.share(ShareCommand::Open(opening()));
+    assert_eq!(it.step(&[feed(0, 5), take(1, 9)]), taken(0..5, 1));
+    let opens = |it: &mut Rig, group: u32| {
+        it.call(TopicCommand::Share(share_key(&group.to_string()), ShareCommand::Open(opening())))
+            != TopicOutcome::Unknown
+    };
+    let refused = (0..100).find(|&group| !opens(&mut it, group)).unwrap();
+    assert!((10_000..11_000).contains(&(it.store().stats().memory_bytes - full.memory_bytes)));
+    it.share(ShareCommand::Remove(opening().epochs.state));
+    assert!(opens(&mut it, refused));
+}
