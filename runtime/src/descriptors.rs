@@ -20,9 +20,29 @@ pub fn raise_descriptor_limit() -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
+/// Grow the kernel's table of descriptors to `count` entries of 8 bytes, if the limit allows it.
+///
+/// In a process with threads, each doubling of the table blocks the call that needs it for an RCU grace period.
+pub fn reserve_descriptors(count: usize) {
+    let Ok(last) = libc::c_int::try_from(count.saturating_sub(1)) else { return };
+    // SAFETY: no memory is involved.
+    if let Ok(copy) = check(unsafe { libc::fcntl(libc::STDERR_FILENO, libc::F_DUPFD_CLOEXEC, last) }) {
+        // SAFETY: the descriptor was just opened, and nothing else has it.
+        unsafe { libc::close(copy) };
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reservation_grows_the_table() {
+        reserve_descriptors(1000);
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap();
+        assert!(size.trim().parse::<usize>().unwrap() >= 1000);
+    }
 
     #[test]
     fn the_soft_limit_becomes_the_hard_one() {

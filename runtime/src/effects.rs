@@ -409,6 +409,10 @@ pub trait Listener: 'static {
     type Stream: Stream;
     /// The next connection. TCP_NODELAY is set.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Stream>>;
+    /// The next connection, if one is known to be waiting. It never waits, and leaves errors to [`Listener::accept`].
+    fn try_accept(&self) -> Option<Self::Stream> {
+        None
+    }
     /// The address it is bound to (with the port that the kernel chose for port 0).
     fn local_addr(&self) -> SocketAddr;
 }

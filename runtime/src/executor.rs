@@ -290,13 +290,16 @@ impl Executor {
     /// Drop all tasks. Tasks that are spawned by their destructors are dropped as well.
     pub fn clear(&self) {
         let _entered = self.enter();
+        let mut start = 0;
         loop {
             let next = {
                 let mut tasks = self.local.tasks.borrow_mut();
-                let slot = tasks.slots.iter().position(|slot| slot.running.is_some());
+                let mut order = (start..tasks.slots.len()).chain(0..start);
+                let slot = order.find(|slot| tasks.slots[*slot].running.is_some());
                 slot.and_then(|slot| Some((slot, tasks.slots[slot].running.take()?)))
             };
             let Some((slot, running)) = next else { break };
+            start = slot;
             self.release(slot);
             drop(running);
         }

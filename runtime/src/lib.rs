@@ -40,7 +40,7 @@ pub mod uring;
 mod waker_cell;
 
 pub use backend::{Backend, BackendChoice};
-pub use descriptors::raise_descriptor_limit;
+pub use descriptors::{raise_descriptor_limit, reserve_descriptors};
 pub use effects::{
     Clock, DetachedStream, DirContent, DirEntry, Disk, DiskSpace, Effects, File, ListenOptions, Listener,
     Net, NewDir, OpenOptions, Stream, WriteMode,

@@ -5,9 +5,9 @@ use std::future::{Future, poll_fn};
 use std::io::{self, Error, ErrorKind};
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 
@@ -15,8 +15,8 @@ use super::address::{RawAddress, len_of};
 use super::fd::{Descriptor, check, own};
 use super::features::Feature;
 use super::file::is_transient;
-use super::payload::{Header, Parts, Payload};
-use super::reactor::Reactor;
+use super::payload::{ACCEPT_FLAGS, Header, Parts, Payload};
+use super::reactor::{Operation, Outcome, Reactor};
 use crate::effects::{DetachedStream, ListenOptions, Listener, Net, Stream};
 
 /// The network as a shard sees it.
@@ -149,6 +149,21 @@ impl Listener for UringListener {
         Ok(UringStream::new(&self.reactor, Rc::new(Descriptor::new(socket)), local, address.get()?))
     }
 
+    fn try_accept(&self) -> Option<UringStream> {
+        // A failed accept costs far more than a poll, because the kernel creates the socket first.
+        let mut wanted = libc::pollfd { fd: self.socket.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        // SAFETY: the pointer is valid for one entry.
+        if unsafe { libc::poll(&raw mut wanted, 1, 0) } <= 0 {
+            return None;
+        }
+        let mut peer = RawAddress::empty();
+        let (name, len) = peer.room();
+        // SAFETY: both pointers are valid for writes, and `len` holds the size of `name`.
+        let socket = own(unsafe { libc::accept4(wanted.fd, name, len, ACCEPT_FLAGS) }).ok()?;
+        let local = RawAddress::of_socket(socket.as_raw_fd()).ok()?;
+        Some(UringStream::new(&self.reactor, Rc::new(Descriptor::new(socket)), local, peer.get().ok()?))
+    }
+
     fn local_addr(&self) -> SocketAddr {
         self.local
     }
@@ -184,38 +199,47 @@ impl UringStream {
 }
 
 impl Stream for UringStream {
-    async fn recv(&self, mut buffer: BytesMut) -> (io::Result<usize>, BytesMut) {
-        let connection = &self.connection;
-        if buffer.spare_capacity_mut().is_empty() {
-            return (Err(Error::new(ErrorKind::InvalidInput, "the receive buffer is full")), buffer);
-        }
-        let poll_first = connection.drained.get() && connection.reactor.features.has(Feature::PollFirst);
-        loop {
-            // The block keeps the outcome out of this future, which every idle connection holds.
-            {
-                let socket = Rc::clone(&connection.socket);
-                let receiving = connection.reactor.submit(Payload::Recv { socket, buffer, poll_first });
-                let outcome = receiving.await;
-                let Payload::Recv { buffer: back, .. } = outcome.payload else {
-                    unreachable!("an operation keeps its kind")
-                };
-                buffer = back;
-                match outcome.result {
-                    Ok(count) => {
-                        connection.drained.set(!io_uring::cqueue::sock_nonempty(outcome.flags));
-                        let len = buffer.len() + count;
-                        // SAFETY: the kernel has written `count` bytes behind the former end, within the capacity.
-                        unsafe { buffer.set_len(len) };
-                        return (Ok(count), buffer);
+    /// Every idle connection holds this future. As an `async fn`, it would be several times as large.
+    fn recv(&self, buffer: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> {
+        let connection = &*self.connection;
+        // With both, the operation is a wait for input, after which the receive is repeated.
+        let (mut held, mut operation) = (Some(buffer), None::<Operation>);
+        poll_fn(move |context| {
+            loop {
+                if let Some(running) = &mut operation {
+                    let Outcome { result, flags, payload } = ready!(Pin::new(running).poll(context));
+                    match (payload, result) {
+                        (Payload::Recv { mut buffer, .. }, Ok(count)) => {
+                            connection.drained.set(!io_uring::cqueue::sock_nonempty(flags));
+                            let len = buffer.len() + count;
+                            // SAFETY: the kernel has written `count` bytes after the former end, within the capacity.
+                            unsafe { buffer.set_len(len) };
+                            return Poll::Ready((Ok(count), buffer));
+                        }
+                        (Payload::Recv { socket, buffer, .. }, Err(error)) if is_transient(&error) => {
+                            let wait =
+                                Payload::Poll { fd: socket, events: libc::POLLIN.unsigned_abs().into() };
+                            (held, operation) = (Some(buffer), Some(connection.reactor.submit(wait)));
+                            continue;
+                        }
+                        (Payload::Recv { buffer, .. }, Err(error)) => {
+                            return Poll::Ready((Err(error), buffer));
+                        }
+                        (_, Err(error)) => return Poll::Ready((Err(error), held.take().unwrap_or_default())),
+                        (_, Ok(_)) => {}
                     }
-                    Err(error) if is_transient(&error) => {}
-                    Err(error) => return (Err(error), buffer),
                 }
+                let buffer = held.take().unwrap_or_default();
+                if buffer.len() == buffer.capacity() {
+                    let error = Error::new(ErrorKind::InvalidInput, "the receive buffer is full");
+                    return Poll::Ready((Err(error), buffer));
+                }
+                let Connection { reactor, socket, drained, .. } = connection;
+                let poll_first = drained.get() && reactor.features.has(Feature::PollFirst);
+                operation =
+                    Some(reactor.submit(Payload::Recv { socket: Rc::clone(socket), buffer, poll_first }));
             }
-            if let Err(error) = self.ready(libc::POLLIN).await {
-                return (Err(error), buffer);
-            }
-        }
+        })
     }
 
     async fn send_while<F: Future<Output = ()>>(
