@@ -59,7 +59,7 @@ impl Connection {
         ids: &[u32],
     ) {
         let message = message.to_mqtt();
-        let mut publish = Outgoing::new(&message, self.unix_ms);
+        let mut publish = Outgoing::new(host, &message, self.unix_ms);
         publish.envelope.qos = 0;
         publish.envelope.retain &= retain_as_published;
         publish.subscription_ids = ids;
@@ -82,19 +82,20 @@ impl Connection {
         } else {
             // A QoS 2 exchange that has begun must be finished, so `try_send` decides on redeliveries.
             let has_begun = delivery.redelivered && !origin.is_shared();
-            let expires_ms = if has_begun { u64::MAX } else { self.expires_ms(&delivery.message) };
+            let expires_ms = if has_begun { u64::MAX } else { self.expires_ms(host, &delivery.message) };
             self.waiting.bytes += delivery.message.as_bytes().len();
             self.waiting.queue.push_back((origin, delivery, expires_ms));
         }
     }
 
     /// The last monotonic time at which a message that a store has just handed over may be sent.
-    pub(super) fn expires_ms(&self, message: &Message) -> u64 {
+    pub(super) fn expires_ms(&self, host: &dyn Host, message: &Message) -> u64 {
         let Some(ttl_ms) = message.parts().0.ttl_ms else {
             return u64::MAX;
         };
         let since = message.to_mqtt().mqtt().map_or(0, |(envelope, _)| envelope.since_unix_ms);
-        let age_ms = if since == 0 { 0 } else { self.unix_ms.saturating_sub(since).max(0).cast_unsigned() };
+        let unix_ms = host.time_for(since, self.unix_ms);
+        let age_ms = if since == 0 { 0 } else { unix_ms.saturating_sub(since).max(0).cast_unsigned() };
         self.now_ms.saturating_add(ttl_ms.saturating_sub(age_ms))
     }
 
@@ -134,7 +135,7 @@ impl Connection {
             return true;
         }
         let message = delivery.message.to_mqtt();
-        let mut publish = Outgoing::new(&message, self.unix_ms);
+        let mut publish = Outgoing::new(host, &message, self.unix_ms);
         let grant = host.grant(origin, publish.envelope.topic, publish.envelope.publisher);
         let Some(grant) = grant.or_else(|| (stage != Stage::Queued).then(Grant::default)) else {
             host.settle(origin, entry, if is_shared { Settlement::Unseen } else { Settlement::Ack });

@@ -13,6 +13,10 @@ use crate::{Error, Options, Reason, Version};
 pub trait Host {
     /// A web page has opened this connection, with these `Origin` and `Host` headers. Its CONNECT follows.
     fn note_origin(&mut self, origin: &str, host: &str);
+    /// The time on the clock that `since` was taken from. It is `unix_ms` unless the wall clock has been stepped.
+    fn time_for(&self, _since: i64, unix_ms: i64) -> i64 {
+        unix_ms
+    }
     /// A client id that is unique in the cluster, for a client that has none.
     fn assign_client_id(&mut self) -> String;
     /// Start a request, and call [`super::Connection::complete`] later. There is one at a time.

@@ -46,9 +46,11 @@ pub(super) struct Outgoing<'a> {
 impl<'a> Outgoing<'a> {
     /// `message` has the MQTT form.
     #[inline]
-    pub(super) fn new(message: &'a Message, unix_ms: i64) -> Self {
+    pub(super) fn new(host: &dyn super::Host, message: &'a Message, unix_ms: i64) -> Self {
         let (envelope, payload) = message.mqtt().unwrap_or_default();
-        let expiry_s = envelope.remaining_expiry(unix_ms);
+        let expiry_s = envelope
+            .ttl_ms
+            .and_then(|_| envelope.remaining_expiry(host.time_for(envelope.since_unix_ms, unix_ms)));
         Self {
             owner: message.as_bytes(),
             envelope,

@@ -46,8 +46,8 @@ struct Found {
 }
 
 impl Found {
-    fn outgoing(&self, id: u16, unix_ms: i64) -> Outgoing<'_> {
-        let mut publish = Outgoing::new(&self.message, unix_ms);
+    fn outgoing(&self, host: &dyn Host, id: u16, unix_ms: i64) -> Outgoing<'_> {
+        let mut publish = Outgoing::new(host, &self.message, unix_ms);
         (publish.id, publish.envelope.qos, publish.envelope.retain) = (id, self.qos, true);
         if self.subscription_id != 0 {
             publish.subscription_ids = slice::from_ref(&self.subscription_id);
@@ -129,9 +129,10 @@ impl Connection {
                 if scan.options.no_local && envelope.publisher == self.peer.publisher {
                     continue;
                 }
-                let (qos, expires_ms) = (envelope.qos.min(scan.options.qos), self.expires_ms(&message));
+                let (qos, expires_ms) = (envelope.qos.min(scan.options.qos), self.expires_ms(host, &message));
                 let found = Found { message, qos, subscription_id: scan.subscription_id, expires_ms };
-                if self.admits(host, &found.outgoing(0, self.unix_ms)) {
+                let publish = found.outgoing(host, 0, self.unix_ms);
+                if self.admits(host, &publish) {
                     retained.message_bytes += found.message.as_bytes().len();
                     retained.found.push_back(found);
                 }
@@ -197,7 +198,8 @@ impl Connection {
     }
 
     fn send_retained(&mut self, host: &mut dyn Host, id: u16, found: &Found, is_tracked: bool) {
-        self.send_publish(host, &found.outgoing(id, self.unix_ms));
+        let publish = found.outgoing(host, id, self.unix_ms);
+        self.send_publish(host, &publish);
         if found.qos > 0 {
             let queue =
                 QueueRef { store: home_of(self.session.claim.session), id: self.session.claim.session };
