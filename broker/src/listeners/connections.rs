@@ -120,9 +120,10 @@ impl Connections {
         let mut clients = self.all();
         clients.retain(|it| self.refuses(it.listener()));
         clients.iter().for_each(|it| it.drain());
-        let clients: Vec<_> = clients.into_iter().map(|it| Rc::downgrade(&it)).collect();
+        let mut clients: Vec<_> = clients.into_iter().map(|it| Rc::downgrade(&it)).collect();
         self.wait_until(shard, DRAIN, || {
-            clients.iter().all(|it| it.upgrade().is_none_or(|it| it.is_drained()))
+            while clients.pop_if(|it| it.upgrade().is_none_or(|it| it.is_drained())).is_some() {}
+            clients.is_empty()
         })
         .await;
     }
@@ -140,7 +141,7 @@ impl Connections {
         &self,
         shard: &ShardServices<E>,
         time_max: Duration,
-        is_reached: impl Fn() -> bool,
+        mut is_reached: impl FnMut() -> bool,
     ) {
         let deadline = shard.effects.clock().now() + time_max;
         while !is_reached() {
@@ -269,14 +270,14 @@ impl Connections {
         let (connection, serving) = P::open(shard, self, admitted);
         let serving = Box::pin(serving);
         self.open.borrow_mut().insert(id, connection);
-        let (shard, connections) = (Rc::clone(shard), Rc::clone(self));
+        let shard = Rc::clone(shard);
         let place = Place { connections: Rc::clone(self), id };
         let effects = shard.effects.clone();
         effects.spawn(async move {
             serving.await;
-            shard.replicas.fetch_waits.forget((shard.index, id));
+            shard.replicas.fetch_waits.forget((shard.index, place.id));
+            place.connections.changed.notify_all();
             drop(place);
-            connections.changed.notify_all();
             shard.stats.disconnected();
         });
     }
@@ -304,12 +305,10 @@ pub async fn close_idle<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc
     while !shard.stopping() {
         let now = shard.effects.clock().now();
         if let Some(idle_max) = shard.config().connection_idle_max() {
-            for connection in connections.all() {
-                // Whatever it waits for: a client that is gone, or does not read, must not keep what it holds.
-                if now.since(connection.last_active()) > idle_max {
-                    connection.abort();
-                }
-            }
+            // Whatever it waits for: a client that is gone, or does not read, must not keep what it holds.
+            let is_idle = |it: &&Rc<dyn OpenConnection>| now.since(it.last_active()) > idle_max;
+            let idle: Vec<_> = connections.open.borrow().values().filter(is_idle).cloned().collect();
+            idle.iter().for_each(|it| it.abort());
         }
         shard.effects.clock().sleep_until(now + IDLE_CHECK).await;
     }

@@ -52,7 +52,12 @@ async fn accept<P: Protocol, E: Effects>(
             }
         };
         match accepted {
-            Ok(stream) => admission.admit(stream).await,
+            Ok(first) => {
+                let waiting = std::iter::once(first).chain(std::iter::from_fn(|| socket.try_accept()));
+                for stream in waiting.take(P::ACCEPTS_PER_TURN) {
+                    admission.admit(stream).await;
+                }
+            }
             Err(error) => {
                 shard.stats.refused_connection();
                 tracing::warn!(%error, "cannot accept connections");

@@ -12,6 +12,9 @@ use crate::transport::Transport;
 
 /// A wire protocol that a listener can serve.
 pub(crate) trait Protocol: 'static {
+    /// How many waiting connections its listener accepts in one turn of the shard.
+    const ACCEPTS_PER_TURN: usize = 1;
+
     /// Make the connection for a socket that was admitted, and the future that serves it until it is closed.
     fn open<E: Effects, T: Transport<E>>(
         shard: &Rc<ShardServices<E>>,

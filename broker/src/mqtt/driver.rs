@@ -1,7 +1,7 @@
 //! One turn of a connection: feeds the state machine with all that has happened, and says what to send and receive.
 
 use std::future::pending;
-use std::mem::replace;
+use std::mem::{replace, take};
 use std::rc::Rc;
 use std::task::Context;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use ::mqtt::Reason;
 use ::mqtt::server::Connection;
 use bytes::BytesMut;
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
 use runtime::{Clock, Effects, Monotonic};
 
 use super::VHOST;
 use super::handle::Handle;
 use super::host::{BrokerHost, Waits};
-use crate::queues::connection::{Charge, Deadlines, Drive, Holding, Input, Next, Watched};
+use super::pacing::ClosePacer;
+use crate::queues::connection::{Deadlines, Drive, Holding, Input, Next, Watched};
 
 /// An idle connection keeps a buffer of about this size.
 const RECEIVE_BYTES_MIN: usize = 16;
@@ -28,15 +28,17 @@ const ROUNDS_MAX: usize = 4;
 const CHEAP_LOGIN_BYTES: u64 = 4 << 10;
 /// How long the socket stays open, unread, while the session is being left.
 const LEAVE_WAIT_MAX: Duration = Duration::from_millis(200);
+/// The first byte of that packet.
+const DISCONNECT: u8 = 0xE0;
 
 pub(super) struct Driver<E: Effects> {
     handle: Rc<Handle<E>>,
-    waits: Waits,
+    waits: Option<Box<Waits>>,
     input: Input<RECEIVE_BYTES_MIN>,
     is_sending: bool,
-    charge: Charge,
+    /// The input since the last turn is only a DISCONNECT, or the end of the stream.
+    is_leaving: bool,
     deadlines: Deadlines,
-    pending_login: Option<LocalBoxFuture<'static, ()>>,
     watched: Option<Watched>,
     /// Whether the gauges count this connection as open, and as blocked.
     counted: [bool; 2],
@@ -44,12 +46,15 @@ pub(super) struct Driver<E: Effects> {
 
 impl<E: Effects> Drive<E> for Driver<E> {
     type Served = Handle<E>;
+    const FREES_IDLE_SEND: bool = true;
 
     fn served(&self) -> &Rc<Handle<E>> {
         &self.handle
     }
 
     fn received(&mut self, bytes: usize, buffer: BytesMut) {
+        self.is_leaving =
+            matches!(*buffer, [] | [DISCONNECT, 0] | [DISCONNECT, 1, _] | [DISCONNECT, 2, _, 0]);
         self.input.received(bytes, buffer);
     }
 
@@ -63,6 +68,9 @@ impl<E: Effects> Drive<E> for Driver<E> {
         let (status, clock) = (&handle.status, handle.shard.effects.clock());
         let (protocol, now) = (&mut *handle.protocol.borrow_mut(), clock.now());
         status.waker.register(context.waker());
+        if self.defers_close(context, protocol) {
+            return Next { send: None, receive: None, has_ended: false };
+        }
         protocol.set_time(now.as_millis(), clock.unix_ms());
         if self.input.shows_life(protocol.wants_input()) {
             protocol.note_client_alive();
@@ -70,7 +78,7 @@ impl<E: Effects> Drive<E> for Driver<E> {
         self.deadlines.expire(now, status);
         protocol.pause_deliveries(self.deadlines.is_paused());
 
-        let mut host = BrokerHost::new(&handle, std::mem::take(&mut self.waits));
+        let mut host = BrokerHost::new(&handle, self.waits.as_deref_mut().map(take).unwrap_or_default());
         for _ in 0..ROUNDS_MAX {
             host.poll(context, protocol);
             self.input.consume(|input| protocol.receive(&mut host, input));
@@ -91,9 +99,8 @@ impl<E: Effects> Drive<E> for Driver<E> {
             context.waker().wake_by_ref();
         }
         self.account(protocol, &host, now);
-        self.waits = host.waits;
         // Many clients send only pings after CONNECT or SUBSCRIBE.
-        if self.waits.has_request() && self.input.unused_bytes() == 0 {
+        if host.waits.has_request() && self.input.unused_bytes() == 0 {
             self.input.expect(RECEIVE_BYTES_MIN);
         }
 
@@ -104,9 +111,10 @@ impl<E: Effects> Drive<E> for Driver<E> {
             )
         };
         let held_bytes = protocol.held_bytes() + self.input.unused_bytes();
-        let may_receive = self.charge.poll(context, &handle, held_bytes, holding).is_ready()
+        let may_receive = host.waits.memory.poll(context, &handle, held_bytes, holding).is_ready()
             && protocol.wants_input()
             && !self.deadlines.is_muted();
+        host.waits.keep_in(&mut self.waits);
         self.deadlines.arm(context, clock, protocol.deadline_ms());
         if protocol.is_finished() && !self.is_sending && !status.is_drained.replace(true) {
             handle.shared.connections.note_answered();
@@ -134,15 +142,25 @@ impl<E: Effects> Driver<E> {
         input.expect(FIRST_RECEIVE_BYTES);
         Self {
             handle: Rc::clone(handle),
-            waits: Waits::default(),
+            waits: None,
             input,
             is_sending: false,
-            charge: Charge::default(),
+            is_leaving: false,
             deadlines: Deadlines::default(),
-            pending_login: None,
             watched: None,
             counted: [false; 2],
         }
+    }
+
+    /// Whether to skip this turn, because too many idle clients are leaving. Any event, such as a takeover, ends the wait.
+    fn defers_close(&mut self, context: &mut Context<'_>, protocol: &Connection) -> bool {
+        let Handle { shard, shared, client, .. } = &*self.handle;
+        take(&mut self.is_leaving)
+            && protocol.is_open()
+            && !protocol.has_backlog()
+            && self.waits.is_none()
+            && client.poll_events(context).is_pending()
+            && !ClosePacer::admit(&shared.closes, &shard.effects, context.waker())
     }
 
     /// Follow the connection through its life, and end it when there is a reason to.
@@ -155,10 +173,10 @@ impl<E: Effects> Driver<E> {
     ) {
         let (handle, status) = (&self.handle, &self.handle.status);
         if handle.user.get().is_some() || protocol.has_ended() {
-            self.pending_login = None;
+            host.waits.login = None;
         } else if status.received_bytes.get() > CHEAP_LOGIN_BYTES {
-            self.pending_login.get_or_insert_with(|| Box::pin(count_as_pending(Rc::clone(handle))));
-            self.pending_login.take_if(|login| login.poll_unpin(context).is_ready());
+            host.waits.login.get_or_insert_with(|| Box::pin(count_as_pending(Rc::clone(handle))));
+            host.waits.login.take_if(|login| login.poll_unpin(context).is_ready());
         }
         if let Some(error) = handle.close_reason.take() {
             protocol.close(host, &error);

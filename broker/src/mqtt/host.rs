@@ -17,7 +17,7 @@ use runtime::{Clock, Effects};
 
 use super::handle::Handle;
 use super::{origin, refused};
-use crate::queues::connection::PublishRun;
+use crate::queues::connection::{Charge, PublishRun};
 use crate::queues::gateway::{Confirm, Consumer, Event, QueueError};
 use crate::queues::topology;
 
@@ -30,9 +30,20 @@ const TABLE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Waits {
     request: Option<LocalBoxFuture<'static, Result<Response, Error>>>,
     table: Option<LocalBoxFuture<'static, ()>>,
+    pub(super) login: Option<LocalBoxFuture<'static, ()>>,
+    pub(super) memory: Charge,
 }
 
 impl Waits {
+    /// Keep them for the next turn. An idle connection has none, and needs no memory for them.
+    pub(super) fn keep_in(self, place: &mut Option<Box<Self>>) {
+        if self.request.is_none() && self.table.is_none() && self.login.is_none() && self.memory.is_empty() {
+            *place = None;
+        } else {
+            **place.get_or_insert_default() = self;
+        }
+    }
+
     pub(super) const fn has_request(&self) -> bool {
         self.request.is_some()
     }
@@ -121,6 +132,10 @@ impl<'a, E: Effects> BrokerHost<'a, E> {
 }
 
 impl<E: Effects> Host for BrokerHost<'_, E> {
+    fn time_for(&self, since: i64, _: i64) -> i64 {
+        crate::queues::wall_clock::now(&self.handle.shard).for_due_time(since)
+    }
+
     /// A foreign page is refused at CONNECT, unless it has a password.
     fn note_origin(&mut self, origin: &str, host: &str) {
         let Handle { shard, shared, is_encrypted, is_foreign_page, .. } = &**self.handle;

@@ -8,6 +8,7 @@ mod handle;
 mod host;
 mod login;
 mod origin;
+mod pacing;
 mod session;
 
 use std::cell::{Cell, RefCell};
@@ -22,6 +23,7 @@ use runtime::Effects;
 
 use self::driver::Driver;
 use self::handle::Handle;
+use self::pacing::ClosePacer;
 use crate::listeners::connections::{Connections, OpenConnection};
 use crate::listeners::protocol::{Admitted, Protocol};
 use crate::listeners::session::Session;
@@ -42,6 +44,8 @@ const ADDRESSES_MAX: usize = 16;
 pub(crate) struct Mqtt;
 
 impl Protocol for Mqtt {
+    const ACCEPTS_PER_TURN: usize = 32;
+
     fn open<E: Effects, T: Transport<E>>(
         shard: &Rc<ShardServices<E>>,
         connections: &Rc<Connections>,
@@ -62,6 +66,8 @@ struct Shared {
     counters: Rc<MqttCounters>,
     unsent: Rc<Unsent>,
     view: Rc<View>,
+    closes: Rc<RefCell<ClosePacer>>,
+    last_user_name: Cell<Arc<str>>,
     /// Scratch space for the connection whose turn it is.
     targets: Cell<Vec<Target>>,
 }
@@ -85,11 +91,21 @@ impl Shared {
             counters: shard.extension(MqttCounters::default),
             unsent: shard.extension(Unsent::default),
             view: topology::view(shard),
+            closes: shard.extension(RefCell::default),
+            last_user_name: Cell::default(),
             targets: Cell::default(),
         });
         recent.insert(0, Rc::downgrade(&new));
         recent.truncate(ADDRESSES_MAX);
         new
+    }
+
+    /// Many devices log in as one user, so their sessions share one copy of the name.
+    fn user_name(&self, name: &str) -> Arc<str> {
+        let last = self.last_user_name.take();
+        let name = if *last == *name { last } else { name.into() };
+        self.last_user_name.set(Arc::clone(&name));
+        name
     }
 }
 

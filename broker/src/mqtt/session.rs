@@ -111,7 +111,7 @@ impl<E: Effects> Handle<E> {
                 home,
                 Connect {
                     client_id: Arc::clone(&login.client_id),
-                    user: self.user()?.name().into(),
+                    user: self.shared.user_name(self.user()?.name()),
                     clean_start: login.clean_start,
                     expiry_s: login.expiry_s,
                     will: login.will.clone(),

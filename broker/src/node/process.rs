@@ -119,7 +119,7 @@ pub fn serve(
         board,
         readiness,
         ports: Arc::new(Mutex::new(ports)),
-        queue_ports: queue_ports::reserve(config)?.into(),
+        queue_ports: queue_ports::reserve(config, descriptors)?.into(),
         banner: Arc::new(banner),
         log_format,
         stop: Arc::default(),

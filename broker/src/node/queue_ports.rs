@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use runtime::{Effects, wait_for_port};
+use runtime::{Effects, reserve_descriptors, wait_for_port};
 
 use super::process::{PORT_PATIENCE, resolve};
 use crate::config::{BrokerConfig, ListenerKind, QueueListener, QueueProtocol};
@@ -16,6 +16,8 @@ use crate::node::shard::Shard;
 
 /// Short, because a default port may belong to RabbitMQ for good, and a killed broker has already returned its Kafka port by now.
 const OPTIONAL_PORT_TIMEOUT: Duration = Duration::from_millis(100);
+/// MQTT clients connect in large numbers, so the kernel's table gets this size at the start. It takes 1 MiB.
+const MQTT_DESCRIPTORS: usize = 1 << 17;
 
 /// A port that belongs to this process.
 pub(super) struct Port {
@@ -37,7 +39,7 @@ pub(super) struct Served {
 }
 
 /// Reserve the ports of all listeners for queues. A default port that is taken is left out, with a warning.
-pub(super) fn reserve(config: &BrokerConfig) -> anyhow::Result<Vec<Port>> {
+pub(super) fn reserve(config: &BrokerConfig, descriptors: usize) -> anyhow::Result<Vec<Port>> {
     let (mut listeners, mut ports) = (config.queue_listeners(), Vec::<Port>::new());
     listeners.sort_by_key(|it| it.is_optional);
     for listener in listeners {
@@ -64,6 +66,9 @@ pub(super) fn reserve(config: &BrokerConfig) -> anyhow::Result<Vec<Port>> {
         } else if let Some(user) = config.security().guest() {
             tracing::warn!(listening = %port.address, user, "other machines can log in with the password guest; set millrace.amqp.default.password");
         }
+    }
+    if ports.iter().any(|it| it.kind.protocol == QueueProtocol::Mqtt) {
+        reserve_descriptors(descriptors.min(MQTT_DESCRIPTORS));
     }
     Ok(ports)
 }

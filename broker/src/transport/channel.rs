@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::Either;
 use runtime::sync::Semaphore;
 use runtime::{Clock, DetachedStream, Disk, Effects, Net, Stream};
 use security::Principal;
@@ -80,10 +81,12 @@ impl<E: Effects> Channel<E> {
 }
 
 impl<E: Effects> Transport<E> for Channel<E> {
-    async fn recv(&self, mut buffer: BytesMut) -> (io::Result<usize>, BytesMut) {
+    fn recv(&self, mut buffer: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> {
         match &self.tls {
-            None => self.stream.recv(buffer).await,
-            Some(tls) => (Box::pin(tls.recv(&self.stream, &mut buffer)).await, buffer),
+            None => Either::Left(self.stream.recv(buffer)),
+            Some(tls) => {
+                Either::Right(Box::pin(async move { (tls.recv(&self.stream, &mut buffer).await, buffer) }))
+            }
         }
     }
 

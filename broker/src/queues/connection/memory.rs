@@ -44,6 +44,10 @@ pub(crate) struct Charge {
 }
 
 impl Charge {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.grant.is_none() && self.growing.is_none()
+    }
+
     /// Ready once the `bytes` that the connection holds are charged. The socket must not be read before.
     pub(crate) fn poll<E: Effects>(
         &mut self,

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use futures_util::future::{Fuse, join};
+use futures_util::future::{Fuse, FusedFuture, join};
 use runtime::Effects;
 
 use super::Served;
@@ -20,6 +20,8 @@ use crate::transport::connection_end::discard;
 /// A protocol's side of a connection.
 pub(crate) trait Drive<E: Effects> {
     type Served: Served<E>;
+    /// Whether an idle connection frees the memory of its send, at the cost of an allocation for the next one.
+    const FREES_IDLE_SEND: bool = false;
 
     fn served(&self) -> &Rc<Self::Served>;
     /// A receive has added `bytes` to the buffer. 0 is the end of the input.
@@ -42,7 +44,10 @@ pub(crate) struct Next {
 /// The arguments are boxed, because a future keeps two copies of them.
 pub(crate) async fn serve<E: Effects>(mut parts: Box<(impl Drive<E>, impl Transport<E>, Slot)>) {
     exchange(&mut parts.0, &parts.1).await;
-    let (driver, transport) = (&mut parts.0, Box::new(parts.1));
+    Box::pin(close(&mut parts.0, parts.1)).await;
+}
+
+async fn close<E: Effects>(driver: &mut impl Drive<E>, transport: impl Transport<E>) {
     let (served, has_input_ended) = (Rc::clone(driver.served()), driver.leave_socket());
     let served = &*served;
     let closing = async move {
@@ -51,7 +56,7 @@ pub(crate) async fn serve<E: Effects>(mut parts: Box<(impl Drive<E>, impl Transp
         }
         transport.end_sending().await;
         if !has_input_ended {
-            Box::pin(discard(served.shard().effects.clock(), &*transport)).await;
+            Box::pin(discard(served.shard().effects.clock(), &transport)).await;
         }
     };
     let releasing = poll_fn(|context| {
@@ -61,16 +66,16 @@ pub(crate) async fn serve<E: Effects>(mut parts: Box<(impl Drive<E>, impl Transp
     join(closing, releasing).await;
 }
 
-async fn exchange<E: Effects>(driver: &mut impl Drive<E>, transport: &impl Transport<E>) {
-    let served = &*Rc::clone(driver.served());
-    // An idle connection has no send, so that future is on the heap.
-    let (mut receiving, mut sending) = (pin!(Fuse::terminated()), None);
+async fn exchange<E: Effects, D: Drive<E>>(driver: &mut D, transport: &impl Transport<E>) {
+    let (mut receiving, mut sending) = (pin!(Fuse::terminated()), None::<Pin<Box<Fuse<_>>>>);
     poll_fn(move |context| {
         poll_send(driver, &mut sending, context);
         poll_receive(driver, receiving.as_mut(), context);
         let (next, mut has_completed) = (driver.turn(context), false);
         if let Some(parts) = next.send {
-            sending = Some(Box::pin(transport.send_while(parts, move || watch_stalled_send(served))));
+            let served = Rc::clone(driver.served());
+            let send = transport.send_while(parts, move || watch_stalled_send(Rc::clone(&served))).fuse();
+            sending.get_or_insert_with(|| Box::pin(Fuse::terminated())).set(send);
             has_completed |= poll_send(driver, &mut sending, context);
         }
         if let Some(buffer) = next.receive {
@@ -80,11 +85,15 @@ async fn exchange<E: Effects>(driver: &mut impl Drive<E>, transport: &impl Trans
         if has_completed {
             context.waker().wake_by_ref();
         }
+        let is_sending = sending.as_ref().is_some_and(|send| !send.is_terminated());
+        if D::FREES_IDLE_SEND && !is_sending {
+            sending = None;
+        }
         // This ends a send that is stuck. Its result still decides what happens to deliveries that need no acknowledgement.
-        if served.status().is_aborted.get() && sending.is_some() {
+        if driver.served().status().is_aborted.get() && is_sending {
             transport.abort();
         }
-        if next.has_ended && sending.is_none() { Poll::Ready(()) } else { Poll::Pending }
+        if next.has_ended && !is_sending { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
 }
@@ -98,7 +107,6 @@ fn poll_send<E: Effects>(
     let Some(Poll::Ready(result)) = sending.as_mut().map(|send| send.poll_unpin(context)) else {
         return false;
     };
-    *sending = None;
     driver.sent(result.is_ok());
     let served = driver.served();
     match result {

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::pending;
+use std::rc::Rc;
 use std::time::Duration;
 
 use runtime::{Clock, Effects};
@@ -33,7 +34,7 @@ impl Unsent {
 }
 
 /// Runs for as long as the socket accepts nothing. It never completes: the abort makes the send fail.
-pub(super) async fn watch_stalled_send<E: Effects>(served: &impl Served<E>) {
+pub(super) async fn watch_stalled_send<E: Effects>(served: Rc<impl Served<E>>) {
     let shard = served.shard();
     loop {
         shard.effects.clock().sleep(STALL_MAX).await;

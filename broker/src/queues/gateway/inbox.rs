@@ -1,6 +1,7 @@
 //! What a gateway keeps for one client: its events, and the reasons why it must not publish.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Deref, DerefMut};
 use std::task::{Context, Poll, Waker};
 
 use queue_types::{BlockReason, ConsumerId, GatewayId, Message, StoreId};
@@ -24,9 +25,21 @@ pub(super) enum Obstacle {
 pub(super) struct Inbox {
     events: VecDeque<Event>,
     waker: Option<Waker>,
+    activity: Option<Box<Activity>>,
+    /// Its MQTT session.
+    pub(super) claimed: Option<Box<Claimed>>,
+    is_blocked: bool,
+    /// It takes no more deliveries.
+    pub(super) is_closed: bool,
+    /// It may only cancel and settle. Anything else could overtake a command that was lost.
+    pub(super) is_lost: bool,
+}
+
+/// The part of an inbox that many MQTT clients never change. The first mutable access allocates it.
+#[derive(Default)]
+pub(super) struct Activity {
     reply_bytes: usize,
     obstacles: BTreeMap<Obstacle, Option<BlockReason>>,
-    is_blocked: bool,
     /// The number of pipes in which its publishes wait for credit, and how often that has fallen to zero.
     waiting_pipes: usize,
     ended_waits: u64,
@@ -36,12 +49,30 @@ pub(super) struct Inbox {
     pub(super) topic_barriers: Vec<Token>,
     /// The local store that has its exclusive queues, once it has declared one.
     pub(super) own_store: Option<StoreId>,
-    /// Its MQTT session.
-    pub(super) claimed: Option<Box<Claimed>>,
-    /// It takes no more deliveries.
-    pub(super) is_closed: bool,
-    /// It may only cancel and settle. Anything else could overtake a command that was lost.
-    pub(super) is_lost: bool,
+}
+
+impl Deref for Inbox {
+    type Target = Activity;
+
+    fn deref(&self) -> &Activity {
+        const NONE: &Activity = &Activity {
+            reply_bytes: 0,
+            obstacles: BTreeMap::new(),
+            waiting_pipes: 0,
+            ended_waits: 0,
+            consumers: BTreeSet::new(),
+            topic_bytes: 0,
+            topic_barriers: Vec::new(),
+            own_store: None,
+        };
+        self.activity.as_deref().unwrap_or(NONE)
+    }
+}
+
+impl DerefMut for Inbox {
+    fn deref_mut(&mut self) -> &mut Activity {
+        self.activity.get_or_insert_default()
+    }
 }
 
 impl Inbox {
@@ -84,7 +115,9 @@ impl Inbox {
     }
 
     pub(super) fn take(&mut self, into: &mut VecDeque<Event>) {
-        self.reply_bytes = 0;
+        if self.reply_bytes > 0 {
+            self.reply_bytes = 0;
+        }
         if into.is_empty() {
             std::mem::swap(into, &mut self.events);
         } else {
@@ -101,7 +134,7 @@ impl Inbox {
         (self.waiting_pipes > 0).then_some(self.ended_waits)
     }
 
-    pub(super) const fn begin_wait(&mut self) {
+    pub(super) fn begin_wait(&mut self) {
         self.waiting_pipes += 1;
     }
 
