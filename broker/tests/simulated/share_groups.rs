@@ -9,6 +9,7 @@ use net::protocol::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition as AlterPartition,
     AlterShareGroupOffsetsRequestTopic as AlterTopic,
 };
+use net::protocol::delete_groups::DeleteGroupsRequest;
 use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::share_acknowledge::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
@@ -16,7 +17,7 @@ use net::protocol::share_acknowledge::{
 use net::protocol::share_fetch::{FetchPartition, FetchTopic, ShareFetchRequest, ShareFetchResponse};
 use net::protocol::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use runtime::Clock;
-use runtime::sim::SimWorld;
+use runtime::sim::{Latency, SimWorld};
 
 use crate::elections::{client_of, cluster_with, record, write};
 use crate::harness::{Broker, Client, in_world};
@@ -34,6 +35,7 @@ const RELEASE: i8 = 2;
 /// Fetches from both partitions of `t`, of which only the first gets records.
 struct Member {
     client: Client,
+    group: String,
     id: &'static str,
     topic_id: Uuid,
     epoch: i32,
@@ -52,6 +54,7 @@ impl Member {
         client.call(2, &FindCoordinatorRequest { key: "g", ..Default::default() }).await;
         Self {
             client,
+            group: "g".to_owned(),
             id,
             topic_id: broker.shard.image().topic("t").expect("created").id,
             epoch: -1,
@@ -61,7 +64,7 @@ impl Member {
 
     async fn beat(&mut self, member_epoch: i32) {
         let request = ShareGroupHeartbeatRequest {
-            group_id: "g",
+            group_id: &self.group,
             member_id: self.id,
             member_epoch,
             rack_id: None,
@@ -83,7 +86,7 @@ impl Member {
             [0, 1].map(|partition_index| FetchPartition { partition_index, ..Default::default() });
         let topics = [FetchTopic { topic_id: self.topic_id, partitions: partitions[..].into() }];
         let request = ShareFetchRequest {
-            group_id: Some("g"),
+            group_id: Some(&self.group),
             member_id: Some(self.id),
             share_session_epoch: self.epoch,
             max_wait_ms,
@@ -102,7 +105,7 @@ impl Member {
             [AcknowledgePartition { partition_index: 0, acknowledgement_batches: batches[..].into() }];
         let topics = [AcknowledgeTopic { topic_id: self.topic_id, partitions: partitions[..].into() }];
         let request = ShareAcknowledgeRequest {
-            group_id: Some("g"),
+            group_id: Some(&self.group),
             member_id: Some(self.id),
             share_session_epoch: self.epoch,
             is_renew_ack: false,
@@ -240,6 +243,48 @@ fn the_retry_of_an_acknowledgement_that_timed_out_in_a_store_gets_its_result() {
 }
 
 #[test]
+fn a_release_is_refused_after_an_acceptance_that_timed_out_in_a_store() {
+    in_world(3, async |world| {
+        let (_broker, mut a) = start(&world, STORES).await;
+        world.disk("broker").stall(Duration::from_secs(7));
+        assert_eq!(a.acknowledge(1, 2, &[ACCEPT]).await, ErrorCode::CoordinatorNotAvailable);
+        pause(&world, 3_000).await;
+        assert_eq!(a.acknowledge(3, 3, &[RELEASE]).await, ErrorCode::None);
+        assert_eq!(a.acknowledge(1, 2, &[RELEASE]).await, ErrorCode::InvalidRecordState);
+        assert_eq!(a.acknowledge(1, 2, &[ACCEPT]).await, ErrorCode::None);
+        assert_eq!(a.fetch(1_000).await, [(3, 3, 2)]);
+    });
+}
+
+#[test]
+fn a_waiting_member_gets_a_new_record_before_its_lock_is_committed() {
+    for (seed, is_killed) in (0..4).zip([false, true].into_iter().cycle()) {
+        in_world(seed, async |world| {
+            let ((mut broker, mut a), clock) = (start(&world, STORES).await, world.clock());
+            assert_eq!(a.acknowledge(1, 3, &[ACCEPT]).await, ErrorCode::None);
+            let (mut b, write) = (Member::join(&world, &broker, "b").await, Duration::from_millis(100));
+            let producing = async {
+                pause(&world, 100).await;
+                world.disk("broker").set_latency(Latency { min: write, max: write });
+                produce(&mut b.client, "t", &[0], -1, "more").await;
+                clock.now()
+            };
+            let (found, produced) = join(a.fetch(20_000), producing).await;
+            assert_eq!(found, [(4, 4, 1)]);
+            assert!(clock.now().since(produced) < write / 2);
+            world.disk("broker").set_latency(Latency::default());
+            if is_killed {
+                world.kill("broker");
+                broker = Broker::start(world.node("broker"), 2, STORES).await;
+            }
+            let found = Member::join(&world, &broker, "c").await.fetch(40_000).await;
+            assert_eq!(found, [(4, 4, if is_killed { 1 } else { 2 })]);
+            assert!(is_killed || clock.now().since(produced) > Duration::from_secs(29), "the lock holds");
+        });
+    }
+}
+
+#[test]
 fn a_fetch_waits_for_its_min_bytes_and_locks_nothing_meanwhile() {
     in_world(4, async |world| {
         let ((broker, mut a), clock) = (start(&world, STORES).await, world.clock());
@@ -267,6 +312,35 @@ fn the_sweep_keeps_the_state_of_an_idle_group() {
         a.client.end();
         pause(&world, 130_000).await;
         assert_eq!(Member::join(&world, &broker, "b").await.fetch(1_000).await, [(1, 1, 2)]);
+    });
+}
+
+#[test]
+fn the_sweep_frees_the_memory_of_deleted_groups() {
+    in_world(8, async |world| {
+        let settings =
+            [STORES[0], ("millrace.queue.stores", "1"), ("millrace.queue.memory.per.shard.bytes", "65536")];
+        let broker = Broker::start(world.node("broker"), 1, &settings).await;
+        let (mut client, mut served) = (client_of(&world, &broker).await, Vec::new());
+        create_topic(&mut client, "t", 2).await;
+        let mut refused = loop {
+            assert!(served.len() < 200, "the memory never fills");
+            let mut member = Member::connect(&world, &broker, "a").await;
+            member.group = format!("{:0200}", served.len());
+            member.beat(0).await;
+            assert_eq!(member.fetch(10).await, []);
+            produce(&mut client, "t", &[0], -1, "new").await;
+            if member.fetch(130_000).await.is_empty() {
+                break member;
+            }
+            member.beat(-1).await;
+            member.client.end();
+            served.push(member.group);
+        };
+        let names = Vec::from_iter(served.iter().map(String::as_str));
+        let deleted = client.call(2, &DeleteGroupsRequest { groups_names: names[..].into() }).await;
+        assert!(deleted.expect("an answer").results.iter().all(|it| it.error_code == 0));
+        assert_eq!(refused.fetch(130_000).await.len(), 1);
     });
 }
 

@@ -3,7 +3,7 @@
 use queue_types::{ShareOp, ShareRecords, ShareReply, ShareTake};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, Monotonic};
-use storage::{ReadError, ReadLimits};
+use storage::{AbortedTxn, ReadError, ReadLimits};
 
 use super::owner::Owner;
 use super::runs::saturated;
@@ -14,10 +14,21 @@ use crate::partitions::brokers::PATIENCE;
 use crate::partitions::read::partitions::with_aborted;
 use crate::partitions::read::read_charged;
 use crate::queues::acquire::{RETRY_PAUSE, in_memory};
+use crate::queues::wall_clock;
 use crate::replicas::Partition;
 use crate::shard::memory::Patience;
 
 const READ_BYTES_MIN: usize = 4 << 10;
+
+/// What a fetch may still acquire.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted {
+    pub(crate) member: Acquirer,
+    pub(crate) records: usize,
+    pub(crate) bytes: usize,
+    /// The last batch may exceed `records`.
+    pub(crate) whole_batches: bool,
+}
 
 /// A take that the store has not answered yet.
 pub(crate) struct PendingTake {
@@ -57,12 +68,8 @@ impl<E: Effects> Owner<E> {
     }
 
     /// Ask for records, unless the store has none to give.
-    pub(crate) fn take(
-        &self,
-        member: Acquirer,
-        (records, bytes): (usize, usize),
-        whole_runs: bool,
-    ) -> Option<PendingTake> {
+    pub(crate) fn take(&self, wanted: Wanted) -> Option<PendingTake> {
+        let Wanted { member, records, bytes, whole_batches: whole_runs } = wanted;
         let max_records = Some(saturated(self.takeable(records as u64))).filter(|count| *count > 0)?;
         let max_bytes = saturated(bytes as u64);
         let take =
@@ -87,10 +94,11 @@ impl<E: Effects> Owner<E> {
         // A feed or a take may have been slow. Redriven records have no size, and no TTL either.
         let mut overdue = Vec::new();
         if self.options.borrow().has_headers {
-            let (fed, unix_ms) =
-                (Vec::from_iter(taken.iter().filter(|it| it.bytes > 0).cloned()), clock.unix_ms());
-            match self.decode(selection.batches.clone(), move |batches| expired(batches, &fed, unix_ms)).await
-            {
+            let (fed, now) = (
+                Vec::from_iter(taken.iter().filter(|it| it.bytes > 0).cloned()),
+                wall_clock::now(&self.shard),
+            );
+            match self.decode(selection.batches.clone(), move |batches| expired(batches, &fed, &now)).await {
                 Some(found) => overdue = found,
                 None => selection = Selection::default(),
             }
@@ -103,6 +111,26 @@ impl<E: Effects> Owner<E> {
             read?;
         }
         Ok(Taken { is_starved: selection.until <= first, parts: selection.parts, acquired })
+    }
+
+    /// Read batches into memory. With `committed_only`, it also returns the aborted transactions among them.
+    pub(super) async fn read_log(
+        &self,
+        partition: &Partition<E>,
+        (from, limits): (u64, ReadLimits),
+        committed_only: bool,
+        patience: Patience,
+    ) -> Result<(Vec<bytes::Bytes>, Vec<AbortedTxn>), ReadError> {
+        let (log, from) = (&partition.log, signed(from));
+        let read = async |up_to| {
+            read_charged(&self.shard, log, from, ReadLimits { up_to, ..limits }, false, patience).await
+        };
+        let (found, aborted) = if committed_only {
+            Box::pin(with_aborted(log, from, limits.up_to, read)).await?
+        } else {
+            (read(limits.up_to).await?, Vec::new())
+        };
+        Ok((in_memory(found.parts), aborted))
     }
 
     /// Read the batches of ascending ranges, as far as the limit and memory allow.
@@ -127,16 +155,10 @@ impl<E: Effects> Owner<E> {
             let read_bytes = READ_BYTES_MIN.max(next.bytes as usize).min(left.max(1));
             let patience = if is_first { Patience::Until(self.now() + RETRY_PAUSE) } else { Patience::None };
             into.until = from;
-            let read = async |up_to| {
-                let limits = ReadLimits { max_bytes: read_bytes, min_one: true, up_to };
-                read_charged(&self.shard, &partition.log, signed(from), limits, false, patience).await
-            };
-            let (found, aborted) = if committed_only {
-                Box::pin(with_aborted(&partition.log, signed(from), end, read)).await?
-            } else {
-                (read(end).await?, Vec::new())
-            };
-            let fits = into.add(&in_memory(found.parts), wanted, &aborted, (max_bytes, min_one));
+            let limits = ReadLimits { max_bytes: read_bytes, min_one: true, up_to: end };
+            let (pieces, aborted) =
+                self.read_log(&partition, (from, limits), committed_only, patience).await?;
+            let fits = into.add(&pieces, wanted, &aborted, (max_bytes, min_one));
             if !fits || into.until == from {
                 return Ok(());
             }

@@ -13,9 +13,8 @@ use storage::{ReadError, ReadLimits};
 use super::owner::Owner;
 use super::runs::{feed_of, is_cheap, needs_records, parsed, split_batches};
 use super::{partition_key, signed, unsigned};
-use crate::partitions::read::partitions::with_aborted;
-use crate::partitions::read::read_charged;
-use crate::queues::acquire::{RETRY_PAUSE, in_memory};
+use crate::queues::acquire::RETRY_PAUSE;
+use crate::queues::wall_clock;
 use crate::replicas::{FetchWait, Partition};
 use crate::shard::memory::Patience;
 
@@ -29,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum Fed {
     /// The store has all records, or enough.
     Enough,
-    /// There is more, after the store's next answers.
+    /// There is more, after the store's next answer, which wakes the waiting fetches.
     Partly,
     /// Memory is short, or the store has refused a feed.
     Paused,
@@ -44,6 +43,21 @@ impl<E: Effects> Owner<E> {
         unsigned(if committed_only { partition.last_stable_offset() } else { partition.high_watermark() })
     }
 
+    /// Report a new log start offset.
+    pub(super) fn trim(&self, partition: &Partition<E>) {
+        let start = unsigned(partition.log.log_start_offset());
+        if start > self.ledger.borrow().trimmed.max(self.ledger.borrow().status.start) {
+            self.post(ShareOp::Trim(start));
+        }
+    }
+
+    /// Stop holding fetches back for the priorities of the backlog.
+    fn end_backlog(&self) {
+        if self.backlog_end.take() > 0 {
+            self.shared.waiters.wake();
+        }
+    }
+
     /// Feed until `wanted` records are ready. It does not wait for the store.
     pub(crate) async fn feed(
         &self,
@@ -53,10 +67,8 @@ impl<E: Effects> Owner<E> {
     ) -> Result<Fed, ReadError> {
         let _turn = self.feeding.acquire(1).await;
         for _ in 0..FEEDS_MAX {
-            let (start, end) = (unsigned(partition.log.log_start_offset()), self.readable_end(partition));
-            if start > self.ledger.borrow().trimmed.max(self.ledger.borrow().status.start) {
-                self.post(ShareOp::Trim(start));
-            }
+            self.trim(partition);
+            let end = self.readable_end(partition);
             let from = {
                 let ledger = self.ledger.borrow();
                 let has_enough = ledger.ready() >= ledger.max_locks.min(wanted as u64);
@@ -72,6 +84,7 @@ impl<E: Effects> Owner<E> {
                 return Ok(Fed::Paused);
             }
         }
+        self.is_catching_up.set(true);
         Ok(Fed::Partly)
     }
 
@@ -82,23 +95,15 @@ impl<E: Effects> Owner<E> {
         (from, end): (u64, u64),
         patience: Patience,
     ) -> Result<bool, ReadError> {
-        let (shard, log) = (&*self.shard, &partition.log);
+        let shard = &*self.shard;
         let (committed_only, has_headers) =
             (self.options.borrow().committed_only, self.options.borrow().has_headers);
         let max_bytes = READ_BYTES.min(shard.fetch_memory.allowance_bytes());
-        let read = async |up_to| {
-            let limits = ReadLimits { max_bytes, min_one: true, up_to };
-            read_charged(shard, log, signed(from), limits, false, patience).await
-        };
-        let (found, aborted) = if committed_only {
-            Box::pin(with_aborted(log, signed(from), signed(end), read)).await?
-        } else {
-            (read(signed(end)).await?, Vec::new())
-        };
-        let (batches, unix_ms) = (split_batches(&in_memory(found.parts)), shard.effects.clock().unix_ms());
-        let (began, describe) = (self.now(), move |batches: &[Bytes]| {
-            feed_of(batches, from, &aborted, has_headers.then_some(unix_ms))
-        });
+        let limits = ReadLimits { max_bytes, min_one: true, up_to: signed(end) };
+        let (pieces, aborted) = self.read_log(partition, (from, limits), committed_only, patience).await?;
+        let (batches, now) = (split_batches(&pieces), has_headers.then(|| wall_clock::now(shard)));
+        let (began, describe) =
+            (self.now(), move |batches: &[Bytes]| feed_of(batches, from, &aborted, now.as_ref()));
         let feed = if parsed(&batches).any(|batch| needs_records(&batch, has_headers)) {
             self.decode(batches, describe).await
         } else {
@@ -142,14 +147,14 @@ impl<E: Effects> Owner<E> {
             };
             match fed {
                 Ok(Fed::Enough) => {
-                    self.backlog_end.set(0);
+                    self.end_backlog();
                     clock.finish_by(self.now() + POLL_INTERVAL, pin!(wait.woken())).await;
                 }
                 Ok(Fed::Partly) => yield_now().await,
                 Ok(Fed::Paused) => clock.sleep(RETRY_PAUSE).await,
                 // Fetches get the records before the damage, and then report it.
                 Err(_) => {
-                    self.backlog_end.set(0);
+                    self.end_backlog();
                     clock.sleep(POLL_INTERVAL).await;
                 }
             }

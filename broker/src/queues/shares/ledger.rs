@@ -1,6 +1,7 @@
 //! What the leader expects of a share-partition once its unanswered operations are applied. Pure.
 //!
-//! It only saves round trips. The store decides, so a wrong estimate costs an empty take or a refused feed.
+//! It only saves round trips. The store decides, so a wrong estimate costs an empty take or a refused feed. Direct delivery
+//! also relies on the cursor, which is exact while no feed is unanswered.
 
 use std::collections::VecDeque;
 
@@ -10,6 +11,7 @@ use queue_types::{ShareOp, ShareReply, ShareStatus, ShareWork};
 enum Sent {
     /// With the number of records that are ready at once.
     Feed(u64),
+    FeedLocked(u64),
     Take(u64),
     Settle,
     Other,
@@ -28,7 +30,10 @@ pub(super) struct Ledger {
     sent: VecDeque<Sent>,
     feeding: u64,
     taking: u64,
+    locking: u64,
     settling: usize,
+    /// The store had no free locks after a direct delivery, and no take has got records since.
+    is_at_lock_limit: bool,
     /// Records have become ready since the last answer.
     has_uncounted: bool,
     /// Bytes and records fed since none was ready.
@@ -51,6 +56,13 @@ impl Ledger {
                 self.feeding += count;
                 self.feeds_in_flight += 1;
                 Sent::Feed(count)
+            }
+            ShareOp::FeedLocked { feed, .. } => {
+                let count = feed.runs.iter().map(|run| u64::from(run.count)).sum();
+                self.sample = (feed.runs.iter().map(|run| u64::from(run.bytes)).sum(), count);
+                self.cursor = feed.to;
+                self.locking += count;
+                Sent::FeedLocked(count)
             }
             ShareOp::Take(take) => {
                 self.has_uncounted = false;
@@ -86,7 +98,14 @@ impl Ledger {
                 }
                 return *reply == ShareReply::Refused;
             }
-            Some(Sent::Take(count)) => self.taking -= count,
+            Some(Sent::FeedLocked(count)) => {
+                self.locking -= count;
+                self.is_at_lock_limit |= *reply == ShareReply::LockLimit;
+            }
+            Some(Sent::Take(count)) => {
+                self.taking -= count;
+                self.is_at_lock_limit &= !matches!(reply, ShareReply::Taken(taken) if !taken.is_empty());
+            }
             Some(Sent::Settle) => self.settling -= 1,
             Some(Sent::Other) | None => {}
         }
@@ -99,6 +118,20 @@ impl Ledger {
 
     const fn has_free_locks(&self) -> bool {
         self.status.work.can_take || self.status.locked < self.max_locks
+    }
+
+    /// Whether the store has nothing to deliver, and takes the locks of a direct delivery.
+    pub(super) const fn is_drained(&self) -> bool {
+        self.feeds_in_flight == 0
+            && self.taking == 0
+            && self.status.ready == 0
+            && !self.status.work.can_take
+            && !self.is_at_lock_limit
+    }
+
+    /// At least this many locks are free, if no take is unanswered.
+    pub(super) const fn free_locks(&self) -> u64 {
+        self.max_locks.saturating_sub(self.status.locked + self.locking)
     }
 
     /// How many records are ready and not asked for.

@@ -3,6 +3,7 @@
 mod calls;
 mod dead_letters;
 mod delivery;
+mod direct;
 mod feeding;
 mod ledger;
 mod lifecycle;
@@ -27,7 +28,7 @@ use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 
 pub(crate) use self::calls::{announce_reset, progress, redrive};
-pub(super) use self::delivery::PendingTake;
+pub(super) use self::delivery::{PendingTake, Taken, Wanted};
 pub(super) use self::feeding::Fed;
 pub(super) use self::owner::Owner;
 pub(super) use self::placement::{Placement, place};

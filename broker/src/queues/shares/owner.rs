@@ -19,7 +19,7 @@ use runtime::{Clock, Effects, Monotonic};
 
 use super::ledger::Ledger;
 use super::lifecycle::Checkpoint;
-use super::selection::verdicts;
+use super::selection::{contradicts, verdicts};
 use super::{command, partition_key, share_key, store_of, topic_outcome};
 use crate::config::delivery::has_queue_headers;
 use crate::coordination::shares::{Acknowledgement, Acquirer, SharePartition};
@@ -58,6 +58,13 @@ pub(crate) struct Owner<E: Effects> {
     pub(super) feeds_from: Cell<Monotonic>,
     /// Where headers apply, nothing is taken before the store knows the priorities up to this offset.
     pub(super) backlog_end: Cell<u64>,
+    /// Feeding has stopped until the store's next answer.
+    pub(super) is_catching_up: Cell<bool>,
+    /// At this time no other leader had delivered a record from the cursor on: there was none, or the store obeyed this owner afterwards.
+    pub(super) current_at: Cell<Monotonic>,
+    /// Operations that the ledger has and that wait to be sent, each with its time. The limit on locks bounds them.
+    deferred: RefCell<Vec<(Monotonic, ShareOp)>>,
+    pub(super) has_deferred: Notify,
     unanswered: RefCell<VecDeque<Unanswered>>,
     timed_out: RefCell<BTreeMap<Acquirer, Settlement>>,
 }
@@ -65,7 +72,8 @@ pub(crate) struct Owner<E: Effects> {
 struct Unanswered {
     sent: Monotonic,
     taker: Option<u64>,
-    reply: oneshot::Sender<ShareReply>,
+    /// `None` for a deferred operation.
+    reply: Option<oneshot::Sender<ShareReply>>,
 }
 
 /// Acknowledgements that were sent to the store.
@@ -112,6 +120,10 @@ impl<E: Effects> Owner<E> {
             feeding: Semaphore::new(1),
             feeds_from: Cell::new(Monotonic(0)),
             backlog_end: Cell::new(0),
+            is_catching_up: Cell::new(false),
+            current_at: Cell::new(Monotonic(0)),
+            deferred: RefCell::default(),
+            has_deferred: Notify::new(),
             unanswered: RefCell::default(),
             timed_out: RefCell::default(),
         });
@@ -167,14 +179,38 @@ impl<E: Effects> Owner<E> {
     pub(super) fn send(&self, op: ShareOp) -> oneshot::Receiver<ShareReply> {
         let (reply, awaited) = oneshot::channel();
         if self.is_open.get() && !self.shared.is_fenced.get() {
-            let taker = if let ShareOp::Take(take) = &op { Some(take.member) } else { None };
-            self.unanswered.borrow_mut().push_back(Unanswered { sent: self.now(), taker, reply });
-            let mut ledger = self.ledger.borrow_mut();
-            ledger.send(&op);
-            let step = ShareCommand::Step(ledger.status.epochs, vec![op]);
-            self.client.send(self.store, command(&self.key, step), Some(0));
+            self.send_deferred();
+            self.ledger.borrow_mut().send(&op);
+            self.transmit(op, Some(reply));
         }
         awaited
+    }
+
+    fn transmit(&self, op: ShareOp, reply: Option<oneshot::Sender<ShareReply>>) {
+        let taker = if let ShareOp::Take(take) = &op { Some(take.member) } else { None };
+        self.unanswered.borrow_mut().push_back(Unanswered { sent: self.now(), taker, reply });
+        let step = ShareCommand::Step(self.ledger.borrow().status.epochs, vec![op]);
+        self.client.send(self.store, command(&self.key, step), Some(0));
+    }
+
+    /// Hold an operation back until the next one is sent. The ownership ends if the store refuses it.
+    pub(super) fn defer(&self, op: ShareOp) {
+        self.ledger.borrow_mut().send(&op);
+        self.deferred.borrow_mut().push((self.now(), op));
+        self.has_deferred.notify_one();
+    }
+
+    pub(super) fn deferred_since(&self) -> Option<Monotonic> {
+        self.deferred.borrow().first().map(|it| it.0)
+    }
+
+    pub(super) fn send_deferred(&self) {
+        self.deferred.borrow_mut().drain(..).for_each(|(_, op)| self.transmit(op, None));
+    }
+
+    /// When the newest unanswered operation was sent.
+    pub(super) fn last_unanswered(&self) -> Option<Monotonic> {
+        self.unanswered.borrow().back().map(|it| it.sent)
     }
 
     /// Queue an operation whose reply is not needed.
@@ -183,7 +219,7 @@ impl<E: Effects> Owner<E> {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.unanswered.borrow().is_empty()
+        self.unanswered.borrow().is_empty() && self.deferred.borrow().is_empty()
     }
 
     /// Whether the store has stopped responding. No more work is queued for it then.
@@ -209,7 +245,7 @@ impl<E: Effects> Owner<E> {
                     _ => {}
                 }
             }
-            if self.ledger.borrow().takeable(1) > 0 {
+            if self.is_catching_up.take() || self.ledger.borrow().takeable(1) > 0 {
                 self.shared.waiters.wake();
             }
             self.changed.notify_all();
@@ -224,8 +260,10 @@ impl<E: Effects> Owner<E> {
             self.backlog_end.set(0);
             self.shared.waiters.wake();
         }
+        self.current_at.update(|at| at.max(asked.sent));
+        let Some(waiting) = asked.reply else { return (reply != ShareReply::Refused).then_some(()) };
         // The fetch has stopped waiting for its records.
-        if let (Err(ShareReply::Taken(taken)), Some(member)) = (asked.reply.send(reply), asked.taker) {
+        if let (Err(ShareReply::Taken(taken)), Some(member)) = (waiting.send(reply), asked.taker) {
             let ranges = taken.into_iter().map(|it| (it.offsets, Verdict::Unseen)).collect();
             self.post(ShareOp::Settle { member, ranges });
         }
@@ -255,7 +293,11 @@ impl<E: Effects> Owner<E> {
         if is_retry == Some(false) && self.is_stalled() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        let earlier = self.timed_out.borrow_mut().remove(&member).filter(|_| is_retry == Some(true));
+        // The store ignores offsets below the start offset, so it would confirm the release of a record that was accepted.
+        if self.timed_out.borrow().get(&member).is_some_and(|earlier| contradicts(&earlier.ranges, &ranges)) {
+            return Err(ErrorCode::InvalidRecordState);
+        }
+        let earlier = if is_retry == Some(true) { self.timed_out.borrow_mut().remove(&member) } else { None };
         let mut settlement = earlier.unwrap_or_else(|| Settlement {
             reply: self.send(ShareOp::Settle { member: member.0, ranges: ranges.clone() }),
             ranges,

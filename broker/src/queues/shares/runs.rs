@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use model::{Compression, RecordBatch};
-use queue_types::{QueueHeaders, ShareFeed, ShareRun};
+use queue_types::{QueueHeaders, ShareFeed, ShareRun, WallTime};
 use storage::AbortedTxn;
 
 use super::unsigned;
@@ -68,7 +68,7 @@ pub(super) fn feed_of(
     batches: &[Bytes],
     from: u64,
     aborted: &[AbortedTxn],
-    headers_at: Option<i64>,
+    headers_at: Option<&WallTime>,
 ) -> ShareFeed {
     let mut feed = ShareFeed { from, to: from, runs: Vec::new() };
     for batch in parsed(batches) {
@@ -96,13 +96,32 @@ pub(super) fn feed_of(
     feed
 }
 
+/// End a feed after `records`, or with `whole_runs` at the end of that run, but never after more than `free_locks`.
+pub(super) fn truncate(feed: &mut ShareFeed, (records, whole_runs): (u64, bool), free_locks: u64) {
+    let (limit, mut kept) = (if whole_runs { free_locks } else { free_locks.min(records) }, 0);
+    feed.runs.retain_mut(|run| {
+        let count = if kept < records { u64::from(run.count).min(limit - kept) } else { 0 };
+        if count < run.count.into() {
+            feed.to = feed.to.min(run.first + count);
+            run.bytes = saturated((u64::from(run.bytes) * count).div_ceil(run.count.into()));
+            run.count = saturated(count);
+        }
+        kept += count;
+        count > 0
+    });
+}
+
 /// Whether the batch header is not enough: headers apply, or compaction has left gaps.
 pub(super) fn needs_records(batch: &RecordBatch<'_>, has_headers: bool) -> bool {
     has_headers || (1..=batch.last_offset_delta()).contains(&batch.record_count())
 }
 
 /// Add the records of a batch. Fails if the feed is full or a record is malformed.
-fn push_records(feed: &mut ShareFeed, batch: &RecordBatch<'_>, headers_at: Option<i64>) -> io::Result<()> {
+fn push_records(
+    feed: &mut ShareFeed,
+    batch: &RecordBatch<'_>,
+    headers_at: Option<&WallTime>,
+) -> io::Result<()> {
     let bytes = saturated(batch.size() as u64).div_ceil(batch.record_count().unsigned_abs().max(1));
     let (base, earlier) = (batch.base_offset(), feed.runs.len());
     storage::each_record(batch, |raw| {
@@ -111,10 +130,11 @@ fn push_records(feed: &mut ShareFeed, batch: &RecordBatch<'_>, headers_at: Optio
             return Ok(());
         }
         let mut run = ShareRun { first, count: 1, bytes, ..ShareRun::default() };
-        if let Some(unix_ms) = headers_at {
+        if let Some(now) = headers_at {
             let (record, headers) = read_record(batch, &raw)?;
             let headers = QueueHeaders::of_stored_record(headers);
-            (run.delay_ms, run.ttl_ms) = remaining_ms(&headers, record.unix_ms, unix_ms);
+            (run.delay_ms, run.ttl_ms) =
+                remaining_ms(&headers, record.unix_ms, now.for_timestamp(record.unix_ms));
             run.priority = headers.priority.unwrap_or(0);
         }
         let (kind, is_full) =

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use model::{RawRecord, RecordBatch};
-use queue_types::{QueueHeaders, ShareRecords, Verdict};
+use queue_types::{QueueHeaders, ShareRecords, Verdict, WallTime};
 use storage::AbortedTxn;
 
 use super::runs::{parsed, remaining_ms, split_batches};
@@ -47,6 +47,16 @@ pub(super) fn verdicts(said: &[Acknowledgement]) -> Option<Verdicts> {
         }
     }
     Some(ranges)
+}
+
+/// Whether `later` gives another verdict for a record whose lock `earlier` ends.
+pub(super) fn contradicts(earlier: &Verdicts, later: &Verdicts) -> bool {
+    later.iter().any(|(offsets, verdict)| {
+        earlier[earlier.partition_point(|it| it.0.end <= offsets.start)..]
+            .iter()
+            .take_while(|it| it.0.start < offsets.end)
+            .any(|it| it.1 != *verdict && it.1 != Verdict::Renew)
+    })
 }
 
 /// The first of these ascending ranges that overlaps `offsets`.
@@ -148,10 +158,11 @@ pub(super) fn each_wanted(
 }
 
 /// The wanted offsets whose TTL has passed.
-pub(super) fn expired(batches: &[Bytes], wanted: &[ShareRecords], unix_ms: i64) -> Vec<u64> {
+pub(super) fn expired(batches: &[Bytes], wanted: &[ShareRecords], now: &WallTime) -> Vec<u64> {
     let mut found = Vec::new();
     each_wanted(batches, wanted, |offset, batch, raw| {
         let (record, headers) = read_record(batch, raw)?;
+        let unix_ms = now.for_timestamp(record.unix_ms);
         let (_, ttl_ms) = remaining_ms(&QueueHeaders::of_stored_record(headers), record.unix_ms, unix_ms);
         found.extend((ttl_ms == Some(0)).then_some(offset));
         Ok(())

@@ -91,7 +91,8 @@ async fn describe<E: Effects>(
             ToldPartition {
                 partition_index: it.partition,
                 start_offset,
-                leader_epoch: it.leader_epoch,
+                // A reset stores no leader epoch, and Kafka then reports 0.
+                leader_epoch: if start_offset < 0 { it.leader_epoch } else { it.leader_epoch.max(0) },
                 lag,
                 ..Default::default()
             }

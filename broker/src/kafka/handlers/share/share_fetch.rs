@@ -14,7 +14,7 @@ use net::protocol::share_fetch::{
 };
 use replication::lane::PartitionKey;
 use runtime::sync::Permit;
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, Monotonic};
 
 use super::shares::{
     Acknowledgements, CLOSE, OPEN, PARTITIONS_AT_ONCE, acknowledge, add, check_exists, check_readable,
@@ -76,7 +76,7 @@ pub(crate) async fn handle<E: Effects>(
             );
         }
     };
-    let sharer = Sharer::new(shard, session.id, &session.group_id);
+    let (sharer, arrived) = (Sharer::new(shard, session.id, &session.group_id), shard.effects.clock().now());
     let said: Acknowledgements = said
         .map(|(key, batches)| {
             (
@@ -102,7 +102,7 @@ pub(crate) async fn handle<E: Effects>(
     let fetching = Box::pin(async {
         let added = update_session(shard, context, &request, named().map(|(key, _)| key), &mut session);
         add(shard, &sharer, added).await;
-        fetch(shard, context, &request, &mut session, &sharer).await
+        fetch(shard, context, &request, &mut session, &sharer, arrived).await
     });
     let ((), mut found) = join(acknowledging.as_mut(), fetching).await;
     let (mut codes, access) =
@@ -154,6 +154,7 @@ async fn fetch<E: Effects>(
     request: &ShareFetchRequest<'_>,
     session: &mut ShareSession,
     sharer: &Sharer,
+    arrived: Monotonic,
 ) -> Found {
     let image = shard.image();
     let (mut keys, mut unknown) = (Vec::new(), Found::new());
@@ -178,13 +179,15 @@ async fn fetch<E: Effects>(
             .min(quota)
             .min(shard.config().fetch_bytes_max())
             .clamp(1, shard.fetch_memory.allowance_bytes()),
-        bytes_missing: Some(positive(request.min_bytes.min(request.max_bytes))).filter(|bytes| *bytes > 1),
+        arrived,
         whole_batches: request.share_acquire_mode != RECORD_LIMIT,
         wake_at: shard.effects.clock().now()
             + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0)),
         found: Vec::new(),
+        has_records: false,
     };
-    unknown.extend(acquisition.run(shard, &context.session, &keys).await.found);
+    let min_bytes = positive(request.min_bytes.min(request.max_bytes));
+    unknown.extend(acquisition.run(shard, &context.session, &keys, min_bytes).await.found);
     unknown
 }
 
