@@ -228,9 +228,13 @@ class ShareSession:
                 return acquired
 
     def acknowledge(self, outcomes: dict[int, int]) -> None:
+        check_equal(self.try_acknowledge(outcomes), 0, "error code of ShareAcknowledge")
+
+    def try_acknowledge(self, outcomes: dict[int, int]) -> int:
+        """Returns the partition's error code."""
         batches = [struct.pack(">qq", offset, offset) + compact_array([bytes([outcome])]) + NO_TAGS
                    for offset, outcome in sorted(outcomes.items())]
-        check_equal(self._partition_error(self._request(SHARE_ACKNOWLEDGE, self._topics(batches))), 0, "error code of ShareAcknowledge")
+        return self._partition_error(self._request(SHARE_ACKNOWLEDGE, self._topics(batches)))
 
     def _topics(self, batches: list[bytes]) -> bytes:
         return compact_array([self.topic_id + compact_array([struct.pack(">i", 0) + compact_array(batches) + NO_TAGS]) + NO_TAGS])
