@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use model::NodeId;
 use queue_engine::{Config, Output, Store};
-use queue_types::{Catalog, StoreId};
+use queue_types::{Catalog, Sender, StoreId, ToStore};
 
 /// What the simulator is told and asked.
 #[cfg_attr(not(any(test, feature = "mutants")), allow(unreachable_pub))]
@@ -26,6 +26,12 @@ pub trait Probe {
         catalog: &dyn Catalog,
         out: &mut Output,
     ) -> bool;
+
+    /// Whether a sender may open a new link to a store.
+    fn allows_link(&self, at: (NodeId, StoreId), from: Sender) -> bool;
+
+    /// Whether these frames reach a store. Otherwise their link breaks.
+    fn allows_frames(&self, at: (NodeId, StoreId), from: Sender, frames: &[ToStore]) -> bool;
 
     /// Whether the records that the topology leader sends to this broker are lost.
     fn loses_topology(&self, node: NodeId) -> bool;
