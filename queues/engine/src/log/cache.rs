@@ -108,8 +108,14 @@ impl Cache {
         self.waiters.contains(&(offset, queue))
     }
 
-    pub(super) fn add_written(&mut self, batch: &Batch, places: Vec<Range<usize>>, at: u64) {
-        if !places.is_empty() {
+    pub(super) fn add_written(&mut self, batch: &Batch, places: Vec<Range<usize>>, at: u64, is_cold: bool) {
+        if places.is_empty() {
+            return;
+        }
+        // The cached batches must have no gaps.
+        if is_cold && self.written.is_empty() {
+            self.written_from = batch.end;
+        } else {
             let written = Written { batch: batch.clone(), places, at };
             self.written_memory += written.memory();
             self.written.push_back(written);

@@ -31,6 +31,7 @@ pub(crate) struct Log {
     base: u64,
     records: Vec<Bytes>,
     record_bytes: usize,
+    cold_records: usize,
     effects: Vec<u8>,
 }
 
@@ -45,6 +46,7 @@ impl Log {
             base: end,
             records: Vec::new(),
             record_bytes: 0,
+            cold_records: 0,
             effects: Vec::new(),
         }
     }
@@ -68,6 +70,12 @@ impl Log {
     pub(crate) fn add_body(&mut self, message: &Message) -> Body {
         let bytes = u32::try_from(message.as_bytes().len()).unwrap_or(u32::MAX);
         Body { offset: self.add_record(message.as_bytes().clone()), bytes }
+    }
+
+    /// Add a body that is unlikely to be read soon, and so is not worth caching.
+    pub(crate) fn add_cold_body(&mut self, message: &Message) -> Body {
+        self.cold_records += 1;
+        self.add_body(message)
     }
 
     #[inline]
@@ -95,7 +103,8 @@ impl Log {
         let (bytes, places) = format::build(self.base, &self.records, &self.header, &self.effects);
         self.since_checkpoint += bytes.len() as u64;
         let batch = Batch { base: self.base, end, bytes };
-        self.cache.add_written(&batch, places, now.time);
+        let is_cold = std::mem::take(&mut self.cold_records) == places.len();
+        self.cache.add_written(&batch, places, now.time, is_cold);
         self.closed.push(batch);
         self.base = end;
         self.record_bytes = 0;

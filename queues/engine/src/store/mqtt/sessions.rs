@@ -56,7 +56,7 @@ impl Store {
         }
         if let Some((ref message, delay_s)) = connect.will {
             let delay_s = if planted(Mutant::IgnoresWillDelay) { 0 } else { delay_s };
-            session.will = Some(Will { body: self.cx.log.add_body(message), delay_s });
+            session.will = Some(Will { body: self.cx.log.add_cold_body(message), delay_s });
         }
 
         let id = resumed.unwrap_or(session_id(home, epoch));
