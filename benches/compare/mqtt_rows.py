@@ -6,7 +6,8 @@
   qos1-clean  the same with clean sessions
   qos2        like qos1
   latency     publish to delivery at 1,000 messages/s, at QoS 0 and at QoS 1 with persistent sessions
-  idle        memory for 25,000 connections with a subscription each, or as many as the limit on open files allows
+  idle        memory for 100,000 connections with a subscription each, or for 45% of the limit on open files if that is fewer;
+              then the latency of a bystander at QoS 0 while they all drop
 
 The brokers share one core and loadgen has the other. Mosquitto drops a client's messages beyond 1,000, hence the 900. It runs with
 TCP_NODELAY, and with 1,000 messages in flight instead of 20. Cells are medians with their ranges.
@@ -78,15 +79,17 @@ def idle(broker: MqttBroker, count: int) -> Figures:
         flow(broker, "--rate=10", 0.5)
         before = broker.resident_bytes()
         command = ["taskset", "-c", broker.tools.client_core, broker.tools.loadgen_bin, "mqtt-connections", *broker.target(),
-                   "--subscribe", f"--count={count}"]
+                   "--subscribe", f"--count={count}", f"--bystander={1 + count // 25_000}"]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as clients:
             report = next(iter(clients.stdout or ()), b"")
             time.sleep(3)
             after = broker.resident_bytes()
+            drop_report = clients.communicate()[0]
         if clients.returncode:
             raise subprocess.CalledProcessError(clients.returncode, command)
     return {"count": count, "connections per second": json.loads(report)["per_second"], "resident memory, MB": after / 1e6,
-            "growth of resident memory for each, bytes": (after - before) / count}
+            "growth of resident memory for each, bytes": (after - before) / count,
+            **titled(json.loads(drop_report), {"p99_ms": "bystander's p99, ms", "max_ms": "bystander's maximum, ms"})}
 
 
 def parse() -> argparse.Namespace:
@@ -113,8 +116,8 @@ def main() -> None:
                     table.compare(label, {broker.name: flow(broker, load, options.seconds) for broker in brokers})
                     brokers.reverse()
         if "idle" in options.only:
-            # One address has about 28,000 client ports, and Millrace gives connections half of its open files.
-            table.compare("idle", {broker.name: idle(broker, min(25_000, files * 45 // 100)) for broker in brokers})
+            # Millrace gives connections half of its open files.
+            table.compare("idle", {broker.name: idle(broker, min(100_000, files * 45 // 100)) for broker in brokers})
 
 
 if __name__ == "__main__":

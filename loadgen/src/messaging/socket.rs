@@ -1,11 +1,12 @@
 //! A non-blocking socket with a buffer in each direction.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::event::{PollFd, PollFlags, poll};
+use rustix::net;
 
 /// How long the broker may be silent while a reply is due.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,11 +25,28 @@ pub(crate) struct Socket {
 impl Socket {
     /// The largest frame must fit into `input_bytes`.
     pub(crate) fn connect(address: &str, input_bytes: usize) -> Result<Self> {
+        Self::open(input_bytes, || {
+            TcpStream::connect(address).with_context(|| format!("connecting to {address}"))
+        })
+    }
+
+    /// As [`Self::connect`], from a chosen local address.
+    pub(crate) fn connect_from(source: Ipv4Addr, address: SocketAddrV4, input_bytes: usize) -> Result<Self> {
+        Self::open(input_bytes, || {
+            let socket = net::socket(net::AddressFamily::INET, net::SocketType::STREAM, None)?;
+            net::bind(&socket, &SocketAddrV4::new(source, 0))?;
+            net::connect(&socket, &address)?;
+            Ok(socket.into())
+        })
+        .with_context(|| format!("connecting to {address} from {source}"))
+    }
+
+    fn open(input_bytes: usize, connect: impl FnOnce() -> Result<TcpStream>) -> Result<Self> {
         ensure!(
             !crate::client_config::is_secured(),
             "the AMQP and MQTT loads have no TLS or SASL: remove --command-config"
         );
-        let stream = TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
+        let stream = connect()?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         Ok(Self { stream, output: Vec::new(), input: vec![0; input_bytes].into(), parsed: 0, filled: 0 })

@@ -1,9 +1,11 @@
 //! `loadgen mqtt-connections`: many idle clients.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use clap::Args;
 
-use super::{Dialer, Target, expect, packet};
+use super::{Dialer, Target, expect, messages, packet};
 use crate::clock::Clock;
 use crate::messaging::sample::Sample;
 
@@ -18,6 +20,9 @@ pub(crate) struct Options {
     /// Subscribe each client to a topic of its own.
     #[arg(long)]
     subscribe: bool,
+    /// Report the latency of two other clients while all these drop their connections, and for this many seconds after.
+    #[arg(long, value_name = "SECONDS")]
+    bystander: Option<u64>,
 }
 
 /// Connect, report, wait for the end of standard input, and check that no client was dropped meanwhile.
@@ -33,6 +38,16 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         packet::put(&mut socket.output, packet::PINGREQ, &[]);
         expect(socket, packet::PINGRESP, &[])?;
     }
-    drop(sockets);
+    if let Some(seconds) = options.bystander {
+        let report = messages::bystander(&options.target, || {
+            // On a shared core, the bystander must not wait for this thread. If this fails, its latency is overstated.
+            let _ = rustix::process::nice(19);
+            drop(sockets);
+            std::thread::sleep(Duration::from_secs(seconds));
+        })?;
+        println!("{report}");
+    } else {
+        drop(sockets);
+    }
     dialer.remove_sessions(options.count)
 }

@@ -12,13 +12,21 @@ use hdrhistogram::Histogram;
 
 use super::packet::{self, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL};
 use super::{Dialer, Target};
-use crate::clock::{Clock, Nanos, SECOND};
-use crate::messaging::socket::{SEND_BYTES, Socket, exchange};
+use crate::clock::{Clock, Nanos, SECOND, nanos, seconds};
+use crate::messaging::socket::{SEND_BYTES, Socket, TIMEOUT, exchange};
 use crate::messaging::{Counts, Flow, Stamp, TICK, Timing};
 
 /// Options of `mqtt`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
+    #[command(flatten)]
+    traffic: Traffic,
+    #[command(flatten)]
+    timing: Timing,
+}
+
+#[derive(Debug, Args)]
+struct Traffic {
     #[command(flatten)]
     target: Target,
     /// How many subscribers there are.
@@ -33,12 +41,10 @@ pub(crate) struct Options {
     /// Messages per second. Latency counts from the intended time of each publish.
     #[arg(long)]
     rate: Option<NonZeroU64>,
-    #[command(flatten)]
-    timing: Timing,
 }
 
 struct Load<'a> {
-    options: &'a Options,
+    options: &'a Traffic,
     started: Nanos,
     /// The publisher, then the subscribers.
     sockets: Vec<Socket>,
@@ -52,23 +58,57 @@ struct Load<'a> {
 }
 
 /// Run the load and return its report.
-pub(crate) fn run(options: &Options) -> Result<String> {
-    let dialer = Dialer::new(&options.target, SEND_BYTES + options.size as usize);
-    let (clients, clock) = (usize::from(options.subscribers) + 1, Clock::new());
-    let mut load = Load {
-        options,
-        sockets: dialer.open(0..clients, |number| (number > 0).then(|| format!("{}/+", dialer.name)))?,
-        started: clock.now(),
-        done: vec![0; clients],
-        counts: Counts::default(),
-        topic: packet::string(&format!("{}/data", dialer.name))?,
-        payload: (0..options.size).map(|_| fastrand::u8(..)).collect(),
-        latencies: Histogram::new(3)?,
-    };
-    let figures = options.timing.measure(&mut load, clock, &options.target.broker_pid, 0)?;
-    drop(load);
-    dialer.remove_sessions(clients)?;
+pub(crate) fn run(Options { traffic, timing }: &Options) -> Result<String> {
+    let figures = traffic.drive(|load, clock| timing.measure(load, clock, &traffic.target.broker_pid, 0))?;
     Ok(serde_json::to_string(&figures)?)
+}
+
+/// Report the latency of 1,000 messages a second while `disturb` runs on another thread.
+pub(super) fn bystander(target: &Target, disturb: impl FnOnce() + Send) -> Result<String> {
+    let traffic = Traffic {
+        target: target.clone(),
+        subscribers: 1,
+        size: 100,
+        window: 900,
+        rate: NonZeroU64::new(1000),
+    };
+    traffic.drive(|load, clock| {
+        std::thread::scope(|scope| {
+            let disturbing = scope.spawn(disturb);
+            while !disturbing.is_finished() {
+                load.advance(clock, u64::MAX)?;
+            }
+            anyhow::Ok(())
+        })?;
+        let (published, deadline) = (load.counts.published, clock.now() + nanos(TIMEOUT));
+        while load.advance(clock, published)?.completed < published {
+            ensure!(clock.now() < deadline, "the bystander's messages did not arrive within {TIMEOUT:?}");
+        }
+        let [p50, p99, max] = [0.5, 0.99, 1.0].map(|it| 1e3 * seconds(load.latency(it)));
+        Ok(serde_json::json!({ "p50_ms": p50, "p99_ms": p99, "max_ms": max }).to_string())
+    })
+}
+
+impl Traffic {
+    /// Connect the clients for the time of `work`.
+    fn drive<T>(&self, work: impl FnOnce(&mut Load<'_>, Clock) -> Result<T>) -> Result<T> {
+        let dialer = Dialer::new(&self.target, SEND_BYTES + self.size as usize);
+        let (clients, clock) = (usize::from(self.subscribers) + 1, Clock::new());
+        let mut load = Load {
+            options: self,
+            sockets: dialer.open(0..clients, |number| (number > 0).then(|| format!("{}/+", dialer.name)))?,
+            started: clock.now(),
+            done: vec![0; clients],
+            counts: Counts::default(),
+            topic: packet::string(&format!("{}/data", dialer.name))?,
+            payload: (0..self.size).map(|_| fastrand::u8(..)).collect(),
+            latencies: Histogram::new(3)?,
+        };
+        let result = work(&mut load, clock)?;
+        drop(load);
+        dialer.remove_sessions(clients)?;
+        Ok(result)
+    }
 }
 
 fn packet_id(number: u64) -> [u8; 2] {

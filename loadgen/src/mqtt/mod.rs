@@ -4,6 +4,7 @@ pub(crate) mod idle;
 pub(crate) mod messages;
 mod packet;
 
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
 
 use anyhow::{Result, ensure};
@@ -13,11 +14,13 @@ use crate::messaging::socket::{Socket, TIMEOUT, exchange};
 
 /// How many clients connect at once. More would overflow a small listen backlog.
 const CONNECTING_MAX: usize = 64;
+/// Clients of a broker on loopback connect from this many addresses, because one has too few ports.
+const LOOPBACK_SOURCES: usize = 64;
 
 /// The broker under load, and how clients subscribe.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
-    /// The broker's MQTT listeners, which clients use in turn. One address has ports for about 28,000 clients.
+    /// The broker's MQTT listeners, which clients use in turn. Each takes about 28,000 clients, or 64 times as many if it is 127.x.x.x.
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:1883")]
     address: Vec<String>,
     /// The quality of service.
@@ -81,7 +84,14 @@ impl<'a> Dialer<'a> {
 
     fn dial(&self, number: usize, is_persistent: bool) -> Result<Socket> {
         let addresses = &self.target.address;
-        let mut socket = Socket::connect(&addresses[number % addresses.len()], self.input_bytes)?;
+        let (address, round) = (&addresses[number % addresses.len()], number / addresses.len());
+        let mut socket = match address.parse::<SocketAddrV4>() {
+            Ok(local) if local.ip().is_loopback() => {
+                let source = Ipv4Addr::new(127, 0, 0, u8::try_from(1 + round % LOOPBACK_SOURCES)?);
+                Socket::connect_from(source, local, self.input_bytes)?
+            }
+            _ => Socket::connect(address, self.input_bytes)?,
+        };
         packet::put_connect(&mut socket.output, &format!("{}{number}", self.name), is_persistent)?;
         Ok(socket)
     }
