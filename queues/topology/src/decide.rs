@@ -47,7 +47,7 @@ pub struct Decision {
 pub fn decide(table: &RoutingTable, change: &Change, capacity: Capacity) -> Result<Decision, Error> {
     let mut draft = Draft::new(table, Some(capacity));
     let applied = draft.run(change)?;
-    let Draft { changed, slice: Slice { mut records, .. }, mut logged, .. } = draft;
+    let Draft { changed, slice: Slice { mut records, .. }, mut logged, ids_taken, .. } = draft;
     let Some(mut next) = changed else {
         return Ok(Decision { table: table.clone(), records, logged, applied });
     };
@@ -60,7 +60,7 @@ pub fn decide(table: &RoutingTable, change: &Change, capacity: Capacity) -> Resu
         );
         return Err(Error::new(ErrorKind::ResourceError, text));
     }
-    next.version = TableVersion(table.version.0 + 1);
+    next.version = TableVersion(table.version.0 + ids_taken.max(1));
     records.push(Record::Version(next.version));
     if !logged.is_empty() {
         logged.push(Record::Version(next.version));
@@ -98,17 +98,33 @@ pub(crate) struct Draft<'a> {
     /// Without it, the draft stops before its first record.
     pub(crate) capacity: Option<Capacity>,
     slice: Slice,
+    ids_taken: u64,
     logged: Vec<Record>,
     queue: Option<(QueueId, Target)>,
 }
 
 impl<'a> Draft<'a> {
     fn new(before: &'a RoutingTable, capacity: Option<Capacity>) -> Self {
-        Self { before, changed: None, capacity, slice: Slice::default(), logged: Vec::new(), queue: None }
+        Self {
+            before,
+            changed: None,
+            capacity,
+            slice: Slice::default(),
+
+            ids_taken: 0,
+            logged: Vec::new(),
+            queue: None,
+        }
     }
 
     pub(crate) fn table(&self) -> &RoutingTable {
         self.changed.as_ref().unwrap_or(self.before)
+    }
+
+    /// An id for one of several new queues. The next table's version is above all of them.
+    pub(crate) const fn take_queue_id(&mut self) -> QueueId {
+        self.ids_taken += 1;
+        QueueId(self.before.version.0 + self.ids_taken - 1)
     }
 
     /// Add records that must be in the same batch. Those of an exclusive `owner` are not logged.

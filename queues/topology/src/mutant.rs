@@ -15,4 +15,8 @@ model::mutants! {
     ForgetsExclusiveQueues,
     /// Let an MQTT connection change subscriptions after its session has been taken over.
     EditsAfterTakeover,
+    /// Choose between a live message and its queued copy by the client's current subscriptions.
+    IgnoresRoutingVersion,
+    /// Stop asking for live messages before the table routes them to the session's queue.
+    EndsLiveMessagesEarly,
 }

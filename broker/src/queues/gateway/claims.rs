@@ -121,7 +121,7 @@ impl State {
         self.with_pipe(home_of(claim.session), |pipe| {
             pipe.push(client, TableVersion(0), disconnect.into(), token)
         });
-        self.leave_filters(*claimed);
+        self.leave_filters(client, *claimed);
         true
     }
 }

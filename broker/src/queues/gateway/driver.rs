@@ -87,7 +87,14 @@ impl Gateway {
                 topics.publish(&topic, message, token);
             }
             for (to, messages) in state.take_batches() {
-                shard.effects.spawn(Rc::clone(&self).send_batch(Rc::clone(&shard), to, messages));
+                match &messages[..] {
+                    // At low rates, this saves each message a task and a round trip through the hub.
+                    [(table, message)] if to == pipes::gateway_id(&shard) => {
+                        state.fan_out.deliver(*table, message);
+                        state.batch_answered(to, true);
+                    }
+                    _ => shard.effects.spawn(Rc::clone(&self).send_batch(Rc::clone(&shard), to, messages)),
+                }
             }
             for (to, message) in mem::take(&mut state.replies) {
                 pipes::send_reply(&shard, to, message);

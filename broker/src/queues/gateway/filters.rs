@@ -1,12 +1,13 @@
 //! The MQTT subscriptions of a gateway's clients. Each takes effect here at once, and is answered when every broker routes to it.
 
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use ::topology::mqtt::{Edit, Options, Subscription, SubscriptionKey, shared_filter};
+use ::topology::mqtt::{Edit, FanOut, Options, Subscriber, Subscription, SubscriptionKey, shared_filter};
 use ::topology::{Error, ErrorKind, Name, RoutingTable};
 use futures_util::future::LocalBoxFuture;
 use queue_engine::pipe::ClientId;
-use queue_types::{GatewayId, QueueRef, StoreId};
+use queue_types::{GatewayId, QueueRef, StoreId, TableVersion};
 use runtime::Effects;
 
 use super::Client;
@@ -81,7 +82,7 @@ impl Gateway {
         let claim = self.state.borrow().claimed(client).map(|it| (it.queue, it.epoch));
         let (queue, epoch) = claim.ok_or_else(disconnected)?;
         self.state.borrow().announcements.check_space()?;
-        self.state.borrow_mut().announcements.edit(epoch, Edit::Fence(queue.id));
+        self.state.borrow_mut().announcements.push(client, Item::Edit(epoch, Edit::Fence(queue.id)));
         let table = self.announced(client).await?.1;
         let stored: Vec<_> = (table.subscriptions_of(queue))
             .map(|it| Subscribed::new(&table, it.key.filter.clone(), it.options, true))
@@ -91,7 +92,7 @@ impl Gateway {
             return Ok(stored);
         }
         for Subscribed { filter, options, .. } in &stored {
-            self.state.borrow_mut().listen(client, filter, Some(*options));
+            self.state.borrow_mut().listen(client, filter, Some(*options), FanOut::set);
         }
         let (gateway, table) = self.announced(client).await?;
         let is_routed =
@@ -118,13 +119,22 @@ impl Gateway {
                 .collect());
         }
         drop(table);
-        changes.rev().for_each(|((filter, _), previous)| _ = set(&filter, previous));
-        self.announced(client).await.and(Err(table_is_full()))
+        changes.clone().rev().for_each(|((filter, _), previous)| _ = set(&filter, previous));
+        let (gateway, table) = self.announced(client).await?;
+        // The table may lack the space to restore an entry that the request removed.
+        let mut state = self.state.borrow_mut();
+        let is_kept =
+            |filter: &Name| state.claimed(client).is_some_and(|it| it.filters.get(filter).is_some());
+        if changes.map(|it| it.0.0).filter(is_kept).all(|it| state.is_routed(client, &it, gateway, &table)) {
+            return Err(table_is_full());
+        }
+        state.with_inbox(client, Inbox::lose);
+        Err(disconnected())
     }
 
     /// Wait until every broker has the client's changes so far.
     async fn announced(&self, client: ClientId) -> Result<(GatewayId, Rc<RoutingTable>), Error> {
-        let barrier = self.state.borrow_mut().announcements.barrier();
+        let barrier = self.state.borrow_mut().announcements.barrier(client);
         let result = barrier.await.unwrap_or_else(|_| Err(disconnected()));
         let mut state = self.state.borrow_mut();
         let result = result.and_then(|(gateway, table)| {
@@ -144,7 +154,7 @@ impl State {
         filter: &Name,
         options: Option<Options>,
     ) -> Option<Options> {
-        let previous = self.listen(client, filter, options);
+        let previous = self.listen(client, filter, options, FanOut::begin_change);
         let claimed = self.claimed(client)?;
         let is_recorded = |options: &Options| claimed.is_recorded(filter, *options);
         let (key, publisher) = (claimed.key(filter), claimed.subscriber.publisher());
@@ -153,27 +163,58 @@ impl State {
             (Some(_), None) => Edit::Remove(key),
             (None, None) => return previous,
         };
-        self.announcements.edit(claimed.epoch, edit);
+        self.announcements.push(client, Item::Edit(claimed.epoch, edit));
         previous
     }
 
     /// As [`Self::set_filter`], but without changing the session's subscription in the table.
-    fn listen(&mut self, client: ClientId, filter: &Name, options: Option<Options>) -> Option<Options> {
+    fn listen(
+        &mut self,
+        client: ClientId,
+        filter: &Name,
+        options: Option<Options>,
+        apply: fn(&mut FanOut, &Rc<Subscriber>, &str, Option<Options>),
+    ) -> Option<Options> {
         let claimed = self.clients.get_mut(&client)?.claimed.as_mut()?;
         let previous = claimed.filters.set(filter, options);
         if previous.or(options).is_some() && shared_filter(filter).is_none() {
-            self.fan_out.set(&claimed.subscriber, filter, options);
-            self.announcements.interest(filter.clone());
+            apply(&mut self.fan_out, &claimed.subscriber, filter, options);
+            self.announcements.push(client, Item::Interest(filter.clone()));
         }
         previous
     }
 
+    /// The leader has decided an edit of a client's subscription, in one of these `versions`.
+    pub(super) fn filter_announced(
+        &mut self,
+        client: ClientId,
+        filter: &Name,
+        table: &RoutingTable,
+        versions: &RangeInclusive<TableVersion>,
+    ) {
+        let Some(claimed) = self.claimed(client) else { return };
+        let in_table = table.subscription(&claimed.key(filter)).map(|it| it.options);
+        let subscriber = Rc::clone(&claimed.subscriber);
+        self.reduce_interest(filter, |fan_out| {
+            fan_out.finish_change(&subscriber, filter, in_table, versions)
+        });
+    }
+
+    /// Make a change after which the gateway may need fewer messages for a filter.
+    fn reduce_interest(&mut self, filter: &Name, change: impl FnOnce(&mut FanOut)) {
+        let before = self.fan_out.interest(filter);
+        change(&mut self.fan_out);
+        if self.fan_out.interest(filter) != before {
+            self.announcements.remove_later(Item::Interest(filter.clone()));
+        }
+    }
+
     /// Stop the live messages of a client that has disconnected. The subscriptions of a transient session end.
-    pub(super) fn leave_filters(&mut self, claimed: Claimed) {
+    pub(super) fn leave_filters(&mut self, client: ClientId, claimed: Claimed) {
+        self.announcements.end_client(client);
         for (filter, options) in &claimed.filters.sorted {
             if shared_filter(filter).is_none() {
-                self.fan_out.set(&claimed.subscriber, filter, None);
-                self.announcements.remove_later(Item::Interest(filter.clone()));
+                self.reduce_interest(filter, |fan_out| fan_out.set(&claimed.subscriber, filter, None));
             }
             if !claimed.is_persistent() && claimed.is_recorded(filter, *options) {
                 self.announcements.remove_later(Item::Edit(claimed.epoch, Edit::Remove(claimed.key(filter))));

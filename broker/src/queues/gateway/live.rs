@@ -13,7 +13,7 @@ use runtime::{Clock, Effects, yield_now};
 
 use super::Client;
 use super::driver::Gateway;
-use crate::queues::pipes::{self, LiveBatch, Receipt};
+use crate::queues::pipes::{self, LiveBatch, LiveMessage, Receipt};
 use crate::shard::services::ShardServices;
 
 /// Subscribers get a turn after this much work, in deliveries. A message also counts one for every few bytes.
@@ -28,12 +28,12 @@ pub(super) struct Live {
     /// The incarnation and number of the last batch from each node and shard.
     last_received: RefCell<BTreeMap<(i32, u16), (u64, u64)>>,
     /// Each sender waits for its receipt, which limits this queue.
-    arrived: RefCell<VecDeque<(Vec<Message>, Receipt)>>,
+    arrived: RefCell<VecDeque<(Vec<LiveMessage>, Receipt)>>,
     filled: Notify,
 }
 
 /// Send a message that a store has routed.
-pub(crate) fn send_live<E: Effects>(shard: &Rc<ShardServices<E>>, to: GatewayId, message: Message) {
+pub(crate) fn send_live<E: Effects>(shard: &Rc<ShardServices<E>>, to: GatewayId, message: LiveMessage) {
     Gateway::of(shard).state.borrow_mut().send_live(None, to, message);
 }
 
@@ -84,7 +84,7 @@ impl Gateway {
         self: Rc<Self>,
         shard: Rc<ShardServices<E>>,
         to: GatewayId,
-        messages: Vec<Message>,
+        messages: Vec<LiveMessage>,
     ) {
         self.live.batches_sent.update(|count| count + 1);
         let (from, number) = (pipes::gateway_id(&shard), self.live.batches_sent.get());
@@ -100,8 +100,8 @@ impl Gateway {
         loop {
             self.live.filled.notified().await;
             while let Some((messages, _receipt)) = next() {
-                for message in messages {
-                    work += self.state.borrow_mut().fan_out.deliver(&message);
+                for (table, message) in messages {
+                    work += self.state.borrow_mut().fan_out.deliver(table, &message);
                     work += message.as_bytes().len() / BYTES_PER_DELIVERY;
                     if work >= WORK_PER_TURN {
                         work = 0;

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use queue_engine::pipe::ClientId;
-use queue_types::{GatewayId, Message};
+use queue_types::GatewayId;
 
 use super::inbox::Obstacle;
 use super::state::State;
+use crate::queues::pipes::LiveMessage;
 
 /// A batch ends with the message that reaches this size.
 const BATCH_BYTES: usize = 512 << 10;
@@ -29,7 +30,7 @@ pub(super) struct Outlets {
 
 #[derive(Default)]
 struct Outlet {
-    waiting: VecDeque<Message>,
+    waiting: VecDeque<LiveMessage>,
     bytes: usize,
     /// The number of messages in flight.
     sent: usize,
@@ -37,13 +38,13 @@ struct Outlet {
     paused: BTreeSet<ClientId>,
 }
 
-const fn cost(message: &Message) -> usize {
+const fn cost((_, message): &LiveMessage) -> usize {
     OVERHEAD_BYTES + message.as_bytes().len()
 }
 
 impl State {
     /// Queue a message from a client, or from a store.
-    pub(super) fn send_live(&mut self, from: Option<ClientId>, to: GatewayId, message: Message) {
+    pub(super) fn send_live(&mut self, from: Option<ClientId>, to: GatewayId, message: LiveMessage) {
         let outlet = self.outlets.by_gateway.entry(to).or_default();
         let is_silent = outlet.silent_ticks >= SILENT_TICKS_MAX;
         if outlet.bytes >= BATCH_BYTES && (is_silent || self.outlets.bytes >= CREDITS_MAX * self.credit_bytes)
@@ -65,7 +66,7 @@ impl State {
     }
 
     /// The batches to send now. [`Self::batch_answered`] must follow for each.
-    pub(super) fn take_batches(&mut self) -> Vec<(GatewayId, Vec<Message>)> {
+    pub(super) fn take_batches(&mut self) -> Vec<(GatewayId, Vec<LiveMessage>)> {
         let mut batches = Vec::new();
         for (to, outlet) in self.outlets.by_gateway.iter_mut().filter(|(_, it)| it.sent == 0 && it.bytes > 0)
         {

@@ -13,6 +13,7 @@ use queue_types::{
 
 use super::inbox::Obstacle;
 use super::state::{Awaited, State, Token, refused};
+use crate::queues::pipes::LiveMessage;
 
 /// A client stops publishing when it has this many bytes on their way to topics, or when the gateway has used its credit.
 const CLIENT_TOPIC_BYTES: usize = 4 << 20;
@@ -50,7 +51,7 @@ enum Leg {
     Store(StoreId, Command),
     Topic(Arc<str>, Message),
     Reply(QueueRef, Message),
-    Live(GatewayId, Message),
+    Live(GatewayId, LiveMessage),
 }
 
 /// Runs of targets that share one copy of the message.
@@ -61,10 +62,10 @@ fn groups(targets: &[Target]) -> impl Iterator<Item = &[Target]> {
 }
 
 impl Leg {
-    fn new(group: &[Target], message: Message) -> Self {
+    fn new(table: TableVersion, group: &[Target], message: Message) -> Self {
         let (store, delay_ms) = match &group[0] {
             Target::Topic(topic) => return Self::Topic(Arc::clone(topic), message),
-            Target::Subscribers(gateway) => return Self::Live(*gateway, message),
+            Target::Subscribers(gateway) => return Self::Live(*gateway, (table, message)),
             Target::Queue(queue) if is_reply_to(queue.id) => return Self::Reply(*queue, message),
             Target::Queue(queue) => (queue.store, 0),
             Target::Delayed(queue, delay_ms) => (queue.store, *delay_ms),
@@ -81,7 +82,7 @@ impl Transaction {
     pub(crate) fn publish(&mut self, table: TableVersion, targets: &[Target], message: Message) {
         self.table = self.table.max(table);
         for group in groups(targets) {
-            match Leg::new(group, message.clone()) {
+            match Leg::new(table, group, message.clone()) {
                 Leg::Store(store, command) => self.commands.entry(store).or_default().push(command),
                 other => self.others.push(other),
             }
@@ -110,9 +111,14 @@ impl State {
             return false;
         }
         if groups(targets).next().is_some_and(|group| group.len() == targets.len()) {
-            return self.send_leg(client, table, Leg::new(targets, message), token);
+            return self.send_leg(client, table, Leg::new(table, targets, message), token);
         }
-        self.send_legs(client, table, groups(targets).map(|group| Leg::new(group, message.clone())), token)
+        self.send_legs(
+            client,
+            table,
+            groups(targets).map(|group| Leg::new(table, group, message.clone())),
+            token,
+        )
     }
 
     pub(super) fn commit(&mut self, client: ClientId, transaction: Transaction) -> Awaited {

@@ -1,6 +1,6 @@
 //! The work of a client that must finish even if its connection ends first: cancels, declares of exclusive queues, and the cleanup.
 
-use std::cell::{Cell, RefMut};
+use std::cell::{Cell, OnceCell, RefMut};
 use std::rc::Rc;
 
 use ::topology::{Applied, Change, Owner};
@@ -25,7 +25,8 @@ pub(super) struct Session<E: Effects> {
     /// Those of them that declare an exclusive queue.
     declaring: Cell<usize>,
     may_declare: Cell<bool>,
-    finished: Notify,
+    /// Most clients never wait for it.
+    finished: OnceCell<Box<Notify>>,
 }
 
 impl<E: Effects> Session<E> {
@@ -39,7 +40,7 @@ impl<E: Effects> Session<E> {
             running: Cell::new(0),
             declaring: Cell::new(0),
             may_declare: Cell::new(true),
-            finished: Notify::new(),
+            finished: OnceCell::new(),
         })
     }
 
@@ -58,18 +59,20 @@ impl<E: Effects> Session<E> {
         self.shard.effects.spawn(async move {
             let _unwanted = sender.send(work.await);
             this.running.update(|running| running - 1);
-            this.finished.notify_all();
+            this.finished.get().inspect(|it| it.notify_all());
         });
         Box::pin(async move { answer.await? })
     }
 
     pub(super) fn cancel(self: &Rc<Self>, consumer: Consumer) -> Answer<()> {
         let Some(detached) = self.state().detach(consumer.id) else { return Box::pin(async { Ok(()) }) };
+        // The queues of MQTT end with their subscriptions.
+        let is_mqtt = is_session(consumer.queue.id) || self.state().claimed(self.id).is_some();
         let this = Rc::clone(self);
         self.run(Box::pin(async move {
             let outcome = detached.await;
             this.state().end_subscription(consumer.id);
-            if outcome? == Some(Outcome::Closed) && !is_session(consumer.queue.id) {
+            if outcome? == Some(Outcome::Closed) && !is_mqtt {
                 Box::pin(topology::remove_closed(&this.shard, consumer.queue.id)).await?;
             }
             Ok(())
@@ -109,7 +112,7 @@ impl<E: Effects> Session<E> {
     pub(super) async fn delete_exclusive_queues(&self) {
         self.may_declare.set(false);
         while self.declaring.get() > 0 {
-            self.finished.notified().await;
+            self.finished.get_or_init(Box::default).notified().await;
         }
         let own_store = self.state().clients.get(&self.id).and_then(|inbox| inbox.own_store);
         let Some(store @ StoreId::Local(gateway)) = own_store else { return };
@@ -152,7 +155,7 @@ impl<E: Effects> Session<E> {
 
     async fn until_idle(&self) {
         while self.running.get() > 0 {
-            self.finished.notified().await;
+            self.finished.get_or_init(Box::default).notified().await;
         }
     }
 }

@@ -58,6 +58,8 @@ struct OpenPipe {
     /// The clients whose publishes wait for credit.
     waiters: BTreeSet<ClientId>,
     watchers: BTreeSet<ClientId>,
+    /// Disconnected clients whose publishes wait. The pipe drops those of all of them in one pass.
+    abandoned: Vec<ClientId>,
 }
 
 #[derive(Default)]
@@ -116,7 +118,10 @@ impl State {
     /// Note that a client's connection has ended.
     pub(super) fn abandon(&mut self, client: ClientId) {
         for store in self.busy_stores() {
-            self.with_pipe(store, |pipe| pipe.abandon(client));
+            if let Some(open) = self.pipes.get_mut(&store).filter(|it| it.pipe.has_waiting(client)) {
+                open.abandoned.push(client);
+                self.with_pipe(store, |_| {});
+            }
         }
     }
 
@@ -175,9 +180,9 @@ impl State {
 
     fn open_pipe(&mut self, store: StoreId) {
         if !self.pipes.contains_key(&store) {
-            let (pipe, (waiters, watchers)) =
+            let (pipe, (waiters, watchers, abandoned)) =
                 (Pipe::new(self.next_id(), self.pipe_credit()), Default::default());
-            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false, waiters, watchers });
+            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false, waiters, watchers, abandoned });
         }
     }
 
@@ -232,6 +237,7 @@ impl State {
         let credit = self.pipe_credit();
         let Some(open) = self.pipes.get_mut(&store) else { return (Vec::new(), false) };
         open.is_dirty = false;
+        open.pipe.abandon(&std::mem::take(&mut open.abandoned));
         open.pipe.set_credit(credit);
         let (frames, is_closed) = (open.pipe.take_frames(now_ms), open.pipe.is_closed());
         for client in open.waiters.extract_if(.., |client| !open.pipe.has_waiting(*client)) {

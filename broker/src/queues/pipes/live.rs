@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use model::NodeId;
-use queue_types::{GatewayId, Message};
+use queue_types::{GatewayId, Message, TableVersion};
 use runtime::Effects;
 use serde::{Deserialize, Serialize};
 
@@ -14,12 +14,15 @@ use super::peers::path_to;
 use super::routing::hub;
 use crate::shard::services::ShardServices;
 
+/// A message, and the version of the table that routed it.
+pub(crate) type LiveMessage = (TableVersion, Message);
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct LiveBatch {
     pub(crate) from: GatewayId,
     /// Higher for each later batch of the sender.
     pub(crate) number: u64,
-    pub(crate) messages: Vec<Message>,
+    pub(crate) messages: Vec<LiveMessage>,
 }
 
 /// Dropping it lets the sender of a batch send the next one.

@@ -19,7 +19,7 @@ mod routing;
 
 pub(crate) use calls::{Place, Service, call, register, send_reply};
 pub(crate) use link::{Link, LinkEvent};
-pub(crate) use live::{LiveBatch, Receipt, send_live};
+pub(crate) use live::{LiveBatch, LiveMessage, Receipt, send_live};
 pub(crate) use packet::PREFACE;
 pub(crate) use peers::serve_peer;
 pub(crate) use routing::{emit, store_stopped};

@@ -133,7 +133,9 @@ impl Packet {
                 }
             }
             Self::Request(_, Request::Reply { message, .. }) => visit(message),
-            Self::Request(_, Request::Live { batch, .. }) => batch.messages.iter_mut().for_each(visit),
+            Self::Request(_, Request::Live { batch, .. }) => {
+                batch.messages.iter_mut().map(|it| &mut it.1).for_each(visit)
+            }
             Self::Response(_, Response::Events(events)) => {
                 events.iter_mut().for_each(|event| messages_of_event(event, visit));
             }

@@ -10,6 +10,7 @@ use super::calls;
 use super::hub::{Accepted, Hub, Mail, Origin, Outbox, Path};
 use super::live::Receipt;
 use super::packet::{Addressee, LinkName, Packet, Request, Response};
+use crate::mutant::probe::probe;
 use crate::queues::{gateway, store};
 use crate::shard::services::ShardServices;
 
@@ -94,7 +95,9 @@ fn serve<E: Effects>(shard: &Rc<ShardServices<E>>, hub: &Rc<Hub>, origin: Origin
     match request {
         // A late `Connect` of an abandoned attempt is harmless: no frames follow it, and the sender that it replaces connects again.
         Request::Connect { link, epoch }
-            if current(link).is_none_or(|it| it.epoch <= epoch) && store::is_serving(shard, link.store) =>
+            if current(link).is_none_or(|it| it.epoch <= epoch)
+                && store::is_serving(shard, link.store)
+                && probe().is_none_or(|it| it.allows_link((hub.here.node, link.store), link.from)) =>
         {
             let accepted = Accepted { origin, id: link.id, epoch };
             if let Some(replaced) = hub.accepted.borrow_mut().insert((link.store, link.from), accepted) {
@@ -102,7 +105,11 @@ fn serve<E: Effects>(shard: &Rc<ShardServices<E>>, hub: &Rc<Hub>, origin: Origin
             }
             hub.respond(origin, link.id, Response::Connected { shard: shard.index });
         }
-        Request::Frames { link, frames } if is_current(link) => {
+        Request::Frames { link, frames }
+            if is_current(link)
+                && probe()
+                    .is_none_or(|it| it.allows_frames((hub.here.node, link.store), link.from, &frames)) =>
+        {
             store::receive(shard, link.store, link.from, frames);
         }
         Request::Connect { link, .. } | Request::Frames { link, .. } => {

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +33,13 @@ struct Requests {
     settled: Cell<TableVersion>,
     /// Connections that have asked for an exclusive queue. After a timeout, the queue may exist although the table lacks it.
     owners: RefCell<BTreeSet<Owner>>,
+    /// Persistent MQTT sessions whose subscriptions wait for their removal, and whether a task is removing them.
+    ended_sessions: RefCell<BTreeSet<QueueId>>,
+    is_ending_sessions: Cell<bool>,
 }
+
+/// The versions among which a change took effect. There are several only if it had to be repeated.
+type Versions = RangeInclusive<TableVersion>;
 
 fn unavailable(reason: &str) -> Error {
     Error::new(ErrorKind::Unavailable, format!("the queue topology is unavailable: {reason}"))
@@ -72,16 +79,16 @@ pub(crate) async fn change<E: Effects>(
     {
         requests.owners.borrow_mut().insert(*owner);
     }
-    Box::pin(submit(shard, &requests, &change)).await
+    Box::pin(submit(shard, &requests, &change)).await.map(|(applied, _)| applied)
 }
 
 /// As [`change`], but never answered from this shard's table, so that it is ordered after all changes that the leader has decided.
 pub(crate) async fn change_at_leader<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     change: &Change,
-) -> Result<Applied, Error> {
+) -> Result<Versions, Error> {
     current(shard).await?;
-    submit(shard, &shard.extension(Requests::default), change).await
+    submit(shard, &shard.extension(Requests::default), change).await.map(|(_, versions)| versions)
 }
 
 /// Create `__topology` and `__queues`, unless they exist.
@@ -97,7 +104,8 @@ async fn submit<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     requests: &Requests,
     change: &Change,
-) -> Result<Applied, Error> {
+) -> Result<(Applied, Versions), Error> {
+    let (next, mut is_repeated) = (TableVersion(view(shard).newest().version().0 + 1), false);
     let clock = shard.effects.clock();
     let (deadline, mut pause) = (clock.now() + TIMEOUT, RETRY_PAUSE);
     loop {
@@ -109,12 +117,14 @@ async fn submit<E: Effects>(
             // The leader has not waited for this broker if it was fenced meanwhile.
             Reply::Decided(result, settled) if view(shard).newest().version() >= settled => {
                 requests.settled.update(|known| known.max(settled));
-                return result;
+                let earliest = if is_repeated { next.min(settled) } else { settled };
+                return Ok((result?, earliest..=settled));
             }
             _ if clock.now() < deadline && !shard.stopping() => clock.sleep(pause).await,
             Reply::Retry(reason) => return Err(unavailable(&reason)),
             _ => return Err(unavailable("this broker is fenced")),
         }
+        is_repeated = true;
         pause = RETRY_PAUSE_MAX.min(2 * pause);
     }
 }
@@ -128,14 +138,25 @@ pub(crate) async fn remove_closed<E: Effects>(
 }
 
 /// Remove the subscriptions of persistent MQTT sessions that have ended.
+///
+/// A shard sends one such change at a time, so that a mass expiry delays no other change. If one is under way, this only adds to its work.
 pub(crate) async fn end_sessions<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     sessions: Vec<QueueId>,
 ) -> Result<(), Error> {
-    for sessions in sessions.chunks(SESSIONS_PER_CHANGE) {
-        change(shard, Change::EndSessions { sessions: sessions.to_vec() }).await?;
+    let requests = shard.extension(Requests::default);
+    requests.ended_sessions.borrow_mut().extend(sessions);
+    if requests.is_ending_sessions.replace(true) {
+        return Ok(());
     }
-    Ok(())
+    let mut result = Ok(());
+    while !requests.ended_sessions.borrow().is_empty() {
+        let ended = std::iter::from_fn(|| requests.ended_sessions.borrow_mut().pop_first());
+        let sessions = ended.take(SESSIONS_PER_CHANGE).collect();
+        result = result.and(change(shard, Change::EndSessions { sessions }).await.map(drop));
+    }
+    requests.is_ending_sessions.set(false);
+    result
 }
 
 /// Remove the exclusive queues of a closed connection. Retries until that is done or the broker stops.

@@ -23,13 +23,18 @@ impl Draft<'_> {
                 last.extend(edit.key().map(|key| (key, edit)));
             }
         }
-        for (key, edit) in last {
+        for (key, edit) in &last {
             match edit {
                 Edit::Put(subscription) => self.subscribe(subscription)?,
                 _ => self.unsubscribe(key)?,
             }
         }
-        self.remove_unused_groups()
+        for key in last.keys() {
+            if self.table().mqtt.unused.contains(&key.filter) {
+                self.push([Record::Remove(Key::SharedQueue(key.filter.clone()))], None)?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn end_sessions(&mut self, sessions: &[QueueId]) -> Step {
@@ -74,10 +79,8 @@ impl Draft<'_> {
         }
         if shared_filter(&key.filter).is_some() && self.table().shared_queue(&key.filter).is_none() {
             let store = store_of(key.filter.as_bytes(), self.capacity.unwrap_or_default().stores);
-            let queue = QueueRef { store, id: QueueId(self.before.version.0) };
+            let queue = QueueRef { store, id: self.take_queue_id() };
             self.push([Record::SharedQueue { name: key.filter.clone(), queue }], None)?;
-            // A queue's id is the table's version, so the next one needs another decision.
-            return Err(Stop::Full);
         }
         Ok(())
     }

@@ -3,14 +3,18 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use queue_types::Message;
+use queue_types::{Message, TableVersion};
 use smallvec::SmallVec;
 
+use super::switches::Switches;
 use super::{FilterTree, Options};
+use crate::Name;
+
+mod changes;
 
 /// What may wait for one client while the gateway is within its budget, and above it.
 const BURST_BYTES_MAX: usize = 8 << 20;
@@ -51,6 +55,8 @@ struct Mailbox {
     last_seen: u64,
     /// Messages were waiting at the last [`FanOut::evict`], and none has been taken since.
     is_stuck: bool,
+    has_used_qos_0: bool,
+    switches: Option<Box<Switches>>,
     waker: Option<Waker>,
 }
 
@@ -64,10 +70,18 @@ struct Delivery {
 #[derive(Debug)]
 struct Held {
     message: Message,
+    /// The table that routed it.
+    table: TableVersion,
     memory: Rc<Cell<usize>>,
 }
 
-type Listener = (Rc<Subscriber>, Options);
+#[derive(Debug, Clone)]
+struct Listener {
+    subscriber: Rc<Subscriber>,
+    options: Options,
+    /// It is at `QoS` 0, or the table may still have it there.
+    is_at_qos_0: bool,
+}
 
 /// The clients with one filter. Most filters have one, which needs no map.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +99,9 @@ pub struct FanOut {
     memory: Rc<Cell<usize>>,
     messages: u64,
     dropped: u64,
+    /// The finished switches, oldest first.
+    switches: VecDeque<(Weak<Subscriber>, Name)>,
+    switches_bytes: usize,
 }
 
 impl FanOut {
@@ -106,18 +123,35 @@ impl FanOut {
         self.memory.get()
     }
 
-    /// Add or replace a subscription, or remove it if there are no `options`.
+    /// Add or replace a subscription, or remove it if there are no `options`. The session's subscriptions in the table stay as they are.
     pub fn set(&mut self, subscriber: &Rc<Subscriber>, filter: &str, options: Option<Options>) {
+        self.replace(subscriber, filter, options, false);
+    }
+
+    /// Returns the previous options.
+    fn replace(
+        &mut self,
+        subscriber: &Rc<Subscriber>,
+        filter: &str,
+        options: Option<Options>,
+        keeps_qos_0: bool,
+    ) -> Option<Options> {
         let (listeners, id) = (self.filters.get_or_default(filter), subscriber.id);
-        let previous = listeners.first.take_if(|it| it.0.id == id).or_else(|| listeners.others.remove(&id));
-        listeners.at_qos_0 -= usize::from(previous.is_some_and(|it| it.1.qos == 0));
+        let previous =
+            listeners.first.take_if(|it| it.subscriber.id == id).or_else(|| listeners.others.remove(&id));
+        let was_at_qos_0 = previous.as_ref().is_some_and(|it| it.is_at_qos_0);
+        listeners.at_qos_0 -= usize::from(was_at_qos_0);
         if let Some(options) = options {
-            listeners.at_qos_0 += usize::from(options.qos == 0);
-            let displaced = listeners.first.replace((Rc::clone(subscriber), options));
-            listeners.others.extend(displaced.map(|it| (it.0.id, it)));
+            let is_at_qos_0 = options.qos == 0 || (keeps_qos_0 && was_at_qos_0);
+            listeners.at_qos_0 += usize::from(is_at_qos_0);
+            subscriber.mailbox.borrow_mut().has_used_qos_0 |= is_at_qos_0;
+            let displaced =
+                listeners.first.replace(Listener { subscriber: Rc::clone(subscriber), options, is_at_qos_0 });
+            listeners.others.extend(displaced.map(|it| (it.subscriber.id, it)));
         } else if listeners.first.is_none() && listeners.others.is_empty() {
             self.filters.remove(filter);
         }
+        previous.map(|it| it.options)
     }
 
     /// The options for [`super::SubscriptionKey::of_gateway`], if any client has this filter.
@@ -130,23 +164,30 @@ impl FanOut {
     #[must_use]
     pub fn grant(&self, subscriber: &Subscriber, topic: &[u8], publisher: u64) -> Option<Grant> {
         let mut grant = None::<Grant>;
-        self.filters.visit(
-            topic,
-            |_| true,
-            |listeners| {
-                let first = listeners.first.as_ref().filter(|it| it.0.id == subscriber.id);
-                if let Some(listener) = first.or_else(|| listeners.others.get(&subscriber.id))
-                    && accepts(listener, publisher)
-                {
-                    grant.get_or_insert_default().add(listener.1);
-                }
-            },
-        );
+        self.visit_matches(subscriber, topic, publisher, |options| {
+            grant.get_or_insert_default().add(options)
+        });
         grant
     }
 
-    /// Give a message of any form to the clients that get it at `QoS` 0. Returns the work, in units of about one delivery.
-    pub fn deliver(&mut self, message: &Message) -> usize {
+    fn visit_matches(
+        &self,
+        subscriber: &Subscriber,
+        topic: &[u8],
+        publisher: u64,
+        mut visit: impl FnMut(Options),
+    ) {
+        let visit_own = |listeners: &Listeners| {
+            if let Some(listener) = listeners.of(subscriber).filter(|it| it.accepts(publisher)) {
+                visit(listener.options);
+            }
+        };
+        self.filters.visit(topic, |_| true, visit_own);
+    }
+
+    /// Give a message of any form, which `table` routed, to the clients that get it at `QoS` 0. Returns the work, in units of about one
+    /// delivery.
+    pub fn deliver(&mut self, table: TableVersion, message: &Message) -> usize {
         let message = message.to_mqtt();
         let Some((envelope, _)) = message.mqtt() else { return 1 };
         let (work, mut matched) = (Cell::new(0), SmallVec::<[&Listeners; 4]>::new());
@@ -157,14 +198,14 @@ impl FanOut {
         self.filters.visit(envelope.topic, spend, |listeners| matched.push(listeners));
         let listeners = || {
             let all = matched.iter().flat_map(|it| it.first.iter().chain(it.others.values()));
-            all.filter(|listener| accepts(listener, envelope.publisher))
+            all.filter(|listener| listener.accepts(envelope.publisher))
         };
         self.messages += 1;
-        let (number, bytes_max, held) = (self.messages, self.waiting_bytes_max(), self.hold(&message));
+        let (number, bytes_max, held) = (self.messages, self.waiting_bytes_max(), self.hold(table, &message));
         if envelope.qos > 0 {
-            listeners().filter(|it| it.1.qos > 0).for_each(|it| it.0.mailbox.borrow_mut().last_seen = number);
+            listeners().for_each(|listener| self.skip_if_queued(listener, &held));
         }
-        listeners().for_each(|(subscriber, options)| {
+        listeners().for_each(|Listener { subscriber, options, .. }| {
             let mut mailbox = subscriber.mailbox.borrow_mut();
             if mem::replace(&mut mailbox.last_seen, number) == number {
                 if mailbox.deliveries.back().is_some_and(|last| Rc::ptr_eq(&last.held, &held)) {
@@ -186,6 +227,7 @@ impl FanOut {
             let mut mailbox = subscriber.mailbox.borrow_mut();
             if mailbox.is_stuck {
                 self.dropped += std::iter::from_fn(|| mailbox.pop()).count() as u64;
+                mailbox.switches.iter_mut().for_each(|it| it.undecided_from = 0);
             }
             mailbox.is_stuck = !mailbox.deliveries.is_empty();
         }
@@ -199,17 +241,29 @@ impl FanOut {
         }
     }
 
-    fn hold(&self, message: &Message) -> Rc<Held> {
+    fn hold(&self, table: TableVersion, message: &Message) -> Rc<Held> {
         let small = Some(message.as_bytes()).filter(|bytes| bytes.len() < LARGE_MESSAGE_BYTES);
         let copy = small.and_then(|bytes| Bytes::copy_from_slice(bytes).try_into().ok());
-        let held = Held { message: copy.unwrap_or_else(|| message.clone()), memory: Rc::clone(&self.memory) };
+        let held =
+            Held { message: copy.unwrap_or_else(|| message.clone()), table, memory: Rc::clone(&self.memory) };
         self.memory.update(|bytes| bytes + held.bytes());
         Rc::new(held)
     }
 }
 
-fn accepts((subscriber, options): &Listener, publisher: u64) -> bool {
-    !options.no_local || subscriber.publisher != publisher
+impl Listeners {
+    fn of(&self, subscriber: &Subscriber) -> Option<&Listener> {
+        self.first
+            .as_ref()
+            .filter(|it| it.subscriber.id == subscriber.id)
+            .or_else(|| self.others.get(&subscriber.id))
+    }
+}
+
+impl Listener {
+    fn accepts(&self, publisher: u64) -> bool {
+        !self.options.no_local || self.subscriber.publisher != publisher
+    }
 }
 
 impl Grant {
@@ -239,7 +293,7 @@ impl Subscriber {
     /// Ready while messages wait. Only the last caller is woken.
     pub fn poll(&self, context: &Context<'_>) -> Poll<()> {
         let mut mailbox = self.mailbox.borrow_mut();
-        if !mailbox.deliveries.is_empty() {
+        if !mailbox.deliveries.is_empty() && !mailbox.is_switching() {
             return Poll::Ready(());
         }
         mailbox.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
@@ -249,6 +303,9 @@ impl Subscriber {
     /// Take the waiting messages in order, until `visit` returns false. They are in the MQTT form.
     #[inline]
     pub fn take(&self, mut visit: impl FnMut(&Message, &Grant) -> bool) {
+        if self.mailbox.borrow().is_switching() {
+            return;
+        }
         let next = || self.mailbox.borrow_mut().pop();
         while next().is_some_and(|(delivery, grant)| visit(&delivery.held.message, &grant)) {}
     }

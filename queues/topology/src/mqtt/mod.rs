@@ -7,6 +7,7 @@ mod fan_out;
 mod filter_tree;
 mod index;
 mod receivers;
+mod switches;
 
 use queue_types::{GatewayId, QueueId, QueueRef, StoreId};
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,11 @@ use crate::Name;
 
 /// Stands for all connected clients of a gateway. No session has this id.
 const CONNECTED: QueueId = QueueId(0);
+
+/// A change takes effect in one version if its edits, without the last, have less than this [`Edit::weight`].
+pub const CHANGE_WEIGHT: usize = 64 << 10;
+/// The weight of a record besides its filter.
+pub const RECORD_WEIGHT: usize = 132;
 
 /// The options of a subscription.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +105,16 @@ impl Edit {
             Self::Put(Subscription { key, .. }) | Self::Remove(key) => Some(key),
             Self::Fence(_) => None,
         }
+    }
+
+    /// How much of a decision it can fill: with the session's epoch, the subscription, and a shared queue.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        let of_filter = |filter: &str| {
+            (RECORD_WEIGHT + filter.len()) * (1 + usize::from(shared_filter(filter).is_some()))
+        };
+        self.persistent_session().map_or(0, |_| RECORD_WEIGHT)
+            + self.key().map_or(0, |key| of_filter(&key.filter))
     }
 
     fn persistent_session(&self) -> Option<QueueId> {

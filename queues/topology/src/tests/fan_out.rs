@@ -1,12 +1,12 @@
 //! Live messages within one gateway.
 
-use queue_types::MqttEnvelope;
+use queue_types::{MqttEnvelope, TableVersion};
 
 use super::subscriptions::{at, published};
 use super::*;
 use crate::mqtt::{FanOut, Grant, Options, Subscriber};
 
-fn taken(subscriber: &Subscriber) -> Vec<(Message, Grant)> {
+pub(super) fn taken(subscriber: &Subscriber) -> Vec<(Message, Grant)> {
     let mut all = Vec::new();
     subscriber.take(|message, grant| {
         all.push((message.clone(), grant.clone()));
@@ -22,7 +22,7 @@ fn overlapping_subscriptions_give_one_copy_on_one_path() {
     fan_out.set(&both, "a/b", Some(Options { id: 8, no_local: true, ..at(1) }));
     fan_out.set(&plain, "a/b", Some(at(0)));
     let messages = [published("a/b", 0, 9), published("a/b", 1, 9), published("a/b", 1, 1)];
-    messages.iter().for_each(|message| _ = fan_out.deliver(message));
+    messages.iter().for_each(|message| _ = fan_out.deliver(TableVersion(1), message));
     let grant = |qos, ids: &[u32]| Grant { qos, retain_as_published: true, ids: ids.into() };
     assert_eq!(
         taken(&both),
@@ -44,7 +44,7 @@ fn many_subscribers_share_one_converted_message() {
     let mut fan_out = FanOut::new(32 << 20);
     let subscribers: Vec<_> = (1..=20_000).map(|id| Subscriber::new(id, id)).collect();
     subscribers.iter().for_each(|subscriber| fan_out.set(subscriber, "a/+", Some(at(0))));
-    fan_out.deliver(&message("publish amq.topic a.b"));
+    fan_out.deliver(TableVersion(1), &message("publish amq.topic a.b"));
     let copies: Vec<_> = subscribers.iter().map(|it| taken(it).remove(0).0).collect();
     assert!(copies.iter().all(|copy| copy.as_bytes().as_ptr() == copies[0].as_bytes().as_ptr()));
     assert_eq!(copies[0].mqtt().unwrap().0.topic, b"a/b");
@@ -59,10 +59,13 @@ fn clients_that_do_not_read_take_bounded_memory_and_lose_only_their_own_messages
     fan_out.set(&reader, "#", Some(at(0)));
     for n in 0..5_000 {
         let topic = (n % 50).to_string();
-        fan_out.deliver(&Message::from_mqtt(
-            &MqttEnvelope { topic: topic.as_bytes(), ..MqttEnvelope::default() },
-            &[0; 4_000],
-        ));
+        fan_out.deliver(
+            TableVersion(1),
+            &Message::from_mqtt(
+                &MqttEnvelope { topic: topic.as_bytes(), ..MqttEnvelope::default() },
+                &[0; 4_000],
+            ),
+        );
         assert_eq!(taken(&reader).len(), 1);
         assert!(fan_out.bytes() < 3 * BUDGET);
     }

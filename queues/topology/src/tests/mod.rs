@@ -12,6 +12,7 @@ mod log;
 mod policies;
 mod routing;
 mod subscriptions;
+mod switches;
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,7 @@ use queue_types::{KafkaRecord, MqttEnvelope, MqttProperty, QueueRef, StoreId, Ta
 use super::cluster::{collect, replay, term};
 use super::*;
 use crate::cluster::{Follower, Push, recover};
-use crate::mqtt::{Edit, Options, Subscription, SubscriptionKey};
+use crate::mqtt::{CHANGE_WEIGHT, Edit, Options, Subscription, SubscriptionKey};
 use crate::mutant::{Mutant, plant};
 
 pub(super) fn at(qos: u8) -> Options {
@@ -22,7 +22,7 @@ pub(super) fn published(topic: &str, qos: u8, publisher: u64) -> Message {
     )
 }
 
-fn persistent(number: u64) -> QueueRef {
+pub(super) fn persistent(number: u64) -> QueueRef {
     let id = session_id(1, number);
     QueueRef { store: home_of(id), id }
 }
@@ -31,15 +31,15 @@ fn transient(node: i32, number: u64) -> QueueRef {
     QueueRef { store: StoreId::Local(owner(node).gateway), ..persistent(number) }
 }
 
-fn gateway(node: i32) -> QueueRef {
+pub(super) fn gateway(node: i32) -> QueueRef {
     SubscriptionKey::of_gateway(owner(node).gateway, "".into()).subscriber
 }
 
-fn live(node: i32) -> Target {
+pub(super) fn live(node: i32) -> Target {
     Target::Subscribers(owner(node).gateway)
 }
 
-fn put(subscriber: QueueRef, filter: &str, options: Options) -> Edit {
+pub(super) fn put(subscriber: QueueRef, filter: &str, options: Options) -> Edit {
     Edit::Put(Subscription {
         key: SubscriptionKey { subscriber, filter: filter.into() },
         options,
@@ -47,12 +47,12 @@ fn put(subscriber: QueueRef, filter: &str, options: Options) -> Edit {
     })
 }
 
-fn remove(subscriber: QueueRef, filter: &str) -> Edit {
+pub(super) fn remove(subscriber: QueueRef, filter: &str) -> Edit {
     Edit::Remove(SubscriptionKey { subscriber, filter: filter.into() })
 }
 
 impl Broker {
-    fn edit(&mut self, epoch: u64, edits: impl IntoIterator<Item = Edit>) {
+    pub(super) fn edit(&mut self, epoch: u64, edits: impl IntoIterator<Item = Edit>) {
         self.change(&Change::Subscriptions { edits: edits.into_iter().map(|it| (epoch, it)).collect() })
             .unwrap();
     }
@@ -63,7 +63,7 @@ impl Broker {
         targets
     }
 
-    fn by_mqtt(&self, message: &Message) -> Vec<Target> {
+    pub(super) fn by_mqtt(&self, message: &Message) -> Vec<Target> {
         let mut targets = Vec::new();
         self.table.route_mqtt(message, &mut targets).unwrap();
         assert_eq!(targets, self.by_store(message, Some("amq.topic")));
@@ -148,6 +148,20 @@ fn a_shared_queue_is_private_and_ends_with_its_last_subscription() {
     broker.change(&Change::EndSessions { sessions }).unwrap();
     assert_eq!(broker.table.removed_since(version), Some(vec![h.id, g.id]));
     assert_eq!((broker.table.queue(g.id), broker.table.bytes()), (None, empty));
+}
+
+#[test]
+fn a_change_of_full_weight_takes_one_decision_and_gives_each_shared_queue_its_own_id() {
+    for filter in ["a".into(), "a".repeat(32_000), "a".repeat(65_000)] {
+        let (broker, name) = (Broker::new("queue q"), |n| format!("$share/{n}/{filter}"));
+        let edit = |n| (1, put(persistent(n), &name(n), at(1)));
+        let numbers = 0..CHANGE_WEIGHT.div_ceil(edit(0).1.weight()) as u64;
+        let change = Change::Subscriptions { edits: numbers.clone().map(edit).collect() };
+        let decision = decide(&broker.table, &change, broker.capacity).unwrap();
+        assert!(decision.applied.is_some());
+        let ids = numbers.map(|n| decision.table.shared_queue(&name(n)).unwrap().id.0);
+        assert!(ids.eq(broker.table.version().0..decision.table.version().0));
+    }
 }
 
 #[test]

@@ -34,7 +34,7 @@ impl Bench {
     }
 
     fn announce(&mut self, table: &mut RoutingTable) {
-        let change = self.state.next_announcement(HERE).0.unwrap();
+        let change = self.state.next_announcement(HERE).change.unwrap();
         *table = decide(table, &change, Capacity { stores: 1, bytes_max: usize::MAX }).unwrap().table;
     }
 
@@ -91,11 +91,30 @@ fn a_request_does_not_wait_for_the_removals_of_ended_clients() {
     for number in 0..5_000 {
         bench.state.set_filter(bench.client, &number.to_string().into(), Some(Options::default()));
     }
-    while bench.state.next_announcement(HERE).0.is_some() {}
+    while bench.state.next_announcement(HERE).change.is_some() {}
     bench.state.disconnect(bench.client, true, None, None);
-    drop(bench.state.announcements.barrier());
-    assert_eq!(bench.state.next_announcement(HERE).1.len(), 1);
-    assert!(bench.state.next_announcement(HERE).0.is_some());
+    drop(bench.state.announcements.barrier(bench.client + 1));
+    assert_eq!(bench.state.next_announcement(HERE).barriers.len(), 1);
+    assert!(bench.state.next_announcement(HERE).change.is_some());
+}
+
+#[test]
+fn a_large_request_delays_no_other_and_leaves_nothing_if_its_client_ends() {
+    let (mut bench, mut table) = (Bench::new(), RoutingTable::default());
+    let consumer = bench.send_connect();
+    bench.grant_session(consumer, false);
+    for number in 0..2_000 {
+        bench.state.set_filter(bench.client, &format!("$share/{number}/a").into(), Some(Options::default()));
+    }
+    drop(bench.state.announcements.barrier(bench.client + 1));
+    assert_eq!(bench.state.next_announcement(HERE).barriers.len(), 1);
+    bench.announce(&mut table);
+    assert!(table.subscription_count() > 0);
+    bench.state.disconnect(bench.client, true, None, None);
+    while let Some(change) = bench.state.next_announcement(HERE).change {
+        table = decide(&table, &change, Capacity { stores: 1, bytes_max: usize::MAX }).unwrap().table;
+    }
+    assert_eq!(table.bytes(), RoutingTable::default().bytes());
 }
 
 #[test]
@@ -116,7 +135,7 @@ fn publishers_wait_for_a_shard_but_not_for_a_silent_broker() {
         assert_eq!((bench.events(), bench.fill(to)), (vec![Event::Writable], count));
         (0..3).for_each(|_| bench.state.tick_outlets(HERE.node));
         assert!(bench.state.take_batches().is_empty());
-        bench.state.send_live(None, to, message());
+        bench.state.send_live(None, to, (TABLE, message()));
         let expected = if to == HERE { (vec![], 0) } else { (vec![Event::Writable], 1) };
         assert_eq!((bench.events(), bench.state.outlets.dropped), expected);
         bench.state.batch_answered(to, true);
