@@ -197,14 +197,15 @@ impl MoreCommands {
     /// # Errors
     /// It has failed.
     pub fn run(&self) -> anyhow::Result<ExitCode> {
-        match self {
-            Self::Security(args) => args.run().map(|()| ExitCode::SUCCESS),
-            Self::Queue(args) => args.run().map(|()| ExitCode::SUCCESS),
-            Self::Exchange(args) => args.run().map(|()| ExitCode::SUCCESS),
-            Self::Mqtt(args) => args.run().map(|()| ExitCode::SUCCESS),
-            Self::User(args) => args.run().map(|()| ExitCode::SUCCESS),
-            Self::Acl(args) => args.run(),
-        }
+        let result = match self {
+            Self::Security(args) => return args.run().map(|()| ExitCode::SUCCESS),
+            Self::User(args) => return args.run().map(|()| ExitCode::SUCCESS),
+            Self::Acl(args) => return args.run(),
+            Self::Queue(args) => args.run(),
+            Self::Exchange(args) => args.run(),
+            Self::Mqtt(args) => args.run(),
+        };
+        result.map(|()| ExitCode::SUCCESS).map_err(remote::one_line)
     }
 }
 

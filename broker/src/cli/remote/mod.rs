@@ -104,7 +104,7 @@ fn note(text: impl Display) {
 }
 
 /// Flatten an error to one line, whatever the names in it contain.
-fn one_line(error: anyhow::Error) -> anyhow::Error {
+pub(super) fn one_line(error: anyhow::Error) -> anyhow::Error {
     let text = format!("{error:#}");
     let advice = if text.ends_with("_AUTHORIZATION_FAILED)") {
         "; the broker's log names the missing ACL"

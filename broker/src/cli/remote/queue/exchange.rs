@@ -9,7 +9,6 @@ use super::api::Kind::Exchange;
 use super::api::{Api, ApiArgs, cells, items};
 use super::common::{self, BindArgs, Field, field, milliseconds};
 use super::publish::MessageArgs;
-use crate::cli::remote::one_line;
 use crate::cli::remote::table::Table;
 
 const DELAYED: &str = "x-delayed-message";
@@ -108,11 +107,7 @@ impl ExchangeArgs {
     ///
     /// # Errors
     /// The broker cannot be reached, or refuses.
-    pub fn run(&self) -> anyhow::Result<()> {
-        self.execute().map_err(one_line)
-    }
-
-    fn execute(&self) -> anyhow::Result<()> {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
         let api = &self.api.api()?;
         api.print(&match &self.verb {
             Verb::List => {

@@ -19,8 +19,8 @@ use self::common::{BindArgs, Field, field, milliseconds};
 pub use self::exchange::ExchangeArgs;
 pub use self::mqtt::MqttArgs;
 use self::publish::MessageArgs;
+use super::print_json;
 use super::table::{SIZE, Table};
-use super::{one_line, print_json};
 
 /// A table shows this much of a body.
 const PREVIEW_CHARS: usize = 200;
@@ -142,11 +142,7 @@ impl QueueArgs {
     ///
     /// # Errors
     /// The broker cannot be reached, or refuses.
-    pub fn run(&self) -> anyhow::Result<()> {
-        self.execute().map_err(one_line)
-    }
-
-    fn execute(&self) -> anyhow::Result<()> {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
         let api = &self.api.api()?;
         api.print(&match &self.verb {
             Verb::List => list(api)?,

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::api::{Api, ApiArgs, cells, is_not_found, items};
 use super::common::confirm;
+use crate::cli::remote::note;
 use crate::cli::remote::table::{SIZE, Table};
-use crate::cli::remote::{note, one_line};
 
 const SESSION_COLUMNS: &[&str] = &[
     "client_id",
@@ -96,11 +96,7 @@ impl MqttArgs {
     ///
     /// # Errors
     /// The broker cannot be reached, or refuses.
-    pub fn run(&self) -> anyhow::Result<()> {
-        self.execute().map_err(one_line)
-    }
-
-    fn execute(&self) -> anyhow::Result<()> {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
         let api = &self.api.api()?;
         api.print(&match &self.verb {
             Verb::Sessions(range) => {
