@@ -1,0 +1,43 @@
+//! The integration tests of storage. They share one binary, because each binary compiles the generic log code again.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+mod batch_times;
+mod bit_flips;
+mod compaction;
+mod compaction_cut_off;
+mod consumer_reads;
+mod crash;
+mod damage;
+mod descriptors;
+mod epochs;
+mod features;
+mod follower;
+mod journal;
+mod kafka_directory;
+mod live_records;
+mod lives;
+mod log;
+mod log_dirs;
+mod memory;
+mod merging;
+mod origins;
+mod pacing;
+mod producers;
+mod quick_stop;
+mod quiet_start;
+mod read_cache;
+mod real_disk;
+mod release;
+mod replays;
+mod roll;
+mod scale;
+mod short_of_room;
+mod sparse_appends;
+mod stale_reads;
+mod support;
+mod sweep;
+mod topics;
+mod transactions;
+mod truncation;
+mod unsealed_reads;
+mod views;
