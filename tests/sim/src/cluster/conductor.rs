@@ -94,6 +94,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         if plan.is_short {
             slow_down(&stage.world, plan);
         }
+        queues::run_drills(stage, plan, &brokers, queues::Drill::runs_alone).await?;
         start_clients(stage, plan, &at_work);
         queues::begin(stage, plan, &brokers).await?;
     } else {

@@ -132,7 +132,7 @@ impl Trouble {
                 disk.clear_faults();
             }
             Self::ClockJump { by_ms } => {
-                stage.ledger.borrow_mut().clock_jumped();
+                stage.ledger.borrow_mut().clocks.step(node.id, by_ms);
                 world.jump_wall_clock(&node.name, by_ms);
             }
             Self::Store(fault) => fault.happen(stage, node.id).await,

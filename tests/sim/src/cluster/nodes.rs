@@ -224,6 +224,7 @@ impl Node {
     fn start(self: &Rc<Self>) {
         let shards = self.rng.borrow_mut().usize(1..=SHARDS_MAX);
         self.life.replace(Life::Starting);
+        self.stage.ledger.borrow_mut().clocks.broker_started(self.id);
         self.stage.oracle.tell(|| format!("{} starts with {shards} shards", self.name));
         let effects = self.stage.world.node(&self.name);
         let node = Rc::clone(self);
@@ -231,6 +232,8 @@ impl Node {
             let life = match node.open(effects, shards).await {
                 Ok(shard) => {
                     node.stage.oracle.tell(|| format!("{} is up", node.name));
+                    // It may have missed a step of its clock while it started.
+                    node.stage.ledger.borrow_mut().clocks.broker_started(node.id);
                     node.stage.shards.borrow_mut().push(Rc::downgrade(&shard.services));
                     if node.stage.brokers.len() > 1 {
                         shard

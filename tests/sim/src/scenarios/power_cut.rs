@@ -1,5 +1,5 @@
 //! The power goes off in the midst of an operation of a script: one run for every fourth of them, others for each seed.
-//! (`storage/tests/sweep.rs` takes all of a shorter script.)
+//! (`storage/tests/suite/sweep.rs` takes all of a shorter script.)
 
 use runtime::sim::OpKind;
 

@@ -33,7 +33,9 @@ pub(crate) use modern_member::{MODERN_GROUP, ModernMember, ModernPlan, SESSION_M
 pub(crate) use producer::{Producer, ProducerPlan};
 pub(crate) use reader::{FetchStyle, bytes_of, read_everything};
 pub(crate) use restarter::{RestarterPlan, restart_repeatedly};
-pub(crate) use share_member::{ACCEPT, GROUP as SHARE_GROUP, LOCK_MS, REJECT, RELEASE, ShareMember};
+pub(crate) use share_member::{
+    ACCEPT, Acquired, GROUP as SHARE_GROUP, LOCK_MS, REJECT, RELEASE, ShareMember,
+};
 pub(crate) use transactor::{ENDS_LIFE, Transactor, TransactorPlan};
 
 use self::connection::Connection;

@@ -76,6 +76,11 @@ impl ShareMember {
         self.client.rng.choice(&self.assigned).copied()
     }
 
+    /// Leave the group, and close the connections.
+    pub(crate) async fn leave(mut self) {
+        self.heartbeat(LEAVE).await;
+    }
+
     async fn take_turn(&mut self, plan: &ModernPlan) -> Option<()> {
         let partition = self.choose_partition().await?;
         let acquired = self.fetch(partition).await?;

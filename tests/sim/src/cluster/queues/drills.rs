@@ -1,4 +1,4 @@
-//! Scripts in which a client and a fault wait for each other. They run beside the other clients, before the other faults.
+//! Scripts in which a client and a fault wait for each other. Most run beside the other clients, before the other faults.
 //! A drill that loses a connection just ends.
 
 use std::rc::Rc;
@@ -10,6 +10,7 @@ use model::NodeId;
 use queue_types::{Properties, Table};
 use runtime::Clock;
 
+use super::bridges::BridgeDrill;
 use super::channel::Channel;
 use super::{QUEUE_TOPIC, StoreFault, binder};
 use crate::cluster::clients::Client;
@@ -22,16 +23,24 @@ const DELIVERY_TIME_MAX: Duration = Duration::from_secs(20);
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Drill {
     /// Bind a queue while a broker is cut off from the others, and then publish through that broker.
-    BindWhileCutOff { exclusive: bool },
+    BindWhileCutOff {
+        exclusive: bool,
+    },
     /// Consume on a connection whose publish is blocked.
     ConsumeWhileBlocked,
     /// Move a store to a broker whose routing table lacks one of its queues.
     LeadWithOldTable,
     /// Let retry timers fire while a mark waits for a page.
     RetryWhileMarking,
+    Bridge(BridgeDrill),
 }
 
 impl Drill {
+    /// Whether it runs before the other clients start.
+    pub(crate) const fn runs_alone(self) -> bool {
+        matches!(self, Self::Bridge(BridgeDrill::PassLock(_)))
+    }
+
     pub(super) async fn run(self, mut client: Client, brokers: Vec<Rc<Node>>) {
         let stage = Rc::clone(&client.stage);
         stage.oracle.tell(|| format!("{self:?} begins"));
@@ -41,15 +50,17 @@ impl Drill {
             Self::ConsumeWhileBlocked => consume_while_blocked(&mut client, &brokers).await,
             Self::LeadWithOldTable => lead_with_old_table(&client, &brokers).await,
             Self::RetryWhileMarking => retry_while_marking(&mut client, &brokers).await,
+            Self::Bridge(drill) => drill.run(&mut client, &brokers).await,
         };
         stage.world.heal();
+        stage.stores.borrow_mut().faults.links.heal();
         stage.stores.borrow_mut().faults.memory_bytes.clear();
         stage.oracle.tell(|| format!("{self:?} ends, complete={}", done.is_some()));
     }
 }
 
 /// Wait for `ms`, and the time of a few requests.
-async fn wait(client: &Client, ms: u64) {
+pub(super) async fn wait(client: &Client, ms: u64) {
     client.stage.world.clock().sleep(Duration::from_millis(ms + 3 * client.stage.request_ms)).await;
 }
 

@@ -6,8 +6,10 @@ use std::time::Duration;
 use fastrand::Rng;
 use model::NodeId;
 use queue_engine::{Config, Output};
+use queue_types::StoreId;
 use runtime::Clock;
 
+use super::links::{LinkFault, Links, Trigger};
 use super::plan::pick;
 use crate::cluster::stage::Stage;
 
@@ -21,6 +23,7 @@ pub(crate) struct Limits {
     pub(super) page_entries: usize,
     pub(super) heap_entries: usize,
     pub(super) work_per_poll: usize,
+    pub(super) transfers_max: usize,
 }
 
 impl Limits {
@@ -33,6 +36,7 @@ impl Limits {
             page_entries: rng.usize(2..16),
             heap_entries: rng.usize(2..16),
             work_per_poll: pick(rng, [8, 64, 2_048]),
+            transfers_max: pick(rng, [1, 4, 2_048, 2_048]),
         }
     }
 
@@ -44,6 +48,7 @@ impl Limits {
         config.page_entries = self.page_entries;
         config.heap_entries = self.heap_entries;
         config.work_per_poll = self.work_per_poll;
+        config.transfers_max = self.transfers_max;
     }
 }
 
@@ -57,6 +62,8 @@ pub(crate) enum StoreFault {
     HoldReads { for_ms: u64 },
     /// The broker gets no topology changes, although it keeps its lease.
     LoseTopology { for_ms: u64 },
+    /// Hits the first link, of any broker, that carries the trigger.
+    Link(Trigger, LinkFault),
 }
 
 /// What a poll has, besides something to append.
@@ -67,12 +74,15 @@ pub(crate) enum Moment {
     SeveralBatches,
     Refusal,
     Transfer,
+    /// A transfer to a topic, with a producer id.
+    TopicAppend,
 }
 
 /// The faults that are in effect.
 pub(super) struct Faults {
     rng: Rng,
     appends: Vec<Moment>,
+    pub(super) links: Links,
     pub(super) memory_bytes: BTreeMap<NodeId, usize>,
     pub(super) without_reads: BTreeSet<NodeId>,
     pub(super) without_topology: BTreeSet<NodeId>,
@@ -97,6 +107,7 @@ impl StoreFault {
         let (clock, stores) = (stage.world.clock(), &stage.stores);
         match self {
             Self::FailAppend(moment) => stores.borrow_mut().faults.appends.push(moment),
+            Self::Link(trigger, fault) => stores.borrow_mut().faults.links.armed.push((trigger, fault)),
             Self::LimitMemory { bytes, for_ms } => {
                 stores.borrow_mut().faults.memory_bytes.insert(node, bytes);
                 clock.sleep(Duration::from_millis(for_ms)).await;
@@ -118,12 +129,20 @@ impl StoreFault {
 
 impl Faults {
     pub(super) fn new(seed: u64) -> Self {
-        let (appends, memory_bytes, without_reads, without_topology) = Default::default();
-        Self { rng: Rng::with_seed(seed), appends, memory_bytes, without_reads, without_topology }
+        let (appends, links, memory_bytes, without_reads, without_topology) = Default::default();
+        Self { rng: Rng::with_seed(seed), appends, links, memory_bytes, without_reads, without_topology }
     }
 
     /// If this poll's append is to fail: how many of its batches come before the failure.
-    pub(super) fn failing_append(&mut self, out: &Output, has_refused: bool) -> Option<usize> {
+    pub(super) fn failing_append(
+        &mut self,
+        at: (NodeId, StoreId),
+        out: &Output,
+        has_refused: bool,
+    ) -> Option<usize> {
+        if self.links.failing_appends.remove(&at) {
+            return Some(0);
+        }
         let count = out.batches.len();
         let (index, kept) = self.appends.iter().enumerate().find_map(|(index, moment)| match moment {
             Moment::Any => Some((index, 0..=count)),
@@ -131,6 +150,9 @@ impl Faults {
             Moment::SeveralBatches if count > 1 => Some((index, 1..=count - 1)),
             Moment::Refusal if has_refused => Some((index, count..=count)),
             Moment::Transfer if !out.to_stores.is_empty() => Some((index, 0..=0)),
+            Moment::TopicAppend if out.to_topics.iter().any(|it| !it.producer.is_empty()) => {
+                Some((index, 0..=0))
+            }
             _ => None,
         })?;
         self.appends.remove(index);

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::clocks::Clocks;
 use super::layout::{ARCHIVE, BRIEF, DEAD, LATER, SERIAL};
 use crate::cluster::oracle::Broken;
 
@@ -14,9 +15,7 @@ pub(crate) struct Ledger {
     sessions: u64,
     /// The total of all bodies.
     pub(super) bytes: usize,
-    pub(super) has_clock_jumped: bool,
-    /// A store has loaded after a jump of a wall clock, which may have shifted its timers.
-    pub(super) are_timers_shifted: bool,
+    pub(crate) clocks: Clocks,
 }
 
 #[derive(Debug)]
@@ -82,14 +81,6 @@ impl Reading {
 }
 
 impl Ledger {
-    pub(crate) const fn clock_jumped(&mut self) {
-        self.has_clock_jumped = true;
-    }
-
-    pub(super) const fn store_loaded(&mut self) {
-        self.are_timers_shifted = self.has_clock_jumped;
-    }
-
     pub(crate) const fn count(&self) -> usize {
         self.messages.len()
     }
@@ -152,13 +143,13 @@ impl Ledger {
             reading.verdicts.insert(message, verdict).is_none_or(|it| it == Verdict::Requeue),
         )?;
         require("acks are final", seen.committed.is_none_or(|(_, at)| reading.began < at))?;
-        if !self.are_timers_shifted {
+        if !self.clocks.are_timers_shifted {
             let time = u64::from(published.time_ms) * 1_000_000;
             let has_expired = DEAD.contains(&queue) && !history.seen_in(published.route[0]).reject_sent;
             require("nothing is early", !(queue == LATER || has_expired) || now >= published.sent_at + time)?;
             // The store counts whole milliseconds.
             let is_alive = history.confirmed_at.is_none_or(|at| reading.began <= at + time + 1_000_000);
-            require("nothing expired is taken", queue != BRIEF || is_alive)?;
+            require("nothing expired is taken", queue != BRIEF || is_alive || self.clocks.may_timers_lag)?;
         }
         if reading.is_ordered && !redelivered {
             let priority = if queue == ARCHIVE { published.priority } else { 0 };

@@ -5,11 +5,13 @@
 mod binder;
 pub(super) mod bridges;
 mod channel;
+mod clocks;
 mod consumer;
 mod drills;
 mod faults;
 mod layout;
 mod ledger;
+mod links;
 mod logs;
 mod plan;
 mod publisher;
@@ -71,15 +73,30 @@ async fn rest(client: &mut Client, ms_max: u64) {
     }
 }
 
-/// Run the plan's drills. Its faults start when this returns, and resting clients are woken before each.
-pub(super) async fn begin(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Result<(), Broken> {
+/// Run the selected drills of the plan, one after the other.
+pub(super) async fn run_drills(
+    stage: &Rc<Stage>,
+    plan: &Plan,
+    brokers: &[Rc<Node>],
+    is_selected: fn(Drill) -> bool,
+) -> Result<(), Broken> {
     let (office, at_work) = (stage.world.node(OFFICE), AtWork::default());
     for item in plan.items.values() {
-        let Item::Drill(drill) = item else { continue };
-        let running = drill.run(Client::new(stage, OFFICE, plan.seed), brokers.to_vec());
-        office.spawn(at_work.clone().during(format!("{drill:?}"), running));
-        at_work.ended(stage, brokers).await?;
+        if let Item::Drill(drill) = *item
+            && is_selected(drill)
+        {
+            let running = drill.run(Client::new(stage, OFFICE, plan.seed), brokers.to_vec());
+            office.spawn(at_work.clone().during(format!("{drill:?}"), running));
+            at_work.ended(stage, brokers).await?;
+        }
     }
+    Ok(())
+}
+
+/// Run the drills that need the clients. The faults start when this returns, and resting clients are woken before each.
+pub(super) async fn begin(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Result<(), Broken> {
+    run_drills(stage, plan, brokers, |drill| !drill.runs_alone()).await?;
+    let office = stage.world.node(OFFICE);
     for item in plan.items.values() {
         let Item::Trouble { at_ms, .. } = item else { continue };
         let (stage, time) = (Rc::clone(stage), Duration::from_millis(at_ms.saturating_sub(stage.request_ms)));

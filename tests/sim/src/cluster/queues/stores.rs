@@ -11,7 +11,7 @@ use std::ops::Range;
 use broker::Probe;
 use model::{NodeId, RecordBatch};
 use queue_engine::{BadRecord, Batch, Config, Live, Loader, Now, Output, Read, Store, anchors};
-use queue_types::{Catalog, Command, QueueId, StoreId, ToStore};
+use queue_types::{Catalog, Command, QueueId, Sender, StoreId, ToStore};
 use runtime::Clock;
 
 use super::faults::{Faults, Limits};
@@ -77,7 +77,7 @@ impl Probe for Stage {
         let mut stores = self.stores.borrow_mut();
         stores.leaders.insert(at, Leader::default());
         if let Some(states) = stores.shared.get(&at.1).and_then(|it| it.states.get(&end)) {
-            self.ledger.borrow_mut().store_loaded();
+            self.ledger.borrow_mut().clocks.store_loaded(at.0);
             if !states.contains(&None) && !states.contains(&Some(checksum(machine))) {
                 self.oracle.broke("replay", format!("{at:?} has a state at {end} that no leader had"));
             }
@@ -111,7 +111,9 @@ impl Probe for Stage {
         }
         if self.is_healed() {
             stores.count_backlog(at.1, machine, catalog);
+            stores.faults.links.heal();
         }
+        stores.faults.links.drop_events(at, out, self.world.clock().now().as_millis());
         let leader = stores.leaders.entry(at).or_default();
         check("records are kept", leader.check_reads(out));
         if stores.faults.without_reads.contains(&at.0) {
@@ -127,12 +129,26 @@ impl Probe for Stage {
         stores.shared.entry(at.1).or_default().add(machine, &out.batches);
         let refused = machine.all_queue_stats(QueueId(0)).map(|(_, it)| it.refused).sum();
         let has_refused = std::mem::replace(&mut leader.refused, refused) < refused;
-        let Some(kept) = stores.faults.failing_append(out, has_refused).filter(|_| !self.is_healed()) else {
+        let Some(kept) = stores.faults.failing_append(at, out, has_refused).filter(|_| !self.is_healed())
+        else {
             return true;
         };
         self.oracle.tell(|| format!("{at:?} appends {kept} of {} batches and fails", out.batches.len()));
         out.batches.truncate(kept);
         false
+    }
+
+    fn allows_link(&self, at: (NodeId, StoreId), from: Sender) -> bool {
+        self.stores.borrow_mut().faults.links.allows_link((at, from), self.world.clock().now().as_millis())
+    }
+
+    fn allows_frames(&self, at: (NodeId, StoreId), from: Sender, frames: &[ToStore]) -> bool {
+        let now_ms = self.world.clock().now().as_millis();
+        let is_allowed = self.stores.borrow_mut().faults.links.allows_frames((at, from), frames, now_ms);
+        if !is_allowed {
+            self.oracle.tell(|| format!("the link from {from:?} to {at:?} breaks"));
+        }
+        is_allowed
     }
 
     fn loses_topology(&self, node: NodeId) -> bool {
@@ -181,8 +197,9 @@ impl Stores {
             let look_up = || catalog.queue(id).is_some_and(|it| QUEUES.contains(&&*it.name));
             self.are_all_drained || *self.is_drained.entry(id).or_insert_with(look_up)
         });
-        let backlog = drained.map(|(_, it)| it.ready + it.unacked + it.delayed + it.outbox).sum();
-        self.shared.entry(store).or_default().backlog = backlog;
+        let queued: u64 = drained.map(|(_, it)| it.ready + it.unacked + it.delayed + it.outbox).sum();
+        let unfinished: u64 = machine.shares(None).iter().map(|(_, it)| it.unfinished).sum();
+        self.shared.entry(store).or_default().backlog = queued + unfinished;
     }
 
     fn memory_bytes(&self, node: NodeId) -> usize {

@@ -34,6 +34,7 @@ pub(super) const EXCHANGE: &str = "amq.topic";
 /// Matches the MQTT topics of all messages.
 pub(super) const FILTER: &str = "data/#";
 pub(super) const DELIVERY_LIMIT: i16 = 3;
+pub(super) const LOCK_MS: u64 = 1_000;
 const GROUP_RESOURCE: i8 = 32;
 
 pub(super) fn partitions_of(topic: &str) -> i32 {

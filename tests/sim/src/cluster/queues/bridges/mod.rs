@@ -4,6 +4,7 @@
 //! The faults, and the checks of stores and their logs, are those of the queue workload.
 
 mod amqp_clients;
+mod drills;
 mod layout;
 mod mqtt_link;
 mod mqtt_sessions;
@@ -11,6 +12,7 @@ mod mqtt_visitor;
 mod plan;
 mod producer;
 mod readers;
+mod share_locks;
 mod traffic;
 
 use std::pin::pin;
@@ -20,6 +22,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, select};
 use runtime::{Clock, Effects};
 
+pub(crate) use self::drills::BridgeDrill;
 pub(in crate::cluster) use self::layout::set_up;
 use self::layout::{DEAD_LETTERS, DUE, EVENTS, JOBS, SCHEDULE};
 pub use self::plan::bridge_mutants;

@@ -4,32 +4,25 @@ use fastrand::Rng;
 use mqtt::mutant::Mutant as connection;
 use queue_engine::Mutant as store;
 
-use super::layout::{BOUND, DELIVERY_LIMIT, FED};
+use super::BridgeDrill::{self, DelayPastElection, DelayPastTakeover, LoseCommand, PassLock};
+use super::layout::{BOUND, DELIVERY_LIMIT, FED, LOCK_MS};
 use super::mqtt_link::MQTT_PORT;
+use super::share_locks::Handover;
 use super::{DEAD_LETTERS, DUE, EVENTS, JOBS, SCHEDULE, Sink, Source};
 use crate::cluster::Mutant::{self, Engine, Mqtt};
 use crate::cluster::faults::Trouble;
 use crate::cluster::oracle::Promise;
 use crate::cluster::plan::{Item, Plan, Workload};
-use crate::cluster::queues::StoreFault;
 use crate::cluster::queues::faults::Moment;
+use crate::cluster::queues::links::{LinkFault, Trigger};
 use crate::cluster::queues::plan::{adapt, pick};
 use crate::cluster::queues::scenes::{STORES, Scene, begin_with};
+use crate::cluster::queues::{Drill, StoreFault};
 use crate::cluster::several::Aim;
 
 /// Each with the planted bugs that it is most likely to show. Consecutive seeds take turns.
-const SCENES: [(Scene, &[Mutant]); 6] = [
-    (
-        sessions,
-        &[
-            Engine(store::ForgetsPacketIds),
-            Engine(store::ForgetsPubrec),
-            Engine(store::PubrecBeforeCommit),
-            Mqtt(connection::PubackBeforeCommit),
-            Mqtt(connection::PubrecBeforeCommit),
-            Mqtt(connection::PubrelBeforeCommit),
-        ],
-    ),
+const SCENES: [(Scene, &[Mutant]); 12] = [
+    (sessions, &[Engine(store::ForgetsPacketIds), Engine(store::ForgetsPubrec)]),
     (
         visitors,
         &[
@@ -40,10 +33,33 @@ const SCENES: [(Scene, &[Mutant]); 6] = [
             Engine(store::RetainedNotMarked),
         ],
     ),
-    (schedule, &[Engine(store::TimersOnWallClock)]),
+    (
+        schedule,
+        &[
+            Engine(store::TimersOnWallClock),
+            Engine(store::DeliversCancelled),
+            Engine(store::AppendsBeforeCommit),
+        ],
+    ),
     (share_group, &[Engine(store::SharePagesNotMarked)]),
     (crossings, &[]),
     (takeovers, &[]),
+    (
+        lost_publish,
+        &[
+            Engine(store::PubrecBeforeCommit),
+            Mqtt(connection::PubackBeforeCommit),
+            Mqtt(connection::PubrecBeforeCommit),
+        ],
+    ),
+    (lost_pubrec, &[Engine(store::PubrelBeforeCommit), Mqtt(connection::PubrelBeforeCommit)]),
+    (old_feeder, &[Engine(store::FeedsWithoutFrom)]),
+    (
+        passed_lock,
+        &[Engine(store::LosesShareEvent), Engine(store::SettlesForeignLock), Engine(store::CountsLostLocks)],
+    ),
+    (old_share_leader, &[Engine(store::ObeysOldShareLeader)]),
+    (old_connection, &[Engine(store::AcceptsOldSessionEpoch)]),
 ];
 
 /// A broker whose clock is behind the producer's delays records by that much more, and the run has to wait for them.
@@ -53,8 +69,8 @@ const LONGEST_STEP_BACK_MS: i64 = -2_000;
 const FREQUENT_MAINTENANCE: [&str; 3] = ["log.roll.ms", "log.cleaner.backoff.ms", "millrace.checkpoint.ms"];
 
 const SHARE_SETTINGS_MS: [(&str, u64); 7] = [
-    ("min.record.lock.duration", 1_000),
-    ("record.lock.duration", 1_000),
+    ("min.record.lock.duration", LOCK_MS),
+    ("record.lock.duration", LOCK_MS),
     ("min.session.timeout", 4_000),
     ("session.timeout", 4_000),
     ("min.heartbeat.interval", 500),
@@ -100,7 +116,12 @@ impl Plan {
         self.set("transaction.state.log.num.partitions", 1);
         add_opening(&mut self, rng);
         scene_of(self.seed).0(&mut self, rng);
+        add_link_faults(&mut self, rng);
         self
+    }
+
+    fn add_drill(&mut self, drill: BridgeDrill) {
+        self.add(Item::Drill(Drill::Bridge(drill)));
     }
 
     /// Clients get the lowest numbers, at which network faults are aimed.
@@ -138,6 +159,15 @@ fn add_opening(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
+fn add_link_faults(plan: &mut Plan, rng: &mut Rng) {
+    for _ in 0..pick(rng, [0, 0, 1, 3]) {
+        let trigger = pick(rng, [Trigger::AnyCommand, Trigger::AnyEvent]);
+        let what =
+            Trouble::Store(StoreFault::Link(trigger, LinkFault::Cut { for_ms: pick(rng, [0, 300, 1_500]) }));
+        plan.add(Item::Trouble { at_ms: rng.u64(0..=plan.trouble_ms), aim: Aim::One(0), what });
+    }
+}
+
 /// In half of the runs, all brokers lose power as soon as a client has a PUBACK, PUBREC or PUBREL.
 fn sessions(plan: &mut Plan, rng: &mut Rng) {
     if rng.bool() {
@@ -163,6 +193,9 @@ fn takeovers(plan: &mut Plan, rng: &mut Rng) {
 fn schedule(plan: &mut Plan, rng: &mut Rng) {
     let sources = [true, false].map(|transactional| Source::Kafka { topic: SCHEDULE, transactional });
     plan.add_clients(&sources[rng.usize(0..2)..], &[Sink::Topic(DUE)]);
+    if rng.u8(0..3) == 0 {
+        begin_with(plan, 0, [(0, Aim::One(0), Trouble::Store(StoreFault::FailAppend(Moment::TopicAppend)))]);
+    }
 }
 
 fn share_group(plan: &mut Plan, rng: &mut Rng) {
@@ -178,4 +211,36 @@ fn crossings(plan: &mut Plan, rng: &mut Rng) {
     let sources = [kafka, Source::Amqp, Source::Mqtt { qos: rng.u8(1..=2) }];
     let subscriber = pick(rng, [Sink::Queue(BOUND), Sink::Session { qos: 2 }]);
     plan.add_clients(&sources, &[Sink::Topic(EVENTS), subscriber]);
+}
+
+fn lost_publish(plan: &mut Plan, rng: &mut Rng) {
+    let (qos, trigger) = pick(rng, [(1, Trigger::Publish), (2, Trigger::Receive)]);
+    plan.add_clients(&[Source::Mqtt { qos }], &[Sink::Session { qos }]);
+    plan.add_drill(LoseCommand(trigger));
+}
+
+fn lost_pubrec(plan: &mut Plan, _: &mut Rng) {
+    plan.add_clients(&[Source::Mqtt { qos: 2 }], &[Sink::Session { qos: 2 }]);
+    plan.add_drill(LoseCommand(Trigger::Advance));
+}
+
+fn old_feeder(plan: &mut Plan, rng: &mut Rng) {
+    let (scene, topic): (Scene, _) = if rng.bool() { (schedule, SCHEDULE) } else { (crossings, EVENTS) };
+    scene(plan, rng);
+    plan.add_drill(DelayPastElection(Trigger::Feed, topic));
+}
+
+fn passed_lock(plan: &mut Plan, rng: &mut Rng) {
+    share_group(plan, rng);
+    plan.add_drill(PassLock(pick(rng, [Handover::LostEvent, Handover::Election])));
+}
+
+fn old_share_leader(plan: &mut Plan, rng: &mut Rng) {
+    share_group(plan, rng);
+    plan.add_drill(pick(rng, [PassLock(Handover::LateOpen), DelayPastElection(Trigger::ShareSettle, JOBS)]));
+}
+
+fn old_connection(plan: &mut Plan, rng: &mut Rng) {
+    plan.add_clients(&[Source::Mqtt { qos: 2 }], &[Sink::Session { qos: 2 }]);
+    plan.add_drill(DelayPastTakeover(pick(rng, [Trigger::Receive, Trigger::Receive, Trigger::Advance])));
 }

@@ -1,19 +1,28 @@
 //! A Kafka producer of records with delay, TTL and priority headers. A transactional one aborts one batch in three.
+//! It cancels some records of the schedule topic.
 
 use model::{Offset, Producer, RecordBatchBuilder, Sequence};
 use net::protocol::ErrorCode;
 use net::protocol::end_txn::EndTxnRequest;
+use net::protocol::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use net::protocol::init_producer_id::InitProducerIdRequest;
 use net::protocol::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use runtime::{Clock, Effects};
 
 use super::layout::partitions_of;
-use super::traffic::{self, Fate};
-use super::{BURST_MAX, REST_MS, Source};
+use super::traffic::{self, Fate, Message};
+use super::{BURST_MAX, REST_MS, SCHEDULE, Source};
 use crate::cluster::clients::{Client, ENDS_LIFE, Target, name_of};
 use crate::cluster::queues::rest;
 
+/// The config resource for the scheduled records of a partition, and the operation that cancels one.
+const SCHEDULED_RESOURCE: i8 = 101;
+const DELETE: i8 = 1;
+
 struct Writer {
+    key: u32,
     topic: &'static str,
     partition: i32,
     transactional_id: Option<&'static str>,
@@ -32,22 +41,28 @@ pub(super) async fn produce(client: &mut Client, topic: &'static str, transactio
     None
 }
 
+/// Write one record without delay or TTL, and return its partition.
+pub(super) async fn produce_one(client: &mut Client, topic: &'static str) -> Option<i32> {
+    let mut writer = Writer::new(client, topic, None).await.ok()?;
+    let (_, numbers) = writer.write(client, 1, |it| (it.delay_ms, it.ttl_ms) = (0, None)).await.ok()?;
+    traffic::confirm(client, numbers[0]);
+    Some(writer.partition)
+}
+
 async fn write_bursts(
     client: &mut Client,
     topic: &'static str,
     transactional_id: Option<&'static str>,
 ) -> Result<(), i16> {
-    let (partition, key) = (client.rng.i32(0..partitions_of(topic)), traffic::new_key(client));
-    let request =
-        InitProducerIdRequest { transactional_id, transaction_timeout_ms: 60_000, ..Default::default() };
-    let target = transactional_id.map_or(Target::Leader(topic, partition), Target::Transaction);
-    let response = client.insist(target, 5, &request, |it| it.error_code).await?;
-    let producer = Producer::new(response.producer_id, response.producer_epoch);
-    let mut writer = Writer { topic, partition, transactional_id, producer, sequence: 0 };
+    let mut writer = Writer::new(client, topic, transactional_id).await?;
     loop {
-        let numbers = writer.write(client, key).await?;
+        let count = client.rng.u16(1..=2 * BURST_MAX);
+        let (base_offset, numbers) = writer.write(client, count, |_| ()).await?;
         if writer.end_transaction(client, &numbers).await? {
-            numbers.into_iter().for_each(|number| traffic::confirm(client, number));
+            numbers.iter().for_each(|number| traffic::confirm(client, *number));
+            if topic == SCHEDULE && client.rng.bool() {
+                writer.cancel(client, base_offset, numbers[0]).await;
+            }
         }
         rest(client, REST_MS).await;
         if client.stage.is_healed() {
@@ -57,8 +72,28 @@ async fn write_bursts(
 }
 
 impl Writer {
-    async fn write(&mut self, client: &mut Client, key: u32) -> Result<Vec<usize>, i16> {
-        let Self { topic, partition, transactional_id, producer, sequence } = *self;
+    async fn new(
+        client: &mut Client,
+        topic: &'static str,
+        transactional_id: Option<&'static str>,
+    ) -> Result<Self, i16> {
+        let (partition, key) = (client.rng.i32(0..partitions_of(topic)), traffic::new_key(client));
+        let request =
+            InitProducerIdRequest { transactional_id, transaction_timeout_ms: 60_000, ..Default::default() };
+        let target = transactional_id.map_or(Target::Leader(topic, partition), Target::Transaction);
+        let response = client.insist(target, 5, &request, |it| it.error_code).await?;
+        let producer = Producer::new(response.producer_id, response.producer_epoch);
+        Ok(Self { key, topic, partition, transactional_id, producer, sequence: 0 })
+    }
+
+    /// Returns the base offset of the batch, and the numbers of its messages.
+    async fn write(
+        &mut self,
+        client: &mut Client,
+        count: u16,
+        adapt: fn(&mut Message),
+    ) -> Result<(i64, Vec<usize>), i16> {
+        let Self { key, topic, partition, transactional_id, producer, sequence } = *self;
         let transactional = transactional_id.is_some();
         let (batch, fate) = if transactional {
             (producer.batch(), Fate::Withheld)
@@ -67,9 +102,11 @@ impl Writer {
         };
         let (mut batch, mut numbers) =
             (batch.producer(producer.id, producer.epoch, Sequence(sequence)), Vec::new());
-        for _ in 0..client.rng.u16(1..=2 * BURST_MAX) {
-            let message =
-                traffic::draw(client, Source::Kafka { topic, transactional }, key, |it| it.fate = fate);
+        for _ in 0..count {
+            let message = traffic::draw(client, Source::Kafka { topic, transactional }, key, |it| {
+                it.fate = fate;
+                adapt(it);
+            });
             let (headers, key, now_ms) =
                 (message.headers(), message.routing_key(), client.effects.clock().unix_ms());
             let headers: Vec<_> =
@@ -85,8 +122,37 @@ impl Writer {
         let request =
             ProduceRequest { transactional_id, acks: -1, timeout_ms: 2_000, topic_data: topics[..].into() };
         let leader = Target::Leader(topic, partition);
-        client.insist(leader, 12, &request, |it| it.responses[0].partition_responses[0].error_code).await?;
-        Ok(numbers)
+        let response = client
+            .insist(leader, 12, &request, |it| it.responses[0].partition_responses[0].error_code)
+            .await?;
+        Ok((response.responses[0].partition_responses[0].base_offset, numbers))
+    }
+
+    /// Try once to cancel a scheduled record. The response says whether it was still waiting.
+    async fn cancel(&self, client: &mut Client, offset: i64, number: usize) -> Option<()> {
+        let (partition, offset) = (format!("{}:{}", self.topic, self.partition), offset.to_string());
+        let configs = [AlterableConfig { name: &offset, config_operation: DELETE, value: None }];
+        let resources = [AlterConfigsResource {
+            resource_type: SCHEDULED_RESOURCE,
+            resource_name: &partition,
+            configs: configs[..].into(),
+        }];
+        let request =
+            IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false };
+        traffic::update(client, number, |it| it.fate = Fate::Unknown);
+        let broker = client.any_broker();
+        let response =
+            client.call(broker, 1, &request).await?.responses.pop().filter(|it| it.error_code == 0)?;
+        client
+            .stage
+            .oracle
+            .tell(|| format!("{} cancels {number}: {:?}", client.name, response.error_message));
+        match response.error_message.as_deref() {
+            Some("0") => traffic::confirm(client, number),
+            Some("1") => traffic::update(client, number, |it| it.fate = Fate::Withheld),
+            other => panic!("cancelling one record returns {other:?}"),
+        }
+        Some(())
     }
 
     /// Whether the records are committed.

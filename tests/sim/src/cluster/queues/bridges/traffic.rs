@@ -13,7 +13,7 @@ use crate::cluster::oracle::{Broken, Promise};
 use crate::cluster::plan::{Item, Plan};
 use crate::cluster::queues::report;
 
-const MS: u64 = 1_000_000;
+pub(super) const MS: u64 = 1_000_000;
 const DEAD: Sink = Sink::Topic(DEAD_LETTERS);
 
 /// The messages of a run, by number.
@@ -24,8 +24,6 @@ pub(crate) struct Traffic {
     keys: u32,
     /// The newest message without delay or TTL that each sink has seen of each key.
     newest: BTreeMap<(Sink, u32), usize>,
-    /// The newest of any kind before a wall clock jumped. The earlier ones had their timers by then.
-    newest_before_jump: BTreeMap<(Sink, u32), usize>,
     /// Ends the sinks.
     pub(super) over: Rc<Notify>,
 }
@@ -53,7 +51,7 @@ pub(super) struct Message {
 pub(super) enum Fate {
     Unknown,
     Confirmed(u64),
-    /// Its transaction is open or aborted, or it is a will that was withdrawn.
+    /// Its transaction is open or aborted, it was cancelled, or it is a will that was withdrawn.
     Withheld,
 }
 
@@ -196,27 +194,26 @@ impl Traffic {
     }
 
     fn check_time(
-        &mut self,
+        &self,
         client: &Client,
         number: usize,
         Arrival { sink, asked_at, .. }: Arrival,
     ) -> Result<(), Broken> {
-        let (message, clocks) = (&self.messages[number], client.stage.ledger.borrow());
+        let (message, clocks) = (&self.messages[number], &client.stage.ledger.borrow().clocks);
         let is_record = matches!(message.source, Source::Kafka { .. });
-        let timed = self.newest_before_jump.entry((sink, message.key)).or_default();
-        if !clocks.has_clock_jumped {
-            *timed = (number + 1).max(*timed);
-        }
-        // A record's delay counts from its timestamp, in whole milliseconds. So it depends on the wall clock until it has a timer.
-        let is_shifted = clocks.are_timers_shifted || (is_record && number >= *timed);
+        let is_shifted = clocks.are_timers_shifted || (is_record && clocks.are_records_shifted);
+        // A record's delay counts from its timestamp, in whole milliseconds.
         let due_at = message.sent_at + message.delay_ms * MS - if is_record { MS } else { 0 };
         let ignores_delay = sink == Sink::Topic(EVENTS) && (is_record || message.source == Source::Amqp);
         message.require("nothing is early", is_shifted || ignores_delay || client.now() >= due_at)?;
         let (Some(ttl_ms), Fate::Confirmed(confirmed_at)) = (message.ttl_ms, message.fate) else {
             return Ok(());
         };
+        // The leader of a share-partition checks the timestamp again at each delivery.
+        let may_be_late =
+            if sink == Sink::ShareGroup { clocks.was_any_behind() } else { clocks.has_stepped() };
         // A copy from an abandoned connection may reach the broker after the confirmation.
-        let is_exempt = clocks.has_clock_jumped || message.resends > 0 || matches!(sink, Sink::Topic(_));
+        let is_exempt = may_be_late || message.resends > 0 || matches!(sink, Sink::Topic(_));
         let expires_at =
             if is_record { message.sent_at } else { confirmed_at } + (message.delay_ms + ttl_ms + 2) * MS;
         message.require("nothing expired is taken", is_exempt || asked_at <= expires_at)
