@@ -1,4 +1,7 @@
 //! Spreads a mass disconnect over time. Ready tasks run in order, so other clients would otherwise wait for all of it.
+//!
+//! The kernel also reports events in order, and only a few in each turn. So while a burst is still arriving, the shard only takes note
+//! of it. Otherwise the input of other clients, and the heartbeats of brokers, would wait in the kernel.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,13 +12,21 @@ use std::time::Duration;
 use runtime::{Clock, Effects, Monotonic};
 
 const PERIOD: Duration = Duration::from_millis(1);
-const CLOSES_PER_PERIOD: usize = 48;
+/// The closes in a period that need not wait, and those that are taken from the queue.
+const ADMITTED_MAX: usize = 4;
+const RELEASED_MAX: usize = 48;
+/// A burst is still arriving if this many have joined the queue since the last period.
+const BURST_MIN: usize = 8;
+/// How long a burst may keep the queue from moving.
+const HOLD_MAX: Duration = Duration::from_secs(3);
 
 /// The closing connections of a shard. Each waits at most once.
 #[derive(Default)]
 pub(super) struct ClosePacer {
     period_end: Monotonic,
     admitted: usize,
+    joined: usize,
+    hold_end: Monotonic,
     waiting: VecDeque<Waker>,
 }
 
@@ -28,7 +39,7 @@ impl ClosePacer {
             effects.spawn(async move {
                 while !pacer.borrow().waiting.is_empty() {
                     own.clock().sleep(PERIOD).await;
-                    pacer.borrow_mut().release();
+                    pacer.borrow_mut().release(own.clock().now());
                 }
             });
         }
@@ -40,16 +51,23 @@ impl ClosePacer {
         if now >= self.period_end {
             (self.period_end, self.admitted) = (now + PERIOD, 0);
         }
-        if self.waiting.is_empty() && self.admitted < CLOSES_PER_PERIOD {
+        if self.waiting.is_empty() && self.admitted < ADMITTED_MAX {
             self.admitted += 1;
         } else {
+            if self.waiting.is_empty() {
+                self.hold_end = now + HOLD_MAX;
+            }
+            self.joined += 1;
             self.waiting.push_back(waker.clone());
         }
         self.waiting.len()
     }
 
-    fn release(&mut self) {
-        self.waiting.drain(..self.waiting.len().min(CLOSES_PER_PERIOD)).for_each(Waker::wake);
+    fn release(&mut self, now: Monotonic) {
+        if std::mem::take(&mut self.joined) >= BURST_MIN && now < self.hold_end {
+            return;
+        }
+        self.waiting.drain(..self.waiting.len().min(RELEASED_MAX)).for_each(Waker::wake);
         if self.waiting.is_empty() {
             self.waiting.shrink_to_fit();
         }
@@ -60,15 +78,27 @@ impl ClosePacer {
 mod tests {
     use super::*;
 
+    /// Returns the length of the queue after a period in which `count` clients leave.
+    fn period(pacer: &mut ClosePacer, start: Duration, count: usize) -> usize {
+        (0..count).for_each(|_| _ = pacer.join(Monotonic(0) + start, Waker::noop()));
+        pacer.release(Monotonic(0) + start + PERIOD);
+        pacer.waiting.len()
+    }
+
     #[test]
-    fn only_a_burst_waits_and_it_is_released_in_parts() {
-        let (mut pacer, start) = (ClosePacer::default(), Monotonic(0));
-        let admitted = (0..2 * CLOSES_PER_PERIOD).filter(|_| pacer.join(start, Waker::noop()) == 0);
-        assert_eq!(admitted.count(), CLOSES_PER_PERIOD);
-        assert_eq!(pacer.join(start + PERIOD, Waker::noop()), CLOSES_PER_PERIOD + 1);
-        pacer.release();
-        assert_eq!(pacer.waiting.len(), 1);
-        pacer.release();
-        assert_eq!(pacer.join(start + PERIOD, Waker::noop()), 0);
+    fn a_burst_is_released_in_parts_once_it_has_arrived() {
+        let pacer = &mut ClosePacer::default();
+        assert_eq!(period(pacer, Duration::ZERO, ADMITTED_MAX + RELEASED_MAX), RELEASED_MAX);
+        assert_eq!(period(pacer, PERIOD, BURST_MIN), RELEASED_MAX + BURST_MIN);
+        assert_eq!(period(pacer, 2 * PERIOD, 1), BURST_MIN + 1);
+        assert_eq!(period(pacer, 3 * PERIOD, 0), 0);
+        assert_eq!(pacer.join(Monotonic(0) + 4 * PERIOD, Waker::noop()), 0);
+    }
+
+    #[test]
+    fn lasting_churn_does_not_stop_the_queue() {
+        let pacer = &mut ClosePacer::default();
+        assert_eq!(period(pacer, Duration::ZERO, ADMITTED_MAX + BURST_MIN), BURST_MIN);
+        assert_eq!(period(pacer, HOLD_MAX, BURST_MIN), 0);
     }
 }
