@@ -14,6 +14,7 @@ use crate::cluster::queues::links::{LinkFault, Trigger};
 pub(super) const CUT: LinkFault = LinkFault::Cut { for_ms: 8_000 };
 /// Long enough for a client to give up on a connection, and for its store to evict that connection.
 const TAKEOVER_MS: u64 = 1_200;
+const TAKEOVER_REQUESTS: u64 = 15;
 /// How often a drill looks for its trigger before it gives up.
 const TRIGGER_POLLS: usize = 100;
 
@@ -43,7 +44,7 @@ impl BridgeDrill {
             }
             Self::DelayPastTakeover(trigger) => {
                 inject(client, trigger, CUT).await?;
-                wait(client, TAKEOVER_MS).await;
+                wait(client, TAKEOVER_MS + TAKEOVER_REQUESTS * client.stage.request_ms).await;
             }
             Self::DelayPastElection(trigger, topic) => {
                 inject(client, trigger, CUT).await?;

@@ -45,7 +45,8 @@ pub(super) fn partitions_of(topic: &str) -> i32 {
 pub(in crate::cluster) fn set_up(stage: &Rc<Stage>, plan: &Plan, at_work: &AtWork) {
     for (number, item) in plan.items.clone() {
         let mut client = Client::new(stage, &client_name(number), plan.seed + number as u64);
-        client.effects.clone().spawn(at_work.clone().during(format!("the setup of {item:?}"), async move {
+        let task = format!("the setup of {} as {item:?}", client.name);
+        client.effects.clone().spawn(at_work.clone().during(task, async move {
             while prepare(&mut client, &item).await.is_none() {
                 client.pause(100).await;
             }

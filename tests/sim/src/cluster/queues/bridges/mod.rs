@@ -123,7 +123,7 @@ pub(in crate::cluster) async fn finish(
         client
             .effects
             .clone()
-            .spawn(at_work.clone().during(format!("the last {source:?}"), source.run(client)));
+            .spawn(at_work.clone().during(format!("last-{number} as {source:?}"), source.run(client)));
     }
     at_work.ended(stage, brokers).await?;
     let deadline = clock.now() + DRAIN_TIME_MAX;

@@ -242,5 +242,6 @@ fn old_share_leader(plan: &mut Plan, rng: &mut Rng) {
 
 fn old_connection(plan: &mut Plan, rng: &mut Rng) {
     plan.add_clients(&[Source::Mqtt { qos: 2 }], &[Sink::Session { qos: 2 }]);
-    plan.add_drill(DelayPastTakeover(pick(rng, [Trigger::Receive, Trigger::Receive, Trigger::Advance])));
+    plan.add_drill(DelayPastTakeover(Trigger::Receive));
+    plan.add_drill(DelayPastTakeover(pick(rng, [Trigger::Receive, Trigger::Advance])));
 }
