@@ -132,6 +132,8 @@ pub(super) async fn leave<E: Effects>(services: &Rc<ShardServices<E>>) {
         let asked = send_heartbeat(services, &controller, epoch);
         match clock.finish_by(deadline, pin!(asked)).await {
             Some(Some(LeaderReply::Heard { role: BrokerRole::Gone })) => return,
+            // The broker has not seen its new registration yet. So it is still fenced, and has nothing to hand over.
+            Some(reply) if is_unknown(reply.as_ref()) => return,
             Some(Some(_)) => pause(services, LEAVE_PAUSE).await,
             // Without a controller nobody will take over.
             Some(None) | None => break,
