@@ -160,7 +160,7 @@ async fn end_brokers(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Re
     for item in plan.items.values() {
         let Item::Ending { aim, what } = item else { continue };
         let ending = aimed_at(*aim, brokers);
-        join_all(ending.iter().map(|broker| what.happen(stage, broker))).await;
+        join_all(ending.iter().map(|broker| what.happen(stage, broker, brokers))).await;
         stage.heal();
         for broker in ending {
             let (start, clock) = (format!("{}, which starts again,", broker.name), clock.clone());
@@ -290,7 +290,8 @@ fn start_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running:
         let at = clock.now() + Duration::from_millis(*at_ms);
         stage.world.node(OFFICE).spawn(running.clone().during(format!("fault {number}"), async move {
             clock.sleep_until(at).await;
-            join_all(aimed_at(aim, &brokers).iter().map(|broker| what.happen(&stage, broker))).await;
+            join_all(aimed_at(aim, &brokers).iter().map(|broker| what.happen(&stage, broker, &brokers)))
+                .await;
         }));
     }
 }

@@ -75,7 +75,7 @@ impl Trouble {
     }
 
     /// Have it happen, and wait until it is over.
-    pub(crate) async fn happen(&self, stage: &Stage, node: &Rc<Node>) {
+    pub(crate) async fn happen(&self, stage: &Stage, node: &Rc<Node>, brokers: &[Rc<Node>]) {
         stage.oracle.tell(|| format!("{}: {self:?}", node.name));
         let (world, disk) = (&stage.world, stage.world.disk(&node.name));
         let clock = world.clock();
@@ -104,7 +104,7 @@ impl Trouble {
             }
             Self::PowerCutAt { kind, path, nth } => disk.crash_on(path, kind, nth),
             Self::Stop => node.stop(),
-            Self::Wipe => node.wipe(),
+            Self::Wipe => node.wipe(brokers),
             Self::DiskError { kind, path, skip, count } => {
                 disk.inject(Fault::new(kind, FaultKind::Eio).on(path).after(skip, count));
             }

@@ -162,10 +162,15 @@ impl Node {
     }
 
     /// Give it an empty disk, unless something is on this one alone, or the quorum cannot do without it.
-    pub(crate) fn wipe(&self) {
+    pub(crate) fn wipe(&self, brokers: &[Rc<Self>]) {
         let image = self.stage.rule.borrow().image();
-        let controller = self.running().and_then(|shard| shard.services.controller.clone());
-        if controller.is_some_and(|it| it.log_progress().voters.len() >= 3)
+        // A new voter counts only for the brokers that know its promotion to be committed.
+        let knows_three_voters = |node: &Rc<Self>| {
+            let controller = node.running().and_then(|shard| shard.services.controller.clone());
+            controller.is_none_or(|it| it.log_progress().voters.len() >= 3)
+        };
+        if self.running().is_some()
+            && brokers.iter().all(knows_three_voters)
             && image.partitions_on(self.id).all(|(.., it)| it.record().durable.copies > 1)
         {
             self.stage.oracle.tell(|| format!("{} loses its disk", self.name));
