@@ -186,6 +186,10 @@ impl<E: Effects> Driver<E> {
         if status.is_aborted.get() || (self.input.has_ended() && !has_work) {
             protocol.disconnect(host);
         }
+        // A client that has lost a pipe can publish nothing more, and some of its commands are never answered.
+        if protocol.has_ended() && handle.client.is_lost() {
+            protocol.discard_unrouted(host);
+        }
         if protocol.has_ended() && handle.user.get().is_none() {
             host.cancel_login(protocol);
         }

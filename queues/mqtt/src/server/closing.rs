@@ -49,6 +49,14 @@ impl Connection {
         }
     }
 
+    /// Let a closing connection give up the messages that it has not routed. None of them is acknowledged.
+    pub fn discard_unrouted(&mut self, host: &mut dyn Host) {
+        if matches!(self.phase, Phase::Closing(_)) {
+            self.receipts = super::Lazy::default();
+            self.continue_closing(host);
+        }
+    }
+
     pub(super) fn close_on_error(&mut self, host: &mut dyn Host, result: Result<(), Error>) {
         if let Err(error) = result {
             self.close(host, &error);

@@ -42,10 +42,7 @@ impl Connection {
             return;
         }
         let text = match self.phase {
-            Phase::Closing(_) => {
-                self.receipts = super::Lazy::default();
-                return self.continue_closing(host);
-            }
+            Phase::Closing(_) => return self.discard_unrouted(host),
             Phase::Running => {
                 format!("no packet within 1.5 times the Keep Alive of {} s", self.peer.keep_alive_s)
             }

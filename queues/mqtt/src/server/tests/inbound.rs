@@ -66,6 +66,16 @@ pub(super) fn accepted_messages_are_routed_in_order_before_the_close() {
 }
 
 #[test]
+fn a_close_need_not_wait_for_a_store_that_is_lost() {
+    let mut it = connected(Version::V311, &[]);
+    it.send(&retain("a", 0));
+    it.connection.disconnect(&mut it.host);
+    assert!(it.host.request.is_none());
+    it.connection.discard_unrouted(&mut it.host);
+    assert!(matches!(it.host.request, Some(Request::Close { sends_will: true, .. })));
+}
+
+#[test]
 fn input_stops_when_stores_or_the_client_fall_behind() {
     for (packet, count) in [(publish("a", 1, 1), 5000), (retain("a", 0), 2000), (Packet::PingReq, 140_000)] {
         let mut it = connected(Version::V311, &[]);
