@@ -23,7 +23,7 @@ from paired import Build, Table, benchmark, parse_timed, parser_for
 from queue_rows import LATENCY, RATE, titled
 
 NAMES = ["drain", "latency", "lateness", "delayed"]
-# Members, records and KiB in a fetch, records in a batch, records in all, and unmeasured runs. The JVM speeds up over some 30,000 fetches.
+# Members, records and KiB in a fetch, records in a batch, records in all, and unmeasured runs.
 DRAINS = [(16, 10, 64, 10, 50_000, 6), (4, 500, 64, 100, 1_000_000, 3), (16, 500, 64, 100, 1_000_000, 0), (4, 500, 51_200, 100, 500_000, 1)]
 DELAYED = 10_000_000
 TOPIC_NUMBERS = itertools.count()
