@@ -156,8 +156,11 @@ impl<E: Effects> Owner<E> {
             let patience = if is_first { Patience::Until(self.now() + RETRY_PAUSE) } else { Patience::None };
             into.until = from;
             let limits = ReadLimits { max_bytes: read_bytes, min_one: true, up_to: end };
-            let (pieces, aborted) =
-                self.read_log(&partition, (from, limits), committed_only, patience).await?;
+            let kept = self.recent.borrow_mut().get(&(from..next.offsets.end), committed_only);
+            let (pieces, aborted) = match kept {
+                Some(kept) => kept,
+                None => self.read_log(&partition, (from, limits), committed_only, patience).await?,
+            };
             let fits = into.add(&pieces, wanted, &aborted, (max_bytes, min_one));
             if !fits || into.until == from {
                 return Ok(());

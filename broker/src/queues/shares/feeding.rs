@@ -11,6 +11,7 @@ use runtime::{Clock, Effects, yield_now};
 use storage::{ReadError, ReadLimits};
 
 use super::owner::Owner;
+use super::recent::Read;
 use super::runs::{feed_of, is_cheap, needs_records, parsed, split_batches};
 use super::{partition_key, signed, unsigned};
 use crate::queues::acquire::RETRY_PAUSE;
@@ -21,6 +22,8 @@ use crate::shard::memory::Patience;
 const READ_BYTES: usize = 256 << 10;
 /// The most reads for one fetch, and the most unanswered feeds.
 const FEEDS_MAX: usize = 8;
+/// The longest that a read is kept for takes.
+const KEPT_FOR: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why feeding has stopped.
@@ -102,6 +105,13 @@ impl<E: Effects> Owner<E> {
         let limits = ReadLimits { max_bytes, min_one: true, up_to: signed(end) };
         let (pieces, aborted) = self.read_log(partition, (from, limits), committed_only, patience).await?;
         let (batches, now) = (split_batches(&pieces), has_headers.then(|| wall_clock::now(shard)));
+        // With headers, feeds run far ahead of takes. Kept reads count as fetch memory, and must leave most of it free.
+        let has_memory = shard.fetch_memory.used_bytes() <= 2 * shard.fetch_memory.allowance_bytes();
+        if !has_headers && has_memory && !self.shared.is_fenced.get() {
+            let read = Read::new((from, committed_only), (pieces.clone(), aborted.clone()), &batches);
+            self.recent.borrow_mut().keep(read);
+            self.has_recent.notify_one();
+        }
         let (began, describe) =
             (self.now(), move |batches: &[Bytes]| feed_of(batches, from, &aborted, now.as_ref()));
         let feed = if parsed(&batches).any(|batch| needs_records(&batch, has_headers)) {
@@ -116,6 +126,15 @@ impl<E: Effects> Owner<E> {
         feed.runs.iter_mut().for_each(|run| run.delay_ms = run.delay_ms.saturating_sub(elapsed_ms));
         self.post(ShareOp::Feed(feed));
         Ok(true)
+    }
+
+    /// Free the memory of kept reads.
+    pub(super) async fn drop_recent_reads(&self) {
+        loop {
+            self.has_recent.notified().await;
+            self.shard.effects.clock().sleep(KEPT_FOR).await;
+            self.recent.take();
+        }
     }
 
     /// Run a job that visits records, on a worker thread unless it is cheap.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join3, select};
+use futures_util::future::{join, join3, select};
 use queue_types::{ShareCommand, ShareEpochs, ShareOpen, TopicOutcome};
 use replication::link::ShareState;
 use runtime::{Clock, Effects};
@@ -52,7 +52,8 @@ impl<E: Effects> Listed<E> {
             if Box::pin(owner.open(state)).await.is_none() {
                 return owner.shard.effects.clock().sleep(FAILURE_PAUSE).await;
             }
-            let background = join3(owner.follow_log(), owner.write_dead_letters(), owner.send_lingering());
+            let timers = join(owner.send_lingering(), owner.drop_recent_reads());
+            let background = join3(owner.follow_log(), owner.write_dead_letters(), timers);
             select(pin!(owner.receive()), pin!(background)).await;
         };
         select(pin!(serving), pin!(owner.supervise())).await;

@@ -9,6 +9,7 @@ mod ledger;
 mod lifecycle;
 mod owner;
 mod placement;
+mod recent;
 mod runs;
 mod selection;
 mod sweep;

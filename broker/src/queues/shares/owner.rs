@@ -19,6 +19,7 @@ use runtime::{Clock, Effects, Monotonic};
 
 use super::ledger::Ledger;
 use super::lifecycle::Checkpoint;
+use super::recent::RecentReads;
 use super::selection::{contradicts, verdicts};
 use super::{command, partition_key, share_key, store_of, topic_outcome};
 use crate::config::delivery::has_queue_headers;
@@ -55,6 +56,8 @@ pub(crate) struct Owner<E: Effects> {
     pub(super) left: Notify,
     /// One read for a feed at a time.
     pub(super) feeding: Semaphore,
+    pub(super) recent: RefCell<RecentReads>,
+    pub(super) has_recent: Notify,
     pub(super) feeds_from: Cell<Monotonic>,
     /// Where headers apply, nothing is taken before the store knows the priorities up to this offset.
     pub(super) backlog_end: Cell<u64>,
@@ -118,6 +121,8 @@ impl<E: Effects> Owner<E> {
             changed: Notify::new(),
             left: Notify::new(),
             feeding: Semaphore::new(1),
+            recent: RefCell::default(),
+            has_recent: Notify::new(),
             feeds_from: Cell::new(Monotonic(0)),
             backlog_end: Cell::new(0),
             is_catching_up: Cell::new(false),
@@ -274,6 +279,7 @@ impl<E: Effects> Owner<E> {
     pub(super) fn end(&self) {
         self.shared.is_fenced.set(true);
         self.unanswered.take();
+        self.recent.take();
         self.shared.waiters.wake();
         self.changed.notify_all();
     }
