@@ -146,6 +146,10 @@ impl<E: Effects> Runner<E> {
                 log.load(&self.shard, config).await?
             }
         };
+        // A leader that was deposed during the load may already have its successor's batches, which the machine lacks.
+        if !self.is_wanted() {
+            return Ok(());
+        }
         if let Some(probe) = probe() {
             probe.loaded((self.shard.identity.node_id, self.handle.id), &machine, self.log.committed());
         }
