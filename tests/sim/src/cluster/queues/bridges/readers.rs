@@ -4,8 +4,8 @@ use futures_util::future::join_all;
 use model::{Record, batches};
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic};
 
-use super::layout::{DELIVERY_LIMIT, partitions_of};
-use super::traffic::{self, Arrival, Message};
+use super::layout::{DELIVERY_LIMIT, LOCK_MS, partitions_of};
+use super::traffic::{self, Arrival, MS, Message};
 use super::{DEAD_LETTERS, REST_MS, Sink};
 use crate::cluster::clients::{ACCEPT, Client, REJECT, RELEASE, ShareMember, Target, bytes_of};
 use crate::cluster::oracle::Promise;
@@ -83,7 +83,7 @@ pub(super) async fn share(client: Client) {
 }
 
 async fn take_records(member: &mut ShareMember, partition: i32) -> Option<()> {
-    let sent_wrong = member.client.stage.sent_wrong();
+    let (began_at, sent_wrong) = (member.client.now(), member.client.stage.sent_wrong());
     let response = member.request_records(partition).await;
     let (mut acquired, (_, asked_at), data) =
         response.filter(|_| member.client.stage.sent_wrong() == sent_wrong)?;
@@ -115,9 +115,13 @@ async fn take_records(member: &mut ShareMember, partition: i32) -> Option<()> {
             traffic::update(&member.client, number, |it| it.share.sent_acks.extend([kind]));
         }
         member.acknowledge(&acquired, same[0].0).await?;
+        let now = member.client.now();
+        let was_locked = now < asked_at.max(began_at) + LOCK_MS * MS
+            && !member.client.stage.ledger.borrow().clocks.are_timers_shifted;
         for &(kind, number, _) in same.iter().filter(|(kind, ..)| *kind != RELEASE) {
             traffic::update(&member.client, number, |it| {
-                it.share.settled = Some((kind, member.client.now()))
+                it.share.settled_at = it.share.settled_at.or(Some(now));
+                it.share.applied_acks.extend(was_locked.then_some(kind));
             });
         }
         member.client.stage.oracle.promises.give(Promise::Commit);

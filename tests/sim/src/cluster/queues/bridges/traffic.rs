@@ -59,8 +59,11 @@ pub(super) enum Fate {
 #[derive(Debug, Clone, Default)]
 pub(super) struct ShareHistory {
     pub(super) sent_acks: BTreeSet<i8>,
-    /// The acceptance or rejection that was confirmed, and when.
-    pub(super) settled: Option<(i8, u64)>,
+    /// When the first acceptance or rejection was confirmed.
+    pub(super) settled_at: Option<u64>,
+    /// Those confirmed before their lock could expire. A later one proves only that the record is finished:
+    /// as in Kafka, an acknowledgement below the start offset succeeds and has no effect.
+    pub(super) applied_acks: BTreeSet<i8>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -176,10 +179,8 @@ impl Traffic {
             message.require("order", self.newest.insert((sink, message.key), number) < Some(number))?;
         }
         if sink == Sink::ShareGroup {
-            message.require(
-                "acks are final",
-                message.share.settled.is_none_or(|(_, at)| arrival.asked_at < at),
-            )?;
+            message
+                .require("acks are final", message.share.settled_at.is_none_or(|at| arrival.asked_at < at))?;
             message.require("priority", arrival.may_repeat || !self.was_overtaken(message, arrival))?;
         }
         self.check_time(client, number, arrival)
@@ -284,7 +285,7 @@ impl Message {
     }
 
     fn must_be_dead(&self) -> bool {
-        !self.share.sent_acks.contains(&ACCEPT) || matches!(self.share.settled, Some((REJECT, _)))
+        !self.share.sent_acks.contains(&ACCEPT) || self.share.applied_acks.contains(&REJECT)
     }
 
     /// The invariants that hold in whatever order clients learn the facts.
@@ -296,7 +297,7 @@ impl Message {
             "withheld messages are absent",
             self.fate != Fate::Withheld || self.seen.keys().all(is_origin),
         )?;
-        let is_accepted = matches!(self.share.settled, Some((ACCEPT, _)));
+        let is_accepted = self.share.applied_acks.contains(&ACCEPT);
         self.require("dead letters have a cause", !(is_accepted && self.seen.contains_key(&DEAD)))
     }
 
