@@ -118,7 +118,7 @@ impl TopicCommand {
     #[must_use]
     pub fn bytes_without_messages(&self) -> usize {
         let items_of = |op: &ShareOp| match op {
-            ShareOp::Feed(feed) => feed.runs.len(),
+            ShareOp::Feed(feed) | ShareOp::FeedLocked { feed, .. } => feed.runs.len(),
             ShareOp::Settle { ranges, .. } => ranges.len(),
             ShareOp::DeadLetters(letters) => letters.len(),
             _ => 0,

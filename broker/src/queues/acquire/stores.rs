@@ -103,7 +103,7 @@ impl Acquisition {
                 }
             }
             for source in missed {
-                if self.has_room() {
+                if self.has_room() && shard.effects.clock().now() < began + PATIENCE {
                     claims.extend(self.ask_store(shard, source, shard.effects.clock().now()).await);
                 } else {
                     self.wake_by(began);

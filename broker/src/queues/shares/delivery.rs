@@ -86,7 +86,7 @@ impl<E: Effects> Owner<E> {
             return Ok(Taken::default());
         };
         let Some(first) = taken.first().map(|it| it.offsets.start) else { return Ok(Taken::default()) };
-        self.forget_timed_out(take.member, first);
+        self.forget_timed_out(take.member, &taken);
         let mut selection = Selection::default();
         // The records may have been fed or imported under another isolation level.
         let committed_only = self.options.borrow().committed_only;

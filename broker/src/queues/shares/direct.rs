@@ -88,7 +88,7 @@ impl<E: Effects> Owner<E> {
         };
         let (locked, mut selection) = (Vec::from_iter(feed.runs.iter().map(records)), Selection::default());
         selection.add(&pieces, &locked, &aborted, (usize::MAX, true));
-        self.forget_timed_out(wanted.member, from);
+        self.forget_timed_out(wanted.member, &locked);
         self.defer(ShareOp::FeedLocked { member: wanted.member.0, feed });
         Some(Taken { acquired: selection.divide(&locked, &[]).0, parts: selection.parts, is_starved: false })
     }

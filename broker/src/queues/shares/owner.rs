@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use model::ErrorCode;
 use queue_types::{
-    FromStore, ShareCommand, ShareKey, ShareOp, ShareReply, ShareSettings, StoreId, TopicOutcome, Verdict,
+    FromStore, ShareCommand, ShareKey, ShareOp, ShareRecords, ShareReply, ShareSettings, StoreId,
+    TopicOutcome, Verdict,
 };
 use replication::lane::PartitionKey;
 use replication::link::ShareState;
@@ -20,7 +21,7 @@ use runtime::{Clock, Effects, Monotonic};
 use super::ledger::Ledger;
 use super::lifecycle::Checkpoint;
 use super::recent::RecentReads;
-use super::selection::{contradicts, verdicts};
+use super::selection::{contradicts, redelivers, verdicts};
 use super::{command, partition_key, share_key, store_of, topic_outcome};
 use crate::config::delivery::has_queue_headers;
 use crate::coordination::shares::{Acknowledgement, Acquirer, SharePartition};
@@ -325,11 +326,9 @@ impl<E: Effects> Owner<E> {
         }
     }
 
-    /// The member gets offsets from `first` on. An acknowledgement of these is no retry of an earlier one.
-    pub(super) fn forget_timed_out(&self, member: Acquirer, first: u64) {
-        self.timed_out
-            .borrow_mut()
-            .retain(|of, it| *of != member || it.ranges.iter().all(|it| it.0.end <= first));
+    /// The member gets these ascending ranges. An acknowledgement of these is no retry of an earlier one.
+    pub(super) fn forget_timed_out(&self, member: Acquirer, taken: &[ShareRecords]) {
+        self.timed_out.borrow_mut().retain(|of, it| *of != member || !redelivers(taken, &it.ranges));
     }
 
     /// Release what a session still holds. The delivery does not count if this broker is the cause.

@@ -59,6 +59,11 @@ pub(super) fn contradicts(earlier: &Verdicts, later: &Verdicts) -> bool {
     })
 }
 
+/// Whether these ascending ranges include a record that `earlier` has a verdict for.
+pub(super) fn redelivers(taken: &[ShareRecords], earlier: &Verdicts) -> bool {
+    earlier.iter().any(|(offsets, _)| overlapping(taken, offsets.clone()).is_some())
+}
+
 /// The first of these ascending ranges that overlaps `offsets`.
 pub(super) fn overlapping(wanted: &[ShareRecords], offsets: Range<u64>) -> Option<&ShareRecords> {
     wanted

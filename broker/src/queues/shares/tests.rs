@@ -9,7 +9,7 @@ use queue_types::{
 
 use super::ledger::Ledger;
 use super::runs::{RUNS_MAX, feed_of, import, remaining_ms, split_batches, truncate};
-use super::selection::{Selection, contradicts, expired};
+use super::selection::{Selection, contradicts, expired, redelivers};
 use crate::coordination::shares::StoreMark;
 
 /// A batch with timestamp 1,000, whose records have these values of one header.
@@ -164,4 +164,11 @@ fn only_another_verdict_for_a_settled_record_is_a_contradiction() {
         &vec![(0..2, Verdict::Release), (3..5, Verdict::Accept), (7..9, Verdict::Reject)]
     ));
     assert!(contradicts(&earlier, &vec![(0..6, Verdict::Accept)]));
+}
+
+#[test]
+fn records_around_an_acknowledgement_are_no_redelivery() {
+    let earlier = vec![(2..4, Verdict::Accept), (6..7, Verdict::Release)];
+    assert!(!redelivers(&[records(0..2), records(4..6), records(7..9)], &earlier));
+    assert!(redelivers(&[records(0..2), records(6..7)], &earlier));
 }

@@ -2,7 +2,7 @@
 
 use queue_types::*;
 
-use super::rig::{Rig, share_key};
+use super::rig::{Rig, copy, share_key};
 use crate::tests::single::config;
 
 pub(super) fn opening() -> ShareOpen {
@@ -81,6 +81,30 @@ fn records_that_are_fed_locked_belong_to_their_member() {
     assert_eq!(it.step(&[take(2, 9)]), taken(0..1, 1));
     assert_eq!(it.step(&[settle_all(Verdict::Release), take(2, 9)]), taken(1..5, 2));
     assert_eq!(it.step(&[locked(5, 1995)]), ShareReply::LockLimit);
+}
+
+#[test]
+fn the_size_of_a_feed_includes_its_runs_whether_locked_or_not() {
+    let feed = ShareFeed { runs: vec![ShareRun::default(); 100], ..ShareFeed::default() };
+    for op in [ShareOp::Feed(feed.clone()), ShareOp::FeedLocked { member: 1, feed }] {
+        let step = TopicCommand::Share(share_key(""), ShareCommand::Step(ShareEpochs::default(), vec![op]));
+        assert!(step.bytes_without_messages() >= postcard::to_extend(&step, Vec::new()).unwrap().len());
+    }
+}
+
+#[test]
+fn an_acceptance_after_the_last_lock_is_refused_until_the_record_is_finished() {
+    let mut it = opened();
+    let settings =
+        ShareSettings { delivery_limit: 1, dead_letter_topic: Some("dead".into()), ..opening().settings };
+    let accept = [ShareOp::Settle { member: 1, ranges: vec![(0..1, Verdict::Accept)] }];
+    it.step(&[ShareOp::Configure(settings), feed(0, 1), take(1, 1)]);
+    it.wait(2 * opening().settings.lock_ms);
+    assert_eq!((it.step(&accept), it.status().dead), (ShareReply::Refused, 1));
+    it.step(&[ShareOp::DeadLetters(vec![(0, Some(copy(0)))])]);
+    assert_eq!(it.step(&accept), ShareReply::Done);
+    it.wait(1);
+    assert_eq!(it.appended_numbers(), [0]);
 }
 
 #[test]
