@@ -28,16 +28,15 @@ const ROUNDS_MAX: usize = 4;
 const CHEAP_LOGIN_BYTES: u64 = 4 << 10;
 /// How long the socket stays open, unread, while the session is being left.
 const LEAVE_WAIT_MAX: Duration = Duration::from_millis(200);
-/// The first byte of that packet.
-const DISCONNECT: u8 = 0xE0;
+const SKIPPED_TURN: Next = Next { send: None, receive: None, has_ended: false };
 
 pub(super) struct Driver<E: Effects> {
     handle: Rc<Handle<E>>,
     waits: Option<Box<Waits>>,
     input: Input<RECEIVE_BYTES_MIN>,
     is_sending: bool,
-    /// The input since the last turn is only a DISCONNECT, or the end of the stream.
-    is_leaving: bool,
+    /// The last turn joined the queue of the [`ClosePacer`].
+    has_deferred: bool,
     deadlines: Deadlines,
     watched: Option<Watched>,
     /// Whether the gauges count this connection as open, and as blocked.
@@ -53,8 +52,6 @@ impl<E: Effects> Drive<E> for Driver<E> {
     }
 
     fn received(&mut self, bytes: usize, buffer: BytesMut) {
-        self.is_leaving =
-            matches!(*buffer, [] | [DISCONNECT, 0] | [DISCONNECT, 1, _] | [DISCONNECT, 2, _, 0]);
         self.input.received(bytes, buffer);
     }
 
@@ -68,12 +65,13 @@ impl<E: Effects> Drive<E> for Driver<E> {
         let (status, clock) = (&handle.status, handle.shard.effects.clock());
         let (protocol, now) = (&mut *handle.protocol.borrow_mut(), clock.now());
         status.waker.register(context.waker());
-        if self.defers_close(context, protocol) {
-            return Next { send: None, receive: None, has_ended: false };
-        }
         protocol.set_time(now.as_millis(), clock.unix_ms());
         if self.input.shows_life(protocol.wants_input()) {
             protocol.note_client_alive();
+        }
+        let mut may_defer = !take(&mut self.has_deferred) && self.is_idle(protocol);
+        if may_defer && (self.input.has_ended() || protocol.is_overdue()) && self.defers_close(context) {
+            return SKIPPED_TURN;
         }
         self.deadlines.expire(now, status);
         protocol.pause_deliveries(self.deadlines.is_paused());
@@ -84,6 +82,12 @@ impl<E: Effects> Drive<E> for Driver<E> {
             self.input.consume(|input| protocol.receive(&mut host, input));
             if !host.has_new_work {
                 break;
+            }
+            // The input has ended the connection. The request to leave the session starts only when it is polled.
+            if protocol.is_leaving() && take(&mut may_defer) && self.defers_close(context) {
+                self.account(protocol, &host, now);
+                host.waits.keep_in(&mut self.waits);
+                return SKIPPED_TURN;
             }
         }
         host.deliver_live(context, protocol);
@@ -119,13 +123,7 @@ impl<E: Effects> Drive<E> for Driver<E> {
         if protocol.is_finished() && !self.is_sending && !status.is_drained.replace(true) {
             handle.shared.connections.note_answered();
         }
-        // A client that waits for the socket to close then usually finds its session left.
-        let has_ended = protocol.has_ended()
-            && (protocol.is_finished()
-                || status.is_aborted.get()
-                || handle.is_blocked.get()
-                || handle.client.is_lost()
-                || !self.deadlines.is_muted());
+        let has_ended = self.may_close_socket(protocol);
         Next { send, receive: may_receive.then(|| self.input.lend()).flatten(), has_ended }
     }
 
@@ -145,22 +143,34 @@ impl<E: Effects> Driver<E> {
             waits: None,
             input,
             is_sending: false,
-            is_leaving: false,
+            has_deferred: false,
             deadlines: Deadlines::default(),
             watched: None,
             counted: [false; 2],
         }
     }
 
-    /// Whether to skip this turn, because too many idle clients are leaving. Any event, such as a takeover, ends the wait.
-    fn defers_close(&mut self, context: &mut Context<'_>, protocol: &Connection) -> bool {
+    const fn is_idle(&self, protocol: &Connection) -> bool {
+        protocol.is_open() && !protocol.has_backlog() && self.waits.is_none()
+    }
+
+    /// Whether to skip the rest of this turn, because too many clients are leaving. Any event, such as a takeover, ends the wait.
+    fn defers_close(&mut self, context: &mut Context<'_>) -> bool {
         let Handle { shard, shared, client, .. } = &*self.handle;
-        take(&mut self.is_leaving)
-            && protocol.is_open()
-            && !protocol.has_backlog()
-            && self.waits.is_none()
+        self.has_deferred = !self.handle.has_close_reason()
             && client.poll_events(context).is_pending()
-            && !ClosePacer::admit(&shared.closes, &shard.effects, context.waker())
+            && !ClosePacer::admit(&shared.closes, &shard.effects, context.waker());
+        self.has_deferred
+    }
+
+    /// A client that waits for the socket to close then usually finds its session left.
+    fn may_close_socket(&self, protocol: &Connection) -> bool {
+        protocol.has_ended()
+            && (protocol.is_finished()
+                || self.handle.status.is_aborted.get()
+                || self.handle.is_blocked.get()
+                || self.handle.client.is_lost()
+                || !self.deadlines.is_muted())
     }
 
     /// Follow the connection through its life, and end it when there is a reason to.

@@ -88,6 +88,13 @@ impl<E: Effects> Handle<E> {
         self.status.waker.wake();
     }
 
+    pub(super) fn has_close_reason(&self) -> bool {
+        let reason = self.close_reason.take();
+        let has_reason = reason.is_some();
+        self.close_reason.set(reason);
+        has_reason
+    }
+
     pub(super) fn log(&self, event: &str, error: &Error) {
         if let Some(left_out) = self.shared.connections.closing_lines.next(self.shard.effects.clock().now()) {
             let (user, reason) = (self.user.get().map(User::name), error.to_string());

@@ -19,6 +19,12 @@ impl Connection {
         matches!(self.phase, Phase::Closing(_) | Phase::Closed)
     }
 
+    /// Whether it has ended, and waits only for its [`Request::Close`].
+    #[must_use]
+    pub const fn is_leaving(&self) -> bool {
+        matches!(self.pending, Some(Pending::Close))
+    }
+
     /// Whether it has also released its session, and may be dropped.
     #[must_use]
     pub fn is_finished(&self) -> bool {

@@ -36,9 +36,15 @@ impl Connection {
         Some(self.since_ms + timeout_ms)
     }
 
+    /// Whether the deadline has passed. For an open connection, that is the expiry of its Keep Alive.
+    #[must_use]
+    pub fn is_overdue(&self) -> bool {
+        self.deadline_ms().is_some_and(|deadline| deadline <= self.now_ms)
+    }
+
     /// Do what is due.
     pub fn run_timers(&mut self, host: &mut dyn Host) {
-        if self.deadline_ms().is_none_or(|deadline| deadline > self.now_ms) {
+        if !self.is_overdue() {
             return;
         }
         let text = match self.phase {

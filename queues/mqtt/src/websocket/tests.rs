@@ -25,6 +25,19 @@ fn input_may_be_split_anywhere() {
 }
 
 #[test]
+fn every_input_that_ends_the_connection_counts_as_leaving() {
+    let split = [frame(0x82, &[0xC0, 0, 0xE0]), frame(0x82, &[0])].concat();
+    for last in [frame(0x82, &[0xE0, 0]), split, frame(0x88, &[]), frame(0x82, CONNECT), frame(0x81, &[])] {
+        let mut it = Harness::default();
+        it.feed(&[UPGRADE.as_bytes(), &frame(0x82, CONNECT)].concat());
+        it.complete();
+        assert!(!it.connection.is_leaving());
+        it.feed(&last);
+        assert!(it.connection.is_leaving(), "{last:?}");
+    }
+}
+
+#[test]
 fn invalid_upgrades_get_an_http_error() {
     let long = "x".repeat(20_000);
     let changes = [

@@ -60,6 +60,9 @@ fn keep_alive_counts_only_time_spent_reading() {
     it.advance_to(114_999);
     it.feed(&[]);
     it.expect(&[]);
+    assert!(!it.connection.is_overdue());
+    it.connection.set_time(115_000, 0);
+    assert!(it.connection.is_overdue() && it.connection.is_open());
     it.advance_to(115_000);
     it.expect(&["DISCONNECT 8d!"]);
     assert!(matches!(it.host.request, Some(Request::Close { sends_will: true, .. })));
