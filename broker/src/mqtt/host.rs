@@ -189,8 +189,8 @@ impl<E: Effects> Host for BrokerHost<'_, E> {
         self.handle.is_blocked.get() && self.table.is_some() && !self.handle.client.may_publish()
     }
 
-    fn authorize_publish(&mut self, topic: &str) -> Result<(), Error> {
-        self.handle.authorize_publish(topic)
+    fn authorize_publish(&mut self, topic: &str, message: &Message) -> Result<(), Error> {
+        self.handle.authorize_publish(topic, message)
     }
 
     fn publish(&mut self, message: Message, delay_ms: u64, number: Option<u64>) -> Result<bool, Error> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ::mqtt::server::Login;
 use ::mqtt::{Error, Reason};
-use queue_types::{Message, MqttEnvelope};
+use queue_types::Message;
 use runtime::Effects;
 use security::Principal;
 
@@ -94,18 +94,16 @@ impl<E: Effects> Handle<E> {
         }
     }
 
-    /// Check the ACLs of an MQTT topic, and of the Kafka topics that are bound to it. Stores route some messages, and know no users.
-    pub(super) fn authorize_publish(&self, topic: &str) -> Result<(), Error> {
+    /// Check the ACLs of an MQTT topic, and of the Kafka topics that the message reaches. Stores route some messages, and know no users.
+    pub(super) fn authorize_publish(&self, topic: &str, message: &Message) -> Result<(), Error> {
         let user = self.user()?;
         if user.is_unrestricted() {
             return Ok(());
         }
         user.check_mqtt_publish(&self.shard, topic)?;
-        let probe =
-            Message::from_mqtt(&MqttEnvelope { topic: topic.as_bytes(), ..MqttEnvelope::default() }, &[]);
         let mut targets = self.shared.targets.take();
         targets.clear();
-        self.shared.view.newest().route_mqtt(&probe, &mut targets).map_err(refused)?;
+        self.shared.view.newest().route_mqtt(message, &mut targets).map_err(refused)?;
         user.check_targets(&self.shard, &targets)?;
         self.shared.targets.set(targets);
         Ok(())

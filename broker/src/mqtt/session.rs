@@ -84,8 +84,10 @@ impl<E: Effects> Handle<E> {
         Box::pin(self.log_in(&mut login)).await?;
         ensure_bridges(shard).await.map_err(|error| Reason::SERVER_UNAVAILABLE.because(error.to_string()))?;
         Box::pin(gateway::ensure_stores(shard)).await.map_err(refused)?;
-        if let Some((will, _)) = login.will.as_ref().and_then(|(message, _)| Message::mqtt(message)) {
-            self.authorize_publish(&String::from_utf8_lossy(will.topic))?;
+        if let Some((message, _)) = &login.will
+            && let Some((will, _)) = Message::mqtt(message)
+        {
+            self.authorize_publish(&String::from_utf8_lossy(will.topic), message)?;
         }
         let stores = store::count(&shard.image());
         let session = self.claim(&login, stores).await?;

@@ -55,7 +55,7 @@ impl Host for FakeHost {
         self.is_blocked && self.is_block_lasting
     }
 
-    fn authorize_publish(&mut self, topic: &str) -> Result<(), Error> {
+    fn authorize_publish(&mut self, topic: &str, _message: &Message) -> Result<(), Error> {
         if topic == "denied" { Err(denied()) } else { Ok(()) }
     }
 

@@ -30,7 +30,7 @@ pub trait Host {
         false
     }
     /// Authorize a publish. The topic has no `$delayed` prefix.
-    fn authorize_publish(&mut self, topic: &str) -> Result<(), Error>;
+    fn authorize_publish(&mut self, topic: &str, message: &Message) -> Result<(), Error>;
     /// Route and store a message, or with a delay, put it into the home store's `DELAYED` queue. Returns whether it has
     /// a target. If so, a number asks for [`super::Connection::confirm`].
     fn publish(&mut self, message: Message, delay_ms: u64, number: Option<u64>) -> Result<bool, Error>;

@@ -158,7 +158,8 @@ impl Connection {
         let mut envelope = properties.envelope(qos, retain, self.peer.publisher);
         let message = match prepare(&mut envelope, name, self.unix_ms) {
             Ok((name, delay_ms)) => {
-                host.authorize_publish(name).map(|()| (arena.message(&envelope, payload), delay_ms))
+                let message = arena.message(&envelope, payload);
+                host.authorize_publish(name, &message).map(|()| (message, delay_ms))
             }
             // QoS 0 has no acknowledgement that could report the client's error.
             Err(error) if qos == 0 && error.reason != Reason::NOT_AUTHORIZED => return Err(error),
