@@ -71,8 +71,12 @@ class Client:
         self.paho.subscribe([(each, qos) for each in filters])
         return [code.value for code in self.wait("subscribe")[1]]
 
-    def publish(self, topic, payload="x", qos=1, retain=False):
-        self.paho.publish(topic, payload, qos, retain)
+    def publish(self, topic, payload="x", qos=1, retain=False, headers=()):
+        paho = client_module("paho.mqtt.client", "-mqtt")
+        properties = paho.Properties(paho.PacketTypes.PUBLISH)
+        for header in headers:
+            properties.UserProperty = header
+        self.paho.publish(topic, payload, qos, retain, properties)
         return self.wait("publish")[1].value
 
     def message(self):
