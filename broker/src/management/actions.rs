@@ -4,13 +4,13 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use ::management::{ConnectionFilter, Error, Need, Removal, Result};
+use ::management::{ConnectionFilter, Error, Holder, Need, Removal, Result};
 use ::topology::{Change, Queue};
-use queue_types::{Delivery, Message, QueueRef, Settlement, Target};
+use queue_types::{Delivery, Message, Peeked, QueueRef, Settlement, Target};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, Monotonic};
 
-use super::queries::MESSAGES_BYTES_MAX;
+use super::queries::{MESSAGES_BYTES_MAX, Query};
 use super::session::timed_out;
 use super::{Shard, cluster};
 use crate::queues::access::{Denied, Kind, Right, Role, User};
@@ -225,9 +225,28 @@ impl<E: Effects> Actor<E> {
     }
 
     pub(super) async fn peek(&self, queue: &Queue, count: usize) -> Result<Vec<Delivery>> {
-        let messages =
-            cluster::peek(&self.shard, self.open(queue, "queue.peek")?, count, self.retry_until).await?;
+        let stored = self.open(queue, "queue.peek")?;
+        let messages: Vec<Delivery> =
+            cluster::peek(&self.shard, stored.store, &Query::Peek(stored, count), self.retry_until).await?;
         let bytes = messages.iter().map(|delivery| delivery.message.as_bytes().len()).sum();
+        self.shard.effects.clock().sleep(self.user.delivered(&self.shard, bytes).min(STEP_TIMEOUT)).await;
+        Ok(messages)
+    }
+
+    pub(super) async fn peek_delayed(&self, holder: Holder, count: usize) -> Result<Vec<Peeked>> {
+        let stored = match holder {
+            Holder::Queue(queue) => self.open(&queue, "queue.peek")?,
+            Holder::Exchange(vhost, name, stored) => {
+                self.enter(&vhost)?;
+                self.user.check(&self.shard, Right::Read, Kind::Exchange, &vhost, &name)?;
+                self.user.audit(&self.shard, "exchange.peek", &vhost, &name);
+                stored
+            }
+        };
+        let messages: Vec<Peeked> =
+            cluster::peek(&self.shard, stored.store, &Query::PeekDelayed(stored, count), self.retry_until)
+                .await?;
+        let bytes = messages.iter().map(|it| it.delivery.message.as_bytes().len()).sum();
         self.shard.effects.clock().sleep(self.user.delivered(&self.shard, bytes).min(STEP_TIMEOUT)).await;
         Ok(messages)
     }

@@ -1,13 +1,13 @@
 //! Gathers the state of queues, brokers and connections from the whole cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ::management::{ConnectionFilter, Error, NodeState, QueueState, Result};
+use ::management::{ConnectionFilter, Error, MqttClient, NodeState, QueueState, Result};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use model::{NodeId, PartitionId};
-use queue_types::{Delivery, QueueRef, QueueStats, StoreId, Target};
+use queue_types::{QueueRef, QueueStats, StoreId, Target};
 use runtime::{Clock, Effects, Monotonic};
 use serde::de::DeserializeOwned;
 
@@ -118,14 +118,19 @@ pub(super) async fn queue_states<E: Effects>(
     join_all(states).await
 }
 
-pub(super) async fn peek<E: Effects>(
+pub(super) async fn peek<E: Effects, T: DeserializeOwned>(
     shard: &Shard<E>,
-    queue: QueueRef,
-    count: usize,
+    store: StoreId,
+    query: &Query,
     retry_until: Monotonic,
-) -> Result<Vec<Delivery>> {
-    let messages = ask_store(shard, queue.store, &Query::Peek(queue, count), retry_until).await;
+) -> Result<Vec<T>> {
+    let messages = ask_store(shard, store, query, retry_until).await;
     messages.ok_or_else(|| Error::unavailable("the queue's leader did not respond; try again"))
+}
+
+pub(super) async fn mqtt_clients<E: Effects>(shard: &Shard<E>, ids: BTreeSet<String>) -> Vec<MqttClient> {
+    let answers = ask_brokers::<E, Vec<MqttClient>>(shard, &Query::MqttClients(ids), false).await;
+    answers.into_values().flatten().flatten().collect()
 }
 
 /// Whether a replicated partition would lose its majority of in-sync replicas without `node`.

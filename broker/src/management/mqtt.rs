@@ -12,22 +12,31 @@ use crate::queues::store;
 
 impl<E: Effects> Actor<E> {
     pub(super) async fn mqtt(&self, command: MqttCommand) -> Result<Vec<MqttOutcome>> {
-        let removal = match &command {
+        let subject = match &command {
             MqttCommand::ListSessions { .. } => None,
             MqttCommand::ListRetained { filter, .. } => {
                 ::mqtt::topic::check_filter(filter).map_err(|error| Error::bad_request(error.text))?;
                 None
             }
+            MqttCommand::ReadRetained { filter: topic, .. } => {
+                ::mqtt::topic::check_filter(topic).map_err(|error| Error::bad_request(error.text))?;
+                if topic.contains(['+', '#']) {
+                    return Err(Error::bad_request("a topic has no wildcards"));
+                }
+                self.user.check_mqtt_subscribe(&self.shard, topic, None)?;
+                Some(("mqtt.retained.read", topic.as_bytes()))
+            }
             MqttCommand::EndSession { client_id } => Some(("mqtt.session.delete", client_id.as_bytes())),
             MqttCommand::Retain(message) => Some(("mqtt.retained.delete", message.parts().0.routing_key)),
             _ => return Err(Error::bad_request("only MQTT clients make this request")),
         };
-        self.require(if removal.is_some() { &Need::Administrator } else { &Need::Monitor })?;
+        let is_removal = matches!(command, MqttCommand::EndSession { .. } | MqttCommand::Retain(_));
+        self.require(if is_removal { &Need::Administrator } else { &Need::Monitor })?;
         let count = store::count(&self.shard.image());
         if count == 0 || !self.shard.image().has_bridges() {
             return Ok(vec![MqttOutcome::Stale]);
         }
-        let stores = match removal {
+        let stores = match subject {
             Some((request, name)) => {
                 self.user.audit(&self.shard, request, "", &String::from_utf8_lossy(name));
                 vec![store_of(name, count)]

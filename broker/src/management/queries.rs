@@ -1,10 +1,12 @@
 //! What one broker asks another on behalf of the API, and how it is answered.
 
-use ::management::{ConnectionFilter, NodeState};
+use std::collections::BTreeSet;
+
+use ::management::{ConnectionFilter, MqttClient, NodeState};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use model::NodeId;
-use queue_types::QueueRef;
+use queue_types::{Peeked, QueueRef};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +41,10 @@ pub(super) enum Query {
     Connections(ConnectionFilter),
     /// The answer is how many connections were closed with this reason.
     Close(ConnectionFilter, String),
+    /// For a store. The answer is a `Vec<Peeked>`.
+    PeekDelayed(QueueRef, usize),
+    /// The answer is a `Vec<MqttClient>` of those with these client ids.
+    MqttClients(BTreeSet<String>),
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Bytes {
@@ -59,13 +65,14 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: &[u8]) -> Option<Bytes> {
             &queues.into_iter().map(|queue| store::queue_stats(shard, queue)).collect::<Option<Vec<_>>>()?,
         ),
         Query::Peek(queue, count) => {
-            let (mut messages, mut bytes) = (store::peek(shard, queue, count).await.ok()?, 0);
-            messages.retain(|delivery| {
-                let fits = bytes < MESSAGES_BYTES_MAX;
-                bytes += delivery.message.as_bytes().len();
-                fits
-            });
-            encode(&messages)
+            let messages = within_limit(store::peek(shard, queue, count, false).await.ok()?);
+            encode(&Vec::from_iter(messages.into_iter().map(|it| it.delivery)))
+        }
+        Query::PeekDelayed(queue, count) => {
+            encode(&within_limit(store::peek(shard, queue, count, true).await.ok()?))
+        }
+        Query::MqttClients(ids) => {
+            encode(&shard.call_all(move |shard| mqtt_clients(shard, ids)).await.concat())
         }
         Query::Node => encode(&node_state(shard).await),
         Query::Connections(filter) => {
@@ -80,6 +87,29 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: &[u8]) -> Option<Bytes> {
             encode(&shard.call_all(close).await.into_iter().sum::<usize>())
         }
     })
+}
+
+fn within_limit(mut messages: Vec<Peeked>) -> Vec<Peeked> {
+    let mut bytes = 0;
+    messages.retain(|it| {
+        let fits = bytes < MESSAGES_BYTES_MAX;
+        bytes += it.delivery.message.as_bytes().len();
+        fits
+    });
+    messages
+}
+
+async fn mqtt_clients<E: Effects>(shard: Shard<E>, ids: BTreeSet<String>) -> Vec<MqttClient> {
+    let mut found = Vec::new();
+    for (client, visited) in registry::clients(&shard).zip(1..) {
+        if client.login().is_some_and(|(user, _)| ids.contains(user.client_id())) {
+            found.extend(client.describe_mqtt());
+        }
+        if visited % CONNECTIONS_AT_ONCE == 0 {
+            yield_now().await;
+        }
+    }
+    found
 }
 
 async fn describe<E: Effects>(shard: Shard<E>, filter: ConnectionFilter) -> Vec<u8> {

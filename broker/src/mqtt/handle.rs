@@ -18,7 +18,7 @@ use crate::listeners::session::Session;
 use crate::queues::access::User;
 use crate::queues::connection::{Served, Status};
 use crate::queues::gateway::Client;
-use crate::queues::registry::{self, ConnectionInfo};
+use crate::queues::registry::{self, ConnectionInfo, MqttClient};
 use crate::shard::services::ShardServices;
 use crate::transport::slow_arrivals::Arrival;
 
@@ -199,6 +199,12 @@ impl<E: Effects> registry::Client for Handle<E> {
             sent_bytes: self.status.sent_bytes.get(),
             ..ConnectionInfo::default()
         }
+    }
+
+    fn describe_mqtt(&self) -> Option<MqttClient> {
+        let (subscriptions, subscription_count) = self.client.subscriptions(MqttClient::SUBSCRIPTIONS_MAX)?;
+        let id = self.user.get()?.client_id().into();
+        Some(MqttClient { id, connection: self.describe(), subscriptions, subscription_count })
     }
 
     fn login(&self) -> Option<(&User, &str)> {

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-pub(crate) use ::management::{ChannelInfo, ConnectionInfo, ConsumerInfo};
+pub(crate) use ::management::{ChannelInfo, ConnectionInfo, ConsumerInfo, MqttClient};
 use runtime::Effects;
 
 use super::access::User;
@@ -15,6 +15,11 @@ use crate::shard::services::ShardServices;
 /// A connection of any queue protocol. The methods are called from other tasks of its shard.
 pub(crate) trait Client {
     fn describe(&self) -> ConnectionInfo;
+
+    /// `None` unless it is an MQTT client with a session.
+    fn describe_mqtt(&self) -> Option<MqttClient> {
+        None
+    }
 
     /// Its user and its virtual host.
     fn login(&self) -> Option<(&User, &str)>;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use queue_types::{
-    BlockReason, Delivery, FromStore, GatewayId, Message, QueueId, Sender, StoreId, TableVersion, ToStore,
+    BlockReason, FromStore, GatewayId, Message, Peeked, QueueId, Sender, StoreId, TableVersion, ToStore,
 };
 
 use crate::Live;
@@ -98,7 +98,7 @@ pub struct Output {
     /// Remove the subscriptions of these MQTT sessions from the topology. The store asks again if they remain.
     pub ended_sessions: Vec<QueueId>,
     /// The results of peeks, by token.
-    pub peeked: Vec<(u64, Vec<Delivery>)>,
+    pub peeked: Vec<(u64, Vec<Peeked>)>,
     /// A live set that has just been committed.
     pub live: Option<Live>,
 }

@@ -1,5 +1,6 @@
 //! What the API needs from the broker. All calls come from worker threads and may block.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,13 +8,13 @@ use std::sync::Arc;
 use admin::Caller;
 use admin::rustls::ServerConfig;
 use queue_types::mqtt::{MqttCommand, MqttOutcome};
-use queue_types::{Delivery, Message, QueueStats, Settlement, Target};
+use queue_types::{Delivery, Message, Peeked, QueueRef, QueueStats, Settlement, Target};
 use security::acl::{Acl, Acls, Authorizer};
 use security::sasl::ScramUsers;
 use serde::{Deserialize, Serialize};
 use topology::{Change, Name, Queue, RoutingTable};
 
-use crate::{ConnectionInfo, Result};
+use crate::{ConnectionInfo, MqttClient, Result};
 
 /// The broker behind one listener.
 pub trait Backend: Send + Sync + 'static {
@@ -68,6 +69,12 @@ pub trait Session: Send {
     /// Read up to `count` ready messages without taking them.
     fn peek(&self, queue: &Arc<Queue>, count: usize) -> Result<Vec<Delivery>>;
 
+    /// Read up to `count` delayed messages, in the order of their due times.
+    fn peek_delayed(&self, holder: Holder, count: usize) -> Result<Vec<Peeked>>;
+
+    /// The MQTT clients with these ids that are connected to a reachable broker.
+    fn mqtt_clients(&self, ids: BTreeSet<String>) -> Result<Vec<MqttClient>>;
+
     /// The state of each queue or stream.
     fn queue_states(&self, targets: Vec<Target>) -> Result<Vec<QueueState>>;
 
@@ -77,7 +84,7 @@ pub trait Session: Send {
     /// The matching connections of all reachable brokers, each with its broker's id.
     fn connections(&self, filter: ConnectionFilter) -> Result<Vec<(i32, ConnectionInfo)>>;
 
-    /// Send an MQTT listing to all stores, or a removal to the one that it concerns. Returns the outcomes other than success.
+    /// Send an MQTT listing to all stores, or a read or a removal to the one that it concerns. Returns the outcomes other than success.
     fn mqtt(&self, command: MqttCommand) -> Result<Vec<MqttOutcome>>;
 
     /// Close the matching connections, and return their number.
@@ -135,6 +142,15 @@ pub enum Need {
     Monitor,
     /// To manage the cluster.
     Administrator,
+}
+
+/// Where delayed messages wait.
+#[derive(Debug, Clone)]
+pub enum Holder {
+    /// A queue.
+    Queue(Arc<Queue>),
+    /// A virtual host, a delayed exchange in it, and the hidden queue of that exchange.
+    Exchange(Name, Name, QueueRef),
 }
 
 /// How messages leave a queue.

@@ -58,19 +58,7 @@ impl<'a> Call<'a> {
         items: impl IntoIterator<Item = T>,
         need: impl Fn(&T) -> Need,
     ) -> Result<Vec<T>> {
-        let items: Vec<T> = items.into_iter().collect();
-        if self.context().is_monitor {
-            return Ok(items);
-        }
-        let mut permitted = Vec::with_capacity(items.len());
-        for batch in items.chunks(BATCH) {
-            permitted.extend(self.session.permits(batch.iter().map(&need).collect())?);
-        }
-        Ok(items
-            .into_iter()
-            .zip(permitted)
-            .filter_map(|(item, is_permitted)| is_permitted.then_some(item))
-            .collect())
+        visible(self.session, items, need)
     }
 
     pub(crate) fn vhost(&self) -> Result<&'a Vhost> {
@@ -109,4 +97,25 @@ impl<'a> Call<'a> {
     pub(crate) fn respond(&self, json: Json) -> Result<Reply> {
         Ok(reply::with_status(StatusCode::OK, &Columns::of(self).select(json)))
     }
+}
+
+/// The items that the user may see.
+pub fn visible<T>(
+    session: &dyn Session,
+    items: impl IntoIterator<Item = T>,
+    need: impl Fn(&T) -> Need,
+) -> Result<Vec<T>> {
+    let items: Vec<T> = items.into_iter().collect();
+    if session.context().is_monitor {
+        return Ok(items);
+    }
+    let mut permitted = Vec::with_capacity(items.len());
+    for batch in items.chunks(BATCH) {
+        permitted.extend(session.permits(batch.iter().map(&need).collect())?);
+    }
+    Ok(items
+        .into_iter()
+        .zip(permitted)
+        .filter_map(|(item, is_permitted)| is_permitted.then_some(item))
+        .collect())
 }

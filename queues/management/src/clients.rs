@@ -80,6 +80,24 @@ pub struct ConsumerInfo {
     pub arguments: Table,
 }
 
+/// A connected MQTT client.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MqttClient {
+    /// Its client id.
+    pub id: String,
+    /// Its connection.
+    pub connection: ConnectionInfo,
+    /// The filter and the `QoS` of its first subscriptions.
+    pub subscriptions: Vec<(String, u8)>,
+    /// The number of all its subscriptions.
+    pub subscription_count: usize,
+}
+
+impl MqttClient {
+    /// The most subscriptions that are listed.
+    pub const SUBSCRIPTIONS_MAX: usize = 100;
+}
+
 impl ConnectionInfo {
     /// Its name in the API, made of both addresses.
     #[must_use]

@@ -9,7 +9,9 @@ use crate::{Error, Result};
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-pub(crate) fn table(fields: &Table) -> Json {
+/// A field table as a JSON object.
+#[must_use]
+pub fn table(fields: &Table) -> Json {
     fields.iter().map(|(name, field)| (name, value(field))).collect()
 }
 

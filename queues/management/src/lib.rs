@@ -8,6 +8,7 @@ mod browser;
 mod call;
 mod clients;
 mod definitions;
+pub mod embedded;
 mod input;
 mod json;
 mod listing;
@@ -20,11 +21,11 @@ mod service;
 mod url;
 
 pub use backend::{
-    AccessRules, AclChange, Backend, ConnectionFilter, Context, Login, Need, NodeState, QueueState, Removal,
-    Session,
+    AccessRules, AclChange, Backend, ConnectionFilter, Context, Holder, Login, Need, NodeState, QueueState,
+    Removal, Session,
 };
 pub use browser::BrowserGuard;
-pub use clients::{ChannelInfo, ConnectionInfo, ConsumerInfo};
+pub use clients::{ChannelInfo, ConnectionInfo, ConsumerInfo, MqttClient};
 pub use reply::{Error, Result};
 pub use service::Management;
 pub use url::escape;

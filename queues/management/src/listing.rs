@@ -13,7 +13,7 @@ use crate::reply::{self, Reply};
 use crate::{Error, Result};
 
 /// Objects in one call to the backend, which bounds the work of a shard's turn.
-pub(crate) const BATCH: usize = 500;
+pub const BATCH: usize = 500;
 const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
 const PATTERN_BYTES_MAX: usize = 64 << 10;

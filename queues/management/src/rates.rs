@@ -9,6 +9,7 @@ use queue_types::{QueueId, QueueStats};
 use serde_json::{Value as Json, json};
 use topology::Queue;
 
+use crate::embedded::Flow;
 use crate::json::merge;
 use crate::{QueueState, Result, Session};
 
@@ -43,6 +44,11 @@ impl Figures {
             [(name.to_owned(), json!(self.values[at])), (format!("{name}_details"), json!({"rate": rate}))]
         });
         fields.collect()
+    }
+
+    pub(crate) const fn flow(&self) -> Flow {
+        let [.., publish_rate, deliver_rate, _, ack_rate] = self.rates;
+        Flow { publish_rate, deliver_rate, ack_rate }
     }
 
     pub(crate) fn gauges(&self) -> Json {

@@ -65,6 +65,8 @@ const ROUTES: &[Route] = &[
     ("DELETE", "queues/VHOST/QUEUE/contents", queues::purge),
     ("POST", "queues/VHOST/QUEUE/get", messages::get),
     ("POST", "queues/VHOST/QUEUE/peek", messages::peek),
+    ("POST", "queues/VHOST/QUEUE/delayed/peek", messages::peek_delayed),
+    ("POST", "exchanges/VHOST/EXCHANGE/delayed/peek", messages::peek_delayed),
     ("POST", "queues/VHOST/QUEUE/redrive", queues::redrive),
     ("GET", "bindings", bindings::list),
     ("GET", "bindings/VHOST", bindings::list),

@@ -39,6 +39,6 @@ pub use exchange::Exchange;
 pub use policy::Policy;
 pub use queue_arguments::max_age_ms;
 pub use record::{FormatError, Key, Record, decode, encode};
-pub use routing::DELAY_MS_MAX;
+pub use routing::{DELAY_MS_MAX, Hop};
 pub use table::RoutingTable;
 pub use vhost::Vhost;

@@ -12,7 +12,7 @@ use crate::exchange::ALTERNATE;
 use crate::mqtt::{self, Published};
 use crate::names::DEFAULT_VHOST;
 use crate::routed::Routed;
-use crate::{Error, Exchange, RoutingTable, Vhost, names};
+use crate::{Binding, Error, Exchange, RoutingTable, Vhost, names};
 
 /// The longest delay: one year.
 pub const DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
@@ -22,6 +22,15 @@ const STEPS_MAX: usize = 500_000;
 
 /// Up to this many visited exchanges are searched linearly.
 const FEW_EXCHANGES: usize = 32;
+
+/// One step of a message from an exchange.
+#[derive(Debug, Clone, Copy)]
+pub enum Hop<'a> {
+    /// This binding matches.
+    Binding(&'a Binding),
+    /// No binding of the first exchange matches, and the second is its alternate exchange.
+    Alternate(&'a Exchange, &'a Exchange),
+}
 
 /// The exchanges that a message has reached, each once.
 #[derive(Default)]
@@ -79,6 +88,32 @@ impl RoutingTable {
             return Err(Error::precondition(format!("x-delay exceeds the maximum of {DELAY_MS_MAX} ms")));
         }
         Ok(())
+    }
+
+    /// The steps that a message would take from `exchange`, and where it would be after any delays.
+    ///
+    /// # Errors
+    /// The exchange is missing, `CC` or `BCC` is invalid, or routing takes too much work.
+    pub fn trace(
+        &self,
+        vhost: &str,
+        exchange: &str,
+        key: &str,
+        headers: TableView<'_>,
+    ) -> Result<(Vec<Hop<'_>>, Vec<Target>), Error> {
+        let (host, first) = self
+            .find_exchange(vhost, exchange.as_bytes())
+            .ok_or_else(|| Error::no_exchange(vhost, exchange))?;
+        let envelope = Envelope { routing_key: key.as_bytes(), ..Envelope::default() };
+        let (message, mut hops, mut targets) =
+            (Routed::new(&envelope, headers, true, STEPS_MAX), Vec::new(), Vec::new());
+        host.walk(first, &message, &self.mqtt, &mut targets, |hop| hops.push(hop));
+        if message.is_exhausted() {
+            return Err(Error::precondition(format!(
+                "routing the message takes more than {STEPS_MAX} steps"
+            )));
+        }
+        message.problem.map_or(Ok((hops, targets)), Err)
     }
 
     /// Append the targets of an MQTT client's message, sorted and each once.
@@ -187,6 +222,18 @@ impl RoutingTable {
 impl Vhost {
     /// Append the targets of a message that arrives at `first`, sorted and each once.
     fn route(&self, first: &Exchange, message: &Routed<'_>, mqtt: &mqtt::Index, targets: &mut Vec<Target>) {
+        self.walk(first, message, mqtt, targets, |_| {});
+    }
+
+    #[inline]
+    fn walk<'a>(
+        &'a self,
+        first: &'a Exchange,
+        message: &Routed<'_>,
+        mqtt: &mqtt::Index,
+        targets: &mut Vec<Target>,
+        mut observe: impl FnMut(Hop<'a>),
+    ) {
         let start = targets.len();
         let mut reached = Reached::default();
         reached.in_order.push(first);
@@ -213,13 +260,14 @@ impl Vhost {
                 && append_subscribers(mqtt, message, targets);
             exchange.visit(message, |route| {
                 has_matched = true;
+                observe(Hop::Binding(&route.binding));
                 match &route.target {
                     Some(target) => targets.push(target.clone()),
                     None => reached.add(self.exchange(route.binding.destination.name())),
                 }
             });
             if !has_matched {
-                reached.add(self.alternate_of(exchange));
+                reached.add(self.alternate_of(exchange).inspect(|to| observe(Hop::Alternate(exchange, to))));
             }
         }
         deduplicate(targets, start);
@@ -232,7 +280,9 @@ impl Vhost {
         recorded.or_else(|| names::decode(&self.name, name).map(Target::Queue))
     }
 
-    fn alternate_of(&self, exchange: &Exchange) -> Option<&Exchange> {
+    /// The exchange that gets the messages which match no binding of `exchange`.
+    #[must_use]
+    pub fn alternate_of(&self, exchange: &Exchange) -> Option<&Exchange> {
         let by_policy = || self.exchange_policy(&exchange.name)?.spec.definition.get(ALTERNATE);
         self.exchanges.get(exchange.spec.arguments.get(ALTERNATE).or_else(by_policy)?.as_bytes()?)
     }

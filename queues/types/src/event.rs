@@ -48,6 +48,14 @@ pub struct Delivery {
     pub message: Message,
 }
 
+/// A message that stays in its queue.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Peeked {
+    pub delivery: Delivery,
+    /// `None` for a message that is ready.
+    pub due_in_ms: Option<u64>,
+}
+
 /// The result of a command, unless it is plain success.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {

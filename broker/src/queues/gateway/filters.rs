@@ -49,6 +49,17 @@ impl<E: Effects> Client<E> {
         Box::pin(Rc::clone(&self.session().gateway).resume(self.id()))
     }
 
+    /// The filter and the `QoS` of the first `count` subscriptions, and the number of all. `None` without a session.
+    pub(crate) fn subscriptions(&self, count: usize) -> Option<(Vec<(String, u8)>, usize)> {
+        let (client, gateway) = (self.id(), Rc::clone(&self.session().gateway));
+        let state = gateway.state.borrow();
+        let all = &state.claimed(client)?.filters.sorted;
+        Some((
+            all.iter().take(count).map(|(filter, options)| (filter.to_string(), options.qos)).collect(),
+            all.len(),
+        ))
+    }
+
     /// Add or replace subscriptions: all of them, or none.
     pub(crate) fn subscribe(&self, filters: Vec<(Name, Options)>) -> Changed<Subscribed> {
         Box::pin(Rc::clone(&self.session().gateway).subscribe(self.id(), filters))

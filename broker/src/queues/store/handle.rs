@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use queue_engine::Store;
-use queue_types::{Command, Delivery, Sender, StoreId, ToStore};
+use queue_types::{Command, Peeked, Sender, StoreId, ToStore};
 use runtime::sync::{Notify, oneshot};
 
 /// The work of a frame or command without its message, counted as bytes.
@@ -28,7 +28,7 @@ pub(super) struct Handle {
     pub(super) newcomers: RefCell<BTreeSet<Sender>>,
     /// Gateways that were told of too few replicas without the machine.
     pub(super) warned: RefCell<BTreeSet<Sender>>,
-    pub(super) peeks: RefCell<BTreeMap<u64, oneshot::Sender<Vec<Delivery>>>>,
+    pub(super) peeks: RefCell<BTreeMap<u64, oneshot::Sender<Vec<Peeked>>>>,
 }
 
 impl Handle {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use queue_engine::{MqttStats, Store};
 use queue_types::mqtt::is_mqtt;
 use queue_types::{
-    Delivery, FeedKey, FeedStatus, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId,
+    FeedKey, FeedStatus, Peeked, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId,
 };
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, yield_now};
@@ -90,16 +90,18 @@ pub(crate) async fn all_queue_stats<E: Effects>(shard: &Rc<ShardServices<E>>) ->
     all
 }
 
-/// The next messages of a queue, which stay in it.
+/// The next ready or delayed messages of a queue, which stay in it.
 pub(crate) async fn peek<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     queue: QueueRef,
     count: usize,
-) -> Result<Vec<Delivery>, NotLed> {
+    are_delayed: bool,
+) -> Result<Vec<Peeked>, NotLed> {
     let handle = shard.extension(Stores::default).get(queue.store);
     let handle = handle.filter(|it| it.peeks.borrow().len() < PEEKS_MAX).ok_or(NotLed)?;
     let token = handle.peeks.borrow().last_key_value().map_or(0, |(last, _)| last + 1);
-    handle.input(|machine| machine.peek(token, queue.id, count)).ok_or(NotLed)?;
+    let start = if are_delayed { Store::peek_delayed } else { Store::peek };
+    handle.input(|machine| start(machine, token, queue.id, count)).ok_or(NotLed)?;
     let (reply, messages) = oneshot::channel();
     handle.peeks.borrow_mut().insert(token, reply);
     messages.await.map_err(|_| NotLed)

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 
 use queue_types::{
-    BlockReason, Catalog, Delivery, FromStore, GatewayId, Message, PipeId, QueueId, Sender, TableVersion,
+    BlockReason, Catalog, FromStore, GatewayId, Message, Peeked, PipeId, QueueId, Sender, TableVersion,
     WallTime,
 };
 
@@ -30,7 +30,7 @@ pub(super) enum Held {
     EndedSession(QueueId),
     Live(Live),
     ToSubscribers(GatewayId, (TableVersion, Message)),
-    Peeked(u64, Vec<Delivery>),
+    Peeked(u64, Vec<Peeked>),
 }
 
 /// How much of the memory budget is used.

@@ -178,6 +178,6 @@ impl Single {
     pub(super) fn peek(&mut self, queue: QueueId) -> Vec<u64> {
         self.node.store.peek(0, queue, usize::MAX);
         self.run();
-        self.node.out.peeked.pop().unwrap().1.iter().map(|delivery| number_of(&delivery.message)).collect()
+        self.node.out.peeked.pop().unwrap().1.iter().map(|it| number_of(&it.delivery.message)).collect()
     }
 }

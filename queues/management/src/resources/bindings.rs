@@ -54,7 +54,8 @@ fn arguments_hash(arguments: &Table) -> String {
 }
 
 /// Identifies a binding among those with its source and destination.
-fn properties_key(binding: &Binding) -> String {
+#[must_use]
+pub fn properties_key(binding: &Binding) -> String {
     let (key, hash) =
         (escape(&binding.key).replace("%20", "+").replace('~', "%7E"), arguments_hash(&binding.arguments));
     if hash.is_empty() && !key.is_empty() { key } else { format!("{key}~{hash}") }

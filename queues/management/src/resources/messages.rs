@@ -10,7 +10,7 @@ use crate::call::Call;
 use crate::input::{self, Fields, Loose};
 use crate::json::{ArrayWriter, merge, table, text};
 use crate::reply::{self, Reply};
-use crate::{Error, Result};
+use crate::{Error, Holder, Need, Result};
 
 /// A request for more messages gets this many.
 const COUNT_MAX: usize = 1000;
@@ -138,7 +138,7 @@ pub(crate) fn publish(call: &Call<'_>) -> Result<Reply> {
     call.respond(json!({"routed": call.session.publish(&vhost.name, Message::new(&envelope, &body))?}))
 }
 
-fn render_properties(properties: &Properties<'_>) -> Json {
+pub(crate) fn render_properties(properties: &Properties<'_>) -> Json {
     let fields = [
         ("content_type", properties.content_type.map(text)),
         ("content_encoding", properties.content_encoding.map(text)),
@@ -209,5 +209,23 @@ pub(crate) fn peek(call: &Call<'_>) -> Result<Reply> {
     let (queue, input) = (call.queue()?, input::object::<ReadInput>(call.body)?);
     let mut writer = ArrayWriter::new();
     call.session.peek(queue, input.count())?.iter().for_each(|delivery| writer.push(&input.render(delivery)));
+    Ok(reply::encoded(writer.finish()))
+}
+
+pub(crate) fn peek_delayed(call: &Call<'_>) -> Result<Reply> {
+    let holder = if call.parameter("QUEUE").is_some() {
+        Holder::Queue(call.queue()?.clone())
+    } else {
+        let (vhost, name) = (call.vhost()?, call.name("EXCHANGE"));
+        call.require_sight(Need::Exchange(vhost.name.clone(), name.clone()))?;
+        let queue = vhost.exchange(&name).ok_or_else(Error::not_found)?.delay_queue;
+        let queue =
+            queue.ok_or_else(|| Error::bad_request("the exchange is not of the type x-delayed-message"))?;
+        Holder::Exchange(vhost.name.clone(), name, queue)
+    };
+    let (input, mut writer) = (input::object::<ReadInput>(call.body)?, ArrayWriter::new());
+    for peeked in call.session.peek_delayed(holder, input.count())? {
+        writer.push(&merge(input.render(&peeked.delivery), json!({"due_in_ms": peeked.due_in_ms})));
+    }
     Ok(reply::encoded(writer.finish()))
 }

@@ -69,8 +69,8 @@ fn from(call: &Call<'_>) -> Arc<str> {
     call.option("from").unwrap_or_default().into()
 }
 
-/// The result is complete up to the point where the first of the pages ends.
-fn merge<T>(pages: Vec<Page<T>>, name: fn(&T) -> &str) -> Page<T> {
+/// One page from the pages of all stores. It is complete up to the point where the first of them ends.
+pub fn merge<T>(pages: Vec<Page<T>>, name: fn(&T) -> &str) -> Page<T> {
     let mut next = pages.iter().filter_map(|page| page.next.clone()).min();
     let mut items: Vec<T> = pages.into_iter().flat_map(|page| page.items).collect();
     items.retain(|item| next.as_deref().is_none_or(|next| name(item) < next));

@@ -46,7 +46,9 @@ impl QueueInput {
     }
 }
 
-const fn type_name(queue: &Queue) -> &'static str {
+/// A value of `x-queue-type`.
+#[must_use]
+pub const fn type_name(queue: &Queue) -> &'static str {
     match queue.kind {
         QueueKind::Quorum => "quorum",
         QueueKind::Stream => "stream",
