@@ -1,0 +1,42 @@
+//! Turns stored bytes into something that a person can read: [`records`] decompresses batches, and [`Schemas`] decodes
+//! keys and values in Confluent's wire format to JSON.
+//!
+//! This code runs in the broker's process on bytes and schemas that clients chose. So every size and depth is checked
+//! before a library acts on it. The crate does no I/O.
+#![forbid(unsafe_code)]
+
+mod avro;
+mod json;
+mod protobuf;
+mod protobuf_schema;
+pub mod records;
+mod schemas;
+#[cfg(test)]
+mod schemas_test;
+
+pub use schemas::{Decoded, Decoder, LookupError, Registry, SCHEMA_BYTES_MAX, Schemas};
+
+/// The stack that a thread needs to use a [`Decoder`]. Unoptimized, the deepest Avro values take more than the default 2 MiB.
+pub const STACK_BYTES: usize = 16 << 20;
+/// How deeply a value may be nested.
+const DEPTH_MAX: usize = 64;
+/// The memory that a library may use for one decoded value.
+const VALUE_BYTES_MAX: usize = 32 << 20;
+/// The longest qualified name in a schema. Libraries copy it into the name of each member.
+const NAME_BYTES_MAX: usize = 512;
+
+/// Errors are only shown, never handled by kind.
+type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
+
+/// The text of a schema, and the name by which others refer to it.
+struct Source {
+    name: String,
+    text: String,
+}
+
+fn check_name_length(bytes: usize) -> Result<()> {
+    if bytes > NAME_BYTES_MAX {
+        return Err(format!("a name is longer than {NAME_BYTES_MAX} bytes").into());
+    }
+    Ok(())
+}
