@@ -46,6 +46,7 @@ ROOMS = {
         {"partitions"},
         {"queues"},
         FRONT_ENDS,
+        {"console"},
         {"cli"},
         {"node"},
         {"legacy"},

@@ -44,6 +44,8 @@ pub struct Caller {
     pub certificates: Option<Vec<CertificateDer<'static>>>,
     /// The value of its `Authorization` header.
     pub authorization: Option<Vec<u8>>,
+    /// Its user name, if an API has authenticated it and passes the request on to another. The server never sets it.
+    pub authenticated: Option<String>,
 }
 
 /// The response to a caller that is not admitted.

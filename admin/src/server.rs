@@ -1,7 +1,7 @@
 //! The listener: one thread serves all connections, and a few worker threads render pages.
 //!
-//! A connection carries one request. The number of connections, the size of a request and the time that it may take are
-//! limited by the constants below.
+//! A connection carries one request, unless an API keeps it alive. The number of connections, the size of a request and
+//! the time that it may take are limited by the constants below.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,12 +9,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{
+    ALLOW, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
@@ -65,18 +67,39 @@ impl Service {
     }
 }
 
-/// One of the [`CONNECTIONS_MAX`] connections.
+/// One of the connections that are served at the same time. Further ones wait in the listen queue.
 struct Place {
     permit: OwnedSemaphorePermit,
+    /// The number of all places.
+    capacity: usize,
+    opened: Instant,
     has_request: AtomicBool,
 }
 
-/// Connections served at the same time. Further ones wait in the listen queue.
+impl Place {
+    fn new(permit: OwnedSemaphorePermit, capacity: usize) -> Arc<Self> {
+        Arc::new(Self { permit, capacity, opened: Instant::now(), has_request: AtomicBool::new(false) })
+    }
+
+    /// Idle connections get at most half of the places, so open browsers never lock out another client.
+    fn may_stay_open(&self) -> bool {
+        self.permit.semaphore().available_permits() >= self.capacity / 2
+            && self.opened.elapsed() < REUSE_PERIOD
+    }
+}
+
+/// The places of a server for pages.
 const CONNECTIONS_MAX: usize = 32;
 /// Pages rendered at the same time.
 const WORKERS_MAX: usize = 4;
 /// A longer request head gets status 431.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
+/// The same for an API. Browsers send it the cookies of all applications on its host.
+const API_HEAD_BYTES_MAX: usize = 32 * 1024;
+/// A connection that is kept alive is closed after this time without a request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// An older connection is closed after its next response.
+const REUSE_PERIOD: Duration = Duration::from_secs(45);
 /// A connection that has not completed its TLS handshake by then is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection that has not sent its request head by then is closed.
@@ -86,7 +109,7 @@ const CROWDED_TIMEOUT: Duration = Duration::from_millis(250);
 /// A connection that has not taken its response by then is closed.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for an API, where one request may make many changes.
-const API_CONNECTION_TIMEOUT: Duration = Duration::from_mins(5);
+const API_CONNECTION_TIMEOUT: Duration = Duration::from_mins(6);
 /// The pause after an accept error, which mostly means that descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -105,18 +128,23 @@ impl Server {
     /// As [`Server::start`].
     pub fn with_gate(listen: &str, site: Arc<dyn Site>, gate: Option<Arc<dyn Gate>>) -> io::Result<Self> {
         let pages = Arc::new(Pages { site, entrance: gate.map(Entrance::new) });
-        Self::spawn(std::net::TcpListener::bind(listen)?, Service::Pages(pages))
+        Self::spawn(std::net::TcpListener::bind(listen)?, Service::Pages(pages), CONNECTIONS_MAX)
     }
 
-    /// Serve `api` until dropped. Dropping does not wait for running handlers, which may be waiting for the dropping thread.
+    /// Serve `api` on up to `connections` at a time, until dropped.
+    /// Dropping does not wait for running handlers, which may be waiting for the dropping thread.
     ///
     /// # Errors
     /// A thread cannot be started.
-    pub fn with_api(listener: std::net::TcpListener, api: Arc<dyn Api>) -> io::Result<Self> {
-        Self::spawn(listener, Service::Api(LimitedApi::new(api)))
+    pub fn with_api(
+        listener: std::net::TcpListener,
+        api: Arc<dyn Api>,
+        connections: usize,
+    ) -> io::Result<Self> {
+        Self::spawn(listener, Service::Api(LimitedApi::new(api)), connections)
     }
 
-    fn spawn(listener: std::net::TcpListener, service: Service) -> io::Result<Self> {
+    fn spawn(listener: std::net::TcpListener, service: Service, connections: usize) -> io::Result<Self> {
         let is_api = matches!(service, Service::Api(_));
         let (name, workers) = if is_api { ("api", crate::api::WORKERS_MAX) } else { ("admin", WORKERS_MAX) };
         listener.set_nonblocking(true)?;
@@ -132,7 +160,7 @@ impl Server {
         };
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            runtime.spawn(accept(listener, Arc::new(service)));
+            runtime.spawn(accept(listener, Arc::new(service), connections));
             let _sender_dropped = runtime.block_on(stopped);
             if is_api {
                 runtime.shutdown_background();
@@ -157,12 +185,13 @@ impl Drop for Server {
     }
 }
 
-async fn accept(listener: TcpListener, service: Arc<Service>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+async fn accept(listener: TcpListener, service: Arc<Service>, capacity: usize) {
+    let places = Arc::new(Semaphore::new(capacity));
     while let Ok(permit) = Arc::clone(&places).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, address)) => {
-                let place = Arc::new(Place { permit, has_request: AtomicBool::new(false) });
+                let _only_slower = stream.set_nodelay(true);
+                let place = Place::new(permit, capacity);
                 let connection = open(stream, address, Arc::clone(&service), Arc::clone(&place));
                 tokio::spawn(unless_crowded_out(connection, place));
             }
@@ -180,8 +209,11 @@ async fn unless_crowded_out(connection: impl Future<Output = ()>, place: Arc<Pla
     // Connections that give way free their places, which must not spare those that were just as silent.
     let mut was_crowded = is_crowded();
     while tokio::time::timeout(CROWDED_TIMEOUT, &mut connection).await.is_err() {
+        if place.has_request.load(Ordering::Relaxed) {
+            return connection.await;
+        }
         was_crowded |= is_crowded();
-        if was_crowded && !place.has_request.load(Ordering::Relaxed) {
+        if was_crowded {
             return;
         }
     }
@@ -189,7 +221,7 @@ async fn unless_crowded_out(connection: impl Future<Output = ()>, place: Arc<Pla
 
 /// Serve a connection, after a TLS handshake if the gate requires one.
 async fn open(stream: TcpStream, address: SocketAddr, service: Arc<Service>, place: Arc<Place>) {
-    let caller = Caller { address, certificates: None, authorization: None };
+    let caller = Caller { address, certificates: None, authorization: None, authenticated: None };
     let Some(tls) = service.tls() else {
         return serve(stream, caller, service, place).await;
     };
@@ -212,18 +244,28 @@ async fn serve(
     service: Arc<Service>,
     place: Arc<Place>,
 ) {
-    let limit = if matches!(*service, Service::Api(_)) { API_CONNECTION_TIMEOUT } else { CONNECTION_TIMEOUT };
+    let is_api = matches!(*service, Service::Api(_));
+    let (limit, head_bytes) = if is_api {
+        (API_CONNECTION_TIMEOUT, API_HEAD_BYTES_MAX)
+    } else {
+        (CONNECTION_TIMEOUT, HEAD_BYTES_MAX)
+    };
     let service =
-        service_fn(move |request| respond(request, caller.clone(), Arc::clone(&service), Arc::clone(&place)));
+        service_fn(|request| respond(request, caller.clone(), Arc::clone(&service), Arc::clone(&place)));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .keep_alive(false)
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(head_bytes)
+        .keep_alive(is_api)
         .half_close(true)
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service);
-    if let Ok(Err(error)) = tokio::time::timeout(limit, connection).await {
+    let mut connection = pin!(connection);
+    let mut outcome = tokio::time::timeout(HEAD_TIMEOUT, &mut connection).await;
+    if outcome.is_err() && place.has_request.load(Ordering::Relaxed) {
+        outcome = tokio::time::timeout(limit - HEAD_TIMEOUT, connection).await;
+    }
+    if let Ok(Err(error)) = outcome {
         tracing::debug!(%error, "an admin connection failed");
     }
 }
@@ -239,7 +281,15 @@ async fn respond(
     let caller = Caller { authorization, ..caller };
     let pages = match &*service {
         Service::Pages(pages) => Arc::clone(pages),
-        Service::Api(api) => return Ok(api.respond(request, caller).await),
+        Service::Api(limited) => {
+            let (head, body) = request.into_parts();
+            let keeps_alive = limited.api.keeps_alive(&head);
+            let mut response = limited.respond(head, body, caller).await;
+            if !keeps_alive || !place.may_stay_open() {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            return Ok(response);
+        }
     };
     let mut response = Response::builder().header(X_CONTENT_TYPE_OPTIONS, "nosniff");
     let page = if matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -356,7 +406,8 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for (places, has_request, is_served) in [(1, false, false), (1, true, true), (2, false, true)] {
             let permit = Arc::new(Semaphore::new(places)).try_acquire_owned().unwrap();
-            let place = Arc::new(Place { permit, has_request: has_request.into() });
+            let place = Place::new(permit, places);
+            place.has_request.store(has_request, Ordering::Relaxed);
             let mut has_ended = false;
             let connection = async {
                 for _ in 0..3 {

@@ -6,6 +6,7 @@ mod access;
 mod amqp;
 pub mod cli;
 pub mod config;
+mod console;
 pub mod controller;
 pub mod coordination;
 pub mod kafka;

@@ -6,13 +6,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use net::protocol::ErrorCode;
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use net::protocol::find_coordinator::FindCoordinatorRequest;
 use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use net::protocol::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
-use security::ClientSecurity;
 
 use crate::client::CONNECT_PATIENCE;
 pub use crate::position::{EARLIEST, LATEST, Position, unix_ms};
@@ -24,8 +24,6 @@ pub const READ_UNCOMMITTED: i8 = 0;
 pub const READ_COMMITTED: i8 = 1;
 /// How long a broker may take for a change.
 pub const TIMEOUT_MS: i32 = 20_000;
-/// How long a leader or a coordinator is waited for.
-const PATIENCE: Duration = Duration::from_secs(15);
 /// How long an error is retried that only stale metadata could explain away.
 pub(crate) const STALE_METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request fails before [`Bootstrap::on_delay`] reports the cause.
@@ -64,6 +62,8 @@ pub struct Brokers<'a> {
     pub any: Client,
     /// The running brokers and all topics; topics and partitions are sorted.
     pub metadata: MetadataResponse,
+    /// The topics that the metadata is limited to.
+    scope: Option<Vec<String>>,
     connections: BTreeMap<i32, Client>,
 }
 
@@ -79,17 +79,28 @@ impl<'a> Brokers<'a> {
     /// # Errors
     /// No broker responds.
     pub fn connect(remote: &'a dyn Bootstrap) -> Result<Self> {
-        Self::load(remote, remote.connect()?)
+        Self::load(remote, remote.connect()?, None)
     }
 
-    fn load(remote: &'a dyn Bootstrap, mut any: Client) -> Result<Self> {
-        let mut metadata = any.call(
-            12,
-            &MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() },
-        )?;
+    /// The same with the metadata of `topics` only.
+    ///
+    /// # Errors
+    /// No broker responds.
+    pub fn connect_for(remote: &'a dyn Bootstrap, topics: &[&str]) -> Result<Self> {
+        Self::load(remote, remote.connect()?, Some(topics.iter().map(|&name| name.to_owned()).collect()))
+    }
+
+    fn load(remote: &'a dyn Bootstrap, mut any: Client, scope: Option<Vec<String>>) -> Result<Self> {
+        let names = scope.iter().flatten();
+        let named: Vec<_> =
+            names.map(|name| MetadataRequestTopic { name: Some(name), ..Default::default() }).collect();
+        let topics = scope.is_some().then(|| named[..].into());
+        let mut metadata = any
+            .call(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })?;
+        metadata.topics.retain(|topic| topic.error_code != ErrorCode::UnknownTopicOrPartition.code());
         metadata.topics.sort_by(|a, b| a.name.cmp(&b.name));
         metadata.topics.iter_mut().for_each(|topic| topic.partitions.sort_by_key(|it| it.partition_index));
-        Ok(Self { remote, any, metadata, connections: BTreeMap::new() })
+        Ok(Self { remote, any, metadata, scope, connections: BTreeMap::new() })
     }
 
     /// Drop all connections and reload the metadata, from another known broker if the bootstrap brokers are down.
@@ -112,7 +123,7 @@ impl<'a> Brokers<'a> {
         let known = self.metadata.brokers.iter().map(|it| Some(it.node_id));
         let fresh = preferred.map(Some).into_iter().chain([None]).chain(known).find_map(|id| {
             let client = id.map_or_else(|| self.remote.connect(), |id| self.open(id));
-            Self::load(self.remote, client.ok()?).ok()
+            Self::load(self.remote, client.ok()?, self.scope.clone()).ok()
         });
         if let Some(fresh) = fresh {
             *self = fresh;
@@ -213,7 +224,7 @@ impl<'a> Brokers<'a> {
             let error = target.unavailable(error);
             match hopeless_since {
                 Some(since) if since.elapsed() >= STALE_METADATA_TIMEOUT => return Err(error),
-                _ if began.elapsed() >= PATIENCE => return Err(error),
+                _ if began.elapsed() >= self.remote.retry_timeout() => return Err(error),
                 None if !is_reported && began.elapsed() >= REPORT_DELAY => {
                     self.remote.on_delay(&error);
                     is_reported = true;
@@ -232,9 +243,9 @@ impl<'a> Brokers<'a> {
         ids: &BTreeSet<i32>,
         talk: impl Fn(i32, &mut Client) -> Result<T> + Sync,
     ) -> BTreeMap<i32, Result<T>> {
-        let (metadata, security, talk) = (&self.metadata, self.any.security(), &talk);
+        let (metadata, any, talk) = (&self.metadata, &self.any, &talk);
         let ask = move |id| {
-            let mut client = open(metadata, security, id)?;
+            let mut client = open(metadata, any, id)?;
             client.set_timeout(CONNECT_PATIENCE);
             talk(id, &mut client)
         };
@@ -252,7 +263,7 @@ impl<'a> Brokers<'a> {
     /// # Errors
     /// It is down or cannot be reached.
     pub fn open(&self, id: i32) -> Result<Client> {
-        open(&self.metadata, self.any.security(), id)
+        open(&self.metadata, &self.any, id)
     }
 
     fn find(&mut self, target: Target<'_>) -> Result<&mut Client> {
@@ -270,7 +281,7 @@ impl<'a> Brokers<'a> {
         };
         Ok(match self.connections.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => place.insert(open(&self.metadata, self.any.security(), id)?),
+            Entry::Vacant(place) => place.insert(open(&self.metadata, &self.any, id)?),
         })
     }
 
@@ -340,14 +351,19 @@ impl<'a> Brokers<'a> {
     }
 }
 
-/// Connect to a broker at the address that it advertises.
-fn open(metadata: &MetadataResponse, security: &Arc<ClientSecurity>, id: i32) -> Result<Client> {
+/// Connect to a broker in the same way as `any`: through its relay, or at the advertised address.
+fn open(metadata: &MetadataResponse, any: &Client, id: i32) -> Result<Client> {
     let broker = metadata.brokers.iter().find(|it| it.node_id == id).ok_or(Error::BrokerDown(id))?;
-    Client::connect_with(&address::join(&broker.host, broker.port), security).map_err(|error| match error {
-        Error::Unreachable(reason) => {
-            Error::Unreachable(format!("broker {id} at its advertised address {reason}"))
+    if let Some(relay) = any.relay() {
+        return Client::relayed(Arc::clone(relay), id);
+    }
+    Client::connect_with(&address::join(&broker.host, broker.port), any.security()).map_err(|error| {
+        match error {
+            Error::Unreachable(reason) => {
+                Error::Unreachable(format!("broker {id} at its advertised address {reason}"))
+            }
+            other => other,
         }
-        other => other,
     })
 }
 

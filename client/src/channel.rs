@@ -1,7 +1,8 @@
-//! TLS and the SASL login of a connection.
+//! What carries requests: a socket with its TLS and SASL login, or a relay.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use net::protocol::sasl_authenticate::SaslAuthenticateRequest;
@@ -12,6 +13,21 @@ use security::sasl::SaslClient;
 use security::tls::TlsClient;
 
 use crate::{Client, Error, Result, check};
+
+/// Carries requests to the brokers of a cluster in place of sockets. The relay decides which user makes them.
+pub trait Relay: std::fmt::Debug + Send + Sync {
+    /// Send a request to the broker `node`, and return the response. Both frames include their size.
+    ///
+    /// # Errors
+    /// What went wrong, as the rest of a sentence that begins with the broker's name.
+    fn exchange(&self, node: i32, request: &[u8], timeout: Duration) -> Result<Vec<u8>, String>;
+}
+
+#[derive(Debug)]
+pub(crate) enum Transport {
+    Direct(Channel),
+    Relayed(Arc<dyn Relay>, i32),
+}
 
 /// A socket, with or without TLS.
 #[derive(Debug)]

@@ -19,7 +19,7 @@ use net::protocol::{
 use security::ClientSecurity;
 
 use crate::brokers::only;
-use crate::channel::Channel;
+use crate::channel::{Channel, Relay, Transport};
 use crate::{Error, Result, address, check};
 
 /// How long a broker may take to accept a connection, and to respond to a request that it need not wait for.
@@ -34,7 +34,7 @@ const FRAME_BYTES_MAX: u32 = 1 << 30;
 /// A connection to one broker.
 #[derive(Debug)]
 pub struct Client {
-    stream: Channel,
+    transport: Transport,
     security: Arc<ClientSecurity>,
     address: String,
     correlation_id: i32,
@@ -86,10 +86,29 @@ impl Client {
 
     /// Connect, and make sure that the other side is a broker that responds.
     fn open(address: &str, security: &Arc<ClientSecurity>) -> Result<Self, String> {
-        let (stream, address) =
-            (Channel::new(connect(address)?, address, security.tls.as_ref())?, address.to_owned());
+        let channel = Channel::new(connect(address)?, address, security.tls.as_ref())?;
+        Self::greet(Transport::Direct(channel), address.to_owned(), security)
+    }
+
+    /// A client whose requests go through `relay` to the broker `node`.
+    ///
+    /// # Errors
+    /// The broker does not respond.
+    pub fn relayed(relay: Arc<dyn Relay>, node: i32) -> Result<Self> {
+        Self::greet(Transport::Relayed(relay, node), format!("broker {node}"), &Arc::default())
+            .map_err(|reason| Error::Unreachable(format!("broker {node}: {reason}")))
+    }
+
+    pub(crate) const fn relay(&self) -> Option<&Arc<dyn Relay>> {
+        match &self.transport {
+            Transport::Direct(_) => None,
+            Transport::Relayed(relay, _) => Some(relay),
+        }
+    }
+
+    fn greet(transport: Transport, address: String, security: &Arc<ClientSecurity>) -> Result<Self, String> {
         let mut client = Self {
-            stream,
+            transport,
             security: Arc::clone(security),
             address,
             correlation_id: 0,
@@ -189,7 +208,9 @@ impl Client {
             .map_err(|error| Error::Invalid(format!("cannot encode the {api} request: {error}")))?;
         let answer = self.exchange(&frame).map_err(|error| {
             // A late response must not be taken for the response to the next request.
-            let _already_closed = self.stream.socket.shutdown(Shutdown::Both);
+            if let Transport::Direct(stream) = &self.transport {
+                let _already_closed = stream.socket.shutdown(Shutdown::Both);
+            }
             self.failure(api, &error)
         })?;
         let problem = match decode_response_frame(version, &answer) {
@@ -230,15 +251,25 @@ impl Client {
     }
 
     fn exchange(&mut self, frame: &[Segment]) -> io::Result<Vec<u8>> {
-        self.stream.socket.set_read_timeout(Some(self.timeout))?;
-        self.stream.socket.set_write_timeout(Some(self.timeout))?;
-        for segment in frame {
-            if let Segment::Bytes(bytes) = segment {
-                self.stream.send(bytes)?;
+        let mut parts = frame.iter().filter_map(|segment| match segment {
+            Segment::Bytes(bytes) => Some(&bytes[..]),
+            Segment::External { .. } => None,
+        });
+        let stream = match &mut self.transport {
+            Transport::Direct(stream) => stream,
+            Transport::Relayed(relay, node) => {
+                let mut response = relay
+                    .exchange(*node, &parts.collect::<Vec<_>>().concat(), self.timeout)
+                    .map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))?;
+                response.drain(..size_of::<u32>().min(response.len()));
+                return Ok(response);
             }
-        }
+        };
+        stream.socket.set_read_timeout(Some(self.timeout))?;
+        stream.socket.set_write_timeout(Some(self.timeout))?;
+        parts.try_for_each(|bytes| stream.send(bytes))?;
         let mut size = [0; 4];
-        self.stream.read_exact(&mut size)?;
+        stream.read_exact(&mut size)?;
         let foreign = |problem: &str| Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         let size = match size {
             [b'H', b'T', b'T', b'P'] => {
@@ -256,7 +287,7 @@ impl Client {
         }
         // The buffer grows with the bytes that arrive, not with the size that is announced.
         let mut answer = Vec::new();
-        let received = (&mut self.stream).take(size.into()).read_to_end(&mut answer)?;
+        let received = stream.take(size.into()).read_to_end(&mut answer)?;
         if u32::try_from(received) == Ok(size) {
             Ok(answer)
         } else {

@@ -6,19 +6,26 @@
 //! The crate prints nothing and escapes nothing: names in results and errors are exactly as the broker sent them.
 #![forbid(unsafe_code)]
 
+pub mod acls;
 mod address;
+pub mod balancer;
 pub mod brokers;
 mod channel;
 mod client;
+pub mod cluster;
 pub mod consumer;
 mod error;
 pub mod groups;
 mod lag;
 mod position;
 pub mod producer;
+pub mod quotas;
+pub mod rebalances;
 pub mod share_groups;
 pub mod topics;
+pub mod users;
 
+pub use channel::Relay;
 pub use client::Client;
 pub use error::{Error, Result, check, name_of};
 
@@ -32,6 +39,11 @@ pub trait Bootstrap {
 
     /// Called once for a request that has been failing for two seconds and is still being retried.
     fn on_delay(&self, _cause: &Error) {}
+
+    /// How long a leader or a coordinator is waited for.
+    fn retry_timeout(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(15)
+    }
 }
 
 /// Addresses as [`Client::connect`] takes them.

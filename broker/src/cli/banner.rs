@@ -109,12 +109,25 @@ pub(crate) struct QueueBanner<'a> {
     pub(crate) guest: Option<&'a str>,
     /// MQTT clients need no login.
     pub(crate) is_mqtt_open: bool,
+    /// The management listeners refuse `guest`, because the console has an identity provider.
+    pub(crate) has_oidc: bool,
 }
 
 impl QueueBanner<'_> {
     fn urls(&self, protocol: QueueProtocol) -> Option<String> {
         let own = self.addresses.iter().filter(|(kind, _)| kind.protocol == protocol);
         own.map(|(kind, address)| kind.url(address)).reduce(|all, next| format!("{all}, {next}"))
+    }
+
+    /// An address that a browser on this machine can open.
+    fn console_url(&self) -> Option<String> {
+        let (kind, address) =
+            self.addresses.iter().find(|(kind, _)| kind.protocol == QueueProtocol::Management)?;
+        let scheme = if kind.has_tls { "https" } else { "http" };
+        Some(match address.ip().is_unspecified() {
+            true => format!("{scheme}://localhost:{}/", address.port()),
+            false => format!("{scheme}://{address}/"),
+        })
     }
 }
 
@@ -123,12 +136,16 @@ impl fmt::Display for QueueBanner<'_> {
         let login = self.guest.map(|user| format!(" (user {user}, password guest)")).unwrap_or_default();
         for (label, protocol) in [("AMQP", QueueProtocol::Amqp), ("management", QueueProtocol::Management)] {
             if let Some(urls) = self.urls(protocol) {
+                let login = if protocol == QueueProtocol::Management && self.has_oidc { "" } else { &login };
                 writeln!(formatter, "  {label:<10} {urls}{login}")?;
             }
         }
         if let Some(urls) = self.urls(QueueProtocol::Mqtt) {
             let login = if self.is_mqtt_open { " (no login needed)" } else { &login };
             writeln!(formatter, "  {:<10} {urls}, also WebSocket{login}", "MQTT")?;
+        }
+        if let Some(url) = self.console_url() {
+            writeln!(formatter, "  {:<10} {url}", "console")?;
         }
         Ok(())
     }
@@ -152,6 +169,7 @@ impl Banner {
             amqp = queues.urls(QueueProtocol::Amqp),
             management = queues.urls(QueueProtocol::Management),
             mqtt = queues.urls(QueueProtocol::Mqtt),
+            console = queues.console_url(),
             "started"
         );
     }

@@ -8,41 +8,32 @@ mod queries;
 mod session;
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use ::management::{Backend, BrowserGuard, Error, Login, Management, Result, Session};
-use admin::{Caller, Server};
+use admin::Caller;
 use runtime::{Clock, Effects, Injector, injector};
 use security::Principal;
 use security::tls::TlsServer;
 
 pub(crate) use self::queries::answer_peer;
 use crate::access::Client;
-use crate::config::SecuredListener;
+use crate::config::BrokerConfig;
 use crate::queues::access::Credentials;
 use crate::shard::services::ShardServices;
 
-/// Twice the connections of the server, each of which has one task waiting at most.
-const TASKS_MAX: usize = 64;
+/// Enough for all workers of the servers, some of which call every broker at once.
+const TASKS_MAX: usize = 1024;
 
 type Shard<E> = Rc<ShardServices<E>>;
 type Task<E> = Box<dyn FnOnce(&Shard<E>) + Send>;
+pub(crate) type Tasks<E> = Injector<Task<E>>;
 
-/// Serve the API on `socket` until the result is dropped.
-pub(crate) fn start<E: Effects>(
-    shard: &Shard<E>,
-    socket: TcpListener,
-    name: &'static str,
-) -> io::Result<Server> {
-    let (config, (tasks, port)) = (shard.config(), injector(TASKS_MAX));
-    let listener = Listener::<E> { name, security: config.security().listeners.get(name).cloned(), tasks };
-    let guard = BrowserGuard {
-        has_tls: listener.tls_server().is_some(),
-        is_loopback: socket.local_addr()?.ip().is_loopback(),
-        allowed_hosts: config.management_allowed_hosts(),
-    };
+/// Run the tasks that the servers' threads send to this shard.
+pub(crate) fn start<E: Effects>(shard: &Shard<E>) -> Tasks<E> {
+    let (tasks, port) = injector::<Task<E>>(TASKS_MAX);
     shard.extension(|| queries::Started(shard.effects.clock().now()));
     let weak = Rc::downgrade(shard);
     shard.effects.spawn(async move {
@@ -50,23 +41,57 @@ pub(crate) fn start<E: Effects>(
             task(&shard);
         }
     });
-    Server::with_api(socket, Arc::new(Management::new(Box::new(listener), guard)))
+    tasks
 }
 
-struct Listener<E: Effects> {
+/// The logins of one management listener.
+pub(crate) struct Listener<E: Effects> {
     name: &'static str,
-    security: Option<Arc<SecuredListener>>,
-    tasks: Injector<Task<E>>,
+    config: Arc<BrokerConfig>,
+    tasks: Tasks<E>,
 }
 
 impl<E: Effects> Listener<E> {
+    pub(crate) fn new(tasks: &Tasks<E>, config: &Arc<BrokerConfig>, name: &'static str) -> Self {
+        Self { name, config: Arc::clone(config), tasks: tasks.clone() }
+    }
+
+    /// The API of this listener, which is bound to `address`.
+    pub(crate) fn into_api(self, address: SocketAddr) -> Management {
+        let guard = BrowserGuard {
+            has_tls: self.tls_server().is_some(),
+            is_loopback: address.ip().is_loopback(),
+            allowed_hosts: self.config.management_allowed_hosts(),
+        };
+        Management::new(Box::new(self), guard)
+    }
+
+    /// A session for a user that the console has authenticated.
+    pub(crate) fn resume(&self, user: Principal, address: SocketAddr) -> Result<Box<dyn Session>> {
+        let credentials = Credentials::Resumed(user);
+        session::open(
+            &self.tasks,
+            session::Attempt { listener: self.name, address, mechanism: "console", credentials },
+        )
+    }
+
     fn tls_server(&self) -> Option<&TlsServer> {
-        self.security.as_ref()?.server.tls.as_ref()
+        self.config.security().listeners.get(self.name)?.server.tls.as_ref()
     }
 
     /// The mechanism for the audit log, and what to verify.
-    fn credentials(&self, caller: &Caller, login: Option<Login>) -> Result<(&'static str, Credentials)> {
+    pub(crate) fn credentials(
+        &self,
+        caller: &Caller,
+        login: Option<Login>,
+    ) -> Result<(&'static str, Credentials)> {
         Ok(match (login, self.tls_server(), caller.certificates.as_deref()) {
+            // The well-known password would be a way around the identity provider.
+            (Some(Login::Basic(_, password)), ..)
+                if password == "guest" && self.config.has_console_oidc() =>
+            {
+                ("Basic", Credentials::Unacceptable("the password guest is refused while OIDC is configured"))
+            }
             (Some(Login::Basic(user, password)), ..) => ("Basic", Credentials::Password { user, password }),
             (Some(Login::Bearer(token)), ..) => ("Bearer", Credentials::Token(token)),
             (None, Some(tls), chain @ Some(_)) => {
@@ -92,6 +117,9 @@ impl<E: Effects> Backend for Listener<E> {
     }
 
     fn log_in(&self, caller: &Caller, login: Option<Login>) -> Result<Box<dyn Session>> {
+        if let Some(name) = &caller.authenticated {
+            return self.resume(Principal::user(name), caller.address);
+        }
         let (mechanism, credentials) = self.credentials(caller, login)?;
         session::open(
             &self.tasks,

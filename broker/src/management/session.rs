@@ -1,18 +1,19 @@
 //! Carries one request's calls from its worker thread to a task on the shard, which holds the user.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ::management::{
-    AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, Error, Need, NodeState, QueueState,
-    Removal, Result, Session,
+    AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, Error, Holder, MqttClient, Need,
+    NodeState, QueueState, Removal, Result, Session,
 };
 use ::topology::{Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
 use queue_types::mqtt::{MqttCommand, MqttOutcome};
-use queue_types::{Delivery, Message, Settlement, Target};
+use queue_types::{Delivery, Message, Peeked, Settlement, Target};
 use runtime::{Clock, Effects, Injector, injector};
 
 use super::actions::Actor;
@@ -146,6 +147,14 @@ impl<E: Effects> Session for ShardSession<E> {
     fn peek(&self, queue: &Arc<Queue>, count: usize) -> Result<Vec<Delivery>> {
         let queue = Arc::clone(queue);
         self.run(async move |actor| actor.peek(&queue, count).await)
+    }
+
+    fn peek_delayed(&self, holder: Holder, count: usize) -> Result<Vec<Peeked>> {
+        self.run(async move |actor| actor.peek_delayed(holder, count).await)
+    }
+
+    fn mqtt_clients(&self, ids: BTreeSet<String>) -> Result<Vec<MqttClient>> {
+        self.run(async move |actor| Ok(cluster::mqtt_clients(&actor.shard, ids).await))
     }
 
     fn queue_states(&self, targets: Vec<Target>) -> Result<Vec<QueueState>> {

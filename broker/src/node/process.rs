@@ -331,6 +331,7 @@ async fn open_listeners<E: Effects>(shard: &Rc<Shard<E>>, start: &Start) -> anyh
         addresses: &served.addresses,
         guest: start.options.config.security().guest(),
         is_mqtt_open: start.options.config.mqtt_allows_anonymous(),
+        has_oidc: start.options.config.has_console_oidc(),
     };
     match start.log_format {
         LogFormat::Text => logging::say(&format!("{banner}{queues}")),

@@ -11,6 +11,7 @@ use runtime::{Effects, reserve_descriptors, wait_for_port};
 
 use super::process::{PORT_PATIENCE, resolve};
 use crate::config::{BrokerConfig, ListenerKind, QueueListener, QueueProtocol};
+use crate::console;
 use crate::listeners::listener::QueueAddresses;
 use crate::node::shard::Shard;
 
@@ -18,6 +19,10 @@ use crate::node::shard::Shard;
 const OPTIONAL_PORT_TIMEOUT: Duration = Duration::from_millis(100);
 /// MQTT clients connect in large numbers, so the kernel's table gets this size at the start. It takes 1 MiB.
 const MQTT_DESCRIPTORS: usize = 1 << 17;
+/// A management listener gets one connection for this many descriptors, within the bounds below. A browser opens up to six.
+const DESCRIPTORS_PER_HTTP_CONNECTION: usize = 128;
+const HTTP_CONNECTIONS_MIN: usize = 32;
+const HTTP_CONNECTIONS_MAX: usize = 256;
 
 /// A port that belongs to this process.
 pub(super) struct Port {
@@ -28,7 +33,7 @@ pub(super) struct Port {
 
 enum Reservation {
     Shards { _lock: Option<UnixDatagram> },
-    Management(TcpListener),
+    Management { listener: TcpListener, connections_max: usize },
 }
 
 /// The ports that are served. Dropping it stops the management API.
@@ -47,7 +52,7 @@ pub(super) fn reserve(config: &BrokerConfig, descriptors: usize) -> anyhow::Resu
             continue;
         }
         let ListenerKind { name, key, .. } = listener.kind;
-        match reserve_one(&listener) {
+        match reserve_one(&listener, descriptors) {
             Ok(port) => ports.push(port),
             Err(error) if listener.is_optional => {
                 tracing::warn!(
@@ -73,14 +78,19 @@ pub(super) fn reserve(config: &BrokerConfig, descriptors: usize) -> anyhow::Resu
     Ok(ports)
 }
 
-fn reserve_one(QueueListener { kind, listener, is_optional }: &QueueListener) -> anyhow::Result<Port> {
+fn reserve_one(
+    QueueListener { kind, listener, is_optional }: &QueueListener,
+    descriptors: usize,
+) -> anyhow::Result<Port> {
     let address = resolve(listener)?;
     wait_for_port(address, if *is_optional { OPTIONAL_PORT_TIMEOUT } else { PORT_PATIENCE })?;
     let reservation = match kind.protocol {
         QueueProtocol::Amqp | QueueProtocol::Mqtt => Reservation::Shards { _lock: lock(address)? },
-        QueueProtocol::Management => Reservation::Management(
-            TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?,
-        ),
+        QueueProtocol::Management => Reservation::Management {
+            listener: TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?,
+            connections_max: (descriptors / DESCRIPTORS_PER_HTTP_CONNECTION)
+                .clamp(HTTP_CONNECTIONS_MIN, HTTP_CONNECTIONS_MAX),
+        },
     };
     Ok(Port { kind, address, reservation })
 }
@@ -101,19 +111,26 @@ fn lock(address: SocketAddr) -> anyhow::Result<Option<UnixDatagram>> {
 
 /// Serve the reserved ports. Call it on shard 0.
 pub(super) async fn serve<E: Effects>(shard: &Rc<Shard<E>>, ports: &[Port]) -> anyhow::Result<Served> {
-    let mut served = Served::default();
+    let (mut served, mut sockets) = (Served::default(), Vec::new());
     for Port { kind, address, reservation } in ports {
         let bound = match reservation {
             Reservation::Shards { .. } => super::queues::listen(shard, kind, *address).await?,
-            Reservation::Management(socket) => {
-                let server = crate::management::start(&shard.services, socket.try_clone()?, kind.name);
-                served.servers.push(server.context("cannot start the management API")?);
-                socket.local_addr()?
+            Reservation::Management { listener, connections_max } => {
+                sockets.push(console::Socket {
+                    kind,
+                    listener: listener.try_clone()?,
+                    connections_max: *connections_max,
+                });
+                listener.local_addr()?
             }
         };
         served.addresses.push((kind, bound));
     }
     shard.services.extension(|| QueueAddresses(served.addresses.clone()));
+    if !sockets.is_empty() {
+        let servers = console::start(&shard.services, sockets, &served.addresses, crate::cli::VERSION).await;
+        served.servers = servers.context("cannot start the console and the management API")?;
+    }
     Ok(served)
 }
 

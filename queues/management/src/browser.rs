@@ -19,7 +19,8 @@ pub struct BrowserGuard {
 }
 
 impl BrowserGuard {
-    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<()> {
+    /// Refuse a request that comes from another site or names an unknown host.
+    pub fn check(&self, headers: &HeaderMap) -> Result<()> {
         let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let forbidden = |reason| Err(Error::new(StatusCode::FORBIDDEN, "forbidden", reason));
         let (host, origin) = (header("host").unwrap_or("localhost"), header("origin"));

@@ -20,9 +20,11 @@ const REASON_BYTES_MAX: usize = 2048;
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    pub(crate) status: StatusCode,
+    /// The status of the response.
+    pub status: StatusCode,
     name: &'static str,
-    pub(crate) reason: String,
+    /// The text for the user.
+    pub reason: String,
 }
 
 impl Error {

@@ -48,8 +48,10 @@ impl Management {
             return unrouted(&segments).map(Admission::Respond);
         };
         let query = url::query(head.uri.query().unwrap_or_default())?;
-        let login =
-            caller.authorization.as_deref().map(|header| parse_login(header).ok_or_else(Error::login_failed));
+        let login = caller
+            .authorization
+            .as_deref()
+            .map(|header| Login::parse(header).ok_or_else(Error::login_failed));
         let session = self.backend.log_in(caller, login.transpose()?)?;
         let rates = Arc::clone(&self.rates);
         Ok(Admission::Handle(Box::new(move |body| {
@@ -81,16 +83,20 @@ fn unrouted(segments: &[String]) -> Result<Reply> {
     Ok(reply)
 }
 
-fn parse_login(header: &[u8]) -> Option<Login> {
-    let (scheme, value) = str::from_utf8(header).ok()?.split_once(' ')?;
-    match &*scheme.to_ascii_lowercase() {
-        "basic" => {
-            let decoded = BASE64_STANDARD.decode(value.trim()).ok()?;
-            let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
-            Some(Login::Basic(user.to_owned(), password.to_owned()))
+impl Login {
+    /// Read the value of an `Authorization` header.
+    #[must_use]
+    pub fn parse(header: &[u8]) -> Option<Self> {
+        let (scheme, value) = str::from_utf8(header).ok()?.split_once(' ')?;
+        match &*scheme.to_ascii_lowercase() {
+            "basic" => {
+                let decoded = BASE64_STANDARD.decode(value.trim()).ok()?;
+                let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
+                Some(Self::Basic(user.to_owned(), password.to_owned()))
+            }
+            "bearer" => Some(Self::Bearer(value.trim().to_owned())),
+            _ => None,
         }
-        "bearer" => Some(Login::Bearer(value.trim().to_owned())),
-        _ => None,
     }
 }
 

@@ -60,6 +60,10 @@ pub(crate) enum Credentials {
     Token(String),
     /// The subject of a certificate that the TLS handshake has verified.
     Certificate(Principal),
+    /// A user whose ID token the console has verified.
+    Verified(Principal),
+    /// A user that is logged in to the console. The login is not audited again.
+    Resumed(Principal),
     /// Nothing, where the protocol's settings allow that.
     Anonymous,
     /// Something that the protocol refuses for this reason.
@@ -97,9 +101,12 @@ pub(crate) async fn log_in<E: Effects>(
     if shard.replicas.may_lag() {
         return Err(LoginError::NotReady);
     }
+    let is_new = !matches!(credentials, Credentials::Resumed(_));
     match verify(shard, credentials).await {
         Ok((principal, validity)) => {
-            guard.note_login(clock, Client { principal: &principal, address }, listener, mechanism);
+            if is_new {
+                guard.note_login(clock, Client { principal: &principal, address }, listener, mechanism);
+            }
             Ok(User::new(guard, principal, listener, address, validity))
         }
         Err((user, cause)) => {
@@ -120,7 +127,9 @@ async fn verify<E: Effects>(
         Credentials::Certificate(principal) if principal == Principal::ANONYMOUS => {
             return Err((None, "no client certificate"));
         }
-        Credentials::Certificate(principal) => return Ok((principal, Validity::default())),
+        Credentials::Certificate(principal)
+        | Credentials::Verified(principal)
+        | Credentials::Resumed(principal) => return Ok((principal, Validity::default())),
         Credentials::Anonymous => return Ok((Principal::ANONYMOUS, Validity::default())),
         Credentials::Unacceptable(cause) => return Err((None, cause)),
         Credentials::Password { user, password } => (Some(user), password),
@@ -156,6 +165,11 @@ async fn verify<E: Effects>(
 }
 
 impl User {
+    /// When its token expires, if it has logged in with one.
+    pub(crate) const fn expires(&self) -> Option<Monotonic> {
+        self.validity.get().expires
+    }
+
     /// Why the client's connection to `vhost` has to be closed, if it has.
     pub(crate) fn revoked<E: Effects>(&self, shard: &ShardServices<E>, vhost: &str) -> Option<&'static str> {
         let Validity { is_stored_user, expires } = self.validity.get();

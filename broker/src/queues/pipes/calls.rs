@@ -47,6 +47,8 @@ pub(crate) enum Service {
     Gateway,
     Streams,
     Shares,
+    /// Only for brokers that support `millrace.version` 4.
+    Console,
 }
 
 /// Why a call has no response. It may have run all the same.
