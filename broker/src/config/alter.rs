@@ -114,6 +114,10 @@ pub fn alter_broker(
             (UpdateMode::PerBroker, BrokerScope::AllBrokers) => {
                 return refuse("it can be set only per broker");
             }
+            // Otherwise the balancer would change its behavior with the active controller.
+            (_, BrokerScope::ThisBroker) if change.name.starts_with("millrace.balancer.") => {
+                return refuse("it can be set only for all brokers");
+            }
             _ => {}
         }
     }

@@ -49,6 +49,8 @@ macro_rules! typed_settings {
 }
 
 typed_settings! {
+    allows_group_downgrade: bool = "group.consumer.migration.policy" by allows_downgrade;
+    allows_group_upgrade: bool = "group.consumer.migration.policy" by allows_upgrade;
     amqp_channel_max: u32 = "millrace.amqp.channel.max" by u32;
     amqp_consumer_timeout: Duration = "millrace.amqp.consumer.timeout.ms" by milliseconds;
     amqp_frame_max: u32 = "millrace.amqp.frame.max.bytes" by u32;
@@ -157,6 +159,7 @@ pub struct BrokerConfig {
     listeners: Arc<[Listener]>,
     advertised_listeners: Arc<[Listener]>,
     pub(crate) address_limits: AddressLimits,
+    pub(crate) balancer: Arc<balancer::Settings>,
     admin_listen: Option<String>,
     cores: Vec<usize>,
     partition_shards: PartitionShards,
@@ -201,6 +204,7 @@ impl BrokerConfig {
         }
         let mut config = BrokerConfig::build(Layers { fixed: Arc::new(settings), ..Layers::default() })?;
         config.layers.security = Arc::new(Security::load(&config)?);
+        config.check_console().map_err(|mistake| vec![mistake])?;
         config.check_queue_ports().map_err(|mistake| vec![mistake])?;
         Ok(config)
     }
@@ -302,6 +306,7 @@ impl BrokerConfig {
             listeners: listeners.into(),
             advertised_listeners: advertised_listeners.into(),
             address_limits,
+            balancer: Arc::new(super::balancer::read(&reader)),
             admin_listen,
             cores,
             partition_shards,
@@ -521,7 +526,7 @@ fn adopt_old_names(settings: &mut Settings) -> Result<(), ConfigError> {
 
 fn usable(settings: &BTreeMap<String, String>, allowed: impl Fn(UpdateMode) -> bool) -> Settings {
     let mut usable = Settings::new();
-    for (key, text) in settings {
+    for (key, text) in settings.iter().filter(|(key, _)| !key.starts_with(balancer::MOVE_PREFIX)) {
         let parsed = Definitions::require(Scope::Broker, key).and_then(|row| {
             value::parse(row, text)?;
             Ok(row)

@@ -259,7 +259,7 @@ impl Reason {
                 "transactions are always verified and have individual timers, and two-phase commit is not supported"
             }
             Reason::OtherGroups => {
-                "groups have fixed assignors, change their protocol only when empty and keep all state in __consumer_offsets; streams groups and dead-letter queues are not supported"
+                "groups have fixed assignors and keep their state in __consumer_offsets and __queues; feature levels turn their protocols on and off"
             }
             Reason::OtherLimits => {
                 "connections are limited by max.connections, max.connection.creation.rate and the client quota connection_creation_rate"

@@ -6,8 +6,10 @@
 
 pub(crate) mod address_limits;
 mod alter;
+mod balancer;
 mod broker_config;
 mod broker_definitions;
+mod console;
 mod cores;
 mod definition;
 mod definitions;

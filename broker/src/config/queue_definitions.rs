@@ -1,8 +1,8 @@
-//! The settings for queues, AMQP, MQTT and the management API.
+//! The settings for queues, AMQP, MQTT, the management API and the console.
 
 use super::definition::Definition;
 use super::definition::Rule::{AtLeast, Between, BetweenOr, HostPortOrEmpty, OneOf};
-use super::definition::ValueType::{Int, List, Long, String};
+use super::definition::ValueType::{Boolean, Int, List, Long, String};
 
 /// Rows in alphabetical order; a test says so.
 #[rustfmt::skip]
@@ -18,9 +18,21 @@ pub(super) static QUEUES: &[Definition] = &[
     Definition::broker("millrace.amqp.message.max.bytes", Int, "16777216", "Maximum size of a message body. A larger one closes the channel with 406. It is at most socket.request.max.bytes and a quarter of millrace.memory.per.shard.bytes.").rule(Between(1, 33_554_432)).cluster_wide(),
     Definition::broker("millrace.amqp.tls.listen", String, "", "Where the broker listens for AMQP 0-9-1 over TLS. It reads the ssl.* settings as a listener named amqp_tls does.").rule(HostPortOrEmpty),
     Definition::broker("millrace.amqp.transaction.max.bytes", Int, "67108864", "Maximum size of the uncommitted messages of an AMQP transaction. More closes the channel with 406. It is at most a quarter of millrace.memory.per.shard.bytes.").rule(Between(1, 67_108_864)).cluster_wide().low(),
-    Definition::broker("millrace.management.allowed.hosts", List, "", "Host names that the management API accepts on a loopback address without TLS, besides localhost and IP addresses. Others are refused, to prevent DNS rebinding.").low(),
-    Definition::broker("millrace.management.listen", String, "", "Where the management HTTP API listens. If neither this, its TLS form, listeners nor any security is configured, it uses 127.0.0.1:15672 if that is free.").rule(HostPortOrEmpty).high(),
-    Definition::broker("millrace.management.tls.listen", String, "", "Where the management API listens for HTTPS. It reads the ssl.* settings as a listener named management_tls does.").rule(HostPortOrEmpty),
+    Definition::broker("millrace.console.oidc.client.id", String, "", "The console's client id at the OpenID Connect provider."),
+    Definition::broker("millrace.console.oidc.client.secret", String, "", "The console's client secret at the OpenID Connect provider. Leave it unset for a public client.").secret(),
+    Definition::broker("millrace.console.oidc.issuer", String, "", "The issuer URL of an OpenID Connect provider whose users can log in to the console."),
+    Definition::broker("millrace.console.oidc.scopes", List, "profile,email", "The scopes that the console requests besides openid.").low(),
+    Definition::broker("millrace.console.oidc.user.claim", String, "sub", "The claim of the ID token that holds the user name for ACLs. Choose one that users cannot change."),
+    Definition::broker("millrace.console.oidc.user.prefix", String, "", "Text that is put before the provider's user names, to keep them apart from the broker's own users.").low(),
+    Definition::broker("millrace.console.read.only", Boolean, "false", "Refuse all changes through this node's console and management API."),
+    Definition::broker("millrace.console.schema.registry.basic.auth.user.info", String, "", "USER:PASSWORD for the schema registry.").secret().low(),
+    Definition::broker("millrace.console.schema.registry.ssl.ca.location", String, "", "A PEM file with the CAs to trust for the schema registry, instead of the system's.").low(),
+    Definition::broker("millrace.console.schema.registry.url", String, "", "The URL of a schema registry, with which the console decodes Avro and Protobuf records.").secret(),
+    Definition::broker("millrace.console.session.lifetime.ms", Long, "28800000", "How long a login to the console lasts.").rule(Between(1_000, 2_592_000_000)).low(),
+    Definition::broker("millrace.console.url", String, "", "The URL at which browsers reach the console through a reverse proxy, such as https://console.example.com."),
+    Definition::broker("millrace.management.allowed.hosts", List, "", "Host names that the console and the management API accept, besides localhost and IP addresses. Others are refused, to prevent DNS rebinding.").low(),
+    Definition::broker("millrace.management.listen", String, "", "Where the console and the management HTTP API listen. If neither this, its TLS form, listeners nor any security is configured, it uses 127.0.0.1:15672 if that is free.").rule(HostPortOrEmpty).high(),
+    Definition::broker("millrace.management.tls.listen", String, "", "Where the console and the management API listen for HTTPS. It reads the ssl.* settings as a listener named management_tls does.").rule(HostPortOrEmpty),
     Definition::broker("millrace.metrics.queues.max", Int, "200", "Maximum number of queues per shard that /metrics reports by name. Those with the most messages are taken. 0 disables these metrics.").rule(Between(0, 10_000)).cluster_wide(),
     Definition::broker("millrace.mqtt.allow.anonymous", String, "auto", "Whether MQTT clients may connect without a login, as User:ANONYMOUS. auto allows it unless the broker has logins, ACLs or a changed default user password.").rule(OneOf(&["auto", "true", "false"])),
     Definition::broker("millrace.mqtt.allowed.origins", List, "", "Origins of web pages that may use MQTT over WebSocket without a password, such as https://app.example, or * for all. Pages from localhost always may.").low(),

@@ -104,6 +104,18 @@ impl Reader<'_> {
         self.optional_text(key).as_deref() == Some("header")
     }
 
+    pub(super) fn allows_upgrade(&self, key: &str) -> bool {
+        self.is_one_of(key, &["upgrade", "bidirectional"])
+    }
+
+    pub(super) fn allows_downgrade(&self, key: &str) -> bool {
+        self.is_one_of(key, &["downgrade", "bidirectional"])
+    }
+
+    fn is_one_of(&self, key: &str, words: &[&str]) -> bool {
+        self.optional_text(key).is_some_and(|text| words.iter().any(|word| text.eq_ignore_ascii_case(word)))
+    }
+
     pub(super) fn rack_aware(&self, key: &str) -> bool {
         self.optional_text(key).as_deref() == Some(RACK_AWARE_SELECTOR)
     }

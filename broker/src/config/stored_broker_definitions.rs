@@ -6,7 +6,7 @@ use super::definition::Reason::{
     AlwaysSynced, KafkaInternal, KernelBuffers, Lanes, MemoryBudget, NoController, NoJvm, NoTieredStorage,
     OtherGroups, OwnMetrics, ThreadPerCore, Transactions,
 };
-use super::definition::Rule::{AtLeast, Between, EachOf, OneOfIgnoringCase};
+use super::definition::Rule::{AtLeast, Between, EachOf};
 use super::definition::ValueType::{Boolean, Class, Double, Int, List, Long, Short, String};
 
 /// Rows in alphabetical order; names, types, defaults and bounds are those of Kafka 4.4.
@@ -39,7 +39,6 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("fetch.purgatory.purge.interval.requests", Int, "1000", KafkaInternal),
     Definition::stored_broker("follower.fetch.last.tiered.offset.enable", Boolean, "false", NoTieredStorage).cluster_wide(),
     Definition::stored_broker("group.consumer.assignors", List, "uniform,range", OtherGroups),
-    Definition::stored_broker("group.consumer.migration.policy", String, "bidirectional", OtherGroups).rule(OneOfIgnoringCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"])),
     Definition::stored_broker("group.consumer.regex.refresh.interval.ms", Int, "600000", OtherGroups).rule(AtLeast(10000)),
     Definition::stored_broker("group.coordinator.append.linger.ms", Int, "-1", KafkaInternal).rule(AtLeast(-1)),
     Definition::stored_broker("group.coordinator.background.threads", Int, "2", ThreadPerCore).rule(AtLeast(1)).high(),
@@ -50,22 +49,7 @@ pub(super) static STORED_BROKER: &[Definition] = &[
     Definition::stored_broker("group.share.initialize.retry.interval.ms", Int, "30000", OtherGroups).rule(AtLeast(1)).low(),
     Definition::stored_broker("group.share.max.share.sessions", Int, "2000", OtherGroups).rule(AtLeast(1)),
     Definition::stored_broker("group.share.persister.class.name", String, "org.apache.kafka.server.share.persister.DefaultStatePersister", OtherGroups),
-    Definition::stored_broker("group.streams.assignment.interval.ms", Int, "1000", OtherGroups).rule(AtLeast(0)).cluster_wide(),
     Definition::stored_broker("group.streams.assignors", List, "sticky", OtherGroups),
-    Definition::stored_broker("group.streams.heartbeat.interval.ms", Int, "5000", OtherGroups).rule(AtLeast(1)),
-    Definition::stored_broker("group.streams.initial.rebalance.delay.ms", Int, "3000", OtherGroups).rule(AtLeast(0)),
-    Definition::stored_broker("group.streams.max.assignment.interval.ms", Int, "15000", OtherGroups).rule(AtLeast(0)),
-    Definition::stored_broker("group.streams.max.heartbeat.interval.ms", Int, "15000", OtherGroups).rule(AtLeast(1)),
-    Definition::stored_broker("group.streams.max.session.timeout.ms", Int, "60000", OtherGroups).rule(AtLeast(1)),
-    Definition::stored_broker("group.streams.max.size", Int, "2147483647", OtherGroups).rule(AtLeast(1)),
-    Definition::stored_broker("group.streams.max.standby.replicas", Int, "2", OtherGroups).rule(AtLeast(0)),
-    Definition::stored_broker("group.streams.min.assignment.interval.ms", Int, "0", OtherGroups).rule(AtLeast(0)),
-    Definition::stored_broker("group.streams.min.heartbeat.interval.ms", Int, "5000", OtherGroups).rule(AtLeast(1)),
-    Definition::stored_broker("group.streams.min.session.timeout.ms", Int, "45000", OtherGroups).rule(AtLeast(1)),
-    Definition::stored_broker("group.streams.num.standby.replicas", Int, "0", OtherGroups).rule(AtLeast(0)),
-    Definition::stored_broker("group.streams.rack.aware.assignment.tags", List, "", OtherGroups).low(),
-    Definition::stored_broker("group.streams.session.timeout.ms", Int, "45000", OtherGroups).rule(AtLeast(1)),
-    Definition::stored_broker("group.streams.topology.description.plugin.class", Class, "", OtherGroups).null(),
     Definition::stored_broker("internal.metadata.delete.delay.millis", Long, "60000", KafkaInternal).low(),
     Definition::stored_broker("internal.metadata.log.segment.bytes", Int, "", KafkaInternal).null().low(),
     Definition::stored_broker("internal.metadata.max.batch.size.in.bytes", Int, "8388608", KafkaInternal).low(),

@@ -8,6 +8,7 @@
 //! Every broker of the quorum has a controller, which publishes what is committed. Only the one that leads the quorum decides.
 
 mod availability;
+pub(crate) mod balancing;
 mod brokers;
 mod departures;
 mod expired_tokens;
@@ -128,6 +129,7 @@ pub struct Controller<E: Effects> {
     /// This broker is about to stop.
     is_leaving: Cell<bool>,
     availability: availability::Availability,
+    balancing: balancing::Balancing,
     /// Images up to there are on their way to all shards.
     published: Cell<Offset>,
     /// About changes for which there is no room.
@@ -224,6 +226,7 @@ impl<E: Effects> Controller<E> {
             settled: RefCell::default(),
             is_leaving: Cell::new(false),
             availability: availability::Availability::default(),
+            balancing: balancing::Balancing::default(),
             published: Cell::new(Offset::ZERO),
             refusal_lines: LineLimit::new(1, REFUSAL_LINES_PERIOD),
         }))
@@ -521,6 +524,7 @@ impl<E: Effects> Controller<E> {
 
     /// Publish what is committed, whoever has decided it, as long as the log can be written.
     pub async fn run<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
+        self.effects.spawn(Rc::clone(&self).run_balancer(host.clone()));
         if host.config().security().token_issuer.is_some() {
             self.effects.spawn(Rc::clone(&self).remove_expired_tokens(host.clone()));
         }

@@ -33,6 +33,7 @@ pub(super) fn report(before: &MetadataImage, record: &MetadataRecord) {
         MetadataRecord::TopicConfig { topic, key, value } => {
             tracing::info!(topic, key, value, "topic setting changed");
         }
+        MetadataRecord::BrokerConfig { key, .. } if key.starts_with(balancer::MOVE_PREFIX) => {}
         MetadataRecord::BrokerConfig { node, key, .. } => {
             tracing::info!(broker = node.map(|node| node.0), key, "broker setting changed");
         }

@@ -15,6 +15,7 @@ use runtime::{Clock, Effects};
 use security::Principal;
 
 use super::dispatch::{Handled, dispatch_here};
+use crate::controller::balancing::BALANCER_API_KEY;
 use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
 use crate::kafka::handlers::configs::scheduled::TYPE_SCHEDULED;
 use crate::kafka::reply::{ExternalPart, Reply};
@@ -122,6 +123,12 @@ pub(crate) async fn answer<E: Effects>(
             let mut frame = vec![encode(&(id, LeaderReply::Response { metadata_end: model::Offset::ZERO }))];
             frame.extend(Box::pin(answer_broker(shard, body)).await);
             return (frame, Vec::new());
+        }
+        LeaderRequest::Client { api_key: BALANCER_API_KEY, api_version: 0, .. } => {
+            let (reply, response) = shard
+                .call_controller(|shard, controller| async move { controller.serve_balancer(&shard, body) })
+                .await;
+            return (vec![encode(&(id, reply)), response], Vec::new());
         }
         LeaderRequest::Client { api_key, api_version, correlation_id, client_id, is_of_broker } => {
             let client_id = client_id.map(Into::into);

@@ -49,6 +49,7 @@ struct Route {
     is_in_sync: bool,
     is_throttled_there: bool,
     is_throttled_here: bool,
+    is_for_balancer: bool,
 }
 
 /// One stay of a partition on a lane, in one epoch. What was sent for another does not go on where its log ends.
@@ -95,6 +96,7 @@ fn route_of<E: Effects>(replicas: &ReplicaManager<E>, key: PartitionKey) -> Opti
             .is_some_and(|it| it.throttled_leaders.contains(key.partition, leader)),
         is_throttled_here: config
             .is_some_and(|it| it.throttled_followers.contains(key.partition, replicas.node)),
+        is_for_balancer: !is_in_sync && replicas.is_added_by_balancer(&partition),
     })
 }
 
@@ -301,7 +303,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 let replicas = &self.lane.replicas;
                 replicas.effects().clock().sleep(replicas.charge(Throttle::Follower, batches.len())).await;
             }
-            let has_records = !batches.is_empty();
+            let (has_records, bytes) = (!batches.is_empty(), batches.len());
             let received = self.receiver.borrow_mut().receive(frame, batches)?;
             if has_records && received.is_empty() {
                 // They were for detached partitions. The leader may be waiting for their credit.
@@ -316,6 +318,11 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 .collect();
             for ((key, received), stay) in received.into_iter().zip(stays) {
                 self.take(key, stay, received).await?;
+            }
+            // After the append: a replica that delays every batch would never reach the high watermark.
+            if self.lane.route.is_for_balancer && has_records {
+                let replicas = &self.lane.replicas;
+                replicas.effects().clock().sleep(replicas.charge_balancer(bytes)).await;
             }
         }
     }

@@ -10,6 +10,7 @@ mod disk_watch;
 mod formatted;
 mod founding;
 mod join;
+mod load_reports;
 mod newcomer;
 mod partition_moves;
 mod presence;

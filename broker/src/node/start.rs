@@ -325,6 +325,7 @@ pub async fn bring_up<E: Effects>(
     let is_broker = options.config.quorum().role != NodeRole::Controller;
     if is_broker {
         services.effects.spawn(be_present(Rc::clone(shard), ports, controller.is_alone()));
+        services.effects.spawn(super::load_reports::report_load(Rc::clone(services), Rc::clone(controller)));
     } else {
         services.effects.spawn(dedicated_controller::run(
             Rc::clone(services),

@@ -281,6 +281,7 @@ fn append_to_log<E: Effects>(
             shard.stats.produced(bytes, info.last_offset.0 - info.first_offset.0 + 1);
             partition.produced_bytes.set(partition.produced_bytes.get() + bytes as u64);
             partition.note_work(bytes);
+            partition.traffic.note_written(bytes);
             partition.appended();
             if let Some(acks) = acks {
                 shard.replicas.wait_for_acks(&partition, acks, info.last_offset.plus(1), index, wait);

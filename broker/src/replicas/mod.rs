@@ -9,6 +9,7 @@ mod feed;
 pub mod fetch_waits;
 mod handover;
 mod lease;
+mod load;
 mod log_changes;
 mod moves;
 pub mod offline_partitions;

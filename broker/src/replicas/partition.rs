@@ -22,6 +22,7 @@ use super::acks::{AckWait, AckWaiters};
 use super::census::Counted;
 use super::fetch_waits::{FetchWait, FetchWaiters};
 use super::lease::NewerEpoch;
+use super::load::Traffic;
 use super::offline_partitions::{OfflinePartition, OfflinePartitions};
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
 use super::replica_tasks::{Cut, ReplicaTasks};
@@ -59,6 +60,7 @@ pub struct Partition<E: Effects> {
     pub(super) counted: Counted,
     /// See [`Partition::note_work`].
     pub(super) work: Cell<u64>,
+    pub(crate) traffic: Traffic,
     /// Where the logs of followers begin, as they have said.
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// The leader's log start when this replica last attached to it.
@@ -110,6 +112,7 @@ impl<E: Effects> Partition<E> {
             is_restless: Cell::new(false),
             counted: Counted::default(),
             work: Cell::new(0),
+            traffic: Traffic::default(),
             newer_epoch: RefCell::default(),
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),
@@ -155,6 +158,7 @@ impl<E: Effects> Partition<E> {
         now_ms: i64,
     ) -> Result<Offset, AppendError> {
         let appended = self.log.append(batch, origin, epoch, now_ms)?;
+        self.traffic.note_written(batch.len());
         self.appended();
         Ok(appended.last_offset.plus(1))
     }
@@ -627,7 +631,10 @@ impl<E: Effects> LogSubscriber for Partition<E> {
             LogEvent::DurableEndAdvanced(_) if self.is_being_cut() => {}
             LogEvent::DurableEndAdvanced(durable_end) => self.step(Input::Durable { durable_end }),
             LogEvent::Failed(error) => self.log_failed(error),
-            LogEvent::LogStartAdvanced(_) => self.tell_watchers(),
+            LogEvent::LogStartAdvanced(_) => {
+                self.tasks.census.note_change(self);
+                self.tell_watchers();
+            }
         }
     }
 

@@ -8,6 +8,7 @@ import uuid
 
 from . import wire
 from .acl_matrix import OWN, TOPIC, errors, logged_in, member, rule
+from .balancing import plan_obeys_acls
 from .cluster import until
 from .report import check_equal
 from .schemas import call, frame, receive
@@ -123,6 +124,11 @@ def no_scheduled_records(node, client_id):
         return all(errors(call(connection, api, 1, client_id=client_id, Resources=resources)) == [29] for api in ("DescribeConfigs", "IncrementalAlterConfigs"))
 
 
-ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic]
+def balancer_plan(node, client_id):
+    """A plan needs several brokers, so this starts a cluster of its own."""
+    return plan_obeys_acls(node.prefix, client_id)
+
+
+ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic, balancer_plan]
 AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch,
                 no_hidden_target, no_scheduled_records]

@@ -84,7 +84,7 @@ fn text_of(value: &Value) -> String {
 }
 
 /// A size in the units that settings take, without a space, so that it stays one field for `awk`.
-fn with_unit(bytes: u64) -> String {
+pub(super) fn with_unit(bytes: u64) -> String {
     let mut units =
         ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..5).map(|(unit, power)| (unit, 1u64 << (10 * power)));
     match units.rfind(|(_, size)| bytes >= *size) {

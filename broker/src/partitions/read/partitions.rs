@@ -139,6 +139,7 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     match found {
         Ok((Found { parts, bytes, more, starved, is_placeholder }, aborted)) => {
             partition.note_work(bytes);
+            partition.traffic.note_read(bytes);
             (answer.bytes, answer.aborted, answer.parts) = (bytes, aborted, parts);
             // Some clients do not advance past a placeholder; an immediate response would make them spin.
             if !is_placeholder {

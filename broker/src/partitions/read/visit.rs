@@ -148,6 +148,7 @@ pub(crate) fn wait_for_more_than<E: Effects>(
         // A read that had to wait for the disk may have missed an advance, or a change of leader.
         let missed = match item.partition(shard, limits) {
             Ok(partition) => {
+                partition.traffic.note_unsent(answer.bytes);
                 let told = partition.known_high_watermark().map_or(-1, |offset| offset.0);
                 let has_advanced = told != answer.high_watermark;
                 answer.not_led.is_some() || (answer.trouble().is_none() && has_advanced)

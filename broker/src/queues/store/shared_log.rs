@@ -98,6 +98,7 @@ impl<E: Effects> SharedLog<E> {
             let (now_ms, before) = (clock.unix_ms(), batches.len());
             let outcome = admitted.iter().try_for_each(|batch| {
                 self.partition.log.append_trusted(&batch.bytes, self.epoch, now_ms)?;
+                self.partition.traffic.note_written(batch.bytes.len());
                 self.unchecked_bytes.update(|bytes| bytes + batch.bytes.len());
                 batches = &batches[1..];
                 Ok(())

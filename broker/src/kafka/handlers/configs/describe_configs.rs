@@ -14,7 +14,9 @@ use net::protocol::describe_configs::{
 use net::protocol::{ApiKey, Encode, ErrorCode, Message, Response, Segment, Writer};
 use runtime::Effects;
 
+use super::balancer::{self, TYPE_BALANCER};
 use super::config_resources::{Resource, authorize, resource};
+use super::last_rebalance::{self, TYPE_LAST_REBALANCE};
 use super::loggers;
 use super::scheduled::{self, TYPE_SCHEDULED};
 use crate::config::{
@@ -52,7 +54,12 @@ pub async fn handle<E: Effects>(
     let mut answer = Answer { image: &image, request: &request, version, room, by_settings: BTreeMap::new() };
     for asked in request.resources.iter() {
         let described = if asked.resource_type == TYPE_SCHEDULED {
-            Box::pin(answer.scheduled(shard, context, &asked)).await
+            let page = asked.configuration_keys.and_then(|keys| keys.iter().next());
+            answer.fetched(Box::pin(scheduled::describe(shard, context, asked.resource_name, page))).await
+        } else if asked.resource_type == TYPE_LAST_REBALANCE {
+            answer.fetched(Box::pin(last_rebalance::describe(shard, context, asked.resource_name))).await
+        } else if asked.resource_type == TYPE_BALANCER {
+            answer.fetched(Box::pin(balancer::describe(shard, context))).await
         } else {
             let allowed = authorize(&Access::of(shard, context), asked.resource_type, asked.resource_name);
             allowed.and_then(|()| answer.configs_of(shard, &asked))
@@ -110,19 +117,15 @@ impl<'a> Answer<'a> {
         Ok((bytes, configs.len()))
     }
 
-    /// The same for the scheduled records of a partition.
-    async fn scheduled<E: Effects>(
+    /// The same for a resource that is not in the metadata.
+    async fn fetched(
         &mut self,
-        shard: &Rc<ShardServices<E>>,
-        context: &RequestContext,
-        asked: &DescribeConfigsResource<'a>,
+        entries: impl Future<Output = Result<Vec<DescribeConfigsResourceResult>, ControllerError>>,
     ) -> Result<(Bytes, usize), ControllerError> {
         if !self.room.is_left() {
             return Err(too_many());
         }
-        let page = asked.configuration_keys.and_then(|keys| keys.iter().next());
-        let bytes =
-            encoded(&scheduled::describe(shard, context, asked.resource_name, page).await?, self.version)?;
+        let bytes = encoded(&entries.await?, self.version)?;
         self.room.take(bytes.len());
         Ok((bytes, 0))
     }

@@ -10,6 +10,7 @@ use net::protocol::incremental_alter_configs::{
 };
 use runtime::Effects;
 
+use super::balancer::{TYPE_BALANCER, apply};
 use super::config_changes::alter;
 use super::scheduled::{TYPE_SCHEDULED, cancel};
 use crate::config::{AlterOp, Alteration};
@@ -36,6 +37,9 @@ pub async fn handle<E: Effects>(
             Ok(changes) if asked.resource_type == TYPE_SCHEDULED => {
                 let cancelled = cancel(shard, context, asked.resource_name, &changes, request.validate_only);
                 Box::pin(cancelled).await.map(|count| Some(count.to_string()))
+            }
+            Ok(changes) if asked.resource_type == TYPE_BALANCER => {
+                Box::pin(apply(shard, context, &changes, request.validate_only)).await.map(|()| None)
             }
             Ok(changes) => alter(
                 shard,

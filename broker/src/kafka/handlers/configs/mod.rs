@@ -2,11 +2,13 @@
 
 pub mod alter_client_quotas;
 pub mod alter_configs;
+mod balancer;
 pub(crate) mod config_changes;
 pub(crate) mod config_resources;
 pub mod describe_client_quotas;
 pub mod describe_configs;
 pub mod incremental_alter_configs;
+mod last_rebalance;
 pub mod list_config_resources;
 pub(crate) mod loggers;
 pub(crate) mod scheduled;

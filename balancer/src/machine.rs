@@ -1,0 +1,306 @@
+//! The balancer of one controller term. Each step reviews the moves in progress, makes a plan, and starts what the mode allows.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use model::NodeId;
+
+use crate::describe::{Situation, describe};
+use crate::layout::{Band, Layout, Measure, Standing};
+use crate::loads::Loads;
+use crate::mutant::{Mutant, planted};
+use crate::planner::{MOVES_MAX, Planned, Planner, Reason, Shift};
+use crate::running::Running;
+use crate::{Action, Cluster, Goal, Mode, Report, Settings, Status};
+
+/// Load is not balanced while more than this share of the brokers is away.
+const ABSENT_PERCENT_MAX: usize = 5;
+/// The band widens by two standard errors of a broker's traffic, but by at most this share.
+const NOISE_ALLOWANCE_MAX: f64 = 0.3;
+/// How long a suggested plan can be applied after it was last shown, at least.
+const OFFER_MS: u64 = 60_000;
+
+/// The result of a step.
+#[derive(Debug)]
+pub struct Output {
+    /// To be committed before the next step. The balancer tolerates their loss.
+    pub actions: Vec<Action>,
+    /// The bytes per second at which brokers may receive copies.
+    pub rates: BTreeMap<NodeId, u64>,
+    /// What operators see. The caller counts the completed and cancelled moves.
+    pub status: Status,
+    /// The time until the next step.
+    pub pause_ms: u64,
+}
+
+/// Why load is not balanced at present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hold {
+    Off,
+    OldBrokers,
+    /// This many brokers are down.
+    Outage(usize),
+    WarmingUp,
+    /// One of the brokers that are away.
+    Absent(usize),
+    /// This many reassignments are not the balancer's.
+    Reassignments(usize),
+}
+
+impl Hold {
+    const fn allows(self, goal: Goal) -> bool {
+        matches!((self, goal), (Self::WarmingUp | Self::Absent(_) | Self::Reassignments(_), Goal::Replace))
+    }
+}
+
+/// The state machine. Times are milliseconds of a monotonic clock.
+#[derive(Debug, Default)]
+pub struct Balancer {
+    loads: Loads,
+    running: Running,
+    imbalances: Imbalances,
+    measuring_since: Option<u64>,
+    /// Recent suggestions, the newest last: id, time and moves.
+    offers: VecDeque<(String, u64, Vec<Planned>)>,
+    /// The rest of the plan that an operator has applied.
+    applied: Vec<Planned>,
+}
+
+impl Balancer {
+    /// Take a broker's report, which arrived at `now`.
+    pub fn report(&mut self, node: NodeId, report: Report, settings: &Settings, now: u64) {
+        match report {
+            Report::Partitions { elapsed_ms, samples } => {
+                samples.into_iter().for_each(|it| self.loads.add_partition(it, elapsed_ms, settings));
+            }
+            Report::Broker(sample) => self.loads.add_broker(node, sample, now, settings),
+            Report::Progress { is_slow, remaining } => {
+                self.running.budgets.entry(node).and_modify(|it| it.adjust(is_slow, settings));
+                remaining.into_iter().for_each(|(key, bytes)| self.running.note_progress(key, bytes, now));
+            }
+        }
+    }
+
+    /// Carry out a suggested plan once. Returns `false` if it is unknown or outdated.
+    pub fn apply(&mut self, plan_id: &str) -> bool {
+        let Some((_, _, plan)) = self.offers.iter_mut().find(|(id, ..)| id == plan_id) else { return false };
+        self.applied = std::mem::take(plan);
+        self.offers.clear();
+        true
+    }
+
+    /// Decide what to do at `now`.
+    pub fn step(&mut self, cluster: &Cluster, settings: &Settings, now: u64) -> Output {
+        match settings.mode {
+            Mode::Off => *self = Self::default(),
+            Mode::Auto => self.applied.clear(),
+            Mode::Suggest => {}
+        }
+        self.loads.follow(cluster, now, settings);
+        let mut actions = self.running.review(cluster, &mut self.loads, settings, now);
+        let loads = std::mem::take(&mut self.loads);
+        let layout = Layout::new(cluster, &loads, settings, now);
+        self.measuring_since = self
+            .measuring_since
+            .or(Some(now))
+            .filter(|_| settings.mode != Mode::Off && !cluster.has_old_brokers);
+        let measured_ms = now - self.measuring_since.unwrap_or(now);
+        let hold = self.hold(&layout, measured_ms);
+        self.imbalances.observe(&layout, measured_ms);
+
+        let is_applied = !self.applied.is_empty();
+        let Planner { nodes: after, mut plan, .. } =
+            if is_applied { self.rest_of_applied(&layout, hold) } else { self.plan(&layout, hold) };
+        let is_executing = is_applied || settings.mode == Mode::Auto || planted(Mutant::AppliesSuggestions);
+        let started = if is_executing { self.running.start(&mut plan, &layout) } else { Vec::new() };
+        let is_moving =
+            !started.is_empty() || !self.running.copies.is_empty() || (is_executing && !plan.is_empty());
+        if is_applied {
+            self.applied.clone_from(&plan);
+        }
+        let plan_id = self.offer(if is_moving { &[] } else { &plan }, &layout);
+
+        let rates = self.running.rates(settings);
+        let situation = Situation {
+            layout: &layout,
+            loads: &loads,
+            after: &after,
+            plan: &plan,
+            running: &self.running,
+            rates: &rates,
+            hold,
+            is_moving,
+            outlier: self.imbalances.lasting(&layout).next(),
+            is_uneven: !self.imbalances.since.is_empty(),
+        };
+        let status = Status { plan_id, ..describe(&situation) };
+        self.loads = loads;
+        // Other moves begin their cooldown when the replicas change.
+        for election in started.iter().filter(|it| it.from == it.to) {
+            self.loads.partitions.entry(election.key).or_default().note_move(now, settings);
+        }
+        actions.extend(started.into_iter().map(Action::Start));
+        let idle_ms = settings.report_interval_ms(cluster.partitions.len());
+        let busy_ms = settings.progress_interval_ms().max(cluster.partitions.len() as u64 / 50);
+        Output { actions, rates, status, pause_ms: if is_moving { busy_ms } else { idle_ms } }
+    }
+
+    fn hold(&self, layout: &Layout<'_>, measured_ms: u64) -> Option<Hold> {
+        let Layout { cluster, settings, .. } = *layout;
+        if settings.mode == Mode::Off {
+            return Some(Hold::Off);
+        }
+        let down = layout.holders(&[Standing::Down, Standing::Gone]).len();
+        let brokers = down + cluster.brokers.iter().filter(|it| it.is_up).count();
+        let absent = layout.holders(&[Standing::Down, Standing::Draining, Standing::Unmeasured]);
+        let foreign = cluster.partitions.iter().filter(|it| it.is_moving).count() - self.running.copies.len();
+        if cluster.has_old_brokers {
+            Some(Hold::OldBrokers)
+        } else if down > 1
+            && down * 100 > brokers * settings.replace_max_percent
+            && !planted(Mutant::ReplacesInOutage)
+        {
+            Some(Hold::Outage(down))
+        } else if measured_ms < settings.short_window_ms() {
+            Some(Hold::WarmingUp)
+        } else if absent.len() * 100 > brokers * ABSENT_PERCENT_MAX {
+            Some(Hold::Absent(absent[0]))
+        } else {
+            (foreign > 0).then_some(Hold::Reassignments(foreign))
+        }
+    }
+
+    fn plan<'a>(&mut self, layout: &'a Layout<'a>, hold: Option<Hold>) -> Planner<'a> {
+        let mut planner = Planner::new(layout);
+        if hold.is_none_or(|it| it.allows(Goal::Replace)) {
+            planner.replace();
+        }
+        if hold.is_none() {
+            planner.spread_over_racks();
+            planner.relieve_disks(&self.imbalances.relieved);
+            for measure in [Measure::Traffic, Measure::Disk] {
+                planner.even_out(measure, self.imbalances.due(measure, layout));
+            }
+        }
+        self.imbalances.continue_with(if layout.settings.mode == Mode::Auto { &planner.plan } else { &[] });
+        planner
+    }
+
+    /// The moves of the applied plan that are still allowed.
+    fn rest_of_applied<'a>(&mut self, layout: &'a Layout<'a>, hold: Option<Hold>) -> Planner<'a> {
+        let (mut planner, cluster) = (Planner::new(layout), layout.cluster);
+        for planned in self.applied.drain(..) {
+            let Planned { change, source, target, .. } = &planned;
+            let found = (
+                cluster.partition_index(change.key),
+                cluster.broker_index(*source),
+                cluster.broker_index(*target),
+            );
+            let (Some(partition), Some(from), Some(to)) = found else { continue };
+            let placed = &layout.placed[partition];
+            let fits = || {
+                let is_right = if change.goal == Goal::Replace {
+                    layout.nodes[from].standing == Standing::Gone
+                } else {
+                    layout.keeps_racks(partition, from, to)
+                };
+                is_right && layout.has_space(&planner.nodes[to], placed.load.size)
+            };
+            if hold.is_none_or(|it| it.allows(change.goal))
+                && placed.partition.replicas == change.from
+                && layout.may_move(partition, change.goal)
+                && layout.nodes[to].takes_load
+                && (change.added().is_none() || fits())
+            {
+                planner.account(Shift { partition, from, to }, 1.0);
+                planner.plan.push(planned);
+            }
+        }
+        planner
+    }
+
+    /// Keep a suggested plan for a while, so that an operator applies the plan that was shown. Returns its id.
+    fn offer(&mut self, plan: &[Planned], layout: &Layout<'_>) -> Option<String> {
+        if plan.is_empty() {
+            self.offers.clear();
+            return None;
+        }
+        let mut hasher = DefaultHasher::new();
+        plan.iter().for_each(|it| (it.change.key, &it.change.to).hash(&mut hasher));
+        let id = format!("{:012x}", hasher.finish() >> 16);
+        self.offers.retain(|(other, at, _)| {
+            *other != id && layout.now - at < OFFER_MS.max(layout.settings.window_ms)
+        });
+        self.offers.push_back((id.clone(), layout.now, plan.to_vec()));
+        while self.offers.iter().map(|(_, _, plan)| plan.len()).sum::<usize>() > 3 * MOVES_MAX {
+            self.offers.pop_front();
+        }
+        Some(id)
+    }
+}
+
+/// The brokers whose load calls for moves.
+#[derive(Debug, Default)]
+struct Imbalances {
+    /// Since when each has been outside the band without interruption.
+    since: BTreeMap<(Measure, NodeId), u64>,
+    /// Those that are on their way to the inner band.
+    unfinished: BTreeSet<(Measure, NodeId)>,
+    /// Those whose disks are on their way from the limit to the target.
+    relieved: BTreeSet<NodeId>,
+}
+
+impl Imbalances {
+    fn continue_with(&mut self, plan: &[Planned]) {
+        (self.unfinished, self.relieved) = Default::default();
+        for planned in plan {
+            match planned.reason {
+                Reason::Uneven(measure, _) => self.unfinished.insert((measure, planned.subject)),
+                Reason::DiskFull(_) => self.relieved.insert(planned.subject),
+                Reason::Gone | Reason::SharesRack => continue,
+            };
+        }
+    }
+
+    fn observe(&mut self, layout: &Layout<'_>, measured_ms: u64) {
+        // An average of few samples is less certain, so a new controller starts with a wider band.
+        let doubt = (layout.settings.window_ms as f64 / measured_ms.max(1) as f64).sqrt().clamp(1.0, 2.0);
+        let (before, recent_mean) = (std::mem::take(&mut self.since), layout.mean(|it| it.recent_traffic));
+        for measure in [Measure::Traffic, Measure::Disk] {
+            let Some(band) = measure.band(layout) else { continue };
+            for (at, node) in layout.nodes.iter().enumerate() {
+                let noise = if measure == Measure::Traffic {
+                    2.0 * node.traffic_variance.sqrt() / band.mean
+                } else {
+                    0.0
+                };
+                let width = band.width * doubt + noise.min(band.width * NOISE_ALLOWANCE_MAX);
+                let side = Band { width, ..band }.side(measure.level(node));
+                // The long average still shows a burst that has ended.
+                let is_current = measure == Measure::Disk
+                    || Band { mean: recent_mean, ..band.inner() }.side(node.recent_traffic) == side;
+                if is_current
+                    && ((side.is_gt() && node.standing.serves()) || (side.is_lt() && node.takes_load))
+                {
+                    let key = (measure, layout.id(at));
+                    self.since.insert(key, before.get(&key).copied().unwrap_or(layout.now));
+                }
+            }
+        }
+    }
+
+    fn lasting(&self, layout: &Layout<'_>) -> impl Iterator<Item = (Measure, NodeId)> {
+        let has_lasted = |since: u64| {
+            layout.now - since >= layout.settings.short_window_ms() || planted(Mutant::FollowsNoise)
+        };
+        self.since.iter().filter(move |(_, since)| has_lasted(**since)).map(|(key, _)| *key)
+    }
+
+    fn due(&self, measure: Measure, layout: &Layout<'_>) -> Vec<usize> {
+        let all = BTreeSet::from_iter(self.lasting(layout).chain(self.unfinished.iter().copied()));
+        all.into_iter()
+            .filter(|(of, _)| *of == measure)
+            .filter_map(|(_, id)| layout.cluster.broker_index(id))
+            .collect()
+    }
+}
