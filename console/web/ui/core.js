@@ -1,0 +1,68 @@
+// Templates, and state that several components share.
+import { useLayoutEffect, useState } from "../vendor/hooks.js";
+import htm from "../vendor/htm.js";
+import { h } from "../vendor/preact.js";
+
+/** @typedef {import("../vendor/preact.js").ComponentChildren} Content */
+/** @typedef {"ok" | "warn" | "bad" | "info"} Tone */
+
+export const html = htm.bind(h);
+
+/** Joins the class names that are set. @param {unknown[]} names */
+export const classes = (...names) => names.filter(Boolean).join(" ");
+
+/** @param {URL} url */
+export function stylesheet(url) {
+  document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: url.href }));
+}
+
+/** A value with subscribers. @template T */
+export class Store {
+  /** @type {Set<() => void>} */
+  #listeners = new Set();
+
+  /** @param {T} value */
+  constructor(value) {
+    this.value = value;
+  }
+
+  /** @param {T} value */
+  set(value) {
+    if (value === this.value) return;
+    this.value = value;
+    for (const listener of [...this.#listeners]) listener();
+  }
+
+  /** Returns a function that unsubscribes. @param {() => void} listener */
+  subscribe(listener) {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+}
+
+/** @template T @param {Store<T>} store */
+export function useStore(store) {
+  const [, setSeen] = useState(store.value);
+  useLayoutEffect(() => {
+    setSeen(store.value);
+    return store.subscribe(() => setSeen(store.value));
+  }, [store]);
+  return store.value;
+}
+
+/** @param {string} key @param {string} fallback */
+function preference(key, fallback) {
+  const store = new Store(fallback);
+  try {
+    store.set(localStorage.getItem(key) ?? fallback);
+    store.subscribe(() => localStorage.setItem(key, store.value));
+  } catch {
+    // The browser blocks storage, so the choice lasts until the page closes.
+  }
+  return store;
+}
+
+export const DEFAULT_REFRESH_MS = 5000;
+export const theme = preference("millrace.theme", "system");
+/** Milliseconds between polls, or 0 to pause. */
+export const refreshInterval = preference("millrace.refresh", String(DEFAULT_REFRESH_MS));
