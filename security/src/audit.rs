@@ -2,10 +2,13 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::ops::ControlFlow;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use crate::audit_reader::{self, AuditPosition};
 
 /// Lines that do not fit while the file is slow or unwritable are counted, and the count is written in their place.
 const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -59,6 +62,19 @@ impl AuditLog {
     pub fn flush(&self) {
         let is_busy = |queue: &mut Queue| queue.is_writing || !queue.lines.is_empty();
         drop(self.changed.wait_timeout_while(self.lock(), FLUSH_TIMEOUT, is_busy));
+    }
+
+    /// Pass the lines before a position, or before the end, to `each`, newest first and each with the position after it. Stops when
+    /// `each` breaks or after 4 MiB, and returns where to continue. It blocks.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has been rotated since `before` was returned.
+    pub fn read_back(
+        &self,
+        before: Option<AuditPosition>,
+        each: impl FnMut(AuditPosition, &str) -> ControlFlow<()>,
+    ) -> io::Result<AuditPosition> {
+        audit_reader::read_back(&self.path, before, each)
     }
 
     fn write_forever(&self, on_error: impl Fn(io::Error)) {

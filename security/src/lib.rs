@@ -5,6 +5,7 @@
 
 pub mod acl;
 mod audit;
+mod audit_reader;
 mod authority;
 mod endpoint;
 mod one_step;
@@ -16,6 +17,7 @@ pub mod sasl;
 pub mod tls;
 
 pub use audit::AuditLog;
+pub use audit_reader::AuditPosition;
 pub use authority::{Authority, Issued};
 pub use endpoint::{ClientSecurity, SecurityProtocol, ServerSecurity};
 pub use one_step::{ConfiguredUser, Proof};

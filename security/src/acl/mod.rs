@@ -7,6 +7,7 @@ mod filter;
 mod index;
 mod mqtt;
 mod queues;
+mod rule;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -16,6 +17,7 @@ pub use filter::{AclFilter, NameMatch};
 pub use index::{AclId, Acls};
 pub use mqtt::{MQTT_PREFIX, mqtt_filter_problem};
 pub use queues::{QueueResource, revocation};
+pub use rule::{Kind, Resource, Rule, parse_operation, parse_user};
 
 use crate::Principal;
 

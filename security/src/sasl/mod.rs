@@ -15,6 +15,7 @@ mod server;
 use std::fmt;
 
 pub use client::{ClientLogin, SaslClient};
+pub use oauth::{http_agent, signed_claims};
 pub use scram::{ITERATIONS, ScramCredential, ScramHash, ScramUsers};
 pub use server::{INVALID_TOKEN, LoginFailure, SaslServer, ServerLogin, Step};
 

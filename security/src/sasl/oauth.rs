@@ -111,6 +111,28 @@ impl TokenValidator {
     }
 }
 
+/// An HTTP client for requests to an issuer. With `is_https`, it trusts the system's CAs and refuses plain HTTP.
+///
+/// # Errors
+/// The CA certificates cannot be read.
+pub fn http_agent(is_https: bool, timeout: Duration) -> Result<ureq::Agent, Error> {
+    let trusted = if is_https { tls::trusted_by_system()? } else { Vec::new() };
+    let roots = trusted.iter().map(|der| Certificate::from_der(der).to_owned());
+    let tls = TlsConfig::builder()
+        .root_certs(roots.into())
+        .unversioned_rustls_crypto_provider(tls::provider(&Properties::default())?);
+    let config = ureq::Agent::config_builder().tls_config(tls.build()).https_only(is_https).proxy(None);
+    Ok(config.timeout_global(Some(timeout)).build().new_agent())
+}
+
+/// The claims of a JSON Web Token, which the caller must still check.
+///
+/// # Errors
+/// No key in the JSON `key_set` has signed the token.
+pub fn signed_claims(key_set: &[u8], token: &str) -> Result<serde_json::Value, &'static str> {
+    KeySet::parse(key_set)?.verify(token)
+}
+
 fn fetch(url: &str) -> Result<KeySet, Error> {
     let content = match url.strip_prefix("file:") {
         Some(path) => {
@@ -121,14 +143,7 @@ fn fetch(url: &str) -> Result<KeySet, Error> {
         }
         None => {
             let is_https = url.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"));
-            let trusted = if is_https { tls::trusted_by_system()? } else { Vec::new() };
-            let roots = trusted.iter().map(|der| Certificate::from_der(der).to_owned());
-            let tls = TlsConfig::builder()
-                .root_certs(roots.into())
-                .unversioned_rustls_crypto_provider(tls::provider(&Properties::default())?);
-            let config =
-                ureq::Agent::config_builder().tls_config(tls.build()).https_only(is_https).proxy(None);
-            let response = config.timeout_global(Some(FETCH_TIMEOUT)).build().new_agent().get(url).call();
+            let response = http_agent(is_https, FETCH_TIMEOUT)?.get(url).call();
             let body = response.and_then(|mut response| {
                 response.body_mut().with_config().limit(KEY_SET_BYTES_MAX).read_to_vec()
             });

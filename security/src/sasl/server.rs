@@ -132,6 +132,11 @@ impl SaslServer {
         self.tokens.as_ref().map_or(Ok(()), TokenValidator::refresh)
     }
 
+    /// The names of the PLAIN users.
+    pub fn plain_users(&self) -> impl Iterator<Item = &str> {
+        self.plain_passwords.keys().map(String::as_str)
+    }
+
     /// The enabled mechanisms.
     #[must_use]
     pub fn mechanisms(&self) -> &[Mechanism] {

@@ -1,8 +1,53 @@
 //! What is read from a certificate: its dates, and its subject as Java writes it.
 
-use x509_parser::prelude::{ASN1Time, AttributeTypeAndValue, FromDer, X509Certificate};
+use std::net::IpAddr;
+
+use ring::digest::{SHA256, digest};
+use x509_parser::prelude::{
+    ASN1Time, AttributeTypeAndValue, FromDer, GeneralName, X509Certificate, X509Name,
+};
 
 use crate::Error;
+
+/// The public facts of a certificate that a listener uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CertificateInfo {
+    /// `server` for the listener's own, `chain` for its issuers, or `trusted` for one in the trust store.
+    pub role: &'static str,
+    /// Its subject.
+    pub subject: String,
+    /// Its issuer.
+    pub issuer: String,
+    /// The host names and addresses that it is valid for.
+    pub hosts: Vec<String>,
+    /// The start and end of its validity, in seconds since 1970.
+    pub valid_unix_s: (i64, i64),
+    /// Its SHA-256 fingerprint, as OpenSSL prints it.
+    pub fingerprint: String,
+}
+
+pub(super) fn info(der: &[u8], role: &'static str) -> Option<CertificateInfo> {
+    let parsed = parse(der).ok()?;
+    let names = parsed.subject_alternative_name().ok().flatten();
+    let hosts = names.iter().flat_map(|it| &it.value.general_names).filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok().map(|it| it.to_string())
+        }
+        _ => None,
+    });
+    Some(CertificateInfo {
+        role,
+        subject: subject(&parsed),
+        issuer: distinguished(parsed.issuer()),
+        hosts: hosts.collect(),
+        valid_unix_s: (parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp()),
+        fingerprint: Vec::from_iter(digest(&SHA256, der).as_ref().iter().map(|byte| format!("{byte:02X}")))
+            .join(":"),
+    })
+}
 
 pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
     X509Certificate::from_der(der)
@@ -23,8 +68,11 @@ pub(super) fn check_dates(certificate: &X509Certificate<'_>) -> Result<(), Error
 
 /// The subject in the form of RFC 2253, which Kafka's principals and ACLs use.
 pub(super) fn subject(certificate: &X509Certificate<'_>) -> String {
-    let names =
-        certificate.subject().iter().map(|name| name.iter().map(attribute).collect::<Vec<_>>().join("+"));
+    distinguished(certificate.subject())
+}
+
+fn distinguished(whole: &X509Name<'_>) -> String {
+    let names = whole.iter().map(|name| name.iter().map(attribute).collect::<Vec<_>>().join("+"));
     let mut names: Vec<String> = names.collect();
     names.reverse();
     names.join(",")

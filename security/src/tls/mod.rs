@@ -22,6 +22,7 @@ use rustls::{
     version,
 };
 
+pub use self::certificate::CertificateInfo;
 use self::mapping::MappingRules;
 use self::reloading::Reloading;
 pub(crate) use self::stores::trusted_by_system;
@@ -40,6 +41,7 @@ struct Served {
     config: Arc<ServerConfig>,
     without_p384: Arc<ServerConfig>,
     expires_unix_s: i64,
+    certificates: Arc<[CertificateInfo]>,
 }
 
 impl TlsServer {
@@ -112,6 +114,12 @@ impl TlsServer {
         self.current.get().expires_unix_s
     }
 
+    /// The listener's chain and trust store, as last loaded.
+    #[must_use]
+    pub fn certificates(&self) -> Arc<[CertificateInfo]> {
+        self.current.get().certificates
+    }
+
     /// Whether `ssl.client.auth` is `required`.
     #[must_use]
     pub const fn requires_certificates(&self) -> bool {
@@ -135,6 +143,11 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
         Error("TLS needs a certificate: set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".to_owned())
     };
     let (key, expires_unix_s) = stores::own_key(properties, &provider)?.ok_or_else(missing)?;
+    // Without client authentication, an unusable trust store does not stop the listener.
+    let trusted = stores::trusted(properties);
+    let chain = key.cert.iter().enumerate().map(|(at, der)| (der, if at == 0 { "server" } else { "chain" }));
+    let all = chain.chain(trusted.iter().flatten().flatten().map(|der| (der, "trusted")));
+    let certificates = all.filter_map(|(der, role)| certificate::info(der, role)).collect();
     let verifier: Arc<dyn ClientCertVerifier> = match client_auth(properties)? {
         Some(is_required) => {
             let missing = || {
@@ -143,7 +156,7 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
                     "set ssl.truststore.location or ssl.truststore.certificates to say whom to trust",
                 )
             };
-            let trusted = stores::trusted(properties)?.ok_or_else(missing)?;
+            let trusted = trusted?.ok_or_else(missing)?;
             Arc::new(ClientVerifier::new(trusted, is_required && enforces, Arc::clone(&provider)))
         }
         None => Arc::new(NoClientAuth),
@@ -162,7 +175,12 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
     };
     let mut narrowed = CryptoProvider::clone(&provider);
     narrowed.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
-    Ok(Served { config: build(provider)?, without_p384: build(Arc::new(narrowed))?, expires_unix_s })
+    Ok(Served {
+        config: build(provider)?,
+        without_p384: build(Arc::new(narrowed))?,
+        expires_unix_s,
+        certificates,
+    })
 }
 
 /// The client's first choice among our key exchange groups, if `received` has its whole hello.
