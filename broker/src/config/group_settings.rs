@@ -1,11 +1,18 @@
 //! The settings of one group: its own, or else the broker's.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::definition::Scope;
 use super::{BrokerConfig, ConfigError, ConfigErrorKind, Definitions, Settings, read, value};
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const STANDBYS: &str = "streams.num.standby.replicas";
+const TAGS: &str = "streams.rack.aware.assignment.tags";
+
+/// Kafka Streams allows a client 5 tags.
+const TAGS_MAX: usize = 16;
+const TAG_BYTES_MAX: usize = 1_024;
 
 /// What counts for one group.
 #[derive(Debug)]
@@ -88,6 +95,46 @@ impl GroupSettings<'_> {
         }
     }
 
+    /// The settings of a streams group.
+    pub(crate) fn streams(&self) -> streams::Settings {
+        let broker = read::Reader { layers: &self.broker.layers };
+        let inherited = || broker.list("group.streams.rack.aware.assignment.tags");
+        let mut tags = self.own.get(TAGS).map_or_else(inherited, |own| value::list(own));
+        // Earlier releases stored these settings without checking them.
+        tags.retain(|tag| tag.len() <= TAG_BYTES_MAX);
+        tags.truncate(TAGS_MAX);
+        streams::Settings {
+            heartbeat_interval_ms: self.number("streams.heartbeat.interval.ms"),
+            session_timeout_ms: self.number("streams.session.timeout.ms"),
+            assignment_interval_ms: self.number("streams.assignment.interval.ms"),
+            initial_delay_ms: self.number("streams.initial.rebalance.delay.ms"),
+            standbys: self.number(STANDBYS).min(self.standbys_max()) as usize,
+            tags,
+            members_max: broker.usize("group.streams.max.size"),
+            keeps_descriptions: self.broker.keeps_topology_descriptions(),
+        }
+    }
+
+    fn standbys_max(&self) -> u32 {
+        read::Reader { layers: &self.broker.layers }.u32("group.streams.max.standby.replicas")
+    }
+
+    fn check_streams(&self) -> Result<(), String> {
+        let max = self.standbys_max();
+        if self.own.contains_key(STANDBYS) && self.number(STANDBYS) > max {
+            return Err(format!("{STANDBYS} must be at most {max} (group.streams.max.standby.replicas)"));
+        }
+        let tags = self.own.get(TAGS).map(|own| value::list(own)).unwrap_or_default();
+        let usable: BTreeSet<_> =
+            tags.iter().filter(|tag| (1..=TAG_BYTES_MAX).contains(&tag.len())).collect();
+        if usable.len().min(TAGS_MAX) < tags.len() {
+            return Err(format!(
+                "{TAGS} must have at most {TAGS_MAX} different keys, each of 1 to {TAG_BYTES_MAX} bytes"
+            ));
+        }
+        Ok(())
+    }
+
     /// Check the group's own settings against the broker's bounds, and against each other.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let refuse = |message| Err(ConfigError::new(ConfigErrorKind::InvalidValue, message));
@@ -109,13 +156,14 @@ impl GroupSettings<'_> {
         if self.dead_letter_topic().is_some_and(|name| name.starts_with("__")) {
             return refuse(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
         }
-        for kind in ["consumer", "share"] {
+        for kind in ["consumer", "share", "streams"] {
             let (session, heartbeat) =
                 (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
             if self.number(&session) <= self.number(&heartbeat) {
                 return refuse(format!("{session} must be greater than {heartbeat}"));
             }
         }
+        self.check_streams().or_else(refuse)?;
         match self.offset_reset() {
             Some(_) => Ok(()),
             None => refuse(
@@ -126,6 +174,13 @@ impl GroupSettings<'_> {
 }
 
 impl BrokerConfig {
+    pub(crate) fn keeps_topology_descriptions(&self) -> bool {
+        let reader = read::Reader { layers: &self.layers };
+        reader
+            .optional_text("group.streams.topology.description.plugin.class")
+            .is_some_and(|it| !it.is_empty())
+    }
+
     pub(crate) fn share_stores_enable(&self) -> bool {
         read::Reader { layers: &self.layers }.boolean("millrace.share.stores.enable")
     }

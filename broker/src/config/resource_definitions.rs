@@ -2,7 +2,7 @@
 
 use super::definition::Rule::{AtLeast, Between, OneOf};
 use super::definition::ValueType::{self, Boolean, Int, List, String};
-use super::definition::{Definition, Reason, Scope, same};
+use super::definition::{Definition, Scope, same};
 
 #[rustfmt::skip]
 pub(super) const CLIENT_METRICS: &[Definition] = &[
@@ -30,13 +30,13 @@ pub(super) const GROUP: &[Definition] = &[
     group("share.record.lock.duration.ms", Int, "30000", "Share groups: how long a member has to acknowledge a record.").rule(AtLeast(1000)).from(&[same("group.share.record.lock.duration.ms")]),
     group("share.renew.acknowledge.enable", Boolean, "true", "Share groups: whether members may renew their locks."),
     group("share.session.timeout.ms", Int, "45000", "Share groups: time without a heartbeat after which a member is removed.").rule(AtLeast(1)).from(&[same("group.share.session.timeout.ms")]),
-    group("streams.assignment.interval.ms", Int, "1000", "").stored(Reason::OtherGroups).rule(AtLeast(0)).from(&[same("group.streams.assignment.interval.ms")]),
-    group("streams.assignor.name", String, "sticky", "").stored(Reason::OtherGroups),
-    group("streams.heartbeat.interval.ms", Int, "5000", "").stored(Reason::OtherGroups).rule(AtLeast(1)).from(&[same("group.streams.heartbeat.interval.ms")]),
-    group("streams.initial.rebalance.delay.ms", Int, "3000", "").stored(Reason::OtherGroups).rule(AtLeast(0)).from(&[same("group.streams.initial.rebalance.delay.ms")]),
-    group("streams.num.standby.replicas", Int, "0", "").stored(Reason::OtherGroups).rule(AtLeast(0)).from(&[same("group.streams.num.standby.replicas")]),
-    group("streams.rack.aware.assignment.tags", List, "", "").stored(Reason::OtherGroups),
-    group("streams.session.timeout.ms", Int, "45000", "").stored(Reason::OtherGroups).rule(AtLeast(1)).from(&[same("group.streams.session.timeout.ms")]),
+    group("streams.assignment.interval.ms", Int, "1000", "Streams groups: minimum time between two assignments.").rule(AtLeast(0)).from(&[same("group.streams.assignment.interval.ms")]),
+    group("streams.assignor.name", String, "sticky", "Streams groups: the task assignor. Only sticky exists.").rule(OneOf(&["sticky"])),
+    group("streams.heartbeat.interval.ms", Int, "5000", "Streams groups: how often members send a heartbeat.").rule(AtLeast(1)).from(&[same("group.streams.heartbeat.interval.ms")]),
+    group("streams.initial.rebalance.delay.ms", Int, "3000", "Streams groups: how long an empty group waits for more members before it assigns tasks.").rule(AtLeast(0)).from(&[same("group.streams.initial.rebalance.delay.ms")]),
+    group("streams.num.standby.replicas", Int, "0", "Streams groups: the number of standbys of each stateful task.").rule(AtLeast(0)).from(&[same("group.streams.num.standby.replicas")]),
+    group("streams.rack.aware.assignment.tags", List, "", "Streams groups: the client tags in which the copies of a task should differ.").from(&[same("group.streams.rack.aware.assignment.tags")]),
+    group("streams.session.timeout.ms", Int, "45000", "Streams groups: time without a heartbeat after which a member is removed.").rule(AtLeast(1)).from(&[same("group.streams.session.timeout.ms")]),
 ];
 
 const fn subscription(

@@ -53,6 +53,7 @@ const fn limits(key: ApiKey) -> Limits {
         ApiKey::CreateAcls | ApiKey::AlterUserScramCredentials => (10_000, 1024),
         ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupDescribe
+        | ApiKey::StreamsGroupDescribe
         | ApiKey::DescribeShareGroupOffsets
         | ApiKey::AlterShareGroupOffsets => (10_000, 1024),
         // Topics, partitions, and single records that are acknowledged.
@@ -60,6 +61,8 @@ const fn limits(key: ApiKey) -> Limits {
         | ApiKey::ShareGroupHeartbeat
         | ApiKey::ShareFetch
         | ApiKey::ShareAcknowledge => (100_000, 256),
+        // Tasks, and the names in a topology.
+        ApiKey::StreamsGroupHeartbeat | ApiKey::StreamsGroupTopologyDescriptionUpdate => (100_000, 256),
         // Without their settings, which the handler bounds.
         ApiKey::DescribeConfigs => (30_000, 512),
         ApiKey::JoinGroup => (1_000, 0),
@@ -83,6 +86,7 @@ const fn writes(key: ApiKey) -> bool {
             | ApiKey::WriteTxnMarkers
             | ApiKey::ConsumerGroupHeartbeat
             | ApiKey::ShareGroupHeartbeat
+            | ApiKey::StreamsGroupHeartbeat
             | ApiKey::ShareFetch
             | ApiKey::ShareAcknowledge
             | ApiKey::AlterShareGroupOffsets

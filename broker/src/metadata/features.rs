@@ -2,8 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use super::MetadataImage;
+use model::NodeId;
+
 use super::decide::FeatureUpdate;
+use super::{BrokerImage, MetadataImage};
 
 /// Something that has levels.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub struct Feature {
     pub can_downgrade: bool,
 }
 
-/// In the order of their names.
+/// The features of release 0.1.0, in the order of their names.
 pub static FEATURES: [Feature; 7] = [
     Feature { name: "eligible.leader.replicas.version", supported: 1..=1, default: 1, can_downgrade: false },
     Feature { name: "group.version", supported: 0..=1, default: 1, can_downgrade: true },
@@ -26,11 +28,21 @@ pub static FEATURES: [Feature; 7] = [
     // From Kafka's 3.3-IV3 to 4.4-IV2.
     Feature { name: "metadata.version", supported: 7..=33, default: 33, can_downgrade: false },
     // Records and fields of our own: docs/internals/replication.md.
-    Feature { name: MILLRACE_VERSION, supported: 1..=BRIDGES_LEVEL, default: 1, can_downgrade: false },
+    Feature { name: MILLRACE_VERSION, supported: 1..=MIXED_GROUPS_LEVEL, default: 1, can_downgrade: false },
     Feature { name: SHARE_VERSION, supported: 0..=DEAD_LETTERS_LEVEL, default: 1, can_downgrade: true },
     // At 2 clients that can add partitions by writing to them, and have an epoch for each transaction (KIP-890).
     Feature { name: "transaction.version", supported: 0..=2, default: 2, can_downgrade: true },
 ];
+
+/// Separate from [`FEATURES`], whose length is part of its public type.
+static STREAMS: Feature =
+    Feature { name: "streams.version", supported: 0..=1, default: 1, can_downgrade: true };
+
+/// Every feature, in the order of their names.
+pub(crate) fn all_features() -> impl Iterator<Item = &'static Feature> {
+    let (before, after) = FEATURES.split_at(FEATURES.partition_point(|it| it.name < STREAMS.name));
+    before.iter().chain([&STREAMS]).chain(after)
+}
 
 pub(super) const MILLRACE_VERSION: &str = "millrace.version";
 
@@ -38,7 +50,10 @@ pub(super) const MILLRACE_VERSION: &str = "millrace.version";
 pub(super) const QUEUES_LEVEL: i16 = 2;
 
 /// The level of [`MILLRACE_VERSION`] for share groups in queue stores, schedule topics, bridges and MQTT.
-pub(super) const BRIDGES_LEVEL: i16 = 3;
+pub(crate) const BRIDGES_LEVEL: i16 = 3;
+
+/// The level of [`MILLRACE_VERSION`] for streams groups, and for consumer groups with classic members.
+pub(crate) const MIXED_GROUPS_LEVEL: i16 = 4;
 
 const SHARE_VERSION: &str = "share.version";
 
@@ -48,7 +63,17 @@ const DEAD_LETTERS_LEVEL: i16 = 2;
 impl MetadataImage {
     /// Whether the cluster has [`BRIDGES_LEVEL`].
     pub(crate) fn has_bridges(&self) -> bool {
-        self.recorded_level(MILLRACE_VERSION) >= Some(BRIDGES_LEVEL)
+        self.has_level(BRIDGES_LEVEL)
+    }
+
+    /// Whether the cluster has this level of [`MILLRACE_VERSION`], which must be 3 or higher.
+    pub(crate) fn has_level(&self, level: i16) -> bool {
+        self.recorded_level(MILLRACE_VERSION) >= Some(level)
+    }
+
+    /// Whether `streams.version` enables streams groups.
+    pub(crate) fn has_streams_groups(&self) -> bool {
+        self.level_of(&STREAMS) > 0
     }
 
     /// Whether share groups write to their dead-letter topics.
@@ -58,20 +83,38 @@ impl MetadataImage {
 
     /// The level that a feature has unless an operator sets it.
     pub(super) fn default_level(&self, feature: &Feature) -> i16 {
-        if feature.name == SHARE_VERSION && self.has_bridges() { DEAD_LETTERS_LEVEL } else { feature.default }
+        match feature.name {
+            SHARE_VERSION if self.has_bridges() => DEAD_LETTERS_LEVEL,
+            name if name == STREAMS.name && !self.supports_level(MIXED_GROUPS_LEVEL) => 0,
+            _ => feature.default,
+        }
     }
 
-    /// Whether every registered broker supports [`BRIDGES_LEVEL`]. One that has always been alone lists no features.
+    /// Whether every registered broker supports [`BRIDGES_LEVEL`].
     pub(crate) fn supports_bridges(&self) -> bool {
-        let mut features = self.brokers().flat_map(|broker| &broker.features);
-        features.all(|it| it.name != MILLRACE_VERSION || it.max >= BRIDGES_LEVEL)
+        self.supports_level(BRIDGES_LEVEL)
+    }
+
+    /// Whether every registered broker supports this level of [`MILLRACE_VERSION`].
+    pub(crate) fn supports_level(&self, level: i16) -> bool {
+        self.has_level(level) || self.brokers().all(|broker| supports(broker, level))
+    }
+
+    /// Whether a broker is registered and supports this level of [`MILLRACE_VERSION`].
+    pub(crate) fn broker_supports_level(&self, node: NodeId, level: i16) -> bool {
+        self.broker(node).is_some_and(|broker| supports(broker, level))
     }
 }
 
+/// A broker that has always been alone lists no features.
+fn supports(broker: &BrokerImage, level: i16) -> bool {
+    broker.features.iter().all(|it| it.name != MILLRACE_VERSION || it.max >= level)
+}
+
 impl FeatureUpdate {
-    /// The upgrade to [`BRIDGES_LEVEL`].
-    pub(crate) fn bridges() -> Self {
-        Self { name: MILLRACE_VERSION.to_owned(), level: BRIDGES_LEVEL, allows_downgrade: false }
+    /// The upgrade of [`MILLRACE_VERSION`] to a level.
+    pub(crate) fn to_level(level: i16) -> Self {
+        Self { name: MILLRACE_VERSION.to_owned(), level, allows_downgrade: false }
     }
 }
 
@@ -93,7 +136,7 @@ mod tests {
 
     #[test]
     fn kafka_sees_only_its_own_features_enabled() {
-        for feature in &FEATURES {
+        for feature in all_features() {
             let (name, level) = to_stored(feature.name, 2);
             assert_eq!(level == 0, feature.name == MILLRACE_VERSION);
             assert_eq!(from_stored(name, level), (feature.name.to_owned(), 2));

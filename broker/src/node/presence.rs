@@ -21,7 +21,7 @@ use crate::config::millis;
 use crate::controller::Controller;
 use crate::lanes::{Registered, follow};
 use crate::metadata::decide::CHANGED_AT_ONCE;
-use crate::metadata::{BrokerImage, FEATURES};
+use crate::metadata::{BrokerImage, all_features};
 use crate::node::address::make_known;
 use crate::node::cordon;
 use crate::node::disk_watch::watch_disks;
@@ -172,8 +172,7 @@ async fn register<E: Effects>(
         directories: services.logs.dirs().working().map(|dir| dir.directory_id()).collect(),
         endpoints: endpoints.collect(),
         rack: config.rack().map(str::to_owned),
-        features: FEATURES
-            .iter()
+        features: all_features()
             .map(|it| (it.name.to_owned(), *it.supported.start(), *it.supported.end()))
             .chain(cordon::cordoned_directories(services).into_iter().map(BrokerImage::cordon_as_feature))
             .collect(),

@@ -6,8 +6,8 @@ use std::time::Duration;
 use model::ErrorCode;
 use runtime::{Clock, Effects};
 
-use crate::metadata::ControllerError;
 use crate::metadata::decide::{FeatureUpdate, UpdateFeatures};
+use crate::metadata::{BRIDGES_LEVEL, ControllerError};
 use crate::shard::controller_requests::upgrade_elsewhere;
 use crate::shard::services::ShardServices;
 
@@ -18,13 +18,21 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// A broker is too old, or there is no controller. The message is meant for the client.
 pub(crate) async fn ensure_bridges<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ControllerError> {
-    if shard.image().has_bridges() { Ok(()) } else { Box::pin(raise(shard)).await }
+    ensure_level(shard, BRIDGES_LEVEL).await
 }
 
-async fn raise<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ControllerError> {
-    let (update, clock) = (FeatureUpdate::bridges(), shard.effects.clock());
+/// Like [`ensure_bridges`], for any level from 3 on.
+pub(crate) async fn ensure_level<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    level: i16,
+) -> Result<(), ControllerError> {
+    if shard.image().has_level(level) { Ok(()) } else { Box::pin(raise(shard, level)).await }
+}
+
+async fn raise<E: Effects>(shard: &Rc<ShardServices<E>>, level: i16) -> Result<(), ControllerError> {
+    let (update, clock) = (FeatureUpdate::to_level(level), shard.effects.clock());
     let too_old = || update.refused("a broker or controller runs an older release");
-    if !shard.image().supports_bridges() {
+    if !shard.image().supports_level(level) {
         return Err(too_old());
     }
     let raised = match upgrade_elsewhere(shard, &update.name, update.level).await {
@@ -39,7 +47,7 @@ async fn raise<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), Controlle
     };
     raised.map_err(|error| if error.code == ErrorCode::InvalidUpdateVersion { too_old() } else { error })?;
     let deadline = clock.now() + TIMEOUT;
-    while !shard.image().has_bridges() {
+    while !shard.image().has_level(level) {
         let changed = clock.finish_by(deadline, Box::pin(shard.current.image_changed())).await;
         changed.ok_or_else(ControllerError::timed_out)?;
     }

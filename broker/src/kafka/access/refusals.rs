@@ -74,6 +74,7 @@ checked_by_handler! {
     sasl_authenticate::SaslAuthenticateRequest,
     sasl_handshake::SaslHandshakeRequest,
     share_group_describe::ShareGroupDescribeRequest,
+    streams_group_describe::StreamsGroupDescribeRequest,
 }
 
 refused! {
@@ -101,6 +102,14 @@ refused! {
         access.group(it.group_id).and_then(|()| access.subscription(it.subscribed_topic_names)) => { error_code: code }
     share_group_heartbeat::ShareGroupHeartbeatRequest<'a>:
         access.group(it.group_id).and_then(|()| access.subscription(it.subscribed_topic_names)) => { error_code: code }
+    streams_group_heartbeat::StreamsGroupHeartbeatRequest<'a>:
+        access.group(it.group_id).and_then(|()| access.topology(it.topology.as_ref())) => {
+        error_code: code,
+        error_message: message,
+        status: Some(Vec::new()),
+    }
+    streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest<'a>:
+        access.group(it.group_id) => { error_code: code, error_message: message }
     // The handlers refuse a request without a group.
     share_fetch::ShareFetchRequest<'a>: it.group_id.map_or(Ok(()), |id| access.group(id)) => { error_code: code }
     share_acknowledge::ShareAcknowledgeRequest<'a>: it.group_id.map_or(Ok(()), |id| access.group(id)) => { error_code: code }
@@ -233,6 +242,14 @@ refused! {
 }
 
 impl<E: Effects> Access<'_, E> {
+    /// Check the topics of a Kafka Streams topology.
+    fn topology(
+        &self,
+        topology: Option<&wire::streams_group_heartbeat::Topology<'_>>,
+    ) -> Result<(), ErrorCode> {
+        topology.into_iter().flat_map(streams::topics_of).try_for_each(|name| self.topic(name))
+    }
+
     /// Check the topics that a member subscribes to by name.
     fn subscription(&self, names: Option<wire::Array<'_, &str>>) -> Result<(), ErrorCode> {
         names.iter().flat_map(wire::Array::iter).try_for_each(|name| self.topic(name))

@@ -33,6 +33,9 @@ pub(super) const fn needs(api: ApiKey) -> Option<&'static [(ResourceType, Operat
 
         Api::JoinGroup | Api::SyncGroup | Api::Heartbeat | Api::LeaveGroup => &[(Group, Read)],
         Api::ConsumerGroupHeartbeat | Api::ShareGroupHeartbeat => &[(Group, Read), (Topic, Describe)],
+        // Creating the internal topics needs what CreateTopics needs.
+        Api::StreamsGroupHeartbeat => &[(Group, Read), (Topic, Describe)],
+        Api::StreamsGroupTopologyDescriptionUpdate => &[(Group, Read)],
         Api::OffsetCommit | Api::ShareFetch | Api::ShareAcknowledge | Api::AlterShareGroupOffsets => {
             &[(Group, Read), (Topic, Read)]
         }
@@ -40,6 +43,7 @@ pub(super) const fn needs(api: ApiKey) -> Option<&'static [(ResourceType, Operat
         Api::OffsetFetch
         | Api::ConsumerGroupDescribe
         | Api::ShareGroupDescribe
+        | Api::StreamsGroupDescribe
         | Api::DescribeShareGroupOffsets => &[(Group, Describe), (Topic, Describe)],
         Api::DescribeGroups => &[(Group, Describe)],
         Api::DeleteGroups => &[(Group, Delete)],

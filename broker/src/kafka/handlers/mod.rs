@@ -11,6 +11,7 @@ use runtime::sync::Permit;
 use self::groups::{join_group, sync_group};
 use self::records::{fetch, produce};
 use self::share::share_fetch;
+use self::streams::streams_group_heartbeat;
 use self::topics::metadata;
 use crate::kafka::access::{Access, Guarded};
 use crate::kafka::dispatch::{Handled, admit};
@@ -24,6 +25,7 @@ pub mod groups;
 pub mod records;
 pub mod security;
 pub mod share;
+mod streams;
 pub mod topics;
 pub mod transactions;
 
@@ -38,6 +40,7 @@ macro_rules! handlers {
                 (ApiKey::Fetch, fetch::VERSIONS),
                 (ApiKey::ShareFetch, share_fetch::VERSIONS),
                 (ApiKey::Metadata, metadata::VERSIONS),
+                (ApiKey::StreamsGroupHeartbeat, streams_group_heartbeat::VERSIONS),
                 (ApiKey::JoinGroup, join_group::VERSIONS),
                 (ApiKey::SyncGroup, sync_group::VERSIONS),
                 $((<net::protocol::$module::$request as Request>::API_KEY, $subject::$module::VERSIONS),)*
@@ -77,6 +80,15 @@ macro_rules! handlers {
                         admit(shard, context, metadata::VERSIONS, &body, &repaired).await?;
                     let handled = Box::pin(metadata::handle(shard, context, request, granted.pop()));
                     handled.await.map(Handled::Replied)
+                }
+                ApiKey::StreamsGroupHeartbeat => {
+                    let (request, granted) =
+                        admit(shard, context, streams_group_heartbeat::VERSIONS, &body, &repaired).await?;
+                    if let Some(refusal) = Guarded::refusal(&request, &access) {
+                        return replied(context, &refusal, granted);
+                    }
+                    let handled = Box::pin(streams_group_heartbeat::handle(shard, context, request, granted));
+                    replied(context, &handled.await, Vec::new())
                 }
                 // Members wait for each other, perhaps for minutes: what they have sent must not stay in memory for so long.
                 ApiKey::JoinGroup => {
@@ -183,6 +195,8 @@ handlers! {
     share::share_acknowledge: ShareAcknowledgeRequest,
     share::share_group_describe: ShareGroupDescribeRequest,
     share::share_group_heartbeat: ShareGroupHeartbeatRequest,
+    streams::streams_group_describe: StreamsGroupDescribeRequest,
+    streams::streams_group_topology_description_update: StreamsGroupTopologyDescriptionUpdateRequest,
     transactions::txn_offset_commit: TxnOffsetCommitRequest,
     cluster::unregister_broker: UnregisterBrokerRequest,
     cluster::update_features: UpdateFeaturesRequest,

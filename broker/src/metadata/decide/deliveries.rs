@@ -3,11 +3,11 @@
 use model::ErrorCode;
 
 use super::Facts;
-use super::update_features::require_bridges;
+use super::update_features::require_level;
 use crate::config::Settings;
 use crate::config::delivery::{DELIVER_TO, DeliverTo, reads_headers};
 use crate::metadata::records::MetadataRecord;
-use crate::metadata::{ControllerError, MetadataImage, is_reserved, validate_topic_name};
+use crate::metadata::{BRIDGES_LEVEL, ControllerError, MetadataImage, is_reserved, validate_topic_name};
 
 /// The most schedule topics that a record may pass through.
 const CHAIN_MAX: usize = 8;
@@ -24,7 +24,7 @@ pub(super) fn admit(
     }
     check_target(image, topic, settings)
         .map_err(|message| ControllerError::new(ErrorCode::InvalidConfig, message))?;
-    require_bridges(image, facts)
+    require_level(image, facts, BRIDGES_LEVEL)
 }
 
 fn check_target(image: &MetadataImage, topic: &str, settings: &Settings) -> Result<(), String> {

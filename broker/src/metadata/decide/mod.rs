@@ -100,7 +100,7 @@ pub struct Decision<T> {
 pub const PARTITIONS_MAX: usize = 100_000;
 
 /// Partitions that one request may create (Kafka's limit).
-const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
+pub(crate) const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
 /// The topic that a command is about.
 fn required_topic<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a Arc<TopicImage>, ControllerError> {

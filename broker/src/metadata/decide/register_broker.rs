@@ -15,7 +15,7 @@ use super::broker_roles::{ChangeRoles, RoleChange};
 use super::draining::DRAINING;
 use super::partition_changes::PartitionChanges;
 use super::{Command, Decision, Facts};
-use crate::metadata::FEATURES;
+use crate::metadata::all_features;
 
 /// Registers a life of a broker, fenced. Yields its epoch; `None` if the partitions of its former life are too many for one batch:
 /// then it is to be asked for again.
@@ -97,7 +97,7 @@ fn take_back(
 fn check_features(image: &MetadataImage, broker: &BrokerImage) -> Result<(), ControllerError> {
     for told in &broker.features {
         let level =
-            FEATURES.iter().find(|feature| feature.name == told.name).map(|feature| image.level_of(feature));
+            all_features().find(|feature| feature.name == told.name).map(|feature| image.level_of(feature));
         if let Some(level) = level.filter(|level| *level > told.max) {
             let message = format!(
                 "The cluster has feature {} at version {level}, but this broker supports at most version {}. Upgrade the broker.",

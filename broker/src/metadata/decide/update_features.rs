@@ -3,7 +3,7 @@
 use net::protocol::ErrorCode;
 
 use super::{Command, Decision, Facts};
-use crate::metadata::{ControllerError, FEATURES, MetadataImage, MetadataRecord};
+use crate::metadata::{ControllerError, MetadataImage, MetadataRecord, all_features};
 
 /// What a client wants of one feature.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,15 +42,16 @@ impl Command for UpdateFeatures {
     }
 }
 
-/// The records that raise `millrace.version` to 3, unless the cluster has that level.
-pub(super) fn require_bridges(
+/// The records that raise `millrace.version` to `level`, unless the cluster has it.
+pub(super) fn require_level(
     image: &MetadataImage,
     facts: &Facts,
+    level: i16,
 ) -> Result<Vec<MetadataRecord>, ControllerError> {
-    if image.has_bridges() {
+    if image.has_level(level) {
         return Ok(Vec::new());
     }
-    let update = FeatureUpdate::bridges();
+    let update = FeatureUpdate::to_level(level);
     is_change(image, facts, &update).map_err(|reason| update.refused(&reason))?;
     Ok(vec![MetadataRecord::Feature { name: update.name, level: update.level }])
 }
@@ -71,7 +72,7 @@ pub(super) fn is_change(
     update: &FeatureUpdate,
 ) -> Result<bool, String> {
     let FeatureUpdate { name, level, allows_downgrade } = update;
-    let Some(feature) = FEATURES.iter().find(|feature| feature.name == name) else {
+    let Some(feature) = all_features().find(|feature| feature.name == name) else {
         return if *level == 0 {
             Ok(false)
         } else {

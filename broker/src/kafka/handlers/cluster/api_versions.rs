@@ -10,7 +10,7 @@ use net::protocol::api_versions::{
 use runtime::Effects;
 
 use crate::kafka::request::RequestContext;
-use crate::metadata::FEATURES;
+use crate::metadata::all_features;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -60,7 +60,7 @@ pub async fn handle<E: Effects>(
         });
         let (image, end) = known.await;
         response.finalized_features_epoch = end.0;
-        for feature in &FEATURES {
+        for feature in all_features() {
             let (name, level) = (feature.name.to_owned(), image.level_of(feature));
             let (min_version, max_version) = feature.supported.clone().into_inner();
             if min_version > 0 || context.api_version >= VERSION_LEVEL_ZERO {
