@@ -121,4 +121,24 @@ model::mutants! {
     RoutesWithoutLease,
     /// Free a store's disk space by a live set that is not committed.
     SweepsUncommitted,
+    /// Send a classic member its target instead of its current assignment.
+    SyncsTarget,
+    /// Assume that a classic member has revoked all partitions when it rejoins.
+    TakesCooperativeForEager,
+    /// Do not ask a classic member to rejoin when its new partitions are free.
+    OffersNoReleasedPartitions,
+    /// At an upgrade, forget the partitions that cooperative members still have to revoke.
+    UpgradesWithoutClaims,
+    /// Keep the consumer group although the upgrade could not be written.
+    KeepsUnwrittenUpgrade,
+    /// Store a classic member as one with the consumer protocol.
+    StoresNoClassicMetadata,
+    /// Downgrade a group whose members are in different epochs.
+    DowngradesAcrossEpochs,
+    /// Start no rebalance after a downgrade.
+    DowngradesWithoutRebalance,
+    /// Lose the rebalance after a downgrade when the coordinator changes.
+    ForgetsDowngradeRebalance,
+    /// Write no tombstones for the members' assignments at a downgrade.
+    LeavesMemberRecords,
 }

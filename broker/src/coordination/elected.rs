@@ -189,6 +189,23 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
         }
     }
 
+    /// The coordinator of a partition. Waits for one that loads, as [`ElectedCoordinators::ask`] does.
+    pub(crate) async fn loaded(
+        &self,
+        partition: (TopicId, PartitionId),
+    ) -> Result<Rc<CoordinatorRunner<E, L, M>>, Refusal> {
+        let clock = self.effects.clock();
+        let deadline = clock.now() + LOAD_PATIENCE;
+        loop {
+            match self.find(partition) {
+                Found::Loaded(runner) => return Ok(runner),
+                Found::Nowhere => return Err(Refusal::NotCoordinator),
+                Found::Loading | Found::NotYet => {}
+            }
+            clock.finish_by(deadline, pin!(self.changed.notified())).await.ok_or(Refusal::Loading)?;
+        }
+    }
+
     fn find(&self, partition: (TopicId, PartitionId)) -> Found<E, L, M> {
         match self.runners.borrow().get(&partition) {
             Some(runner) if runner.is_loading() => Found::Loading,

@@ -10,10 +10,12 @@ use runtime::hash::HashMap;
 
 use crate::shard::services::ShardServices;
 
+use super::features::ensure_level;
 use super::internal_topics::locate;
-use crate::coordination::groups::{GroupError, Request, Response};
+use crate::coordination::groups::{GroupCoordinator, GroupError, Request, Response};
+use crate::coordination::runner::RequestToken;
 use crate::mesh::fan_out::ByShard;
-use crate::metadata::GROUP_TOPIC;
+use crate::metadata::{GROUP_TOPIC, MIXED_GROUPS_LEVEL};
 
 /// Ask the coordinator of a group.
 pub(crate) async fn ask<E: Effects>(
@@ -26,6 +28,72 @@ pub(crate) async fn ask<E: Effects>(
     };
     let target = shard.owner(topic_id, partition);
     shard.call(target, move |shard| ask_here(&shard, (topic_id, partition), request)).await
+}
+
+/// Like [`ask`], for a member that joins. The first join that mixes the classic and consumer protocols raises `millrace.version`. It is
+/// refused with `too_old` while a broker runs an older release.
+pub(crate) async fn ask_to_join<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    group_id: &str,
+    request: Request,
+    too_old: GroupError,
+) -> Response {
+    let Some(partition) = locate(shard, GROUP_TOPIC, group_id) else {
+        return request.refused(GroupError::NotCoordinator);
+    };
+    let asked = shard.call(shard.owner(partition.0, partition.1), move |shard| async move {
+        if shard.image().has_level(MIXED_GROUPS_LEVEL) {
+            return ask_here(&shard, partition, request).await;
+        }
+        match ask_here(&shard, partition, request.clone()).await {
+            Response::Join(joined) if joined.error == Some(GroupError::NEEDS_FEATURE_LEVEL) => {}
+            Response::Member(Err(GroupError::NEEDS_FEATURE_LEVEL)) => {}
+            response => return response,
+        }
+        match ensure_level(&shard, MIXED_GROUPS_LEVEL).await {
+            Ok(()) => ask_here(&shard, partition, request).await,
+            Err(error) if error.code == ErrorCode::UnsupportedVersion => request.refused(too_old),
+            Err(_) => request.refused(GroupError::CoordinatorNotAvailable),
+        }
+    });
+    asked.await
+}
+
+/// Run `step` on a group's coordinator, for what [`Request`] cannot express. The token must get a [`Response::Heartbeat`], at once or
+/// when the step's records are committed. The result is returned after that.
+pub(crate) async fn call<E: Effects, T: Send + 'static>(
+    shard: &Rc<ShardServices<E>>,
+    group_id: &str,
+    step: impl FnOnce(&mut GroupCoordinator, RequestToken) -> T + Send + 'static,
+) -> Result<T, GroupError> {
+    let partition = locate(shard, GROUP_TOPIC, group_id).ok_or(GroupError::NotCoordinator)?;
+    let called = shard.call(shard.owner(partition.0, partition.1), move |shard| async move {
+        let runner = shard.coordinators.groups.loaded(partition).await?;
+        if shard.replicas.lacks_lease_for(partition.0, partition.1) {
+            return Err(GroupError::NotCoordinator);
+        }
+        let (outcome, reply) =
+            runner.call(|groups, token, now| groups.act(now, |groups| step(groups, token)))?;
+        reply
+            .await
+            .map_or(Some(GroupError::NotCoordinator), Response::into_heartbeat)
+            .map_or(Ok(outcome), Err)
+    });
+    called.await
+}
+
+/// Read something about a group from its coordinator.
+pub(crate) async fn inspect<E: Effects, T: Send + 'static>(
+    shard: &Rc<ShardServices<E>>,
+    group_id: &str,
+    read: impl FnOnce(&GroupCoordinator, &str) -> T + Send + 'static,
+) -> Result<T, GroupError> {
+    let id = group_id.to_owned();
+    let called = call(shard, group_id, move |groups, token| {
+        groups.acknowledge(token);
+        read(groups, &id)
+    });
+    called.await
 }
 
 /// Ask a coordinator of this shard, unless the lease has ended: the group may have moved on at another broker.

@@ -21,9 +21,12 @@ impl GroupCoordinator {
     pub(super) fn commit(&mut self, token: RequestToken, request: CommitRequest) {
         let group = self.groups.get(&request.group_id);
         let modern = self.modern.get(&request.group_id);
-        if let Err(error) =
-            modern.map_or_else(|| validate_commit(group, &request), |group| group.validate_commit(&request))
-        {
+        let checked = match (modern, self.streams.get(&request.group_id)) {
+            (Some(modern), _) => modern.validate_commit(&request),
+            (None, Some(streams)) => streams.validate_commit(&request),
+            (None, None) => validate_commit(group, &request),
+        };
+        if let Err(error) = checked {
             return self.context.reply(token, Response::Commit(request.refused(error)));
         }
         if let Some(group) = group
@@ -95,9 +98,8 @@ impl GroupCoordinator {
 
     /// A consumer asks where to go on. One that wants stable offsets waits for commits that are under way.
     pub(super) fn fetch_offsets(&mut self, token: RequestToken, request: FetchOffsetsRequest) {
-        if let Some((group, (member, epoch))) =
-            self.modern.get(&request.group_id).zip(request.member.as_ref())
-            && let Err(error) = group.validate_fetch(member, *epoch)
+        if let Some((member, epoch)) = &request.member
+            && let Err(error) = self.validate_member_fetch(&request.group_id, member, *epoch)
         {
             return self.context.reply(
                 token,
@@ -136,8 +138,9 @@ impl GroupCoordinator {
         let append = self.context.next_append();
         let (mut log, mut changed, mut topics) = (Vec::new(), Vec::new(), Vec::new());
         for (topic, asked) in request.topics {
-            let is_read =
-                group.is_subscribed_to(&topic) || modern.is_some_and(|group| group.is_subscribed_to(&topic));
+            let is_read = group.is_subscribed_to(&topic)
+                || modern.is_some_and(|group| group.is_subscribed_to(&topic))
+                || self.streams_group_reads(&group.id, &topic);
             let error = is_read.then_some(GroupError::GroupSubscribedToTopic);
             for &partition in asked.iter().filter(|_| error.is_none()) {
                 if self.offsets.has_latest(&group.id, &topic, partition) {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::api::{Protocol, Response};
 use super::group::ClassicGroup;
 use super::modern::{Entry, ModernGroup};
+use super::streams_groups::StreamsGroup;
 use crate::coordination::runner::{AppendToken, RequestToken};
 
 /// An append that is under way.
@@ -34,6 +35,8 @@ pub(super) enum Change {
     Created {
         /// The consumer group that had its id, to be put back on failure.
         former: Option<Box<ModernGroup>>,
+        /// The same for a streams group.
+        streams: Option<Box<StreamsGroup>>,
         /// The group.
         group: String,
     },
@@ -57,6 +60,10 @@ pub(super) enum Change {
         /// What its members hear then.
         replies: Vec<(RequestToken, Response)>,
     },
+    /// This consumer group became a classic group. It is restored on failure.
+    Downgraded(Box<ModernGroup>),
+    /// Like [`Change::Entries`], for a streams group.
+    Streams { group: String, entries: Vec<streams::Entry>, replies: Vec<(RequestToken, Response)> },
     /// Offsets were committed or deleted.
     Offsets {
         /// Of which group.
@@ -70,6 +77,8 @@ pub(super) enum Change {
         groups: Vec<ClassicGroup>,
         /// The same of those among them that were modern.
         modern: BTreeMap<String, ModernGroup>,
+        /// And of the streams groups.
+        streams: BTreeMap<String, Box<StreamsGroup>>,
         /// Group, topic and partition.
         offsets: Vec<(String, String, i32)>,
     },
@@ -94,7 +103,7 @@ impl Completion {
     /// Take out all replies that wait for it.
     pub(super) fn take_replies(&mut self) -> impl Iterator<Item = (RequestToken, Response)> + use<> {
         let further = match &mut self.change {
-            Change::Entries { replies, .. } => std::mem::take(replies),
+            Change::Entries { replies, .. } | Change::Streams { replies, .. } => std::mem::take(replies),
             _ => Vec::new(),
         };
         self.reply.take().into_iter().chain(further)

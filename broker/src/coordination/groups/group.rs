@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::api::{GroupError, JoinMember, JoinResponse, Protocol, Response};
 use super::completion::Generation;
 use super::group_memory::MemoryShare;
+use super::last_rebalance::Rebalance;
 use super::member::Member;
+use super::modern::Inherited;
 use super::records;
 use crate::coordination::runner::{AppendToken, RequestToken};
 
@@ -78,6 +80,9 @@ pub(super) struct ClassicGroup {
     pub(super) new_member_added: bool,
     /// The append that records that the group exists; if it fails, this group goes and not a later one of its name.
     pub(super) created_by: Option<AppendToken>,
+    /// Set from a downgrade until the next generation.
+    pub(super) inherited: Option<Inherited>,
+    pub(super) last_rebalance: Option<Rebalance>,
     /// What its members take.
     pub(super) memory: MemoryShare,
     /// What it takes without them.
@@ -106,6 +111,8 @@ impl ClassicGroup {
             initial_delay: None,
             new_member_added: false,
             created_by: None,
+            inherited: None,
+            last_rebalance: None,
             memory: MemoryShare::default(),
             own_memory: MemoryShare::lasting(),
         };
@@ -356,6 +363,7 @@ impl ClassicGroup {
     pub(super) fn init_next_generation(&mut self, wall_ms: i64) {
         self.generation = self.generation.wrapping_add(1);
         self.initial_delay = None;
+        self.inherited = None;
         self.new_member_added = false;
         self.pending_sync.clear();
         self.protocol = self.select_protocol();

@@ -16,7 +16,11 @@ use crate::coordination::runner::{AppendToken, RequestToken};
 impl GroupCoordinator {
     /// What there is to say about each group.
     pub(super) fn describe(&mut self, token: RequestToken, ids: &[String]) {
-        let describe = |id: &String| match self.groups.get(id).filter(|_| !self.modern.contains_key(id)) {
+        let describe = |id: &String| match self
+            .groups
+            .get(id)
+            .filter(|_| !self.modern.contains_key(id) && !self.streams.contains_key(id))
+        {
             Some(group) => group.described(),
             None => DescribedGroup::without_members(id, Some(GroupError::GroupIdNotFound), DEAD),
         };
@@ -33,10 +37,14 @@ impl GroupCoordinator {
             matches(&request.states, group.state) && matches(&request.types, group.group_type)
         };
         let listed = |group: &ClassicGroup| {
-            let (group_type, protocol_type, state) = match self.modern.get(&group.id) {
-                Some(modern) => (modern.kind.name(), modern.kind.name(), modern.state()),
-                None => ("classic", group.protocol_type.as_deref().unwrap_or_default(), group.state.name()),
-            };
+            let (group_type, protocol_type, state) =
+                match (self.modern.get(&group.id), self.streams.get(&group.id)) {
+                    (Some(modern), _) => (modern.kind.name(), modern.kind.name(), modern.state()),
+                    (None, Some(streams)) => ("streams", "streams", streams.machine.state()),
+                    (None, None) => {
+                        ("classic", group.protocol_type.as_deref().unwrap_or_default(), group.state.name())
+                    }
+                };
             ListedGroup {
                 group_type,
                 group_id: group.id.clone(),
@@ -107,7 +115,12 @@ impl GroupCoordinator {
             if part.len() == RECORDS_PER_APPEND_MAX || (bytes > BYTES_PER_APPEND_MAX && !log.is_empty()) {
                 bytes = tombstone.key.len();
                 let (log, offsets) = (std::mem::take(&mut log), std::mem::take(&mut part));
-                let change = Change::Deleted { groups: Vec::new(), modern: BTreeMap::new(), offsets };
+                let change = Change::Deleted {
+                    groups: Vec::new(),
+                    modern: BTreeMap::new(),
+                    streams: BTreeMap::new(),
+                    offsets,
+                };
                 self.context.append_behind(continues, log, Completion { reply: None, change });
                 continues = true;
             }
@@ -118,8 +131,11 @@ impl GroupCoordinator {
         let modern: BTreeMap<_, _> =
             groups.iter().filter_map(|group| self.modern.remove_entry(&group.id)).collect();
         log.extend(modern.values().flat_map(ModernGroup::tombstones));
+        let streams: BTreeMap<_, _> =
+            groups.iter().filter_map(|group| self.streams.remove_entry(&group.id)).collect();
+        log.extend(streams.values().flat_map(|group| group.tombstones()));
         log.extend(groups.iter().map(|group| records::group_tombstone(&group.id)));
-        let change = Change::Deleted { groups, modern, offsets: part };
+        let change = Change::Deleted { groups, modern, streams, offsets: part };
         self.context.append_behind(continues, log, Completion { reply: None, change })
     }
 }

@@ -9,12 +9,14 @@ use super::api::{Action, FetchOffsetsRequest, GroupError, GroupNotice, Input, Re
 use super::completion::{Change, Completion};
 use super::config::GroupConfig;
 use super::group::{ClassicGroup, State};
+use super::last_rebalance::Cause;
 use super::modern::ModernGroup;
 use super::offset_cursor::OffsetCursor;
 use super::offset_store::{OffsetStore, Pending};
 use super::records::{self, Replayed};
 use super::removed_topics::RemovedTopicsPass;
 use super::step_context::StepContext;
+use super::streams_groups::StreamsGroup;
 use super::timers::TimerKey;
 use crate::coordination::runner::{
     AppendToken, CoordinatorMachine, LogRecord, Now, Refusal, RequestToken, WriteError,
@@ -29,6 +31,7 @@ pub struct GroupCoordinator {
     pub(super) groups: BTreeMap<String, ClassicGroup>,
     /// The members of consumer groups and share groups.
     pub(super) modern: BTreeMap<String, ModernGroup>,
+    pub(super) streams: BTreeMap<String, Box<StreamsGroup>>,
     pub(super) offsets: OffsetStore,
     /// Fetches of stable offsets, by the append that they wait for.
     pub(super) waiting_fetches: BTreeMap<AppendToken, Vec<(RequestToken, FetchOffsetsRequest)>>,
@@ -52,6 +55,7 @@ impl CoordinatorMachine for GroupCoordinator {
         Self {
             groups: BTreeMap::new(),
             modern: BTreeMap::new(),
+            streams: BTreeMap::new(),
             offsets: OffsetStore::new(&config.memory),
             waiting_fetches: BTreeMap::new(),
             expiration: None,
@@ -75,7 +79,7 @@ impl CoordinatorMachine for GroupCoordinator {
                     self.insert_group(*group);
                 }
             }
-            Replayed::Modern(record) => self.replay_modern(*record),
+            Replayed::Modern(record) => self.replay_by_type(*record),
             Replayed::Other => {}
         }
         Ok(())
@@ -135,14 +139,12 @@ impl CoordinatorMachine for GroupCoordinator {
     }
 
     fn count(&self) -> usize {
-        self.groups.len()
+        // A replayed streams group gets its entry in `groups` when the load ends.
+        self.groups.len() + self.streams.keys().filter(|id| !self.groups.contains_key(*id)).count()
     }
 
     fn refuse(request: &Request, refusal: Refusal) -> Response {
-        request.refused(match refusal {
-            Refusal::Loading => GroupError::CoordinatorLoadInProgress,
-            Refusal::NotCoordinator => GroupError::NotCoordinator,
-        })
+        request.refused(refusal.into())
     }
 
     fn answer_while_loading(request: &Request) -> Option<Response> {
@@ -155,6 +157,17 @@ impl CoordinatorMachine for GroupCoordinator {
 }
 
 impl GroupCoordinator {
+    /// Take a step that is not an [`Input`].
+    pub(crate) fn act<T>(&mut self, now: Now, step: impl FnOnce(&mut Self) -> T) -> (T, Vec<Action>) {
+        self.context.now = now;
+        (step(self), self.context.take_actions())
+    }
+
+    /// Complete a request whose result does not travel in a [`Response`].
+    pub(crate) fn acknowledge(&mut self, token: RequestToken) {
+        self.context.reply(token, Response::Heartbeat(None));
+    }
+
     fn on_request(&mut self, token: RequestToken, request: Request) {
         match request {
             Request::Join(join) => self.join(token, join),
@@ -191,16 +204,13 @@ impl GroupCoordinator {
         let record = match key {
             TimerKey::OffsetExpiration => return self.on_expiration_timer(),
             TimerKey::RemovedTopics => return self.on_removed_topics_timer(),
+            TimerKey::Streams(id) => return self.on_streams_timer(id),
             TimerKey::Patterns => return self.on_patterns_timer(),
-            TimerKey::Revocation { group, member } => {
-                return self.fence(
-                    group,
-                    member,
-                    "it did not revoke its partitions within the rebalance timeout",
-                );
+            TimerKey::Revocation { group, member } | TimerKey::Rejoin { group, member } => {
+                return self.fence(group, member, Cause::RebalanceTimeout);
             }
             TimerKey::Session { group, member } if self.modern.contains_key(group) => {
-                return self.fence(group, member, "its session timed out");
+                return self.fence(group, member, Cause::SessionTimeout);
             }
             TimerKey::Join(id) => groups.get_mut(id).and_then(|group| group.on_join_timer(context)),
             TimerKey::Sync(id) => groups.get_mut(id).and_then(|group| group.on_sync_timer(context)),
@@ -211,7 +221,7 @@ impl GroupCoordinator {
         self.append_empty_generation(record);
     }
 
-    fn append_empty_generation(&mut self, record: Option<LogRecord>) {
+    pub(super) fn append_empty_generation(&mut self, record: Option<LogRecord>) {
         if let Some(record) = record {
             self.context.append(vec![record], Completion::NOTHING);
         }
@@ -221,13 +231,17 @@ impl GroupCoordinator {
         let Some(mut completion) = self.context.under_way.remove(&token) else { return };
         let replies = completion.take_replies();
         match completion.change {
-            Change::Entries { group, entries, .. } => {
-                if let Some(group) = self.modern.get_mut(&group).filter(|_| result.is_err()) {
-                    group.write_again(entries);
+            Change::Entries { group, entries, .. } => self.on_entries(token, &group, entries, result),
+            Change::Downgraded(former) => self.on_downgraded(token, *former, result),
+            Change::Streams { group, entries, .. } => {
+                if let Some(group) = self.streams.get_mut(&group).filter(|_| result.is_err()) {
+                    group.machine.write_again(entries);
                 }
             }
             Change::None => {}
-            Change::Created { former, group } => self.on_created(token, &group, former, result),
+            Change::Created { former, streams, group } => {
+                self.on_created(token, &group, former, streams, result)
+            }
             Change::Assigned { group, generation, assignments } => {
                 let group = self.groups.get_mut(&group);
                 let record = group
@@ -240,8 +254,8 @@ impl GroupCoordinator {
                 }
             }
             Change::Offsets { group, changed } => self.on_offsets(token, &group, &changed, result),
-            Change::Deleted { groups, modern, offsets } => {
-                self.on_deleted(token, groups, modern, &offsets, result)
+            Change::Deleted { groups, modern, streams, offsets } => {
+                self.on_deleted(token, groups, modern, streams, &offsets, result)
             }
         }
         for (request, response) in replies {
@@ -260,6 +274,7 @@ impl GroupCoordinator {
         token: AppendToken,
         id: &str,
         former: Option<Box<ModernGroup>>,
+        streams: Option<Box<StreamsGroup>>,
         result: Result<(), WriteError>,
     ) {
         let Err(error) = result else { return };
@@ -271,7 +286,10 @@ impl GroupCoordinator {
             group.cancel_timers(&mut self.context);
         }
         // A commit without membership that became durable meanwhile keeps it, as it would after a restart.
-        if (former.is_some() || self.offsets.durable_of(id).next().is_some()) && !self.is_being_deleted(id) {
+        if (former.is_some() || streams.is_some() || self.offsets.durable_of(id).next().is_some())
+            && !self.is_being_deleted(id)
+        {
+            self.streams.extend(streams.map(|former| (id.to_owned(), former)));
             self.modern.extend(former.map(|former| (id.to_owned(), *former)));
             self.insert_simple_group(id);
         }
@@ -318,6 +336,7 @@ impl GroupCoordinator {
         token: AppendToken,
         groups: Vec<ClassicGroup>,
         mut modern: BTreeMap<String, ModernGroup>,
+        mut streams: BTreeMap<String, Box<StreamsGroup>>,
         offsets: &[(String, String, i32)],
         result: Result<(), WriteError>,
     ) {
@@ -328,6 +347,7 @@ impl GroupCoordinator {
         for group in groups {
             if result.is_err() && !self.groups.contains_key(&group.id) && !self.is_being_deleted(&group.id) {
                 self.modern.extend(modern.remove_entry(&group.id));
+                self.streams.extend(streams.remove_entry(&group.id));
                 self.insert_group(group);
             }
         }
@@ -336,13 +356,17 @@ impl GroupCoordinator {
     fn on_load_done(&mut self) {
         self.schedule_offset_expiration();
         self.resume_modern_groups();
+        self.resume_streams_groups();
         let mut records = Vec::new();
         for group in self.groups.values_mut() {
             for member_id in group.member_ids() {
                 group.restart_session(&member_id, &mut self.context);
             }
-            if group.member_count() > self.context.config.group_size_max && group.state == State::Stable {
-                // The limit was lowered: the rebalance decides who stays.
+            // If the limit was lowered, the rebalance decides who stays.
+            let is_over_limit = group.member_count() > self.context.config.group_size_max;
+            if (is_over_limit || group.inherited.is_some()) && group.state == State::Stable {
+                let cause = if is_over_limit { Cause::GroupFull } else { Cause::Downgraded };
+                group.note_rebalance(cause, None, None, &self.context);
                 records.extend(group.prepare_rebalance(&mut self.context));
             }
         }
@@ -365,6 +389,7 @@ impl GroupCoordinator {
         }
         self.groups.clear();
         self.modern.clear();
+        self.streams.clear();
         self.offsets.clear();
         self.context.timers.clear();
     }
@@ -377,7 +402,9 @@ impl GroupCoordinator {
             group.check_invariants();
         }
         self.offsets.check_invariants();
-        assert!(self.modern.keys().all(|id| self.groups[id].state == State::Empty));
+        assert!(
+            self.modern.keys().chain(self.streams.keys()).all(|id| self.groups[id].state == State::Empty)
+        );
         assert!(self.waiting_fetches.keys().all(|token| self.context.under_way.contains_key(token)));
     }
 }

@@ -6,6 +6,7 @@ use super::api::{GroupError, GroupKind, JoinRequest, JoinResponse};
 use super::completion::{Change, Completion};
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
+use super::last_rebalance::Cause;
 use super::member::Member;
 use super::records::empty_group;
 use super::step_context::StepContext;
@@ -23,11 +24,21 @@ impl GroupCoordinator {
         if !timeouts.contains(&request.session_timeout_ms) {
             return context.reply(token, refused(GroupError::InvalidSessionTimeout));
         }
+        if let Some(group) = self.modern.get_mut(&request.group_id).filter(|group| group.has_consumers()) {
+            let (id, member_id) = (request.group_id.clone(), request.member_id.clone());
+            let response = group
+                .classic_join(request, context)
+                .unwrap_or_else(|error| JoinResponse::refused(&member_id, error));
+            return self.write_then_reply(&id, token, response);
+        }
         let modern = self.modern.get(&request.group_id);
-        if modern.is_some_and(|group| group.kind == GroupKind::Share || !group.is_empty()) {
+        let streams = self.streams.get(&request.group_id);
+        if modern.is_some_and(|group| group.kind == GroupKind::Share)
+            || streams.is_some_and(|group| !group.machine.is_empty())
+        {
             return context.reply(token, refused(GroupError::InconsistentGroupProtocol));
         }
-        let known = self.groups.get(&request.group_id).filter(|_| modern.is_none());
+        let known = self.groups.get(&request.group_id).filter(|_| modern.is_none() && streams.is_none());
         if known.is_none() && !request.member_id.is_empty() {
             return context.reply(token, refused(GroupError::UnknownMemberId));
         }
@@ -68,7 +79,9 @@ impl GroupCoordinator {
         let former = self.modern.remove(group_id).map(Box::new);
         let mut records = former.as_ref().map(|group| group.tombstones()).unwrap_or_default();
         let mut group = ClassicGroup::new(group_id, Some(self.context.now.wall_ms));
-        let change = Change::Created { former, group: group_id.to_owned() };
+        let streams = self.streams.remove(group_id);
+        records.extend(streams.iter().flat_map(|group| group.tombstones()));
+        let change = Change::Created { former, streams, group: group_id.to_owned() };
         records.push(empty_group(&group));
         let token = self.context.append(records, Completion { reply: None, change });
         group.created_by = Some(token);
@@ -158,6 +171,9 @@ impl ClassicGroup {
             context.reply(token, self.joined(&id));
             return None;
         }
+        if let Some(cause) = self.cause_of_rejoin(&request, &context.config.image) {
+            self.note_rebalance(cause, Some(&id), request.reason.as_deref(), context);
+        }
         let timeouts_ms = (request.session_timeout_ms, request.rebalance_timeout_ms.max(0));
         let superseded = self.update_member(&id, request.protocols, timeouts_ms, Some(token));
         context.supersede_join(superseded, &id);
@@ -190,13 +206,15 @@ impl ClassicGroup {
         // Until it knows its generation the client sends no heartbeats, and we do not notice that it went away
         // while its request waits. So it has a long but limited time.
         context.schedule_session(&self.id, &id, NEW_MEMBER_JOIN_TIMEOUT_MS);
+        // A new member's own reason only says that it needed a member id.
+        self.note_rebalance(Cause::MemberJoined, Some(&id), None, context);
         self.add(id, member, Some(token));
         self.prepare_or_complete(context)
     }
 }
 
 /// Kafka's member ids: what the client calls itself, a dash, a random UUID.
-fn new_member_id(prefix: &str, mut random: [u8; 16]) -> String {
+pub(super) fn new_member_id(prefix: &str, mut random: [u8; 16]) -> String {
     random[6] = (random[6] & 0x0f) | 0x40;
     random[8] = (random[8] & 0x3f) | 0x80;
     let mut id: String = prefix.chars().take(MEMBER_ID_PREFIX_CHARS_MAX).collect();

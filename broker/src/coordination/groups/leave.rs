@@ -4,6 +4,7 @@ use super::api::{GroupError, GroupKind, LeaveRequest, LeaveResponse, LeaveResult
 use super::completion::Change;
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
+use super::last_rebalance::Cause;
 use super::step_context::StepContext;
 use crate::coordination::runner::RequestToken;
 
@@ -64,6 +65,10 @@ impl ClassicGroup {
         };
         if !self.pending_join.contains(&id) {
             self.validate_member(&id, instance_id)?;
+        }
+        if self.state != State::Empty {
+            let cause = if member.member_id.is_empty() { Cause::MemberRemoved } else { Cause::MemberLeft };
+            self.note_rebalance(cause, Some(&id), member.reason.as_deref(), context);
         }
         self.remove_member(&id, member.reason.as_deref().unwrap_or("it left"), context);
         Ok(())

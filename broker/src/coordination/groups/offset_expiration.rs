@@ -43,6 +43,7 @@ impl GroupCoordinator {
             {
                 if committed.is_some_and(|offset| group.is_expired(topic, offset, now_ms, retention_ms))
                     && !self.offsets.has_pending(id, topic, partition)
+                    && !self.streams_group_reads(id, topic)
                     && modern.is_none_or(|group| {
                         group.kind == GroupKind::Consumer && !group.is_subscribed_to(topic)
                     })

@@ -5,6 +5,7 @@
 
 use super::api::{GroupError, JoinResponse, SyncResponse};
 use super::group::{ClassicGroup, InitialDelay, State};
+use super::last_rebalance::{Cause, Rebalance};
 use super::member::Member;
 use super::records::empty_group;
 use super::step_context::StepContext;
@@ -86,6 +87,7 @@ impl ClassicGroup {
             return None;
         }
         for member_id in std::mem::take(&mut self.pending_sync) {
+            self.note_rebalance(Cause::RebalanceTimeout, Some(&member_id), None, context);
             self.remove_member(&member_id, "it sent no SyncGroup within the rebalance timeout", context);
         }
         self.prepare_rebalance(context)
@@ -104,6 +106,7 @@ impl ClassicGroup {
         if self.member(member_id).is_none_or(Member::has_satisfied_heartbeat) {
             return None;
         }
+        self.note_rebalance(Cause::SessionTimeout, Some(member_id), None, context);
         self.remove_member(member_id, "its session timed out", context);
         match self.state {
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(context),
@@ -187,8 +190,10 @@ impl ClassicGroup {
         }
         self.init_next_generation(context.now.wall_ms);
         let (group, generation, members) = (&self.id, self.generation, self.member_count());
-        tracing::info!(group = %group, generation, members, "group rebalanced");
+        let cause = self.last_rebalance.as_ref().map(|it| it.cause.code_and_reason().0);
+        tracing::info!(group = %group, generation, members, cause, "group rebalanced");
         if self.state == State::Empty {
+            self.last_rebalance = self.last_rebalance.take().map(Rebalance::without_texts);
             return Some(empty_group(self));
         }
         for member_id in self.member_ids() {

@@ -11,7 +11,9 @@ use net::protocol::{DecodeError, Reader, RecordKey, RecordValue};
 
 use super::api::Protocol;
 use super::group::{ClassicGroup, State};
+use super::last_rebalance::Rebalance;
 use super::member::Member;
+use super::modern::Inherited;
 use super::offset_store::CommittedOffset;
 use crate::coordination::runner::LogRecord;
 use crate::mutant::{Mutant, planted};
@@ -56,7 +58,11 @@ pub(super) fn stable_group(group: &ClassicGroup, assignments: &BTreeMap<String, 
         protocol_type: group.protocol_type.clone().unwrap_or_default(),
         generation: group.generation,
         protocol: group.protocol.clone(),
-        leader: group.leader.clone(),
+        // Without a leader, the next coordinator starts a rebalance.
+        leader: group
+            .leader
+            .clone()
+            .filter(|_| group.inherited.is_none() || planted(Mutant::ForgetsDowngradeRebalance)),
         current_state_timestamp: group.state_since_ms.unwrap_or(-1),
         members: group.members().map(member).collect(),
     };
@@ -152,6 +158,8 @@ fn loaded_group(id: &str, value: GroupMetadataValue) -> ClassicGroup {
     group.protocol.clone_from(&value.protocol);
     group.state_since_ms = (value.current_state_timestamp != -1).then_some(value.current_state_timestamp);
     let state = if value.members.is_empty() { State::Empty } else { State::Stable };
+    group.inherited = (state == State::Stable && value.leader.is_none()).then(Inherited::default);
+    group.last_rebalance = Rebalance::loaded(value.current_state_timestamp).filter(|_| value.generation > 0);
     for loaded in value.members {
         // Versions before rebalance timeouts existed took the session timeout for both.
         let rebalance_timeout_ms =

@@ -3,6 +3,7 @@
 use super::api::{GroupError, JoinRequest, JoinResponse, Response, SyncResponse};
 use super::completion::{Change, Completion, StaticRejoin};
 use super::group::{ClassicGroup, State};
+use super::last_rebalance::Cause;
 use super::records::stable_group;
 use super::step_context::StepContext;
 use crate::coordination::runner::{LogRecord, RequestToken, WriteError};
@@ -19,6 +20,9 @@ impl ClassicGroup {
         context: &mut StepContext,
     ) -> Option<LogRecord> {
         let old = self.member(old_id).expect("the index of static members names members");
+        // The new process does not know that the old one had to start the second round of a cooperative rebalance.
+        let owes_rejoin = self.protocol.as_deref() == Some("cooperative-sticky")
+            && old.has_to_revoke(&context.config.image);
         let old_protocols = old.protocols.clone();
         let old_timeouts_ms = (old.session_timeout_ms, old.rebalance_timeout_ms);
         let old_leader = self.leader.clone();
@@ -31,7 +35,7 @@ impl ClassicGroup {
         self.update_member(&new_id, request.protocols, timeouts_ms, Some(token));
         self.restart_session(&new_id, context);
         match self.state {
-            State::Stable if self.select_protocol() == self.protocol => {
+            State::Stable if self.select_protocol() == self.protocol && !owes_rejoin => {
                 let assignments =
                     self.members().map(|(id, member)| (id.clone(), member.assignment.clone())).collect();
                 let change = Change::Rejoined(Box::new(StaticRejoin {
@@ -48,7 +52,10 @@ impl ClassicGroup {
                 None
             }
             // The leader may be computing an assignment for the old id: it has to start over.
-            State::Stable | State::CompletingRebalance => self.prepare_rebalance(context),
+            State::Stable | State::CompletingRebalance => {
+                self.note_rebalance(Cause::MemberJoined, Some(&new_id), request.reason.as_deref(), context);
+                self.prepare_rebalance(context)
+            }
             State::PreparingRebalance => self.complete_join_if_all_joined(context),
             // An empty group has no static members.
             State::Empty => None,

@@ -8,6 +8,7 @@ use super::api::{GroupError, HeartbeatRequest, Response, SyncRequest, SyncRespon
 use super::completion::{Change, Completion, Generation};
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
+use super::last_rebalance::Cause;
 use super::records::stable_group;
 use super::step_context::StepContext;
 use super::timers::TimerKey;
@@ -20,6 +21,11 @@ impl GroupCoordinator {
         if request.group_id.is_empty() {
             return context.reply(token, SyncResponse::refused(GroupError::InvalidGroupId));
         }
+        if let Some(group) = self.modern.get(&request.group_id).filter(|group| group.has_consumers()) {
+            let id = request.group_id.clone();
+            let response = group.classic_sync(request, context).unwrap_or_else(SyncResponse::refused);
+            return self.write_then_reply(&id, token, response);
+        }
         match self.groups.get_mut(&request.group_id) {
             Some(group) if group.state != State::Empty => group.sync(token, request, context),
             _ => context.reply(token, SyncResponse::refused(GroupError::UnknownMemberId)),
@@ -28,13 +34,22 @@ impl GroupCoordinator {
 
     /// A member is alive.
     pub(super) fn heartbeat(&mut self, token: RequestToken, request: &HeartbeatRequest) {
-        let error = if request.group_id.is_empty() {
+        let id = &request.group_id;
+        let error = if id.is_empty() {
             Some(GroupError::InvalidGroupId)
+        } else if let Some(group) = self.modern.get_mut(id).filter(|group| group.has_consumers()) {
+            // The response grants nothing, so it does not wait for the records.
+            let error = group.classic_heartbeat(request, &mut self.context).err();
+            self.write_modern(id);
+            self.downgrade_if_due(id);
+            error
+        } else if let Some(group) = self.groups.get_mut(id) {
+            let record = group.watch_topics(&mut self.context);
+            let error = group.heartbeat(request, &mut self.context).err();
+            self.append_empty_generation(record);
+            error
         } else {
-            match self.groups.get(&request.group_id) {
-                None => Some(GroupError::UnknownMemberId),
-                Some(group) => group.heartbeat(request, &mut self.context).err(),
-            }
+            Some(GroupError::UnknownMemberId)
         };
         self.context.reply(token, Response::Heartbeat(error));
     }
@@ -83,6 +98,10 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
+        if self.inherited.is_some() && self.state == State::PreparingRebalance {
+            // It may have joined before the downgrade, with another protocol.
+            return Err(GroupError::RebalanceInProgress);
+        }
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol)
         {
@@ -114,6 +133,7 @@ impl ClassicGroup {
         }
         if let Err(error) = result {
             self.void_assignments(context, error.into());
+            self.note_rebalance(Cause::WriteFailed, None, None, context);
             return self.prepare_rebalance(context);
         }
         for id in self.member_ids() {

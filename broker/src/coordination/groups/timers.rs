@@ -19,8 +19,17 @@ pub(super) enum TimerKey {
         /// The member.
         member: String,
     },
+    /// A classic member of a consumer group did not send its next JoinGroup or SyncGroup in time.
+    Rejoin {
+        /// The group.
+        group: String,
+        /// The member.
+        member: String,
+    },
     /// Time to match the patterns of consumer groups against topics that have changed.
     Patterns,
+    /// The earliest deadline of a streams group.
+    Streams(String),
     /// Members had long enough to join.
     Join(String),
     /// Members had long enough to ask for their assignment.
@@ -56,6 +65,10 @@ impl Timers {
         if let Some(at) = self.by_key.remove(key) {
             self.by_time.remove(&at);
         }
+    }
+
+    pub(super) fn is_set(&self, key: &TimerKey) -> bool {
+        self.by_key.contains_key(key)
     }
 
     /// How many deadlines were ever set.

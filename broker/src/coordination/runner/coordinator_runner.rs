@@ -12,7 +12,7 @@ use runtime::{Clock, Effects, Monotonic};
 
 use super::coordinator_log::CoordinatorLog;
 use super::coordinator_machine::{
-    Action, AppendToken, CoordinatorMachine, Input, LogRecord, Now, RequestToken, WriteError,
+    Action, AppendToken, CoordinatorMachine, Input, LogRecord, Now, Refusal, RequestToken, WriteError,
 };
 use super::coordinator_state::CoordinatorState;
 use super::load::{LoadError, load};
@@ -100,11 +100,28 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> CoordinatorRunner<E, 
             let _ = sender.send(M::refuse(&request, refusal));
             return receiver;
         }
+        let token = self.expect_reply(sender);
+        self.step(Input::Request { token, request });
+        receiver
+    }
+
+    /// Like [`CoordinatorRunner::act`], with a token that the machine must reply to.
+    pub(crate) fn call<T>(
+        self: &Rc<Self>,
+        call: impl FnOnce(&mut M, RequestToken, Now) -> (T, Vec<ActionOf<M>>),
+    ) -> Result<(T, oneshot::Receiver<M::Response>), Refusal> {
+        let (sender, receiver) = oneshot::channel();
+        match self.act(|machine, now| call(machine, self.expect_reply(sender), now)) {
+            Some(outcome) => Ok((outcome, receiver)),
+            None => Err(self.state.borrow().refusal().unwrap_or(Refusal::NotCoordinator)),
+        }
+    }
+
+    fn expect_reply(&self, sender: oneshot::Sender<M::Response>) -> RequestToken {
         let token = RequestToken(self.requests.get());
         self.requests.set(token.0 + 1);
         self.waiting.borrow_mut().insert(token, sender);
-        self.step(Input::Request { token, request });
-        receiver
+        token
     }
 
     /// Let the machine know something, once it knows its log.

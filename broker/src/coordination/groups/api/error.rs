@@ -1,6 +1,6 @@
 //! What can be wrong with a request to the group coordinator.
 
-use crate::coordination::runner::WriteError;
+use crate::coordination::runner::{Refusal, WriteError};
 
 /// Kafka's group errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +51,20 @@ pub enum GroupError {
     FencedState,
     /// None of the above.
     UnknownServerError,
+}
+
+impl GroupError {
+    /// The response to a join that would mix the two protocols before `millrace.version` allows it. No client sees it.
+    pub(crate) const NEEDS_FEATURE_LEVEL: Self = Self::UnsupportedVersion;
+}
+
+impl From<Refusal> for GroupError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Loading => Self::CoordinatorLoadInProgress,
+            Refusal::NotCoordinator => Self::NotCoordinator,
+        }
+    }
 }
 
 impl From<WriteError> for GroupError {

@@ -1,18 +1,23 @@
 //! A modern group's data, and the questions about it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use model::PartitionId;
 use replication::lane::PartitionKey;
 
 use super::assignors::Assignor;
+use super::classic_members::Classic;
 use super::patterns::Pattern;
 use crate::coordination::groups::api::{
     Assignment, CommitRequest, GroupError, GroupKind, GroupSummary, MemberProfile, MemberSummary,
 };
 use crate::coordination::groups::config::GroupConfig;
+use crate::coordination::groups::group::ClassicGroup;
 use crate::coordination::groups::group_memory::MemoryShare;
+use crate::coordination::groups::last_rebalance::Rebalance;
 use crate::coordination::runner::AppendToken;
+use crate::metadata::{MetadataImage, TopicImage};
 use crate::mutant::{Mutant, planted};
 
 /// A part of a group that has a record of its own, in the order in which they are written.
@@ -46,12 +51,19 @@ pub(in crate::coordination::groups) struct ModernGroup {
     pub(super) unwritten: BTreeSet<Entry>,
     pub(super) last_append: Option<AppendToken>,
     pub(super) memory: MemoryShare,
+    pub(in crate::coordination::groups) last_rebalance: Option<Rebalance>,
+    /// The classic group that it was, until this append has stored the upgrade.
+    pub(super) replaced: Option<(AppendToken, Box<ClassicGroup>)>,
+    /// The earliest time of the next attempt to downgrade, on the monotonic clock.
+    pub(super) downgrade_after_ms: u64,
 }
 
 /// One of its members.
 #[derive(Debug, Default)]
 pub(super) struct Member {
     pub(super) profile: MemberProfile,
+    /// Set if it uses the classic protocol.
+    pub(super) classic: Option<Classic>,
     pub(super) target: Assignment,
     pub(super) current: Current,
 }
@@ -70,6 +82,12 @@ pub(super) const PARTITION_BYTES: usize = 80;
 
 /// A member and its timers, without what it has said and has.
 const MEMBER_BYTES: usize = 2_000;
+
+/// A hash of the ids and partition counts of topics.
+pub(super) fn hash_of<'a>(topics: impl Iterator<Item = &'a Arc<TopicImage>>) -> i64 {
+    let texts = topics.map(|it| format!("{}{}", it.id, it.partitions.len()));
+    texts.fold(0, |hash, text| crc32c::crc32c_append(hash, text.as_bytes())).into()
+}
 
 impl Member {
     pub(super) fn pattern(&self) -> Option<&str> {
@@ -91,6 +109,33 @@ impl ModernGroup {
 
     pub(in crate::coordination::groups) fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    /// Whether it is a consumer group with members. Such a group also serves the classic protocol.
+    pub(in crate::coordination::groups) fn has_consumers(&self) -> bool {
+        self.kind == GroupKind::Consumer && !self.is_empty()
+    }
+
+    /// Every entry that it has.
+    pub(super) fn all_entries(&self) -> impl Iterator<Item = Entry> {
+        let of_member =
+            |id: &String| [Entry::Profile, Entry::Target, Entry::Current].map(|entry| entry(id.clone()));
+        let patterns = self.patterns.keys().cloned().map(Entry::Pattern);
+        self.members.keys().flat_map(of_member).chain(patterns).chain([Entry::Epoch, Entry::AssignmentEpoch])
+    }
+
+    /// The subscribed topics that exist, in the order of their names.
+    pub(super) fn subscribed_topics<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        let names: BTreeSet<&String> =
+            self.members.values().flat_map(|member| self.subscriptions(member)).flatten().collect();
+        names.into_iter().filter_map(|name| image.topic(name))
+    }
+
+    pub(super) fn hash_of_topics(&self, image: &MetadataImage) -> i64 {
+        hash_of(self.subscribed_topics(image))
     }
 
     /// Kafka's name of its state.
@@ -146,17 +191,17 @@ impl ModernGroup {
     }
 
     /// About what a member takes without its partitions.
-    pub(super) fn member_bytes(&self, id: &str, profile: &MemberProfile) -> usize {
+    pub(super) fn member_bytes(&self, id: &str, profile: &MemberProfile, classic: Option<&Classic>) -> usize {
         // Both ids stand twice in each timer.
-        MEMBER_BYTES + 5 * (self.id.len() + id.len()) + profile.bytes()
+        let ids = self.id.len() + id.len();
+        MEMBER_BYTES + 5 * ids + profile.bytes() + classic.map_or(0, |it| 2 * ids + it.bytes())
     }
 
     /// Count what it takes now.
     pub(super) fn count_memory(&mut self) {
-        let members = self
-            .members
-            .iter()
-            .map(|(id, it)| self.member_bytes(id, &it.profile) + it.target.len() * PARTITION_BYTES);
+        let members = self.members.iter().map(|(id, it)| {
+            self.member_bytes(id, &it.profile, it.classic.as_ref()) + it.target.len() * PARTITION_BYTES
+        });
         self.memory.set(members.chain(self.patterns.values().map(Pattern::bytes)).sum());
     }
 
@@ -180,7 +225,8 @@ impl ModernGroup {
         if epoch < 0 && (self.is_empty() || (is_transactional && is_anonymous)) {
             return Ok(());
         }
-        let current = &self.members.get(&request.member_id).ok_or(GroupError::UnknownMemberId)?.current;
+        let Member { current, classic, .. } =
+            self.members.get(&request.member_id).ok_or(GroupError::UnknownMemberId)?;
         let keys = request.topics.iter().flat_map(|topic| {
             topic
                 .partitions
@@ -192,10 +238,10 @@ impl ModernGroup {
             || since.all(|since| since.is_some_and(|since| (*since..current.epoch).contains(&epoch)));
         // The versions that know GROUP_ID_NOT_FOUND are those that know member epochs.
         match (is_timely || planted(Mutant::IgnoresMemberEpoch), request.group_not_found_known) {
-            (_, false) if !is_transactional => Err(GroupError::UnsupportedVersion),
+            (_, false) if !is_transactional && classic.is_none() => Err(GroupError::UnsupportedVersion),
             (true, _) => Ok(()),
-            (false, true) => Err(GroupError::StaleMemberEpoch),
-            (false, false) => Err(GroupError::IllegalGeneration),
+            (false, true) if classic.is_none() => Err(GroupError::StaleMemberEpoch),
+            (false, _) => Err(GroupError::IllegalGeneration),
         }
     }
 

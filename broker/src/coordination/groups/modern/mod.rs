@@ -8,13 +8,17 @@
 //! - a member hears of nothing that is not committed: each change names its [`Entry`], which stays due until an append of it has succeeded.
 
 mod assignors;
+mod classic_members;
+mod downgrade;
 mod group;
 mod heartbeat;
 mod life;
 mod patterns;
 mod records;
 mod targets;
+mod upgrade;
 
+pub(super) use downgrade::Inherited;
 pub(super) use group::{Entry, ModernGroup};
 pub(super) use patterns::MatchQueue;
 pub(crate) use patterns::{MatchJob, MatchResult};

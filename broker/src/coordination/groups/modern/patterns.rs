@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::group::{Entry, Member, ModernGroup};
 use crate::coordination::groups::api::{Action, NAME_BYTES};
 use crate::coordination::groups::group_coordinator::GroupCoordinator;
+use crate::coordination::groups::last_rebalance::{Cause, Rebalance};
 use crate::coordination::groups::step_context::StepContext;
 use crate::coordination::groups::timers::TimerKey;
 use crate::coordination::runner::Now;
@@ -182,9 +183,13 @@ impl GroupCoordinator {
     ) -> Vec<Action> {
         self.context.now = now;
         if let Some(group) = self.modern.get_mut(&job.group_id) {
+            // The first result of a pattern belongs to the join or subscription change that brought it.
+            let running = group.last_rebalance.clone().filter(|_| group.awaits_patterns(now));
             if group.patterns.get_mut(&job.pattern).is_some_and(|pattern| pattern.absorb(result)) {
                 group.unwritten.insert(Entry::Pattern(job.pattern));
-                group.refresh(true, &mut self.context);
+                let change =
+                    running.unwrap_or_else(|| Rebalance::new(Cause::TopicsChanged, None, now.wall_ms));
+                group.refresh(Some(change), &mut self.context);
             }
             group.queue_patterns(&mut self.context);
             group.count_memory();

@@ -14,12 +14,15 @@ use net::protocol::records::{
 use net::protocol::{RecordKey, RecordValue};
 use replication::lane::PartitionKey;
 
+use super::classic_members::Classic;
 use super::group::{Current, Entry, Member, ModernGroup};
 use crate::coordination::groups::api::GroupKind::{self, Consumer, Share};
-use crate::coordination::groups::api::{MemberProfile, by_topic, keys_of};
+use crate::coordination::groups::api::{MemberProfile, Protocol, by_topic, keys_of};
 use crate::coordination::groups::group_coordinator::GroupCoordinator;
+use crate::coordination::groups::last_rebalance::Rebalance;
 use crate::coordination::groups::records::{FIELDS_CAME_OFF_THE_WIRE, group_tombstone};
 use crate::coordination::runner::LogRecord;
+use crate::mutant::{Mutant, planted};
 
 /// More matches would not fit into a batch: the next coordinator finds them anew.
 const PATTERN_BYTES_MAX: usize = 900 << 10;
@@ -38,10 +41,13 @@ impl ModernGroup {
         gone.into_iter().rev().chain(there)
     }
 
-    /// The records that end a group without members.
+    /// The records that end a group.
     pub(in crate::coordination::groups) fn tombstones(&self) -> Vec<LogRecord> {
         let mut entries = self.unwritten.clone();
-        entries.extend([Entry::Epoch, Entry::AssignmentEpoch]);
+        entries.extend(self.all_entries());
+        if planted(Mutant::LeavesMemberRecords) {
+            entries.retain(|entry| !matches!(entry, Entry::Current(_)));
+        }
         let (of_group, others): (Vec<_>, Vec<_>) =
             entries.into_iter().rev().partition(|it| matches!(it, Entry::Epoch | Entry::AssignmentEpoch));
         others
@@ -126,6 +132,25 @@ fn encode(value: Option<impl RecordValue>, key: &impl RecordKey) -> LogRecord {
     LogRecord { key: RecordKey::encode(key).expect(FIELDS_CAME_OFF_THE_WIRE), value }
 }
 
+impl From<Classic> for profile::ClassicMemberMetadata {
+    fn from(Classic { session_timeout_ms, protocols }: Classic) -> Self {
+        let stored = protocols
+            .into_iter()
+            .map(|Protocol { name, metadata }| profile::ClassicProtocol { name, metadata });
+        Self { session_timeout_ms, supported_protocols: stored.collect() }
+    }
+}
+
+impl From<profile::ClassicMemberMetadata> for Classic {
+    fn from(stored: profile::ClassicMemberMetadata) -> Self {
+        let protocols = stored
+            .supported_protocols
+            .into_iter()
+            .map(|it| Protocol { name: it.name, metadata: it.metadata });
+        Self { session_timeout_ms: stored.session_timeout_ms, protocols: protocols.collect() }
+    }
+}
+
 impl Member {
     fn profile_value(&self) -> profile::ConsumerGroupMemberMetadataValue {
         let it = self.profile.clone();
@@ -138,7 +163,11 @@ impl Member {
             subscribed_topic_regex: it.pattern,
             rebalance_timeout_ms: it.rebalance_timeout_ms.map_or(-1, u32::cast_signed),
             server_assignor: it.assignor,
-            classic_member_metadata: None,
+            classic_member_metadata: self
+                .classic
+                .clone()
+                .filter(|_| !planted(Mutant::StoresNoClassicMetadata))
+                .map(Into::into),
         }
     }
 
@@ -215,10 +244,14 @@ impl GroupCoordinator {
                 (group.epoch, group.topics_hash) = (it.epoch, it.metadata_hash);
             }
             GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, Some(it)) => {
-                self.replayed(Consumer, key.group_id).assignment_epoch = it.assignment_epoch
+                let group = self.replayed(Consumer, key.group_id);
+                group.assignment_epoch = it.assignment_epoch;
+                group.last_rebalance = Rebalance::loaded(it.assignment_timestamp);
             }
             GroupRecord::ShareGroupTargetAssignmentMetadata(key, Some(it)) => {
-                self.replayed(Share, key.group_id).assignment_epoch = it.assignment_epoch
+                let group = self.replayed(Share, key.group_id);
+                group.assignment_epoch = it.assignment_epoch;
+                group.last_rebalance = Rebalance::loaded(it.assignment_timestamp);
             }
             GroupRecord::ConsumerGroupRegularExpression(key, Some(it)) => {
                 self.replayed(Consumer, key.group_id)
@@ -245,7 +278,10 @@ impl GroupCoordinator {
     fn replay_member(&mut self, record: GroupRecord) {
         match record {
             GroupRecord::ConsumerGroupMemberMetadata(key, Some(it)) => {
-                self.replayed_member(Consumer, key.group_id, key.member_id).profile = MemberProfile {
+                let member = self.replayed_member(Consumer, key.group_id, key.member_id);
+                member.classic =
+                    it.classic_member_metadata.map(Classic::from).filter(|it| !it.protocols.is_empty());
+                member.profile = MemberProfile {
                     instance_id: it.instance_id,
                     rack_id: it.rack_id,
                     client_id: it.client_id,

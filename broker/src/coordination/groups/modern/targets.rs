@@ -1,6 +1,6 @@
 //! From subscriptions to targets, and from a target to what its member has (Kafka's `TargetAssignmentBuilder`, `CurrentAssignmentBuilder`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use model::TopicId;
 use replication::lane::PartitionKey;
@@ -8,13 +8,15 @@ use replication::lane::PartitionKey;
 use super::assignors::Wanted;
 use super::group::{Current, Entry, Member, ModernGroup, PARTITION_BYTES};
 use crate::coordination::groups::api::{Assignment, GroupKind};
+use crate::coordination::groups::last_rebalance::{Cause, Rebalance};
 use crate::coordination::groups::step_context::StepContext;
 use crate::metadata::MetadataImage;
 use crate::mutant::{Mutant, planted};
 
 impl ModernGroup {
-    /// Begin a new epoch if members `have_changed` what they want, or those topics have changed.
-    pub(super) fn refresh(&mut self, have_changed: bool, context: &mut StepContext) {
+    /// Begin a new epoch if there is a `change` of members or subscriptions, or the subscribed topics have changed.
+    pub(super) fn refresh(&mut self, change: Option<Rebalance>, context: &mut StepContext) {
+        let have_changed = change.is_some();
         if have_changed || self.topics_version.is_none() {
             self.gather_patterns(context.now);
         }
@@ -24,14 +26,12 @@ impl ModernGroup {
         {
             return;
         }
-        let names: BTreeSet<&String> =
-            self.members.values().flat_map(|member| self.subscriptions(member)).flatten().collect();
-        let topics = names.into_iter().filter_map(|name| context.config.image.topic(name));
-        let hash = topics.fold(0, |hash, it| {
-            crc32c::crc32c_append(hash, format!("{}{}", it.id, it.partitions.len()).as_bytes())
-        });
-        if have_changed || self.topics_hash != i64::from(hash) {
-            (self.epoch, self.topics_hash) = (self.epoch.saturating_add(1), hash.into());
+        let hash = self.hash_of_topics(&context.config.image);
+        if have_changed || self.topics_hash != hash {
+            (self.epoch, self.topics_hash) = (self.epoch.saturating_add(1), hash);
+            let change =
+                change.unwrap_or_else(|| Rebalance::new(Cause::TopicsChanged, None, context.now.wall_ms));
+            self.last_rebalance = Some(if self.is_empty() { change.without_texts() } else { change });
             self.unwritten.insert(Entry::Epoch);
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{PartitionId, Uuid};
 
-use super::world::{Join, World, commit};
+use super::world::{World, commit};
 use crate::coordination::groups::{
     Assignment, GroupConfig, GroupError, GroupKind, GroupNotice, Input, MemberHeartbeat, MemberProfile,
     MemberUpdate, Request, keys_of,
@@ -251,23 +251,18 @@ fn a_pattern_finds_many_new_topics_and_commits_of_the_epoch_before_count() {
 }
 
 #[test]
-fn a_group_changes_its_protocol_or_goes_only_while_it_is_empty() {
+fn an_empty_group_changes_its_protocol_and_can_be_deleted() {
     let (world, mut a) = (&mut with_topic(), Consumer::new("a"));
     let delete = |world: &mut World| world.ask(Request::Delete(vec!["g".into()])).into_delete()[0].1;
     for _ in 0..2 {
         let (members, _) = world.stable(1);
         world.fail_over();
         a = Consumer::new(a.id);
-        assert_eq!(a.beat(world), Err(GroupError::GroupIdNotFound));
         world.send_leave(&[(&members[0], None)]);
         assert_eq!(a.beat(world), Ok(3));
         assert!(a.may_commit(world, a.epoch, 0));
         world.fail_over();
-        let join = world.send_join(Join::new(""));
-        assert_eq!(
-            [world.joined(join).error, delete(world)],
-            [GroupError::InconsistentGroupProtocol, GroupError::NonEmptyGroup].map(Some)
-        );
+        assert_eq!(delete(world), Some(GroupError::NonEmptyGroup));
         world.advance(45_000);
         assert!(world.coordinator.offsets.has_latest("g", "t1", 0));
     }

@@ -2,6 +2,7 @@
 
 mod admin;
 mod consumer_groups;
+mod migration;
 mod offsets;
 mod patterns;
 mod properties;
@@ -9,4 +10,5 @@ mod rebalances;
 mod recovery;
 mod share_state;
 mod static_members;
+mod streams_groups;
 mod world;

@@ -162,6 +162,16 @@ impl World {
         token
     }
 
+    /// Like [`World::send`], for a step that is not a [`Request`].
+    pub(super) fn call(&mut self, step: impl FnOnce(&mut GroupCoordinator, RequestToken)) -> RequestToken {
+        self.tokens += 1;
+        let token = RequestToken(self.tokens);
+        self.open.insert(token);
+        let ((), actions) = self.coordinator.act(self.now(), |groups| step(groups, token));
+        self.carry_out(actions);
+        token
+    }
+
     /// Let time pass, with a tick at each deadline.
     pub(super) fn advance(&mut self, ms: u64) {
         let end = self.now_ms + ms;

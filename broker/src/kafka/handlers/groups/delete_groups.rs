@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use net::protocol::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 use runtime::Effects;
+use serde_json::json;
 
 use crate::coordination::groups::{Request, Response};
 use crate::kafka::access::Access;
@@ -37,7 +38,11 @@ pub async fn handle<E: Effects>(
         }
     }
     let replies = ask_about(shard, allowed.into_iter(), Request::Delete).await;
-    let results = replies.into_iter().flat_map(Response::into_delete);
+    let results = replies.into_iter().flat_map(Response::into_delete).inspect(|(group, error)| {
+        if error.is_none() {
+            Access::of(shard, context).audit("group_deleted", || json!({"group": group}));
+        }
+    });
     let result = |(group_id, error): (String, Option<_>)| DeletableGroupResult {
         error_code: code_of(error),
         error_message: error.map(|error| explain(error, &group_id)),

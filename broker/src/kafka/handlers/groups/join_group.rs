@@ -8,10 +8,10 @@ use bytes::Bytes;
 use net::protocol::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use runtime::Effects;
 
-use crate::coordination::groups::{JoinMember, JoinRequest, Protocol, Request};
+use crate::coordination::groups::{GroupError, JoinMember, JoinRequest, Protocol, Request};
 use crate::kafka::answer_room::charge_told;
 use crate::kafka::request::RequestContext;
-use crate::partitions::groups::{ask, code_of};
+use crate::partitions::groups::{ask_to_join, code_of};
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -71,7 +71,9 @@ pub(crate) async fn handle<E: Effects>(
     join: JoinRequest,
 ) -> JoinGroupResponse {
     let group_id = join.group_id.clone();
-    let joined = ask(shard, &group_id, Request::Join(join)).await.into_join();
+    let joined = ask_to_join(shard, &group_id, Request::Join(join), GroupError::InconsistentGroupProtocol)
+        .await
+        .into_join();
     let told = joined.members.iter().map(|member| member.member_id.len() + member.metadata.len());
     charge_told(shard, context, told.sum()).await;
     let mut protocol_name = joined.protocol_name;

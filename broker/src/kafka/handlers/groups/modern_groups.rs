@@ -1,5 +1,6 @@
 //! What the APIs of consumer groups and share groups have in common.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use model::TopicId;
@@ -11,15 +12,15 @@ use security::acl::ResourceType;
 use super::describe_groups::GROUP_OPERATIONS;
 use super::join_group::client_host;
 use crate::coordination::groups::{
-    Assignment, GroupError, GroupKind, GroupSummary, MemberHeartbeat, MemberSummary, MemberUpdate, Request,
-    by_topic,
+    Assignment, GroupCoordinator, GroupError, GroupKind, GroupSummary, MemberHeartbeat, MemberSummary,
+    MemberUpdate, Request, by_topic,
 };
 use crate::kafka::access::{Access, denied};
 use crate::kafka::answer_room::AnswerRoom;
 use crate::kafka::cluster::OPERATIONS_NOT_ASKED;
 use crate::kafka::request::RequestContext;
 use crate::metadata::{FEATURES, MetadataImage};
-use crate::partitions::groups::{ask, explain, group_error_code, shortened};
+use crate::partitions::groups::{ask, ask_to_join, explain, group_error_code, inspect, shortened};
 use crate::shard::services::ShardServices;
 
 /// Kafka's code, and a sentence.
@@ -44,14 +45,38 @@ pub(crate) async fn heartbeat<E: Effects>(
     request.profile.client_id = context.client_id.as_deref().unwrap_or_default().to_owned();
     request.profile.client_host = client_host(context.session.peer_addr.ip());
     let (kind, id) = (request.kind, request.group_id.clone());
-    let updated = ask(shard, &id, Request::Member(Box::new(request))).await.into_member();
-    let mut update = updated.map_err(|error| refusal(error, kind, &id))?;
+    let mut update = if kind == GroupKind::Consumer && request.epoch == MemberHeartbeat::JOIN {
+        Box::pin(join_consumer_group(shard, &id, request)).await?
+    } else {
+        let updated = ask(shard, &id, Request::Member(Box::new(request))).await.into_member();
+        updated.map_err(|error| refusal(error, kind, &id))?
+    };
     // A pattern may match topics that the client must not see.
     update
         .assignment
         .iter_mut()
         .for_each(|assignment| hide_denied(&Access::of(shard, context), &shard.image(), assignment));
     Ok(update)
+}
+
+/// The first heartbeat of a consumer, which may upgrade a classic group.
+async fn join_consumer_group<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    id: &str,
+    request: MemberHeartbeat,
+) -> Result<MemberUpdate, Refusal> {
+    let request = Request::Member(Box::new(request));
+    let joined = ask_to_join(shard, id, request, GroupError::GroupIdNotFound).await.into_member();
+    if let Err(error @ (GroupError::GroupIdNotFound | GroupError::GroupMaxSizeReached)) = joined
+        && let Ok(Some(obstacle)) = inspect(shard, id, GroupCoordinator::upgrade_obstacle).await
+    {
+        let (id, reason) = (shortened(id), obstacle.reason());
+        let why = format!(
+            "The classic group {id} cannot switch to the consumer protocol while it has members: {reason}."
+        );
+        return Err((group_error_code(error).code(), Some(why)));
+    }
+    joined.map_err(|error| refusal(error, GroupKind::Consumer, id))
 }
 
 fn check(image: &MetadataImage, request: &MemberHeartbeat) -> Result<(), (ErrorCode, &'static str)> {
@@ -131,6 +156,17 @@ pub(in crate::kafka) async fn summary<E: Effects>(
     kind: GroupKind,
     id: &str,
 ) -> Result<GroupSummary, Refusal> {
+    summary_with_classic(shard, context, room, kind, id).await.map(|(group, _)| group)
+}
+
+/// Like [`summary`], with the ids of the members that use the classic protocol.
+pub(super) async fn summary_with_classic<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    context: &RequestContext,
+    room: &mut AnswerRoom,
+    kind: GroupKind,
+    id: &str,
+) -> Result<(GroupSummary, BTreeSet<String>), Refusal> {
     let (access, as_refusal) =
         (Access::of(shard, context), |code| (ErrorCode::code(code), Some(denied(code).message)));
     access.group(id).map_err(as_refusal)?;
@@ -140,9 +176,9 @@ pub(in crate::kafka) async fn summary<E: Effects>(
             Some("Too many groups in one request: ask for fewer at a time.".to_owned()),
         ));
     }
-    let mut group = ask(shard, id, Request::Summary(kind, id.to_owned()))
+    let (mut group, classic) = inspect(shard, id, move |groups, id| groups.summary(kind, id))
         .await
-        .into_summary()
+        .flatten()
         .map_err(|error| (group_error_code(error).code(), Some(explain(error, id))))?;
     let bytes = |it: &MemberSummary| {
         2 * (it.id.len() + it.profile.bytes()) + 128 * (4 + it.assigned.len() + it.target.len())
@@ -157,7 +193,7 @@ pub(in crate::kafka) async fn summary<E: Effects>(
             named(&image, assignment).try_for_each(|(_, name, _)| access.topic(&name)).map_err(as_refusal)?;
         }
     }
-    Ok(group)
+    Ok((group, classic))
 }
 
 fn hide_denied<E: Effects>(access: &Access<'_, E>, image: &MetadataImage, assignment: &mut Assignment) {

@@ -10,6 +10,7 @@ use net::protocol::offset_commit::{
 };
 use runtime::Effects;
 
+use crate::access::offsets_set;
 use crate::coordination::groups::{CommitPartition, CommitRequest, CommitTopic, Request};
 use crate::kafka::access::Access;
 use crate::kafka::named_topic::named_partition;
@@ -76,7 +77,22 @@ pub async fn handle<E: Effects>(
             topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(|found| &mut found.error_code);
         fill_in(codes, committed.topics.into_iter().flat_map(|topic| topic.partitions));
     }
+    if request.member_id.is_empty() && context.client_id.as_deref().is_some_and(is_admin_tool) {
+        for (asked, result) in request.topics.iter().zip(&topics) {
+            let name = image.topic_by_id(asked.topic_id).map_or(asked.name, |it| &*it.name);
+            let set = asked.partitions.iter().zip(&result.partitions).filter(|it| it.1.error_code == 0);
+            let offsets = set.map(|(it, _)| (it.partition_index, it.committed_offset));
+            if let Some(details) = offsets_set(request.group_id, name, offsets) {
+                Access::of(shard, context).audit("offsets_set", || details);
+            }
+        }
+    }
     OffsetCommitResponse { throttle_time_ms: 0, topics }
+}
+
+/// Only the client id distinguishes a reset from the routine commit of a consumer that assigns its own partitions.
+fn is_admin_tool(client_id: &str) -> bool {
+    ["millrace", "millrace-console"].contains(&client_id) || client_id.starts_with("adminclient-")
 }
 
 fn commit_topic(asked: &OffsetCommitRequestTopic<'_>, topic: &Arc<TopicImage>) -> CommitTopic {

@@ -8,6 +8,7 @@ use net::protocol::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use runtime::Effects;
+use serde_json::json;
 
 use crate::coordination::groups::{self, Request};
 use crate::kafka::access::Access;
@@ -47,5 +48,9 @@ pub async fn handle<E: Effects>(
     }
     let codes = topics.iter_mut().flat_map(|topic| &mut topic.partitions).map(|found| &mut found.error_code);
     fill_in(codes, deleted.topics.into_iter().flat_map(|(_, results)| results));
+    for topic in topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.error_code == 0)) {
+        Access::of(shard, context)
+            .audit("offsets_deleted", || json!({"group": request.group_id, "topic": topic.name}));
+    }
     OffsetDeleteResponse { error_code: code_of(deleted.error), throttle_time_ms: 0, topics }
 }
