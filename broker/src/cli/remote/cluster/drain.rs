@@ -2,18 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use clap::Args;
-use net::protocol::unregister_broker::UnregisterBrokerRequest;
+use client::Client;
+use client::cluster::{self, Seen, moving, plan_decommission, set_draining};
 
-use super::elections::request_elections;
-use super::moves::{How, carry_out, moving, targets};
-use super::plan::{self, Assignment};
-use super::seen::Seen;
-use crate::cli::remote::client::{Client, check};
+use super::moves::{How, carry_out};
+use super::tables::{brokers, warn_of_leaderless};
 use crate::cli::remote::table::Table;
-use crate::config::Scope;
-use crate::metadata::decide::DRAINING;
 
 /// The arguments of `drain` and `undrain`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -45,7 +41,7 @@ pub(super) fn drain(client: &mut Client, seen: &Seen, args: &BrokerArgs) -> anyh
         let (movable, staying): (Vec<_>, Vec<_>) = seen
             .all_partitions()
             .filter(|(_, partition)| partition.leader_id == id)
-            .partition(|(_, it)| it.isr_nodes.iter().any(|node| *node != id && seen.may_lead(*node)));
+            .partition(|(_, it)| seen.has_successor(it));
         if movable.is_empty() {
             if let Some((topic, partition)) = staying.first() {
                 note!(
@@ -54,7 +50,7 @@ pub(super) fn drain(client: &mut Client, seen: &Seen, args: &BrokerArgs) -> anyh
                     partition.partition_index
                 );
             }
-            return Ok(seen.brokers());
+            return Ok(brokers(&seen));
         }
         ensure!(
             began.elapsed() < DRAIN_TIMEOUT,
@@ -68,12 +64,8 @@ pub(super) fn drain(client: &mut Client, seen: &Seen, args: &BrokerArgs) -> anyh
 /// Let a broker take replicas again, and give it back the partitions that prefer it.
 pub(super) fn undrain(client: &mut Client, seen: &Seen, args: &BrokerArgs) -> anyhow::Result<Table> {
     let id = seen.broker(args.broker)?.broker_id;
-    set_draining(client, id, false)?;
-    let mut preferred = seen.assignment(None, None)?;
-    preferred.retain(|_, replicas| replicas.first() == Some(&id));
-    // Replicas that are still catching up take over at the controller's next leader rebalance.
-    request_elections(client, preferred.into_keys(), false)?;
-    Ok(Seen::ask(client)?.brokers())
+    cluster::undrain(client, seen, id)?;
+    Ok(brokers(&Seen::ask(client)?))
 }
 
 /// Move all replicas off a broker, and unregister it if it is stopped.
@@ -85,9 +77,9 @@ pub(super) fn decommission(
     let (id, how) = (args.broker, &args.how);
     let is_stopped = seen.broker(id)?.is_fenced;
     // A broker that cannot be emptied is not marked.
-    let (before, after) = plan_decommission(client, seen, id)?;
+    let (before, after) = plan_decommission(seen, moving(client)?, id)?;
     if how.dry_run {
-        seen.warn_of_leaderless(&before);
+        warn_of_leaderless(seen, &before);
         return carry_out(client, &before, after, how);
     }
     if let Err(error) = set_draining(client, id, true) {
@@ -95,7 +87,7 @@ pub(super) fn decommission(
     }
     // Topics may have been created before the mark took effect.
     let seen = Seen::ask(client)?;
-    let (before, after) = plan_decommission(client, &seen, id)?;
+    let (before, after) = plan_decommission(&seen, moving(client)?, id)?;
     let moved = carry_out(client, &before, after, how)?;
     let mut stuck = seen.leaderless();
     stuck.retain(|key| before.get(key).is_some_and(|replicas| replicas.contains(&id)));
@@ -106,8 +98,7 @@ pub(super) fn decommission(
         );
     }
     if is_stopped {
-        let response = client.call(0, &UnregisterBrokerRequest { broker_id: id })?;
-        check(response.error_code, response.error_message.as_deref())?;
+        cluster::unregister(client, id)?;
         note!("broker {id} was removed from the cluster");
     } else {
         note!(
@@ -115,18 +106,4 @@ pub(super) fn decommission(
         );
     }
     Ok(moved)
-}
-
-/// The broker's partitions, and where those that have a leader are to go.
-fn plan_decommission(client: &mut Client, seen: &Seen, id: i32) -> anyhow::Result<(Assignment, Assignment)> {
-    let mut before = seen.assignment(None, None)?;
-    let after = plan::drain(targets(seen.only_led(before.clone()), moving(client)?), &seen.racks(), id)?;
-    before.retain(|key, replicas| after.contains_key(key) || replicas.contains(&id));
-    Ok((before, after))
-}
-
-fn set_draining(client: &mut Client, id: i32, is_draining: bool) -> anyhow::Result<()> {
-    let change = [(DRAINING, is_draining.then_some("true"))];
-    let changed = client.alter_configs(Scope::Broker as i8, &id.to_string(), &change);
-    changed.with_context(|| format!("cannot change the draining state of broker {id}"))
 }

@@ -4,15 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use clap::Args;
+use client::cluster::{Assignment, Seen, plan, request_elections, start_moves};
+use client::{Client, name_of};
 use net::protocol::ErrorCode;
-use net::protocol::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use serde_json::json;
 
-use super::moves::{AT_ONCE, TIMEOUT_MS, Which, start_moves};
-use super::plan::{self, Assignment, Key};
+use super::moves::Which;
 use super::progress::wait_for_moves;
-use super::seen::Seen;
-use crate::cli::remote::client::{Client, check, name_of};
 use crate::cli::remote::table::Table;
 
 /// The arguments of `elect`.
@@ -105,28 +103,4 @@ pub(super) fn reset(client: &mut Client, seen: &Seen, args: &ResetArgs) -> anyho
     let after = Seen::ask(client)?.assignment(Some(topic), Some(*index))?;
     let row = vec![json!(topic), json!(index), json!(before[&key]), json!(after[&key])];
     Ok(Table::list(&["topic", "partition", "from", "to"], [row]))
-}
-
-/// Request elections for partitions that are sorted by topic; return each one's error code.
-pub(super) fn request_elections(
-    client: &mut Client,
-    partitions: impl IntoIterator<Item = Key>,
-    is_unclean: bool,
-) -> anyhow::Result<Vec<(Key, i16)>> {
-    let mut outcomes = Vec::new();
-    for some in Vec::from_iter(partitions).chunk_by(|a, b| a.0 == b.0).flat_map(|topic| topic.chunks(AT_ONCE))
-    {
-        let (topic, indexes) = (&some[0].0, Vec::from_iter(some.iter().map(|(_, index)| *index)));
-        let topics = [TopicPartitions { topic, partitions: indexes[..].into() }];
-        let request = ElectLeadersRequest {
-            election_type: is_unclean.into(),
-            topic_partitions: Some(topics[..].into()),
-            timeout_ms: TIMEOUT_MS,
-        };
-        let response = client.call(2, &request)?;
-        check(response.error_code, None)?;
-        let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-        outcomes.extend(results.map(|it| ((topic.clone(), it.partition_id), it.error_code)));
-    }
-    Ok(outcomes)
 }

@@ -1,14 +1,11 @@
 //! Changes a topic's replication factor, for `millrace topic alter --replicas`.
 
 use anyhow::ensure;
+use client::Client;
+use client::cluster::{Assignment, Seen, moving, plan, request_elections, start_moves, targets};
 
-use super::elections::request_elections;
-use super::moves::{moving, start_moves, targets};
-use super::plan::{self, Assignment};
 use super::progress::wait_for_moves;
-use super::seen::Seen;
 use crate::cli::remote::Remote;
-use crate::cli::remote::client::Client;
 
 /// Check that [`set_replication_factor`] is possible, without changing anything.
 ///
@@ -36,7 +33,8 @@ pub(in crate::cli::remote) fn set_replication_factor(
     start_moves(client, &after)?;
     wait_for_moves(client, &after)?;
     // A preferred replica that cannot lead yet takes over at the controller's next leader rebalance.
-    request_elections(client, after.into_keys(), false).map(drop)
+    request_elections(client, after.into_keys(), false)?;
+    Ok(())
 }
 
 fn planned(client: &mut Client, topic: &str, factor: u16) -> anyhow::Result<Assignment> {
@@ -44,5 +42,5 @@ fn planned(client: &mut Client, topic: &str, factor: u16) -> anyhow::Result<Assi
     let seen = Seen::ask(client)?;
     let before = seen.assignment(Some(topic), None)?;
     seen.check_led(&before)?;
-    plan::resize(targets(before, moving(client)?), &seen.racks(), factor.into())
+    Ok(plan::resize(targets(before, moving(client)?), &seen.racks(), factor.into())?)
 }

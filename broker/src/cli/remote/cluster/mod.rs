@@ -8,22 +8,22 @@ macro_rules! note {
     }};
 }
 
+mod balancer;
 mod drain;
 mod elections;
 mod factor;
 mod moves;
-mod plan;
 mod progress;
-mod seen;
-mod survey;
+mod tables;
+mod transactions;
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use client::cluster::{Moves, Seen, Severity};
 
 use super::Remote;
 pub(super) use factor::{check_replication_factor, set_replication_factor};
-use seen::Seen;
 
 /// The arguments of `cluster`.
 #[derive(Debug, Args)]
@@ -57,7 +57,7 @@ pub enum Question {
     Elect(LeaderCommand),
 }
 
-/// Subcommands about one broker.
+/// Subcommands about brokers and their work.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 #[non_exhaustive]
 pub enum BrokerCommand {
@@ -67,6 +67,14 @@ pub enum BrokerCommand {
     Drain(drain::BrokerArgs),
     /// End a broker's maintenance, or call off its decommissioning
     Undrain(drain::BrokerArgs),
+    /// Show the balancer's plan and its reasons, apply it, or change the mode
+    Balancer(balancer::BalancerArgs),
+    /// Limit the traffic of the moves in progress, until the limit is removed with --off
+    Throttle(moves::ThrottleArgs),
+    /// List the open transactions, oldest first
+    Transactions,
+    /// Abort an open transaction and fence its producer
+    AbortTransaction(transactions::AbortArgs),
 }
 
 /// Subcommands about the leaders of partitions.
@@ -96,13 +104,19 @@ pub struct PartitionsArgs {
 /// No broker responds, or the cluster refuses the change.
 pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
     let mut client = args.remote.connect()?;
-    let seen = Seen::ask(&mut client)?;
     let question = args.question.as_ref().unwrap_or(&Question::Status);
+    let seen = match question {
+        // These need neither the partitions nor the Describe permission on the cluster.
+        Question::Decommission(
+            BrokerCommand::Balancer(_) | BrokerCommand::Transactions | BrokerCommand::AbortTransaction(_),
+        ) => Seen::default(),
+        _ => Seen::ask(&mut client)?,
+    };
     let (table, is_good) = match question {
-        Question::Status => (seen.status(), seen.is_whole()),
-        Question::Brokers => (seen.brokers(), true),
-        Question::Quorum => (seen.quorum(), true),
-        Question::Partitions(which) => (seen.partitions(which), true),
+        Question::Status => return status(&args.remote, &mut client, &seen),
+        Question::Brokers => (tables::brokers(&seen), true),
+        Question::Quorum => (tables::quorum(&seen), true),
+        Question::Partitions(which) => (tables::partitions(&seen, which), true),
         Question::Reassign(args) => (moves::reassign(&mut client, &seen, args)?, true),
         Question::Decommission(BrokerCommand::Decommission(args)) => {
             (drain::decommission(&mut client, &seen, args)?, true)
@@ -112,6 +126,16 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         Question::Decommission(BrokerCommand::Undrain(args)) => {
             (drain::undrain(&mut client, &seen, args)?, true)
         }
+        Question::Decommission(BrokerCommand::Balancer(which)) => {
+            return balancer::run(&args.remote, &mut client, which).map(|()| ExitCode::SUCCESS);
+        }
+        Question::Decommission(BrokerCommand::Throttle(args)) => {
+            (moves::set_throttle(&mut client, &seen, args)?, true)
+        }
+        Question::Decommission(BrokerCommand::Transactions) => transactions::list(&args.remote)?,
+        Question::Decommission(BrokerCommand::AbortTransaction(which)) => {
+            (transactions::abort(&args.remote, which)?, true)
+        }
         Question::Elect(LeaderCommand::ResetPartition(args)) => {
             (elections::reset(&mut client, &seen, args)?, true)
         }
@@ -120,11 +144,31 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
     if let (Question::Brokers | Question::Partitions(_), Some(cause)) = (question, seen.staleness()) {
         note!("warning: {cause}");
     }
-    match question {
-        Question::Status if !args.remote.json => seen.advice().iter().for_each(|line| note!("{line}")),
+    if let Question::Partitions(which) = question {
         // After the empty list: scripts poll it until a new topic appears.
-        Question::Partitions(which) => drop(seen.assignment(which.topic.as_deref(), None)?),
-        _ => {}
+        seen.assignment(which.topic.as_deref(), None)?;
     }
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Print the status, each problem with its cure, and the balancer's plan. A move in progress is no failure.
+fn status(remote: &Remote, client: &mut client::Client, seen: &Seen) -> anyhow::Result<ExitCode> {
+    remote.print(&tables::status(seen))?;
+    let has_controller = seen.staleness().is_none();
+    let moves = match has_controller && !seen.is_whole() {
+        true => client::cluster::moving(client).unwrap_or_default(),
+        false => Moves::new(),
+    };
+    let problems = seen.problems(&moves);
+    if !remote.json {
+        problems.iter().for_each(|problem| note!("{problem}"));
+        if !moves.is_empty() {
+            note!("{} partition(s) are moving; `millrace cluster reassign` lists them", moves.len());
+        }
+        if has_controller {
+            balancer::advice(client).iter().for_each(|line| note!("{line}"));
+        }
+    }
+    let is_healthy = problems.iter().all(|problem| problem.severity == Severity::Notice);
+    Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,23 +1,18 @@
-//! `millrace cluster reassign`, and the requests that start, throttle and list moves of partitions.
+//! `millrace cluster reassign` and `throttle`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use anyhow::Context;
 use clap::Args;
-use net::protocol::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use net::protocol::list_partition_reassignments::{
-    ListPartitionReassignmentsRequest, OngoingPartitionReassignment,
+use client::Client;
+use client::cluster::{
+    Assignment, Seen, moving, origins, plan, start_moves, targets, throttle, throttle_moves,
 };
 use serde_json::json;
 
-use super::plan::{self, Assignment, Key};
 use super::progress::wait_for_moves;
-use super::seen::Seen;
-use crate::cli::remote::client::{Client, check};
+use super::tables::warn_of_leaderless;
 use crate::cli::remote::table::Table;
-use crate::config::{Scope, parse_byte_count};
+use crate::config::parse_byte_count;
 
 /// A selection of partitions; all by default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -33,7 +28,7 @@ pub(super) struct Which {
 impl Which {
     /// The selected partitions.
     pub(super) fn of(&self, seen: &Seen) -> anyhow::Result<Assignment> {
-        seen.assignment(self.topic.as_deref(), self.partition)
+        Ok(seen.assignment(self.topic.as_deref(), self.partition)?)
     }
 }
 
@@ -66,10 +61,17 @@ pub struct ReassignArgs {
     how: How,
 }
 
-/// How long the controller may take.
-pub(super) const TIMEOUT_MS: i32 = 25_000;
-/// Partitions that one request names.
-pub(super) const AT_ONCE: usize = 500;
+/// The arguments of `throttle`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+#[group(required = true, multiple = false)]
+pub struct ThrottleArgs {
+    /// Bytes per second for each broker and direction, such as 10MiB
+    #[arg(value_name = "BYTES", value_parser = parse_byte_count)]
+    rate: Option<u64>,
+    /// Remove the limit
+    #[arg(long)]
+    off: bool,
+}
 
 /// Move partitions, or list those that move.
 pub(super) fn reassign(client: &mut Client, seen: &Seen, args: &ReassignArgs) -> anyhow::Result<Table> {
@@ -86,12 +88,10 @@ pub(super) fn reassign(client: &mut Client, seen: &Seen, args: &ReassignArgs) ->
             before.keys().map(|key| (key.clone(), replicas.clone())).collect()
         }
         None if args.balance => {
-            seen.warn_of_leaderless(&before);
+            warn_of_leaderless(seen, &before);
             plan::balance(targets(seen.only_led(before.clone()), moving), &seen.racks())
         }
-        None if args.cancel => {
-            moving.map(|(key, it)| (key, without(it.replicas, &it.adding_replicas))).collect()
-        }
+        None if args.cancel => origins(moving),
         None => {
             let rows = moving.map(|((topic, index), it)| {
                 vec![
@@ -119,7 +119,8 @@ pub(super) fn carry_out(
     if !how.dry_run {
         let topics: BTreeSet<&str> = after.keys().map(|(topic, _)| &**topic).collect();
         how.throttle.map(|rate| throttle(client, &topics, Some(rate))).transpose()?;
-        let moved = start_moves(client, &after).and_then(|()| wait_for_moves(client, &after));
+        let moved =
+            start_moves(client, &after).map_err(Into::into).and_then(|()| wait_for_moves(client, &after));
         how.throttle.map(|_| throttle(client, &topics, None)).transpose()?;
         moved?;
     }
@@ -127,74 +128,8 @@ pub(super) fn carry_out(
     Ok(Table::list(&["topic", "partition", "from", "to"], rows))
 }
 
-/// Ask the controller to move partitions to these replicas.
-pub(super) fn start_moves(client: &mut Client, targets: &Assignment) -> anyhow::Result<()> {
-    for some in
-        Vec::from_iter(targets).chunk_by(|a, b| a.0.0 == b.0.0).flat_map(|topic| topic.chunks(AT_ONCE))
-    {
-        let partitions = some.iter().map(|((_, index), to)| ReassignablePartition {
-            partition_index: *index,
-            replicas: Some(to[..].into()),
-        });
-        let (name, partitions) = (&some[0].0.0, Vec::from_iter(partitions));
-        let topics = [ReassignableTopic { name, partitions: partitions[..].into() }];
-        let response = client.call(
-            0,
-            &AlterPartitionReassignmentsRequest {
-                timeout_ms: TIMEOUT_MS,
-                topics: topics[..].into(),
-                ..Default::default()
-            },
-        )?;
-        check(response.error_code, response.error_message.as_deref())?;
-        for it in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            check(it.error_code, it.error_message.as_deref())
-                .with_context(|| format!("cannot move {name}-{}", it.partition_index))?;
-        }
-    }
-    Ok(())
-}
-
-/// Throttle the replicas of topics that are out of sync, or do so no more.
-fn throttle(client: &mut Client, topics: &BTreeSet<&str>, rate: Option<u64>) -> anyhow::Result<()> {
-    let rate = rate.map(|rate| rate.to_string());
-    let rates = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-    let replicas = ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
-    client.alter_configs(Scope::Broker as i8, "", &rates.map(|key| (key, rate.as_deref())))?;
-    for topic in topics {
-        client.alter_configs(
-            Scope::Topic as i8,
-            topic,
-            &replicas.map(|key| (key, rate.as_ref().map(|_| "*"))),
-        )?;
-    }
-    Ok(())
-}
-
-type Moving = (Key, OngoingPartitionReassignment);
-
-/// The moves in progress.
-pub(super) fn moving(client: &mut Client) -> anyhow::Result<BTreeMap<Key, OngoingPartitionReassignment>> {
-    let response =
-        client.call(0, &ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None })?;
-    check(response.error_code, response.error_message.as_deref())?;
-    let topics = response.topics.into_iter();
-    Ok(topics
-        .flat_map(|topic| {
-            topic.partitions.into_iter().map(move |it| ((topic.name.clone(), it.partition_index), it))
-        })
-        .collect())
-}
-
-/// Where partitions are when those that move have arrived.
-pub(super) fn targets(mut all: Assignment, moving: impl IntoIterator<Item = Moving>) -> Assignment {
-    for (key, it) in moving {
-        all.entry(key).and_modify(|replicas| *replicas = without(it.replicas, &it.removing_replicas));
-    }
-    all
-}
-
-fn without(mut replicas: Vec<i32>, others: &[i32]) -> Vec<i32> {
-    replicas.retain(|replica| !others.contains(replica));
-    replicas
+/// Set or remove the limit on the traffic of moves.
+pub(super) fn set_throttle(client: &mut Client, seen: &Seen, args: &ThrottleArgs) -> anyhow::Result<Table> {
+    throttle_moves(client, seen, args.rate)?;
+    Ok(Table { columns: &["bytes_per_second"], rows: vec![vec![json!(args.rate)]], is_single: true })
 }

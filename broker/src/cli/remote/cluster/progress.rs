@@ -5,12 +5,9 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use client::Client;
+use client::cluster::{Assignment, Key, ask_topics, moving};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-
-use super::moves::moving;
-use super::plan::{Assignment, Key};
-use super::seen::ask_topics;
-use crate::cli::remote::client::Client;
 
 /// Time between two polls.
 const POLL: Duration = Duration::from_millis(500);

@@ -6,14 +6,12 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use net::protocol::metadata::MetadataResponsePartition;
 use security::ClientSecurity;
 
 use super::plan::Key;
 use super::seen::ask_topics;
-use crate::cli::remote::client::Client;
-use crate::config::Scope;
-use crate::metadata::decide::DRAINING;
+use super::{BROKER, DRAINING};
+use crate::{Client, Result};
 
 /// How long all brokers together may take. One that has not answered by then is judged by the cluster's metadata alone.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,12 +32,13 @@ pub(super) struct Respondent {
 
 /// What a broker says about itself.
 #[derive(Debug, Default)]
-pub(super) struct Report {
-    pub(super) is_draining: bool,
+pub struct Report {
+    /// It is in maintenance or being decommissioned.
+    pub is_draining: bool,
     /// All its log directories are cordoned.
-    pub(super) is_cordoned: bool,
+    pub is_cordoned: bool,
     /// Partitions of which it holds the only replica and cannot serve it.
-    pub(super) offline: BTreeMap<Key, MetadataResponsePartition>,
+    pub offline: BTreeSet<Key>,
 }
 
 /// Ask the brokers in parallel; return the reports that arrive in time.
@@ -59,11 +58,11 @@ pub(super) fn survey(brokers: &[Respondent], security: &Arc<ClientSecurity>) -> 
         .collect()
 }
 
-fn ask(broker: &Respondent, security: &Arc<ClientSecurity>) -> anyhow::Result<Report> {
+fn ask(broker: &Respondent, security: &Arc<ClientSecurity>) -> Result<Report> {
     let mut client = Client::connect_with(&broker.address, security)?;
     let (name, keys) = (broker.id.to_string(), [DRAINING, CORDONED, LOG_DIRS]);
     let resources = [DescribeConfigsResource {
-        resource_type: Scope::Broker as i8,
+        resource_type: BROKER,
         resource_name: &name,
         configuration_keys: Some(keys[..].into()),
     }];
@@ -73,14 +72,14 @@ fn ask(broker: &Respondent, security: &Arc<ClientSecurity>) -> anyhow::Result<Re
     let mut report = Report {
         is_draining: value(DRAINING) == Some("true"),
         is_cordoned: are_all_cordoned(value(CORDONED).unwrap_or(""), value(LOG_DIRS).unwrap_or("")),
-        offline: BTreeMap::new(),
+        offline: BTreeSet::new(),
     };
     if !broker.sole_topics.is_empty() {
         for topic in ask_topics(&mut client, Some(&broker.sole_topics))? {
             let name = topic.name.unwrap_or_default();
             let offline =
                 topic.partitions.into_iter().filter(|it| it.leader_id < 0 && it.replica_nodes == [broker.id]);
-            report.offline.extend(offline.map(|it| ((name.clone(), it.partition_index), it)));
+            report.offline.extend(offline.map(|it| (name.clone(), it.partition_index)));
         }
     }
     Ok(report)

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Context;
+use crate::{Error, Result};
 
 /// A partition: its topic and its index.
-pub(super) type Key = (String, i32);
+pub type Key = (String, i32);
 /// The replicas of partitions, by topic and index.
-pub(super) type Assignment = BTreeMap<Key, Vec<i32>>;
+pub type Assignment = BTreeMap<Key, Vec<i32>>;
 /// The brokers that take replicas, each with its rack.
-pub(super) type Racks = BTreeMap<i32, Option<String>>;
+pub type Racks = BTreeMap<i32, Option<String>>;
 
 /// Put each replica of the broker `leaving` on the one that has fewest.
 ///
 /// # Errors
 /// A partition has a replica on all of them.
-pub(super) fn drain(mut all: Assignment, racks: &Racks, leaving: i32) -> anyhow::Result<Assignment> {
+pub fn drain(mut all: Assignment, racks: &Racks, leaving: i32) -> Result<Assignment> {
     let mut loads = loads(racks, all.values().flatten());
     for ((topic, index), replicas) in &mut all {
         let Some(place) = replicas.iter().position(|replica| *replica == leaving) else { continue };
-        replicas[place] = successor(replicas, place, racks, &loads).with_context(|| {
+        replicas[place] = successor(replicas, place, racks, &loads).ok_or_else(|| {
             format!("no broker can take over the replica of {topic}-{index}: the others have one already, or are down, draining or cordoned; add a broker, or lower the replication factor with `millrace topic alter {topic} --replicas N`")
-        })?;
+        }).map_err(Error::Invalid)?;
         *loads.entry(replicas[place]).or_default() += 1;
     }
     Ok(all)
@@ -29,7 +29,7 @@ pub(super) fn drain(mut all: Assignment, racks: &Racks, leaving: i32) -> anyhow:
 
 /// Move replicas from brokers that have more to those that have fewer, and spread who is first; topic by topic, since some are far larger
 /// than others, and then over all.
-pub(super) fn balance(mut all: Assignment, racks: &Racks) -> Assignment {
+pub fn balance(mut all: Assignment, racks: &Racks) -> Assignment {
     let mut partitions: Vec<_> = all.iter_mut().map(|((topic, _), replicas)| (topic, replicas)).collect();
     partitions.chunk_by_mut(|a, b| a.0 == b.0).for_each(|topic| even_out(topic, racks));
     even_out(&mut partitions, racks);
@@ -40,7 +40,7 @@ pub(super) fn balance(mut all: Assignment, racks: &Racks) -> Assignment {
 ///
 /// # Errors
 /// Too few brokers take replicas.
-pub(super) fn resize(mut all: Assignment, racks: &Racks, factor: usize) -> anyhow::Result<Assignment> {
+pub fn resize(mut all: Assignment, racks: &Racks, factor: usize) -> Result<Assignment> {
     let mut held = loads(racks, all.values().flatten());
     for ((topic, index), replicas) in &mut all {
         while replicas.len() > factor {
@@ -52,12 +52,12 @@ pub(super) fn resize(mut all: Assignment, racks: &Racks, factor: usize) -> anyho
             held.entry(replicas.remove(place)).and_modify(|load| *load -= 1);
         }
         while replicas.len() < factor {
-            add_replica(replicas, racks, &mut held).with_context(|| {
+            add_replica(replicas, racks, &mut held).ok_or_else(|| {
                 format!(
                     "{topic}-{index} cannot have {factor} replicas: only {} running broker(s) accept new replicas",
                     racks.len()
                 )
-            })?;
+            }).map_err(Error::Invalid)?;
         }
     }
     spread_leaders(
@@ -68,7 +68,7 @@ pub(super) fn resize(mut all: Assignment, racks: &Racks, factor: usize) -> anyho
 }
 
 /// Other brokers for a partition whose replicas are all `lost`: as many as it had, or as there are.
-pub(super) fn replacements(all: &Assignment, racks: &Racks, lost: &[i32]) -> Vec<i32> {
+pub fn replacements(all: &Assignment, racks: &Racks, lost: &[i32]) -> Vec<i32> {
     let mut racks = racks.clone();
     racks.retain(|broker, _| !lost.contains(broker));
     let (mut held, mut replicas) = (loads(&racks, all.values().flatten()), Vec::new());

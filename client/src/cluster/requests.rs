@@ -1,0 +1,183 @@
+//! The requests that move partitions, elect leaders and take brokers out of service. The controller completes each without the client.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use net::protocol::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+use net::protocol::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use net::protocol::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, OngoingPartitionReassignment,
+};
+use net::protocol::unregister_broker::UnregisterBrokerRequest;
+
+use super::plan::{self, Assignment, Key};
+use super::{BROKER, DRAINING, Seen, TOPIC, with_context};
+use crate::{Client, Result, check};
+
+/// The settings of all brokers that limit replication traffic.
+pub const THROTTLED_RATES: [&str; 2] =
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const THROTTLED_REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+/// How long the controller may take.
+const TIMEOUT_MS: i32 = 25_000;
+/// Partitions that one request names.
+const AT_ONCE: usize = 500;
+
+/// Ask the controller to move partitions to these replicas.
+pub fn start_moves(client: &mut Client, targets: &Assignment) -> Result<()> {
+    for some in
+        Vec::from_iter(targets).chunk_by(|a, b| a.0.0 == b.0.0).flat_map(|topic| topic.chunks(AT_ONCE))
+    {
+        let partitions = some.iter().map(|((_, index), to)| ReassignablePartition {
+            partition_index: *index,
+            replicas: Some(to[..].into()),
+        });
+        let (name, partitions) = (&some[0].0.0, Vec::from_iter(partitions));
+        let topics = [ReassignableTopic { name, partitions: partitions[..].into() }];
+        let response = client.call(
+            0,
+            &AlterPartitionReassignmentsRequest {
+                timeout_ms: TIMEOUT_MS,
+                topics: topics[..].into(),
+                ..Default::default()
+            },
+        )?;
+        check(response.error_code, response.error_message.as_deref())?;
+        for it in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            check(it.error_code, it.error_message.as_deref()).map_err(|error| {
+                with_context(&format!("cannot move {name}-{}", it.partition_index), error)
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Throttle the replicas of topics that are out of sync, or do so no more.
+pub fn throttle(client: &mut Client, topics: &BTreeSet<&str>, rate: Option<u64>) -> Result<()> {
+    let rate = rate.map(|rate| rate.to_string());
+    client.alter_configs(BROKER, "", &THROTTLED_RATES.map(|key| (key, rate.as_deref())))?;
+    for topic in topics {
+        client.alter_configs(
+            TOPIC,
+            topic,
+            &THROTTLED_REPLICAS.map(|key| (key, rate.as_ref().map(|_| "*"))),
+        )?;
+    }
+    Ok(())
+}
+
+/// Throttle the moves in progress, or with `None` remove all that [`throttle`] has set.
+pub fn throttle_moves(client: &mut Client, seen: &Seen, rate: Option<u64>) -> Result<()> {
+    let topics = match rate {
+        Some(_) => moving(client)?.into_keys().map(|(topic, _)| topic).collect(),
+        None => throttled_topics(client, seen)?,
+    };
+    throttle(client, &topics.iter().map(String::as_str).collect(), rate)
+}
+
+fn throttled_topics(client: &mut Client, seen: &Seen) -> Result<Vec<String>> {
+    let (mut throttled, keys) = (Vec::new(), THROTTLED_REPLICAS);
+    for some in seen.topics.chunks(AT_ONCE) {
+        let resources = Vec::from_iter(some.iter().map(|topic| DescribeConfigsResource {
+            resource_type: TOPIC,
+            resource_name: topic.name.as_deref().unwrap_or_default(),
+            configuration_keys: Some(keys[..].into()),
+        }));
+        let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
+        let mut results = client.call(4, &request)?.results;
+        results.retain(|topic| topic.configs.iter().any(|it| it.value.as_deref() == Some("*")));
+        throttled.extend(results.into_iter().map(|topic| topic.resource_name));
+    }
+    Ok(throttled)
+}
+
+/// Moves in progress, by partition.
+pub type Moves = BTreeMap<Key, OngoingPartitionReassignment>;
+type Moving = (Key, OngoingPartitionReassignment);
+
+/// The moves in progress.
+pub fn moving(client: &mut Client) -> Result<Moves> {
+    let response =
+        client.call(0, &ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None })?;
+    check(response.error_code, response.error_message.as_deref())?;
+    let topics = response.topics.into_iter();
+    Ok(topics
+        .flat_map(|topic| {
+            topic.partitions.into_iter().map(move |it| ((topic.name.clone(), it.partition_index), it))
+        })
+        .collect())
+}
+
+/// Where partitions are when those that move have arrived.
+pub fn targets(mut all: Assignment, moving: impl IntoIterator<Item = Moving>) -> Assignment {
+    for (key, it) in moving {
+        all.entry(key).and_modify(|replicas| *replicas = without(it.replicas, &it.removing_replicas));
+    }
+    all
+}
+
+/// Where moving partitions were before. A move to there cancels the move in progress.
+pub fn origins(moving: impl IntoIterator<Item = Moving>) -> Assignment {
+    moving.into_iter().map(|(key, it)| (key, without(it.replicas, &it.adding_replicas))).collect()
+}
+
+fn without(mut replicas: Vec<i32>, others: &[i32]) -> Vec<i32> {
+    replicas.retain(|replica| !others.contains(replica));
+    replicas
+}
+
+/// Request elections for partitions that are sorted by topic; return each one's error code.
+pub fn request_elections(
+    client: &mut Client,
+    partitions: impl IntoIterator<Item = Key>,
+    is_unclean: bool,
+) -> Result<Vec<(Key, i16)>> {
+    let mut outcomes = Vec::new();
+    for some in Vec::from_iter(partitions).chunk_by(|a, b| a.0 == b.0).flat_map(|topic| topic.chunks(AT_ONCE))
+    {
+        let (topic, indexes) = (&some[0].0, Vec::from_iter(some.iter().map(|(_, index)| *index)));
+        let topics = [TopicPartitions { topic, partitions: indexes[..].into() }];
+        let request = ElectLeadersRequest {
+            election_type: is_unclean.into(),
+            topic_partitions: Some(topics[..].into()),
+            timeout_ms: TIMEOUT_MS,
+        };
+        let response = client.call(2, &request)?;
+        check(response.error_code, None)?;
+        let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+        outcomes.extend(results.map(|it| ((topic.clone(), it.partition_id), it.error_code)));
+    }
+    Ok(outcomes)
+}
+
+/// A broker's partitions, and where those that have a leader are to go.
+pub fn plan_decommission(seen: &Seen, moving: Moves, id: i32) -> Result<(Assignment, Assignment)> {
+    let mut before = seen.assignment(None, None)?;
+    let after = plan::drain(targets(seen.only_led(before.clone()), moving), &seen.racks(), id)?;
+    before.retain(|key, replicas| after.contains_key(key) || replicas.contains(&id));
+    Ok((before, after))
+}
+
+/// Start or end a broker's maintenance.
+pub fn set_draining(client: &mut Client, id: i32, is_draining: bool) -> Result<()> {
+    let changed = client.alter_configs(BROKER, &id.to_string(), &[(DRAINING, is_draining.then_some("true"))]);
+    changed.map_err(|error| with_context(&format!("cannot change the draining state of broker {id}"), error))
+}
+
+/// Let a broker take replicas again, and give it back the partitions that prefer it.
+pub fn undrain(client: &mut Client, seen: &Seen, id: i32) -> Result<()> {
+    set_draining(client, id, false)?;
+    let mut preferred = seen.assignment(None, None)?;
+    preferred.retain(|_, replicas| replicas.first() == Some(&id));
+    // Replicas that are still catching up take over at the controller's next leader rebalance.
+    request_elections(client, preferred.into_keys(), false).map(drop)
+}
+
+/// Remove a stopped broker from the cluster.
+pub fn unregister(client: &mut Client, broker_id: i32) -> Result<()> {
+    let response = client.call(0, &UnregisterBrokerRequest { broker_id })?;
+    check(response.error_code, response.error_message.as_deref())
+}
