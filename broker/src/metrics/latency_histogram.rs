@@ -49,6 +49,11 @@ impl LatencyHistogram {
         Duration::from_nanos(self.sum_nanos)
     }
 
+    /// The upper bound of each bucket, in microseconds, with its own count. The last one also holds everything slower.
+    pub(super) fn counts(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.buckets.iter().zip(FIRST_POWER..).map(|(count, power)| (1 << power, *count))
+    }
+
     /// The upper bound of each bounded bucket, in microseconds, with the number of latencies up to it.
     pub fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
         let mut total = 0;

@@ -3,6 +3,7 @@
 //! It runs on threads of its own and never waits for a shard. Admin reads statistics, it never changes them. It has
 //! TLS and authentication only if `millrace.admin.security.protocol` asks for them.
 
+mod balancer;
 mod client_stats;
 mod cluster_stats;
 mod exposition;
@@ -11,6 +12,7 @@ mod health;
 mod latency_histogram;
 mod process;
 mod queues;
+mod recent;
 mod render;
 mod server;
 mod shard_stats;
@@ -22,6 +24,7 @@ pub use client_stats::{GroupLag, Sample};
 pub use cluster_stats::{ClusterStats, FollowerStats, ReplicationStats};
 pub use latency_histogram::LatencyHistogram;
 pub(crate) use queues::{AmqpCounters, FeedMetrics, FeedSize, MqttCounters, NamedQueue, QueueMetrics};
+pub(crate) use recent::{Flow, Intervals, Recent, Tick};
 pub use render::{TOPICS_MAX, render_metrics};
 pub use server::{AdminServer, Readiness};
 pub use shard_stats::{

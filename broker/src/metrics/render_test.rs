@@ -157,6 +157,7 @@ fn families() -> Vec<String> {
     let queues =
         crate::metrics::QueueMetrics { named: [Default::default()].into(), feeds, ..Default::default() };
     let text = text + &crate::metrics::queues::render(&[queues]);
+    let text = text + &crate::metrics::balancer::render(&Default::default());
     let mut rows = Vec::new();
     let mut help = "";
     for line in text.lines() {

@@ -85,9 +85,11 @@ impl Site for Pages {
             "/metrics" => {
                 let version = env!("CARGO_PKG_VERSION");
                 let (shards, extras) = (self.stats.snapshot(), self.stats.extras());
+                let balancer = self.board.as_ref().and_then(|board| board.balancer());
                 let body =
                     render_page(version, ready, ProcessStats::read(), &shards, &extras, &self.security)
-                        + &queues::render(&of_queues());
+                        + &queues::render(&of_queues())
+                        + &balancer.as_deref().map(super::balancer::render).unwrap_or_default();
                 self.board.iter().for_each(|board| board.note_scrape());
                 Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
             }

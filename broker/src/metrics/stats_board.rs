@@ -1,7 +1,7 @@
 //! Where shards leave their statistics for the admin threads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, TryLockError};
+use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
 use super::queues::QueueMetrics;
 use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
@@ -14,6 +14,7 @@ pub struct StatsBoard {
     slots: Vec<Mutex<ShardStats>>,
     extras: Vec<Mutex<ShardExtras>>,
     queues: Vec<Mutex<Option<QueueMetrics>>>,
+    balancer: Mutex<Option<Arc<balancer::Status>>>,
     scrapes: AtomicU64,
     /// Locked only to copy a few pointers.
     access: Mutex<KnownAccess>,
@@ -38,6 +39,7 @@ impl StatsBoard {
             slots: (0..shards).map(slot).collect(),
             extras,
             queues,
+            balancer: Mutex::default(),
             scrapes: AtomicU64::new(0),
             access: Mutex::default(),
         }
@@ -71,6 +73,17 @@ impl StatsBoard {
             .iter()
             .filter_map(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).clone())
             .collect()
+    }
+
+    /// Replace the balancer's status, unless it is being read.
+    pub(crate) fn publish_balancer(&self, status: Option<Arc<balancer::Status>>) {
+        if let Ok(mut slot) = self.balancer.try_lock() {
+            *slot = status;
+        }
+    }
+
+    pub(super) fn balancer(&self) -> Option<Arc<balancer::Status>> {
+        self.balancer.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn note_scrape(&self) {

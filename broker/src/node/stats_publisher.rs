@@ -1,5 +1,6 @@
 //! Copies a shard's counters to the board that the admin listener reads, once a second.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,8 +13,8 @@ use storage::{LogDirStats, StorageStats};
 
 use crate::metadata::MetadataImage;
 use crate::metrics::{
-    ApiStats, ErrorStats, OfflineStats, PartitionStats, Readiness, ReplicationStats, ShardExtras, ShardStats,
-    StatsBoard, StatsSource, TOPICS_MAX, TopicStats,
+    AmqpCounters, ApiStats, ErrorStats, Flow, MqttCounters, OfflineStats, PartitionStats, Readiness, Recent,
+    ReplicationStats, ShardExtras, ShardStats, StatsBoard, StatsSource, TOPICS_MAX, Tick, TopicStats,
 };
 use crate::node::cluster_view::ClusterView;
 use crate::replicas::Partition;
@@ -25,6 +26,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Free buffer memory that goes back to the kernel in each interval. A hypervisor that reclaims freed pages can stop the disk meanwhile, for
 /// tens of milliseconds if a deleted topic's chunks all go at once.
 const TRIMMED_BYTES: usize = 2 << 20;
+
+/// Flows that are added up between two yields.
+const FLOWS_AT_ONCE: usize = 1_000;
 
 /// Offline partitions that are named with their reason.
 const OFFLINE_NAMED_MAX: usize = 10;
@@ -94,12 +98,12 @@ pub async fn publish<E: Effects>(
     let (mut traffic, mut cluster) = (TrafficTotals::default(), ClusterView::default());
     let mut queues = super::queue_stats::QueuePublisher::default();
     shard.effects.spawn(crate::partitions::lag::watch(Rc::clone(&shard)));
+    let started = shard.effects.clock().now();
     while !shard.stopping() {
-        let told = traffic.gather(&shard).await;
+        let (told, flows) = traffic.gather(&shard).await;
         let cluster = cluster.look(&shard).await;
         let storage = shard.logs.stats_with_sizes().await;
-        board
-            .publish(ShardStats { cluster, ..snapshot(&shard, read_cache_bytes, executor(), storage, told) });
+        let stats = ShardStats { cluster, ..snapshot(&shard, read_cache_bytes, executor(), storage, told) };
         let extras = ShardExtras {
             commit_interval: shard.logs.commit_interval(),
             connections_moved: shard.stats.connections_moved(),
@@ -107,12 +111,37 @@ pub async fn publish<E: Effects>(
             logs_deferred: shard.replicas.deferred_count() as u64,
             cpu_time: shard.effects.cpu_time(),
         };
+        remember(&shard, &stats, shard.effects.clock().now().since(started), extras.cpu_time, flows);
+        board.publish(stats);
         board.publish_extras(shard.index, extras);
+        shard.controller.iter().for_each(|controller| board.publish_balancer(controller.balancer_status()));
         queues.publish(&shard, &board).await;
         shard.effects.buffers().trim(TRIMMED_BYTES);
         let clock = shard.effects.clock();
         clock.sleep(INTERVAL).await;
     }
+}
+
+/// Add to the history that the console shows.
+fn remember<E: Effects>(
+    shard: &ShardServices<E>,
+    stats: &ShardStats,
+    uptime: Duration,
+    cpu: Duration,
+    flows: Vec<Flow>,
+) {
+    let (amqp, mqtt) =
+        (shard.existing_extension::<AmqpCounters>(), shard.existing_extension::<MqttCounters>());
+    let tick = Tick {
+        uptime,
+        unix_s: shard.effects.clock().unix_ms() / 1_000,
+        cpu,
+        disks: shard.logs.all().iter().map(|manager| manager.stats()).collect(),
+        amqp: amqp.as_deref(),
+        mqtt: mqtt.as_deref(),
+        flows,
+    };
+    shard.extension(RefCell::<Recent>::default).borrow_mut().record(stats, tick);
 }
 
 fn snapshot<E: Effects>(
@@ -200,19 +229,25 @@ struct TrafficTotals {
 impl TrafficTotals {
     /// Add what has passed since the last call, and forget topics that are gone. Return what is here of the first topics by
     /// name, which are the same on all shards, and the first partitions of topics that are not internal, if any are asked for.
-    async fn gather<E: Effects>(&mut self, shard: &ShardServices<E>) -> Told {
+    async fn gather<E: Effects>(&mut self, shard: &ShardServices<E>) -> (Told, Vec<Flow>) {
         let replication = shard.replicas.take_census().await;
         let image = shard.image();
         if !self.pruned_for.ptr_eq(&Arc::downgrade(&image)) {
             self.by_topic.retain(|id, _| image.topic_by_id(*id).is_some());
             self.pruned_for = Arc::downgrade(&image);
         }
-        let exists = |(topic, _): &(TopicId, u64)| image.topic_by_id(*topic).is_some();
-        for (topic, produced) in shard.replicas.take_produced().into_iter().filter(exists) {
-            self.by_topic.entry(topic).or_default().0 += produced;
-        }
-        for (topic, fetched) in shard.stats.take_fetched().into_iter().filter(exists) {
-            self.by_topic.entry(topic).or_default().1 += fetched;
+        let mut flows = shard.replicas.take_produced();
+        flows.extend(shard.stats.take_fetched_flows());
+        for (count, flow) in (1..).zip(&flows) {
+            let topic = flow.key.topic;
+            if self.by_topic.contains_key(&topic) || image.topic_by_id(topic).is_some() {
+                let (produced, fetched) = self.by_topic.entry(topic).or_default();
+                *produced += flow.bytes_in;
+                *fetched += flow.bytes_out;
+            }
+            if count % FLOWS_AT_ONCE == 0 {
+                yield_now().await;
+            }
         }
         let topics = image.topics().take(TOPICS_MAX).filter_map(|topic| {
             let (totals, traffic) = (shard.replicas.topic_totals(topic.id), self.by_topic.get(&topic.id));
@@ -231,7 +266,7 @@ impl TrafficTotals {
             .flat_map(|topic| topic.partition_ids().filter_map(|id| shard.replicas.hosted(topic.id, id)))
             .take(shard.config().metrics_partitions_max())
             .map(|partition| partition_stats(shard.index, &partition));
-        Told { topics: topics.collect(), partitions: partitions.collect(), replication }
+        (Told { topics: topics.collect(), partitions: partitions.collect(), replication }, flows)
     }
 }
 

@@ -10,7 +10,7 @@ use runtime::{Effects, yield_now};
 
 use super::partition::Partition;
 use super::replica_manager::{ReplicaManager, VISITED_AT_ONCE};
-use crate::metrics::{FollowerStats, ReplicationStats};
+use crate::metrics::{Flow, FollowerStats, ReplicationStats};
 
 /// What one partition adds to the totals.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,6 +19,18 @@ struct Share {
     states: [u8; 4],
     log_bytes: u64,
     followers: Box<[i32]>,
+    /// The log start and the high watermark of a leader.
+    offsets: Option<(i64, i64)>,
+}
+
+impl Share {
+    fn led_bytes(&self) -> u64 {
+        self.offsets.map_or(0, |_| self.log_bytes)
+    }
+
+    fn records(&self) -> u64 {
+        self.offsets.and_then(|(start, end)| u64::try_from(end - start).ok()).unwrap_or(0)
+    }
 }
 
 /// A partition's place in the census.
@@ -34,6 +46,9 @@ pub(super) struct Counted {
 pub(crate) struct TopicTotals {
     pub(crate) partitions: u64,
     pub(crate) log_bytes: u64,
+    /// The size and the offsets of those that are led here.
+    pub(crate) led_bytes: u64,
+    pub(crate) records: u64,
 }
 
 /// The totals of one shard.
@@ -51,8 +66,8 @@ struct Totals {
     /// How many partitions each broker follows.
     followers: BTreeMap<i32, u64>,
     topics: HashMap<TopicId, TopicTotals>,
-    /// Bytes produced since they were last taken.
-    produced: HashMap<TopicId, u64>,
+    /// What was produced since it was last taken.
+    produced: Vec<Flow>,
 }
 
 impl Census {
@@ -108,9 +123,13 @@ impl Totals {
         }
         let topic = self.topics.entry(partition.topic_id).or_default();
         topic.log_bytes = topic.log_bytes - before.log_bytes + share.log_bytes;
-        let produced = partition.produced_bytes.take();
-        if produced > 0 {
-            *self.produced.entry(partition.topic_id).or_default() += produced;
+        topic.led_bytes = topic.led_bytes - before.led_bytes() + share.led_bytes();
+        topic.records = topic.records.wrapping_sub(before.records()).wrapping_add(share.records());
+        let bytes_in = partition.produced_bytes.take();
+        let committed = before.offsets.zip(share.offsets).map_or(0, |((_, old), (_, new))| new - old);
+        let records_in = u64::try_from(committed).unwrap_or(0);
+        if bytes_in > 0 || records_in > 0 {
+            self.produced.push(Flow { key: partition.key(), records_in, bytes_in, bytes_out: 0 });
         }
         partition.counted.share.replace(share);
     }
@@ -125,6 +144,7 @@ fn measure<E: Effects>(partition: &Partition<E>) -> (Share, BTreeMap<i32, Follow
             .map(|it| u8::from(it > 0)),
         log_bytes: partition.log.size_bytes(),
         followers: own.followers.keys().copied().collect(),
+        offsets: (own.led > 0).then(|| (partition.log.log_start_offset().0, partition.high_watermark().0)),
     };
     (share, own.followers)
 }
@@ -152,8 +172,8 @@ impl<E: Effects> ReplicaManager<E> {
         self.tasks.census.totals.borrow().topics.get(&topic_id).copied()
     }
 
-    /// The bytes produced to each topic between the previous call and the last census.
-    pub(crate) fn take_produced(&self) -> HashMap<TopicId, u64> {
+    /// What was produced to each partition between the previous call and the last census.
+    pub(crate) fn take_produced(&self) -> Vec<Flow> {
         std::mem::take(&mut self.tasks.census.totals.borrow_mut().produced)
     }
 
@@ -165,7 +185,10 @@ impl<E: Effects> ReplicaManager<E> {
         self.for_each(|partition| {
             if partition.counted.is_current.get() {
                 let (share, lags) = measure(partition);
-                assert_eq!(*partition.counted.share.borrow(), share, "the census of {}", partition.name);
+                let counted = partition.counted.share.borrow();
+                // The offsets are only for display, and may change before the event that announces them.
+                let share = Share { offsets: counted.offsets, ..share };
+                assert_eq!(*counted, share, "the census of {}", partition.name);
                 assert!(
                     lags.values().all(|lag| lag.records == 0),
                     "the census of {}: {lags:?}",

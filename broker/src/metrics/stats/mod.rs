@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::TopicId;
+use model::{PartitionId, TopicId};
 use net::protocol::{ApiKey, ErrorCode};
+use replication::lane::PartitionKey;
 use runtime::hash::HashMap;
 
 use crate::metadata::client_quotas::QuotaKey;
-use crate::metrics::{GroupLag, LatencyHistogram};
+use crate::metrics::{Flow, GroupLag, LatencyHistogram};
 
 /// Counters of one shard. Lives on every shard.
 #[derive(Default)]
@@ -45,7 +46,7 @@ pub struct Stats {
     moved: Cell<u64>,
     partitions_moved: Cell<u64>,
     latencies: RefCell<Vec<LatencyHistogram>>,
-    fetched_by_topic: RefCell<HashMap<TopicId, u64>>,
+    fetched_by_partition: RefCell<HashMap<PartitionKey, u64>>,
     errors: RefCell<BTreeMap<(ApiKey, ErrorCode), u64>>,
     throttle_times: RefCell<BTreeMap<QuotaKey, Duration>>,
 }
@@ -74,15 +75,30 @@ impl Stats {
 
     /// Note records that are answered.
     pub fn fetched(&self, topic: TopicId, bytes: usize) {
+        self.fetched_from(topic, PartitionId(-1), bytes);
+    }
+
+    /// The same for a known partition.
+    pub(crate) fn fetched_from(&self, topic: TopicId, partition: PartitionId, bytes: usize) {
         if bytes > 0 {
             add(&self.fetched_bytes, bytes);
-            *self.fetched_by_topic.borrow_mut().entry(topic).or_default() += bytes as u64;
+            *self.fetched_by_partition.borrow_mut().entry(PartitionKey { topic, partition }).or_default() +=
+                bytes as u64;
         }
     }
 
     /// Bytes of records answered since the last call, by topic.
     pub fn take_fetched(&self) -> HashMap<TopicId, u64> {
-        self.fetched_by_topic.take()
+        let mut by_topic = HashMap::default();
+        self.take_fetched_flows()
+            .for_each(|flow| *by_topic.entry(flow.key.topic).or_default() += flow.bytes_out);
+        by_topic
+    }
+
+    /// The same by partition.
+    pub(crate) fn take_fetched_flows(&self) -> impl Iterator<Item = Flow> {
+        let fetched = self.fetched_by_partition.take().into_iter();
+        fetched.map(|(key, bytes_out)| Flow { key, records_in: 0, bytes_in: 0, bytes_out })
     }
 
     /// Note a new connection.

@@ -209,7 +209,8 @@ fn respond<E: Effects>(
         let data = told.entry(key).or_insert_with_key(blank);
         match delivered {
             Ok((records, acquired)) => {
-                shard.stats.fetched(key.topic, records.iter().map(ResponseRecords::length).sum());
+                let fetched = records.iter().map(ResponseRecords::length).sum();
+                shard.stats.fetched_from(key.topic, key.partition, fetched);
                 for ResponseRecords { pieces, source } in records {
                     let added = external_records(
                         pieces.into_iter().map(Part::Memory).collect(),

@@ -243,7 +243,7 @@ fn respond<E: Effects>(
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     for answer in fetched {
         let wish = &wishes[answer.slot];
-        shard.stats.fetched(wish.topic_id, answer.bytes);
+        shard.stats.fetched_from(wish.topic_id, wish.partition, answer.bytes);
         if let Some(session) = session.as_mut() {
             let offsets = (answer.high_watermark, answer.log_start);
             let key = PartitionKey::of(wish, by_id);

@@ -1,0 +1,222 @@
+//! What the console asks nodes about their statistics, and their answers. Both travel as JSON, so later releases may add fields.
+//!
+//! Answers are not filtered by ACLs, because all users share them. The routes filter what they return.
+
+use std::collections::BTreeMap;
+
+use client::cluster::Key;
+use serde::{Deserialize, Serialize};
+
+use super::figures::{Buckets, Figures, Merge};
+
+/// The most partitions in [`Question::Replicas`].
+pub const REPLICAS_MAX: usize = 10_000;
+
+/// A question to one node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Question {
+    /// Returns a [`NodeStatus`].
+    Status,
+    /// Returns the [`Layout`], or nothing if it still has this version.
+    Layout(Option<u64>),
+    /// Returns the history of [`Figures`] from this time on.
+    History(i64),
+    /// Returns the [`Traffic`] by topic.
+    Topics,
+    /// Returns a [`Replica`] for each of these partitions that the node hosts.
+    Replicas(Vec<Key>),
+    /// Returns the lag by group.
+    Lags,
+    /// Returns the history of this group's lag.
+    LagHistory(String),
+}
+
+/// What a node knows about itself.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeStatus {
+    /// Its release.
+    pub version: String,
+    /// Seconds since its start.
+    pub uptime_s: u64,
+    /// Its shards.
+    pub cores: Vec<Core>,
+    /// Its log directories.
+    pub disks: Vec<Disk>,
+    /// Its view of the metadata quorum.
+    pub quorum: Quorum,
+    /// The conditions that apply, each with a count. `overview::health` explains them.
+    pub conditions: BTreeMap<String, u64>,
+    /// Some of the replicas that it cannot open.
+    pub offline: Vec<Key>,
+    /// The Unix time at which its first certificate expires.
+    pub certificate_expiry: Option<i64>,
+    /// The queues in the stores that it leads.
+    pub queues: u64,
+    /// Whether an AMQP or MQTT client has published here.
+    pub has_published: bool,
+}
+
+impl NodeStatus {
+    /// The load on all its cores.
+    pub fn figures(&self) -> Figures {
+        let mut sum = Figures::default();
+        self.cores.iter().for_each(|core| sum.merge(&core.figures));
+        sum
+    }
+}
+
+/// One shard.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Core {
+    /// Its load.
+    pub figures: Figures,
+    /// Its open logs.
+    pub logs: u64,
+    /// Its client connections.
+    pub connections: u64,
+    /// The memory that it uses.
+    pub memory_bytes: u64,
+    /// The memory that it may use.
+    pub memory_budget_bytes: u64,
+}
+
+/// One log directory.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disk {
+    /// Its path.
+    pub path: String,
+    /// Its open logs.
+    pub logs: u64,
+    /// The size of its file system.
+    pub total_bytes: u64,
+    /// The free space there.
+    pub available_bytes: u64,
+    /// Whether writes are refused for lack of space.
+    pub is_full: bool,
+    /// Why it is offline.
+    pub failure: Option<String>,
+    /// Its load.
+    pub load: DiskLoad,
+}
+
+/// The writes to one log directory.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskLoad {
+    /// Bytes per second.
+    pub bytes_written: f64,
+    /// Writes per second.
+    pub writes: f64,
+    /// Their durations.
+    pub fsync: Buckets,
+}
+
+impl Merge for DiskLoad {
+    fn merge(&mut self, other: &Self) {
+        self.bytes_written += other.bytes_written;
+        self.writes += other.writes;
+        self.fsync.merge(&other.fsync);
+    }
+}
+
+/// The metadata quorum.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Quorum {
+    /// The active controller.
+    pub leader: Option<i32>,
+    /// Its epoch.
+    pub epoch: i32,
+    /// The voters, each with its log end if that is known.
+    pub voters: Vec<(i32, Option<i64>)>,
+    /// The same for the observers.
+    pub observers: Vec<(i32, Option<i64>)>,
+}
+
+/// The size and the rates of a topic or partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traffic {
+    /// The size of the leaders' logs.
+    pub bytes: u64,
+    /// The size of all replicas.
+    pub disk_bytes: u64,
+    /// The offsets between log start and high watermark.
+    pub records: u64,
+    /// Records committed per second.
+    pub records_in: f64,
+    /// Bytes produced per second.
+    pub bytes_in: f64,
+    /// Bytes fetched per second.
+    pub bytes_out: f64,
+}
+
+impl Merge for Traffic {
+    fn merge(&mut self, other: &Self) {
+        self.bytes += other.bytes;
+        self.disk_bytes += other.disk_bytes;
+        self.records = self.records.saturating_add(other.records);
+        self.records_in += other.records_in;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+    }
+}
+
+/// One replica.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Replica {
+    /// Its partition.
+    pub key: Key,
+    /// Whether it is the leader.
+    pub leads: bool,
+    /// The log start offset.
+    pub start: i64,
+    /// The high watermark.
+    pub high_watermark: i64,
+    /// The log end offset.
+    pub log_end: i64,
+    /// Its part of the partition's traffic.
+    pub traffic: Traffic,
+}
+
+/// Where the partitions are, according to the node's own metadata. Reading it needs no controller.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Layout {
+    /// Changes with the metadata.
+    pub version: u64,
+    /// The registered brokers.
+    pub brokers: Vec<BrokerLayout>,
+    /// Each topic's name, whether it is internal, and its partitions; sorted by name.
+    pub topics: Vec<(String, bool, Vec<PartitionLayout>)>,
+    /// The moving partitions, with all their replicas, those being added and those being removed.
+    pub moves: Vec<(Key, [Vec<i32>; 3])>,
+    /// The limit on throttled replication, in bytes per second.
+    pub throttle: Option<u64>,
+}
+
+/// A partition's leader or -1, with all its replicas, those in sync and those offline.
+pub type PartitionLayout = (i32, [Vec<i32>; 3]);
+
+/// One registered broker.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct BrokerLayout {
+    /// Its id.
+    pub id: i32,
+    /// Its first advertised host and port.
+    pub address: (String, u16),
+    /// Its rack.
+    pub rack: Option<String>,
+    /// The controller considers it down.
+    pub is_fenced: bool,
+    /// It is in maintenance or being decommissioned.
+    pub is_draining: bool,
+    /// All its log directories are cordoned.
+    pub is_cordoned: bool,
+    /// Its release answers these questions.
+    pub has_statistics: bool,
+}
