@@ -1,0 +1,22 @@
+// The Cluster screens.
+import { stylesheet } from "../ui/index.js";
+import { Balancer } from "./balancer.js";
+import { BrokerPage } from "./broker.js";
+import { Brokers } from "./brokers.js";
+import { PartitionMap } from "./map.js";
+import { Moves } from "./moves.js";
+import { Partitions } from "./partitions.js";
+import { Transactions } from "./transactions.js";
+
+stylesheet(new URL("./style.css", import.meta.url));
+
+export const routes = {
+  "/cluster": Brokers,
+  "/cluster/brokers": Brokers,
+  "/cluster/brokers/:id": BrokerPage,
+  "/cluster/map": PartitionMap,
+  "/cluster/partitions": Partitions,
+  "/cluster/moves": Moves,
+  "/cluster/balancer": Balancer,
+  "/cluster/transactions": Transactions,
+};

@@ -1,0 +1,68 @@
+// The first screen: health, the present load and the last hour.
+import { Button, Card, format, html, Loaded, Name, Notice, Page, path, Stats, stylesheet, Table, useApi } from "../ui/index.js";
+import { Charts, loadTiles } from "./charts.js";
+import { FirstMessage } from "./first-message.js";
+import { Health } from "./health.js";
+
+/** @import { Column } from "../ui/index.js" */
+/**
+ * @typedef {object} Summary
+ * @property {"ok" | "warning" | "critical"} health
+ * @property {string} sentence
+ * @property {import("./health.js").Problem[]} problems
+ * @property {number} brokers
+ * @property {number} topics
+ * @property {number} partitions
+ * @property {number | null} moves
+ * @property {import("./charts.js").Load | null} load
+ * @property {import("./first-message.js").Steps | null} first_message
+ */
+
+stylesheet(new URL("./style.css", import.meta.url));
+
+/** @type {Column<{name: string, bytes: number, bytes_in: number, bytes_out: number}>[]} */
+const TOPICS = [
+  { key: "name", label: "Topic", render: ({ name }) => html`<${Name} value=${name} href=${path`/topics/${name}`} />` },
+  { key: "bytes_in", label: "In", num: true, render: (row) => format.byteRate(row.bytes_in) },
+  { key: "bytes_out", label: "Out", num: true, wide: true, render: (row) => format.byteRate(row.bytes_out) },
+  { key: "bytes", label: "Size", num: true, render: (row) => format.bytes(row.bytes) },
+];
+
+/** @type {Column<{name: string, seconds: number}>[]} */
+const GROUPS = [
+  { key: "name", label: "Group", render: ({ name }) => html`<${Name} value=${name} href=${path`/groups/${name}`} />` },
+  { key: "offsets", label: "Lag", num: true },
+  { key: "seconds", label: "Behind by", num: true, render: (row) => format.duration(row.seconds * 1000) },
+];
+
+function Top() {
+  const { data } = useApi("overview/top");
+  return data && html`<div class="overview-pair">
+    <${Card} title="Busiest topics"><${Table} label="Busiest topics" columns=${TOPICS} rows=${data.topics} empty="No topics" /><//>
+    <${Card} title="Groups furthest behind"><${Table} label="Groups furthest behind" columns=${GROUPS} rows=${data.groups} empty="No group has a lag" /><//>
+  </div>`;
+}
+
+/** @param {Pick<Summary, "load" | "moves" | "topics">} props */
+const Activity = ({ load, moves, topics }) => html`
+  ${Boolean(moves) && html`<${Notice} title=${`${format.plural(moves, "partition is", "partitions are")} moving`}
+    actions=${html`<${Button} small href="/cluster/moves">Show progress<//>`} />`}
+  ${load ? html`<${Stats} items=${loadTiles(load)} /><${Charts} />` : html`<${Notice}>The load and the charts need the Describe permission on the cluster.<//>`}
+  ${topics > 0 && html`<${Top} />`}`;
+
+function Overview() {
+  /** @type {import("../ui/index.js").Result<Summary>} */
+  const result = useApi("overview");
+  const { data } = result;
+  const size = data && [format.plural(data.brokers, "broker"), format.plural(data.topics, "topic"), format.plural(data.partitions, "partition")];
+  return html`<${Page} title="Overview" subtitle=${size?.join(" · ")}>
+    <${Loaded} result=${result}>
+      ${(/** @type {Summary} */ summary) => html`
+        <${Health} ...${summary} isStale=${Boolean(result.error)} />
+        ${summary.first_message && html`<${FirstMessage} steps=${summary.first_message} />`}
+        <${Activity} ...${summary} />`}
+    <//>
+  <//>`;
+}
+
+export const routes = { "/": Overview };
