@@ -15,6 +15,7 @@ pub struct Command {
     /// The options that name the cluster, which go last.
     connection: String,
     input: Option<String>,
+    following: Vec<Self>,
 }
 
 impl Command {
@@ -63,6 +64,12 @@ impl Command {
     pub fn stdin(self, text: impl Display) -> Self {
         Self { input: Some(text.to_string()), ..self }
     }
+
+    /// Run `next` if this command succeeds.
+    pub fn and(mut self, next: Self) -> Self {
+        self.following.push(next);
+        self
+    }
 }
 
 impl Display for Command {
@@ -73,10 +80,11 @@ impl Display for Command {
         }
         let arguments: String = self.arguments.iter().flat_map(|it| [" ".to_owned(), quote(it)]).collect();
         if self.arguments.iter().any(|it| it.starts_with('-') && it != "-") {
-            write!(formatter, "millrace {subcommand}{options}{connection} --{arguments}")
+            write!(formatter, "millrace {subcommand}{options}{connection} --{arguments}")?;
         } else {
-            write!(formatter, "millrace {subcommand}{arguments}{options}{connection}")
+            write!(formatter, "millrace {subcommand}{arguments}{options}{connection}")?;
         }
+        self.following.iter().try_for_each(|next| write!(formatter, " && {next}"))
     }
 }
 
