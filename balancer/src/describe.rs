@@ -6,7 +6,7 @@ use model::NodeId;
 
 use crate::layout::{Layout, Measure, Node, Standing};
 use crate::loads::Loads;
-use crate::machine::Hold;
+use crate::machine::{Hold, NOISE_ALLOWANCE_MAX};
 use crate::planner::{Planned, Reason};
 use crate::running::Running;
 use crate::{BrokerStatus, Goal, LISTED_MAX, Move, MoveStatus, State, Status, whole};
@@ -61,13 +61,14 @@ pub(crate) fn describe(situation: &Situation<'_>) -> Status {
     };
     let copies = running.copies.values().take(LISTED_MAX);
     let notes = notes(situation);
-    let (state, summary) = summary(situation, !notes.is_empty());
+    let imbalance_percent = imbalance(layout, |at| traffic[at]);
+    let (state, summary) = summary(situation, !notes.is_empty(), imbalance_percent);
     Status {
         mode: layout.settings.mode,
         state,
         summary,
         notes,
-        imbalance_percent: imbalance(layout, |at| traffic[at]),
+        imbalance_percent,
         planned_imbalance_percent: imbalance(layout, |at| after[at].traffic),
         brokers: brokers.collect(),
         planned_moves: plan.len(),
@@ -111,7 +112,7 @@ fn imbalance(layout: &Layout<'_>, traffic: impl Fn(usize) -> f64) -> f64 {
     if mean < 1.0 { 0.0 } else { whole((most / mean - 1.0) * 1_000.0) as f64 / 10.0 }
 }
 
-fn summary(situation: &Situation<'_>, has_notes: bool) -> (State, String) {
+fn summary(situation: &Situation<'_>, has_notes: bool, imbalance_percent: f64) -> (State, String) {
     let Situation { layout, plan, running, hold, .. } = *situation;
     if situation.is_moving {
         return (
@@ -147,9 +148,15 @@ fn summary(situation: &Situation<'_>, has_notes: bool) -> (State, String) {
             ),
         );
     }
-    let (state, text) = match Measure::Traffic.band(layout) {
+    let band = Measure::Traffic.band(layout);
+    // Leaders that are away from their first replicas call for no move, but the cluster is not balanced meanwhile.
+    let looks_uneven =
+        band.is_some_and(|it| imbalance_percent > 100.0 * it.width * (1.0 + NOISE_ALLOWANCE_MAX));
+    let (state, text) = match band {
         _ if has_notes => (State::Waiting, "The cluster has a problem that no move solves."),
-        _ if situation.is_uneven => (State::Measuring, "Load is uneven. A plan follows if that lasts."),
+        _ if situation.is_uneven || looks_uneven => {
+            (State::Measuring, "Load is uneven. A plan follows if that lasts.")
+        }
         None => (State::Balanced, "There is too little traffic to balance."),
         Some(_) => (State::Balanced, "The cluster is balanced."),
     };

@@ -16,7 +16,7 @@ use crate::{Action, Cluster, Goal, Mode, Report, Settings, Status};
 /// Load is not balanced while more than this share of the brokers is away.
 const ABSENT_PERCENT_MAX: usize = 5;
 /// The band widens by two standard errors of a broker's traffic, but by at most this share.
-const NOISE_ALLOWANCE_MAX: f64 = 0.3;
+pub(crate) const NOISE_ALLOWANCE_MAX: f64 = 0.3;
 /// How long a suggested plan can be applied after it was last shown, at least.
 const OFFER_MS: u64 = 60_000;
 

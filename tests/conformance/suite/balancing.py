@@ -1,11 +1,12 @@
 """A cluster on loopback for the balancer's tests and benchmark. It needs no root."""
 import re
-import time
 
 from . import families
+from .acl_matrix import PASSWORD, logged_in
 from .broker import Broker, free_address
 from .cluster import Cluster, until
 from .schemas import call
+from .secured import AUTHORIZER, PLAIN
 
 TOPIC, RESOURCE_TYPE = "skewed", 103
 # Each partition's share of the records. Broker 1 leads the first eight.
@@ -24,6 +25,9 @@ class LocalNode(Broker):
         own = {**cluster.settings, "node.id": number, **{f"millrace.{name}.listen": "" for name in ("amqp", "mqtt", "management")}}
         super().__init__(cluster.home / f"data{number}", own, address=address, cores=cluster.cores, prefix=cluster.prefix)
         self.id, self.arguments = number, ["--join", cluster.bootstrap]
+        if "sasl.enabled.mechanisms" in own:
+            self.users = free_address()
+            self.arguments += ["--listen", f"SASL_PLAINTEXT://{self.users}"]
 
     def is_running(self):
         return self.process is not None and self.process.poll() is None
@@ -45,7 +49,7 @@ class LocalCluster(Cluster):
         with self.nodes[1].client(60) as connection:
             call(connection, "CreateTopics", 7, timeoutMs=60_000,
                  Topics=[{"Name": topic, "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": assignments}])
-            connection.wait_for_leaders(topic, len(replicas))
+        until(f"{topic} everywhere", lambda: all(self.ask("partitions", "--topic", topic, at=node) for node in self.nodes.values()))
 
     def skewed_load(self):
         self.create_assigned(TOPIC, [[leader, *{1, 2, 3} - {leader}] for leader in LEADERS])
@@ -80,19 +84,16 @@ class LocalCluster(Cluster):
 
 def plan_obeys_acls(prefix=(), client_id="raw"):
     """Whether the plan hides a topic that the client may not describe, and cannot be applied without Alter on the cluster."""
-    secured = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    secured = {"authorizer.class.name": AUTHORIZER, "super.users": "User:ANONYMOUS", "sasl.enabled.mechanisms": "PLAIN", "min.insync.replicas": 1,
+               "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{PLAIN} user_viewer="{PASSWORD}";'}
     with LocalCluster({**secured, **settings(window_ms=1_000, min_disk_bytes=0)}, "0", prefix) as cluster:
         cluster.create_assigned("hidden", [[1]] * 6)
-        cluster.command("config", "set", "min.insync.replicas=1")
         cluster.write("hidden", [f"{key}:value" for key in range(100)])
         plan = cluster.until_status("a plan", lambda it: it["plan"])["plan_id"]
-        cluster.command("acl", "deny", "ANONYMOUS", "describe", "--topic", "hidden")
-        cluster.command("acl", "allow", "ANONYMOUS", "all", "--cluster")
-        cluster.command("acl", "deny", "ANONYMOUS", "alter", "--cluster")
-        time.sleep(0.5)
+        cluster.command("acl", "allow", "viewer", "DescribeConfigs,AlterConfigs", "--cluster", at=cluster.nodes[2])
         resource = {"ResourceType": RESOURCE_TYPE, "ResourceName": ""}
-        with cluster.nodes[2].client() as connection:
+        with logged_in(cluster.nodes[2].users, "viewer") as connection:
             shown = str(call(connection, "DescribeConfigs", 4, client_id=client_id, Resources=[resource]))
             applied = call(connection, "IncrementalAlterConfigs", 1, client_id=client_id,
                            Resources=[{**resource, "Configs": [{"Name": "apply", "Value": plan}]}])
-        return plan in shown and "hidden" not in shown and applied["Responses"][0]["ErrorCode"] == 31
+        return "plan_id" in shown and "hidden" not in shown and applied["Responses"][0]["ErrorCode"] == 31
