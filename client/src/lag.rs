@@ -5,11 +5,10 @@ use std::ops::ControlFlow;
 use std::time::SystemTime;
 
 use net::protocol::list_groups::ListedGroup;
-use net::protocol::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
 use crate::brokers::{Brokers, EARLIEST, LATEST, READ_UNCOMMITTED, Target, unix_ms};
 use crate::consumer::judged;
-use crate::groups::{Member, Offsets, committed, describe_classic, describe_modern, listed, members};
+use crate::groups::{Kind, Member, Offsets, committed, committed_by_many, describe_many, listed, members};
 use crate::{Client, Error, Result, share_groups};
 
 /// Groups in one request.
@@ -108,33 +107,15 @@ fn positions_of(brokers: &mut Brokers<'_>, group: &str) -> Result<Option<Positio
 fn positions_of_many(client: &mut Client, groups: &[ListedGroup]) -> Result<BTreeMap<String, Positions>> {
     let (empty, active): (Vec<_>, Vec<_>) = groups.iter().partition(|it| it.group_state == "Empty");
     let mut members: BTreeMap<_, _> = empty.iter().map(|it| (it.group_id.clone(), Vec::new())).collect();
-    for kind in [None, Some("consumer"), Some("share")] {
-        let is_left = |it: &&&ListedGroup| {
-            !members.contains_key(&it.group_id) && kind.is_none_or(|kind| it.protocol_type == kind)
-        };
-        let ids: Vec<&str> = active.iter().filter(is_left).map(|it| &*it.group_id).collect();
-        let described = match kind {
-            _ if ids.is_empty() => continue,
-            None => describe_classic(client, &ids)?,
-            Some(kind) => describe_modern(client, kind, &ids)?,
-        };
-        members.extend(described.into_iter().filter_map(|(id, found)| Some((id, found.ok()??))));
+    for kind in Kind::ALL {
+        let ids = Vec::from_iter(active.iter().filter(|it| Kind::of(it) == kind).map(|it| &*it.group_id));
+        let described = describe_many(client, kind, &ids)?.into_iter();
+        members.extend(described.filter_map(|(id, found)| Some((id, found.ok()?.members))));
     }
-    let asked = groups.iter().map(|it| OffsetFetchRequestGroup {
-        group_id: &it.group_id,
-        topics: None,
-        ..Default::default()
-    });
-    let asked: Vec<_> = asked.collect();
-    let told = client.call(8, &OffsetFetchRequest { groups: asked[..].into(), ..Default::default() })?;
-    let found = told.groups.into_iter().filter(|group| group.error_code == 0).filter_map(|group| {
-        let offsets = group.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
-        });
-        let positions =
-            positions(members.get(&group.group_id)?, offsets.filter(|(_, offset)| *offset >= 0).collect());
-        Some((group.group_id, positions))
-    });
+    let committed = committed_by_many(client, &Vec::from_iter(groups.iter().map(|it| &*it.group_id)))?;
+    let found = committed
+        .into_iter()
+        .filter_map(|(id, offsets)| members.get(&id).map(|members| (id, positions(members, offsets))));
     Ok(found.collect())
 }
 
@@ -214,13 +195,25 @@ impl Leaders {
 }
 
 /// The age of the first batch from an offset on that has anything for a consumer; 0 if there is none.
-fn age_s(brokers: &mut Brokers<'_>, topic: &str, partition: i32, mut next: i64) -> Result<i64> {
+fn age_s(brokers: &mut Brokers<'_>, topic: &str, partition: i32, next: i64) -> Result<i64> {
+    let time = first_timestamp(brokers, topic, partition, next)?;
+    Ok(time.map_or(0, |ms| (unix_ms(SystemTime::now()) - ms).max(0) / 1_000))
+}
+
+/// The timestamp of the first batch from an offset on that has anything for a consumer.
+///
+/// # Errors
+/// As [`Brokers::ask`].
+pub fn first_timestamp(
+    brokers: &mut Brokers<'_>,
+    topic: &str,
+    partition: i32,
+    mut next: i64,
+) -> Result<Option<i64>> {
     loop {
         let data = brokers.fetch(topic, partition, next, READ_UNCOMMITTED, PEEK_BYTES)?;
         match model::first_timestamp(judged(&data).map(|(batch, _)| batch)) {
-            ControlFlow::Break(time) => {
-                return Ok(time.map_or(0, |ms| (unix_ms(SystemTime::now()) - ms).max(0) / 1_000));
-            }
+            ControlFlow::Break(time) => return Ok(time),
             ControlFlow::Continue(behind) => next = behind.0,
         }
     }

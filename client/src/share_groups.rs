@@ -1,5 +1,7 @@
 //! Share groups: their progress, resets, and the redrive of dead letters.
 
+mod dead_letters;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::Record;
@@ -13,9 +15,10 @@ use net::protocol::share_acknowledge::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
 };
 
+pub use self::dead_letters::{DEAD_LETTER_SETTING, Redrive, Redriven, dead_letter_topic};
 use crate::brokers::{Brokers, Target, only};
 use crate::groups::{Offsets, list};
-use crate::{Result, check};
+use crate::{Client, Result, check};
 
 /// The session epoch that makes a ShareAcknowledge request a redrive. Only Millrace knows it.
 const REDRIVE: i32 = -2;
@@ -39,17 +42,23 @@ pub fn exists(brokers: &mut Brokers<'_>, group: &str) -> Result<bool> {
 /// # Errors
 /// As [`Brokers::ask`].
 pub fn progress(brokers: &mut Brokers<'_>, group_id: &str) -> Result<Progress> {
+    brokers.ask(Target::Coordinator(group_id), |client| progress_at(client, group_id))
+}
+
+/// The same, from the group's coordinator and without retries.
+///
+/// # Errors
+/// The request fails.
+pub fn progress_at(client: &mut Client, group_id: &str) -> Result<Progress> {
     let groups = [DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
-    brokers.ask(Target::Coordinator(group_id), |client| {
-        let group =
-            only(client.call(1, &DescribeShareGroupOffsetsRequest { groups: groups[..].into() })?.groups)?;
-        check(group.error_code, group.error_message.as_deref())?;
-        let all = group.topics.iter().flat_map(|topic| {
-            let known = topic.partitions.iter().filter(|it| it.error_code == 0 && it.lag >= 0);
-            known.map(|it| ((topic.topic_name.clone(), it.partition_index), (it.start_offset, it.lag)))
-        });
-        Ok(all.collect())
-    })
+    let group =
+        only(client.call(1, &DescribeShareGroupOffsetsRequest { groups: groups[..].into() })?.groups)?;
+    check(group.error_code, group.error_message.as_deref())?;
+    let all = group.topics.iter().flat_map(|topic| {
+        let known = topic.partitions.iter().filter(|it| it.error_code == 0 && it.lag >= 0);
+        known.map(|it| ((topic.topic_name.clone(), it.partition_index), (it.start_offset, it.lag)))
+    });
+    Ok(all.collect())
 }
 
 /// Set a group's start offsets, which discards its acknowledgements and delivery counts there.

@@ -3,7 +3,8 @@
 mod decisions;
 
 use std::cell::RefCell;
-use std::net::SocketAddr;
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
@@ -20,6 +21,8 @@ use crate::logging::{LineLimit, escape_json};
 /// Each shard logs and audits so many denials and failed logins in a period, and counts the rest.
 const REFUSALS_MAX: u32 = 1_000;
 const REFUSALS_PERIOD: Duration = Duration::from_secs(10);
+/// Each shard remembers this many different denials for the console.
+const RECENT_DENIALS_MAX: usize = 32;
 
 /// Lives on every shard.
 pub(crate) struct Guard {
@@ -27,6 +30,24 @@ pub(crate) struct Guard {
     acls: RefCell<Arc<Acls>>,
     denials: LineLimit,
     failed_logins: LineLimit,
+    recent: RefCell<VecDeque<(i64, Denied)>>,
+}
+
+/// An action that was denied.
+#[derive(Clone)]
+pub(crate) struct Denied {
+    pub(crate) principal: Principal,
+    pub(crate) resource_type: ResourceType,
+    pub(crate) name: Arc<str>,
+    address: IpAddr,
+    operation: Operation,
+}
+
+impl Denied {
+    pub(crate) fn action(&self) -> Action<'_> {
+        let Self { ref principal, resource_type, ref name, address, operation } = *self;
+        Action { principal, address, operation, resource_type, name }
+    }
 }
 
 /// Who acts.
@@ -48,7 +69,7 @@ impl<'a> Client<'a> {
 impl Guard {
     pub(crate) fn new(security: Arc<Security>) -> Self {
         let [denials, failed_logins] = [(); 2].map(|()| LineLimit::new(REFUSALS_MAX, REFUSALS_PERIOD));
-        Self { security, acls: RefCell::default(), denials, failed_logins }
+        Self { security, acls: RefCell::default(), denials, failed_logins, recent: RefCell::default() }
     }
 
     pub(crate) fn replace_acls(&self, acls: &Arc<Acls>) {
@@ -105,11 +126,27 @@ impl Guard {
         };
         let (acls, name) = (self.acls.borrow(), &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
         let action = client.action(operation, (resource_type, name));
+        self.remember(clock.unix_ms(), action);
         let reason = action.explain(authorizer.decide(&acls, action));
         tracing::info!(principal = %client.principal, peer = %client.address, request, %action, reason, left_out, "access denied");
         self.audit(clock, client, "denied", || {
             json!({"request": request, "operation": operation.to_string(), "resource_type": resource_type.to_string(), "resource": name, "reason": reason, "left_out": left_out})
         });
+    }
+
+    fn remember(&self, time_ms: i64, action: Action<'_>) {
+        let Action { principal, address, operation, resource_type, name } = action;
+        let mut recent = self.recent.borrow_mut();
+        recent.retain(|it| it.1.action() != action);
+        recent.truncate(RECENT_DENIALS_MAX - 1);
+        let denied =
+            Denied { principal: principal.clone(), resource_type, name: name.into(), address, operation };
+        recent.push_front((time_ms, denied));
+    }
+
+    /// The latest denials on this shard, each with its time.
+    pub(crate) fn recent_denials(&self) -> VecDeque<(i64, Denied)> {
+        self.recent.borrow().clone()
     }
 
     /// Count, log and audit a failed TLS handshake or SASL login. The client is the user that it claimed to be, if that one exists.
@@ -176,3 +213,13 @@ impl Guard {
 
 /// Longer names of resources are cut in the logs.
 const NAME_BYTES_MAX: usize = 512;
+
+/// The details of the audit event for a reset in one topic, unless no offset was set.
+pub(crate) fn offsets_set(
+    group: &str,
+    topic: &str,
+    offsets: impl Iterator<Item = (i32, i64)>,
+) -> Option<Value> {
+    let offsets = Map::from_iter(offsets.map(|(partition, offset)| (partition.to_string(), offset.into())));
+    (!offsets.is_empty()).then(|| json!({"group": group, "topic": topic, "offsets": offsets}))
+}

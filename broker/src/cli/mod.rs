@@ -28,6 +28,7 @@ pub use check::{Checked, check};
 pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
+pub use remote::quota::QuotaArgs;
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
 pub use remote::{acl::AclArgs, queue::ExchangeArgs, queue::MqttArgs, queue::QueueArgs, user::UserArgs};
 pub use security_init::SecurityArgs;
@@ -189,6 +190,8 @@ pub enum MoreCommands {
     Acl(AclArgs),
     /// List and delete MQTT sessions and retained messages.
     Mqtt(MqttArgs),
+    /// List, set and remove client quotas.
+    Quota(QuotaArgs),
 }
 
 impl MoreCommands {
@@ -204,6 +207,7 @@ impl MoreCommands {
             Self::Queue(args) => args.run(),
             Self::Exchange(args) => args.run(),
             Self::Mqtt(args) => args.run(),
+            Self::Quota(args) => args.run(),
         };
         result.map(|()| ExitCode::SUCCESS).map_err(remote::one_line)
     }

@@ -2,10 +2,13 @@
 
 mod redrive;
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
 use client::brokers::{Brokers, Position};
-use client::groups::{self, Offsets};
+use client::groups::{self, Kind, Offsets};
+use client::rebalances::{Rebalance, last_rebalance};
 use client::share_groups;
 use serde_json::json;
 
@@ -51,8 +54,12 @@ struct ResetArgs {
     group: String,
     /// The new position: earliest, latest, an offset, an age (2h, 7d), a date (2026-01-31) or a time (2026-01-31T12:00,
     /// in UTC unless a zone such as +01:00 follows)
-    #[arg(long, value_name = "POSITION")]
-    to: Position,
+    #[arg(long, value_name = "POSITION", required_unless_present = "offsets")]
+    to: Option<Position>,
+    /// Set exactly these offsets, such as orders:0=120,1=98. Repeat it for each topic
+    #[arg(long, value_name = "TOPIC:PARTITION=OFFSET,...", value_parser = exact_offsets)]
+    #[arg(conflicts_with_all = ["to", "topic", "partition"])]
+    offsets: Vec<Offsets>,
     /// Set the offsets of this topic, and create the group if needed [default: wherever the group has offsets]
     #[arg(long)]
     topic: Option<String>,
@@ -62,6 +69,16 @@ struct ResetArgs {
     /// Show the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
+}
+
+fn exact_offsets(text: &str) -> Result<Offsets, &'static str> {
+    let parsed = text.split_once(':').and_then(|(topic, pairs)| {
+        let pair = |(partition, offset): (&str, &str)| {
+            Some(((topic.to_owned(), partition.parse().ok()?), offset.parse().ok()?))
+        };
+        pairs.split(',').map(|it| pair(it.split_once('=')?)).collect()
+    });
+    parsed.ok_or("write a topic and the offsets of its partitions, such as orders:0=120,1=98")
 }
 
 impl GroupArgs {
@@ -78,11 +95,25 @@ impl GroupArgs {
         self.remote.print(&match &self.verb {
             Verb::List => {
                 let rows = groups::listed(brokers)?.into_iter().map(|(id, (at, it))| {
-                    vec![json!(id), json!(it.group_state), json!(it.protocol_type), json!(at)]
+                    vec![
+                        json!(id),
+                        json!(it.group_state),
+                        json!(it.protocol_type),
+                        json!(at),
+                        json!(Kind::of(&it).name()),
+                    ]
                 });
-                Table::list(&["group", "state", "protocol", "coordinator"], rows)
+                Table::list(&["group", "state", "protocol", "coordinator", "type"], rows)
             }
-            Verb::Describe { group } => describe(brokers, group)?,
+            Verb::Describe { group } => {
+                let members = describe(brokers, group)?;
+                if !self.remote.json
+                    && let Ok(Some(rebalance)) = last_rebalance(brokers, group)
+                {
+                    note_rebalance(rebalance);
+                }
+                members
+            }
             Verb::Lag { groups } => lag(brokers, groups)?,
             Verb::ResetOffsets(args) => reset(brokers, args)?,
             Verb::Redrive(args) => redrive::run(brokers, args)?,
@@ -105,12 +136,33 @@ pub(super) fn unknown(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Error {
 }
 
 fn describe(brokers: &mut Brokers<'_>, group: &str) -> anyhow::Result<Table> {
-    let members = groups::members(brokers, group)?.ok_or_else(|| unknown(brokers, group))?;
-    let rows = members.into_iter().map(|it| {
+    const COLUMNS: &[&str] = &[
+        "member", "instance", "client", "host", "assignor", "reads", "protocol", "active", "standby",
+        "warmup",
+    ];
+    let found = groups::describe(brokers, group)?.ok_or_else(|| unknown(brokers, group))?;
+    // Only a streams group has tasks.
+    let columns = if found.kind == Kind::Streams { COLUMNS } else { &COLUMNS[..COLUMNS.len() - 3] };
+    let rows = found.members.into_iter().map(|it| {
         let reads = it.reads.iter().map(|(topic, partition)| format!("{topic}-{partition}")).collect();
-        vec![json!(it.id), json!(it.instance), json!(it.client), json!(it.host), json!(it.assignor), reads]
+        let names =
+            [json!(it.id), json!(it.instance), json!(it.client), json!(it.host), json!(found.assignor)];
+        let row = names.into_iter().chain([reads, json!(it.protocol.name())]).chain(it.tasks.map(Into::into));
+        row.take(columns.len()).collect()
     });
-    Ok(Table::list(&["member", "instance", "client", "host", "assignor", "reads"], rows))
+    Ok(Table::list(columns, rows))
+}
+
+fn note_rebalance(Rebalance { time_ms, reason, member, detail, .. }: Rebalance) {
+    let seconds = u32::try_from(time_ms / 1_000).ok().filter(|it| *it > 0);
+    let time = seconds.map(|it| humantime::format_rfc3339(UNIX_EPOCH + Duration::from_secs(it.into())));
+    let [time, member, detail] = [
+        time.map(|it| format!(" at {it}")),
+        member.map(|it| format!("; member {it}")),
+        detail.map(|it| format!("; the client's reason: {it}")),
+    ]
+    .map(Option::unwrap_or_default);
+    note(format_args!("last rebalance{time}: {reason}{member}{detail}"));
 }
 
 fn lag(brokers: &mut Brokers<'_>, named: &[String]) -> anyhow::Result<Table> {
@@ -142,7 +194,9 @@ fn reset(brokers: &mut Brokers<'_>, args: &ResetArgs) -> anyhow::Result<Table> {
         "group {group} has active members: stop them first"
     );
     let before = groups::committed(brokers, group)?;
+    let exact: Offsets = args.offsets.iter().flat_map(Offsets::clone).collect();
     let chosen: Vec<_> = match &args.topic {
+        _ if args.to.is_none() => exact.keys().cloned().collect(),
         Some(topic) => {
             require_topic(brokers, topic)?;
             brokers
@@ -156,9 +210,14 @@ fn reset(brokers: &mut Brokers<'_>, args: &ResetArgs) -> anyhow::Result<Table> {
     };
     ensure!(!chosen.is_empty(), "group {group} has no committed offsets: name a topic with --topic");
     let mut after = Offsets::new();
-    for (topic, partition) in chosen {
-        let offset = brokers.resolve(&topic, partition, args.to)?;
-        after.insert((topic, partition), offset);
+    for key in chosen {
+        let (topic, partition) = &key;
+        let position = args.to.unwrap_or_else(|| Position::Offset(exact[&key]));
+        let offset = brokers.resolve(topic, *partition, position)?;
+        if let Some(wanted) = exact.get(&key) {
+            ensure!(*wanted == offset, "{topic}-{partition} has no offset {wanted}; the nearest is {offset}");
+        }
+        after.insert(key, offset);
     }
     if !args.dry_run {
         let commit = if share_groups::exists(brokers, group)? { share_groups::reset } else { groups::commit };

@@ -10,6 +10,7 @@ pub(super) mod group;
 mod lines;
 mod produce;
 pub(super) mod queue;
+pub(super) mod quota;
 mod scheduled;
 pub(super) mod settings;
 mod table;

@@ -4,19 +4,11 @@ use std::io::{BufRead, Read, Write};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use client::{Client, check};
-use net::protocol::ErrorCode;
-use net::protocol::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
-};
-use net::protocol::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use security::sasl::{ITERATIONS, Mechanism, ScramHash};
+use client::users::{PASSWORD_BYTES_MAX, delete, list, set};
 use serde_json::json;
 
 use super::table::Table;
 use super::{Remote, one_line};
-
-const PASSWORD_BYTES_MAX: usize = 1_024;
 
 /// `millrace user`.
 #[derive(Debug, Args)]
@@ -58,7 +50,10 @@ impl UserArgs {
     fn execute(&self) -> anyhow::Result<()> {
         let client = &mut self.remote.connect()?;
         self.remote.print(&match &self.verb {
-            Verb::List => list(client).context("cannot list the users")?,
+            Verb::List => {
+                let users = list(client).context("cannot list the users")?.into_iter();
+                Table::list(&["user", "mechanisms"], users.map(|it| vec![json!(it.0), json!(it.1)]))
+            }
             Verb::Set { name, password_stdin } => {
                 ensure!(!name.starts_with("User:"), "write the name without User:");
                 let password = if *password_stdin { read_password()? } else { security::random_text() };
@@ -72,7 +67,8 @@ impl UserArgs {
                 )
             }
             Verb::Delete { name } => {
-                delete(client, name).with_context(|| format!("cannot delete user {name}"))?;
+                let existed = delete(client, name).with_context(|| format!("cannot delete user {name}"))?;
+                ensure!(existed, "cannot delete user {name}: there is no such user; see `millrace user list`");
                 note("the user's ACLs, delegation tokens and open Kafka connections stay; see `millrace acl list`");
                 Table::list(&["deleted"], [vec![json!(name)]])
             }
@@ -97,57 +93,4 @@ fn read_password() -> anyhow::Result<String> {
         "a password has 1 to {PASSWORD_BYTES_MAX} bytes"
     );
     Ok(password.to_owned())
-}
-
-fn list(client: &mut Client) -> anyhow::Result<Table> {
-    let response = client.call(0, &DescribeUserScramCredentialsRequest { users: None })?;
-    check(response.error_code, response.error_message.as_deref())?;
-    let rows = response.results.into_iter().map(|user| {
-        let hashes = user.credential_infos.iter().filter_map(|info| ScramHash::from_code(info.mechanism));
-        vec![json!(user.user), hashes.map(|hash| Mechanism::Scram(hash).name()).collect()]
-    });
-    Ok(Table::list(&["user", "mechanisms"], rows))
-}
-
-/// A request can change only one credential of a user.
-fn set(client: &mut Client, name: &str, password: &str) -> client::Result<()> {
-    ScramHash::VALUES.into_iter().try_for_each(|hash| {
-        let (salt, iterations) = (security::random_bytes::<24>(), *ITERATIONS.start());
-        let salted_password = &hash.salted_password(password, &salt, iterations);
-        let upsertions = [ScramCredentialUpsertion {
-            name,
-            mechanism: hash as i8,
-            iterations: iterations.cast_signed(),
-            salt: &salt,
-            salted_password,
-        }];
-        alter(
-            client,
-            &AlterUserScramCredentialsRequest { upsertions: upsertions[..].into(), ..Default::default() },
-        )
-    })
-}
-
-fn delete(client: &mut Client, name: &str) -> anyhow::Result<()> {
-    let mut has_deleted = false;
-    for hash in ScramHash::VALUES {
-        let deletions = [ScramCredentialDeletion { name, mechanism: hash as i8 }];
-        match alter(
-            client,
-            &AlterUserScramCredentialsRequest { deletions: deletions[..].into(), ..Default::default() },
-        ) {
-            Err(error) if error.is(ErrorCode::ResourceNotFound) => {}
-            deleted => has_deleted = deleted.map(|()| true)?,
-        }
-    }
-    ensure!(has_deleted, "there is no such user; see `millrace user list`");
-    Ok(())
-}
-
-fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest<'_>) -> client::Result<()> {
-    client
-        .call(0, request)?
-        .results
-        .iter()
-        .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
 }

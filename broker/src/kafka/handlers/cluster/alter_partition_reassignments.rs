@@ -8,7 +8,9 @@ use net::protocol::alter_partition_reassignments::{
     ReassignableTopicResponse,
 };
 use runtime::Effects;
+use serde_json::json;
 
+use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::ControllerError;
 use crate::metadata::decide::{ReassignReplicas, Reassignment};
@@ -20,7 +22,7 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=1;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: AlterPartitionReassignmentsRequest<'_>,
 ) -> AlterPartitionReassignmentsResponse {
     let wanted = request.topics.iter().flat_map(|topic| {
@@ -53,6 +55,12 @@ pub async fn handle<E: Effects>(
         let judged = topic.partitions.iter().zip(&mut outcomes);
         let partitions = judged.map(|(partition, outcome)| {
             let error = outcome.err();
+            if error.is_none() {
+                Access::of(shard, context).audit("partition_reassigned", || {
+                    let replicas = partition.replicas.map(|it| Vec::from_iter(it.iter()));
+                    json!({"topic": topic.name, "partition": partition.partition_index, "replicas": replicas})
+                });
+            }
             ReassignablePartitionResponse {
                 partition_index: partition.partition_index,
                 error_code: error.as_ref().map_or(0, |error| error.code.code()),

@@ -12,7 +12,9 @@ use net::protocol::elect_leaders::{
 };
 use replication::lane::PartitionKey;
 use runtime::Effects;
+use serde_json::json;
 
+use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::decide::Election;
 use crate::metadata::{ControllerError, MetadataImage};
@@ -76,7 +78,10 @@ pub async fn handle<E: Effects>(
                 error_message: error.and_then(ControllerError::into_message),
             }
         });
-        ReplicaElectionResult { partition_result: partitions.collect(), topic: (*name).to_owned() }
+        let result =
+            ReplicaElectionResult { partition_result: partitions.collect(), topic: (*name).to_owned() };
+        audit(&Access::of(shard, context), &result, matches!(election, Ok(Election::Unclean)));
+        result
     });
     ElectLeadersResponse {
         throttle_time_ms: 0,
@@ -86,6 +91,17 @@ pub async fn handle<E: Effects>(
             .filter(|_| context.api_version > 0)
             .map_or(0, |error| error.code.code()),
         replica_election_results: results.collect(),
+    }
+}
+
+fn audit<E: Effects>(access: &Access<'_, E>, result: &ReplicaElectionResult, is_unclean: bool) {
+    let elected = result.partition_result.iter().filter(|it| it.error_code == 0);
+    let partitions = Vec::from_iter(elected.map(|it| it.partition_id));
+    if !partitions.is_empty() {
+        access.audit(
+            "leaders_elected",
+            || json!({"topic": result.topic, "partitions": partitions, "unclean": is_unclean}),
+        );
     }
 }
 

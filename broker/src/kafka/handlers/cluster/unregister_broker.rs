@@ -6,7 +6,9 @@ use std::rc::Rc;
 use model::NodeId;
 use net::protocol::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use runtime::Effects;
+use serde_json::json;
 
+use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::ControllerError;
 use crate::shard::services::ShardServices;
@@ -17,7 +19,7 @@ pub const VERSIONS: RangeInclusive<i16> = 0..=0;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let node = NodeId(request.broker_id);
@@ -28,9 +30,11 @@ pub async fn handle<E: Effects>(
         })
         .await;
     let error = outcome.err();
+    let error_code = error.as_ref().map_or(0, |error| error.code.code());
+    Access::of(shard, context).audit_attempt("broker_unregistered", error_code, || json!({"broker": node.0}));
     UnregisterBrokerResponse {
         throttle_time_ms: 0,
-        error_code: error.as_ref().map_or(0, |error| error.code.code()),
+        error_code,
         error_message: error.and_then(ControllerError::into_message),
     }
 }

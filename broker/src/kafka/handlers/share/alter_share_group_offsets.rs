@@ -11,6 +11,7 @@ use net::protocol::alter_share_group_offsets::{
 };
 use runtime::Effects;
 
+use crate::access::offsets_set;
 use crate::coordination::groups::{
     CommitPartition, CommitRequest, CommitTopic, GroupError, GroupKind, Request, keys_of,
 };
@@ -72,5 +73,13 @@ pub async fn handle<E: Effects>(
         responses.iter_mut().flat_map(|topic| &mut topic.partitions).map(|told| &mut told.error_code),
         results,
     );
+    for (asked, result) in request.topics.iter().zip(&responses) {
+        let set = asked.partitions.iter().zip(&result.partitions).filter(|it| it.1.error_code == 0);
+        if let Some(details) =
+            offsets_set(id, asked.topic_name, set.map(|(it, _)| (it.partition_index, it.start_offset)))
+        {
+            Access::of(shard, context).audit("offsets_set", || details);
+        }
+    }
     AlterShareGroupOffsetsResponse { throttle_time_ms: 0, error_code, error_message, responses }
 }

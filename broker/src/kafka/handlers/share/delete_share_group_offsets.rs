@@ -11,6 +11,7 @@ use net::protocol::delete_share_group_offsets::{
     DeleteShareGroupOffsetsResponseTopic as ToldTopic,
 };
 use runtime::Effects;
+use serde_json::json;
 
 use crate::coordination::groups::{GroupKind, OffsetDeleteRequest, Request, keys_of};
 use crate::kafka::access::Access;
@@ -52,6 +53,10 @@ pub async fn handle<E: Effects>(
     let (error_code, error_message) =
         deleted.error.map(|error| refusal(error, GroupKind::Share, id)).unwrap_or_default();
     if error_code == 0 {
+        for topic in named.values().flatten() {
+            Access::of(shard, context)
+                .audit("offsets_deleted", || json!({"group": id, "topic": &*topic.name}));
+        }
         let keys = named
             .values()
             .flatten()

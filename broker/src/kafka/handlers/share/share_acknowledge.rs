@@ -12,6 +12,7 @@ use net::protocol::share_acknowledge::{
 };
 use replication::lane::PartitionKey;
 use runtime::Effects;
+use serde_json::json;
 
 use super::shares::{
     Acknowledgements, OPEN, acknowledge, check_exists, check_readable, keep_session, leader_hint,
@@ -88,7 +89,11 @@ async fn redrive<E: Effects>(
             let is_valid = (1..=left).contains(&offsets.len());
             left = left.saturating_sub(offsets.len());
             let group = request.group_id.filter(|_| is_valid).ok_or(ErrorCode::InvalidRequest)?;
-            shares::redrive(shard, (group, key), offsets).await
+            let records = offsets.len();
+            shares::redrive(shard, (group, key), offsets).await.inspect(|_| {
+                let topic = image.topic_by_id(key.topic).map(|it| &*it.name);
+                Access::of(shard, context).audit("records_redriven", || json!({"group": group, "topic": topic, "partition": key.partition.0, "records": records}));
+            })
         };
         codes.insert(key, redriven.await.err().unwrap_or(ErrorCode::None));
     }

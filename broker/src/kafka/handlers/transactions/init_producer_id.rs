@@ -7,16 +7,23 @@ use model::Producer;
 use net::protocol::ErrorCode;
 use net::protocol::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use runtime::Effects;
+use serde_json::json;
 
-use crate::coordination::transactions::Operation;
+use crate::coordination::transactions::{Operation, Request, Response};
+use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
-use crate::partitions::transactions::{advance, client_error_code, new_producer_id};
+use crate::partitions::transactions::{advance, ask, client_error_code, new_producer_id};
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
 pub const VERSIONS: RangeInclusive<i16> = 0..=5;
 /// From this version on clients know PRODUCER_FENCED.
 const VERSION_FENCED: i16 = 4;
+
+async fn has_open_transaction<E: Effects>(shard: &Rc<ShardServices<E>>, id: &str) -> bool {
+    let described = ask(shard, id, Request::Describe(id.into())).await;
+    matches!(described, Ok(Response::Described(it)) if it.state.name() == "Ongoing")
+}
 
 /// Answer one request.
 pub async fn handle<E: Effects>(
@@ -35,7 +42,15 @@ pub async fn handle<E: Effects>(
         {
             Err(ErrorCode::InvalidTransactionTimeout)
         }
-        Some(id) => advance(shard, id, Operation::Init { timeout_ms, expected }).await,
+        Some(id) => {
+            let is_audited = expected.is_none() && shard.current.guard.security.audit.is_some();
+            let aborts = is_audited && has_open_transaction(shard, id).await;
+            let outcome = advance(shard, id, Operation::Init { timeout_ms, expected }).await;
+            if aborts && matches!(outcome, Ok(_) | Err(ErrorCode::ConcurrentTransactions)) {
+                Access::of(shard, context).audit("transaction_aborted", || json!({"transactional_id": id}));
+            }
+            outcome
+        }
     };
     let (producer_id, producer_epoch) = outcome.map_or((-1, -1), |it| (it.id.0, it.epoch.0));
     InitProducerIdResponse {

@@ -10,7 +10,9 @@ use net::protocol::write_txn_markers::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use runtime::Effects;
+use serde_json::json;
 
+use crate::kafka::access::Access;
 use crate::kafka::named_topic::{named_partition, named_topic};
 use crate::kafka::request::RequestContext;
 use crate::partitions::transactions::markers::write;
@@ -22,7 +24,7 @@ pub const VERSIONS: RangeInclusive<i16> = 1..=2;
 /// Answer one request.
 pub async fn handle<E: Effects>(
     shard: &Rc<ShardServices<E>>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: WriteTxnMarkersRequest<'_>,
 ) -> WriteTxnMarkersResponse {
     let (image, mut markers) = (shard.image(), Vec::new());
@@ -49,6 +51,13 @@ pub async fn handle<E: Effects>(
         let topics = asked.topics.iter().map(|topic| WritableTxnMarkerTopicResult {
             name: topic.name.to_owned(),
             partitions: topic.partition_indexes.iter().zip(&mut codes).map(result).collect(),
+        });
+        let topics = topics.inspect(|topic| {
+            for it in &topic.partitions {
+                Access::of(shard, context).audit_attempt("transaction_ended", it.error_code, || {
+                    json!({"producer_id": asked.producer_id, "topic": topic.name, "partition": it.partition_index, "committed": asked.transaction_result})
+                });
+            }
         });
         markers.push(WritableTxnMarkerResult { producer_id: asked.producer_id, topics: topics.collect() });
     }
