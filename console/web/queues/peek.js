@@ -1,6 +1,7 @@
 // Messages that stay where they are. A peek is audited and may read the disk, so it does not repeat by itself.
 import {
-  Badge, Button, Empty, Facts, format, fromBase64, html, Loaded, Name, Payload, preview, request, Segmented, Table, Time, useMemo, usePoll, useQuery,
+  Badge, Button, Empty, Facts, format, fromBase64, html, Loaded, Name, Payload, preview, request, Segmented, Table, Time,
+  useEffect, useMemo, usePoll, useQuery,
 } from "../ui/index.js";
 import { Redrive } from "./actions.js";
 import { DEFAULT_EXCHANGE, factsOf } from "./common.js";
@@ -54,6 +55,8 @@ export function Peek({ kind, vhost, name, delayed, total }) {
     return items.map((/** @type {Message} */ message) => ({ ...message, due: Date.now() + message.due_in_ms }));
   };
   const result = usePoll(load, [vhost, name, delayed, count], { every: 0 });
+  // The first message appears by itself, but later ones do not replace what the user is reading.
+  useEffect(() => void (total && result.data?.length === 0 && result.reload()), [Boolean(total)]);
   const hasDeadLetters = result.data?.some(death);
   const empty = total
     ? html`<${Empty} title=${`${format.plural(total, "message")} waiting`}>The last peek found none of them. Peek again.<//>`

@@ -5,7 +5,7 @@ import {
 import { areaOf, AREAS } from "./areas.js";
 
 const THEMES = [["system", "System"], ["light", "Light"], ["dark", "Dark"]];
-const INTERVALS = [["2000", "Every 2 s"], ["5000", "Every 5 s"], ["30000", "Every 30 s"], ["0", "Paused"]];
+const INTERVALS = ["2000", "5000", "30000", "0"];
 
 export const Brand = () => html`<a class="brand" href="/"><img src="/assets/logo.svg" alt="" width="28" height="28" />Millrace</a>`;
 
@@ -27,6 +27,7 @@ export function Sidebar() {
   const [{ pathname }, session, interval] = [useStore(address), useSession(), useStore(refreshInterval)];
   const [isOpen, setOpen] = useState(false);
   useLayoutEffect(() => setOpen(false), [pathname]);
+  const intervals = [...new Set([...INTERVALS, interval])].map((ms) => [ms, Number(ms) ? `Every ${Number(ms) / 1000} s` : "Paused"]);
   return html`<div class="sidebar">
     <div class="spread">
       <${Brand} />
@@ -46,9 +47,9 @@ export function Sidebar() {
         ${session.login_required && html`<div class="spread">
           <b><${Name} value=${session.user} /></b>${session.can_log_out && html`<${Button} small onClick=${logOut}>Log out<//>`}
         </div>`}
-        <${Preference} label="Refresh" store=${refreshInterval} options=${INTERVALS} />
+        <${Preference} label="Refresh" store=${refreshInterval} options=${intervals} />
         <${Preference} label="Theme" store=${theme} options=${THEMES} />
-        <p class="muted" title=${`Cluster ${session.cluster}`}>Node ${session.node} · v${session.version}</p>
+        <p class="muted" title=${`Millrace ${session.version}, cluster ${session.cluster}`}>Node ${session.node} · v${session.version.split(" ")[0]}</p>
       </div>
     </div>
   </div>`;

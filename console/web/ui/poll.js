@@ -16,10 +16,13 @@ import { withQuery } from "./router.js";
  * @property {boolean} [keep] show the previous data while data for new inputs is loading
  */
 
+/** Each denial is an event in the audit log, so a denied request is repeated this many times less often. */
+const DENIED_SLOWDOWN = 12;
+
 /** Rows must not move or vanish under a dialog that acts on one of them. */
 const isSuspended = () => document.hidden || outage.value !== null || document.querySelector("dialog[open] form") !== null;
 
-/** Runs `load` now and then repeatedly, never twice at a time. @param {(signal: AbortSignal) => Promise<void>} load @param {number} every */
+/** Runs `load` now and then repeatedly, never twice at a time. @param {(signal: AbortSignal) => Promise<ApiError | undefined>} load @param {number} every */
 function startPolling(load, every) {
   let controller = new AbortController();
   let timer = 0;
@@ -37,9 +40,9 @@ function startPolling(load, every) {
     cancel();
     controller = new AbortController();
     const [{ signal }, started] = [controller, performance.now()];
-    await load(signal);
+    const slowdown = (await load(signal))?.status === 403 ? DENIED_SLOWDOWN : 1;
     // A broker that responds slowly is asked less often.
-    if (!signal.aborted && interval()) timer = setTimeout(tick, Math.max(interval(), performance.now() - started));
+    if (!signal.aborted && interval()) timer = setTimeout(tick, Math.max(interval() * slowdown, performance.now() - started));
   };
   const resume = () => void (interval() && !isSuspended() && run());
   const subscriptions = [revision.subscribe(run), refreshInterval.subscribe(resume)];
@@ -72,6 +75,7 @@ export function usePoll(load, inputs, { every = DEFAULT_REFRESH_MS, keep = false
       const error = ApiError.from(thrown);
       const isTemporary = error.status === 0 || error.status >= 429;
       if (!signal.aborted) setState((old) => ({ key, error, data: isTemporary && old.key === key ? old.data : undefined }));
+      return error;
     }
   };
   useLayoutEffect(() => startPolling(update, every), [key, every, attempt]);

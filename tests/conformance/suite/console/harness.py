@@ -3,6 +3,7 @@ import contextlib
 import dataclasses
 import os
 import pathlib
+import re
 import site as site_packages
 import traceback
 import urllib.parse
@@ -102,5 +103,6 @@ def run_cases(report, options):
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium, args=FLAGS) as browser, contextlib.ExitStack() as cleanup:
         runner = Runner(browser, options, cleanup)
         for each in sorted(CASES, key=lambda it: it.on == "secured"):
-            if each.area in options.areas and (options.full or not each.full):
-                report.case(f"{each.area}: {each.function.__name__.replace('_', ' ')}", runner.run, each)
+            name = f"{each.area}: {each.function.__name__.replace('_', ' ')}"
+            if each.area in options.areas and (options.full or not each.full) and not (options.skip and re.search(options.skip, name)):
+                report.case(name, runner.run, each)
