@@ -169,7 +169,7 @@ fn a_ttl_of_zero_needs_a_waiting_consumer() {
 #[test]
 fn a_peek_finds_the_earliest_delayed_messages_in_memory_and_in_pages() {
     let (mut it, queue, other) = pair(plain());
-    let delayed = |queue, number| publish(queue, message(number, None, None), number * 60_000);
+    let delayed = |queue, number| publish(queue, message(number, None, None), number * 1000);
     it.send((1..5).map(|number| delayed(queue, number)));
     it.call(Command::Purge { queue });
     it.send(
@@ -177,13 +177,13 @@ fn a_peek_finds_the_earliest_delayed_messages_in_memory_and_in_pages() {
             .map(|at| at * 17 % 41)
             .map(|number| delayed(if number % 2 == 0 { queue } else { other }, number)),
     );
-    it.wait(270_000);
+    it.wait(4500);
     it.fail_over();
     for count in [0, 1, 7, 100] {
         it.node.store.peek_delayed(0, queue, count);
         it.run();
         let (_, found) = it.node.out.peeked.pop().unwrap();
-        let found = found.iter().map(|it| (number_of(&it.delivery.message), it.due_in_ms.unwrap() / 60_000));
+        let found = found.iter().map(|it| (number_of(&it.delivery.message), it.due_in_ms.unwrap() / 1000));
         let expected = (6..41).step_by(2).take(count).map(|number| (number, number - 5));
         assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
     }
