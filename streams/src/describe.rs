@@ -54,13 +54,19 @@ impl Group {
             replication_factor: it.replication_factor,
             topic_configs: it.topic_configs.iter().map(config).collect(),
         };
-        Subtopology {
+        let mut described = Subtopology {
             subtopology_id: it.subtopology_id.clone(),
             source_topics: it.source_topics.clone(),
             repartition_sink_topics: it.repartition_sink_topics.clone(),
             state_changelog_topics: it.state_changelog_topics.iter().map(topic).collect(),
             repartition_source_topics: it.repartition_source_topics.iter().map(topic).collect(),
+        };
+        described.source_topics.sort();
+        described.repartition_sink_topics.sort();
+        for topics in [&mut described.state_changelog_topics, &mut described.repartition_source_topics] {
+            topics.sort_by(|a, b| a.name.cmp(&b.name));
         }
+        described
     }
 }
 

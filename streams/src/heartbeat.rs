@@ -192,6 +192,8 @@ impl Group {
         self.raise_epoch(cause, Some(id), context);
         if self.is_empty() {
             (self.shutdown_by, self.initial_delay_ends_ms, self.wakes_ms) = (None, None, None);
+            self.assignment_epoch = self.epoch;
+            self.write(Entry::AssignmentEpoch);
         }
     }
 

@@ -49,6 +49,11 @@ def member(group, topics, **other):
     return {"GroupId": group, "MemberId": "AAAAAAAAAAAAAAAAAAAAAQ", "SubscribedTopicNames": topics, **other}
 
 
+def stream_thread(group, topics):
+    return {"GroupId": group, "MemberId": "m", "ProcessId": "p", "RebalanceTimeoutMs": 60_000, "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": [],
+            "Topology": {"Subtopologies": [{"SubtopologyId": "0", "SourceTopics": topics}]}}
+
+
 def errors(value):
     """The error codes in a response that are not 0."""
     if isinstance(value, list):
@@ -90,6 +95,7 @@ def prepare(address, users):
         for suffix, topics in [("one", [OWN]), ("both", both)]:
             succeed("ConsumerGroupHeartbeat", 1, is_assigned(len(topics)), **member(f"{OWN}-consumer-{suffix}", topics, RebalanceTimeoutMs=60_000, TopicPartitions=[]))
             succeed("ShareGroupHeartbeat", 1, is_assigned(len(topics)), **member(f"{OWN}-share-{suffix}", topics))
+            succeed("StreamsGroupHeartbeat", 1, **stream_thread(f"{OWN}-streams-{suffix}", topics))
         succeed("AlterShareGroupOffsets", 0, GroupId=f"{OWN}-share-offsets", Topics=[{"TopicName": it, "Partitions": [{}]} for it in both])
         succeed("CreateAcls", 3, Creations=[{**it, "Principal": f"User:{user}"} for user, rules in USERS.items() for it in rules])
         every = {"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": None, "HostFilter": None, "Operation": 1, "PermissionType": 1}
@@ -133,7 +139,7 @@ def reads(ids):
         yield "FindCoordinator", 3, {"KeyType": kind, "Key": OWN}
     yield "ListGroups", 5, {}
     yield "DescribeGroups", 5, {"Groups": groups, "IncludeAuthorizedOperations": True}
-    for api, kind in [("ConsumerGroupDescribe", "consumer"), ("ShareGroupDescribe", "share")]:
+    for api, kind in [("ConsumerGroupDescribe", "consumer"), ("ShareGroupDescribe", "share"), ("StreamsGroupDescribe", "streams")]:
         yield api, 1, {"GroupIds": [f"{OWN}-{kind}-one", f"{OWN}-{kind}-both", "missing"], "IncludeAuthorizedOperations": True}
     indexes = named(inner="PartitionIndexes", item=0)
     yield from (("OffsetFetch", version, {"GroupId": OWN, "Topics": topics}) for version, topics in [(1, indexes), (7, indexes), (7, None)])
@@ -149,6 +155,8 @@ def reads(ids):
     for topics in ([OWN], groups):
         yield "ConsumerGroupHeartbeat", 1, {**member(f"{OWN}-consumer-one", topics, MemberEpoch=9), "MemberId": "other"}
         yield "ShareGroupHeartbeat", 1, {**member(f"{OWN}-share-one", topics, MemberEpoch=9), "MemberId": "other"}
+        yield "StreamsGroupHeartbeat", 1, stream_thread(f"{OWN}-streams-one", topics)
+    yield "StreamsGroupTopologyDescriptionUpdate", 0, {"GroupId": f"{OWN}-streams-one", "MemberId": "m", "TopologyDescription": {}}
     yield "DescribeShareGroupOffsets", 0, {"Groups": [{"GroupId": it, "Topics": named("TopicName", item=0)[:2]} for it in (f"{OWN}-share-both", "missing")]}
     yield "DescribeShareGroupOffsets", 0, {"Groups": [{"GroupId": f"{OWN}-share-offsets", "Topics": None}]}
     yield "ListTransactions", 1, {}

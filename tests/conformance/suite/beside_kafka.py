@@ -23,7 +23,7 @@ def node(kind, data_dir, settings=None):
     passwords = " ".join(f'user_{user}="{acl_matrix.PASSWORD}"' for user in acl_matrix.USERS)
     internal = {f"{topic}.{key}": 1 for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
                 for key in ("num.partitions", "replication.factor")}
-    long_sessions = {f"group.{protocol}.{bound}session.timeout.ms": 600_000 for protocol in ("consumer", "share") for bound in ("", "max.")}
+    long_sessions = {f"group.{protocol}.{bound}session.timeout.ms": 600_000 for protocol in ("consumer", "share", "streams") for bound in ("", "max.")}
     broker = kind(data_dir, write_properties(data_dir.with_suffix(".properties"), {
         "node.id": 1, "process.roles": "broker,controller", "controller.quorum.voters": f"1@{controller}", "controller.listener.names": "CONTROLLER",
         "listeners": f"PLAINTEXT://{admin},SASL_PLAINTEXT://{users},CONTROLLER://{controller}", "log.dirs": data_dir,

@@ -49,7 +49,7 @@ class Codec:
             count, out = count >> 7, out + bytes([count & 0x7F | 0x80])
         return out + bytes([count])
 
-    def encode(self, kind, fields, value):
+    def encode(self, kind, fields, value, is_nullable=False):
         if kind in FORMATS:
             return struct.pack(">" + FORMATS[kind], value)
         if kind.startswith("[]"):
@@ -61,8 +61,9 @@ class Codec:
             return b"\xff"
         fields = fields or self.structs[kind]
         assert set(value) <= {it["name"] for it in fields}, f"{kind} has not all of {list(value)}"
-        parts = [self.encode(it["type"], it.get("fields"), value.get(it["name"], default(it))) for it in self.present(fields)]
-        return b"".join(parts) + b"\0" * self.is_flexible
+        parts = [self.encode(it["type"], it.get("fields"), value.get(it["name"], default(it)), covers(it.get("nullableVersions", "none"), self.version))
+                 for it in self.present(fields)]
+        return b"\1" * is_nullable + b"".join(parts) + b"\0" * self.is_flexible
 
     def take(self, count):
         self.at += count

@@ -90,7 +90,7 @@ class Session:
         self.step("metadata-quorum describe --status", r'(?<=:) +-?\d+$|:909\d|"directoryId": [^,]*, ')
         self.step("metadata-quorum describe --replication", r"(?<=^\d)\s.*")
         # Those that only one of them has, can turn off, or raises at first use (share.version).
-        self.step("features describe", r"Epoch: \d+|^Feature: (share|streams|millrace|eligible|kraft).*")
+        self.step("features describe", r"Epoch: \d+|^Feature: (share|millrace|eligible|kraft).*")
         self.step("features upgrade --metadata 4.4 --dry-run")
         self.step("features upgrade --feature nothing=1", r"(?<=to 1\.).*")
         self.step("features downgrade --feature transaction.version=1 --dry-run")
