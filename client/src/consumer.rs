@@ -172,7 +172,7 @@ fn starts_of_newest(mut tails: Vec<Tail>, count: usize) -> Vec<Option<i64>> {
 }
 
 /// The batches of an answer, each with whether a `read_committed` consumer gets its records.
-pub(crate) fn judged(data: &PartitionData) -> impl Iterator<Item = (RecordBatch<'_>, bool)> {
+pub fn judged(data: &PartitionData) -> impl Iterator<Item = (RecordBatch<'_>, bool)> {
     let mut aborted: BTreeSet<_> =
         data.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset)).collect();
     let parts = data.records.iter().flat_map(|records| records.parts()).filter_map(|part| match part {

@@ -40,6 +40,31 @@ impl NewRecord<'_> {
     }
 }
 
+/// A record to write that owns its bytes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OwnedRecord {
+    /// The key, which chooses the partition.
+    pub key: Option<Vec<u8>>,
+    /// The value; `None` is a tombstone.
+    pub value: Option<Vec<u8>>,
+    /// Names and values of the headers.
+    pub headers: Vec<(String, Option<Vec<u8>>)>,
+}
+
+impl OwnedRecord {
+    /// The headers as [`NewRecord`] takes them.
+    pub fn borrowed_headers(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+        self.headers.iter().map(|(name, value)| (&**name, value.as_deref()))
+    }
+}
+
+impl From<&model::Record<'_>> for OwnedRecord {
+    fn from(record: &model::Record<'_>) -> Self {
+        let headers = record.headers.iter().map(|it| (it.key.to_owned(), it.value.map(Vec::from))).collect();
+        Self { key: record.key.map(Vec::from), value: record.value.map(Vec::from), headers }
+    }
+}
+
 /// Where [`Producer::send`] stopped. Records are named by their index in its argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -65,6 +90,8 @@ pub struct Producer<'a> {
     /// Records that were assigned to a partition so far.
     assigned: usize,
     written: BTreeMap<i32, u64>,
+    /// The partition and first offset of the last batch that was written.
+    last_batch: (i32, i64),
 }
 
 impl<'a> Producer<'a> {
@@ -98,6 +125,7 @@ impl<'a> Producer<'a> {
             batch_bytes_max: message_bytes_max.unwrap_or(usize::MAX).min(BATCH_BYTES_MAX),
             assigned: 0,
             written: BTreeMap::new(),
+            last_batch: (-1, -1),
         })
     }
 
@@ -135,6 +163,18 @@ impl<'a> Producer<'a> {
         invalid.map_or(Ok(()), |(failed, cause)| {
             Err(Box::new(Stopped { failed, first_unwritten: failed, cause }))
         })
+    }
+
+    /// Write one record, and return its partition and offset. Without a key, it goes to a partition that has a leader.
+    ///
+    /// # Errors
+    /// The record cannot be written.
+    pub fn send_one(mut self, brokers: &mut Brokers<'_>, record: &OwnedRecord) -> Result<(i32, i64)> {
+        self.assigned = self.partitions.iter().position(|it| brokers.is_led(self.topic, *it)).unwrap_or(0);
+        let headers = &Vec::from_iter(record.borrowed_headers());
+        let record = NewRecord { key: record.key.as_deref(), value: record.value.as_deref(), headers };
+        self.send(brokers, &[record]).map_err(|stopped| stopped.cause)?;
+        Ok(self.last_batch)
     }
 
     fn validate(&self, record: &NewRecord<'_>) -> Result<()> {
@@ -185,7 +225,8 @@ impl<'a> Producer<'a> {
             }
             let batch = batch.build();
             match self.produce(brokers, partition, &batch) {
-                Ok(()) => {
+                Ok(offset) => {
+                    self.last_batch = (partition, offset);
                     self.written.insert(partition, written + count as u64);
                     queue = &queue[count..];
                 }
@@ -203,7 +244,7 @@ impl<'a> Producer<'a> {
         Ok(())
     }
 
-    fn produce(&self, brokers: &mut Brokers<'_>, index: i32, batch: &[u8]) -> Result<()> {
+    fn produce(&self, brokers: &mut Brokers<'_>, index: i32, batch: &[u8]) -> Result<i64> {
         let data = [PartitionProduceData { index, records: Some(batch) }];
         let topics =
             [TopicProduceData { name: self.topic, partition_data: data[..].into(), ..Default::default() }];
@@ -216,7 +257,7 @@ impl<'a> Producer<'a> {
         brokers.ask(Target::Leader(self.topic, index), |client| {
             let told = only(only(client.call(9, &request)?.responses)?.partition_responses)?;
             let of_record = told.record_errors.iter().find_map(|it| it.batch_index_error_message.as_deref());
-            check(told.error_code, of_record.or(told.error_message.as_deref()))
+            check(told.error_code, of_record.or(told.error_message.as_deref())).map(|()| told.base_offset)
         })
     }
 }

@@ -1,5 +1,8 @@
 //! Topics: creating, growing and deleting them, and the offsets and sizes of their partitions.
 
+pub mod purge;
+pub mod scheduled;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -12,7 +15,9 @@ use net::protocol::delete_topics::DeleteTopicsRequest;
 use net::protocol::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
-use crate::brokers::{Brokers, EARLIEST, LATEST, STALE_METADATA_TIMEOUT, TIMEOUT_MS, Target, only};
+use crate::brokers::{
+    Brokers, EARLIEST, LATEST, READ_UNCOMMITTED, STALE_METADATA_TIMEOUT, TIMEOUT_MS, Target, only,
+};
 use crate::{Client, Error, Result, check};
 
 /// The first offset and the high watermark of each partition of a topic, or why they are not known.
@@ -104,7 +109,8 @@ pub fn ranges(brokers: &mut Brokers<'_>, topic: &str) -> Result<Ranges> {
             }
         }
         let responses = brokers.survey(&led.keys().copied().collect(), |id, client| {
-            Ok([offsets(client, topic, &led[&id], EARLIEST)?, offsets(client, topic, &led[&id], LATEST)?])
+            let mut at = |time| offsets(client, topic, &led[&id], time, READ_UNCOMMITTED);
+            Ok([at(EARLIEST)?, at(LATEST)?])
         });
         for (id, response) in responses {
             for &partition in &led[&id] {
@@ -127,16 +133,26 @@ pub fn ranges(brokers: &mut Brokers<'_>, topic: &str) -> Result<Ranges> {
     }
 }
 
-fn offsets(
+/// Ask a leader for the first offset at or after a time in each partition, which is -1 if there is none.
+///
+/// # Errors
+/// The request fails as a whole.
+pub fn offsets(
     client: &mut Client,
     name: &str,
     partitions: &[i32],
     timestamp: i64,
+    isolation_level: i8,
 ) -> Result<BTreeMap<i32, Result<i64>>> {
     let asked = |&partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
     let partitions: Vec<_> = partitions.iter().map(asked).collect();
     let topics = [ListOffsetsTopic { name, partitions: partitions[..].into() }];
-    let request = ListOffsetsRequest { replica_id: -1, topics: topics[..].into(), ..Default::default() };
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level,
+        topics: topics[..].into(),
+        ..Default::default()
+    };
     let found = only(client.call(7, &request)?.topics)?.partitions.into_iter();
     Ok(found.map(|it| (it.partition_index, check(it.error_code, None).map(|()| it.offset))).collect())
 }

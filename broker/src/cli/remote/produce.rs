@@ -11,6 +11,7 @@ use serde_json::json;
 use super::lines::{Framing, Lines};
 use super::settings::setting;
 use super::timing::Timing;
+use super::topic::json_record;
 use super::{Table, note, require_topic};
 
 /// How much input is read, and then sent, at a time.
@@ -47,6 +48,9 @@ pub(super) struct ProduceArgs {
     /// Write all of the input, byte for byte, as one record
     #[arg(long)]
     whole: bool,
+    /// Read each line as an object with a key, a value and headers, as `consume --json` prints them
+    #[arg(long, conflicts_with_all = ["key", "key_separator", "tombstones", "null_marker", "raw"])]
+    from_json: bool,
 }
 
 /// A line of the input and its number, from 1.
@@ -121,6 +125,9 @@ impl ProduceArgs {
             .chain(&timing)
             .map(|(name, value)| (&**name, Some(value.as_bytes())))
             .collect();
+        if self.from_json {
+            return send_json(brokers, producer, lines, &headers);
+        }
         let is_set =
             |bytes: &&[u8]| self.null_marker.as_ref().is_none_or(|marker| marker.as_bytes() != *bytes);
         let records = lines.iter().map(|(_, line)| {
@@ -128,24 +135,14 @@ impl ProduceArgs {
             let value = Some(value).filter(is_set).filter(|value| !(self.tombstones && value.is_empty()));
             NewRecord { key: key.filter(is_set), value, headers: &headers }
         });
-        let records: Vec<_> = records.collect();
-        let before = total(producer);
-        producer.send(brokers, &records).map_err(|stopped| {
-            let is_prefix = total(producer) - before == stopped.first_unwritten as u64;
-            let progress = progress(producer, lines[stopped.first_unwritten].0, is_prefix);
-            let doubt = match stopped.cause {
-                client::Error::Unavailable { .. } => {
-                    "; the batch that was being sent may have been written too"
-                }
-                _ => "",
-            };
-            anyhow!("line {}: {}. {progress}{doubt}", lines[stopped.failed].0, stopped.cause)
-        })
+        send_records(brokers, producer, lines, &Vec::from_iter(records))
     }
 
-    /// Where keys are expected, a blank line is no record.
+    /// Where keys or JSON are expected, a blank line is no record.
     fn is_skipped(&self, line: &[u8]) -> bool {
-        self.key_separator.is_some() && line.trim_ascii().is_empty() && self.split(line).0.is_none()
+        (self.key_separator.is_some() || self.from_json)
+            && line.trim_ascii().is_empty()
+            && self.split(line).0.is_none()
     }
 
     /// The key and the value of a line.
@@ -155,6 +152,47 @@ impl ProduceArgs {
             None => (self.key.as_deref().map(str::as_bytes), line),
         }
     }
+}
+
+/// Send the lines before the first invalid one, with `extra` after their own headers.
+fn send_json(
+    brokers: &mut Brokers<'_>,
+    producer: &mut Producer<'_>,
+    lines: &[Line],
+    extra: &[(&str, Option<&[u8]>)],
+) -> anyhow::Result<()> {
+    let mut parsed = Vec::new();
+    let outcome = lines.iter().try_for_each(|(number, line)| {
+        json_record::parse(line).map(|record| parsed.push(record)).map_err(|error| (*number, error))
+    });
+    let headers: Vec<Vec<_>> =
+        parsed.iter().map(|it| it.borrowed_headers().chain(extra.iter().copied()).collect()).collect();
+    let records = parsed.iter().zip(&headers).map(|(it, headers)| NewRecord {
+        key: it.key.as_deref(),
+        value: it.value.as_deref(),
+        headers,
+    });
+    send_records(brokers, producer, lines, &Vec::from_iter(records))?;
+    outcome
+        .map_err(|(number, error)| anyhow!("line {number}: {error:#}. {}", progress(producer, number, true)))
+}
+
+fn send_records(
+    brokers: &mut Brokers<'_>,
+    producer: &mut Producer<'_>,
+    lines: &[Line],
+    records: &[NewRecord<'_>],
+) -> anyhow::Result<()> {
+    let before = total(producer);
+    producer.send(brokers, records).map_err(|stopped| {
+        let is_prefix = total(producer) - before == stopped.first_unwritten as u64;
+        let progress = progress(producer, lines[stopped.first_unwritten].0, is_prefix);
+        let doubt = match stopped.cause {
+            client::Error::Unavailable { .. } => "; the batch that was being sent may have been written too",
+            _ => "",
+        };
+        anyhow!("line {}: {}. {progress}{doubt}", lines[stopped.failed].0, stopped.cause)
+    })
 }
 
 /// Reports the first line of each kind that is probably not what the user meant.

@@ -5,24 +5,16 @@ use std::ops::ControlFlow;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use client::brokers::{Brokers, Position, Target, only};
-use client::check;
+use client::brokers::{Brokers, Position};
 use client::consumer::{Consumer, Cursor};
-use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use net::protocol::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use client::topics::scheduled::{self, OFFSETS_MAX, Page};
 use queue_types::QueueHeaders;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::consume::time_of;
 use super::timing::settings_of;
 use super::{Table, note, require_topic};
 use crate::config::delivery::{DELIVER_TO, DeliverTo};
-use crate::kafka::handlers::configs::scheduled::{OFFSETS_MAX, TYPE_SCHEDULED};
-
-const DELETE: i8 = 1;
 
 #[derive(Debug, Args)]
 pub(super) struct ScheduledArgs {
@@ -46,15 +38,6 @@ pub(super) struct ScheduledArgs {
     /// Cancel all waiting records, or those that --partition and --key select
     #[arg(long, group = "action")]
     cancel_all: bool,
-}
-
-/// The state of a partition, and some of its waiting offsets.
-#[derive(Deserialize)]
-struct Page {
-    waiting: u64,
-    sending: u64,
-    unread: u64,
-    offsets: Vec<i64>,
 }
 
 /// What the topic says about a waiting record.
@@ -117,7 +100,7 @@ impl ScheduledArgs {
         partition: i32,
         wanted: usize,
     ) -> anyhow::Result<Vec<(i64, Option<Details>)>> {
-        let limit = if self.key.is_some() { usize::MAX } else { wanted }.min(OFFSETS_MAX.into());
+        let limit = if self.key.is_some() { usize::MAX } else { wanted }.min(OFFSETS_MAX);
         let (mut found, mut from, mut unknown) = (Vec::new(), 0, 0);
         while found.len() < wanted {
             let offsets = self.page(brokers, partition, from, limit)?.offsets;
@@ -175,23 +158,8 @@ impl ScheduledArgs {
         from: i64,
         limit: usize,
     ) -> anyhow::Result<Page> {
-        let (name, key) = (format!("{}:{partition}", self.topic), format!("{from}:{limit}"));
-        let keys = [key.as_str()];
-        let resources = [DescribeConfigsResource {
-            resource_type: TYPE_SCHEDULED,
-            resource_name: &name,
-            configuration_keys: Some(keys[..].into()),
-        }];
-        let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
-        let entries = brokers.ask(Target::Leader(&self.topic, partition), |client| {
-            let result = only(client.call(4, &request)?.results)?;
-            check(result.error_code, result.error_message.as_deref()).map(|()| result.configs)
-        });
-        let entries = entries
+        let page = scheduled::page(brokers, &self.topic, partition, from, limit)
             .with_context(|| format!("cannot list the scheduled records of {}-{partition}", self.topic))?;
-        let fields = entries.into_iter().filter_map(|it| Some((it.name, it.value?.parse::<Value>().ok()?)));
-        let page: Page =
-            serde_json::from_value(fields.collect()).context("the broker's response is malformed")?;
         if page.unread > 0 && from == 0 && !self.summary {
             note(format_args!(
                 "warning: the last {} offsets of partition {partition} are not scheduled yet, and are left out",
@@ -209,7 +177,7 @@ impl ScheduledArgs {
         let (mut rows, mut total) = (Vec::new(), 0);
         for places in named.chunk_by(|left, right| left.0 == right.0) {
             let count =
-                self.delete(brokers, places[0].0, &Vec::from_iter(places.iter().map(|it| it.1.to_string())))?;
+                self.delete(brokers, places[0].0, Some(&Vec::from_iter(places.iter().map(|it| it.1))))?;
             rows.push(vec![json!(places[0].0), json!(count)]);
             total += count;
         }
@@ -224,49 +192,29 @@ impl ScheduledArgs {
     fn cancel_selected(&self, brokers: &mut Brokers<'_>, partitions: &[i32]) -> anyhow::Result<Table> {
         let mut table = Table::list(&["partition", "cancelled"], []);
         for &partition in partitions {
-            let names = match self.key {
-                Some(_) => {
-                    self.select(brokers, partition, usize::MAX)?.iter().map(|it| it.0.to_string()).collect()
-                }
-                None => self.page(brokers, partition, 0, 0).map(|_| vec!["*".to_owned()])?,
+            let offsets: Option<Vec<_>> = match self.key {
+                Some(_) => Some(self.select(brokers, partition, usize::MAX)?.iter().map(|it| it.0).collect()),
+                None => self.page(brokers, partition, 0, 0).map(|_| None)?,
             };
-            table.rows.push(vec![json!(partition), json!(self.delete(brokers, partition, &names)?)]);
+            table
+                .rows
+                .push(vec![json!(partition), json!(self.delete(brokers, partition, offsets.as_deref())?)]);
         }
         Ok(table)
     }
 
-    /// Cancel offsets or `*`, and return the number of cancelled records.
-    fn delete(&self, brokers: &mut Brokers<'_>, partition: i32, names: &[String]) -> anyhow::Result<usize> {
-        let (resource_name, mut total) = (&format!("{}:{partition}", self.topic), 0);
-        for names in names.chunks(OFFSETS_MAX.into()) {
-            let configs = Vec::from_iter(names.iter().map(|name| AlterableConfig {
-                name,
-                config_operation: DELETE,
-                value: None,
-            }));
-            let resources = [AlterConfigsResource {
-                resource_type: TYPE_SCHEDULED,
-                resource_name,
-                configs: configs[..].into(),
-            }];
-            let request =
-                IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false };
-            let count = brokers.ask(Target::Leader(&self.topic, partition), |client| {
-                let response = only(client.call(1, &request)?.responses)?;
-                check(response.error_code, response.error_message.as_deref()).map(|()| response.error_message)
-            });
-            let count = count.with_context(|| {
-                format!("cannot cancel the scheduled records of {}-{partition}", self.topic)
-            })?;
-            total += count
-                .and_then(|text| text.parse::<usize>().ok())
-                .context("the broker's response is malformed")?;
-        }
-        Ok(total)
+    fn delete(
+        &self,
+        brokers: &mut Brokers<'_>,
+        partition: i32,
+        offsets: Option<&[i64]>,
+    ) -> anyhow::Result<usize> {
+        scheduled::cancel(brokers, &self.topic, partition, offsets)
+            .with_context(|| format!("cannot cancel the scheduled records of {}-{partition}", self.topic))
     }
 }
 
-fn place(text: &str) -> Result<(i32, i64), &'static str> {
+pub(super) fn place(text: &str) -> Result<(i32, i64), &'static str> {
     let parsed =
         text.split_once(':').and_then(|(partition, offset)| partition.parse().ok().zip(offset.parse().ok()));
     parsed

@@ -1,5 +1,8 @@
 //! `millrace topic`.
 
+pub(super) mod json_record;
+mod resend;
+
 use std::io::{self, IsTerminal};
 
 use anyhow::{Context, ensure};
@@ -98,6 +101,8 @@ enum Verb {
     /// A terminal shows control characters and invalid UTF-8 as escapes; a pipe or a file gets the exact bytes. With
     /// --json, each line is an object, in which key_base64, value_base64 and headers_base64 hold what is not UTF-8.
     Consume(ConsumeArgs),
+    /// Write a copy of a committed record, with the same key, value and headers
+    Resend(resend::ResendArgs),
     /// List or cancel the records that a topic has yet to deliver
     ///
     /// This applies to topics with the setting millrace.deliver.to or millrace.deliver.to.exchange.
@@ -152,6 +157,7 @@ impl TopicArgs {
                 purge(brokers, topic, *partition, *before)?
             }
             Verb::Produce(args) => args.run(brokers)?,
+            Verb::Resend(args) => args.run(brokers)?,
             Verb::Scheduled(args) => args.run(brokers)?,
             Verb::Consume(args) => return args.run(brokers, self.remote.json),
         })
@@ -282,22 +288,9 @@ fn purge(
     partition: Option<i32>,
     before: Position,
 ) -> anyhow::Result<Table> {
-    let (mut rows, mut starts) = (Vec::new(), Vec::new());
-    for index in brokers.chosen(name, partition)? {
-        let start = brokers.resolve(name, index, before)?;
-        if let Position::Offset(offset) = before {
-            // It may be a time in milliseconds, and would take everything.
-            ensure!(
-                offset <= start,
-                "{name}-{index} ends at offset {start}, before {offset}, so nothing is deleted: write `latest` for all records, or a time as 2026-01-31T12:00:00Z"
-            );
-        }
-        starts.push((index, start));
-    }
-    for (index, offset) in starts {
-        let start = topics::delete_records(brokers, name, index, offset)
-            .with_context(|| format!("cannot delete the records of {name}-{index}"))?;
-        rows.push(vec![json!(index), json!(start)]);
-    }
+    let plan = topics::purge::plan(brokers, name, partition, before)?;
+    let starts = topics::purge::apply(brokers, name, &plan)
+        .with_context(|| format!("cannot delete the records of {name}"))?;
+    let rows = starts.iter().map(|(index, start)| vec![json!(index), json!(start)]);
     Ok(Table::list(&["partition", "start"], rows))
 }
