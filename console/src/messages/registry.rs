@@ -1,0 +1,103 @@
+//! HTTP requests to the schema registry that the broker's settings name. Errors never contain its URL, which can hold a password.
+
+use std::cell::{Cell, OnceCell};
+use std::time::{Duration, Instant};
+
+use payload::{Decoder, LookupError, SCHEMA_BYTES_MAX, Schemas};
+use ureq::tls::{PemItem, TlsConfig, parse_pem};
+
+use crate::{Call, Error, RegistrySettings, Reply};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one console request may wait for the registry in all.
+const WAIT_MAX: Duration = Duration::from_secs(8);
+
+struct Registry<'a> {
+    settings: &'a RegistrySettings,
+    agent: OnceCell<Result<ureq::Agent, LookupError>>,
+    waited: Cell<Duration>,
+}
+
+/// Run a handler. If there is a registry, it gets a decoder, and a thread with the stack that decoding needs.
+pub(super) fn with_decoder(
+    call: &Call<'_>,
+    handle: fn(&Call<'_>, Option<Decoder<'_>>) -> crate::Result<Reply>,
+) -> crate::Result<Reply> {
+    let Some(settings) = &call.settings().schema_registry else { return handle(call, None) };
+    let run = || {
+        let registry = Registry { settings, agent: OnceCell::new(), waited: Cell::default() };
+        handle(call, Some(call.state::<Schemas>().decoder(&registry, Instant::now())))
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(payload::STACK_BYTES).spawn_scoped(scope, run);
+        thread.map_err(Error::unavailable)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+impl payload::Registry for Registry<'_> {
+    fn get(&self, path: &str) -> Result<Vec<u8>, LookupError> {
+        if self.waited.get() > WAIT_MAX {
+            return Err(LookupError::Schema("the schema registry is too slow".to_owned()));
+        }
+        let (began, url) = (Instant::now(), self.settings.url.trim_end_matches('/'));
+        let mut request =
+            self.agent.get_or_init(|| agent(self.settings)).clone()?.get(format!("{url}{path}"));
+        if let Some(login) = &self.settings.user_info {
+            request =
+                request.header("Authorization", format!("Basic {}", super::view::base64(login.as_bytes())));
+        }
+        let body = request.call().and_then(|mut response| match response.status().as_u16() {
+            200 => response.body_mut().with_config().limit(SCHEMA_BYTES_MAX as u64).read_to_vec(),
+            status => Err(ureq::Error::StatusCode(status)),
+        });
+        self.waited.set(self.waited.get() + began.elapsed());
+        body.map_err(explain)
+    }
+}
+
+/// It follows no redirects, so that only the configured host is contacted.
+fn agent(settings: &RegistrySettings) -> Result<ureq::Agent, LookupError> {
+    let unreadable =
+        || LookupError::Registry("cannot read the CA certificates for the schema registry".to_owned());
+    let trusts_system = settings.url.starts_with("https:") && settings.ca_file.is_none();
+    let standard = ::security::sasl::http_agent(trusts_system, TIMEOUT).map_err(|_| unreadable())?;
+    let mut tls = standard.config().tls_config().clone();
+    if let Some((file, provider)) =
+        settings.ca_file.as_ref().zip(tls.unversioned_rustls_crypto_provider().clone())
+    {
+        let pem = std::fs::read(file).map_err(|_| unreadable())?;
+        let roots = parse_pem(&pem).map_while(Result::ok).filter_map(|item| match item {
+            PemItem::Certificate(certificate) => Some(certificate),
+            _ => None,
+        });
+        tls = TlsConfig::builder()
+            .root_certs(roots.into())
+            .unversioned_rustls_crypto_provider(provider)
+            .build();
+    }
+    let config = ureq::Agent::config_builder().tls_config(tls).proxy(None).max_redirects(0);
+    Ok(config.timeout_global(Some(TIMEOUT)).build().new_agent())
+}
+
+fn explain(error: ureq::Error) -> LookupError {
+    use LookupError::{Registry, Schema};
+    match error {
+        ureq::Error::StatusCode(404) => {
+            Schema("the registry lacks this schema or one of its references".to_owned())
+        }
+        ureq::Error::StatusCode(status @ (400 | 403 | 422)) => {
+            Schema(format!("the registry refused the lookup with status {status}"))
+        }
+        ureq::Error::BodyExceedsLimit(limit) => {
+            Schema(format!("the schema is larger than {} KiB", limit >> 10))
+        }
+        ureq::Error::StatusCode(status) => {
+            Registry(format!("the schema registry responded with status {status}"))
+        }
+        ureq::Error::Timeout(_) => Registry("the schema registry did not respond in time".to_owned()),
+        ureq::Error::Io(error) => Registry(format!("cannot reach the schema registry: {error}")),
+        _ => Registry(
+            "cannot reach the schema registry; check millrace.console.schema.registry.url".to_owned(),
+        ),
+    }
+}
