@@ -1,4 +1,4 @@
-"""The crates that are linked into the broker, as a CycloneDX document and as license texts."""
+"""The crates that are linked into the broker and the console's JavaScript libraries, as a CycloneDX document and as license texts."""
 import dataclasses
 import json
 import re
@@ -6,6 +6,8 @@ import subprocess
 import tomllib
 import urllib.parse
 from pathlib import Path
+
+CONSOLE = Path(__file__).resolve().parents[1] / "console"
 
 
 @dataclasses.dataclass
@@ -57,11 +59,18 @@ def component(crate: Crate, kind: str) -> dict[str, object]:
     return fields
 
 
+def browser_libraries() -> list[dict[str, object]]:
+    packages = json.loads((CONSOLE / "package-lock.json").read_text())["packages"]
+    libraries = {name: packages[f"node_modules/{name}"] for name in packages[""]["dependencies"]}
+    return [{"type": "library", "bom-ref": f"npm/{name}", "name": name, "version": it["version"], "licenses": [{"expression": it["license"]}],
+             "purl": f"pkg:npm/{name}@{it['version']}"} for name, it in libraries.items()]
+
+
 def cyclonedx(linked: list[Crate]) -> dict[str, object]:
     return {
         "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
         "metadata": {"component": component(linked[0], "application")},
-        "components": [component(crate, "library") for crate in linked[1:]],
+        "components": [component(crate, "library") for crate in linked[1:]] + browser_libraries(),
         "dependencies": [{"ref": crate.reference, "dependsOn": sorted(crate.dependencies)} for crate in linked],
     }
 
@@ -74,4 +83,4 @@ def license_texts(linked: list[Crate]) -> str:
         for path in sorted(crate.directory.rglob("*")):
             if re.match("licen[cs]e|copying|copyright|notice", path.name, re.IGNORECASE) and path.is_file():
                 parts += [f"---- {path.relative_to(crate.directory)}", path.read_text(errors="replace")]
-    return "\n\n".join(parts)
+    return "\n\n".join([*parts, (CONSOLE / "web/vendor/LICENSES.txt").read_text()])

@@ -22,7 +22,7 @@ from .common import (
 )
 
 LIBRARIES = ("model", "runtime", "net", "storage", "replication", "security", "client", "admin",
-             "queue-types", "queue-engine", "topology", "amqp", "mqtt", "management")
+             "queue-types", "queue-engine", "topology", "amqp", "mqtt", "management", "balancer", "streams", "payload", "console")
 AARCH64, CROSS_RUST = "aarch64-unknown-linux-gnu", "1.94.0"
 VALIDATE_SBOM = """
 import sys

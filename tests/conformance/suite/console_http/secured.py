@@ -1,0 +1,117 @@
+"""Three brokers with TLS, users, ACLs and an audit log."""
+import json
+import pathlib
+import re
+import ssl
+import tempfile
+
+from ..cluster import until
+from ..console.sites import PASSWORD, Secured
+from ..issuer import Issuer
+from ..report import check, check_equal
+from .unsecured import MANUAL
+from .visitor import Visitor, basic, started
+
+
+def logged_in(site, user, **options):
+    visitor = Visitor(site.nodes[0].url, site.tls, **options)
+    until(f"the login of {user}", lambda: visitor.log_in(user, site.passwords[user], None).status == 200, 30)
+    return visitor
+
+
+def until_audited(nodes, **fields):
+    def is_there():
+        lines = [line for node in nodes for line in node.audit_log.read_text().split("\n")[:-1]]
+        return any(fields.items() <= json.loads(line).items() for line in lines)
+    until(f"the audit log has {fields}", is_there, 30)
+
+
+def every_route_needs_a_login(site):
+    visitor = Visitor(f"http://{site.nodes[0].management_address}")
+    routes = re.findall(r"(GET|POST|PUT|DELETE) /api/console/(?!session)([\w/-]+)", "".join(page.read_text() for page in MANUAL.glob("*.md")))
+    for method, path in {*routes, ("GET", "/api/queues")}:
+        check("WWW-Authenticate" not in visitor.send(method, path, status=401).headers, "the browser would open its own dialog")
+    session = visitor.get("session").json
+    check_equal([session[name] for name in ("user", "cluster", "version")], [None] * 3, "what a stranger sees")
+    refusals = {visitor.log_in(user, "guest", 401).body for user in ("guest", "admin", "ANONYMOUS")}
+    check_equal((len(refusals), visitor.cookies), (1, {}), "distinct refusals, and cookies")
+    until_audited(site.nodes[:1], event="login_failed", principal="User:admin", mechanism="console")
+
+
+def a_logout_ends_the_session_on_the_server(site):
+    visitor = Visitor(site.nodes[0].url, site.tls)
+    cookie = visitor.log_in("admin", site.passwords["admin"]).headers["Set-Cookie"]
+    check(all(word in cookie for word in ("__Host-", "HttpOnly", "SameSite=Strict", "Secure", "Max-Age=28800")), cookie)
+    copy = Visitor(visitor.url, site.tls, cookies=dict(visitor.cookies))
+    check_equal(copy.get("/api/whoami").json["name"], "admin", "the user of RabbitMQ's routes")
+    visitor.send("DELETE", "session")
+    check_equal((visitor.cookies, copy.user()), ({}, None), "after the logout")
+    until_audited(site.nodes[:1], event="logout", principal="User:admin")
+
+
+def nodes_on_one_host_keep_their_sessions_apart(site):
+    cookies = {}
+    visitors = [Visitor(f"http://{node.management_address}", cookies=cookies) for node in site.nodes]
+    for visitor in visitors:
+        visitor.log_in("admin", site.passwords["admin"])
+    visitors[1].send("DELETE", "session")
+    check_equal([visitor.user() for visitor in visitors], ["admin", None, "admin"], "the users")
+
+
+def a_new_password_or_a_deletion_ends_the_session(site):
+    site.add_user("bob")
+    for change in (lambda: site.add_user("bob"), lambda: site.cli("user", "delete", "bob")):
+        visitor = logged_in(site, "bob")
+        check_equal(visitor.user(), "bob", "the user")
+        change()
+        until("the end of the session", lambda visitor=visitor: visitor.user() is None, 30)
+        visitor.get("topics", status=401)
+        visitor.get("/api/queues", status=401)
+
+
+def scripts_use_a_password_a_token_or_a_certificate(site, issuer):
+    url = site.nodes[0].url
+    with_certificate = ssl.create_default_context(cafile=site.home / "init/ca.pem")
+    directory = site.nodes[1].file.parent
+    with_certificate.load_cert_chain(next(file for file in directory.glob("*.pem") if "PRIVATE KEY" in file.read_text()))
+    for tls, headers, user in ((site.tls, basic("admin", site.passwords["admin"]), "admin"),
+                               (site.tls, {"Authorization": f"Bearer {issuer.token()}"}, "ann"), (with_certificate, {}, "CN=")):
+        script = Visitor(url, tls, headers)
+        check(user in script.user(), script.user())
+        script.get("topics")
+    for headers in ({}, {"Authorization": "Digest x"}, {"Authorization": f"Bearer {issuer.token(exp=1)}"}):
+        check("Basic" in Visitor(url, site.tls, headers).get("topics", status=401).headers["WWW-Authenticate"], "no challenge")
+    cookie = Visitor(url, site.tls).log_in("", issuer.token()).headers["Set-Cookie"]
+    check(int(re.search(r"Max-Age=(\d+)", cookie)[1]) <= 630, f"the session outlasts its token: {cookie}")
+
+
+def every_broker_sees_the_user_and_its_address(site):
+    site.cli("topic", "create", "spread", "--partitions", 3)
+    site.cli("topic", "create", "hidden")
+    site.add_user("eve", "describe --topic spread", "write --topic spread --host 127.0.0.8")
+    allowed, denied = (logged_in(site, "eve", source=source) for source in ("127.0.0.8", "127.0.0.9"))
+    for partition in range(3):
+        record = {"partition": partition, "value": "v"}
+        until("the ACL applies", lambda record=record: allowed.send("POST", "topics/spread/messages", record, status=None).status == 200, 30)
+        denied.send("POST", "topics/spread/messages", record, status=403)
+    for node in site.nodes:
+        until_audited([node], event="denied", principal="User:eve", address="127.0.0.9", request="Produce")
+    denied.send("POST", "topics", {"name": "forwarded"}, status=403)
+    until_audited(site.nodes, event="denied", principal="User:eve", address="127.0.0.9", request="CreateTopics")
+    denied.send("PUT", "/api/queues/%2F/q", {}, status=403)
+    denied.get("security/audit", status=403)
+    admin = logged_in(site, "admin", source="127.0.0.9")
+    until("the administrator sees both topics", lambda: {"hidden", "spread"} <= set(admin.topics()), 30)
+    check_equal(denied.topics(), ["spread"], "the topics of the restricted user")
+    denied.log_in("eve", PASSWORD + "x", 401)
+
+
+def cases(cleanup, _options):
+    issuer = Issuer(pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory())))
+    site = started(cleanup, Secured({
+        "listener.name.client.sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER", "listener.name.management_tls.ssl.client.auth": "requested",
+        "sasl.oauthbearer.jwks.endpoint.url": issuer.url, "sasl.oauthbearer.expected.audience": "kafka", "connection.failed.authentication.delay.ms": 0}))
+    for case in (every_route_needs_a_login, a_logout_ends_the_session_on_the_server, nodes_on_one_host_keep_their_sessions_apart,
+                 a_new_password_or_a_deletion_ends_the_session, every_broker_sees_the_user_and_its_address):
+        yield case, site
+    yield scripts_use_a_password_a_token_or_a_certificate, site, issuer
