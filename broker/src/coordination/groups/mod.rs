@@ -52,3 +52,4 @@ pub use group_memory::GroupMemory;
 pub(crate) use group_memory::MemoryShare;
 pub(crate) use modern::{MatchJob, MatchResult};
 pub use partitioner::partition_for_key;
+pub(crate) use records::decode_group_record;

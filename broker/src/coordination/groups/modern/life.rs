@@ -126,7 +126,7 @@ impl GroupCoordinator {
         group.count_memory();
         // Half an upgrade would lose members that still read their partitions.
         let is_atomic = group.replaced.is_some() && group.last_append.is_none();
-        let (mut due, mut continues) = (group.take_unwritten().peekable(), false);
+        let (mut due, mut continues) = (group.take_unwritten(&self.context.config.image).peekable(), false);
         while due.peek().is_some() {
             let mut bytes = 0;
             let mut fits = |(_, record): &(Entry, LogRecord)| {

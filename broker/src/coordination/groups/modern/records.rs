@@ -20,8 +20,9 @@ use crate::coordination::groups::api::GroupKind::{self, Consumer, Share};
 use crate::coordination::groups::api::{MemberProfile, Protocol, by_topic, keys_of};
 use crate::coordination::groups::group_coordinator::GroupCoordinator;
 use crate::coordination::groups::last_rebalance::Rebalance;
-use crate::coordination::groups::records::{FIELDS_CAME_OFF_THE_WIRE, group_tombstone};
+use crate::coordination::groups::records::{FIELDS_CAME_OFF_THE_WIRE, group_tombstone, marked_not_classic};
 use crate::coordination::runner::LogRecord;
+use crate::metadata::{MIXED_GROUPS_LEVEL, MetadataImage};
 use crate::mutant::{Mutant, planted};
 
 /// More matches would not fit into a batch: the next coordinator finds them anew.
@@ -34,9 +35,20 @@ const UNRELEASED_PARTITIONS: i8 = 2;
 
 impl ModernGroup {
     /// The records that are due: what is gone comes first and backwards, as Kafka's replay wants it.
-    pub(super) fn take_unwritten(&mut self) -> impl Iterator<Item = (Entry, LogRecord)> + use<> {
-        let due =
-            std::mem::take(&mut self.unwritten).into_iter().map(|entry| (entry.clone(), self.record(entry)));
+    pub(super) fn take_unwritten(
+        &mut self,
+        image: &MetadataImage,
+    ) -> impl Iterator<Item = (Entry, LogRecord)> + use<> {
+        let due = std::mem::take(&mut self.unwritten).into_iter().map(|entry| {
+            let mut record = self.record(entry.clone());
+            if let (Entry::Profile(id), Consumer) = (&entry, self.kind)
+                && self.members.get(id).is_some_and(|member| member.classic.is_none())
+                && image.has_level(MIXED_GROUPS_LEVEL)
+            {
+                record.value = record.value.as_deref().map(marked_not_classic);
+            }
+            (entry, record)
+        });
         let (there, gone): (Vec<_>, Vec<_>) = due.partition(|(_, record)| record.value.is_some());
         gone.into_iter().rev().chain(there)
     }

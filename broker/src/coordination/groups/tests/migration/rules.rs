@@ -76,6 +76,21 @@ fn mixing_needs_the_feature_level() {
 }
 
 #[test]
+fn a_member_is_stored_with_kafkas_null_marker_once_all_brokers_can_read_it() {
+    // The rebalance timeout, a null assignor, and the tagged fields.
+    for (config, end) in
+        [(GroupConfig::default(), &b"\x9c\x40\0\0"[..]), (config(&[]), &b"\x9c\x40\0\x01\0\x01\0"[..])]
+    {
+        let (mut world, mut clients) = group(config, &[Consumer], false);
+        let profile = world.log.iter().find(|record| record.key.starts_with(&[0, 5])).unwrap();
+        assert!(profile.value.as_ref().unwrap().ends_with(end), "{profile:?}");
+        world.fail_over();
+        assert_eq!(world.coordinator.modern["g"].classic_member_ids().count(), 0);
+        assert_eq!(clients[0].exchange(&mut world), None);
+    }
+}
+
+#[test]
 fn limits_refuse_the_new_member_and_change_nothing() {
     for (first, second) in [(Eager, Consumer), (Consumer, Eager)] {
         let small = GroupConfig { memory: GroupMemory::new(100_000), ..config(&[]) };
