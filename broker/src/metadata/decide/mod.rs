@@ -42,7 +42,7 @@ pub use configs::{AlterBrokerConfigs, AlterNamedConfigs, AlterTopicConfigs, Conf
 pub use create_partitions::CreatePartitions;
 pub use create_topics::{CreatedTopic, NewTopic, TopicAssignment, TopicCreation, check_total};
 pub use delete_topics::DeleteTopics;
-pub(crate) use draining::{DRAINING, DrainLeaderships, is_draining};
+pub(crate) use draining::{DrainLeaderships, is_draining};
 pub use elect_leaders::{ElectLeaders, Election};
 pub use internal_replicas::{RaiseInternalReplicas, internal_replicas};
 pub use partition_changes::CHANGED_AT_ONCE;
