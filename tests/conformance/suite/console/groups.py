@@ -86,7 +86,7 @@ def a_streams_group(ui):
         join_streams(brokers, "word-count", "sentences")
     [row] = json.loads(ui.site.cli("group", "describe", "word-count", "--json"))
     check_equal((row["protocol"], row["active"], row["reads"]), ("streams", ["0_0", "0_1"], ["sentences-0", "sentences-1"]), "the member")
-    check("joined; member thread-1" in ui.site.cli("group", "describe", "word-count"), "the last rebalance is missing")
+    check("joined; member thread-1" in ui.site.shell("millrace group describe word-count 2>&1"), "the last rebalance is missing")
     ui.open("/groups/word-count/members")
     ui.see("Active tasks: 0_0, 0_1")
     ui.look("group-streams")
