@@ -88,7 +88,8 @@ def scripts_use_a_password_a_token_or_a_certificate(site, issuer):
 def every_broker_sees_the_user_and_its_address(site):
     site.cli("topic", "create", "spread", "--partitions", 3)
     site.cli("topic", "create", "hidden")
-    site.add_user("eve", "describe --topic spread", "write --topic spread --host 127.0.0.8")
+    # Without permission to write to some topic, a producer is refused before it reaches a leader.
+    site.add_user("eve", "write --topic other", "describe --topic spread", "write --topic spread --host 127.0.0.8")
     allowed, denied = (logged_in(site, "eve", source=source) for source in ("127.0.0.8", "127.0.0.9"))
     for partition in range(3):
         record = {"partition": partition, "value": "v"}
