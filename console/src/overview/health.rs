@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use crate::Call;
 use crate::statistics::{Disk, NodeStatus, View};
 
-/// A disk is nearly full when less than one part in so many is free.
+/// A disk is nearly full when less than one part in so many is free, unless that is still ample and more than the broker stores.
 const FREE_SHARE: u64 = 10;
+const AMPLE_BYTES: u64 = 5 << 30;
 const CERTIFICATE_WARNING_S: i64 = 14 * 86_400;
 const SLOW_PRODUCE_MS: f64 = 1_000.0;
 /// The most problems that the sentence names.
@@ -27,7 +28,7 @@ const RULES: &[Rule] = &[
     ("publishers_blocked", Critical, "queues that block publishers", "A queue store lacks memory, disk space or in-sync replicas. Consume or purge the longest queues, or bring the missing brokers back."),
     ("certificate_expired", Critical, "an expired certificate", "New TLS connections fail. Replace the certificate file; the broker loads it without a restart."),
     ("certificate_expiring", Warning, "a certificate that expires within 14 days", "Replace the certificate file; the broker loads it without a restart."),
-    ("disk_nearly_full", Warning, "a disk that is over 90 % full", "Add space, lower the retention of the largest topics, or move partitions away."),
+    ("disk_nearly_full", Warning, "a disk with less than 10 % free", "Add space, lower the retention of the largest topics, or move partitions away."),
     ("corrupt_reads", Warning, "read damaged records", "The broker's log names the file and position. Back up the data and replace the device."),
     ("uncleanable_logs", Warning, "partitions that cannot be compacted", "They keep growing. The broker's log names the damaged file: restore it with the broker stopped."),
     ("slow_produce", Warning, "Produce requests that take over a second", "If the fsync time is high too, send fewer and larger batches, or use a faster disk. Otherwise check the followers and the network."),
@@ -39,7 +40,13 @@ fn applies(kind: &str, status: &NodeStatus, now_s: i64) -> bool {
     match kind {
         "disk_failed" => any_disk(|it| it.failure.is_some()),
         "disk_full" => any_disk(|it| it.is_full),
-        "disk_nearly_full" => any_disk(|it| !it.is_full && it.available_bytes < it.total_bytes / FREE_SHARE),
+        "disk_nearly_full" => {
+            let ample = status.figures().log_bytes.max(AMPLE_BYTES);
+            status
+                .disks
+                .iter()
+                .any(|it| !it.is_full && it.available_bytes < ample.min(it.total_bytes / FREE_SHARE))
+        }
         "certificate_expired" => valid_s < 0,
         "certificate_expiring" => (0..CERTIFICATE_WARNING_S).contains(&valid_s),
         "slow_produce" => status.figures().produce.quantile_ms(0.99) > Some(SLOW_PRODUCE_MS),

@@ -32,7 +32,7 @@ const BROKERS = [
   { key: "bytes_in", label: "In", num: true, sort: true, wide: true, render: ({ load }) => format.byteRate(load?.bytes_in) },
   { key: "bytes_out", label: "Out", num: true, sort: true, wide: true, render: ({ load }) => format.byteRate(load?.bytes_out) },
   { key: "cpu", label: "Cores", sort: true, wide: true, render: (broker) => (broker.load ? cores(broker) : "–") },
-  { key: "disk_used", label: "Fullest disk", sort: true, wide: true, render: ({ load }) => (load ? html`<${Usage} label="Fullest disk" share=${load.disk_used} />` : "–") },
+  { key: "disk_used", label: "Fullest disk", sort: true, wide: true, render: ({ load }) => (load ? html`<${Usage} label="Fullest disk" share=${load.disk_used} text=${`${format.percent(1 - load.disk_used)} free`} />` : "–") },
 ];
 
 /** @type {Column<Member>[]} */

@@ -21,7 +21,7 @@ export const loadTiles = (load) => [
   { label: "Out", value: format.byteRate(load.bytes_out), hint: "to consumers" },
   { label: "Produce p99", value: format.duration(load.produce_p99_ms), hint: load.produce_p50_ms == null ? "no requests" : `median ${format.duration(load.produce_p50_ms)}` },
   { label: "CPU", value: format.percent(load.cpu), hint: "busiest core" },
-  { label: "Stored", value: format.bytes(load.log_bytes), hint: `fullest disk at ${format.percent(load.disk_used)}` },
+  { label: "Stored", value: format.bytes(load.log_bytes), hint: `fullest disk: ${format.percent(1 - load.disk_used)} free` },
 ];
 
 /** @param {{broker?: number}} props */

@@ -22,8 +22,8 @@ def until_placed(site, topic, **expected):
     until(f"{topic} to have {expected}", lambda: all(expected.items() <= it.items() for it in partitions(site, topic)))
 
 
-def create_on(site, topic, replicas, *options):
-    site.cli("topic", "create", topic, "--replicas", 1, *options)
+def create_on(site, topic, replicas, count=1):
+    site.cli("topic", "create", topic, "--replicas", 1, "--partitions", count)
     site.cli("cluster", "reassign", "--topic", topic, "--replicas", replicas)
     site.cli("cluster", "elect", "--topic", topic)
 
@@ -62,7 +62,7 @@ class NodesById:
 @case()
 def abort_a_transaction(ui):
     site = ui.site
-    site.cli("topic", "create", "cluster-payments")
+    site.cli("topic", "create", "cluster-payments", "--partitions", 1)
     clicked, typed = (Writer(NodesById(site), name, "cluster-payments", False) for name in (HOSTILE[0], HOSTILE[3]))
     check_equal(clicked.play("init add write") + typed.play("init add write"), [0] * 6, "opening the transactions")
     site.cli("topic", "produce", "cluster-payments", stdin="held back\n")
@@ -161,7 +161,7 @@ def a_slow_move_shows_its_progress_and_is_cancelled(ui):
 @case(on="secured", full=True, settings={"min.insync.replicas": 1})
 def spread_force_a_leader_and_decommission(ui):
     site = ui.site
-    create_on(site, "events", "1,2", "--partitions", 12)
+    create_on(site, "events", "1,2", 12)
     ui.open("/cluster/map")
     site.shell(ui.act("Spread evenly", look="cluster-spread-dialog"))
     until("even counts", lambda: [it["replicas"] for it in get(site, "cluster/brokers")["items"]] == [8, 8, 8])
@@ -205,7 +205,7 @@ def traffic(site, topic):
 @case(on="secured", full=True, settings=QUICK_BALANCER)
 def apply_the_plan_of_the_balancer(ui):
     site = ui.site
-    create_on(site, "clicks", "1", "--partitions", 9, "--set", "min.insync.replicas=1")
+    create_on(site, "clicks", "1", 9)
     ui.open("/cluster/balancer")
     with traffic(site, "clicks"):
         until("a plan", lambda: get(site, "cluster/balancer")["plan_id"])

@@ -1,5 +1,6 @@
 """The Overview screen: health, the first message, and the charts."""
 import signal
+import urllib.parse
 
 from ..cluster import until
 from ..report import check, check_equal
@@ -45,7 +46,7 @@ def a_newcomer_sends_a_first_message(ui):
 @case(on="fresh", full=True)
 def sizes_rates_and_lag_match_what_was_sent(ui):
     site, group = ui.site, HOSTILE[0]
-    site.cli("topic", "create", "orders")
+    site.cli("topic", "create", "orders", "--partitions", 1)
     site.cli("topic", "produce", "orders", stdin=("x" * 999 + "\n") * 500)
     site.cli("topic", "consume", "orders", "--group", group, "--count", 120)
     [topic] = until("the rates", lambda: [it for it in get(site, "overview/top")["topics"] if it["bytes_out"] and it["records"] == 500])
@@ -56,7 +57,7 @@ def sizes_rates_and_lag_match_what_was_sent(ui):
         expect(ui.page.get_by_role("img", name=f"Chart: {title}")).to_be_visible()
     ui.see("380", ui.row(group))
     ui.look("overview")
-    check_equal(get(site, f"overview/lag?group={group.replace(' ', '%20')}")["offsets"][-1], 380, "the group's history")
+    check_equal(get(site, f"overview/lag?group={urllib.parse.quote(group)}")["offsets"][-1], 380, "the group's history")
     with site.nodes[0].client() as connection:
         connection.delete_records("orders", 0, 100)
     until("the deletion", lambda: [(it["records"], it["bytes_in"]) for it in get(site, "overview/top")["topics"]] == [(400, 0)])
