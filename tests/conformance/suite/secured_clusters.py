@@ -87,8 +87,9 @@ def initialized(home):
         for node in nodes:
             check_equal(node.stop(), 0, "the exit status")
         # Alone, it cannot know whether its ACLs and users are current.
+        logged = nodes[0].log_path.stat().st_size
         nodes[0].spawn()
-        until("its listener", lambda: "listening" in nodes[0].log_tail(12))
+        until("its listener", lambda: b"listening" in nodes[0].log_path.read_bytes()[logged:])
         as_app = ["--command-config", write_properties(home / "app.properties", app), "-b", nodes[0].address]
         def disconnects():
             check("Authentication failed" not in run(binary(), "topic", "list", *as_app, status=1), "a valid password is refused")
