@@ -175,7 +175,7 @@ def descriptions(group):
     yield "wrong epoch", upload(TopologyEpoch=1)
     yield "upload", upload()
     yield "not requested again", Member(group, "m").join()["TopologyDescriptionRequired"]
-    yield "stored", group.describe(IncludeTopologyDescription=True)
+    yield "stored", {key: it for key, it in group.describe(IncludeTopologyDescription=True).items() if key.startswith("TopologyDescription")}
 
 
 def bad_requests(group):
