@@ -108,7 +108,9 @@ impl Command for AlterBrokerConfigs {
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
         let Self { node, change } = self;
         let scope = if node.is_some() { BrokerScope::ThisBroker } else { BrokerScope::AllBrokers };
-        let before = image.broker_configs(node);
+        let mut before = image.broker_configs(node);
+        // The balancer's moves in progress are stored among the settings. Without its entry, a copy is not throttled.
+        before.retain(|key, _| !key.starts_with(balancer::MOVE_PREFIX));
         let alter =
             |current: &Settings, changes: &[Alteration]| alter_broker(&facts.config, scope, current, changes);
         let altered = change.apply(&before, alter);
@@ -217,6 +219,14 @@ mod tests {
             let refused = AlterBrokerConfigs { node, change }.decide(&image, &facts());
             assert_eq!(code(refused), ErrorCode::InvalidRequest);
         }
+    }
+
+    #[test]
+    fn replacing_all_settings_keeps_the_balancers_moves() {
+        let (key, value) = (format!("{}t.0", balancer::MOVE_PREFIX), Some("1 disk 1 2".to_owned()));
+        let image = MetadataImage::default().with(&[MetadataRecord::BrokerConfig { node: None, key, value }]);
+        let replace = AlterBrokerConfigs { node: None, change: ConfigChange::Replace(Vec::new()) };
+        assert_eq!(replace.decide(&image, &facts()).expect("good values").records, []);
     }
 
     #[test]
