@@ -68,9 +68,10 @@ impl Filter {
 
     /// Also finds text between binary bytes.
     fn is_in(&self, bytes: &[u8]) -> bool {
-        let is_in = |text: &str| {
+        let contains = |text: &str| {
             if self.match_case { text.contains(&self.text) } else { fold(text).contains(&self.text) }
         };
+        let is_in = |text: &str| contains(text) || unescape(text).is_some_and(|it| contains(&it));
         // Folding at most doubles the length.
         let mut pieces =
             bytes.utf8_chunks().map(|it| it.valid()).filter(|it| 2 * it.len() >= self.text.len());
@@ -82,4 +83,26 @@ impl Filter {
 fn fold(text: &str) -> String {
     let lower = text.to_lowercase();
     if lower.contains('ς') { lower.replace('ς', "σ") } else { lower }
+}
+
+/// Text with its `\uXXXX` escapes replaced, if it has any. Many JSON encoders write all characters outside ASCII that way.
+fn unescape(text: &str) -> Option<String> {
+    let (first, escaped) = text.split_once("\\u")?;
+    let mut units = Vec::from_iter(first.encode_utf16());
+    for piece in escaped.split("\\u") {
+        match piece.get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok()) {
+            Some(unit) => units.extend([unit].into_iter().chain(piece[4..].encode_utf16())),
+            None => units.extend("\\u".encode_utf16().chain(piece.encode_utf16())),
+        }
+    }
+    Some(String::from_utf16_lossy(&units))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn json_escapes_are_replaced() {
+        let text = super::unescape(r"Z\u00fcrich \ud83e\udd80 \ud83e C:\users \u123é\u");
+        assert_eq!(text.unwrap(), "Zürich 🦀 \u{fffd} C:\\users \\u123é\\u");
+    }
 }

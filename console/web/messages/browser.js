@@ -41,7 +41,7 @@ function QueryForm({ onRepeat }) {
   const set = (/** @type {Values} */ changes) => setDraft((old) => ({ ...old, ...changes }));
   return html`<form class=${classes("row fields message-search", isOpen && "open")} role="search" onSubmit=${onSubmit}>
     <${FormContext.Provider} value=${{ values: draft, set }}>
-      <${Field} name="q" label="Contains" type="search" aria-keyshortcuts="/" placeholder="Text in keys, values or headers" />
+      <${Field} name="q" label="Contains" type="search" aria-keyshortcuts="/" placeholder="Any text" />
       <${Field} name="partition" label="Partition" placeholder="All" title="A partition such as 3, or a range such as 0-9" />
       <${Field} name="from" label="Start at" placeholder="Offset, date and time, or 2h" title="An offset, a local time such as 2030-01-31 12:00, or an age such as 2h" />
       <${Field} label="Order" type="select" options=${ORDERS} value=${orderOf(draft)} onChange=${choose("order")} />
