@@ -250,8 +250,13 @@ impl<'a> Brokers<'a> {
             talk(id, &mut client)
         };
         std::thread::scope(|scope| {
-            let threads: Vec<_> = ids.iter().map(|&id| (id, scope.spawn(move || ask(id)))).collect();
-            let results = threads.into_iter().map(|(id, thread)| (id, thread.join()));
+            let spawn = |id| std::thread::Builder::new().spawn_scoped(scope, move || ask(id));
+            let threads: Vec<_> = ids.iter().map(|&id| (id, spawn(id))).collect();
+            let results = threads.into_iter().map(|(id, thread)| match thread {
+                Ok(thread) => (id, thread.join()),
+                // The process is at its limit on threads.
+                Err(_) => (id, Ok(ask(id))),
+            });
             results
                 .map(|(id, joined)| (id, joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))))
                 .collect()

@@ -14,6 +14,7 @@ mod channel;
 mod client;
 pub mod cluster;
 pub mod consumer;
+mod duration;
 mod error;
 pub mod groups;
 mod lag;
@@ -27,6 +28,7 @@ pub mod users;
 
 pub use channel::Relay;
 pub use client::Client;
+pub use duration::parse_duration;
 pub use error::{Error, Result, check, name_of};
 
 /// Where the first connection to a cluster goes.
