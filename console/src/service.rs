@@ -163,7 +163,9 @@ fn method(head: &Parts) -> &str {
 
 fn is_management_change(method: &str, path: &str) -> bool {
     let segments = url::segments(path).unwrap_or_default();
-    let is_peek = matches!(&segments[..], [first, _, _, last] if first == "queues" && last == "peek");
+    let segments = Vec::from_iter(segments.iter().map(String::as_str));
+    let is_peek =
+        matches!(segments[..], ["queues", _, _, "peek"] | ["queues" | "exchanges", _, _, "delayed", "peek"]);
     !(method == "GET" || (method == "POST" && is_peek))
 }
 

@@ -146,6 +146,7 @@ def read_only_mode_refuses_every_change(node):
         passed = [change for change in changes if visitor.send(*change, {}, status=None).json.get("error") != "read_only"]
         check_equal(passed, [], "changes that were not refused")
         visitor.send("POST", "/api/queues/%2F/peek/peek", {"count": 1})
+        visitor.send("POST", "/api/queues/%2F/peek/delayed/peek", {"count": 1})
         visitor.get("topics")
         check(visitor.get("session").json["read_only"], "the page is not told")
 
