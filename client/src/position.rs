@@ -21,7 +21,7 @@ impl std::str::FromStr for Position {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
-        let ago = || SystemTime::now().checked_sub(humantime::parse_duration(text).ok()?).map(unix_ms);
+        let ago = || SystemTime::now().checked_sub(crate::parse_duration(text)?).map(unix_ms);
         match (&*text.to_ascii_lowercase(), text.parse()) {
             ("earliest" | "beginning", _) => Ok(Self::Time(EARLIEST)),
             ("latest" | "end", _) => Ok(Self::Time(LATEST)),
@@ -98,6 +98,7 @@ mod tests {
         for text in [
             "",
             "-1",
+            "18446744073709551615s 1000ms",
             "01/02/2026",
             "2026-02-30",
             "2026-01-31 12:00 CET",
