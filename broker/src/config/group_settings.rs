@@ -74,10 +74,8 @@ impl GroupSettings<'_> {
                 let duration = iso_8601.strip_prefix('p')?;
                 let (days, time) = duration.split_once('t').unwrap_or((duration, ""));
                 // Months and years have no fixed length.
-                let parsed = humantime::parse_duration(&format!("{days}{time}"))
-                    .ok()
-                    .filter(|_| !days.contains(['m', 'y']));
-                parsed.map(OffsetReset::ByDuration)
+                let parsed = client::parse_duration(&format!("{days}{time}"));
+                parsed.filter(|_| !days.contains(['m', 'y'])).map(OffsetReset::ByDuration)
             }
         }
     }
@@ -214,7 +212,8 @@ mod tests {
         let backoff = |first| with("millrace.share.retry.backoff.ms", first).retry_backoff_ms();
         assert_eq!(["5", "70000", "x"].map(backoff), [(5, 60_000), (70_000, 70_000), (0, 0)]);
         assert_eq!(with(limit, "7").retry_backoff_ms(), (0, 0));
-        for refused in ["none", "by_duration:P1M", "by_duration:1h", "by_duration:P"] {
+        let overflow = "by_duration:PT18446744073709551615.5S0.5S";
+        for refused in ["none", "by_duration:P1M", "by_duration:1h", "by_duration:P", overflow] {
             assert!(with(reset, refused).check().is_err(), "{refused}");
         }
     }
