@@ -100,6 +100,11 @@ fn end(
     let decided = known.state.commits();
     let is_repeated =
         decided.is_some() && if bumps { known.former == Some(producer) } else { known.producer == producer };
+    // The coordinator has aborted, as after a timeout. Kafka Streams recovers from PRODUCER_FENCED, but not from the
+    // INVALID_TXN_STATE that Kafka 4.4.0 returns (KAFKA-20785).
+    if is_repeated && bumps && commits && decided == Some(false) && !known.bumps {
+        return Err(Fenced);
+    }
     if is_repeated && known.successor().epoch <= EPOCH_MAX {
         return if decided == Some(commits) { Ok(Ruling::Keep) } else { Err(InvalidState) };
     }

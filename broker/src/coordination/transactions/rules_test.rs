@@ -84,7 +84,7 @@ fn a_producer_recovers_from_a_timeout_in_the_last_epoch_as_in_any_other() {
             let mut known = timed_out(producer);
             assert_eq!(operate(&mut known, &add(producer)), Err(Fenced));
             assert_eq!(operate(&mut known, &end(false, false)), Err(Fenced));
-            assert_eq!(operate(&mut known, &end(true, true)), Err(InvalidState));
+            assert_eq!(operate(&mut known, &end(true, true)), Err(Fenced));
             // Responses may be lost, and a client may give up on its abort and initialize.
             for operation in [first, first, &recoveries[1]] {
                 assert_eq!(operate(&mut known, operation), Ok(successor), "{producer:?}: {operation:?}");
@@ -92,6 +92,17 @@ fn a_producer_recovers_from_a_timeout_in_the_last_epoch_as_in_any_other() {
             assert_eq!(operate(&mut known, &add(successor)), Ok(successor));
             assert!(operate(&mut known, &end(false, true)).is_err(), "a late abort ends nothing");
         }
+    }
+}
+
+#[test]
+fn a_commit_is_fenced_during_the_coordinators_abort_and_invalid_after_the_producers_own() {
+    for producer in [Producer::new(1, 5), LAST] {
+        let end = |commits| Operation::End { producer, commits, bumps: true };
+        let mut known = open_by(producer);
+        assert_eq!(decide(Some(&known.fenced(Some(producer))), &end(true), None, 0), Err(Fenced));
+        operate(&mut known, &end(false)).unwrap();
+        assert_eq!(operate(&mut known, &end(true)), Err(InvalidState));
     }
 }
 
