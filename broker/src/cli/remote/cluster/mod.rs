@@ -151,7 +151,7 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Print the status, each problem with its cure, and the balancer's plan. A move in progress is no failure.
+/// Print the status, each problem with its cure, and the balancer's plan. The balancer's moves are no failure.
 fn status(remote: &Remote, client: &mut client::Client, seen: &Seen) -> anyhow::Result<ExitCode> {
     remote.print(&tables::status(seen))?;
     let has_controller = seen.staleness().is_none();
@@ -170,5 +170,8 @@ fn status(remote: &Remote, client: &mut client::Client, seen: &Seen) -> anyhow::
         }
     }
     let is_healthy = problems.iter().all(|problem| problem.severity == Severity::Notice);
-    Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    // Scripts wait for their own reassignments by this exit status.
+    let is_settled = moves.is_empty()
+        || matches!(client.balancer_status(), Ok(Some(status)) if status.running_moves >= moves.len());
+    Ok(if is_healthy && is_settled { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
