@@ -207,7 +207,7 @@ pub type PartitionLayout = (i32, [Vec<i32>; 3]);
 pub struct BrokerLayout {
     /// Its id.
     pub id: i32,
-    /// Its first advertised host and port.
+    /// The host and port of its first listener for clients.
     pub address: (String, u16),
     /// Its rack.
     pub rack: Option<String>,

@@ -35,7 +35,13 @@ fn ids<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<i32> {
 fn layout(image: &MetadataImage, version: u64) -> Layout {
     let brokers = image.brokers().map(|broker| BrokerLayout {
         id: broker.id.0,
-        address: broker.endpoints.first().map(|it| (it.host.clone(), it.port)).unwrap_or_default(),
+        // The first listener is the one between brokers.
+        address: broker
+            .endpoints
+            .get(1)
+            .or(broker.endpoints.first())
+            .map(|it| (it.host.clone(), it.port))
+            .unwrap_or_default(),
         rack: broker.rack.clone(),
         has_statistics: image.broker_supports_level(broker.id, MIXED_GROUPS_LEVEL),
         is_fenced: broker.is_fenced,
