@@ -102,6 +102,7 @@ pub(super) fn show(call: &Call<'_>) -> Result<Reply> {
     reply["disks"] = view.status(id).iter().flat_map(|it| &it.disks).map(disk).collect();
     reply["error"] =
         json!(view.statuses.get(&id).and_then(|it| it.as_ref().err()).map(|error| &error.reason));
+    reply["hides_topics"] = json!(view.hides_topics);
     reply["leaving"] = json!(view.moves.values().filter(|it| it.removing_replicas.contains(&id)).count());
     let led = view.seen.all_partitions().filter(|(_, partition)| partition.leader_id == id);
     reply["irreplaceable"] = json!(led.filter(|(_, partition)| !view.seen.has_successor(partition)).count());

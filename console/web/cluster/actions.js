@@ -62,7 +62,7 @@ const showFailures = ({ failed, failures }) => failed > 0 && html`
   <${Table} label="Failed elections" columns=${[PARTITION, { key: "error", label: "Error" }]} rows=${failures} />
   <${More} total=${failed} shown=${failures.length} />`;
 
-const ELECTS = { result: showFailures, done: (/** @type {Elections} */ { elected }) => `Elected ${format.plural(elected, "leader")}` };
+const ELECTS = { result: showFailures, done: (/** @type {Elections} */ { elected }) => (elected ? `Elected ${format.plural(elected, "leader")}` : "No leader has changed") };
 
 /** @param {Partial<Key>} props */
 export const Elect = ({ topic, partition }) => html`<${Action} ...${ELECTS} small=${partition !== undefined} title="Elect preferred leaders"

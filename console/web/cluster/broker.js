@@ -9,7 +9,7 @@ import { Gauge, Usage } from "./parts.js";
 /**
  * @typedef {{core: number, load: import("../overview/charts.js").Load, memory_bytes: number, memory_budget_bytes: number}} Core
  * @typedef {{path: string, total_bytes: number, available_bytes: number, full: boolean, failure: string | null, bytes_written: number, writes: number, fsync_p99_ms: number | null}} Disk
- * @typedef {import("./brokers.js").Broker & {cores: Core[], disks: Disk[], error: string | null, leaving: number, irreplaceable: number}} Details
+ * @typedef {import("./brokers.js").Broker & {cores: Core[], disks: Disk[], error: string | null, leaving: number, irreplaceable: number, hides_topics: boolean}} Details
  */
 
 /** @type {Column<Core>[]} */
@@ -75,7 +75,8 @@ function DrainNotice({ leads, irreplaceable, leaving, replicas, state }) {
 /** @param {Details} broker */
 const details = (broker) => html`
   ${broker.error && html`<${Notice} tone="bad" title="No current statistics">${visible(broker.error)}<//>`}
-  ${broker.draining && html`<${DrainNotice} ...${broker} />`}
+  ${broker.hides_topics && html`<${Notice}>The counts of leaders and replicas leave out topics that you may not describe.<//>`}
+  ${broker.draining && !broker.hides_topics && html`<${DrainNotice} ...${broker} />`}
   <${Stats} items=${[
     { label: "Leaders", value: format.count(broker.leads), hint: `of ${format.plural(broker.replicas, "replica")}` },
     ...(broker.load ? loadTiles(broker.load) : []),

@@ -85,6 +85,7 @@ def move_elect_and_drain(ui):
     create_on(site, topic, "1,2")
     ui.open("/cluster")
     ui.see("Active controller")
+    ui.see(site.nodes[1].address, ui.row("Broker 2"))
     ui.look("cluster-brokers")
     ui.open(f"/cluster/map?q={topic}")
     ui.page.get_by_role("link", name=f"{topic} on broker 1: leads 1 of 1").click()
@@ -143,7 +144,7 @@ def a_slow_move_shows_its_progress_and_is_cancelled(ui):
     check(0 < progress["copied_bytes"] < progress["bytes"] and progress["bytes"] > 30_000 * 1024, f"the progress: {progress}")
     ui.see("1, 2 → 1, 3", ui.row(topic))
     check("under_replicated" not in str(get(site, "overview")), "a move counts as a problem")
-    check("1 partition(s) are moving" in site.shell("millrace cluster 2>&1"), "the status during a move")
+    check("1 partition(s) are moving" in site.shell("! millrace cluster 2>&1"), "the status during a move")
     site.shell(ui.act("Limit speed", {"Speed limit in MiB/s": 0.125}))
     ui.see("limited to 128 KiB/s")
     ui.look("cluster-moves")
@@ -158,10 +159,14 @@ def a_slow_move_shows_its_progress_and_is_cancelled(ui):
     site.shell(command)
 
 
-@case(on="secured", full=True, settings={"min.insync.replicas": 1})
+@case(on="secured", full=True, settings={"min.insync.replicas": 1, "auto.leader.rebalance.enable": "false"})
 def spread_force_a_leader_and_decommission(ui):
     site = ui.site
     create_on(site, "events", "1,2", 12)
+    site.cli("cluster", "reassign", "--topic", "events", "--partition", 0, "--replicas", "2,1")
+    ui.open("/cluster/partitions?show=not_preferred")
+    ui.act("Elect", within=ui.row("events-0"))
+    check_equal(partitions(site, "events")[0]["leader"], 2, "the elected leader")
     ui.open("/cluster/map")
     site.shell(ui.act("Spread evenly", look="cluster-spread-dialog"))
     until("even counts", lambda: [it["replicas"] for it in get(site, "cluster/brokers")["items"]] == [8, 8, 8])
