@@ -85,8 +85,21 @@ def scripts_use_a_password_a_token_or_a_certificate(site, issuer):
     check(int(re.search(r"Max-Age=(\d+)", cookie)[1]) <= 630, f"the session outlasts its token: {cookie}")
 
 
+def create_on_every_broker(site, admin, topic):
+    """Each broker has the only replica of one partition, so no election can take its leadership away."""
+    def replicas():
+        return [row["replicas"] for row in admin.get(f"topics/{topic}/partitions", status=None).json.get("items", [])]
+    wanted = [[node.id] for node in site.nodes]
+    site.cli("topic", "create", topic, "--partitions", len(wanted), "--replication-factor", 1)
+    if sorted(until("the new topic", replicas, 30)) != wanted:
+        for partition, node in enumerate(site.nodes):
+            site.cli("cluster", "reassign", "--topic", topic, "--partition", partition, "--replicas", node.id)
+        until("a partition on every broker", lambda: replicas() == wanted, 60)
+
+
 def every_broker_sees_the_user_and_its_address(site):
-    site.cli("topic", "create", "spread", "--partitions", 3)
+    admin = logged_in(site, "admin", source="127.0.0.9")
+    create_on_every_broker(site, admin, "spread")
     site.cli("topic", "create", "hidden")
     # Without permission to write to some topic, a producer is refused before it reaches a leader.
     site.add_user("eve", "write --topic other", "describe --topic spread", "write --topic spread --host 127.0.0.8")
@@ -101,7 +114,6 @@ def every_broker_sees_the_user_and_its_address(site):
     until_audited(site.nodes, event="denied", principal="User:eve", address="127.0.0.9", request="CreateTopics")
     denied.send("PUT", "/api/queues/%2F/q", {}, status=403)
     denied.get("security/audit", status=403)
-    admin = logged_in(site, "admin", source="127.0.0.9")
     until("the administrator sees both topics", lambda: {"hidden", "spread"} <= set(admin.topics()), 30)
     check_equal(denied.topics(), ["spread"], "the topics of the restricted user")
     denied.log_in("eve", PASSWORD + "x", 401)
