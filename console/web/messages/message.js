@@ -41,7 +41,7 @@ export const keyCell = ({ key, error }, search) => !error && html`<span class="m
 export function valueCell({ partition, offset, timestamp, key, value, transaction, error }, search) {
   const schema = value?.schema;
   return html`<span class="message-place muted small">
-      ${partition}:${offset} · <${Time} ms=${timestamp} />${key && html` · <${Line} part=${key} search=${search} />`}
+      ${key && html`<${Line} part=${key} search=${search} /> · `}${partition}:${offset} · <${Time} ms=${timestamp} />
     </span>
     <span class="message-value">
       ${transaction === "aborted" && html`<${Badge} tone="bad">Aborted<//>`}${transaction === "undecided" && html`<${Badge} tone="warn">Undecided<//>`}

@@ -39,7 +39,7 @@ export function Scheduled({ topic }) {
         <p>
           <b>${format.count(waiting)} waiting</b>
           <span class="muted">, ${format.count(sending)} being delivered, ${format.count(unread)} not scheduled yet
-            ${partitions < topic.partitions && ` in partitions ${first} to ${first + partitions - 1}`}</span>
+            ${partitions < topic.partitions && (partitions > 1 ? ` (partitions ${first} to ${first + partitions - 1})` : ` (partition ${first})`)}</span>
         </p>
         <${Action} label="Cancel all" title="Cancel all deliveries" submit="Do not deliver" confirm=${topic.name} done=${done}
           danger="The waiting messages of all partitions will never be delivered." request=${() => ({ url, body: { all: true } })} />

@@ -72,7 +72,7 @@ def browse_search_and_tail(ui):
     create(ui.site, "m.orders", 3)
     write(ui.site, "m.orders", [
         {"partition": n % 3, "timestamp": HOUR_AGO_MS + n * 1000, "key": f"order-{n}", "headers": {"trace": f"t{n}"},
-         "value": json.dumps({"id": 2**63 + n, "city": "Zürich" if n % 40 == 7 else "Oslo", "total": n * 1.5})} for n in range(90)])
+         "value": json.dumps({"id": 2**63 + n, "city": "Zürich" if n % 40 == 7 else "Oslo", "total": n * 1.5}, ensure_ascii=False)} for n in range(90)])
 
     def shows(numbers):
         expect(ui.page.locator(".message-key")).to_have_text([f"order-{n}" for n in numbers])
@@ -101,6 +101,13 @@ def browse_search_and_tail(ui):
     write(ui.site, "m.orders", [{"key": "other"}, {"partition": 3, "key": "order-90", "headers": {"trace": "t77"}}])
     shows([90, 77])
     ui.look("messages-live")
+
+
+@case()
+def search_finds_escaped_json(ui):
+    create(ui.site, "m.escaped")
+    write(ui.site, "m.escaped", [{"value": json.dumps({"city": it})} for it in ("Oslo", "Zürich")])
+    check_equal(offsets(ui.site, "m.escaped", search="ZÜRICH"), [1], "matches")
 
 
 @case()
