@@ -97,6 +97,13 @@ impl View {
             rack: broker.rack.clone(),
             is_fenced: broker.is_fenced,
         }));
+        // A single broker does not register a listener on all interfaces, and has none for other brokers.
+        if let [only] = &mut seen.cluster.brokers[..]
+            && let Some((host, port)) = call.settings().bootstrap.rsplit_once(':')
+        {
+            only.host = host.trim_matches(['[', ']']).to_owned();
+            only.port = port.parse().unwrap_or(only.port);
+        }
         let reports = metadata.brokers.iter().map(|broker| {
             let offline = statuses.get(&broker.id).into_iter().flatten().flat_map(|it| it.offline.clone());
             (
