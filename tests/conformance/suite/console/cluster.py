@@ -144,7 +144,7 @@ def a_slow_move_shows_its_progress_and_is_cancelled(ui):
     check(0 < progress["copied_bytes"] < progress["bytes"] and progress["bytes"] > 30_000 * 1024, f"the progress: {progress}")
     ui.see("1, 2 → 1, 3", ui.row(topic))
     check("under_replicated" not in str(get(site, "overview")), "a move counts as a problem")
-    check("1 partition(s) are moving" in site.shell("! millrace cluster 2>&1"), "the status during a move")
+    status = site.shell("millrace cluster 2>&1; echo exit $?")
     site.shell(ui.act("Limit speed", {"Speed limit in MiB/s": 0.125}))
     ui.see("limited to 128 KiB/s")
     ui.look("cluster-moves")
@@ -157,6 +157,7 @@ def a_slow_move_shows_its_progress_and_is_cancelled(ui):
     check_equal(get(site, "cluster/moves")["throttle"], None, "the limit")
     check("throttled" not in site.cli("topic", "describe", topic), "the topic is still throttled")
     site.shell(command)
+    check("1 partition(s) are moving" in status and status.endswith("exit 1\n"), f"the status during the move: {status}")
 
 
 @case(on="secured", full=True, settings={"min.insync.replicas": 1, "auto.leader.rebalance.enable": "false"})
