@@ -8,8 +8,8 @@ import { denial } from "./explain.js";
  *   details: Record<string, unknown>, explain: import("./common.js").Access | null}} Entry
  */
 
-const USUAL = "changes,denied,login_failed";
-const EVENTS = [[USUAL, "Changes and failures"], ["changes", "Changes"], ["denied", "Denials"], ["login_failed", "Failed logins"], [`${USUAL},login`, "All, with logins"]];
+const USUAL = "changes,denied";
+const EVENTS = [[USUAL, "Changes and denials"], ["changes", "Changes"], ["denied", "Denials"], ["login_failed", "Failed logins"], [`${USUAL},login,login_failed`, "All"]];
 const TONES = new Map([["denied", "bad"], ["login_failed", "bad"], ["lines_dropped", "warn"], ["login", ""]]);
 const SUMMARY_LENGTH = 90;
 
