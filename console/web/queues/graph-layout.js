@@ -3,6 +3,9 @@
 /** @typedef {{column: number, row: number, parents: Cell[]}} Cell */
 /** @typedef {{from: string, to: string}} Link */
 
+/** A box is centred on only this many of its children, so that it is visible without scrolling. */
+const CHILDREN_IN_VIEW = 7;
+
 /** The nodes in an order in which only links that close a cycle point backwards. @param {Link[]} links */
 function sorted(links) {
   const [seen, finished] = [new Set(), /** @type {string[]} */ ([])];
@@ -29,7 +32,7 @@ function assignRows(columns) {
     column.sort((a, b) => a.row - b.row).forEach((cell, at) => (cell.row = Math.max(cell.row, at ? column[at - 1].row + 1 : 0)));
   };
   columns.forEach((column) => align(column, (cell) => cell.parents));
-  align(columns[0], (cell) => columns[1]?.filter(({ parents }) => parents.includes(cell)) ?? []);
+  align(columns[0], (cell) => columns[1]?.filter(({ parents }) => parents.includes(cell)).slice(0, CHILDREN_IN_VIEW) ?? []);
 }
 
 /**

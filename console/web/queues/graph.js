@@ -9,8 +9,10 @@ import { layOut } from "./graph-layout.js";
 /** @typedef {{from: string, to: string, rules: Set<string>, isFallback: boolean, isTaken: boolean}} Arrow */
 
 const BOX = { width: 150, height: 42 };
-const STEP = { x: 300, y: 60 };
+const STEP = { x: 340, y: 60 };
 const MARGIN = 4;
+/** The straight part of a line that carries its label. */
+const LABEL_WIDTH = 140;
 
 /** When a message takes this way. @param {Edge} edge */
 export function ruleOf({ kind, routing_key, arguments: fields }) {
@@ -50,9 +52,15 @@ function shapeOf(cells) {
     const [x, y] = [start.x + BOX.width / 2, start.y];
     return { line: `M${x - 6} ${y - 14}c44 -12 44 40 0 28m7 -3l-7 3 5 5`, x: x + 70, y: y - 14 };
   }
-  const curves = points.slice(1).map(({ x, y }, at) => `H${points[at].x + half}C${x - 2 * half} ${points[at].y} ${x - 2 * half} ${y} ${x - half} ${y}`);
+  // In a wide fan, only a label next to its box is clear. That place is free if no other line ends there.
+  const straight = direction > 0 && cells[cells.length - 1].parents.length === 1 ? LABEL_WIDTH : 0;
+  const curves = points.slice(1).map(({ x, y }, at) => {
+    const middle = (points[at].x + x - straight) / 2;
+    return `H${points[at].x + half}C${middle} ${points[at].y} ${middle} ${y} ${x - half - straight} ${y}h${straight}`;
+  });
+  const label = straight ? { x: end.x - half - straight / 2, y: end.y } : { x: (before.x + end.x) / 2, y: (before.y + end.y) / 2 };
   const head = `m${-7 * direction} -4l${7 * direction} 4 ${-7 * direction} 4`;
-  return { line: `M${start.x + half} ${start.y}${curves.join("")}${head}`, x: (before.x + end.x) / 2, y: (before.y + end.y) / 2 };
+  return { line: `M${start.x + half} ${start.y}${curves.join("")}${head}`, ...label };
 }
 
 /** @param {{arrow: Arrow, x: number, y: number}} props */

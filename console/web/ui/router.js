@@ -42,14 +42,14 @@ export function matchRoute(pattern, pathname) {
   return Object.fromEntries(wanted.flatMap((part, at) => (part[0] === ":" ? [[part.slice(1), decodeSegment(found[at])]] : [])));
 }
 
-/** @param {string} url @param {{replace?: boolean}} [options] */
-export function navigate(url, { replace = false } = {}) {
+/** @param {string} url @param {{replace?: boolean, keepScroll?: boolean}} [options] */
+export function navigate(url, { replace = false, keepScroll = false } = {}) {
   const target = new URL(url, location.href);
   if (target.href === location.href) return;
   const isNewPage = target.pathname !== location.pathname;
   history[replace ? "replaceState" : "pushState"](null, "", target);
   address.set(target);
-  if (isNewPage) scrollTo(0, 0);
+  if (isNewPage && !keepScroll) scrollTo(0, 0);
 }
 
 /** @param {Query} changes */
@@ -70,6 +70,6 @@ export function startRouter() {
     const isModified = event.ctrlKey || event.metaKey || event.shiftKey || event.altKey || event.defaultPrevented;
     if (isModified || link?.matches("[target], [download]") || !/^(\?|\/(?!\/|api\/|auth\/|assets\/))/.test(href)) return;
     event.preventDefault();
-    navigate(href);
+    navigate(href, { keepScroll: link?.matches(".tabs a") });
   });
 }

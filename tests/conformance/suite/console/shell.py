@@ -193,3 +193,14 @@ def formats_and_addresses(ui):
     names = [*HOSTILE, "", ".", "~", "~..", "%2e", "%"]
     round_trip = "it.map((name) => ui.matchRoute('/a/:name/b', new URL(ui.path`/a/${name}/b`, location).pathname).name)"
     check_equal(evaluate(ui, round_trip, names), names, "names after a trip through an address")
+
+
+@case(full=True)
+def the_harness_notices_errors_and_policy_violations(ui):
+    ui.open("/no/such/page")
+    with ui.page.expect_console_message():
+        ui.page.evaluate("document.body.setAttribute('style', 'color: red')")
+    with ui.page.expect_event("pageerror"):
+        ui.page.evaluate("reportError(new Error('planted'))")
+    for text in ("Content Security Policy", "planted"):
+        check(text in ui.problems.pop(0), f"the harness did not report: {text}")
