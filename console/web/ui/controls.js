@@ -1,6 +1,6 @@
 // Buttons, dialogs and short confirmations.
-import { useEffect, useId, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
-import { classes, html, Store } from "./core.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
+import { classes, html, Store, useId } from "./core.js";
 import { visible, visibleLines } from "./text.js";
 
 /** @import { Content } from "./core.js" */

@@ -66,3 +66,7 @@ export const DEFAULT_REFRESH_MS = 5000;
 export const theme = preference("millrace.theme", "system");
 /** Milliseconds between polls, or 0 to pause. */
 export const refreshInterval = preference("millrace.refresh", String(DEFAULT_REFRESH_MS));
+
+let lastId = 0;
+/** An element id that is unique in the page, wherever its component is in the tree. */
+export const useId = () => useState(() => `id-${++lastId}`)[0];

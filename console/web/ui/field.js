@@ -1,8 +1,8 @@
 // Labelled form controls.
-import { useContext, useEffect, useId, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
+import { useContext, useEffect, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
 import { createContext } from "../vendor/preact.js";
 import { Button, labelled } from "./controls.js";
-import { classes, html } from "./core.js";
+import { classes, html, useId } from "./core.js";
 import { visible } from "./text.js";
 
 /** @typedef {Record<string, any>} Values */

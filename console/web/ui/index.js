@@ -1,5 +1,5 @@
 // All that a screen needs. Screens import nothing else from this folder.
-export { useCallback, useEffect, useId, useLayoutEffect, useMemo, useReducer, useRef, useState } from "../vendor/hooks.js";
+export { useCallback, useEffect, useLayoutEffect, useMemo, useReducer, useRef, useState } from "../vendor/hooks.js";
 export * as format from "./format.js";
 export * from "./action.js";
 export * from "./api.js";
