@@ -15,9 +15,9 @@ from ..report import Failure, Skipped, check
 from .sites import Secured, Single
 
 site_packages.addsitedir(str(next(pathlib.Path(families.python("", "-console")[0]).parents[1].glob("lib/python*/site-packages"))))
-from playwright.sync_api import Error, expect, sync_playwright  # noqa: E402
+from playwright.sync_api import Error, expect, sync_playwright
 
-from .user import LAPTOP, User  # noqa: E402
+from .user import LAPTOP, User
 
 HOSTILE = ["<img src=x onerror=alert(1)>", "a/b %2F+é?#&=", "..", "-x '\"$(echo y)\\", "abc\u202egpj.exe", "__proto__", "w" * 200]
 FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
