@@ -68,7 +68,9 @@ def check_all_routes(site):
     def names(user, request):
         status, reply = site.api(*request, user=user)
         check(status not in (401, 500), f"status {status} for {user} and {request}")
-        return set(re.findall("veiled-[a-z]+", json.dumps(reply)))
+        # The management API is documented to list all bindings to a visible queue, each with its source.
+        documented = {"veiled-exchange"} if re.match("/api/.*bindings", request[1]) else set()
+        return set(re.findall("veiled-[a-z]+", json.dumps(reply))) - documented
     for user, (rules, _) in USERS.items():
         site.add_user(user, *rules)
     with contextlib.ExitStack() as cleanup:

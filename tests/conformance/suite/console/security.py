@@ -194,6 +194,6 @@ def without_security(ui):
         ui.look(f"security-{screen.partition('?')[0]}-empty")
 
 
-@case(on="secured")
+@case(on="secured", full=True)
 def no_route_shows_a_hidden_name(ui):
     return hidden_names.check_all_routes(ui.site)
