@@ -91,7 +91,8 @@ pub(super) fn bindings(call: &Call<'_>) -> Result<Reply> {
     let (view, listing) = (View::of(call)?, call.listing()?);
     let vhost = view.vhost()?;
     let all = view.survey(&format!("bindings {}", vhost.name), vhost.binding_count(), || {
-        view.visible(vhost.bindings().cloned(), |it| need(vhost, &it.destination))
+        let inbound = view.visible(vhost.bindings().cloned(), |it| need(vhost, &it.destination))?;
+        view.visible(inbound, |it| need(vhost, &Destination::Exchange(it.source.clone())))
     })?;
     let exchange = call.optional("exchange").map(real_name);
     let queue = call.optional("queue").map(|name| Destination::Queue(name.into()));
