@@ -150,6 +150,7 @@ pub(super) fn trace(call: &Call<'_>) -> Result<Reply> {
     let mut queues = view.visible(queues, |&name| Need::Queue(vhost.name.clone(), name.clone()))?;
     queues.sort_unstable();
     let edges = view.visible(hops.into_iter().map(Edge::of), |edge| need(vhost, &edge.to))?;
+    let edges = view.visible(edges, |edge| need(vhost, &edge.from))?;
     let is_mqtt = |target: &Target| match target {
         Target::Queue(_) => !exchange.is_empty() && queue_at(view.table(), target).is_none(),
         other => matches!(other, Target::Subscribers(_)),
