@@ -52,8 +52,8 @@ pub(super) fn settings_of(brokers: &mut Brokers<'_>, topic: &str) -> Option<Sett
 }
 
 fn duration<const MAX_MS: u64>(text: &str) -> Result<u64, String> {
-    let parsed = humantime::parse_duration(text)
-        .map_err(|_| "write a number with a unit, such as 500ms, 30s, 10m, 2h or 7d")?;
+    let parsed = client::parse_duration(text)
+        .ok_or("write a number with a unit, such as 500ms, 30s, 10m, 2h or 7d")?;
     let rounded_up = millis(parsed).saturating_add((parsed.subsec_nanos() % 1_000_000 > 0).into());
     if rounded_up <= MAX_MS {
         Ok(rounded_up)

@@ -100,8 +100,7 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     let mut answer = Fetched::failed(item.slot, ErrorCode::None);
     let log = &partition.log;
     if let Err(error) = check_position(&partition, item) {
-        answer.error = partition_error_code(&error);
-        return answer;
+        return Fetched { error: partition_error_code(&error), ..answer };
     }
     let stable = partition.last_stable_offset();
     let up_to = if limits.committed_only { stable } else { partition.high_watermark() };

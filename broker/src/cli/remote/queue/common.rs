@@ -25,8 +25,7 @@ pub(super) fn field(text: &str) -> Result<Field, &'static str> {
 }
 
 pub(super) fn milliseconds(text: &str) -> Result<u64, String> {
-    let duration = humantime::parse_duration(text)
-        .map_err(|error| format!("{error}; write a time such as 500ms, 30s or 2h"))?;
+    let duration = client::parse_duration(text).ok_or("write a time such as 500ms, 30s or 2h")?;
     duration.as_millis().try_into().map_err(|_| "it is too long".to_owned())
 }
 
