@@ -192,7 +192,8 @@ fn run(seed: u64) -> Result<(), String> {
         world.clock().sleep(Duration::from_secs(2)).await;
         let (shard, mut log) = (&cluster.running[NAMES[0]].shard, Vec::new());
         loop {
-            let more = values_from(shard, cluster.key, log.len().try_into().unwrap(), 0).await.unwrap();
+            // The deadline allows a retry: the connection to the leader may date from before its crash.
+            let more = values_from(shard, cluster.key, log.len().try_into().unwrap(), 5_000).await.unwrap();
             if more.is_empty() {
                 let history = history.lock().unwrap();
                 assert!(history.committed.len() > before_last, "appends go on after the faults");
