@@ -1,10 +1,9 @@
 //! What the records of internal topics mean, for `dump-log`.
 
-use net::protocol::records::{MetadataRecord, TransactionRecord};
+use net::protocol::records::{GroupRecord, MetadataRecord, TransactionRecord};
 use storage::dump_log::SECRET;
 
 use crate::config::is_secret;
-use crate::coordination::groups::decode_group_record;
 use crate::metadata::CLUSTER_METADATA;
 use crate::metadata::{GROUP_TOPIC, TRANSACTION_TOPIC};
 
@@ -12,7 +11,7 @@ use crate::metadata::{GROUP_TOPIC, TRANSACTION_TOPIC};
 #[must_use]
 pub fn describe(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<String> {
     let told = match topic {
-        GROUP_TOPIC => decode_group_record(key?, value).map(|record| format!("{record:?}")),
+        GROUP_TOPIC => GroupRecord::decode(key?, value).map(|record| format!("{record:?}")),
         TRANSACTION_TOPIC => TransactionRecord::decode(key?, value).map(|record| format!("{record:?}")),
         CLUSTER_METADATA => MetadataRecord::decode(value?).map(|record| without_secrets(&record)),
         _ => return None,
