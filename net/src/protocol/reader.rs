@@ -203,6 +203,11 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// A nullable struct in a tagged field. There, Kafka marks null with a varint of 0 instead of a byte of -1.
+    pub(super) fn tagged_struct<T: Decode<'a>>(&mut self) -> Result<Option<T>, DecodeError> {
+        if self.varint()? == 0 { Ok(None) } else { self.get().map(Some) }
+    }
+
     /// Skip the tagged fields of a struct that has no known ones.
     ///
     /// # Errors

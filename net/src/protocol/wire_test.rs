@@ -356,3 +356,18 @@ fn an_array_that_cannot_fit_is_refused_before_its_elements() {
     assert_eq!(groups(b"\xff\xff\xff\xfe"), Err(DecodeError::InvalidLength(-2)));
     assert_eq!(groups(b"\x00\x00\x00\x01\x00\x00"), Ok(()));
 }
+
+#[test]
+fn a_tagged_struct_is_absent_null_or_present() {
+    use super::records::consumer_group_member_metadata::ConsumerGroupMemberMetadataValue as Member;
+
+    let session_timeout = |tags: &[u8]| {
+        let value = [b"\0\0\0\0\x02c\x02h\x01\0\0\0\xea\x60\0", tags].concat();
+        let member = <Member as super::RecordValue>::decode(&value).unwrap();
+        member.classic_member_metadata.map(|it| it.session_timeout_ms)
+    };
+    assert_eq!(session_timeout(&[0]), None);
+    assert_eq!(session_timeout(&[1, 0, 1, 0]), None);
+    assert_eq!(session_timeout(&[2, 0, 1, 0, 9, 1, 7]), None, "followed by an unknown tag");
+    assert_eq!(session_timeout(&[1, 0, 7, 1, 0, 0, 0, 45, 1, 0]), Some(45));
+}

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use net::protocol::records::GroupRecord;
-use net::protocol::records::consumer_group_member_metadata::ConsumerGroupMemberMetadataKey;
 use net::protocol::records::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use net::protocol::records::group_metadata::{GroupMetadataKey, GroupMetadataValue, MemberMetadata};
 use net::protocol::records::offset_commit::{OffsetCommitKey, OffsetCommitValue};
-use net::protocol::{DecodeError, Reader, RecordKey, RecordValue, record_type};
+use net::protocol::{DecodeError, Reader, RecordKey, RecordValue};
 
 use super::api::Protocol;
 use super::group::{ClassicGroup, State};
@@ -103,7 +102,7 @@ pub(super) fn offset_tombstone(group: &str, topic: &str, partition: i32) -> LogR
 }
 
 /// How Kafka ends the record of a member with the consumer protocol: one tagged field, number 0, of one byte that means null. Without
-/// it, Kafka loads the member as a classic one. The generated codec omits null fields and cannot read this one.
+/// it, Kafka loads the member as a classic one. The generated codec omits null fields, as 0.1.0 needs.
 const NOT_CLASSIC: &[u8] = &[1, 0, 1, 0];
 const NO_TAGS: &[u8] = &[0];
 
@@ -112,18 +111,9 @@ pub(super) fn marked_not_classic(value: &[u8]) -> Bytes {
     [&value[..value.len() - NO_TAGS.len()], NOT_CLASSIC].concat().into()
 }
 
-/// Like [`GroupRecord::decode`], and also reads a member's record that ends with Kafka's null marker.
-pub(crate) fn decode_group_record(key: &[u8], value: Option<&[u8]>) -> Result<GroupRecord, DecodeError> {
-    GroupRecord::decode(key, value).or_else(|error| {
-        let member = value.filter(|_| record_type(key) == Ok(ConsumerGroupMemberMetadataKey::TYPE));
-        let fields = member.and_then(|value| value.strip_suffix(NOT_CLASSIC)).ok_or(error)?;
-        GroupRecord::decode(key, Some(&[fields, NO_TAGS].concat()))
-    })
-}
-
 /// Read a record of the log.
 pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Replayed, DecodeError> {
-    let record = match decode_group_record(key, value) {
+    let record = match GroupRecord::decode(key, value) {
         // Written by a newer broker. Kafka skips such records as well.
         Err(DecodeError::UnknownRecordType(_)) => return Ok(Replayed::Other),
         record => record?,

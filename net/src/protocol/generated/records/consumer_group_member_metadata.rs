@@ -76,7 +76,7 @@ impl<'a> Decode<'a> for ConsumerGroupMemberMetadataValue {
         };
         r.tagged_fields(|tag, r| {
             match tag {
-                0 => m.classic_member_metadata = r.get()?,
+                0 => m.classic_member_metadata = r.tagged_struct()?,
                 _ => return Ok(false),
             }
             Ok(true)
