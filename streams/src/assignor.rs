@@ -27,7 +27,7 @@ pub(crate) fn assign(
     // In this order, a member that must give up tasks keeps some of each subtopology.
     slots.sort_by_key(|slot| slot.task.partition);
     place_actives(&mut slots, &mut loads);
-    place_standbys(&mut slots, &mut loads, standbys(members, settings));
+    place_standbys(&mut slots, &mut loads, standbys(members.iter().copied(), settings));
     let mut targets = vec![Tasks::new(); members.len()];
     for slot in slots {
         for (copy, member) in slot.holders.into_iter().enumerate() {
@@ -38,9 +38,9 @@ pub(crate) fn assign(
 }
 
 /// The number of standbys that each stateful task can have.
-pub(crate) fn standbys(members: &[&Member], settings: &Settings) -> usize {
-    let processes: BTreeSet<_> = members.iter().map(|it| &it.profile.process_id).collect();
-    settings.standbys.min(processes.len().saturating_sub(1))
+pub(crate) fn standbys<'a>(members: impl Iterator<Item = &'a Member>, settings: &Settings) -> usize {
+    let mut processes = BTreeSet::new();
+    members.filter(|it| processes.insert(&it.profile.process_id)).skip(1).take(settings.standbys).count()
 }
 
 /// A task to be placed. Members, processes and zones are indexes from here on.

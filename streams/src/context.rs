@@ -37,6 +37,8 @@ pub struct Context<'a> {
     pub topic: &'a dyn Fn(&str) -> Option<(TopicId, i32)>,
     /// Whether memory use may grow from the first number of bytes to the second.
     pub has_room: &'a dyn Fn(usize, usize) -> bool,
+    /// An assignment becomes a [`crate::Job`] if its members, reported offsets, and old and new copies of tasks number more than this.
+    pub inline_size_max: usize,
 }
 
 impl Context<'_> {

@@ -7,7 +7,7 @@ use net::protocol::streams_group_describe::{
 
 use crate::context::Context;
 use crate::group::Group;
-use crate::member::{Member, TaskOffsets};
+use crate::member::{Member, Profile, TaskOffsets};
 use crate::task::{Role, Tasks, listed};
 
 /// Kafka's statuses of a topology description.
@@ -71,7 +71,7 @@ impl Group {
 }
 
 fn member(id: &str, member: &Member) -> wire::Member {
-    let profile = member.profile.clone();
+    let profile = Profile::clone(&member.profile);
     wire::Member {
         member_id: id.to_owned(),
         member_epoch: member.current.epoch,

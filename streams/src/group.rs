@@ -8,6 +8,7 @@ use crate::layout::Layout;
 use crate::member::Member;
 use crate::mutant::{Mutant, planted};
 use crate::records::Entry;
+use crate::targets::JobState;
 use crate::task::Task;
 use crate::topology::Topology;
 
@@ -68,6 +69,7 @@ pub struct Group {
     /// The records that are due. This field and the following ones are not stored.
     pub(crate) unwritten: BTreeSet<Entry>,
     pub(crate) layout: Option<Layout>,
+    pub(crate) job: JobState,
     pub(crate) initial_delay_ends_ms: Option<u64>,
     /// No deadline is earlier than this.
     pub(crate) wakes_ms: Option<u64>,

@@ -9,6 +9,7 @@ use crate::mutant::{Mutant, planted};
 use crate::records::Entry;
 use crate::request::Heartbeat;
 use crate::response::Reply;
+use crate::targets::JobState;
 use crate::task::Task;
 
 impl Group {
@@ -23,7 +24,7 @@ impl Group {
             self.leave(&request, context);
             return Ok(Reply::left(request));
         }
-        let before = known.as_ref().map(|known| &self.members[known].profile);
+        let before = known.as_ref().map(|known| &*self.members[known].profile);
         let profile = request.applied_to(before.cloned().unwrap_or_default());
         self.check_room(&request.member_id, before, &profile, context)?;
         self.adopt_topology(&mut request)?;
@@ -150,8 +151,8 @@ impl Group {
             self.members.insert(id.clone(), member);
             self.write_all_of(id);
         }
-        let member = self.members.get_mut(id).filter(|member| is_new || member.profile != profile)?;
-        let (before, after) = (std::mem::replace(&mut member.profile, profile), &member.profile);
+        let member = self.members.get_mut(id).filter(|member| is_new || *member.profile != profile)?;
+        let (before, after) = (std::mem::replace(&mut member.profile, profile.into()), &member.profile);
         let has_other_endpoint = before.user_endpoint != after.user_endpoint;
         let has_changed = has_other_endpoint
             || (&before.process_id, &before.rack_id, &before.client_tags, before.topology_epoch)
@@ -171,7 +172,7 @@ impl Group {
                 && (context.has_room)(kept.len() * OFFSET_BYTES, sent.len() * OFFSET_BYTES)
             {
                 self.member_bytes.take_if(|_| kept.len() != sent.len());
-                *kept = sent;
+                *kept = sent.into();
             }
         }
     }
@@ -192,7 +193,7 @@ impl Group {
         self.raise_epoch(cause, Some(id), context);
         if self.is_empty() {
             (self.shutdown_by, self.initial_delay_ends_ms, self.wakes_ms) = (None, None, None);
-            self.assignment_epoch = self.epoch;
+            (self.assignment_epoch, self.job) = (self.epoch, JobState::None);
             self.write(Entry::AssignmentEpoch);
         }
     }

@@ -11,7 +11,7 @@ use crate::response::Status;
 use crate::task::Task;
 use crate::topology::{Counts, Topology, inputs, internal_topics, picked};
 
-/// Bounds the time that an assignment takes on a shard.
+/// Bounds the time that a step takes on a shard.
 const TASKS_MAX: i64 = 20_000;
 /// Bounds the endpoint information in a response.
 const INPUT_PARTITIONS_MAX: i64 = 100_000;

@@ -21,6 +21,7 @@ mod rebalance;
 mod records;
 mod request;
 mod response;
+mod targets;
 mod task;
 mod topology;
 
@@ -36,4 +37,5 @@ pub use mutant::plant;
 pub use records::{Entry, Record, group_of};
 pub use request::Heartbeat;
 pub use response::Reply;
+pub use targets::{Job, Targets};
 pub use topology::topics_of;

@@ -1,10 +1,11 @@
 //! A member: one stream thread of an application instance.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use net::protocol::records::streams_group_member_metadata::StreamsGroupMemberMetadataValue;
 
-use crate::task::{TASK_BYTES, Task, Tasks};
+use crate::task::{Role, TASK_BYTES, Task, Tasks, with_role};
 use crate::topology::ID_BYTES_MAX;
 
 /// The epoch of a member that joins.
@@ -28,14 +29,15 @@ pub(crate) type Profile = StreamsGroupMemberMetadataValue;
 /// Sums of changelog offsets.
 pub(crate) type TaskOffsets = BTreeMap<Task, i64>;
 
+/// The assignor's input is shared with a running [`crate::Job`].
 #[derive(Debug, Default)]
 pub(crate) struct Member {
-    pub(crate) profile: Profile,
-    pub(crate) target: Tasks,
+    pub(crate) profile: Arc<Profile>,
+    pub(crate) target: Arc<Tasks>,
     pub(crate) current: Current,
     /// The state on its disk. This field and the following ones are not stored.
-    pub(crate) offsets: TaskOffsets,
-    pub(crate) end_offsets: TaskOffsets,
+    pub(crate) offsets: Arc<TaskOffsets>,
+    pub(crate) end_offsets: Arc<TaskOffsets>,
     pub(crate) session_ends_ms: u64,
     pub(crate) revocation_ends_ms: Option<u64>,
     /// False after a load or a failed append, when it may have missed a response.
@@ -48,6 +50,7 @@ pub(crate) struct Current {
     pub(crate) epoch: i32,
     pub(crate) previous_epoch: i32,
     pub(crate) assigned: Tasks,
+    /// A task that changes its role is here with the old role, and in `assigned` with the new one.
     pub(crate) revoking: Tasks,
     /// The epoch in which it got each of the active tasks in those two (KIP-1251).
     pub(crate) since: BTreeMap<Task, i32>,
@@ -58,8 +61,16 @@ impl Current {
         self.assigned.contains_key(task) || self.revoking.contains_key(task)
     }
 
+    /// Whether a member that reports these tasks, or does not report any, may still run one that it must give up.
+    pub(crate) fn awaits_revocation(&self, owned: Option<&Tasks>) -> bool {
+        self.revoking.keys().any(|task| {
+            owned
+                .is_none_or(|owned| owned.get(task).is_some_and(|role| self.assigned.get(task) != Some(role)))
+        })
+    }
+
     pub(crate) fn finish_revocation(&mut self) {
-        for task in std::mem::take(&mut self.revoking).keys() {
+        for task in with_role(&std::mem::take(&mut self.revoking), Role::Active) {
             self.since.remove(task);
         }
     }
@@ -67,7 +78,7 @@ impl Current {
 
 impl Member {
     pub(crate) fn has_target(&self) -> bool {
-        self.current.revoking.is_empty() && self.current.assigned == self.target
+        self.current.revoking.is_empty() && self.current.assigned == *self.target
     }
 
     pub(crate) fn tag(&self, key: &str) -> Option<&str> {

@@ -17,4 +17,8 @@ model::mutants! {
     KeepsEndpointEpoch,
     /// Accept a commit from any earlier member epoch.
     AcceptsStaleCommits,
+    /// Give no target to a static member that has restarted during a job.
+    LosesStaticTarget,
+    /// Store the result of a job under the epoch in which it ends.
+    TakesOldTargetsForCurrent,
 }

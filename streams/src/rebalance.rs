@@ -1,16 +1,15 @@
-//! From the group epoch to the members' targets, and from a target to what its member may run.
+//! What starts a group epoch, and how a member moves to its target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::assignor;
 use crate::context::Context;
 use crate::group::{Basis, Cause, Group, Rebalance};
 use crate::layout::Layout;
-use crate::member::{Current, JOIN, Member, TARGET_BYTES};
+use crate::member::{Current, JOIN, Member};
 use crate::mutant::{Mutant, planted};
 use crate::records::Entry;
 use crate::request::Heartbeat;
-use crate::task::{Role, Tasks, with_role};
+use crate::task::{Role, Task, Tasks, with_role};
 
 impl Group {
     pub(crate) fn update_layout(&mut self, context: &Context<'_>) {
@@ -50,49 +49,14 @@ impl Group {
         self.write(Entry::Epoch);
     }
 
-    /// Compute the targets of the current epoch if they are due. Returns the reason if that has to wait.
-    pub(crate) fn assign(&mut self, context: &Context<'_>) -> Option<&'static str> {
-        if self.initial_delay_ends_ms.is_some() {
-            return Some("The assignment waits for more members (streams.initial.rebalance.delay.ms).");
-        }
-        // A describe request may have updated the layout. The next heartbeat starts the epoch for it.
-        let layout = self.layout.as_ref().filter(|it| it.hash == self.basis.topics_hash)?;
-        if self.assignment_epoch == self.epoch {
-            return None;
-        }
-        if context.wall_ms.abs_diff(self.assigned_wall_ms) < context.settings.assignment_interval_ms.into() {
-            return Some("The last assignment is too recent (streams.assignment.interval.ms).");
-        }
-        self.assigned_wall_ms = context.wall_ms;
-        let members: Vec<&Member> = self.members.values().collect();
-        let targets = assignor::assign(layout.tasks(), &members, context.settings);
-        let bytes = |target: &Tasks| target.len() * TARGET_BYTES;
-        if !(context.has_room)(
-            members.iter().map(|it| bytes(&it.target)).sum(),
-            targets.iter().map(bytes).sum(),
-        ) {
-            return Some("The broker's memory limit for groups is reached.");
-        }
-        for ((id, member), target) in self.members.iter_mut().zip(targets) {
-            if member.target != target {
-                member.target = target;
-                self.unwritten.insert(Entry::Target(id.clone()));
-            }
-        }
-        self.assignment_epoch = self.epoch;
-        self.write(Entry::AssignmentEpoch);
-        None
-    }
-
     /// Move the sender towards its target. It gives up tasks in its old epoch, and gets new ones as other members release them.
     pub(crate) fn reconcile(&mut self, request: &Heartbeat, context: &Context<'_>) {
         let id = &request.member_id;
         let member @ Member { current, target, .. } = &self.members[id];
-        let may_own_any = |tasks: &Tasks| {
-            tasks.keys().any(|task| request.owned.as_ref().is_none_or(|owned| owned.contains_key(task)))
-                && !planted(Mutant::RevokesUnconfirmed)
+        let is_revoking = |it: &Current| {
+            it.awaits_revocation(request.owned.as_ref()) && !planted(Mutant::RevokesUnconfirmed)
         };
-        if self.is_reconciled(member) || may_own_any(&current.revoking) {
+        if self.is_reconciled(member) || is_revoking(current) {
             return;
         }
         let mut next = Current { previous_epoch: request.epoch, ..current.clone() };
@@ -101,10 +65,13 @@ impl Group {
         (next.assigned, next.revoking) = std::mem::take(&mut next.assigned)
             .into_iter()
             .partition(|(task, role)| target.get(task).is_some_and(|to| to == role || *to == Role::Active));
-        if !may_own_any(&next.revoking) {
+        // An active task becomes a standby in one step. Closing it in between would discard its in-memory stores.
+        let demoted = next.revoking.keys().filter(|task| target.contains_key(task));
+        next.assigned.extend(demoted.map(|task| (task.clone(), Role::Standby)));
+        if !is_revoking(&next) {
             next.finish_revocation();
             next.epoch = self.assignment_epoch;
-            let mut wanted = target.clone();
+            let mut wanted = Tasks::clone(target);
             wanted.retain(|task, role| next.assigned.get(task) != Some(role));
             self.remove_unreleased(id, &mut wanted);
             next.since
@@ -150,20 +117,16 @@ impl Group {
 
     /// A large change takes several batches, and the previous coordinator may have written only the first ones.
     pub(crate) fn repair(&mut self, context: &Context<'_>) {
-        let (mut seen, mut contested) = (BTreeSet::new(), BTreeSet::new());
-        for Member { profile, current, .. } in self.members.values() {
-            for (task, role) in current.assigned.iter().chain(&current.revoking) {
-                let is_active_twice = *role == Role::Active && !seen.insert((task, None));
-                if !seen.insert((task, Some(&profile.process_id))) || is_active_twice {
-                    contested.insert(task.clone());
-                }
-            }
-        }
+        let contested = self.contested_tasks();
         let mut revocations = Vec::new();
         for (id, Member { current, .. }) in &self.members {
             if current.assigned.keys().any(|task| contested.contains(task)) {
                 let mut next = current.clone();
-                next.revoking.extend(next.assigned.extract_if(.., |task, _| contested.contains(task)));
+                for (task, role) in next.assigned.extract_if(.., |task, _| contested.contains(task)) {
+                    if role == Role::Active || !next.revoking.contains_key(&task) {
+                        next.revoking.insert(task, role);
+                    }
+                }
                 revocations.push((id.clone(), next));
             }
         }
@@ -176,16 +139,29 @@ impl Group {
         }
     }
 
+    /// The tasks that are active on two members, or held by two members of one process.
+    fn contested_tasks(&self) -> BTreeSet<&Task> {
+        let mut copies = Vec::new();
+        for (id, Member { profile, current, .. }) in &self.members {
+            let held = current.assigned.iter().chain(&current.revoking);
+            copies.extend(held.map(|(task, role)| (task, &profile.process_id, id, *role)));
+        }
+        copies.sort_unstable_by_key(|&(task, process, ..)| (task.partition, &task.subtopology, process));
+        let contested = copies.chunk_by(|a, b| a.0 == b.0).filter(|copies| {
+            copies.iter().filter(|(.., role)| *role == Role::Active).count() > 1
+                || !copies.is_sorted_by(|(_, process, id, _), (_, next, next_id, _)| {
+                    process < next || id == next_id
+                })
+        });
+        contested.map(|copies| copies[0].0).collect()
+    }
+
     fn lacks_targets(&mut self, context: &Context<'_>) -> bool {
         if self.is_empty() || self.epoch > self.assignment_epoch {
             return false;
         }
         self.update_layout(context);
-        let members: Vec<&Member> = self.members.values().collect();
-        let copies: usize = members.iter().map(|member| member.target.len()).sum();
-        let standbys = assignor::standbys(&members, context.settings);
-        let tasks = self.layout.iter().flat_map(Layout::tasks);
-        copies != tasks.map(|(_, is_stateful)| 1 + usize::from(is_stateful) * standbys).sum()
+        self.copies_in_targets() != self.copies_wanted(context)
     }
 }
 

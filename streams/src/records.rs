@@ -109,7 +109,7 @@ impl Group {
                 &assigned::StreamsGroupTargetAssignmentMetadataKey { group_id },
             ),
             Entry::Profile(member_id) => encode(
-                self.members.get(&member_id).map(|member| &member.profile),
+                self.members.get(&member_id).map(|member| &*member.profile),
                 &profile::StreamsGroupMemberMetadataKey { group_id, member_id },
             ),
             Entry::Target(member_id) => encode(
@@ -161,10 +161,10 @@ impl Group {
                     (it.assignment_epoch, it.assignment_timestamp);
             }
             GroupRecord::StreamsGroupMemberMetadata(key, Some(it)) => {
-                self.members.entry(key.member_id).or_default().profile = it;
+                self.members.entry(key.member_id).or_default().profile = it.into();
             }
             GroupRecord::StreamsGroupTargetAssignmentMember(key, Some(it)) => {
-                self.members.entry(key.member_id).or_default().target = loaded_target(it);
+                self.members.entry(key.member_id).or_default().target = loaded_target(it).into();
             }
             GroupRecord::StreamsGroupCurrentMemberAssignment(key, Some(it)) => {
                 self.members.entry(key.member_id).or_default().current = loaded_current(it);
@@ -181,7 +181,7 @@ impl Group {
         match record {
             GroupRecord::StreamsGroupMemberMetadata(key, _) => drop(self.members.remove(&key.member_id)),
             GroupRecord::StreamsGroupTargetAssignmentMember(key, _) => {
-                self.members.entry(key.member_id).and_modify(|member| member.target.clear());
+                self.members.entry(key.member_id).and_modify(|member| member.target = Tasks::new().into());
             }
             GroupRecord::StreamsGroupCurrentMemberAssignment(key, _) => {
                 self.members.entry(key.member_id).and_modify(|member| member.current = Current::default());

@@ -1,4 +1,4 @@
-//! Runs the regular expressions of consumer groups on the compute threads.
+//! Runs the regular expressions of consumer groups, and the large assignments of streams groups, on the compute threads.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,6 +44,12 @@ impl<E: Effects> PatternMatching<E> {
             if let Some(job) = runner.act(|groups, _| (groups.take_match_job(), Vec::new())).flatten() {
                 let result = self.run(&job).await;
                 runner.act(|groups, now| ((), groups.finish_match_job(job, result, now)));
+            }
+            if let Some((id, job)) =
+                runner.act(|groups, _| (groups.take_assignment_job(), Vec::new())).flatten()
+            {
+                let targets = self.effects.compute(move || job.run()).await.ok();
+                runner.act(|groups, now| ((), groups.finish_assignment_job(&id, targets, now)));
             }
         }
     }

@@ -6,15 +6,14 @@ use net::protocol::records::streams_group_member_metadata::KeyValue;
 
 use crate::Settings;
 use crate::assignor::assign;
-use crate::member::Member;
+use crate::member::{Member, Profile, TaskOffsets};
 use crate::task::{Role, Task, tasks_of, with_role};
 
 fn member(process: usize) -> Member {
-    let mut member = Member::default();
-    member.profile.process_id = process.to_string();
     // Most processes are in the last zone.
-    member.profile.client_tags = vec![KeyValue { key: "zone".into(), value: process.min(2).to_string() }];
-    member
+    let client_tags = vec![KeyValue { key: "zone".into(), value: process.min(2).to_string() }];
+    let profile = Profile { process_id: process.to_string(), client_tags, ..Profile::default() };
+    Member { profile: profile.into(), ..Member::default() }
 }
 
 /// A stateless and a stateful subtopology.
@@ -30,7 +29,7 @@ fn rebalance(members: &mut [Member], partitions: i32, settings: &Settings) -> us
         moved += with_role(&member.target, Role::Active)
             .filter(|it| target.get(it) != Some(&Role::Active))
             .count();
-        member.target = target;
+        member.target = target.into();
     }
     moved
 }
@@ -97,7 +96,7 @@ fn the_standby_takes_over_from_a_lost_member() {
 fn a_task_goes_to_the_freshest_state_on_disk() {
     let (mut members, task) = (Vec::from_iter((0..4).map(member)), tasks(1).last().unwrap().0);
     for (member, offset) in members.iter_mut().zip([1, 5, 9, 3]) {
-        member.offsets.insert(task.clone(), offset);
+        member.offsets = TaskOffsets::from([(task.clone(), offset)]).into();
     }
     rebalance(&mut members, 1, &Settings::default());
     assert!(members[2].target.contains_key(&task));

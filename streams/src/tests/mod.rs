@@ -1,6 +1,7 @@
 //! Tests of the whole machine, and what they share.
 
 mod assignment;
+mod large;
 mod protocol;
 mod simulation;
 
@@ -21,6 +22,7 @@ struct Broker {
     topics: BTreeMap<String, i32>,
     topics_version: u64,
     growth_max: usize,
+    inline_size_max: usize,
 }
 
 impl Broker {
@@ -32,6 +34,7 @@ impl Broker {
             topics: topics.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect(),
             topics_version: 0,
             growth_max: usize::MAX,
+            inline_size_max: usize::MAX,
         }
     }
 
@@ -43,6 +46,7 @@ impl Broker {
             topics_version: self.topics_version,
             topic: &|name| Some((Uuid::default(), *self.topics.get(name)?)),
             has_room: &|before, after| after.saturating_sub(before) <= self.growth_max,
+            inline_size_max: self.inline_size_max,
         };
         step(&mut self.group, &context)
     }

@@ -1,4 +1,4 @@
-//! Seeded runs with crashing members, lost responses, failed and partial appends, compaction and new coordinators.
+//! Seeded runs with crashing members, lost responses, failed and partial appends, slow assignments, compaction and new coordinators.
 //! `STREAMS_SEEDS` sets the number of runs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,13 +8,14 @@ use net::protocol::records::streams_group_member_metadata::Endpoint;
 use net::protocol::streams_group_heartbeat::{EndpointToPartitions, StreamsGroupHeartbeatResponse};
 
 use super::{Broker, join};
+use crate::layout::Layout;
 use crate::member::{JOIN, LEAVE, LEAVE_FOR_NOW};
 use crate::task::{Role, Tasks, tasks_of, with_role};
-use crate::{Entry, Group, Heartbeat, Mutant, Record, plant};
+use crate::{Entry, Group, Heartbeat, Job, Mutant, Record, plant};
 
 const TOPOLOGY: &str = "in >keyed; <keyed=4 +log";
 
-/// A stream thread. It starts tasks at once, and takes its time to close them.
+/// A stream thread. It starts tasks at once, and takes its time to close or demote them.
 #[derive(Default)]
 struct Client {
     id: String,
@@ -60,7 +61,11 @@ impl Client {
             let tasks = list.into_iter().flat_map(|it| tasks_of(&it.subtopology_id, it.partitions));
             self.assigned.extend(tasks.map(|task| (task, role)));
         }
-        self.running.extend(self.assigned.clone());
+        for (task, role) in &self.assigned {
+            if self.running.get(task) != Some(&Role::Active) {
+                self.running.insert(task.clone(), *role);
+            }
+        }
     }
 
     fn lose_tasks(&mut self) {
@@ -74,6 +79,7 @@ struct World {
     broker: Broker,
     log: Vec<Record>,
     clients: Vec<Client>,
+    job: Option<Job>,
 }
 
 type Checked = Result<(), &'static str>;
@@ -133,6 +139,27 @@ impl World {
         removed.for_each(Client::lose_tasks);
     }
 
+    /// Finish the running job, and start the next.
+    fn work(&mut self) -> Checked {
+        if let Some(job) = self.job.take() {
+            let targets = (!self.fault(10)).then(|| job.run());
+            let before = self.broker.group.assignment_epoch;
+            let is_complete = self.broker.step(|group, context| {
+                group.finish_job(targets, context);
+                let actives = group.members.values().flat_map(|it| with_role(&it.target, Role::Active));
+                actives.count() == group.layout.iter().flat_map(Layout::tasks).count()
+            });
+            let Group { epoch, assignment_epoch, .. } = self.broker.group;
+            ensure(
+                is_complete || assignment_epoch == before || assignment_epoch < epoch,
+                "a task has no target",
+            )?;
+            self.commit();
+        }
+        self.job = self.broker.step(Group::take_job);
+        Ok(())
+    }
+
     fn compact(&mut self) {
         let mut seen = BTreeSet::new();
         self.log.reverse();
@@ -156,7 +183,7 @@ impl World {
             !live.unwritten.is_empty() || snapshot(&loaded) == snapshot(live),
             "the log has another state",
         )?;
-        self.broker.group = loaded;
+        (self.broker.group, self.job) = (loaded, None);
         self.broker.now_ms += 1_000;
         self.broker.step(Group::resume);
         self.clients.iter_mut().for_each(|client| client.reported = None);
@@ -180,6 +207,17 @@ impl World {
         self.clients.remove(index);
     }
 
+    fn restart_client(&mut self, index: usize) {
+        let (process, instance_id) = (self.clients[index].process, self.clients[index].instance_id.clone());
+        self.stop_client(index);
+        self.clients.push(Client {
+            id: self.random.u32(..).to_string(),
+            process,
+            instance_id,
+            ..Client::default()
+        });
+    }
+
     fn disturb(&mut self) -> Checked {
         let index = self.random.usize(..self.clients.len());
         match self.random.u8(..100) {
@@ -194,6 +232,8 @@ impl World {
             }
             15..27 => self.advance(100),
             27..47 => self.clients[index].running = self.clients[index].assigned.clone(),
+            47..53 => self.work()?,
+            53..55 => self.restart_client(index),
             _ => self.heartbeat(index),
         }
         self.check_safety()
@@ -202,6 +242,13 @@ impl World {
     fn check_safety(&self) -> Checked {
         let (mut active, mut copies, group) = (BTreeSet::new(), BTreeSet::new(), &self.broker.group);
         for client in &self.clients {
+            if client.epoch > JOIN && client.reported.is_some() {
+                let assigned = &group.members[&client.id].current.assigned;
+                ensure(
+                    [&client.assigned, &client.running].contains(&assigned),
+                    "a client has missed its tasks",
+                )?;
+            }
             ensure(
                 client.running.keys().all(|task| copies.insert((client.process, task))),
                 "a process has two copies of a task",
@@ -224,6 +271,7 @@ impl World {
         self.has_faults = false;
         for _ in 0..20 {
             self.advance(100);
+            self.work()?;
             for index in 0..self.clients.len() {
                 self.heartbeat(index);
                 self.clients[index].running = self.clients[index].assigned.clone();
@@ -263,7 +311,9 @@ fn run(seed: u64) -> Checked {
     broker.settings.standbys = random.usize(..3);
     broker.settings.initial_delay_ms = 200 * random.u32(..2);
     broker.settings.assignment_interval_ms = 100 * random.u32(..2);
-    let mut world = World { random, has_faults: true, broker, log: Vec::new(), clients: Vec::new() };
+    broker.inline_size_max = random.usize(..50);
+    let mut world =
+        World { random, has_faults: true, broker, log: Vec::new(), clients: Vec::new(), job: None };
     world.start_client();
     (0..300).try_for_each(|_| world.disturb())?;
     world.converge()?;
@@ -283,11 +333,13 @@ fn every_planted_bug_is_caught() {
         (Mutant::RevokesUnconfirmed, "the owner cannot commit"),
         (Mutant::AssignsUnreleased, "a task is active twice"),
         (Mutant::IgnoresSiblings, "a process has two copies of a task"),
-        (Mutant::NeverResends, "a task does not run"),
+        (Mutant::NeverResends, "a client has missed its tasks"),
         (Mutant::ForgetsUnwritten, "the log has another state"),
         (Mutant::ForgetsRevocations, "the log has another state"),
         (Mutant::KeepsEndpointEpoch, "a client has stale endpoints"),
         (Mutant::AcceptsStaleCommits, "a stale commit is accepted"),
+        (Mutant::LosesStaticTarget, "a task has no target"),
+        (Mutant::TakesOldTargetsForCurrent, "a task has no target"),
     ] {
         plant(Some(mutant));
         assert!((0..200).any(|seed| run(seed) == Err(violation)), "{mutant:?}");

@@ -135,7 +135,7 @@ impl CoordinatorMachine for GroupCoordinator {
     }
 
     fn has_background_work(&self) -> bool {
-        !self.context.match_queue.is_empty()
+        !self.context.match_queue.is_empty() || !self.context.assignment_queue.is_empty()
     }
 
     fn count(&self) -> usize {

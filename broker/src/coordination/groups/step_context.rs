@@ -7,7 +7,7 @@ use model::Producer;
 use super::api::{Action, GroupError, JoinResponse, Response};
 use super::completion::{Change, Completion};
 use super::config::GroupConfig;
-use super::modern::MatchQueue;
+use super::group_queue::GroupQueue;
 use super::timers::{TimerKey, Timers};
 use crate::coordination::runner::{AppendToken, LogRecord, Now, RequestToken};
 use crate::mutant::{Mutant, planted};
@@ -20,7 +20,10 @@ pub(super) struct StepContext {
     pub(super) now: Now,
     /// Rises when topics or partitions come or go.
     pub(super) topics_version: u64,
-    pub(super) match_queue: MatchQueue,
+    /// Consumer groups that have patterns to match.
+    pub(super) match_queue: GroupQueue,
+    /// Streams groups that have a large assignment to compute.
+    pub(super) assignment_queue: GroupQueue,
     pub(super) timers: Timers,
     pub(super) under_way: BTreeMap<AppendToken, Completion>,
     appended: u64,
@@ -33,7 +36,8 @@ impl StepContext {
             config,
             now: Now::default(),
             topics_version: 0,
-            match_queue: MatchQueue::default(),
+            match_queue: GroupQueue::default(),
+            assignment_queue: GroupQueue::default(),
             timers: Timers::default(),
             under_way: BTreeMap::new(),
             appended: 0,

@@ -3,9 +3,9 @@
 use model::ErrorCode;
 use net::protocol::records::GroupRecord;
 use net::protocol::streams_group_describe::DescribedGroup;
-use streams::{Description, Entry, Error, Group, Heartbeat, Reply};
+use streams::{Description, Entry, Error, Group, Heartbeat, Job, Reply, Targets};
 
-use super::api::{CommitRequest, GroupError, Response};
+use super::api::{Action, CommitRequest, GroupError, Response};
 use super::completion::{Change, Completion};
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
@@ -13,10 +13,12 @@ use super::group_memory::{GroupMemory, MemoryShare};
 use super::last_rebalance::{Cause, Rebalance};
 use super::step_context::StepContext;
 use super::timers::TimerKey;
-use crate::coordination::runner::{AppendToken, LogRecord, RequestToken};
+use crate::coordination::runner::{AppendToken, LogRecord, Now, RequestToken};
 
 /// More than this goes into several appends, each well below the largest batch.
 const APPEND_BYTES_MAX: usize = 256 << 10;
+/// Larger assignments are computed on a worker thread, and reach the members one heartbeat later.
+const INLINE_SIZE_MAX: usize = 500;
 
 /// A streams group with its memory. Its offsets belong to an empty classic group with the same id.
 #[derive(Debug)]
@@ -51,14 +53,18 @@ impl StreamsGroup {
                 config.image.topic(name).map(|it| (it.id, it.partitions.len().try_into().unwrap_or(i32::MAX)))
             },
             has_room: &|before, after| config.memory.has_room(before, after),
+            inline_size_max: INLINE_SIZE_MAX,
         };
         step(&mut self.machine, &context)
     }
 
-    /// Carry out what a step has changed: count the memory, set the timer and append the records.
+    /// Carry out what a step has changed: count the memory, queue the job, set the timer and append the records.
     fn settle(&mut self, id: &str, context: &mut StepContext) {
         self.members_memory.set(self.machine.member_bytes());
         self.lasting_memory.set(self.machine.lasting_bytes());
+        if self.machine.has_job() {
+            context.assignment_queue.push(id);
+        }
         let timer = TimerKey::Streams(id.to_owned());
         match self.machine.next_deadline() {
             Some(deadline_ms) => context.timers.set(timer, deadline_ms),
@@ -227,6 +233,28 @@ impl GroupCoordinator {
         if let Some(group) = self.streams.get_mut(id) {
             group.machine.creation_ended(error, self.context.now.monotonic_ms);
         }
+    }
+
+    /// The next assignment for a worker thread, with its group id.
+    pub(crate) fn take_assignment_job(&mut self) -> Option<(String, Job)> {
+        let id = self.context.assignment_queue.pop()?;
+        let job = self.streams.get_mut(&id)?.step(&id, &self.context, Group::take_job)?;
+        Some((id, job))
+    }
+
+    /// Store the result of that job.
+    pub(crate) fn finish_assignment_job(
+        &mut self,
+        id: &str,
+        targets: Option<Targets>,
+        now: Now,
+    ) -> Vec<Action> {
+        self.context.now = now;
+        if let Some(group) = self.streams.get_mut(id) {
+            group.step(id, &self.context, |group, context| group.finish_job(targets, context));
+            group.settle(id, &mut self.context);
+        }
+        self.context.take_actions()
     }
 
     pub(super) fn has_streams_members(&self, id: &str) -> bool {

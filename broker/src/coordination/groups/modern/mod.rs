@@ -20,5 +20,4 @@ mod upgrade;
 
 pub(super) use downgrade::Inherited;
 pub(super) use group::{Entry, ModernGroup};
-pub(super) use patterns::MatchQueue;
 pub(crate) use patterns::{MatchJob, MatchResult};

@@ -5,7 +5,6 @@
 //! a slow pattern delays the patterns of other groups but does not block them.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use super::group::{Entry, Member, ModernGroup};
@@ -100,27 +99,6 @@ impl Pattern {
     }
 }
 
-/// The groups of one coordinator that have patterns to match.
-#[derive(Debug, Default)]
-pub(in crate::coordination::groups) struct MatchQueue {
-    groups: BTreeSet<String>,
-    /// The group that had the last turn.
-    last: String,
-    is_timer_set: bool,
-}
-
-impl MatchQueue {
-    pub(in crate::coordination::groups) fn is_empty(&self) -> bool {
-        self.groups.is_empty()
-    }
-
-    fn pop(&mut self) -> Option<String> {
-        let mut later = self.groups.range::<String, _>((Bound::Excluded(&self.last), Bound::Unbounded));
-        self.last = later.next().or_else(|| self.groups.first())?.clone();
-        self.groups.take(&self.last)
-    }
-}
-
 impl ModernGroup {
     /// Keep the patterns that members have, and no others.
     pub(super) fn gather_patterns(&mut self, now: Now) {
@@ -136,7 +114,7 @@ impl ModernGroup {
     /// Queue the group if one of its patterns has not seen the current topics.
     pub(super) fn queue_patterns(&self, context: &mut StepContext) {
         if self.patterns.values().any(|pattern| pattern.is_due(context.topics_version)) {
-            context.match_queue.groups.insert(self.id.clone());
+            context.match_queue.push(&self.id);
         }
     }
 
@@ -201,13 +179,12 @@ impl GroupCoordinator {
     /// Match patterns again soon, so that the next heartbeats find the new topics.
     pub(in crate::coordination::groups) fn on_topics_changed(&mut self) {
         self.context.topics_version += 1;
-        if !self.modern.is_empty() && !std::mem::replace(&mut self.context.match_queue.is_timer_set, true) {
+        if !self.modern.is_empty() && !self.context.timers.is_set(&TimerKey::Patterns) {
             self.context.schedule(TimerKey::Patterns, TOPIC_CHANGE_DELAY_MS);
         }
     }
 
     pub(in crate::coordination::groups) fn on_patterns_timer(&mut self) {
-        self.context.match_queue.is_timer_set = false;
         for group in self.modern.values() {
             group.queue_patterns(&mut self.context);
         }
