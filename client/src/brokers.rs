@@ -249,6 +249,9 @@ impl<'a> Brokers<'a> {
             client.set_timeout(CONNECT_PATIENCE);
             talk(id, &mut client)
         };
+        if ids.len() == 1 {
+            return ids.iter().map(|&id| (id, ask(id))).collect();
+        }
         std::thread::scope(|scope| {
             let spawn = |id| std::thread::Builder::new().spawn_scoped(scope, move || ask(id));
             let threads: Vec<_> = ids.iter().map(|&id| (id, spawn(id))).collect();

@@ -21,6 +21,9 @@ pub trait Relay: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// What went wrong, as the rest of a sentence that begins with the broker's name.
     fn exchange(&self, node: i32, request: &[u8], timeout: Duration) -> Result<Vec<u8>, String>;
+
+    /// Whether the broker `node` is this process. Then it supports every request, and is not asked for its versions.
+    fn is_local(&self, node: i32) -> bool;
 }
 
 #[derive(Debug)]

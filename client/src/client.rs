@@ -106,6 +106,10 @@ impl Client {
         }
     }
 
+    fn is_local(&self) -> bool {
+        matches!(&self.transport, Transport::Relayed(relay, node) if relay.is_local(*node))
+    }
+
     fn greet(transport: Transport, address: String, security: &Arc<ClientSecurity>) -> Result<Self, String> {
         let mut client = Self {
             transport,
@@ -117,6 +121,10 @@ impl Client {
             has_seen_controller: false,
             renew_at: None,
         };
+        if client.is_local() {
+            client.timeout = ANSWER_PATIENCE;
+            return Ok(client);
+        }
         let response = client.call(0, &ApiVersionsRequest::default()).map_err(|error| match error {
             Error::Connection { problem, .. } => format!("it {problem}"),
             other => other.to_string(),
@@ -229,9 +237,11 @@ impl Client {
     }
 
     pub(crate) fn offers(&self, api: ApiKey, version: i16) -> bool {
-        self.versions
-            .iter()
-            .any(|it| it.api_key == api.code() && (it.min_version..=it.max_version).contains(&version))
+        self.is_local()
+            || self
+                .versions
+                .iter()
+                .any(|it| it.api_key == api.code() && (it.min_version..=it.max_version).contains(&version))
     }
 
     /// Fail with the cause where a request would only time out. A broker that refuses to describe its quorum is trusted.

@@ -13,8 +13,6 @@ use crate::{Error, Result, check};
 
 /// The largest batch of several records, unless the topic allows less.
 const BATCH_BYTES_MAX: usize = 1_000_000;
-/// The resource type of topics in DescribeConfigs.
-const RESOURCE_TOPIC: i8 = 2;
 
 /// A record to write.
 #[derive(Debug, Clone, Copy, Default)]
@@ -108,10 +106,7 @@ impl<'a> Producer<'a> {
                 client.call(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() })?;
             check(told.error_code, None)?;
             // ACLs may allow writing but not reading settings; then the broker's refusals take their place.
-            let settings = match client.describe_configs(RESOURCE_TOPIC, topic) {
-                Err(Error::Refused { .. }) => Vec::new(),
-                settings => settings?,
-            };
+            let settings = crate::topics::visible_settings(client, topic)?.unwrap_or_default();
             Ok((model::Producer::new(told.producer_id, told.producer_epoch), settings))
         })?;
         let setting = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();

@@ -12,16 +12,49 @@ use net::protocol::create_topics::{
 };
 use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use net::protocol::delete_topics::DeleteTopicsRequest;
+use net::protocol::describe_configs::DescribeConfigsResourceResult;
 use net::protocol::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use net::protocol::metadata::{MetadataRequest, MetadataRequestTopic};
 
 use crate::brokers::{
     Brokers, EARLIEST, LATEST, READ_UNCOMMITTED, STALE_METADATA_TIMEOUT, TIMEOUT_MS, Target, only,
 };
 use crate::{Client, Error, Result, check};
 
+/// The resource type of topics in DescribeConfigs.
+const RESOURCE_TOPIC: i8 = 2;
+/// The bit of DescribeConfigs in a topic's authorized operations.
+const MAY_DESCRIBE_CONFIGS: i32 = 1 << 10;
+
 /// The first offset and the high watermark of each partition of a topic, or why they are not known.
 pub type Ranges = BTreeMap<i32, Result<(i64, i64)>>;
+
+/// A topic's settings, if the user may see them. The permission is looked up first, because brokers audit a denial.
+///
+/// # Errors
+/// The broker does not respond.
+pub fn visible_settings(
+    client: &mut Client,
+    topic: &str,
+) -> Result<Option<Vec<DescribeConfigsResourceResult>>> {
+    let topics = [MetadataRequestTopic { name: Some(topic), ..Default::default() }];
+    let request = MetadataRequest {
+        topics: Some(topics[..].into()),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    // It is negative if the broker does not report operations.
+    let operations = only(client.call(12, &request)?.topics)?.topic_authorized_operations;
+    if operations >= 0 && operations & MAY_DESCRIBE_CONFIGS == 0 {
+        return Ok(None);
+    }
+    match client.describe_configs(RESOURCE_TOPIC, topic) {
+        Err(Error::Refused { .. }) => Ok(None),
+        settings => settings.map(Some),
+    }
+}
 
 /// Create a topic. The broker's defaults apply to the counts that are not given.
 ///

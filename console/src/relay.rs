@@ -122,6 +122,10 @@ impl fmt::Debug for Cluster {
 }
 
 impl client::Relay for Cluster {
+    fn is_local(&self, node: i32) -> bool {
+        node == self.node()
+    }
+
     fn exchange(&self, node: i32, request: &[u8], timeout: Duration) -> Result<Vec<u8>, String> {
         let response = self.ask_one(node, KAFKA_SUBJECT, request, timeout.min(self.timeout()));
         response.map(Vec::from).map_err(|error| match error.reason.strip_prefix(&format!("broker {node} ")) {

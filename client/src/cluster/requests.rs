@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use net::protocol::ErrorCode;
 use net::protocol::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -57,16 +58,26 @@ pub fn start_moves(client: &mut Client, targets: &Assignment) -> Result<()> {
 
 /// Throttle the replicas of topics that are out of sync, or do so no more.
 pub fn throttle(client: &mut Client, topics: &BTreeSet<&str>, rate: Option<u64>) -> Result<()> {
+    set_throttled_rate(client, rate)?;
+    topics.iter().try_for_each(|topic| set_throttled(client, topic, rate.is_some()))
+}
+
+/// Set or remove the rate that all throttled replicas of a broker share.
+pub fn set_throttled_rate(client: &mut Client, rate: Option<u64>) -> Result<()> {
     let rate = rate.map(|rate| rate.to_string());
-    client.alter_configs(BROKER, "", &THROTTLED_RATES.map(|key| (key, rate.as_deref())))?;
-    for topic in topics {
-        client.alter_configs(
-            TOPIC,
-            topic,
-            &THROTTLED_REPLICAS.map(|key| (key, rate.as_ref().map(|_| "*"))),
-        )?;
+    client.alter_configs(BROKER, "", &THROTTLED_RATES.map(|key| (key, rate.as_deref())))
+}
+
+/// Set whether that rate applies to a topic. A topic that was deleted meanwhile is skipped.
+pub fn set_throttled(client: &mut Client, topic: &str, is_throttled: bool) -> Result<()> {
+    match client.alter_configs(
+        TOPIC,
+        topic,
+        &THROTTLED_REPLICAS.map(|key| (key, is_throttled.then_some("*"))),
+    ) {
+        Err(error) if error.is(ErrorCode::UnknownTopicOrPartition) => Ok(()),
+        outcome => outcome,
     }
-    Ok(())
 }
 
 /// Throttle the moves in progress, or with `None` remove all that [`throttle`] has set.

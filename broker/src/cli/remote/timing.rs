@@ -7,7 +7,6 @@ use queue_types::QueueHeaders;
 use super::note;
 use crate::config::delivery::{DELIVER_TO, QUEUE_HEADERS, reads_headers};
 use crate::config::{Settings, millis};
-use crate::kafka::handlers::configs::config_resources::TYPE_TOPIC;
 
 #[derive(Debug, Args)]
 pub(super) struct Timing {
@@ -47,7 +46,7 @@ impl Timing {
 
 /// The settings of a topic, if the user may see them.
 pub(super) fn settings_of(brokers: &mut Brokers<'_>, topic: &str) -> Option<Settings> {
-    let entries = brokers.any.describe_configs(TYPE_TOPIC, topic).ok()?;
+    let entries = client::topics::visible_settings(&mut brokers.any, topic).ok()??;
     Some(entries.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
 }
 
