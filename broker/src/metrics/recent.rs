@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::console::statistics::{Buckets, Core, Disk, Lag, Merge, Reading, Recorder, WINDOW};
+use ::console::statistics::{Buckets, Core, Disk, Lag, Reading, Recorder, TopicLags, WINDOW};
 use replication::lane::PartitionKey;
 use storage::{LogDirStats, StorageStats};
 
@@ -138,13 +138,12 @@ fn buckets(histogram: &LatencyHistogram) -> Buckets {
 }
 
 /// The lags of one group are adjacent, and share its name.
-fn by_group(lags: &[GroupLag]) -> BTreeMap<Arc<str>, Lag> {
+fn by_group(lags: &[GroupLag]) -> BTreeMap<Arc<str>, TopicLags> {
+    let lag = |it: &GroupLag| Lag { offsets: it.offsets.unsigned_abs(), seconds: it.age.as_secs_f64() };
     let groups = lags.chunk_by(|a, b| Arc::ptr_eq(&a.group, &b.group)).map(|partitions| {
-        let mut sum = Lag::default();
-        for it in partitions {
-            sum.merge(&Lag { offsets: it.offsets.unsigned_abs(), seconds: it.age.as_secs_f64() });
-        }
-        (Arc::clone(&partitions[0].group), sum)
+        let topics = partitions.chunk_by(|a, b| a.partition.topic == b.partition.topic);
+        let topics = topics.map(|it| (Arc::clone(&it[0].partition.topic), it.iter().map(lag).sum()));
+        (Arc::clone(&partitions[0].group), topics.collect())
     });
     groups.collect()
 }

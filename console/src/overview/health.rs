@@ -103,7 +103,7 @@ fn unresponsive(view: &View) -> Option<Problem> {
     )
 }
 
-/// A dedicated controller that is down does not show among the brokers, but the leader reports no log end for it once it has missed a change.
+/// A dedicated controller that is down does not show among the brokers, but the leader reports no log end for it.
 fn missing_voter(view: &View) -> Option<Problem> {
     view.seen.quorum_members().find(|member| member.role == "leader")?.log_end?;
     let mut voters = view.seen.quorum_members().filter(|member| member.role == "voter");

@@ -120,7 +120,10 @@ fn history(call: &Call<'_>) -> Result<Reply> {
 }
 
 fn lag(call: &Call<'_>) -> Result<Reply> {
-    Reply::json(&columns(&statistics::lag_history(call, call.text("group")?)?, LAGS))
+    let history = statistics::lag_history(call, call.text("group")?)?;
+    let mut reply = columns(history.as_ref().unwrap_or(&History::default()), LAGS);
+    reply["hides_topics"] = json!(history.is_none());
+    Reply::json(&reply)
 }
 
 fn columns<T: Merge>(history: &History<T>, columns: &[Column<T>]) -> Value {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 
-use super::figures::{Figures, History, Lag, Merge, SPAN_S};
+use super::figures::{Figures, History, Merge, SPAN_S};
 use super::view::Metadata;
-use super::{NodeStatus, Question, SUBJECT, Traffic};
-use crate::{Background, Call, Result};
+use super::{NodeStatus, Question, SUBJECT, TopicLags, Traffic};
+use crate::{Background, Call, Cluster, Result};
 
 /// An answer is reused for this long, and longer for each entry: 21 s with 100,000 topics.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub(crate) type Statuses = BTreeMap<i32, Result<NodeStatus>>;
 struct Collected {
     statuses: Recent<i32, Result<NodeStatus>>,
     traffic: Recent<String, Traffic>,
-    lags: Recent<String, Lag>,
+    lags: Recent<String, TopicLags>,
     metadata: Mutex<Option<Arc<Metadata>>>,
     histories: Mutex<Histories>,
 }
@@ -86,19 +86,22 @@ pub(super) fn traffic(call: &Call<'_>) -> Result<Shared<String, Traffic>> {
     })
 }
 
-pub(super) fn lags(call: &Call<'_>) -> Result<Shared<String, Lag>> {
+pub(super) fn lags(call: &Call<'_>) -> Result<Shared<String, TopicLags>> {
     let collect = || {
-        Ok(ask_responsive::<BTreeMap<String, Lag>>(call, &Question::Lags)?.into_values().flatten().collect())
+        Ok(ask_responsive::<BTreeMap<String, TopicLags>>(call, &Question::Lags)?
+            .into_values()
+            .flatten()
+            .collect())
     };
     call.state::<Collected>().lags.get(collect)
 }
 
 /// This node's current metadata, which is read again only after a change.
-pub(super) fn metadata(call: &Call<'_>) -> Result<Arc<Metadata>> {
-    let collected = call.state::<Collected>();
+pub(super) fn metadata(cluster: &Cluster) -> Result<Arc<Metadata>> {
+    let collected = cluster.state::<Collected>();
     let mut known = lock(&collected.metadata);
     if let Some(layout) =
-        call.ask(call.node(), SUBJECT, &Question::Layout(known.as_ref().map(|it| it.version)))?
+        cluster.ask(cluster.node(), SUBJECT, &Question::Layout(known.as_ref().map(|it| it.version)))?
     {
         *known = Some(Arc::new(Metadata::new(layout)));
     }

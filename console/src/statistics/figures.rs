@@ -69,6 +69,14 @@ impl Merge for Lag {
     }
 }
 
+impl std::iter::Sum for Lag {
+    fn sum<I: Iterator<Item = Self>>(lags: I) -> Self {
+        let mut sum = Self::default();
+        lags.for_each(|lag| sum.merge(&lag));
+        sum
+    }
+}
+
 /// The load during about ten seconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

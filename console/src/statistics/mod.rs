@@ -15,12 +15,12 @@ use serde::Serialize;
 pub(crate) use self::collected::{Statuses, history, sample};
 pub use self::figures::{Buckets, Figures, History, Lag, Merge};
 pub use self::questions::{
-    BrokerLayout, Core, Disk, DiskLoad, Layout, NodeStatus, PartitionLayout, Question, Quorum, REPLICAS_MAX,
-    Replica, Traffic,
+    BrokerLayout, Core, Disk, DiskLoad, LagHistory, Layout, NodeStatus, PartitionLayout, Question, Quorum,
+    REPLICAS_MAX, Replica, TopicLags, Traffic,
 };
 pub use self::recorder::{Reading, Recorder, WINDOW};
 pub(crate) use self::view::View;
-use crate::{Call, Result};
+use crate::{Background, Call, Result};
 
 /// The subject of [`Question`]s.
 pub const SUBJECT: &str = "statistics";
@@ -117,15 +117,30 @@ pub(crate) fn replicas(call: &Call<'_>, keys: impl Iterator<Item = Key>) -> Resu
     Ok(found)
 }
 
-/// The lag of each group that the user may describe.
-pub(crate) fn group_lags(call: &Call<'_>) -> Result<BTreeMap<String, Lag>> {
-    let all = collected::lags(call)?;
-    let visible = all.iter().filter(|(group, _)| call.may(Operation::Describe, ResourceType::Group, group));
-    Ok(visible.map(|(group, lag)| (group.clone(), *lag)).collect())
+/// Whether any partition is moving.
+pub(crate) fn has_moves(background: &Background<'_>) -> Result<bool> {
+    Ok(!collected::metadata(background)?.moves.is_empty())
 }
 
-/// A group's lag during the last hour, from every running broker that has coordinated it.
-pub(crate) fn lag_history(call: &Call<'_>, group: &str) -> Result<History<Lag>> {
+/// The lag of each group that the user may describe, in the topics that the user may describe.
+pub(crate) fn group_lags(call: &Call<'_>) -> Result<BTreeMap<String, Lag>> {
+    let all = collected::lags(call)?;
+    let groups = all.iter().filter(|(group, _)| call.may(Operation::Describe, ResourceType::Group, group));
+    let lags = groups.filter_map(|(group, topics)| {
+        let mut visible =
+            topics.iter().filter(|it| call.may(Operation::Describe, ResourceType::Topic, &it.0)).peekable();
+        visible.peek()?;
+        Some((group.clone(), visible.map(|(_, lag)| *lag).sum()))
+    });
+    Ok(lags.collect())
+}
+
+/// A group's lag during the last hour, from every running broker that has coordinated it. Only totals are recorded, so this
+/// is `None` if they include a topic that the user may not describe.
+pub(crate) fn lag_history(call: &Call<'_>, group: &str) -> Result<Option<History<Lag>>> {
     call.require(Operation::Describe, ResourceType::Group, group)?;
-    Ok(History::join(collected::ask_responsive(call, &Question::LagHistory(group.to_owned()))?.into_values()))
+    let parts = collected::ask_responsive::<Vec<LagHistory>>(call, &Question::LagHistory(group.to_owned()))?;
+    let mut topics = parts.values().flatten().flat_map(|it| it.topics.keys());
+    let is_visible = topics.all(|topic| call.may(Operation::Describe, ResourceType::Topic, topic));
+    Ok(is_visible.then(|| History::join(parts.into_values().flatten().map(|it| it.total))))
 }

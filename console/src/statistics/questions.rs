@@ -3,11 +3,12 @@
 //! Answers are not filtered by ACLs, because all users share them. The routes filter what they return.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use client::cluster::Key;
 use serde::{Deserialize, Serialize};
 
-use super::figures::{Buckets, Figures, Merge};
+use super::figures::{Buckets, Figures, History, Lag, Merge};
 
 /// The most partitions in [`Question::Replicas`].
 pub const REPLICAS_MAX: usize = 10_000;
@@ -26,10 +27,23 @@ pub enum Question {
     Topics,
     /// Returns a [`Replica`] for each of these partitions that the node hosts.
     Replicas(Vec<Key>),
-    /// Returns the lag by group.
+    /// Returns the [`TopicLags`] by group.
     Lags,
-    /// Returns the history of this group's lag.
+    /// Returns each shard's [`LagHistory`] of this group.
     LagHistory(String),
+}
+
+/// A group's lag in each of its topics.
+pub type TopicLags = Vec<(Arc<str>, Lag)>;
+
+/// A group's lag during the last hour.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LagHistory {
+    /// The sum over its topics.
+    pub total: History<Lag>,
+    /// Those topics, each with the Unix time at which it was last counted.
+    pub topics: BTreeMap<Arc<str>, i64>,
 }
 
 /// What a node knows about itself.

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::figures::{Buckets, Figures, History, Lag, Merge, SPAN_S};
-use super::questions::DiskLoad;
+use super::questions::{DiskLoad, LagHistory, TopicLags};
 
 /// Rates are averages over so many intervals.
 pub const WINDOW: usize = 10;
 /// The most groups of a shard that have a history.
 const GROUPS_MAX: usize = 200;
+/// A group's history starts again when it covers more than this many topics that the group no longer reads.
+const FORMER_TOPICS_MAX: usize = 1_000;
 
 /// A shard's counters since its start, and its gauges. [`Figures`] has the rates of the same names.
 #[derive(Debug, Clone, Default)]
@@ -41,8 +43,8 @@ pub struct Recorder {
     readings: VecDeque<Reading>,
     history: History<Figures>,
     total_lag: Lag,
-    lags: Arc<BTreeMap<Arc<str>, Lag>>,
-    groups: BTreeMap<Arc<str>, History<Lag>>,
+    lags: Arc<BTreeMap<Arc<str>, TopicLags>>,
+    groups: BTreeMap<Arc<str>, LagHistory>,
 }
 
 impl Recorder {
@@ -56,22 +58,23 @@ impl Recorder {
     }
 
     /// Replace the lags of all groups. Above the limit, a lagging group displaces one that has no lag.
-    pub fn record_lags(&mut self, unix_s: i64, lags: BTreeMap<Arc<str>, Lag>) {
-        self.groups.retain(|_, history| history.end().is_some_and(|end| end > unix_s - SPAN_S));
-        let offsets = |name: &Arc<str>| lags.get(name).map(|lag| lag.offsets);
+    pub fn record_lags(&mut self, unix_s: i64, lags: BTreeMap<Arc<str>, TopicLags>) {
+        self.groups.retain(|_, history| history.total.end().is_some_and(|end| end > unix_s - SPAN_S));
+        let offsets = |name: &Arc<str>| lags.get(name).map(|topics| total(topics).offsets);
         let mut spare = Vec::from_iter(self.groups.keys().filter(|name| offsets(name) <= Some(0)).cloned());
         // Groups that are gone are displaced first, and by any group.
         spare.sort_by_key(|name| offsets(name).is_none());
         self.total_lag = Lag::default();
-        for (name, lag) in &lags {
-            self.total_lag.merge(lag);
+        for (name, topics) in &lags {
+            let lag = total(topics);
+            self.total_lag.merge(&lag);
             if self.groups.len() == GROUPS_MAX && !self.groups.contains_key(name) {
                 let Some(displaced) = spare.pop_if(|other| offsets(other) < Some(lag.offsets)) else {
                     continue;
                 };
                 self.groups.remove(&displaced);
             }
-            self.groups.entry(Arc::clone(name)).or_default().set(unix_s, *lag);
+            self.groups.entry(Arc::clone(name)).or_default().record(unix_s, topics);
         }
         self.lags = Arc::new(lags);
     }
@@ -121,13 +124,28 @@ impl Recorder {
     }
 
     /// The present lag of each group.
-    pub fn lags(&self) -> Arc<BTreeMap<Arc<str>, Lag>> {
+    pub fn lags(&self) -> Arc<BTreeMap<Arc<str>, TopicLags>> {
         Arc::clone(&self.lags)
     }
 
     /// A group's lag during the last hour.
-    pub fn lag_history(&self, group: &str) -> History<Lag> {
+    pub fn lag_history(&self, group: &str) -> LagHistory {
         self.groups.get(group).cloned().unwrap_or_default()
+    }
+}
+
+fn total(topics: &TopicLags) -> Lag {
+    topics.iter().map(|(_, lag)| *lag).sum()
+}
+
+impl LagHistory {
+    fn record(&mut self, unix_s: i64, topics: &TopicLags) {
+        self.topics.retain(|_, counted| *counted > unix_s - SPAN_S);
+        if self.topics.len() > topics.len() + FORMER_TOPICS_MAX {
+            *self = Self::default();
+        }
+        self.topics.extend(topics.iter().map(|(topic, _)| (Arc::clone(topic), unix_s)));
+        self.total.set(unix_s, total(topics));
     }
 }
 
@@ -152,17 +170,30 @@ mod tests {
     }
 
     #[test]
+    fn a_history_names_a_topic_for_as_long_as_it_counts_it() {
+        let mut history = LagHistory::default();
+        history.record(0, &vec![("former".into(), Lag::default())]);
+        for (time, is_counted) in [(SPAN_S - 1, true), (SPAN_S, false)] {
+            history.record(time, &vec![("current".into(), Lag::default())]);
+            assert_eq!(
+                [history.total.at(0).is_some(), history.topics.contains_key("former")],
+                [is_counted; 2]
+            );
+        }
+    }
+
+    #[test]
     fn a_lagging_group_gets_a_history_among_too_many_groups() {
         let mut recorder = Recorder::default();
         let mut lags =
-            BTreeMap::from_iter((0..1_000).map(|index| (Arc::from(index.to_string()), Lag::default())));
+            BTreeMap::from_iter((0..1_000).map(|index| (Arc::from(index.to_string()), TopicLags::new())));
         recorder.record_lags(0, lags.clone());
-        lags.insert("slow".into(), Lag { offsets: 7, seconds: 1.0 });
+        lags.insert("slow".into(), vec![("t".into(), Lag { offsets: 7, seconds: 1.0 })]);
         recorder.record_lags(10, lags.clone());
         recorder.record_lags(20, lags);
         assert_eq!((recorder.groups.len(), recorder.total_lag.offsets), (GROUPS_MAX, 7));
-        assert_eq!(recorder.lag_history("slow").times(), [10, 20]);
-        assert_eq!(recorder.lag_history("0").times(), [0, 10, 20]);
+        assert_eq!(recorder.lag_history("slow").total.times(), [10, 20]);
+        assert_eq!(recorder.lag_history("0").total.times(), [0, 10, 20]);
         recorder.record_lags(20 + SPAN_S, BTreeMap::new());
         assert!(recorder.groups.is_empty());
     }

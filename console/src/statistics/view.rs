@@ -18,7 +18,7 @@ pub(super) struct Metadata {
     pub(super) version: u64,
     brokers: Vec<BrokerLayout>,
     topics: Arc<Vec<MetadataResponseTopic>>,
-    moves: Arc<Moves>,
+    pub(super) moves: Arc<Moves>,
     throttle: Option<u64>,
 }
 

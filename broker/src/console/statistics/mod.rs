@@ -53,7 +53,7 @@ pub(super) async fn answer<E: Effects>(
         }
         Question::LagHistory(group) => {
             let parts = from_all(shard, move |recent| recent.recorder.lag_history(&group)).await;
-            Box::new(move || encode(&History::join(parts)))
+            Box::new(move || encode(&parts))
         }
     };
     off_shard(shard, finish).await
