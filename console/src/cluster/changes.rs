@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::brokers::named;
+use super::throttles::with_throttle;
 use crate::statistics::View;
 use crate::{Call, Command, Error, Reply, Result};
 
@@ -61,15 +62,12 @@ impl Plan {
         json!({"moves": self.after.len(), "plan": Vec::from_iter(listed)})
     }
 
-    fn start(&self, client: &mut Client, throttle: Option<NonZeroU64>) -> Result<Value> {
-        if let Some(rate) = throttle.filter(|_| !self.after.is_empty()) {
-            cluster::throttle(
-                client,
-                &self.after.keys().map(|(topic, _)| &**topic).collect(),
-                Some(rate.get()),
-            )?;
+    fn start(&self, call: &Call<'_>, throttle: Option<NonZeroU64>) -> Result<Value> {
+        let start = |client: &mut Client| cluster::start_moves(client, &self.after);
+        match throttle.filter(|_| !self.after.is_empty()) {
+            Some(rate) => with_throttle(call, &self.after.keys().map(|it| &*it.0).collect(), rate, start)?,
+            None => start(&mut call.client()?)?,
         }
-        cluster::start_moves(client, &self.after)?;
         Ok(self.to_json())
     }
 
@@ -78,10 +76,10 @@ impl Plan {
         &self,
         call: &Call<'_>,
         command: Command,
-        change: impl FnOnce(&mut Client) -> Result<Value>,
+        change: impl FnOnce() -> Result<Value>,
     ) -> Result<Reply> {
         if !call.is_preview() {
-            return call.change(command, || change(&mut call.client()?));
+            return call.change(command, change);
         }
         let mut reply = self.to_json();
         (reply["command"], reply["preview"]) = (json!(command), json!(true));
@@ -114,11 +112,12 @@ pub(super) fn decommission(call: &Call<'_>) -> Result<Reply> {
     let (view, Change { throttle, .. }) = (super::view(call)?, call.json()?);
     let id = named(call, &view)?.broker_id;
     let command = call.command("cluster decommission").arg(id).option_if("--throttle", throttle);
-    plan_decommission(&view, id)?.respond(call, command, |client| {
+    plan_decommission(&view, id)?.respond(call, command, || {
+        let client = &mut call.client()?;
         cluster::set_draining(client, id, true)?;
         // Topics may have been created before the mark took effect.
         let view = View::of(call)?;
-        let mut reply = plan_decommission(&view, id)?.start(client, throttle)?;
+        let mut reply = plan_decommission(&view, id)?.start(call, throttle)?;
         let is_empty = !view.seen.all_partitions().any(|(_, it)| it.replica_nodes.contains(&id));
         let is_removed = is_empty && view.seen.broker(id)?.is_fenced;
         if is_removed {
@@ -166,17 +165,13 @@ pub(super) fn reassign(call: &Call<'_>) -> Result<Reply> {
         _ => return Err(Error::bad_request("give either replicas or balance")),
     };
     let plan = Plan::new(&view, before, after);
-    plan.respond(call, command.option_if("--throttle", change.throttle), |client| {
-        plan.start(client, change.throttle)
-    })
+    plan.respond(call, command.option_if("--throttle", change.throttle), || plan.start(call, change.throttle))
 }
 
 pub(super) fn cancel(call: &Call<'_>) -> Result<Reply> {
     let (view, change) = (super::view(call)?, call.json::<Change>()?);
     let plan = Plan::new(&view, change.partitions(&view)?, cluster::origins(moves(&view)));
-    plan.respond(call, change.command(call, "cluster reassign").flag("--cancel"), |client| {
-        plan.start(client, None)
-    })
+    plan.respond(call, change.command(call, "cluster reassign").flag("--cancel"), || plan.start(call, None))
 }
 
 pub(super) fn throttle(call: &Call<'_>) -> Result<Reply> {
@@ -186,7 +181,12 @@ pub(super) fn throttle(call: &Call<'_>) -> Result<Reply> {
         None => call.command("cluster throttle").flag("--off"),
     };
     call.change(command, || {
-        cluster::throttle_moves(&mut call.client()?, &view.seen, throttle.map(NonZeroU64::get))?;
+        match throttle {
+            Some(rate) => {
+                with_throttle(call, &view.moves.keys().map(|it| &*it.0).collect(), rate, |_| Ok(()))?
+            }
+            None => cluster::throttle_moves(&mut call.client()?, &view.seen, None)?,
+        }
         Ok(json!({}))
     })
 }

@@ -5,8 +5,10 @@ mod brokers;
 mod changes;
 mod moves;
 mod partitions;
+mod throttles;
 mod transactions;
 
+pub(crate) use self::throttles::remove_finished_throttles;
 use crate::statistics::{View, require_describe_cluster};
 use crate::{Call, Result, Route};
 

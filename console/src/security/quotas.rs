@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::security::acl::Operation;
+use ::security::acl::{Operation, ResourceType};
 use client::quotas::{self, ENTITY_TYPES, Entity};
 use serde::Deserialize;
 use serde_json::json;
@@ -42,7 +42,15 @@ pub(super) fn alter(call: &Call<'_>) -> Result<Reply> {
     if !set.is_empty() && matches!(entity.get("user"), Some(Some(user)) if user.starts_with("User:")) {
         return Err(Error::bad_request("write the name without User:"));
     }
-    let removed = Vec::from_iter(quotas.iter().filter(|it| it.1.is_none()).map(|it| it.0.clone()));
+    let mut removed = Vec::from_iter(quotas.iter().filter(|it| it.1.is_none()).map(|it| it.0.clone()));
+    // `millrace quota remove` fails for a quota that is not set.
+    if !set.is_empty()
+        && !removed.is_empty()
+        && call.may(Operation::DescribeConfigs, ResourceType::Cluster, "kafka-cluster")
+    {
+        let present = quotas::list(&mut call.client()?)?.remove(&entity).unwrap_or_default();
+        removed.retain(|key| present.contains_key(key));
+    }
     let steps = [("quota set", set), ("quota remove", removed)].into_iter().filter(|it| !it.1.is_empty());
     let commands = steps.map(|(verb, arguments)| {
         let command = entity.iter().fold(call.command(verb), |command, (kind, name)| match name {

@@ -4,6 +4,7 @@ import pathlib
 import re
 import ssl
 import tempfile
+import time
 
 from ..cluster import until
 from ..console.sites import PASSWORD, Secured
@@ -119,7 +120,62 @@ def every_broker_sees_the_user_and_its_address(site):
     denied.log_in("eve", PASSWORD + "x", 401)
 
 
-def cases(cleanup, _options):
+def allowed_actions_audit_no_denial(site):
+    site.cli("topic", "create", "own", "--partitions", 1)
+    site.add_user("wendy", "write --topic own", "read --topic own")
+    for node in site.nodes:
+        explain = "security/explain?user=wendy&operation=read&kind=topic&name=own"
+        until("the ACLs apply", lambda node=node, explain=explain: site.api("GET", explain, node=node)[1].get("allowed"), 30)
+    visitor = logged_in(site, "wendy")
+    for path, body in (("messages", {"value": "v"}), ("messages/0/0/resend", {}), ("browse", {})):
+        visitor.send("POST", f"topics/own/{path}", body)
+    for path in ("overview", "overview/top", "topics", "topics/own", "topics/own/partitions", "topics/own/groups", "groups", "queues"):
+        visitor.get(path)
+    check_equal(visitor.get("security/denials").json["items"], [], "the denials")
+    visitor.get("topics/own/settings", status=403)
+    check_equal(len(visitor.get("security/denials").json["items"]), 1, "the denials")
+
+
+def lag_leaves_out_hidden_topics(site):
+    for topic, records in (("lag-shown", 2), ("lag-hidden", 5)):
+        site.cli("topic", "create", topic, "--partitions", 1)
+        site.cli("topic", "produce", topic, stdin="v\n" * records)
+        site.cli("group", "reset-offsets", "both", "--topic", topic, "--to", "earliest")
+    site.add_user("lena", "describe --group both", "describe --topic lag-shown")
+    for user, lag in (("admin", 7), ("lena", 2)):
+        visitor = logged_in(site, user)
+        until(f"a lag of {lag}", lambda visitor=visitor, lag=lag: [it["lag"] for it in visitor.get("groups?q=both").json["items"]] == [lag], 60)
+        check_equal([visitor.get("overview/top").json["groups"][0]["offsets"], visitor.get("group?name=both").json["lag"]], [lag] * 2, "the lag")
+        history = visitor.get("overview/lag?group=both").json
+        check_equal((history["hides_topics"], history["offsets"][-1:]), (False, [7]) if user == "admin" else (True, []), "the history")
+
+
+def a_throttle_ends_with_its_moves(site):
+    admin = logged_in(site, "admin")
+    for topic in ("deleted", "moved"):
+        site.cli("topic", "create", topic, "--partitions", 1, "--replication-factor", 1)
+        site.cli("topic", "produce", topic, stdin=("x" * 1023 + "\n") * 20_000)
+        admin.send("POST", "cluster/moves", {"topic": topic, "replicas": [1, 2, 3], "throttle": 100_000})
+    admin.send("DELETE", "topics/deleted")
+    # The console looks for finished moves every 5 s.
+    time.sleep(6)
+    moves = admin.get("cluster/moves").json
+    check_equal((moves["moves"], moves["throttle"]), (1, 100_000), "the moves and their throttle")
+    admin.send("PUT", "cluster/moves/throttle", {"throttle": 100_000_000})
+    until("the removal of the rate", lambda: admin.get("cluster/moves").json["throttle"] is None, 60)
+    until("the removal from the topic", lambda: "throttled" not in site.cli("topic", "describe", "moved"), 30)
+    check_equal(sorted(admin.get("topics/moved/partitions").json["items"][0]["in_sync"]), [1, 2, 3], "the replicas")
+
+
+def a_quota_command_removes_only_what_is_set(site):
+    admin = logged_in(site, "admin")
+    for kept, removed in (("producer_byte_rate", "request_percentage"), ("request_percentage", "producer_byte_rate")):
+        change = {"entity": {"user": "shop"}, "quotas": {kept: 50, removed: None}}
+        site.shell(admin.send("PUT", "security/quotas?preview=true", change).json["command"])
+        until("the quota", lambda kept=kept: [it["quotas"] for it in admin.get("security/quotas").json["items"]] == [{kept: 50}], 30)
+
+
+def cases(cleanup, options):
     issuer = Issuer(pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory())))
     site = started(cleanup, Secured({
         "listener.name.client.sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER", "listener.name.management_tls.ssl.client.auth": "requested",
@@ -128,3 +184,6 @@ def cases(cleanup, _options):
                  a_new_password_or_a_deletion_ends_the_session, every_broker_sees_the_user_and_its_address):
         yield case, site
     yield scripts_use_a_password_a_token_or_a_certificate, site, issuer
+    if options.full:
+        for case in (allowed_actions_audit_no_denial, lag_leaves_out_hidden_topics, a_throttle_ends_with_its_moves, a_quota_command_removes_only_what_is_set):
+            yield case, site
