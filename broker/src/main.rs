@@ -14,6 +14,7 @@ use clap::{FromArgMatches, Subcommand};
 use runtime::signal::Signals;
 
 fn main() -> ExitCode {
+    console::run_if_decoder();
     let matches = broker::cli::command().get_matches();
     if matches.subcommand_name().is_some_and(MoreCommands::has_subcommand) {
         let command = MoreCommands::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -105,6 +105,7 @@ impl Api for Proxy {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
+    console::run_if_decoder();
     let [_, listen, kafka, management] = &std::env::args().collect::<Vec<_>>()[..] else {
         return Err("usage: front LISTEN KAFKA_HOST:PORT MANAGEMENT_HOST:PORT".into());
     };

@@ -33,6 +33,7 @@ pub use backend::{Attempt, Backend, Event, KAFKA_SUBJECT, Node, Rules, User};
 pub use call::Call;
 pub use command::Command;
 pub use listing::{Listing, Page};
+pub use payload::run_if_decoder;
 pub use relay::Cluster;
 pub use reply::{Error, Int64, Reply, Result};
 pub use route::Route;

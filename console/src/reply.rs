@@ -47,7 +47,13 @@ impl Reply {
 
     /// Status 200 with JSON. Integers that JavaScript would round are written as strings.
     pub fn json(value: &impl Serialize) -> Result<Self> {
-        let mut serializer = serde_json::Serializer::with_formatter(Vec::new(), ExactIntegers::default());
+        Self::json_with_capacity(value, 0)
+    }
+
+    /// The same for a large response whose size is roughly known.
+    pub(crate) fn json_with_capacity(value: &impl Serialize, bytes: usize) -> Result<Self> {
+        let mut serializer =
+            serde_json::Serializer::with_formatter(Vec::with_capacity(bytes), ExactIntegers::default());
         value.serialize(&mut serializer).map_err(Error::internal)?;
         Ok(Self::new(StatusCode::OK, "application/json", serializer.into_inner()))
     }

@@ -12,7 +12,11 @@ use crate::relay::Cluster;
 use crate::{Backend, Settings};
 
 const BACKGROUND_INTERVAL: Duration = Duration::from_secs(5);
-const SAMPLERS: &[fn(&Background<'_>)] = &[crate::statistics::sample];
+const BACKGROUND_JOBS: &[fn(&Background<'_>)] = &[
+    crate::statistics::sample,
+    crate::messages::stop_idle_decoder,
+    crate::cluster::remove_finished_throttles,
+];
 
 /// The console of one node.
 pub struct Console {
@@ -44,7 +48,7 @@ fn run_background(console: &Weak<Console>) {
     while let Some(console) = console.upgrade() {
         console.cache.remove_expired();
         let cluster = Cluster::new(console, None, false);
-        SAMPLERS.iter().for_each(|sample| sample(&Background(&cluster)));
+        BACKGROUND_JOBS.iter().for_each(|job| job(&Background(&cluster)));
         drop(cluster);
         std::thread::sleep(BACKGROUND_INTERVAL);
     }

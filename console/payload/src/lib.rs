@@ -1,23 +1,24 @@
 //! Turns stored bytes into something that a person can read: [`records`] decompresses batches, and [`Schemas`] decodes
 //! keys and values in Confluent's wire format to JSON.
 //!
-//! This code runs in the broker's process on bytes and schemas that clients chose. So every size and depth is checked
-//! before a library acts on it. The crate does no I/O.
+//! Clients choose these bytes and schemas, so the Avro and Protobuf libraries run in a child process with limited memory
+//! and time. Sizes and depths are still checked before a library acts on them, which gives quick and precise errors.
 #![forbid(unsafe_code)]
 
 mod avro;
 mod json;
+mod process;
 mod protobuf;
 mod protobuf_schema;
 pub mod records;
 mod schemas;
 #[cfg(test)]
 mod schemas_test;
+mod worker;
 
 pub use schemas::{Decoded, Decoder, LookupError, Registry, SCHEMA_BYTES_MAX, Schemas};
+pub use worker::run_if_decoder;
 
-/// The stack that a thread needs to use a [`Decoder`]. Unoptimized, the deepest Avro values take more than the default 2 MiB.
-pub const STACK_BYTES: usize = 16 << 20;
 /// How deeply a value may be nested.
 const DEPTH_MAX: usize = 64;
 /// The memory that a library may use for one decoded value.
@@ -29,6 +30,7 @@ const NAME_BYTES_MAX: usize = 512;
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 /// The text of a schema, and the name by which others refer to it.
+#[derive(serde::Serialize, serde::Deserialize)]
 struct Source {
     name: String,
     text: String,

@@ -5,7 +5,22 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::process::Channel;
+use crate::worker::{Frame, STACK_BYTES, Worker};
 use crate::{LookupError, Registry, Schemas};
+
+/// The value at which the worker of these tests acts as if it had crashed.
+const FATAL: &[u8] = b"fatal";
+
+impl Channel for Worker {
+    fn exchange(&mut self, request: &Frame) -> Result<Frame, String> {
+        if request.body == FATAL {
+            *self = Self::default();
+            return Err("crashed".to_owned());
+        }
+        Ok(self.respond(request))
+    }
+}
 
 impl<F: Fn(&str) -> Result<Value, LookupError>> Registry for F {
     fn get(&self, path: &str) -> Result<Vec<u8>, LookupError> {
@@ -17,12 +32,17 @@ fn framed(id: u8, body: &[u8]) -> Vec<u8> {
     [&[0, 0, 0, 0, id], body].concat()
 }
 
-/// With half of the stack that callers provide.
+/// With half of the stack of the decoder process.
 fn decode(registry: impl Fn(&str) -> Value + Send, body: &[u8]) -> Result<String, String> {
     let registry = move |path: &str| Ok(registry(path));
-    let run =
-        move || Schemas::default().decoder(&registry, Instant::now()).decode(&framed(1, body)).unwrap().json;
-    let thread = std::thread::Builder::new().stack_size(crate::STACK_BYTES / 2);
+    let run = move || {
+        Schemas::new(Worker::default())
+            .decoder(&registry, Instant::now())
+            .decode(&framed(1, body))
+            .unwrap()
+            .json
+    };
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES / 2);
     std::thread::scope(|scope| thread.spawn_scoped(scope, run).unwrap().join().unwrap())
 }
 
@@ -177,12 +197,27 @@ fn the_registry_is_not_flooded_and_cached_schemas_outlast_an_outage() {
             _ => Err(LookupError::Schema("unknown".to_owned())),
         }
     };
-    let (schemas, start) = (Schemas::default(), Instant::now());
+    let (schemas, start) = (Schemas::new(Worker::default()), Instant::now());
     for (seconds, down, expected_calls) in [(0, false, 9), (400, true, 1), (405, true, 0), (411, false, 9)] {
         is_down.set(down);
         let mut decoder = schemas.decoder(&registry, start + Duration::from_secs(seconds));
         let decoded = (1..100).chain(1..100).filter_map(|id| decoder.decode(&framed(id, &[2]))?.json.ok());
         assert_eq!((decoded.count(), calls.take()), (2, expected_calls), "after {seconds} s");
+    }
+}
+
+#[test]
+fn crashes_are_limited_and_do_not_affect_other_requests() {
+    let (schemas, registry) = (Schemas::new(Worker::default()), |_: &str| Ok(json!({"schema": "\"int\""})));
+    for id in [1, 2] {
+        let mut decoder = schemas.decoder(&registry, Instant::now());
+        let mut decode = |id, body| decoder.decode(&framed(id, body)).unwrap().json;
+        for _ in 0..2 {
+            assert_eq!(decode(id, &[2]).unwrap(), "1");
+            refused(decode(id, FATAL), "crashed");
+        }
+        refused(decode(1, &[2]), "skipped");
+        refused(decode(2, &[2]), "skipped");
     }
 }
 
@@ -199,7 +234,7 @@ fn arbitrary_bytes_give_valid_json_or_an_error() {
             ),
         })
     };
-    let schemas = Schemas::default();
+    let schemas = Schemas::new(Worker::default());
     let mut decoder = schemas.decoder(&registry, Instant::now());
     for id in [1, 2] {
         let mut valid = 0;

@@ -69,6 +69,14 @@ impl Cursor {
     }
 }
 
+/// The messages are serialized directly, because a tree of JSON values would copy them all.
+#[derive(Serialize)]
+struct Response {
+    items: Vec<Message>,
+    #[serde(flatten)]
+    rest: serde_json::Value,
+}
+
 struct Messages<'a> {
     reader: &'a Reader<'a>,
     filter: Option<Filter>,
@@ -133,8 +141,7 @@ pub(super) fn browse(call: &Call<'_>, decoder: Option<Decoder<'_>>) -> Result<Re
         .iter()
         .take(PROBLEMS_MAX)
         .map(|(index, error)| format!("Partition {index} is unavailable: {error}"));
-    Reply::json(&json!({
-        "items": page.items,
+    let rest = json!({
         "ordered": page.is_ordered,
         "cursor": (!page.rest.is_empty()).then(|| Cursor::encode(reader, false, page.rest)).transpose()?,
         "tail": (is_tail || is_first).then(|| Cursor::encode(reader, true, tail)).transpose()?,
@@ -146,7 +153,9 @@ pub(super) fn browse(call: &Call<'_>, decoder: Option<Decoder<'_>>) -> Result<Re
         "incomplete": source.filter.map_or(0, |it| it.incomplete),
         "unavailable": Vec::from_iter(unavailable),
         "unreadable": page.problems,
-    }))
+    });
+    let bytes = page.items.iter().map(Message::json_bytes).sum();
+    Reply::json_with_capacity(&Response { items: page.items, rest }, bytes)
 }
 
 pub(super) fn show(call: &Call<'_>, mut decoder: Option<Decoder<'_>>) -> Result<Reply> {

@@ -12,6 +12,7 @@ mod scheduled;
 mod view;
 
 use crate::Route;
+pub(crate) use registry::stop_idle_decoder;
 use registry::with_decoder;
 
 pub(crate) const ROUTES: &[Route] = &[

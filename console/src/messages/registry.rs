@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use payload::{Decoder, LookupError, SCHEMA_BYTES_MAX, Schemas};
 use ureq::tls::{PemItem, TlsConfig, parse_pem};
 
-use crate::{Call, Error, RegistrySettings, Reply};
+use crate::{Background, Call, RegistrySettings, Reply};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one console request may wait for the registry in all.
@@ -18,20 +18,18 @@ struct Registry<'a> {
     waited: Cell<Duration>,
 }
 
-/// Run a handler. If there is a registry, it gets a decoder, and a thread with the stack that decoding needs.
+/// Run a handler. If there is a registry, it gets a decoder.
 pub(super) fn with_decoder(
     call: &Call<'_>,
     handle: fn(&Call<'_>, Option<Decoder<'_>>) -> crate::Result<Reply>,
 ) -> crate::Result<Reply> {
     let Some(settings) = &call.settings().schema_registry else { return handle(call, None) };
-    let run = || {
-        let registry = Registry { settings, agent: OnceCell::new(), waited: Cell::default() };
-        handle(call, Some(call.state::<Schemas>().decoder(&registry, Instant::now())))
-    };
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(payload::STACK_BYTES).spawn_scoped(scope, run);
-        thread.map_err(Error::unavailable)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+    let registry = Registry { settings, agent: OnceCell::new(), waited: Cell::default() };
+    handle(call, Some(call.state::<Schemas>().decoder(&registry, Instant::now())))
+}
+
+pub(crate) fn stop_idle_decoder(background: &Background<'_>) {
+    background.state::<Schemas>().stop_if_idle(Instant::now());
 }
 
 impl payload::Registry for Registry<'_> {

@@ -93,6 +93,12 @@ impl Message {
         message
     }
 
+    /// An estimate of its size in a response.
+    pub(super) fn json_bytes(&self) -> usize {
+        const OTHER_FIELDS: usize = 300;
+        OTHER_FIELDS + self.key.iter().chain(&self.value).map(|it| it.base64.len()).sum::<usize>()
+    }
+
     fn part(&mut self, bytes: &[u8], limit: usize, decoder: &mut Option<Decoder<'_>>) -> Part {
         let schema = decoder.as_mut().and_then(|it| it.decode(bytes)).map(|decoded| Schema {
             id: decoded.schema_id,
