@@ -11,7 +11,7 @@ export const MIB = 2 ** 20;
 const PREVIEWED_MAX = 6;
 
 export const ThrottleField = () => html`<${Field} name="throttle" label="Speed limit in MiB/s" type="number" min="0.001" step="any" placeholder="No limit"
-  hint="For each broker and direction. The limit stays until you remove it on the Moves tab." />`;
+  hint="For each broker and direction. The limit is removed when the last move ends." />`;
 
 /** @param {Values} values */
 export const throttleOf = ({ throttle }) => (throttle ? Math.ceil(throttle * MIB) : null);

@@ -14,7 +14,7 @@ import { brokerLink, ClusterPage, Gauge, More, PARTITION, ROUTE, State } from ".
  */
 
 /** @type {Record<string, string>} */
-const MODES = { off: "measures and moves nothing", suggest: "plans, and waits for you", auto: "applies its plans by itself" };
+const MODES = { off: "does not measure or plan", suggest: "plans, and waits for you", auto: "applies its plans by itself" };
 /** @type {Record<string, Tone>} */
 const TONES = { balanced: "ok", waiting: "warn" };
 

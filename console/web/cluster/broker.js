@@ -17,7 +17,7 @@ const CORES = [
   { key: "core", label: "Core" },
   { key: "cpu", label: "CPU", render: ({ load }) => html`<${Usage} label="CPU" share=${load.cpu} />` },
   {
-    key: "memory", label: "Memory", wide: true,
+    key: "memory", label: "Memory and read cache", wide: true,
     render: ({ memory_bytes: used, memory_budget_bytes: budget }) => html`<${Gauge} label="Memory" share=${used / budget} text=${`${format.bytes(used)} of ${format.bytes(budget)}`} />`,
   },
   { key: "in", label: "In", num: true, render: ({ load }) => format.byteRate(load.bytes_in) },
@@ -34,7 +34,7 @@ const space = ({ failure, available_bytes: free, total_bytes: total }) =>
 const DISKS = [
   { key: "path", label: "Log directory", render: ({ path, full, failure }) => html`<${Name} value=${path} /> ${(failure || full) && html`<${Badge} tone="bad">${failure ? "Failed" : "Full"}<//>`}` },
   { key: "space", label: "Space", render: space },
-  { key: "written", label: "Written", num: true, render: (disk) => format.byteRate(disk.bytes_written) },
+  { key: "written", label: "Written", num: true, wide: true, render: (disk) => format.byteRate(disk.bytes_written) },
   { key: "writes", label: "Writes", num: true, wide: true, render: (disk) => format.rate(disk.writes) },
   { key: "fsync", label: "Fsync p99", num: true, wide: true, render: (disk) => format.duration(disk.fsync_p99_ms) },
   { key: "logs", label: "Logs", num: true, wide: true },
@@ -55,6 +55,7 @@ function Actions({ id, draining, replicas, state, irreplaceable }) {
           ${irreplaceable > 0 && html`<${Notice} tone="warn">It will keep leading ${format.plural(irreplaceable, "partition")} that no other broker can take over.<//>`}
         <//>`}
     <${Action} key=${verb} label=${verb} title=${`${verb} broker ${id}`} confirm=${`broker ${id}`} preview=${showPlan}
+      done=${isRemovable ? "Broker removed" : "Decommissioning started"}
       danger=${isRemovable ? "The broker is removed from the cluster." : "The broker deletes each replica once another broker has a full copy."}
       request=${(/** @type {Values} */ values) => ({ url: `${url}/decommission`, body: { throttle: throttleOf(values) } })}
       onDone=${(/** @type {{removed: boolean}} */ { removed }) => removed && navigate("/cluster")}>

@@ -1,5 +1,4 @@
 // The Cluster screens.
-import { stylesheet } from "../ui/index.js";
 import { Balancer } from "./balancer.js";
 import { BrokerPage } from "./broker.js";
 import { Brokers } from "./brokers.js";
@@ -7,8 +6,6 @@ import { PartitionMap } from "./map.js";
 import { Moves } from "./moves.js";
 import { Partitions } from "./partitions.js";
 import { Transactions } from "./transactions.js";
-
-stylesheet(new URL("./style.css", import.meta.url));
 
 export const routes = {
   "/cluster": Brokers,

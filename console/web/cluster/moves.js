@@ -35,8 +35,8 @@ const COLUMNS = [
 function summary({ moves, progress, throttle }) {
   const request = (/** @type {import("../ui/index.js").Values} */ values) => ({ method: "PUT", url: "cluster/moves/throttle", body: { throttle: throttleOf(values) } });
   const actions = html`
-    ${moves > 0 && html`<${Action} small label="Limit speed" initial=${{ throttle: throttle ? String(throttle / MIB) : "" }} request=${request}><${ThrottleField} /><//>`}
-    ${throttle !== null && html`<${Action} small label="Remove limit" request=${request}><p>Replicas are copied as fast as the disks and the network allow.</p><//>`}
+    ${moves > 0 && html`<${Action} small label="Limit speed" done="Limit changed" initial=${{ throttle: throttle ? String(throttle / MIB) : "" }} request=${request}><${ThrottleField} /><//>`}
+    ${throttle !== null && html`<${Action} small label="Remove limit" done="Limit removed" request=${request}><p>Replicas are copied as fast as the disks and the network allow.</p><//>`}
     ${moves > 0 && html`<${Cancel} label="Cancel all" />`}`;
   const tiles = [
     { label: "Moving", value: format.plural(moves, "partition") },

@@ -29,5 +29,5 @@ const warnings = ({ gaps }) => gaps.length > 0 && html`<${Notice} tone="warn" ti
 
 export const Transactions = () => html`<${ClusterPage}>
   <${PagedTable} label="Transactions" url="cluster/transactions" columns=${COLUMNS} sort="-open_ms" rowKey=${(/** @type {Row} */ { id }) => id} above=${warnings}
-    empty=${html`<${Empty} title="No transaction is open">A transaction that stays open holds back <code>read_committed</code> consumers. You could abort it here.<//>`} />
+    empty=${html`<${Empty} title="No transaction is open">An open transaction holds back <code>read_committed</code> consumers. If one hangs, abort it here.<//>`} />
 <//>`;

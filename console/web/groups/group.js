@@ -24,12 +24,14 @@ function LastRebalance({ time_ms, cause, reason, member, detail }) {
 
 /** @param {{group: Summary}} props */
 function Lag({ group }) {
-  /** @param {{time: number[], offsets: (number | null)[], seconds: (number | null)[]}} history */
-  const charts = ({ time, offsets, seconds }) => {
+  /** @param {{time: number[], offsets: (number | null)[], seconds: (number | null)[], hides_topics?: boolean}} history */
+  const charts = ({ time, offsets, seconds, hides_topics }) => {
+    if (hides_topics) return html`<${Notice}>The charts are hidden, because the group reads a topic that you may not describe.<//>`;
     const times = time.map((second) => second * 1000);
+    const ages = seconds.map((value) => value && value * 1000);
     return html`<div class="grid">
-      <${Chart} title="Lag in offsets" times=${times} series=${[{ label: "All partitions", values: offsets }]} format=${format.compact} />
-      <${Chart} title="Time behind" times=${times} series=${[{ label: "Oldest record", values: seconds }]} format=${age} />
+      <${Chart} title="Lag in offsets" times=${times} series=${[{ label: "All partitions", values: offsets }]} format=${format.count} />
+      <${Chart} title="Time behind" times=${times} series=${[{ label: "Oldest record", values: ages }]} format=${format.duration} />
     </div>`;
   };
   const history = useApi("overview/lag", { group: group.name }, { every: 10_000 });

@@ -4,7 +4,7 @@ import { age, State } from "./common.js";
 
 const KINDS = [["", "All"], ["classic", "Classic"], ["consumer", "Consumer"], ["share", "Share"], ["streams", "Streams"]];
 
-/** @type {import("../ui/index.js").Column<{name: string, state: string, seconds: number | null}>[]} */
+/** @type {import("../ui/index.js").Column<{name: string, state: string, seconds: number | null, coordinator: number}>[]} */
 const COLUMNS = [
   { key: "name", label: "Group", sort: true, render: ({ name }) => html`<${Name} value=${name} href=${path`/groups/${name}`} />` },
   { key: "kind", label: "Type", sort: true, wide: true },
@@ -12,7 +12,7 @@ const COLUMNS = [
   { key: "members", label: "Members", num: true, wide: true },
   { key: "lag", label: "Lag", num: true, sort: true },
   { key: "seconds", label: "Time behind", num: true, sort: true, wide: true, render: ({ seconds }) => age(seconds) },
-  { key: "coordinator", label: "Coordinator", num: true, wide: true },
+  { key: "coordinator", label: "Coordinator", num: true, wide: true, render: ({ coordinator }) => `Broker ${coordinator}` },
 ];
 
 /** @param {{unavailable: number[]}} page */

@@ -69,7 +69,7 @@ export function Reset({ group: { name, kind, topics } }) {
   };
   /** @param {Values} values */
   const change = ({ plan }) => (plan && !plan.has_members ? { url: "group/reset", query: { name }, body: { offsets: plan.offsets } } : null);
-  const loss = kind === "share" ? "Its acknowledgements and delivery counts there are discarded." : "Its current offsets there are overwritten.";
+  const loss = kind === "share" ? "Its acknowledgements and delivery counts for these partitions are discarded." : "Its committed offsets for these partitions are overwritten.";
   return html`<${Action} label="Reset offsets" wide initial=${{ target: "earliest", topic: "" }} request=${change} done="Offsets reset"
     danger=${() => `The group continues at exactly the previewed offsets. ${loss}`}>${form}<//>`;
 }

@@ -1,14 +1,12 @@
 // The messages of a topic: browsing, search and live tail. The whole query is in the address.
 import { position } from "../topics/values.js";
 import {
-  Badge, Button, classes, Empty, Failure, Field, format, FormContext, html, Meter, Notice, path, revision, Spinner, stylesheet, Table,
+  Badge, Button, classes, Empty, Failure, Field, format, FormContext, html, Meter, Notice, path, revision, Spinner, Table,
   useEffect, useLayoutEffect, useMemo, useQuery, useSession, useState, useStore,
 } from "../ui/index.js";
 import { Feed } from "./feed.js";
 import { Details, messageColumns, placeOf } from "./message.js";
 import { Produce } from "./produce.js";
-
-stylesheet(new URL("./style.css", import.meta.url));
 
 /**
  * @import { Values } from "../ui/index.js"
@@ -27,7 +25,9 @@ const orderOf = (query) => query.order || (query.from ? "oldest" : "newest");
 function QueryForm({ onRepeat }) {
   const [query, setQuery] = useQuery();
   const [draft, setDraft] = useState(/** @type {Values} */ (query));
-  const [isOpen, setOpen] = useState(Boolean(query.in || query.case || query.uncommitted));
+  const hasOptions = Boolean(query.in || query.case || query.uncommitted);
+  const [isOpen, setOpen] = useState(hasOptions);
+  useLayoutEffect(() => void (hasOptions && setOpen(true)), [hasOptions]);
   useLayoutEffect(() => setDraft(query), [query]);
   /** @param {Values} values */
   const apply = (values) => setQuery({ ...values, live: values.from || values.order === "oldest" ? null : query.live });
@@ -130,12 +130,16 @@ export function Messages({ topic: { name, records } }) {
   }, [feed]);
   // The first messages of an empty topic appear by themselves.
   useEffect(() => void (state.first?.offsets === 0 && !Object.keys(query).length && repeat()), [records]);
+  // The topic's count is a few seconds old, so it must exceed both its earlier value and what the list covers.
+  const recordsAtLoad = useMemo(() => Number(records), [feed]);
+  const covered = Number(state.first?.offsets) + Number(state.first?.held_back);
+  const hasNew = !Object.keys(query).length && Number(records) > Math.max(recordsAtLoad, covered);
   const toggleLive = () => setQuery({ live: query.live ? null : 1, from: null, order: null });
   return html`<${QueryForm} onRepeat=${repeat} />
     <div class="spread">
       <div class="row message-status"><${Status} feed=${feed} state=${state} query=${query} /></div>
       <div class="row">
-        ${!query.live && html`<${Button} onClick=${repeat}>Reload<//>`}
+        ${!query.live && html`<${Button} kind=${hasNew && "message-news"} onClick=${repeat}>${hasNew ? "Show new messages" : "Reload"}<//>`}
         <${Button} onClick=${toggleLive}>${query.live ? "Stop live tail" : "Live tail"}<//>
         <${Produce} topic=${name} />
       </div>

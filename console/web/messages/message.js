@@ -1,5 +1,7 @@
 // One message, as the cells of a row and in full.
-import { Badge, Copy, format, fromBase64, html, Loaded, Notice, PagedTable, path, Payload, preview, Table, Time, useApi, useMemo, visible, withQuery } from "../ui/index.js";
+import {
+  Badge, Copy, format, fromBase64, html, Loaded, Notice, PagedTable, path, Payload, preview, Table, Time, useApi, useMemo, useSession, visible, withQuery,
+} from "../ui/index.js";
 import { Produce, Resend } from "./produce.js";
 
 /**
@@ -73,6 +75,15 @@ const HEADER_COLUMNS = [
   { key: "text", label: "Value", render: (it) => html`<span class="message-value"><${Line} part=${it.value} /></span>` },
 ];
 
+/** A value from a registry's serializer starts with a zero byte and a 32-bit schema id. @param {{part: Part}} props */
+function RegistryHint({ part }) {
+  const start = fromBase64(part?.base64.slice(0, 8) ?? "");
+  const id = start.length === 6 && start[0] === 0 && start[1] === 0 ? new DataView(start.buffer).getUint32(1) : 0;
+  return !useSession().schema_registry && id > 0 && html`<p class="muted small">
+    This may be Avro or Protobuf with schema ${id}. To decode it, set <code>millrace.console.schema.registry.url</code> on the broker.
+  </p>`;
+}
+
 /** @param {{topic: string, message: Message}} props */
 function Whole({ topic, message }) {
   const { partition, offset, timestamp, compression, transaction, key, value, headers, header_count } = message;
@@ -89,10 +100,14 @@ function Whole({ topic, message }) {
       <span class="muted small">${facts.filter(Boolean).join(" · ")}</span>
       <div class="row"><${Copy} label="Copy link" text=${link} /><${Produce} topic=${topic} original=${message} /><${Resend} topic=${topic} message=${message} /></div>
     </div>
-    <${PartView} label="Key" part=${key} />
-    <${PartView} label="Value" part=${value} />
-    ${headers.length > 0 && html`<${headers.length > UNPAGED_HEADERS_MAX ? PagedTable : Table} label="Headers" prefix="header-" columns=${HEADER_COLUMNS} rows=${headers}
-      expand=${(/** @type {Header} */ it) => html`<${PartView} label="Header" part=${it.value} />`} />`}`;
+    <div class="message-parts">
+      <div class="stack"><${PartView} label="Value" part=${value} /><${RegistryHint} part=${value} /></div>
+      <div class="stack">
+        <${PartView} label="Key" part=${key} />
+        ${headers.length > 0 && html`<${headers.length > UNPAGED_HEADERS_MAX ? PagedTable : Table} label="Headers" prefix="header-" columns=${HEADER_COLUMNS} rows=${headers}
+          expand=${(/** @type {Header} */ it) => html`<${PartView} label="Header" part=${it.value} />`} />`}
+      </div>
+    </div>`;
 }
 
 /** A list has only the start of a large message. @param {{topic: string, message: Message}} props */

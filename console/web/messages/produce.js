@@ -1,6 +1,6 @@
 // The dialogs that write a message.
 import { optionalNumber } from "../topics/values.js";
-import { Action, Button, Field, fromBase64, html, path, toBase64, useMemo } from "../ui/index.js";
+import { Action, AddRow, Button, Field, fromBase64, html, path, toBase64, useMemo } from "../ui/index.js";
 
 /**
  * @import { Values } from "../ui/index.js"
@@ -61,7 +61,7 @@ function fields({ key, value, headers }, set) {
   return html`<${PartField} label="Key" draft=${key} onChange=${(/** @type {Draft} */ next) => set({ key: next })} />
     <${PartField} label="Value" type="textarea" draft=${value} onChange=${(/** @type {Draft} */ next) => set({ value: next })} />
     ${headers.map(row)}
-    <div class="row"><${Button} small onClick=${() => set({ headers: [...headers, { name: "", value: EMPTY }] })}>Add header<//></div>
+    <${AddRow} onClick=${() => set({ headers: [...headers, { name: "", value: EMPTY }] })}>Add header<//>
     <${Field} name="partition" label="Partition" type="number" min="0" placeholder="Chosen by the key" />`;
 }
 

@@ -1,5 +1,5 @@
 // What a newcomer sees while the broker is empty.
-import { Button, Card, Command, html, Segmented, useSession, useState } from "../ui/index.js";
+import { Button, Card, Command, html, Notice, Segmented, useSession, useState } from "../ui/index.js";
 
 /** @typedef {"topic" | "queue" | "mqtt"} Way */
 /** @typedef {Record<Way, string[] | null> & {addresses: Record<Way, string | null>}} Steps */
@@ -12,7 +12,7 @@ const WAYS = [
 ];
 
 /** @param {{steps: Steps}} props */
-export function FirstMessage({ steps }) {
+function Instructions({ steps }) {
   const [chosen, choose] = useState(/** @type {Way} */ ("topic"));
   const { login_required } = useSession();
   const ways = WAYS.filter(({ key }) => steps[key]);
@@ -29,4 +29,14 @@ export function FirstMessage({ steps }) {
       ${href && html`<${Button} kind="primary" href=${href}>${button}<//>`}
     </div>
   <//>`;
+}
+
+/** Once the instructions have been followed, it links to the result. @param {{steps: Steps | null, hasTopics: boolean}} props */
+export function FirstMessage({ steps, hasTopics }) {
+  const [wasEmpty] = useState(steps !== null);
+  if (steps) return html`<${Instructions} steps=${steps} />`;
+  const links = hasTopics
+    ? html`<${Button} kind="primary" href="/topics">Browse topics<//>`
+    : html`<${Button} href="/queues">Browse queues<//><${Button} href="/mqtt/retained">Browse MQTT messages<//>`;
+  return wasEmpty && html`<${Notice} title=${hasTopics ? "Your first topic is ready" : "Your first data has arrived"} actions=${links} />`;
 }

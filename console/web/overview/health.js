@@ -29,7 +29,7 @@ function Cure({ kind, severity, summary, cure, command, broker }) {
   return html`<li>
     <div class="spread">
       <div class="row"><${Badge} tone=${TONES[severity]}>${SEVERITIES[severity]}<//><strong>${summary}</strong></div>
-      <${Button} small href=${href}>${label}<//>
+      ${(kind in SCREENS || broker !== null) && html`<${Button} small href=${href}>${label}<//>`}
     </div>
     <p>${withCode(cure)}</p>
     ${command && html`<${Command} text=${command} />`}

@@ -1,8 +1,8 @@
 // The first screen: health, the present load and the last hour.
-import { Button, Card, format, html, Loaded, Name, Notice, Page, path, Stats, stylesheet, Table, useApi } from "../ui/index.js";
+import { Button, Card, format, html, Loaded, Name, Notice, outage, Page, path, Stats, Table, useApi, useStore } from "../ui/index.js";
 import { Charts, loadTiles } from "./charts.js";
 import { FirstMessage } from "./first-message.js";
-import { Health } from "./health.js";
+import { Health, withCode } from "./health.js";
 
 /** @import { Column } from "../ui/index.js" */
 /**
@@ -18,8 +18,6 @@ import { Health } from "./health.js";
  * @property {import("./first-message.js").Steps | null} first_message
  */
 
-stylesheet(new URL("./style.css", import.meta.url));
-
 /** @type {Column<{name: string, bytes: number, bytes_in: number, bytes_out: number}>[]} */
 const TOPICS = [
   { key: "name", label: "Topic", render: ({ name }) => html`<${Name} value=${name} href=${path`/topics/${name}`} />` },
@@ -32,19 +30,26 @@ const TOPICS = [
 const GROUPS = [
   { key: "name", label: "Group", render: ({ name }) => html`<${Name} value=${name} href=${path`/groups/${name}`} />` },
   { key: "offsets", label: "Lag", num: true },
-  { key: "seconds", label: "Behind by", num: true, render: (row) => format.duration(row.seconds * 1000) },
+  { key: "seconds", label: "Time behind", num: true, render: (row) => format.duration(row.seconds * 1000) },
 ];
 
 function Top() {
   const { data } = useApi("overview/top");
   return data && html`<div class="overview-pair">
     <${Card} title="Busiest topics"><${Table} label="Busiest topics" columns=${TOPICS} rows=${data.topics} empty="No topics" /><//>
-    <${Card} title="Groups furthest behind"><${Table} label="Groups furthest behind" columns=${GROUPS} rows=${data.groups} empty="No group has a lag" /><//>
+    <${Card} title="Groups furthest behind"><${Table} label="Groups furthest behind" columns=${GROUPS} rows=${data.groups} empty="No group is behind" /><//>
   </div>`;
 }
 
-/** @param {Pick<Summary, "load" | "moves" | "topics">} props */
-const Activity = ({ load, moves, topics }) => html`
+function SuggestedPlan() {
+  const { data } = useApi("cluster/balancer", {}, { every: 30_000 });
+  return data?.plan_id && data.mode === "suggest" && html`<${Notice} title="The balancer has a plan"
+    actions=${html`<${Button} small href="/cluster/balancer">Review the plan<//>`}>${withCode(data.summary)}<//>`;
+}
+
+/** @param {Pick<Summary, "brokers" | "load" | "moves" | "topics">} props */
+const Activity = ({ brokers, load, moves, topics }) => html`
+  ${brokers > 1 && moves === 0 && html`<${SuggestedPlan} />`}
   ${Boolean(moves) && html`<${Notice} title=${`${format.plural(moves, "partition is", "partitions are")} moving`}
     actions=${html`<${Button} small href="/cluster/moves">Show progress<//>`} />`}
   ${load ? html`<${Stats} items=${loadTiles(load)} /><${Charts} />` : html`<${Notice}>The load and the charts need the Describe permission on the cluster.<//>`}
@@ -54,12 +59,14 @@ function Overview() {
   /** @type {import("../ui/index.js").Result<Summary>} */
   const result = useApi("overview");
   const { data } = result;
+  // An outage that another request has noticed suspends this poll before it can fail.
+  const isStale = useStore(outage) !== null || Boolean(result.error);
   const size = data && [format.plural(data.brokers, "broker"), format.plural(data.topics, "topic"), format.plural(data.partitions, "partition")];
   return html`<${Page} title="Overview" subtitle=${size?.join(" · ")}>
     <${Loaded} result=${result}>
       ${(/** @type {Summary} */ summary) => html`
-        <${Health} ...${summary} isStale=${Boolean(result.error)} />
-        ${summary.first_message && html`<${FirstMessage} steps=${summary.first_message} />`}
+        <${Health} ...${summary} isStale=${isStale} />
+        <${FirstMessage} steps=${summary.first_message} hasTopics=${summary.topics > 0} />
         <${Activity} ...${summary} />`}
     <//>
   <//>`;

@@ -40,13 +40,18 @@ function SettingsPane({ settings, facts = [] }) {
   </div>`;
 }
 
-/** The broker keeps no history for single queues. @param {{queue: Details}} props */
-function Charts({ queue }) {
+/** The broker keeps no history for single queues. @param {Details} queue */
+function useSamples(queue) {
   const [samples, setSamples] = useState(/** @type {(QueueRow & {time: number})[]} */ ([]));
   useEffect(() => setSamples((old) => [...old.slice(1 - SAMPLES_MAX), { ...queue, time: Date.now() }]), [queue]);
+  return samples;
+}
+
+/** @param {{samples: ReturnType<typeof useSamples>}} props */
+function Charts({ samples }) {
   /** @param {string} label @param {keyof Load} key */
   const line = (label, key) => ({ label, values: samples.map((sample) => sample[key] ?? null) });
-  const shared = { times: samples.map(({ time }) => time), height: 110, hint: "since you opened this page" };
+  const shared = { times: samples.map(({ time }) => time), height: 220, hint: "since you opened this page" };
   return html`<div class="grid">
     <${Chart} title="Depth" ...${shared} format=${format.count} series=${[line("Ready", "ready"), line("Unacked", "unacked"), line("Scheduled", "delayed")]} />
     <${Chart} title="Rates" ...${shared} format=${format.rate}
@@ -67,10 +72,11 @@ const isReadable = (queue) => queue.type !== "stream" && !queue.exclusive;
 /** @param {{queue: Details, tab?: string}} props */
 function QueueBody({ queue, tab }) {
   const { vhost, name, topic, delayed, placement } = queue;
+  const samples = useSamples(queue);
   const facts = [
     ["Leader", placement.leader === null ? "None" : `Broker ${placement.leader}`],
-    ["Replicas", placement.replicas.join(", ")],
-    ["In sync", placement.in_sync.join(", ")],
+    ["Replicas on brokers", placement.replicas.join(", ")],
+    ["In sync on brokers", placement.in_sync.join(", ")],
     ["Topic", topic && html`<${Name} value=${topic} href=${path`/topics/${topic}`} />`],
   ];
   const panes = [
@@ -78,11 +84,12 @@ function QueueBody({ queue, tab }) {
     isReadable(queue) && { id: "scheduled", label: "Scheduled", count: delayed, content: html`<${Peek} kind="queue" vhost=${vhost} name=${name} delayed total=${delayed} />` },
     { id: "consumers", label: "Consumers", count: queue.consumers, content: html`<${Consumers} vhost=${vhost} queue=${name} />` },
     { id: "bindings", label: "Bindings", content: html`<${Bindings} vhost=${vhost} queue=${name} />` },
+    queue.type !== "stream" && { id: "charts", label: "Charts", content: html`<${Charts} samples=${samples} />` },
     { id: "settings", label: "Settings", content: html`<${SettingsPane} settings=${queue.settings} facts=${facts} />` },
   ];
   return html`
     ${queue.down && html`<${Notice} tone="bad" title="This queue is down">Its leader does not respond. <a href="/cluster">Check the brokers.</a><//>`}
-    ${queue.type !== "stream" && html`<${Stats} items=${[...loadStats(queue), { label: "Size", value: format.bytes(queue.bytes) }]} /><${Charts} queue=${queue} />`}
+    ${queue.type !== "stream" && html`<${Stats} items=${[...loadStats(queue), { label: "Size", value: format.bytes(queue.bytes) }]} />`}
     <${Panes} kind="queue" object=${queue} tab=${tab} panes=${panes} />`;
 }
 

@@ -1,9 +1,6 @@
-import { stylesheet } from "../ui/index.js";
 import { Exchange, Queue } from "./details.js";
 import { ConsumerList, DeadLetterList, ExchangeList, QueueList, ScheduledList } from "./lists.js";
 import { Routing } from "./routing.js";
-
-stylesheet(new URL("./style.css", import.meta.url));
 
 export const routes = {
   "/queues": QueueList,

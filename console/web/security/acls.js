@@ -1,6 +1,6 @@
 // Lists, adds and removes ACLs.
 import { Action, Badge, Button, Empty, Field, html, Name, Notice, PagedTable, useQuery } from "../ui/index.js";
-import { describe, kindLabel, operationsOf, ResourceFields, Section, strong, useSetup } from "./common.js";
+import { AclsOff, describe, kindLabel, operationsOf, ResourceFields, Section, strong, useSetup } from "./common.js";
 
 /** @import { Column, Values } from "../ui/index.js" */
 /** @import { Acl, Setup } from "./common.js" */
@@ -68,9 +68,7 @@ export function Acls() {
     ? html`<${Empty} title=${user || kind ? "No ACL matches" : "No ACLs yet"}>An ACL allows or denies a user an operation on a resource.<//>`
     : html`<${Empty} title="No ACLs" command="millrace security init localhost">This command sets up TLS, logins and ACLs for a new broker.<//>`;
   return html`<${Section} actions=${setup?.authorizer && html`<${AddAcl} setup=${setup} user=${user} />`}>
-    ${setup?.authorizer === false && html`<${Notice} tone="warn" title="ACLs are turned off">
-      Every client may do everything. To turn them on, set <code>authorizer.class.name</code> and <code>super.users</code> on every node.
-    <//>`}
+    ${setup?.authorizer === false && html`<${AclsOff} />`}
     ${user && html`<${Notice} actions=${html`<${Button} small href="/security/acls">Show all<//>`}>Only ACLs that apply to ${strong(user)} are shown.<//>`}
     <${PagedTable} label="ACLs" url=${url} query=${{ user, kind }} columns=${COLUMNS} sort="user" toolbar=${setup?.authorizer && toolbar} empty=${empty}
       rowKey=${(/** @type {Acl} */ { stored }) => JSON.stringify(stored)} />

@@ -22,8 +22,9 @@ const fields = (details) =>
 /** @param {Entry} entry */
 function summary({ event, details, explain }) {
   const brief = (/** @type {string} */ text) => (text.length > SUMMARY_LENGTH ? `${text.slice(0, SUMMARY_LENGTH)}…` : text);
-  const pairs = fields(details).map(([key, text], at) => html`<span class="muted">${at > 0 && " · "}${key}</span> <${Name} value=${brief(text)} />`);
-  return html`<${Badge} tone=${TONES.get(String(event)) ?? "info"}>${String(event).replaceAll("_", " ")}<//> ${explain ? denial(explain) : pairs}`;
+  const subjectFirst = { topic: null, group: null, user: null, ...details };
+  const pairs = fields(subjectFirst).filter(([, text]) => text !== "{}").map(([key, text], at) => html`<span class="muted">${at > 0 && " · "}${key}</span> <${Name} value=${brief(text)} />`);
+  return html`<${Badge} tone=${TONES.get(String(event)) ?? "info"}>${String(event).replaceAll("_", " ")}<//> ${explain ? denial(explain) : html`<span>${pairs}</span>`}`;
 }
 
 /** @type {import("../ui/index.js").Column<Entry>[]} */

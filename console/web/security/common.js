@@ -19,6 +19,10 @@ const TABS = [
 /** @param {{actions?: Content, children: Content}} props */
 export const Section = ({ actions, children }) => html`<${Page} title="Security" actions=${actions}><${Tabs} tabs=${TABS} />${children}<//>`;
 
+export const AclsOff = () => html`<${Notice} tone="warn" title="ACLs are turned off">
+  Every client may do everything. To turn them on, set <code>authorizer.class.name</code> and <code>super.users</code> on every node.
+<//>`;
+
 /** @returns {Result<Setup>} */
 export const useSetup = () => useApi("security", {}, { every: 0 });
 

@@ -29,10 +29,8 @@ function Verdict({ user, check }) {
     request=${() => ({ url: "security/acls", body: missing })}><p>Allow ${subject}, from any address.</p><//>`;
   return html`<${Notice} role="status" tone=${allowed ? "ok" : "bad"} title=${html`${allowed ? "Allowed" : "Denied"}: ${subject}`}
     actions=${!allowed && (rule ? removal(rule) : grant)}>
-    <div class="stack">
-      <p>${rule ? html`This ACL decides: ${sentence(rule)}.` : CAUSES[cause]} ${command && (rule ? "This command removes it:" : "This command adds one:")}</p>
-      ${command && html`<${Command} text=${command} />`}
-    </div>
+    <p>${rule ? html`This ACL decides: ${sentence(rule)}.` : CAUSES[cause]} ${command && (rule ? "This command removes it:" : "This command adds one:")}</p>
+    ${command && html`<${Command} text=${command} />`}
   <//>`;
 }
 

@@ -1,6 +1,6 @@
 // Users and their passwords.
 import { Action, Badge, Button, Copy, Empty, Field, format, html, PagedTable, toBase64, visible, withQuery } from "../ui/index.js";
-import { Section } from "./common.js";
+import { AclsOff, Section, useSetup } from "./common.js";
 
 /** @import { Column, Values } from "../ui/index.js" */
 /** @typedef {{name: string, mechanisms: string[], stored: boolean, super_user: boolean, acls: number}} User */
@@ -48,6 +48,7 @@ export function Users() {
   const create = html`<${Action} label="Create user" kind="primary" done="User created"
     request=${(/** @type {Values} */ { name, password }) => ({ url, body: { name, password } })}>${form}<//>`;
   return html`<${Section} actions=${create}>
+    ${useSetup().data?.authorizer === false && html`<${AclsOff} />`}
     <${PagedTable} label="Users" url=${url} columns=${COLUMNS} sort="name" rowKey=${(/** @type {User} */ { name }) => name}
       empty=${html`<${Empty} title="No users yet">A user has one password for Kafka, AMQP, MQTT and this console.<//>`} />
     <p class="muted small">Users who log in with a certificate or an OAuth token need no entry here.</p>

@@ -1,12 +1,10 @@
 // The list of topics, and the page of one topic.
 import { Messages } from "../messages/browser.js";
 import { Scheduled } from "../messages/scheduled.js";
-import { Badge, Empty, Field, format, html, Loaded, Name, Page, PagedTable, path, Stats, stylesheet, Tabs, useApi, useQuery } from "../ui/index.js";
+import { Badge, Empty, Field, format, html, Loaded, Name, Page, PagedTable, path, Stats, Tabs, useApi, useQuery } from "../ui/index.js";
 import { CreateTopic, DeleteTopic, Purge } from "./actions.js";
 import { Partitions } from "./partitions.js";
 import { Settings } from "./settings.js";
-
-stylesheet(new URL("./style.css", import.meta.url));
 
 /**
  * @import { Column } from "../ui/index.js"
@@ -32,7 +30,7 @@ const COLUMNS = [
   { key: "replication_factor", label: "Replicas", num: true, sort: true, wide: true },
   { key: "records", label: "Messages", num: true, sort: true, wide: true },
   { key: "bytes", label: "Size", num: true, sort: true, render: (it) => format.bytes(it.bytes) },
-  { key: "records_in", label: "Rate", num: true, sort: true, wide: true, render: (it) => format.rate(it.records_in) },
+  { key: "records_in", label: "Messages in", num: true, sort: true, wide: true, render: (it) => format.rate(it.records_in) },
   { key: "bytes_in", label: "In", num: true, sort: true, wide: true, render: (it) => format.byteRate(it.bytes_in) },
   { key: "bytes_out", label: "Out", num: true, sort: true, wide: true, render: (it) => format.byteRate(it.bytes_out) },
   { key: "groups", label: "Groups", num: true, wide: true },
@@ -57,7 +55,7 @@ function TopicList() {
 /** @type {Column<GroupLag>[]} */
 const GROUP_COLUMNS = [
   { key: "group", label: "Group", sort: true, render: ({ group }) => html`<${Name} value=${group} href=${path`/groups/${group}`} />` },
-  { key: "kind", label: "Kind" },
+  { key: "kind", label: "Type" },
   { key: "lag", label: "Lag", num: true, sort: true },
 ];
 

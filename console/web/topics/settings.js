@@ -1,5 +1,5 @@
 // The settings of a topic. Edits collect in the table, and are applied together after a look at the difference.
-import { Action, Badge, Button, format, html, Loaded, Name, Notice, PagedTable, path, Table, useApi, useSession, useState } from "../ui/index.js";
+import { Action, Badge, Button, format, html, Loaded, Name, Notice, PagedTable, path, useApi, useSession, useState } from "../ui/index.js";
 import { withoutUnit, withUnit } from "./values.js";
 
 /**
@@ -11,21 +11,27 @@ import { withoutUnit, withUnit } from "./values.js";
  */
 
 const SOURCES = new Map(Object.entries({ topic: "This topic", broker: "Broker", default: "Default" }));
+const COMMON = ["cleanup.policy", "compression.type", "durability", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms"];
+
+/** The topic's own settings come first, and then those that are changed most often. @param {Setting} setting */
+const rank = ({ name, source }) => (source === "topic" ? 0 : COMMON.includes(name) ? 1 : 2);
+
+/** Enter opens the review, whose button is many tab stops away. @param {KeyboardEvent} event */
+function reviewOnEnter(event) {
+  if (event.key !== "Enter") return;
+  event.preventDefault();
+  /** @type {HTMLElement | null} */ (document.querySelector(".setting-review [aria-haspopup]"))?.click();
+}
 
 /** @param {Value} setting */
 const shown = ({ name, value }) => html`<${Name} value=${value} />${withUnit(name, value) && ` (${withUnit(name, value)})`}`;
 
-/** @type {Column<Change>[]} */
-const DIFF_COLUMNS = [
-  { key: "name", label: "Setting" },
-  { key: "value", label: "Before", render: (it) => html`<del class="setting-diff">${shown(it)}</del>` },
-  {
-    key: "next", label: "After",
-    render: ({ name, next, inherited }) => html`<ins class="setting-diff">
-      ${next !== null ? shown({ name, value: next }) : inherited ? html`${shown(inherited)}, from ${inherited.name}` : "the default"}
-    </ins>`,
-  },
-];
+/** @param {Change} change */
+const difference = ({ name, value, next, inherited }) => html`<div class="setting-diff">
+  <b>${name}</b>
+  <del>${shown({ name, value })}</del>
+  <ins>${next !== null ? shown({ name, value: next }) : inherited ? html`${shown(inherited)}, from ${inherited.name}` : "the default"}</ins>
+</div>`;
 
 /** @param {Change} change */
 function mayDelete({ name, value, next }) {
@@ -46,10 +52,10 @@ function Review({ url, edited, edits, clear }) {
   const set = Object.fromEntries(changes.filter((it) => it.next !== null).map((it) => [it.name, it.next]));
   const unset = changes.filter((it) => it.next === null).map((it) => it.name);
   const actions = html`<${Button} onClick=${clear}>Discard<//>
-    <${Action} label="Review changes" submit="Apply" kind="primary" wide disabled=${Boolean(problem)} done="Settings changed" onDone=${clear}
+    <${Action} label="Review changes" submit="Apply" kind="primary" disabled=${Boolean(problem)} done="Settings changed" onDone=${clear}
       request=${() => ({ url, body: { set, unset } })}
       danger=${changes.some(mayDelete) ? "This change can delete messages that the topic has now." : undefined}>
-      <${Table} label="Changes" columns=${DIFF_COLUMNS} rows=${changes} />
+      ${changes.map(difference)}
     <//>`;
   return html`<div class="setting-review">
     <${Notice} tone=${problem ? "warn" : "info"} title=${format.plural(edited.length, "unsaved change")} actions=${actions}>${problem}<//>
@@ -62,6 +68,7 @@ function Editor({ setting: { name, value, source }, edit, onEdit }) {
   const text = (edit === undefined ? value : edit) ?? "";
   return html`<div class="setting-editor">
     <input class="mono" aria-label=${name} value=${text} readonly=${isReadOnly} placeholder=${edit === null ? "Default" : ""} spellcheck=${false}
+      onKeyDown=${reviewOnEnter}
       onInput=${(/** @type {import("../ui/index.js").Input} */ { currentTarget }) => onEdit(currentTarget.value === (value ?? "") ? undefined : currentTarget.value)} />
     <span class="muted small nowrap">${withUnit(name, text)}</span>
     ${(edit !== undefined || source === "topic") &&
@@ -75,7 +82,8 @@ export function Settings({ topic }) {
   /** @type {import("../ui/index.js").Result<{items: Setting[]}>} */
   const result = useApi(url);
   const [edits, setEdits] = useState(/** @type {Edits} */ ({}));
-  const edited = result.data?.items.filter((it) => edits[it.name] !== undefined) ?? [];
+  const rows = result.data?.items.toSorted((a, b) => rank(a) - rank(b)) ?? [];
+  const edited = rows.filter((it) => edits[it.name] !== undefined);
   /** @type {Column<Setting>[]} */
   const columns = [
     { key: "name", label: "Setting", render: (it) => html`<div class="setting-name"><b>${it.name}</b><p class="muted small">${it.description}</p></div>` },
@@ -89,8 +97,8 @@ export function Settings({ topic }) {
     },
   ];
   return html`<${Loaded} result=${result}>
-    ${() => html`<${PagedTable} label="Settings" rows=${result.data?.items} columns=${columns} pageSize=${200} rowKey=${(/** @type {Setting} */ it) => it.name}
-        toolbar=${html`<span class="muted small setting-hint">Times and sizes can have units, such as 7d or 1GiB.</span>`} />
+    ${() => html`<${PagedTable} label="Settings" rows=${rows} columns=${columns} pageSize=${200} rowKey=${(/** @type {Setting} */ it) => it.name}
+        toolbar=${html`<span class="muted small setting-hint">Times and sizes can have units, such as 7d or 1GiB. Press Enter to review your changes.</span>`} />
       ${edited.length > 0 && html`<${Review} url=${url} edited=${edited} edits=${edits} clear=${() => setEdits({})} />`}`}
   <//>`;
 }

@@ -103,10 +103,10 @@ function ActionForm({ label, title, submit, danger, confirm, initial, request: b
     <${FormContext.Provider} value=${{ values, set }}>${typeof children === "function" ? children(values, set) : children}<//>
     ${planned.reply && preview?.(planned.reply, values)}
     ${warning && html`<${Notice} tone="warn">${warning}<//>`}
-    ${phrase && html`<${Field} label="Type the name to confirm" hint=${html`<code class="name phrase">${phrase}</code>`} value=${typed} onChange=${setTyped} />`}
+    ${phrase && html`<${Field} label=${html`Type <b class="mono name phrase">${phrase}</b> to confirm`} value=${typed} onChange=${setTyped} />`}
     <${Equivalent} command=${planned.reply?.command} />
-    ${error && html`<${Failure} error=${error}>${failure?.status === 0 && "The change may have been made. Check before you try again."}<//>`}
     <div class="dialog-buttons">
+      ${error && html`<${Failure} error=${error}>${failure?.status === 0 && "The change may have been made. Check before you try again."}<//>`}
       <${Button} onClick=${onClose}>${attempt.isRunning ? "Close" : "Cancel"}<//>
       <${Button} type="submit" kind=${warning ? "primary danger" : "primary"} disabled=${isBlocked}>
         ${attempt.isRunning ? "Working…" : (submit ?? label ?? title)}

@@ -2,7 +2,7 @@
 import { useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
 import uPlot from "../vendor/uplot.js";
 import { html, theme } from "./core.js";
-import { byteRate, bytes, compact, count, time } from "./format.js";
+import { byteRate, bytes, compact, count, duration, time } from "./format.js";
 import { Name } from "./text.js";
 
 /** @typedef {{label: string, values: (number | null)[]}} Series */
@@ -12,6 +12,14 @@ const COLOURS = 8;
 const SHORTEST_SPAN_MS = 60_000;
 const BINARY_STEPS = Array.from({ length: 60 }, (_, power) => 2 ** power);
 const WHOLE_STEPS = Array.from({ length: 57 }, (_, at) => [1, 2, 5][at % 3] * 10 ** Math.floor(at / 3));
+const TIME_STEPS = [
+  0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5,
+  ...WHOLE_STEPS.filter((ms) => ms < 30_000),
+  ...[0.5, 1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60_000),
+  ...WHOLE_STEPS.map((days) => days * 86_400_000),
+];
+/** The distances between ticks that give round labels in each format. @type {Map<unknown, number[]>} */
+const STEPS = new Map([[bytes, BINARY_STEPS], [byteRate, BINARY_STEPS], [count, WHOLE_STEPS], [duration, TIME_STEPS]]);
 
 /** The values between two gaps, which no line shows. @param {uPlot} plot @param {number} line */
 const isolated = ({ data }, line) => [...data[line]].flatMap((value, at, all) => (value != null && all[at - 1] == null && all[at + 1] == null ? [at] : []));
@@ -20,7 +28,7 @@ const isolated = ({ data }, line) => [...data[line]].flatMap((value, at, all) =>
 function plotOptions(element, lines, format) {
   const style = getComputedStyle(element);
   const axis = { stroke: () => style.color, font: `11px ${style.fontFamily}`, ticks: { show: false } };
-  const steps = format === bytes || format === byteRate ? { incrs: BINARY_STEPS } : format === count && { incrs: WHOLE_STEPS };
+  const steps = STEPS.has(format) && { incrs: STEPS.get(format) };
   const colours = Array.from({ length: lines }, (_, at) => style.getPropertyValue(`--series-${at % COLOURS}`));
   return {
     ms: 1,
@@ -33,7 +41,7 @@ function plotOptions(element, lines, format) {
     },
     axes: [
       {
-        ...axis, size: 24, space: 75, grid: { show: false },
+        ...axis, size: 26, gap: 8, space: 75, grid: { show: false },
         values: (_plot, ticks, _axis, _space, step) => ticks.map((ms) => time(ms).slice(11, step < 60_000 ? 19 : 16)),
       },
       {
@@ -42,8 +50,8 @@ function plotOptions(element, lines, format) {
         size: (_, labels) => 12 + 6.5 * Math.max(3, ...(labels ?? []).map((label) => label.length)),
       },
     ],
-    series: [{}, ...colours.map((stroke) => ({
-      stroke, width: 1.75, fill: lines <= 2 ? `${stroke}1a` : undefined, points: { show: false, filter: isolated, size: 4, fill: stroke },
+    series: [{}, ...colours.map((stroke, line) => ({
+      stroke, width: 1.75, fill: line === 0 ? `${stroke}1a` : undefined, points: { show: false, filter: isolated, size: 4, fill: stroke },
     }))],
   };
 }
@@ -52,8 +60,10 @@ function plotOptions(element, lines, format) {
 function Plot({ title, times, series, format, height, onCursor }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   const plot = useRef(/** @type {uPlot | null} */ (null));
+  // A line that is zero throughout would only cover the first one.
+  const drawn = series.map(({ values }, line) => (line === 0 || values.some(Number) ? values : []));
   /** @type {uPlot.AlignedData} */
-  const data = [times, ...series.map(({ values }) => times.map((_, at) => (values[at] == null ? null : Number(values[at]))))];
+  const data = [times, ...drawn.map((values) => times.map((_, at) => (values[at] == null ? null : Number(values[at]))))];
   useLayoutEffect(() => {
     const parent = /** @type {HTMLElement} */ (element.current);
     const size = () => ({ width: parent.clientWidth, height });
@@ -100,11 +110,4 @@ export function Chart({ title, hint, times, series, format = compact, height = 1
       : html`<p class="plot blank" style=${{ height: `${height}px` }}>${times.length > 1 ? "No activity in this period" : "Collecting the first samples"}</p>`}
     <ul class="chart-legend">${series.map(entry)}</ul>
   </section>`;
-}
-
-/** @param {{values: (number | null)[]}} props */
-export function Sparkline({ values }) {
-  const top = Math.max(...values.map(Number)) || 1;
-  const points = values.flatMap((value, at) => (value == null ? [] : [(80 * at) / Math.max(1, values.length - 1), 19 - (18 * value) / top]));
-  return html`<svg class="sparkline" viewBox="0 0 80 20" aria-hidden="true"><polyline points=${points.join(" ")} /></svg>`;
 }

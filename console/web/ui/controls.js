@@ -8,6 +8,7 @@ import { visible, visibleLines } from "./text.js";
 
 const TOAST_MS = 5000;
 const COPIED_MS = 1500;
+const FLAG = /(?<= )(-[\w-]{1,24})/;
 
 export const currentToast = new Store(/** @type {{text: string} | null} */ (null));
 
@@ -66,7 +67,9 @@ export function Copy({ text, label = "Copy" }) {
 
 /** @param {{text: string}} props */
 export function Command({ text }) {
-  return html`<div class="command"><code tabindex="0">${visibleLines(text)}</code><${Copy} text=${text} /></div>`;
+  // A line break after the hyphens of a flag would read as another command.
+  const parts = visibleLines(text).split(FLAG).map((part, at) => (at % 2 ? html`<span class="nowrap">${part}</span>` : part));
+  return html`<div class="command"><code tabindex="0">${parts}</code><${Copy} text=${text} /></div>`;
 }
 
 /** A modal dialog, which is open as long as it is rendered. @param {{title: string, wide?: boolean, onClose: () => void, children: Content}} props */

@@ -11,11 +11,6 @@ export const html = htm.bind(h);
 /** Joins the class names that are set. @param {unknown[]} names */
 export const classes = (...names) => names.filter(Boolean).join(" ");
 
-/** @param {URL} url */
-export function stylesheet(url) {
-  document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: url.href }));
-}
-
 /** A value with subscribers. @template T */
 export class Store {
   /** @type {Set<() => void>} */

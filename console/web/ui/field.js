@@ -20,6 +20,17 @@ export const FormContext = createContext(/** @type {{values: Values, set: (chang
 const Suggestions = ({ id, options }) =>
   options && html`<datalist id=${id}>${labelled(options).map(([value, text]) => html`<option value=${value}>${text}</option>`)}</datalist>`;
 
+/** The button under a list of rows. It moves the focus to the row that it adds. @param {{onClick: () => void}} props */
+export function AddRow({ onClick, ...rest }) {
+  /** @param {{currentTarget: HTMLElement}} event */
+  const add = ({ currentTarget }) => {
+    onClick();
+    // The render that onClick has queued runs first.
+    queueMicrotask(() => currentTarget.previousElementSibling?.querySelector("input")?.focus());
+  };
+  return html`<${Button} small kind="add-row" onClick=${add} ...${rest} />`;
+}
+
 /** @param {ControlProps} props */
 function Pairs({ id, label, value, options, onChange }) {
   /** @type {string[][]} */
@@ -35,7 +46,7 @@ function Pairs({ id, label, value, options, onChange }) {
   </div>`;
   return html`<div class="pairs" role="group" aria-label=${label}>
     ${pairs.map(row)}
-    <${Button} small aria-label=${`Add to ${label}`} onClick=${() => onChange([...pairs, ["", ""]])}>Add<//>
+    <${AddRow} aria-label=${`Add to ${label}`} onClick=${() => onChange([...pairs, ["", ""]])}>Add<//>
     <${Suggestions} id=${`${id}-list`} options=${options} />
   </div>`;
 }

@@ -1,5 +1,5 @@
 // The parts of a screen that only display things.
-import { useLayoutEffect, useRef } from "../vendor/hooks.js";
+import { useLayoutEffect } from "../vendor/hooks.js";
 import { Command } from "./controls.js";
 import { classes, html, useStore } from "./core.js";
 import { address } from "./router.js";
@@ -35,15 +35,11 @@ function closeness(href, here) {
 
 /** @param {{label?: string, tabs: ({label: string, href: string, count?: number | null} | false | null)[]}} props */
 export function Tabs({ label = "Sections", tabs }) {
-  const [here, element] = [useStore(address), useRef(/** @type {HTMLElement | null} */ (null))];
+  const here = useStore(address);
   const shown = tabs.filter((tab) => !!tab);
   const scores = shown.map((tab) => closeness(tab.href, here));
   const current = scores.indexOf(Math.max(...scores));
-  useLayoutEffect(() => {
-    const [bar, tab] = [element.current, element.current?.children[current]];
-    if (bar && tab instanceof HTMLElement) bar.scrollLeft = tab.offsetLeft - (bar.clientWidth - tab.offsetWidth) / 2;
-  }, [current]);
-  return html`<nav class="tabs" aria-label=${label} ref=${element}>
+  return html`<nav class="tabs" aria-label=${label}>
     ${shown.map(
       (tab, at) => html`<a key=${tab.label} href=${tab.href} aria-current=${at === current ? "page" : undefined}>
         ${tab.label} ${tab.count != null && html`<${Badge}>${count(tab.count)}<//>`}
