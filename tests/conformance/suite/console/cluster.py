@@ -28,7 +28,7 @@ def create_on(site, topic, replicas, count=1):
     site.cli("cluster", "elect", "--topic", topic)
 
 
-@case(on="fresh", full=True)
+@case(on="fresh")
 def every_screen_of_an_empty_broker(ui):
     ui.open("/cluster")
     for tab, text in (("Brokers", "Active controller"), ("Map", "No partitions yet"), ("Partitions", "They appear when"), ("Moves", "No partition is moving"),
@@ -90,8 +90,9 @@ def move_elect_and_drain(ui):
     ui.open(f"/cluster/map?q={topic}")
     ui.page.get_by_role("link", name=f"{topic} on broker 1: leads 1 of 1").click()
     commands = [ui.act("Move", {"Replicas": "3, 1"}, look="cluster-move-dialog")]
-    until_placed(site, topic, replicas=[3, 1])
+    until_placed(site, topic, replicas=[3, 1], leader=1)
     ui.open(f"/cluster/partitions?topic={topic}")
+    expect(ui.row(topic).get_by_role("button", name="Elect")).to_be_visible()
     commands.append(ui.act("Elect preferred leaders"))
     ui.see("Broker 3", ui.row(topic))
     ui.look("cluster-partitions")
@@ -148,9 +149,15 @@ def a_slow_move_shows_its_progress_and_is_cancelled(ui):
     site.shell(ui.act("Limit speed", {"Speed limit in MiB/s": 0.125}))
     ui.see("limited to 128 KiB/s")
     ui.look("cluster-moves")
-    cancel_all = ui.act("Cancel all", submit=False)
-    site.shell(ui.act("Cancel move") + " && " + cancel_all)
+    cancel_one = ui.act("Cancel move")
     until_placed(site, topic, replicas=[1, 2])
+    ui.open(f"/cluster/partitions?topic={topic}")
+    ui.act("Move", {"Replicas": "1, 3", "Speed limit in MiB/s": 0.2})
+    cancel_all = ui.act("Cancel all")
+    until_placed(site, topic, replicas=[1, 2])
+    site.shell(f"{cancel_one} && {cancel_all}")
+    until("the end of the limit", lambda: get(site, "cluster/moves")["throttle"] is None, 30)
+    site.cli("cluster", "throttle", "1MiB")
     ui.open("/")
     problem(ui, "Replication is throttled").get_by_role("link").click()
     command = ui.act("Remove limit")
@@ -160,14 +167,16 @@ def a_slow_move_shows_its_progress_and_is_cancelled(ui):
     check("1 partition(s) are moving" in status and status.endswith("exit 1\n"), f"the status during the move: {status}")
 
 
-@case(on="secured", full=True, settings={"min.insync.replicas": 1, "auto.leader.rebalance.enable": "false"})
+@case(on="secured", full=True, settings={"min.insync.replicas": 1})
 def spread_force_a_leader_and_decommission(ui):
     site = ui.site
     create_on(site, "events", "1,2", 12)
-    site.cli("cluster", "reassign", "--topic", "events", "--partition", 0, "--replicas", "2,1")
+    for partition in (0, 1):
+        site.cli("cluster", "reassign", "--topic", "events", "--partition", partition, "--replicas", "2,1")
+    until_placed(site, "events", leader=1)
     ui.open("/cluster/partitions?show=not_preferred")
     ui.act("Elect", within=ui.row("events-0"))
-    check_equal(partitions(site, "events")[0]["leader"], 2, "the elected leader")
+    until("one new leader", lambda: [it["leader"] for it in partitions(site, "events")] == [2] + [1] * 11, 30)
     ui.open("/cluster/map")
     site.shell(ui.act("Spread evenly", look="cluster-spread-dialog"))
     until("even counts", lambda: [it["replicas"] for it in get(site, "cluster/brokers")["items"]] == [8, 8, 8])
@@ -212,9 +221,10 @@ def traffic(site, topic):
 def apply_the_plan_of_the_balancer(ui):
     site = ui.site
     create_on(site, "clicks", "1", 9)
-    ui.open("/cluster/balancer")
+    ui.open("/")
     with traffic(site, "clicks"):
         until("a plan", lambda: get(site, "cluster/balancer")["plan_id"])
+        ui.page.get_by_role("link", name="Review the plan").click()
         ui.see("broker 1", ui.row("clicks-"))
         check("balancer" in site.shell("millrace cluster 2>&1"), "`millrace cluster` does not show the plan")
         ui.look("cluster-balancer")
@@ -223,4 +233,4 @@ def apply_the_plan_of_the_balancer(ui):
     site.shell(ui.act("Change mode", {"Mode": "auto"}, submit=False))
     ui.see("applies its plans by itself")
     ui.act("Change mode", {"Mode": "off"})
-    ui.see("measures and moves nothing")
+    ui.see("does not measure or plan")

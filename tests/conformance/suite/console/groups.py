@@ -92,6 +92,7 @@ def a_streams_group(ui):
     ui.look("group-streams")
     ui.tab("Topology")
     ui.see("sentences", ui.page.get_by_role("table", name="Subtopologies"))
+    ui.look("group-topology")
 
 
 @case()

@@ -4,6 +4,7 @@ import dataclasses
 import os
 import pathlib
 import re
+import shutil
 import site as site_packages
 import traceback
 import urllib.parse
@@ -24,6 +25,8 @@ FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-backgro
          "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE localhost"]
 TIMEOUT_MS = 30_000
 POLL_QUICKLY = "if (location.host) localStorage['millrace.refresh'] ??= '500'"
+# Otherwise the controller would do the work of the Elect buttons.
+MANUAL_ELECTIONS = {"auto.leader.rebalance.enable": "false"}
 CASES = []
 
 
@@ -60,7 +63,7 @@ class Runner:
         is_own = case.on == "fresh" or case.settings
         sites, cleanup = ({}, own_cleanup) if is_own else (self.shared, self.cleanup)
         if case.on not in sites:
-            sites[case.on] = Secured(case.settings) if case.on == "secured" else Single(case.settings, self.options.front)
+            sites[case.on] = Secured(MANUAL_ELECTIONS | (case.settings or {})) if case.on == "secured" else Single(case.settings, self.options.front)
             cleanup.callback(sites[case.on].close)
         sites[case.on].start()
         return sites[case.on]
@@ -97,8 +100,14 @@ class Runner:
         return "\n".join(lines + [node.log_tail(5) for node in ui.site.stopped()])
 
 
+def find_chromium():
+    """Prefers the headless shell, which builds no browser window for each case."""
+    shell = "chromium-headless-shell"
+    return os.environ.get("CHROMIUM") or shutil.which(shell) or shutil.which("chromium") or families.need(shell, shell, "fonts-liberation")
+
+
 def run_cases(report, options):
-    chromium = os.environ.get("CHROMIUM") or families.need("chromium", "chromium", "fonts-liberation")
+    chromium = find_chromium()
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium, args=FLAGS) as browser, contextlib.ExitStack() as cleanup:
         runner = Runner(browser, options, cleanup)

@@ -141,6 +141,25 @@ def produce_and_resend_keep_every_byte(ui):
     check_equal(contents(ui.site, "m.copy"), [before[it] for it in (0, 0, 1, 1, -1, -1)] + contents(ui.site, "m.odd") + [before[1]], "copies")
 
 
+@case(full=True)
+def typed_bytes_and_a_copied_link(ui):
+    create(ui.site, "m.typed", 2)
+    ui.page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    ui.open("/topics/m.typed")
+    # The error must be in view even if the form is taller than the window.
+    ui.click("Produce")
+    for _ in range(6):
+        ui.click("Add header")
+    ui.act(None, {"Value": "{", "Value format": "JSON"}, error="not valid JSON")
+    ui.act("Produce", {"Key": "a2V5", "Key format": "Base64", "Value": "00 00 00 00 07 ff", "Value format": "Hex", "Partition": 1})
+    [message] = browse(ui.site, "m.typed")
+    check_equal([decode(message[it]["base64"]) for it in ("key", "value")], [b"key", b"\0\0\0\0\7\xff"], "the stored bytes")
+    ui.click("Details")
+    ui.see("may be Avro or Protobuf with schema 7")
+    ui.click("Copy link")
+    check_equal(ui.page.evaluate("navigator.clipboard.readText()"), f"{ui.page.url}?partition=1&from=0", "the copied link")
+
+
 @case()
 def codecs_and_invalid_requests(ui):
     create(ui.site, "m.codecs")
@@ -237,6 +256,8 @@ def a_long_search_stops_and_continues(ui):
         ui.click("Stop")
     expect(ui.page.get_by_role("meter")).not_to_have_attribute("aria-valuenow", "100")
     ui.look("messages-stopped")
+    for route in held:
+        route.abort()
     ui.page.unroute("**/browse")
     ui.click("Continue")
     ui.see("4 matches in 30,000 of 30,000 offsets")

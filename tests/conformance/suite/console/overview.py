@@ -1,4 +1,5 @@
 """The Overview screen: health, the first message, and the charts."""
+import re
 import signal
 import urllib.parse
 
@@ -40,6 +41,7 @@ def a_newcomer_sends_a_first_message(ui):
     for script in scripts[:2]:
         check("Hello, Millrace" in ui.site.shell(f"set -e\n{script}"), f"no message came back from {script}")
     expect(ui.row("hello")).to_be_visible()
+    ui.see("Your first topic is ready")
     expect(shown).to_have_count(0)
 
 
@@ -57,6 +59,9 @@ def sizes_rates_and_lag_match_what_was_sent(ui):
         expect(ui.page.get_by_role("img", name=f"Chart: {title}")).to_be_visible()
     ui.see("380", ui.row(group))
     ui.look("overview")
+    chart = ui.page.locator(".chart").filter(has_text="Consumer lag")
+    chart.get_by_role("img").press("ArrowLeft")
+    ui.see(re.compile(r"\d\d:\d\d:\d\d"), chart)
     check_equal(get(site, f"overview/lag?group={urllib.parse.quote(group)}")["offsets"][-1], 380, "the group's history")
     with site.nodes[0].client() as connection:
         connection.delete_records("orders", 0, 100)
@@ -69,6 +74,18 @@ def a_full_disk_has_a_cure(ui):
     ui.see("Add space", problem(ui, "Broker 1 has a full disk"))
     problem(ui, "a full disk").get_by_role("link").click()
     ui.see("Full", ui.page.get_by_role("table", name="Disks"))
+
+
+@case(on="fresh", full=True)
+def a_hanging_broker_is_not_shown_as_healthy(ui):
+    ui.open("/")
+    ui.see("Send your first message")
+    ui.site.nodes[0].process.send_signal(signal.SIGSTOP)
+    try:
+        ui.see("The health is unknown")
+    finally:
+        ui.site.nodes[0].process.send_signal(signal.SIGCONT)
+    expect(ui.page.get_by_text("The health is unknown")).to_have_count(0)
 
 
 @case(on="secured", full=True)

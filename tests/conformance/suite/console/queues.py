@@ -1,7 +1,6 @@
 """Queues, exchanges, routing, scheduled messages and dead letters."""
 import json
 import re
-import time
 import urllib.parse
 
 from ..cluster import until
@@ -68,7 +67,7 @@ def the_life_of_a_queue(ui):
     check_equal(ui.site.api("GET", "queue?name=tasks")[0], 404, "the status of a deleted queue")
 
 
-@case(on="fresh", full=True)
+@case(on="fresh")
 def empty_screens(ui):
     for path, text in [("queues", "No queues yet"), ("exchanges", "amq.default"), ("routing", "No bindings"), ("consumers", "No consumers"),
                        ("scheduled", "No scheduled messages"), ("dead-letters", "No dead-letter queues"), ("queues/missing", "there is no queue missing")]:
@@ -101,7 +100,7 @@ def depths_and_consumers(ui, channel):
     ui.see("worker-1 invoicer guest")
     ui.look("consumers")
     follow(ui, "billing")
-    for tab, text in [("Bindings", "order.*.eu"), ("Consumers", "worker-1"), ("Settings", "x-dead-letter-routing-key")]:
+    for tab, text in [("Bindings", "order.*.eu"), ("Consumers", "worker-1"), ("Charts", "Unacked 2 Scheduled 0"), ("Settings", "x-dead-letter-routing-key")]:
         ui.tab(tab)
         ui.see(text)
         ui.look(f"queue-{tab.lower()}")
@@ -143,6 +142,9 @@ def scheduled(ui, _):
     follow(ui, "reminders")
     expect(rows(ui)).to_contain_text(["after 1 hours", "after 2 hours"])
     ui.look("exchange-scheduled")
+    ui.tab("Settings")
+    ui.see("x-delayed-type direct")
+    ui.look("exchange-settings")
 
 
 def dead_letters(ui, channel):
@@ -298,14 +300,6 @@ def a_hundred_thousand_queues(ui):
     for first in range(0, 100_000, 5000):
         import_queues(ui, [f"q{at:05}" for at in range(first, first + 5000)])
     ui.site.cli("queue", "publish", "q77777", "needle")
-    ui.open("/no/such/page")
-    ui.see("Page not found")
-    times = []
-    for path, text in [("/queues", "1–50 of 100,000"), ("/queues?page=2000", "q99999"), ("/queues?sort=-ready", "q77777"), ("/queues?q=5432", "q54321"),
-                       ("/queues/q77777", "needle"), ("/routing?from=amq.topic&key=q77777", "25 of 100,000"), ("/dead-letters", "No dead-letter")]:
-        started = time.monotonic()
-        ui.open(path)
-        ui.page.wait_for_function("(text) => document.body.innerText.includes(text)", arg=text)
-        times.append(f"{path} {time.monotonic() - started:.2f} s")
-        check(rows(ui).count() <= 50, f"{path} has more than one page of rows")
-    return ", ".join(times)
+    return ui.visit_large_lists({
+        "/queues": "1–50 of 100,000", "/queues?page=2000": "q99999", "/queues?sort=-ready": "q77777", "/queues?q=5432": "q54321",
+        "/queues/q77777": "needle", "/routing?from=amq.topic&key=q77777": "25 of 100,000", "/dead-letters": "No dead-letter"})

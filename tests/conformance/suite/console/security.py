@@ -62,8 +62,11 @@ def a_denial_is_explained_and_fixed(ui):
     site.cli("topic", "create", "refunds")
     site.cli("group", "reset-offsets", "refunders", "--topic", "refunds", "--to", "earliest")
     site.add_user("dave", "describe --group refunders")
+    site.until_agreed("security/acls")
     ui.login("dave")
     ui.open("/groups/refunders")
+    if ui.full:
+        ui.see("The charts are hidden")
     ui.act("Delete group", error="Permission denied")
     ui.open("/security/explain")
     ui.row("delete on group refunders").get_by_role("link").click()
@@ -82,6 +85,7 @@ def a_denial_is_explained_and_fixed(ui):
     ui.act("Add ACL", rule, look=ui.full and "security-add-acl")
     ui.see("delete on every group starting with refund")
     ui.look("security-acls")
+    site.until_agreed("security/acls")
     check_equal(site.api("DELETE", "group?name=refunders", user="dave")[0], 403, "the status under a denying ACL")
     ui.tab("Check access")
     ui.fill({"User": "dave", "Resource": "group", "Name": "refunders", "Operation": "delete"})
@@ -144,6 +148,25 @@ def actions_are_audited_under_the_users_name(ui):
     found = [(it["time"], it["node"], it["event"]) for page in pages for it in page["items"]]
     check_equal(sorted(found), in_files(), "the events of all pages")
     check_equal([it[0] for it in found], sorted((it[0] for it in found), reverse=True), "their order")
+
+
+@case(on="secured", full=True)
+def the_audit_log_is_filtered_and_paged(ui):
+    for number in range(120):
+        succeed(ui.site, "PUT", "security/quotas", {"entity": {"client-id": f"paged-{number:03}"}, "quotas": {"producer_byte_rate": 1024}})
+    until("the last event", lambda: get(ui.site, "audit", q="paged-119")["items"])
+    rows = ui.page.locator("tbody tr")
+    ui.open("/security/audit")
+    ui.fill({"Search events": "paged-", "Events": "Changes"})
+    ui.page.wait_for_url("**q=paged-*")
+    ui.see("paged-119", rows.first)
+    older = f"paged-{119 - rows.count():03}"
+    ui.page.get_by_role("link", name="Older events").click()
+    ui.see(older, rows.first)
+    ui.click("Show newest")
+    ui.see("paged-119", rows.first)
+    ui.fill({"Exact user name": "nobody"})
+    ui.see("No matching events")
 
 
 @case(on="secured")

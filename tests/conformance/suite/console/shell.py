@@ -80,7 +80,7 @@ def only_the_keyboard(ui):
     tab_to(ui, role("button", name="Delete"))
     keys.press("Enter")
     ui.see("millrace queue delete typed")
-    tab_to(ui, ui.dialog.get_by_label("Type the name to confirm"))
+    tab_to(ui, ui.dialog.get_by_label("Type typed to confirm"))
     keys.type("type\n")
     expect(ui.dialog.get_by_role("button", name="Delete")).to_be_disabled()
     keys.type("d\n")
@@ -92,6 +92,33 @@ def only_the_keyboard(ui):
     expect(ui.page.locator("tbody")).not_to_contain_text("amq.direct")
     ui.page.go_back()
     expect(ui.page).to_have_title("Queues · Millrace")
+
+
+@case(full=True)
+def a_topic_with_only_the_keyboard(ui):
+    keys = ui.page.keyboard
+
+    def press(role, name, within=ui.page):
+        tab_to(ui, within.get_by_role(role, name=name, exact=True))
+        keys.press("Enter")
+
+    ui.open("/topics")
+    press("button", "Create topic")
+    keys.type("keyed\n")
+    press("button", "Produce")
+    keys.type("k1")
+    press("button", "Add header")
+    keys.type("trace\n")
+    press("button", "Details")
+    ui.see("trace", ui.page.get_by_role("table", name="Headers"))
+    keys.type("/absent\n")
+    ui.see("No messages match")
+    press("link", "Settings")
+    tab_to(ui, ui.page.get_by_label("retention.ms", exact=True))
+    keys.type("9d\n")
+    ui.see("retention.ms=777600000", ui.dialog)
+    press("button", "Apply", ui.dialog)
+    ui.see("Retention 9 d")
 
 
 @case(full=True)

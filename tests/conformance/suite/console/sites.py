@@ -13,7 +13,7 @@ import tempfile
 import urllib.error
 import urllib.request
 
-from ..broker import PROFILE, binary, free_address
+from ..broker import GIVEN, PROFILE, binary, free_address
 from ..cluster import until
 from ..queue_brokers import Endpoint, QueueBroker
 from ..secured import Configured, run, write_properties
@@ -122,6 +122,7 @@ class Secured(Site):
         super().__init__()
         # Brokers also use the two ports after the one for clients.
         console_port, port = sorted(int(free_address().split(":")[1]) for _ in range(2))
+        GIVEN.update((port + 1, port + 2))
         out = self.home / "init"
         run(binary(), "security", "init", *HOSTS, "--out", out, "--port", port, "--management-port", console_port)
         self.nodes = [SecuredNode(self.home, number, port, console_port, {**SETTINGS, **(settings or {})}) for number in (1, 2, 3)]
@@ -145,3 +146,7 @@ class Secured(Site):
         self.cli("user", "set", "--password-stdin", "--", name, stdin=PASSWORD)
         for rule in rules:
             self.cli("acl", "allow", name, *shlex.split(rule))
+
+    def until_agreed(self, url):
+        """Waits until all nodes give the same response, which shows that each has applied the last change."""
+        until(f"all nodes to agree on {url}", lambda: len({str(self.api("GET", url, node=node)) for node in self.nodes}) == 1, 30, 0.02)

@@ -82,11 +82,16 @@ def a_first_message_and_invalid_input(ui):
     ui.act("Create topic", {"Name": "a"})
     ui.site.shell(ui.page.locator(".empty code").inner_text())
     expect(ui.row("hello")).to_be_visible()
+    ui.site.cli("topic", "produce", "a", stdin="a second one")
+    ui.click("Show new messages")
+    expect(ui.row("a second one")).to_be_visible()
     ui.act("Purge", {"Before": 1769860800000}, error="nothing is deleted")
     ui.act("Purge", {"Before": "2099-02-30"}, error="a date such as")
     ui.tab("Settings")
     ui.fill({"cleanup.policy": "sometimes"})
     ui.act("Review changes", error="cleanup.policy")
+    ui.click("Discard")
+    expect(ui.page.get_by_label("cleanup.policy")).to_have_value("delete")
     check_equal((described(ui, "a")[0]["start"], settings_of(ui, "a")), (0, {}), "the topic after refused changes")
 
 
@@ -96,6 +101,7 @@ def every_route_applies_acls(ui):
     for name in ("t.readable", "t.listed", "t.hidden"):
         ui.site.api("POST", "topics", {"name": name, "partitions": 1})
         check_equal(ui.site.api("POST", f"topics/{name}/messages", {"value": "confidential"})[0], 200, "produce")
+    ui.site.until_agreed("security/acls")
     listed = ui.site.api("GET", "topics", user="t.reader")[1]["items"]
     check_equal([it["name"] for it in listed], ["t.listed", "t.readable"], "visible topics")
     for method, url, body in [
@@ -147,3 +153,15 @@ def a_topic_with_more_partitions_than_one_view(ui):
     ui.see("1,051–1,100 of 1,100")
     ui.act("Purge")
     check_equal({it["start"] for it in described(ui, "wide")}, {1}, "first offsets")
+
+
+@case(settings={"millrace.memory.per.shard.bytes": "2GiB"}, full=True)
+def a_hundred_thousand_partitions(ui):
+    for number in range(100):
+        ui.site.cli("topic", "create", f"t{number:02}", "--partitions", 1000)
+    ui.site.cli("topic", "produce", "t77", "-p", 777, stdin="needle")
+    times = ui.visit_large_lists({
+        "/": "100,000 partitions", "/topics": "1–50 of 100", "/topics?sort=-bytes": "t77", "/topics/t77": "needle",
+        "/topics/t77/partitions": "1–50 of 1,000", "/cluster": "100,000", "/cluster/partitions?page=2000": "t99-999", "/cluster/map": "1–25 of 100"})
+    ui.look("cluster-map-large")
+    return times

@@ -1,6 +1,7 @@
 """What a person does with one page. Elements are found by role and label, as a screen reader finds them."""
 import functools
 import re
+import time
 
 from playwright.sync_api import expect
 
@@ -10,7 +11,8 @@ from ..report import check, check_equal
 
 LAPTOP, PHONE = {"width": 1366, "height": 800}, {"width": 360, "height": 740}
 OVERFLOW = "Math.max(...[...document.querySelectorAll('html, dialog[open]')].map((it) => it.scrollWidth - it.clientWidth))"
-VIOLATIONS = """axe.run({resultTypes: ['violations']}).then(({violations}) =>
+# To preload imported style sheets, axe would inline them, which the content security policy forbids.
+VIOLATIONS = """axe.run({preload: false, resultTypes: ['violations']}).then(({violations}) =>
     violations.map(({id, nodes: [first]}) => `${id}: ${first.html.slice(0, 200)} ${first.failureSummary}`))"""
 
 
@@ -111,7 +113,7 @@ class User:
         self.fill(fields or {}, self.dialog)
         self.dialog.locator("form[aria-busy=false]").wait_for()
         for phrase in self.dialog.locator(".phrase").all_text_contents():
-            self.fill({"Type the name to confirm": phrase}, self.dialog)
+            self.fill({f"Type {phrase} to confirm": phrase}, self.dialog)
         command = "".join(self.dialog.locator(".equivalent code").all_text_contents())
         if not error and "millrace " not in command:
             check(False, f"the dialog shows no command: {self.dialog.inner_text()}")
@@ -123,10 +125,25 @@ class User:
         if error or result:
             expect(self.dialog.locator("form[aria-busy=true]")).to_have_count(0)
             self.see(error or result, self.dialog.get_by_role("alert") if error else self.dialog)
+        if error:
+            expect(self.dialog.get_by_role("alert")).to_be_in_viewport()
         if error or result or not submit:
             self.click("Close dialog", self.dialog)
         expect(self.page.locator("dialog[open] form")).to_have_count(0)
         return command
+
+    def visit_large_lists(self, texts):
+        """Checks that each address shows its text and at most one page of rows. Returns how long each took."""
+        self.open("/nowhere")
+        self.see("Page not found")
+        times = []
+        for path, text in texts.items():
+            started = time.monotonic()
+            self.open(path)
+            self.see(text)
+            times.append(f"{path} {time.monotonic() - started:.1f} s")
+            check(self.page.locator("tbody tr").count() <= 50, f"{path} has more than one page of rows")
+        return ", ".join(times)
 
     def look(self, name):
         """Checks that the screen fits a phone and a laptop, and with --full that it is accessible."""
