@@ -7,11 +7,10 @@ use model::NodeId;
 use crate::layout::{Layout, Measure, Node, Standing};
 use crate::loads::Loads;
 use crate::machine::{Hold, NOISE_ALLOWANCE_MAX};
+use crate::notes::{notes, unsolved};
 use crate::planner::{Planned, Reason};
 use crate::running::Running;
 use crate::{BrokerStatus, Goal, LISTED_MAX, Move, MoveStatus, State, Status, whole};
-
-const NOTES_MAX: usize = 10;
 
 pub(crate) struct Situation<'a> {
     pub(crate) layout: &'a Layout<'a>,
@@ -23,6 +22,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) rates: &'a BTreeMap<NodeId, u64>,
     pub(crate) hold: Option<Hold>,
     pub(crate) is_moving: bool,
+    /// The moves that end with this step.
+    pub(crate) finishing: usize,
     /// A broker that has been outside a band for long enough.
     pub(crate) outlier: Option<(Measure, NodeId)>,
     /// Some broker is outside a band.
@@ -60,14 +61,13 @@ pub(crate) fn describe(situation: &Situation<'_>) -> Status {
         })
     };
     let copies = running.copies.values().take(LISTED_MAX);
-    let notes = notes(situation);
     let imbalance_percent = imbalance(layout, |at| traffic[at]);
-    let (state, summary) = summary(situation, !notes.is_empty(), imbalance_percent);
+    let (state, summary) = summary(situation, imbalance_percent);
     Status {
         mode: layout.settings.mode,
         state,
         summary,
-        notes,
+        notes: notes(situation),
         imbalance_percent,
         planned_imbalance_percent: imbalance(layout, |at| after[at].traffic),
         brokers: brokers.collect(),
@@ -112,14 +112,14 @@ fn imbalance(layout: &Layout<'_>, traffic: impl Fn(usize) -> f64) -> f64 {
     if mean < 1.0 { 0.0 } else { whole((most / mean - 1.0) * 1_000.0) as f64 / 10.0 }
 }
 
-fn summary(situation: &Situation<'_>, has_notes: bool, imbalance_percent: f64) -> (State, String) {
+fn summary(situation: &Situation<'_>, imbalance_percent: f64) -> (State, String) {
     let Situation { layout, plan, running, hold, .. } = *situation;
     if situation.is_moving {
         return (
             State::Moving,
             format!(
                 "Balancing: {} in progress, {} planned.",
-                counted(running.copies.len(), "move"),
+                counted(running.copies.len() + situation.finishing, "move"),
                 plan.len()
             ),
         );
@@ -141,21 +141,19 @@ fn summary(situation: &Situation<'_>, has_notes: bool, imbalance_percent: f64) -
         && let (Some(at), Some(band)) = (layout.cluster.broker_index(id), measure.band(layout))
     {
         let problem = explain(id, Reason::Uneven(measure, measure.level(&layout.nodes[at]) / band.mean));
-        return (
-            State::Waiting,
-            format!(
-                "No move helps, although {problem}. Partitions are too large, were moved recently, or are held by racks or other limits."
-            ),
-        );
+        return (State::Waiting, format!("No move helps, although {problem}."));
     }
     let band = Measure::Traffic.band(layout);
     // Leaders that are away from their first replicas call for no move, but the cluster is not balanced meanwhile.
     let looks_uneven =
         band.is_some_and(|it| imbalance_percent > 100.0 * it.width * (1.0 + NOISE_ALLOWANCE_MAX));
     let (state, text) = match band {
-        _ if has_notes => (State::Waiting, "The cluster has a problem that no move solves."),
+        _ if !unsolved(situation).is_empty() => {
+            (State::Waiting, "The cluster has a problem that no move solves.")
+        }
         _ if situation.is_uneven || looks_uneven => {
-            (State::Measuring, "Load is uneven. A plan follows if that lasts.")
+            let time = duration(layout.settings.short_window_ms());
+            return (State::Measuring, format!("Load is uneven. A plan follows if that lasts for {time}."));
         }
         None => (State::Balanced, "There is too little traffic to balance."),
         Some(_) => (State::Balanced, "The cluster is balanced."),
@@ -181,20 +179,6 @@ fn explain_hold(hold: Hold, layout: &Layout<'_>) -> (State, String) {
         }
     };
     (State::Waiting, text)
-}
-
-fn notes(Situation { layout, after, plan, hold, is_moving, .. }: &Situation<'_>) -> Vec<String> {
-    if hold.is_some() || *is_moving || !plan.is_empty() {
-        return Vec::new();
-    }
-    let gone = layout.holders(&[Standing::Gone]).into_iter().map(|at| {
-        let (id, replicas) = (layout.id(at), counted(layout.nodes[at].partitions.len(), "replica"));
-        format!("Broker {id} is gone, and {replicas} cannot be replaced. Each needs a leader, and another broker with free space in a suitable rack.")
-    });
-    let full = (0..after.len())
-        .filter(|at| after[*at].standing.serves() && Measure::Disk.level(&after[*at]) > layout.disk_limit());
-    let full = full.map(|at| format!("Broker {} is over the disk limit, and none of its replicas can move. Add space or shorten retention.", layout.id(at)));
-    gone.chain(full).take(NOTES_MAX).collect()
 }
 
 fn explain(broker: NodeId, reason: Reason) -> String {
@@ -230,6 +214,15 @@ const fn name_of(standing: Standing) -> &'static str {
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+/// Rounded up to seconds or minutes.
+pub(crate) fn duration(ms: u64) -> String {
+    if ms < 120_000 {
+        format!("{} s", ms.div_ceil(1_000))
+    } else {
+        format!("{} minutes", ms.div_ceil(60_000))
+    }
+}
+
+pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -55,6 +55,8 @@ pub(crate) struct Node {
     pub(crate) traffic: f64,
     /// The same by the short average.
     pub(crate) recent_traffic: f64,
+    /// The same by the latest samples.
+    pub(crate) latest_traffic: f64,
     pub(crate) traffic_variance: f64,
     pub(crate) bytes: f64,
     /// The most that its disks may hold meanwhile: replicas that leave are not subtracted.
@@ -83,6 +85,14 @@ impl Placed<'_> {
         if leads { written * self.replicas.len() as f64 + read } else { written }
     }
 
+    /// What a broker's traffic gains if the partition gets these replicas, the leader first.
+    pub(crate) fn traffic_change(&self, replicas: &[usize], node: usize) -> f64 {
+        let place = replicas.iter().position(|it| *it == node);
+        let after =
+            place.map_or(0.0, |at| self.traffic(at == 0, self.load.written.long, self.load.read.long));
+        after - if self.replicas.contains(&node) { self.traffic_on(node) } else { 0.0 }
+    }
+
     pub(crate) fn client_traffic(&self) -> f64 {
         self.load.written.long + self.load.read.long
     }
@@ -108,6 +118,7 @@ impl<'a> Layout<'a> {
                 rack: *racks.entry(&broker.rack).or_insert(next_rack),
                 traffic: load.follower_read.long,
                 recent_traffic: load.follower_read.short,
+                latest_traffic: load.follower_read.latest,
                 traffic_variance: load.follower_read.variance,
                 bytes: 0.0,
                 peak_bytes: load.sample.used_bytes as f64,
@@ -137,6 +148,8 @@ impl<'a> Layout<'a> {
             node.traffic += placed.traffic_on(at);
             node.recent_traffic +=
                 placed.traffic(placed.leader == Some(at), load.written.short, load.read.short);
+            node.latest_traffic +=
+                placed.traffic(placed.leader == Some(at), load.written.latest, load.read.latest);
             node.traffic_variance += placed
                 .traffic(placed.leader == Some(at), load.written.variance.sqrt(), load.read.variance.sqrt())
                 .powi(2);
@@ -176,8 +189,17 @@ impl<'a> Layout<'a> {
             && partition.leader == leader.map(|it| self.id(it))
             && replicas.iter().all(|it| self.nodes[*it].standing.serves())
             && load.written.observed_ms >= self.settings.short_window_ms()
-            && !load.is_cooling_down(self.now, self.settings)
+            && load.held_ms(self.now, self.settings) == 0
             && !self.settings.excluded_topics.contains(&*partition.topic)
+    }
+
+    /// The gain in traffic between two brokers that a move must exceed. Where no placement is even, noise would otherwise send the
+    /// same partitions back and forth after every cooldown. So a second move needs three standard errors.
+    pub(crate) fn noise(&self, partition: usize, brokers: [usize; 2]) -> f64 {
+        if !self.placed[partition].load.has_moved() || planted(Mutant::MovesBackByNoise) {
+            return 0.0;
+        }
+        3.0 * brokers.iter().map(|it| self.nodes[*it].traffic_variance).sum::<f64>().sqrt()
     }
 
     /// How many replicas of a partition, besides the one that leaves, are in the rack of `node`.

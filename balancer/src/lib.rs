@@ -5,12 +5,14 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod combination;
 mod describe;
 mod layout;
 mod loads;
 mod machine;
 mod moves;
 pub mod mutant;
+mod notes;
 mod planner;
 mod running;
 mod settings;

@@ -66,13 +66,27 @@ pub(crate) struct Rate {
     pub(crate) observed_ms: u64,
     /// The variance of `long`, estimated from the scatter of the samples.
     pub(crate) variance: f64,
+    run: Run,
 }
+
+/// The latest samples that were all far above the long average, or all far below it.
+#[derive(Debug, Clone, Copy, Default)]
+struct Run {
+    is_above: bool,
+    elapsed_ms: u64,
+    /// The bytes and the time without the first samples, which may contain the end of the former load.
+    settled: (f64, f64),
+}
+
+/// A sample is far from an average if it differs by more than this share of it.
+const FAR: f64 = 0.2;
 
 impl Rate {
     fn add(&mut self, bytes: u64, elapsed_ms: u64, settings: &Settings) {
         let elapsed_ms = elapsed_ms.max(1);
         self.latest = bytes as f64 * 1_000.0 / elapsed_ms as f64;
         if self.observed_ms > 0 {
+            self.extend_run(bytes, elapsed_ms, settings);
             let weight = elapsed_ms as f64
                 / self.observed_ms.min(settings.window_ms).saturating_add(elapsed_ms) as f64;
             self.variance =
@@ -87,9 +101,31 @@ impl Rate {
                 (self.latest - *average) * elapsed_ms as f64 / past_ms.saturating_add(elapsed_ms) as f64;
         }
         self.observed_ms = self.observed_ms.saturating_add(elapsed_ms);
+        // An exponential average would show a bulk load for many windows.
+        if self.run.elapsed_ms >= settings.window_ms && !planted(Mutant::RemembersBursts) {
+            let (bytes, elapsed_ms) = std::mem::take(&mut self.run).settled;
+            self.long = bytes * 1_000.0 / elapsed_ms;
+            (self.short, self.variance) = (self.long, 0.0);
+        }
+    }
+
+    fn extend_run(&mut self, bytes: u64, elapsed_ms: u64, settings: &Settings) {
+        let (is_above, is_far) = (self.latest > self.long, (self.latest - self.long).abs() > FAR * self.long);
+        if !is_far || is_above != self.run.is_above {
+            self.run = Run { is_above, ..Run::default() };
+        }
+        if is_far {
+            self.run.elapsed_ms = self.run.elapsed_ms.saturating_add(elapsed_ms);
+        }
+        if self.run.elapsed_ms >= settings.window_ms / 4 {
+            self.run.settled.0 += bytes as f64;
+            self.run.settled.1 += elapsed_ms as f64;
+        }
     }
 }
 
+/// A broker counts as measured for three report intervals, plus this.
+const REPORT_DELAY_MAX_MS: u64 = 10_000;
 /// The cooldown doubles at most this often.
 const DOUBLINGS_MAX: u32 = 5;
 
@@ -99,8 +135,14 @@ pub(crate) struct PartitionLoad {
     pub(crate) read: Rate,
     pub(crate) size: u64,
     replicas: Vec<NodeId>,
+    /// It had records at the last step. Reassigning an empty partition only chooses its first place.
+    had_records: bool,
     /// When its replicas last changed, by any cause.
+    reassigned_at: Option<u64>,
+    /// When the balancer last moved it.
     moved_at: Option<u64>,
+    /// The last step has started a move, which may have been skipped.
+    pub(crate) is_starting: bool,
     doublings: u32,
 }
 
@@ -115,8 +157,23 @@ impl PartitionLoad {
         self.moved_at = Some(now);
     }
 
-    pub(crate) fn is_cooling_down(&self, now: u64, settings: &Settings) -> bool {
-        !planted(Mutant::NoCooldown) && self.moved_at.is_some_and(|at| now - at < self.cooldown_ms(settings))
+    pub(crate) const fn has_moved(&self) -> bool {
+        self.moved_at.is_some()
+    }
+
+    /// The cooldown counts from the end of a copy.
+    pub(crate) const fn note_copying(&mut self, now: u64) {
+        self.moved_at = Some(now);
+    }
+
+    /// For how much longer it stays in place. An operator's move cannot oscillate, so it holds for one window at most.
+    pub(crate) fn held_ms(&self, now: u64, settings: &Settings) -> u64 {
+        if planted(Mutant::NoCooldown) {
+            return 0;
+        }
+        let left = |since: Option<u64>, hold_ms: u64| since.map_or(0, |at| hold_ms.saturating_sub(now - at));
+        left(self.moved_at, self.cooldown_ms(settings))
+            .max(left(self.reassigned_at, settings.cooldown_ms.min(settings.window_ms)))
     }
 }
 
@@ -155,7 +212,8 @@ impl Loads {
     pub(crate) fn add_broker(&mut self, node: NodeId, sample: BrokerSample, now: u64, settings: &Settings) {
         let load = self.brokers.entry(node).or_default();
         load.follower_read.add(sample.follower_read, sample.elapsed_ms, settings);
-        load.fresh_until = Some(sample.interval_ms.saturating_mul(3).saturating_add(now + 2_000));
+        load.fresh_until =
+            Some(sample.interval_ms.saturating_mul(3).saturating_add(now + REPORT_DELAY_MAX_MS));
         (load.sample, load.down_since) = (sample, None);
     }
 
@@ -168,15 +226,15 @@ impl Loads {
             (load.down_since, load.epoch) = ((!broker.is_up).then_some(since), broker.epoch);
         }
         for (load, partition) in self.partitions.values_mut().zip(&cluster.partitions) {
-            if load.replicas != partition.replicas {
-                if !load.replicas.is_empty() {
-                    load.note_move(now, settings);
-                }
-                load.replicas.clone_from(&partition.replicas);
+            let has_changed = load.replicas != partition.replicas;
+            if std::mem::take(&mut load.is_starting) && has_changed {
+                load.note_move(now, settings);
             }
-            if partition.is_moving {
-                load.moved_at = Some(now);
+            if load.had_records && (has_changed || partition.is_moving) {
+                load.reassigned_at = Some(now);
             }
+            load.replicas.clone_from(&partition.replicas);
+            load.had_records = load.size > 0;
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::describe::{Situation, describe};
 use crate::layout::{Band, Layout, Measure, Standing};
 use crate::loads::Loads;
 use crate::mutant::{Mutant, planted};
-use crate::planner::{MOVES_MAX, Planned, Planner, Reason, Shift};
+use crate::planner::{MOVES_MAX, Planned, Planner, Reason};
 use crate::running::Running;
 use crate::{Action, Cluster, Goal, Mode, Report, Settings, Status};
 
@@ -19,6 +19,8 @@ const ABSENT_PERCENT_MAX: usize = 5;
 pub(crate) const NOISE_ALLOWANCE_MAX: f64 = 0.3;
 /// How long a suggested plan can be applied after it was last shown, at least.
 const OFFER_MS: u64 = 60_000;
+/// How long an applied plan waits when none of its remaining moves is allowed.
+const BLOCKED_MS: u64 = 60_000;
 
 /// The result of a step.
 #[derive(Debug)]
@@ -62,8 +64,12 @@ pub struct Balancer {
     measuring_since: Option<u64>,
     /// Recent suggestions, the newest last: id, time and moves.
     offers: VecDeque<(String, u64, Vec<Planned>)>,
-    /// The rest of the plan that an operator has applied.
+    /// The rest of the plan that an operator has applied, or of a combination of moves that `auto` has begun.
     applied: Vec<Planned>,
+    /// Since when none of those moves has been allowed.
+    blocked_since: Option<u64>,
+    /// The mode at the last step.
+    mode: Mode,
 }
 
 impl Balancer {
@@ -93,9 +99,10 @@ impl Balancer {
     pub fn step(&mut self, cluster: &Cluster, settings: &Settings, now: u64) -> Output {
         match settings.mode {
             Mode::Off => *self = Self::default(),
-            Mode::Auto => self.applied.clear(),
-            Mode::Suggest => {}
+            mode if mode != self.mode => self.applied.clear(),
+            _ => {}
         }
+        self.mode = settings.mode;
         self.loads.follow(cluster, now, settings);
         let mut actions = self.running.review(cluster, &mut self.loads, settings, now);
         let loads = std::mem::take(&mut self.loads);
@@ -108,15 +115,19 @@ impl Balancer {
         let hold = self.hold(&layout, measured_ms);
         self.imbalances.observe(&layout, measured_ms);
 
-        let is_applied = !self.applied.is_empty();
-        let Planner { nodes: after, mut plan, .. } =
-            if is_applied { self.rest_of_applied(&layout, hold) } else { self.plan(&layout, hold) };
+        let (Planner { nodes: after, mut plan, .. }, is_applied) = self.plan(&layout, hold);
         let is_executing = is_applied || settings.mode == Mode::Auto || planted(Mutant::AppliesSuggestions);
         let started = if is_executing { self.running.start(&mut plan, &layout) } else { Vec::new() };
-        let is_moving =
-            !started.is_empty() || !self.running.copies.is_empty() || (is_executing && !plan.is_empty());
         if is_applied {
+            plan.append(&mut self.applied);
             self.applied.clone_from(&plan);
+        }
+        let is_moving = !started.is_empty()
+            || !actions.is_empty()
+            || !self.running.copies.is_empty()
+            || (is_executing && !plan.is_empty());
+        if is_moving || is_executing || matches!(hold, Some(Hold::Reassignments(_))) {
+            self.offers.clear();
         }
         let plan_id = self.offer(if is_moving { &[] } else { &plan }, &layout);
 
@@ -130,14 +141,21 @@ impl Balancer {
             rates: &rates,
             hold,
             is_moving,
+            finishing: actions.iter().filter(|it| matches!(it, Action::Forget(_))).count()
+                + started.iter().filter(|it| it.added().is_none()).count(),
             outlier: self.imbalances.lasting(&layout).next(),
             is_uneven: !self.imbalances.since.is_empty(),
         };
         let status = Status { plan_id, ..describe(&situation) };
         self.loads = loads;
-        // Other moves begin their cooldown when the replicas change.
-        for election in started.iter().filter(|it| it.from == it.to) {
-            self.loads.partitions.entry(election.key).or_default().note_move(now, settings);
+        for change in &started {
+            let load = self.loads.partitions.entry(change.key).or_default();
+            // Other moves begin their cooldown when the replicas change.
+            if change.from == change.to {
+                load.note_move(now, settings);
+            } else {
+                load.is_starting = true;
+            }
         }
         actions.extend(started.into_iter().map(Action::Start));
         let idle_ms = settings.report_interval_ms(cluster.partitions.len());
@@ -170,7 +188,9 @@ impl Balancer {
         }
     }
 
-    fn plan<'a>(&mut self, layout: &'a Layout<'a>, hold: Option<Hold>) -> Planner<'a> {
+    /// Also returns whether the next step continues this plan instead of making a new one.
+    fn plan<'a>(&mut self, layout: &'a Layout<'a>, hold: Option<Hold>) -> (Planner<'a>, bool) {
+        let is_auto = layout.settings.mode == Mode::Auto;
         let mut planner = Planner::new(layout);
         if hold.is_none_or(|it| it.allows(Goal::Replace)) {
             planner.replace();
@@ -178,18 +198,33 @@ impl Balancer {
         if hold.is_none() {
             planner.spread_over_racks();
             planner.relieve_disks(&self.imbalances.relieved);
-            for measure in [Measure::Traffic, Measure::Disk] {
-                planner.even_out(measure, self.imbalances.due(measure, layout));
-            }
         }
-        self.imbalances.continue_with(if layout.settings.mode == Mode::Auto { &planner.plan } else { &[] });
-        planner
+        let is_urgent = !planner.plan.is_empty();
+        if is_auto && (is_urgent || hold.is_some()) {
+            self.applied.clear();
+        }
+        if !self.applied.is_empty() {
+            return (self.rest_of_applied(layout, hold), true);
+        }
+        self.blocked_since = None;
+        if hold.is_none() {
+            let due = self.imbalances.due(Measure::Traffic, layout);
+            let may_combine = !is_urgent && !due.is_empty() && !planted(Mutant::OnlyGreedy);
+            planner.even_out(Measure::Traffic, due);
+            if may_combine && let Some(combined) = planner.combined() {
+                self.imbalances.continue_with(&[]);
+                return (combined, is_auto);
+            }
+            planner.even_out(Measure::Disk, self.imbalances.due(Measure::Disk, layout));
+        }
+        self.imbalances.continue_with(if is_auto { &planner.plan } else { &[] });
+        (planner, false)
     }
 
-    /// The moves of the applied plan that are still allowed.
+    /// The moves of the applied plan that are allowed at present. Those that may be allowed later stay in `applied`.
     fn rest_of_applied<'a>(&mut self, layout: &'a Layout<'a>, hold: Option<Hold>) -> Planner<'a> {
         let (mut planner, cluster) = (Planner::new(layout), layout.cluster);
-        for planned in self.applied.drain(..) {
+        for planned in std::mem::take(&mut self.applied) {
             let Planned { change, source, target, .. } = &planned;
             let found = (
                 cluster.partition_index(change.key),
@@ -198,39 +233,41 @@ impl Balancer {
             );
             let (Some(partition), Some(from), Some(to)) = found else { continue };
             let placed = &layout.placed[partition];
+            let has_returned = change.goal == Goal::Replace && layout.nodes[from].standing != Standing::Gone;
+            if placed.partition.replicas != change.from || has_returned {
+                continue;
+            }
             let fits = || {
-                let is_right = if change.goal == Goal::Replace {
-                    layout.nodes[from].standing == Standing::Gone
-                } else {
-                    layout.keeps_racks(partition, from, to)
-                };
-                is_right && layout.has_space(&planner.nodes[to], placed.load.size)
+                (change.goal == Goal::Replace || layout.keeps_racks(partition, from, to))
+                    && layout.has_space(&planner.nodes[to], placed.load.size)
             };
             if hold.is_none_or(|it| it.allows(change.goal))
-                && placed.partition.replicas == change.from
                 && layout.may_move(partition, change.goal)
                 && layout.nodes[to].takes_load
                 && (change.added().is_none() || fits())
             {
-                planner.account(Shift { partition, from, to }, 1.0);
-                planner.plan.push(planned);
+                planner.adopt(partition, planned);
+            } else {
+                self.applied.push(planned);
             }
+        }
+        self.blocked_since = self.blocked_since.or(Some(layout.now)).filter(|_| planner.plan.is_empty());
+        if self.blocked_since.is_some_and(|since| layout.now - since >= BLOCKED_MS) {
+            self.applied.clear();
         }
         planner
     }
 
     /// Keep a suggested plan for a while, so that an operator applies the plan that was shown. Returns its id.
     fn offer(&mut self, plan: &[Planned], layout: &Layout<'_>) -> Option<String> {
+        self.offers.retain(|(_, at, _)| layout.now - at < OFFER_MS.max(layout.settings.window_ms));
         if plan.is_empty() {
-            self.offers.clear();
             return None;
         }
         let mut hasher = DefaultHasher::new();
         plan.iter().for_each(|it| (it.change.key, &it.change.to).hash(&mut hasher));
         let id = format!("{:012x}", hasher.finish() >> 16);
-        self.offers.retain(|(other, at, _)| {
-            *other != id && layout.now - at < OFFER_MS.max(layout.settings.window_ms)
-        });
+        self.offers.retain(|(other, ..)| *other != id);
         self.offers.push_back((id.clone(), layout.now, plan.to_vec()));
         while self.offers.iter().map(|(_, _, plan)| plan.len()).sum::<usize>() > 3 * MOVES_MAX {
             self.offers.pop_front();
@@ -242,8 +279,8 @@ impl Balancer {
 /// The brokers whose load calls for moves.
 #[derive(Debug, Default)]
 struct Imbalances {
-    /// Since when each has been outside the band without interruption.
-    since: BTreeMap<(Measure, NodeId), u64>,
+    /// Since when each has been outside the band without interruption, and when a sample last confirmed that.
+    since: BTreeMap<(Measure, NodeId), (u64, u64)>,
     /// Those that are on their way to the inner band.
     unfinished: BTreeSet<(Measure, NodeId)>,
     /// Those whose disks are on their way from the limit to the target.
@@ -266,6 +303,7 @@ impl Imbalances {
         // An average of few samples is less certain, so a new controller starts with a wider band.
         let doubt = (layout.settings.window_ms as f64 / measured_ms.max(1) as f64).sqrt().clamp(1.0, 2.0);
         let (before, recent_mean) = (std::mem::take(&mut self.since), layout.mean(|it| it.recent_traffic));
+        let latest_mean = layout.mean(|it| it.latest_traffic);
         for measure in [Measure::Traffic, Measure::Disk] {
             let Some(band) = measure.band(layout) else { continue };
             for (at, node) in layout.nodes.iter().enumerate() {
@@ -283,15 +321,21 @@ impl Imbalances {
                     && ((side.is_gt() && node.standing.serves()) || (side.is_lt() && node.takes_load))
                 {
                     let key = (measure, layout.id(at));
-                    self.since.insert(key, before.get(&key).copied().unwrap_or(layout.now));
+                    let (since, confirmed) = before.get(&key).copied().unwrap_or((layout.now, layout.now));
+                    // When all traffic ends, the averages fall but keep their proportions.
+                    let confirms = measure == Measure::Disk
+                        || planted(Mutant::FollowsBursts)
+                        || (latest_mean >= band.mean / 2.0
+                            && Band { mean: latest_mean, ..band.inner() }.side(node.latest_traffic) == side);
+                    self.since.insert(key, (since, if confirms { layout.now } else { confirmed }));
                 }
             }
         }
     }
 
     fn lasting(&self, layout: &Layout<'_>) -> impl Iterator<Item = (Measure, NodeId)> {
-        let has_lasted = |since: u64| {
-            layout.now - since >= layout.settings.short_window_ms() || planted(Mutant::FollowsNoise)
+        let has_lasted = |(since, confirmed): (u64, u64)| {
+            confirmed - since >= layout.settings.short_window_ms() || planted(Mutant::FollowsNoise)
         };
         self.since.iter().filter(move |(_, since)| has_lasted(**since)).map(|(key, _)| *key)
     }

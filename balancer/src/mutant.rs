@@ -11,6 +11,14 @@ model::mutants! {
     NoCooldown,
     /// Plan by the latest sample instead of the averages.
     FollowsNoise,
+    /// Move partitions because of a burst that has ended.
+    FollowsBursts,
+    /// Keep a burst in the average after the window has passed.
+    RemembersBursts,
+    /// Never combine moves.
+    OnlyGreedy,
+    /// Move a partition again for a gain that noise explains.
+    MovesBackByNoise,
     /// Replace a broker as soon as it is down.
     ReplacesEarly,
     /// Replace brokers however many are down.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
 
+use crate::combination::{self, Placement};
 use crate::layout::{Band, Layout, Measure, Node, Standing};
 use crate::{Goal, Move};
 
@@ -57,10 +58,10 @@ pub(crate) struct Planned {
 
 /// Moves a replica with its role, or only the leadership if `to` has a replica.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Shift {
-    pub(crate) partition: usize,
-    pub(crate) from: usize,
-    pub(crate) to: usize,
+struct Shift {
+    partition: usize,
+    from: usize,
+    to: usize,
 }
 
 /// Brokers by level. Non-negative floats sort like their bits.
@@ -216,6 +217,50 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// A clearly better plan, if this one leaves a broker's traffic above the band. Its moves help only together.
+    pub(crate) fn combined(&self) -> Option<Self> {
+        let (layout, band) = (self.layout, Measure::Traffic.band(self.layout)?);
+        let busiest = |nodes: &[Node]| {
+            let serving = nodes.iter().enumerate().filter(|(_, it)| it.standing.serves());
+            serving.map(|(at, it)| (at, it.traffic)).max_by(|a, b| a.1.total_cmp(&b.1))
+        };
+        let (highest, peak) = busiest(&self.nodes).filter(|(_, peak)| *peak > band.top())?;
+        let placements = combination::search(layout, band, highest, peak - band.mean * band.inner().width)?;
+        let ((subject, traffic), mut planner) = (busiest(&layout.nodes)?, Self::new(layout));
+        for Placement { partition, replicas, added, .. } in placements {
+            let placed = &layout.placed[partition];
+            let source =
+                placed.replicas.iter().copied().find(|it| !replicas.contains(it)).or(placed.leader)?;
+            let [source, target, subject] =
+                [source, added.unwrap_or(replicas[0]), subject].map(|it| layout.id(it));
+            let to = replicas.into_iter().map(|it| layout.id(it)).collect();
+            let change = Move {
+                key: placed.partition.key,
+                from: placed.partition.replicas.clone(),
+                to,
+                goal: Goal::Traffic,
+            };
+            let reason = Reason::Uneven(Measure::Traffic, traffic / band.mean);
+            planner.adopt(partition, Planned { change, source, target, subject, reason });
+        }
+        Some(planner)
+    }
+
+    /// Add a move that was planned elsewhere. No goal may be planned afterwards, because the rankings are not updated.
+    pub(crate) fn adopt(&mut self, partition: usize, planned: Planned) {
+        let placed = &self.layout.placed[partition];
+        let replicas =
+            Vec::from_iter(planned.change.to.iter().filter_map(|it| self.layout.cluster.broker_index(*it)));
+        for at in BTreeSet::from_iter(placed.replicas.iter().chain(&replicas)) {
+            let gained = f64::from(replicas.contains(at)) - f64::from(placed.replicas.contains(at));
+            let (node, bytes) = (&mut self.nodes[*at], gained * placed.load.size as f64);
+            node.traffic += placed.traffic_change(&replicas, *at);
+            node.bytes += bytes;
+            node.peak_bytes += bytes.max(0.0);
+        }
+        self.plan.push(planned);
+    }
+
     /// The most useful move from a broker to one of `targets`, or of a leadership.
     fn best(
         &self,
@@ -238,7 +283,8 @@ impl<'a> Planner<'a> {
             self.account(main, 1.0);
             let lowers_all = |other: Shift| {
                 let (less, more) = self.level_changes(other);
-                self.level(node).max(self.level(other.from) - less).max(self.level(other.to) + more) < ceiling
+                self.level(node).max(self.level(other.from) - less).max(self.level(other.to) + more)
+                    < ceiling - self.noise(main)
             };
             let other = self.best(main.to, &self.least_loaded(main.to), band, lowers_all);
             self.account(main, -1.0);
@@ -254,7 +300,7 @@ impl<'a> Planner<'a> {
         let (gap, (less, more)) = (self.level(shift.from) - self.level(shift.to), self.level_changes(shift));
         let replicas = self.layout.nodes[shift.from].partitions.len().max(1) as f64;
         let is_useful = gap > band.mean * band.width
-            && gap - less.max(more) > margin(band)
+            && gap - less.max(more) > margin(band) + self.noise(shift)
             && less > band.mean / replicas / 20.0
             && self.keeps_traffic(shift);
         let cost = match self.measure {
@@ -262,6 +308,13 @@ impl<'a> Planner<'a> {
             _ => 1.0,
         };
         is_useful.then(|| less * (gap - less.midpoint(more)) / cost)
+    }
+
+    fn noise(&self, shift: Shift) -> f64 {
+        match self.measure {
+            Measure::Traffic => self.layout.noise(shift.partition, [shift.from, shift.to]),
+            Measure::Disk => 0.0,
+        }
     }
 
     /// Whether a move for the disks' sake leaves traffic as even as it is.
@@ -373,7 +426,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Apply a move to the loads (`sign` 1), or take it back (-1).
-    pub(crate) fn account(&mut self, shift: Shift, sign: f64) {
+    fn account(&mut self, shift: Shift, sign: f64) {
         let (traffic, bytes) = self.amounts(shift);
         for (node, sign) in [(shift.from, -sign), (shift.to, sign)] {
             self.set_ranked(node, false);

@@ -65,7 +65,8 @@ impl Running {
                 actions.push(Action::Forget(change));
                 continue;
             };
-            let (target, load) = (&cluster.brokers[target], &loads.partitions[&change.key]);
+            let (target, load) = (&cluster.brokers[target], loads.partitions.entry(change.key).or_default());
+            load.note_copying(now);
             let (remaining, progressed_at) =
                 before.get(&change.key).map_or((u64::MAX, now), |it| (it.remaining, it.progressed_at));
             let is_stalled =

@@ -73,7 +73,7 @@ pub struct Status {
     pub state: State,
     /// The state and its reason, in full sentences.
     pub summary: String,
-    /// Problems that the balancer cannot solve, in full sentences.
+    /// What the plan leaves unsolved and why, in full sentences.
     pub notes: Vec<String>,
     /// Names the plan. Present if the plan can be applied.
     pub plan_id: Option<String>,

@@ -68,7 +68,9 @@ impl World {
         let mut traffic = vec![0.0; self.hosts.len()];
         for (partition, log) in self.cluster.partitions.iter().zip(&self.logs) {
             partition.replicas.iter().for_each(|it| traffic[at(it.0)] += log.written);
-            partition.leader.iter().for_each(|it| traffic[at(it.0)] += log.written * (2.0 + log.fan_out));
+            partition.leader.iter().for_each(|it| {
+                traffic[at(it.0)] += log.written * (partition.replicas.len() as f64 - 1.0 + log.fan_out)
+            });
         }
         let running = self.cluster.brokers.iter().filter(|it| it.is_up).count();
         traffic.iter().copied().fold(0.0, f64::max) * running as f64 / traffic.iter().sum::<f64>()
@@ -76,6 +78,14 @@ impl World {
 
     pub(super) fn check_balanced(&self) {
         assert!(self.busiest() <= 1.15, "unbalanced: {:.3}; {}", self.busiest(), self.status.summary);
+    }
+
+    pub(super) fn check_note(&self, expected: &str) {
+        assert!(
+            self.status.notes.iter().any(|it| it.contains(expected)),
+            "no {expected:?} in {:?}",
+            self.status.notes
+        );
     }
 
     pub(super) fn check_p99(&self) {

@@ -40,6 +40,12 @@ scenarios! {
     a_stalled_move_is_cancelled_after_failover,
     an_operator_overrides_a_move,
     alternating_load_is_not_chased,
+    a_bulk_load_is_forgotten,
+    an_operators_placement_holds_for_a_window,
+    an_applied_plan_outlasts_a_restart,
+    obstacles_are_named,
+    few_partitions_need_combined_moves,
+    an_unavoidable_imbalance_is_not_passed_around,
     random_faults,
 }
 
@@ -51,12 +57,16 @@ fn three_thousand_brokers() {
 
 #[test]
 fn planted_bugs_are_caught() {
-    let bugs: [(Mutant, Scenario, &str); 15] = [
+    let bugs: [(Mutant, Scenario, &str); 19] = [
         (Mutant::IgnoresRacks, scenarios::a_gone_broker_is_replaced, "uses fewer racks"),
         (Mutant::IgnoresCordons, scenarios::unavailable_brokers_get_nothing, "loads an unavailable broker"),
         (Mutant::IgnoresDiskLimit, scenarios::unavailable_brokers_get_nothing, "fills a disk"),
         (Mutant::NoCooldown, scenarios::random_faults, "moves again too soon"),
         (Mutant::FollowsNoise, scenarios::a_fourth_broker_joins, "keeps moving"),
+        (Mutant::FollowsBursts, scenarios::a_bulk_load_is_forgotten, "follows a burst"),
+        (Mutant::RemembersBursts, scenarios::a_bulk_load_is_forgotten, "unbalanced"),
+        (Mutant::OnlyGreedy, scenarios::few_partitions_need_combined_moves, "unbalanced"),
+        (Mutant::MovesBackByNoise, scenarios::an_unavoidable_imbalance_is_not_passed_around, "keeps moving"),
         (Mutant::ReplacesEarly, scenarios::a_gone_broker_is_replaced, "replaces too early"),
         (Mutant::ReplacesInOutage, scenarios::an_outage_replaces_nothing, "replacement storm"),
         (Mutant::TrustsStaleReports, scenarios::unavailable_brokers_get_nothing, "loads a silent broker"),

@@ -193,6 +193,96 @@ pub(super) fn alternating_load_is_not_chased(seed: u64) {
     }
 }
 
+pub(super) fn a_bulk_load_is_forgotten(seed: u64) {
+    let mut world = skewed(seed);
+    world.logs[1].written += 2_000.0 * MB;
+    world.run(20_000);
+    world.logs[1].written -= 2_000.0 * MB;
+    world.run(4 * MINUTE);
+    assert_eq!(world.started, 0, "follows a burst");
+    world.run(6 * MINUTE);
+    world.check_balanced();
+}
+
+/// Nine equal partitions with one replica each, which an operator moves to the first of three brokers.
+fn piled_up(seed: u64, size: f64) -> World {
+    let mut world = World::new(seed, 3, 0, 9);
+    world.cluster.partitions.iter_mut().for_each(|it| it.replicas.truncate(1));
+    world.logs.iter_mut().for_each(|log| (log.written, log.fan_out, log.size) = (size, 0.0, size));
+    world.run(MINUTE / 2);
+    (0..9).for_each(|index| world.reassign(index, vec![node(0)], true));
+    world.run(10_000);
+    world.logs.iter_mut().for_each(|log| (log.written, log.size) = (MB, MB));
+    world
+}
+
+pub(super) fn an_operators_placement_holds_for_a_window(seed: u64) {
+    let mut world = piled_up(seed, MB);
+    world.run(4 * MINUTE);
+    assert_eq!(world.replicas_on(0), 6);
+    world.check_note("have moved recently");
+    world.run(3 * MINUTE);
+    world.check_balanced();
+
+    let mut empty = piled_up(seed, 0.0);
+    empty.run(3 * MINUTE);
+    empty.check_balanced();
+}
+
+pub(super) fn an_applied_plan_outlasts_a_restart(seed: u64) {
+    let mut world = skewed(seed);
+    (world.settings.mode, world.settings.elects_preferred) = (Mode::Suggest, true);
+    world.run(2 * MINUTE);
+    let shown = world.status.clone();
+    world.set_up(1, false);
+    world.run(20_000);
+    world.check_note("is suggested in 30 minutes");
+    world.has_applied = world.balancer.apply(&shown.plan_id.unwrap());
+    world.run(20_000);
+    world.set_up(1, true);
+    world.run(4 * MINUTE);
+    assert_eq!(world.started, shown.planned_moves);
+}
+
+pub(super) fn obstacles_are_named(seed: u64) {
+    let check = |racks, expected, prepare: fn(&mut World)| {
+        let mut world = World::new(seed, 3, racks, 12);
+        world.settings.mode = Mode::Suggest;
+        world.add_brokers(1);
+        world.logs.iter_mut().for_each(|log| log.written = MB);
+        prepare(&mut world);
+        world.run(2 * MINUTE);
+        world.check_note(expected);
+    };
+    check(0, "A single partition", |it| it.logs[0].written = 100.0 * MB);
+    check(0, "excluded.topics", |it| it.settings.excluded_topics = ["events".to_owned()].into());
+    check(0, "Broker 3 has no replicas", |it| it.logs.iter_mut().for_each(|log| log.written = 0.0));
+    check(3, "must stay in its rack", |it| {
+        it.logs.iter_mut().for_each(|log| (log.written, log.size) = (0.0, 1e3 * MB))
+    });
+}
+
+/// Broker 1 leads everything. The new broker can only take replicas from broker 0, so one move must also give it the leadership.
+pub(super) fn few_partitions_need_combined_moves(seed: u64) {
+    let mut world = World::new(seed, 3, 3, 4);
+    world.settings.pace_ms = 0;
+    world.logs.iter_mut().for_each(|log| (log.written, log.fan_out, log.size) = (MB, 8.0, MB));
+    (0..4).for_each(|index| world.reassign(index, [1, 2, 0].map(node).into(), true));
+    world.add_brokers(1);
+    world.run(2 * MINUTE);
+    world.check_balanced();
+}
+
+/// Five equal partitions on four brokers: one broker always has two.
+pub(super) fn an_unavoidable_imbalance_is_not_passed_around(seed: u64) {
+    let mut world = World::new(seed, 4, 0, 5);
+    world.cluster.partitions.iter_mut().for_each(|it| it.replicas.truncate(1));
+    world.logs.iter_mut().for_each(|log| (log.written, log.fan_out, log.size) = (MB, 1.0, MB));
+    world.settings.cooldown_ms = 0;
+    world.run(20 * MINUTE);
+    assert!(world.started <= 5, "keeps moving: {}", world.started);
+}
+
 pub(super) fn random_faults(seed: u64) {
     with_faults(seed, 18);
 }

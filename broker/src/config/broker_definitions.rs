@@ -157,7 +157,7 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(HostPortOrEmpty),
     Definition::broker("millrace.admin.security.protocol", String, "PLAINTEXT", "Whether the admin HTTP server uses TLS and requires a login. It reads the ssl.* and sasl.* settings as a listener named ADMIN_HTTP does. The health routes need no credentials.")
         .rule(OneOfIgnoringCase(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
-    Definition::broker("millrace.balancer.cooldown.ms", Long, "1800000", "How long the balancer leaves a partition in place after its replicas have changed. The time doubles for a partition that keeps moving.").rule(Between(0, 31_536_000_000)).cluster_wide(),
+    Definition::broker("millrace.balancer.cooldown.ms", Long, "1800000", "How long the balancer leaves a partition in place after moving it. The time doubles for a partition that keeps moving.").rule(Between(0, 31_536_000_000)).cluster_wide(),
     Definition::broker("millrace.balancer.disk.max.percent", Int, "85", "The balancer moves replicas off a broker whose replicas take more than this share of the space available to them, and fills no broker beyond 5 points less.").rule(Between(10, 100)).cluster_wide(),
     Definition::broker("millrace.balancer.excluded.topics", List, "", "Topics that the balancer moves only to replace a broker that is gone.").cluster_wide(),
     Definition::broker("millrace.balancer.min.disk.bytes", Long, "1073741824", "The balancer does not even out disk use while the brokers hold less than this on average.").rule(AtLeast(0)).cluster_wide(),
