@@ -128,7 +128,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     }
     replicas::check(stage, &brokers).await?;
     for broker in &brokers {
-        leftovers::check(stage, broker, plan).await?;
+        leftovers::check(stage, broker, plan.workload).await?;
     }
     Ok(())
 }

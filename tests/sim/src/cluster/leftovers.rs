@@ -11,19 +11,18 @@ use runtime::Clock;
 
 use super::nodes::{DESCRIPTORS, Node};
 use super::oracle::Broken;
-use super::plan::{Item, Plan, Workload};
-use super::queues::bridges::Sink;
+use super::plan::Workload;
 use super::stage::Stage;
 
 /// Look at a broker that nobody uses any more, then stop it.
-pub(super) async fn check(stage: &Stage, node: &Rc<Node>, plan: &Plan) -> Result<(), Broken> {
+pub(super) async fn check(stage: &Stage, node: &Rc<Node>, workload: Workload) -> Result<(), Broken> {
     let broken = |what: String| Broken { invariant: "leftovers", what: format!("{}: {what}", node.name) };
     let clock = stage.world.clock();
     // Waits of requests whose client is gone may last for as long as those asked for.
-    let quiet = match plan.workload {
+    let quiet = match workload {
         Workload::Kafka => QUIET,
-        _ if plan.items.values().any(|it| matches!(it, Item::Sink(Sink::ShareGroup))) => SHARE_QUIET,
-        _ => AMQP_QUIET,
+        Workload::Queues => AMQP_QUIET,
+        Workload::Bridges => BRIDGES_QUIET,
     };
     clock.sleep_until(clock.now() + quiet).await;
     let Some(shard) = node.running() else { return Err(broken(node.trouble().unwrap_or_default())) };
@@ -66,8 +65,9 @@ pub(super) async fn check(stage: &Stage, node: &Rc<Node>, plan: &Plan) -> Result
 
 /// As long as any request of a plan may wait, and more.
 const QUIET: Duration = Duration::from_secs(12);
-/// A share request waits up to 5 s for a store whose link has failed, also after its client has gone.
-const SHARE_QUIET: Duration = Duration::from_secs(5);
+/// Share requests and MQTT disconnects wait for their store, also after the client has gone. A gateway takes some seconds to notice
+/// that a link has failed silently.
+const BRIDGES_QUIET: Duration = Duration::from_secs(5);
 /// No AMQP request waits after its client has gone.
 const AMQP_QUIET: Duration = Duration::from_millis(500);
 /// A stop waits up to 12 s for other brokers to take over, answers what was taken for 2 s, then closes the logs, then waits a second for
