@@ -1,74 +1,99 @@
 """Measures what an open console adds to a client's end-to-end latency. Writes console.md.
 
-A client produces and consumes 1,000 records of 1,000 bytes a second, beside 1,000 idle partitions. Each screen's requests are sent at the
-page's own intervals, without a browser, which would take the client's core. The console's threads share the broker's only core.
-Each run is compared with the mean of the calm runs before and after it. The row "none" shows the noise.
+A client produces and consumes 1,000 records of 1,000 bytes a second, beside 1,000 idle partitions. In each second one screen refreshes, or none.
+A row compares the median p99 of a screen's seconds with that of the calm ones, and the row "control" shows the noise. The live tail really
+refreshes each second, and the other screens every five. No browser runs, since it would take the client's core. The console's threads share
+the broker's only core.
 """
 import concurrent.futures
 import contextlib
 import http.client
 import json
 import os
-import threading
+import random
+import statistics
+import tempfile
+import time
 
-from interference import latency_ms
 from paired import Build, benchmark, parse_timed, parser_for
 
 TAIL = "topics/latency/browse"
-# The seconds between polls, and their routes.
-SCREENS: dict[str, tuple[float, list[str]]] = {
-    "none": (5, []),
-    "overview": (5, ["overview", "overview/top", "overview/history"]),
-    "topics": (5, ["topics"]),
-    "partition map": (5, ["cluster/map"]),
-    "live tail": (1, [TAIL]),
+SCREENS: dict[str, list[str]] = {
+    "calm": [],
+    "control": [],
+    "overview": ["overview", "overview/top", "overview/history"],
+    "topics": ["topics"],
+    "partition map": ["cluster/map"],
+    "live tail": [TAIL],
 }
 
 
-def poll(build: Build, screen: str, done: threading.Event) -> None:
-    os.sched_setaffinity(0, {int(build.tools.client_core)})
-    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-    (interval, routes), cursor = SCREENS[screen], None
-    while not done.is_set():
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", build.port + 2, timeout=10)) as connection:
-            for route in routes:
-                body = json.dumps({"cursor": cursor, "limit": 200}) if route == TAIL else None
+class Page:
+    def __init__(self, port: int) -> None:
+        self.port = port
+        self.cursor: str | None = None
+
+    def refresh(self, screen: str) -> None:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=10)) as connection:
+            for route in SCREENS[screen]:
+                body = json.dumps({"cursor": self.cursor, "limit": 200}) if route == TAIL else None
                 connection.request("POST" if body else "GET", f"/api/console/{route}", body,
                                    {"X-Millrace-Console": "1", "Content-Type": "application/json"})
                 response = connection.getresponse()
                 text = response.read()
                 if response.status != http.HTTPStatus.OK:
                     raise SystemExit(f"{route}: {text!r}")
-                cursor = json.loads(text)["tail"] if body else None
-        done.wait(interval)
+                if body:
+                    self.cursor = json.loads(text)["tail"]
 
 
-def p99_beside(build: Build, screen: str, seconds: float) -> float:
-    with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        done = threading.Event()
-        polling = pool.submit(poll, build, screen, done)
-        try:
-            return latency_ms(build, seconds)["p99"]
-        finally:
-            done.set()
-            polling.result()
+def measure(build: Build, rounds: int) -> dict[str, float]:
+    """The median p99 of each screen's seconds, in ms."""
+    # The order is random, so that no periodic work of the broker always meets the same screen.
+    order = [screen for _ in range(rounds) for screen in random.sample(list(SCREENS), len(SCREENS))]
+    page = Page(build.port + 2)
+    found: dict[str, list[float]] = {screen: [] for screen in SCREENS}
+    with tempfile.NamedTemporaryFile("r", dir="/dev/shm") as timeline:
+        client = build.tools.loadgen_beside("e2e", build, ["--topic", "latency", "--record-size", 1000, "--rate", 1000, "--warmup", 3,
+                                                           "--duration", len(order) + 2, "--period", 1, "--timeline", timeline.name])
+
+        def next_p99() -> float:
+            line = ""
+            while not (line := line + timeline.readline()).endswith("\n"):
+                if client.poll() is not None:
+                    raise SystemExit("loadgen has ended early")
+                time.sleep(0.1)
+            return float(json.loads(line)["end_to_end_latency_us"]["p99"]) / 1000
+
+        def browse() -> None:
+            os.sched_setaffinity(0, {int(build.tools.client_core)})
+            os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+            next_p99()
+            for screen in order:
+                page.refresh(screen)
+                found[screen].append(next_p99())
+
+        # A thread of its own keeps the idle priority from later processes.
+        with client, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            pool.submit(browse).result()
+    if client.returncode:
+        raise SystemExit("loadgen has failed")
+    return {screen: statistics.median(values) for screen, values in found.items()}
 
 
 def main() -> None:
-    options = parse_timed(parser_for("bench-console", __doc__), 5)
+    options = parse_timed(parser_for("bench-console", __doc__), 60)
     with benchmark(options, "console.md") as (builds, table):
         for build in builds:
             build.flags = ["--management-listen", f"127.0.0.1:{build.port + 2}"]
             with build.fresh():
                 build.create("idle", 1000)
                 build.create("latency", 1)
-                latency_ms(build, options.seconds)
-                before = p99_beside(build, "none", options.seconds)
-                for screen in list(SCREENS) * options.repeats:
-                    beside, after = (p99_beside(build, it, options.seconds) for it in (screen, "none"))
-                    table.add("calm p99, ms", build.name, after)
-                    table.add(f"{screen}: p99 relative to calm", build.name, 2 * beside / (before + after))
-                    before = after
+                for _ in range(options.repeats):
+                    found = measure(build, max(1, int(options.seconds) // len(SCREENS)))
+                    table.add("calm p99, ms", build.name, calm := found.pop("calm"))
+                    for screen, p99 in found.items():
+                        table.add(f"{screen}: p99 relative to calm", build.name, p99 / calm)
 
 
 if __name__ == "__main__":
