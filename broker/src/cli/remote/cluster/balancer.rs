@@ -13,8 +13,11 @@ use crate::cli::remote::{Remote, print_json};
 use crate::logging::{self, Escaped};
 
 const POLL: Duration = Duration::from_millis(500);
+const RETRIES: usize = 20;
 /// The moves that `millrace cluster` lists.
 const PREVIEWED: usize = 5;
+/// `millrace cluster` mentions an imbalance of this size even before there is a plan.
+const NOTABLE_PERCENT: f64 = 10.0;
 
 /// The arguments of `balancer`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -62,7 +65,9 @@ pub(super) fn run(remote: &Remote, client: &mut Client, args: &BalancerArgs) -> 
             client.set_balancer_mode(mode)?;
             (json!({"mode": mode}), format!("The balancer's mode is {}.\n", mode.name()))
         }
-        Some(BalancerCommand::Apply { plan, no_wait }) => shown(&apply(client, plan.as_ref(), !no_wait)?),
+        Some(BalancerCommand::Apply { plan, no_wait }) => {
+            shown(&apply(remote, client, plan.as_ref(), !no_wait)?)
+        }
         None => shown(&status(client)?),
     };
     if remote.json {
@@ -75,7 +80,12 @@ pub(super) fn run(remote: &Remote, client: &mut Client, args: &BalancerArgs) -> 
 /// The lines that `millrace cluster` adds when the balancer has something to report.
 pub(super) fn advice(client: &mut Client) -> Vec<String> {
     let Ok(Some(status)) = client.balancer_status() else { return Vec::new() };
-    if !matches!(status.state, State::Planned | State::Moving | State::Waiting) {
+    let is_notable = match status.state {
+        State::Planned | State::Moving | State::Waiting => true,
+        State::Measuring => status.imbalance_percent > NOTABLE_PERCENT,
+        State::Off | State::Balanced => false,
+    };
+    if !is_notable && status.notes.is_empty() {
         return Vec::new();
     }
     let mut lines = vec![format!("balancer ({}): {}", status.mode.name(), status.summary)];
@@ -94,7 +104,23 @@ fn status(client: &mut Client) -> anyhow::Result<Status> {
     client.balancer_status()?.context("this cluster has no balancer: it needs a newer Millrace on all nodes")
 }
 
-fn apply(client: &mut Client, plan: Option<&String>, waits: bool) -> anyhow::Result<Status> {
+/// The status, from another broker if this one has stopped or the controller is changing.
+fn status_with_retries(remote: &Remote, client: &mut Client) -> anyhow::Result<Status> {
+    let mut result = status(client);
+    for _ in 0..RETRIES {
+        if result.is_ok() {
+            break;
+        }
+        std::thread::sleep(POLL);
+        result = remote.connect().map_err(anyhow::Error::from).and_then(|connected| {
+            *client = connected;
+            status(client)
+        });
+    }
+    result.context("the plan has started, but its progress cannot be read")
+}
+
+fn apply(remote: &Remote, client: &mut Client, plan: Option<&String>, waits: bool) -> anyhow::Result<Status> {
     let before = status(client)?;
     match plan.or(before.plan_id.as_ref()) {
         Some(id) => client.apply_balancer_plan(id)?,
@@ -103,8 +129,15 @@ fn apply(client: &mut Client, plan: Option<&String>, waits: bool) -> anyhow::Res
     }
     let mut last_summary = String::new();
     loop {
-        let status = status(client)?;
+        let status = status_with_retries(remote, client)?;
         if !waits || status.state != State::Moving {
+            let completed = status.completed_moves.saturating_sub(before.completed_moves);
+            let is_current = plan.is_none() || plan == before.plan_id.as_ref();
+            if waits && is_current && completed < before.planned_moves as u64 {
+                note!(
+                    "the plan may be incomplete: moves were skipped or cancelled, or the active controller has changed"
+                );
+            }
             return Ok(status);
         }
         if status.summary != last_summary {
@@ -126,7 +159,9 @@ fn shown(status: &Status) -> (Value, String) {
         } else {
             String::new()
         };
-        text += &format!("The busiest broker is {} % above the mean{after}.\n", status.imbalance_percent);
+        if status.brokers.iter().any(|it| it.traffic_bytes_per_s > 0) {
+            text += &format!("The busiest broker is {} % above the mean{after}.\n", status.imbalance_percent);
+        }
         let columns =
             &["broker", "rack", "state", "traffic", "planned", "disk", "planned", "capacity", "throttle"];
         text += &format!("\n{}", Table::list(columns, status.brokers.iter().map(broker_row)));
