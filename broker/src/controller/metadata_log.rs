@@ -56,6 +56,15 @@ pub struct LogProgress {
     pub learners: Vec<(QuorumMember, Option<Offset>)>,
 }
 
+impl<E: Effects> super::Controller<E> {
+    /// The log's progress, without a leader that has gone silent. A node that does not vote never times out its leader.
+    pub(crate) fn current_log_progress(&self) -> LogProgress {
+        let mut progress = self.log_progress();
+        progress.leader.take_if(|_| !self.log.quorum.hears_leader());
+        progress
+    }
+}
+
 /// The metadata log, with its snapshots. Lives on shard 0.
 pub(super) struct MetadataLog<E: Effects> {
     log: Rc<Log<E>>,
@@ -371,7 +380,8 @@ impl<E: Effects> MetadataLog<E> {
     pub(super) fn progress(&self) -> LogProgress {
         let with_ends = |members: Vec<QuorumMember>| {
             let ends = members.into_iter().map(|member| {
-                let end = self.quorum.log_end_of(&member);
+                // Without changes, a member that is down would never fall behind.
+                let end = self.quorum.log_end_of(&member).filter(|_| !self.quorum.is_silent(&member));
                 (member, end)
             });
             ends.collect()

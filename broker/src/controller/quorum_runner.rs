@@ -412,6 +412,17 @@ impl<E: Effects> QuorumRunner<E> {
         self.outboxes.note_alive(node);
     }
 
+    /// Whether this node leads, or has recently heard from the leader.
+    pub(super) fn hears_leader(&self) -> bool {
+        self.standing().role == Role::Leader
+            || self.effects.clock().now() < self.led_at.get() + contact::SILENCE_MAX
+    }
+
+    /// Whether a member has stopped replying to this node as the leader.
+    pub(super) fn is_silent(&self, member: &QuorumMember) -> bool {
+        VoterId::of(member.directory).is_some_and(|id| self.replies.borrow().is_silent(id))
+    }
+
     /// Where a member's log ends, if this node leads and the member lacks nothing that is committed.
     pub(super) fn log_end_of(&self, member: &QuorumMember) -> Option<Offset> {
         let matched = self.quorum.borrow().matched(VoterId::of(member.directory)?)?;

@@ -175,7 +175,7 @@ impl Seen {
                 node: member.replica_id,
                 role: if member.replica_id == *leader_id { "leader" } else { role },
                 log_end,
-                lag: log_end.map(|log_end| end - log_end),
+                lag: log_end.filter(|_| end >= 0).map(|log_end| (end - log_end).max(0)),
                 directory: member.replica_directory_id.to_string(),
             }
         })

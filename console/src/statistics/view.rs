@@ -156,7 +156,7 @@ impl View {
 /// The quorum according to its newest leader, or else to the best informed node.
 fn quorum(statuses: &Statuses) -> ResponsePartitionData {
     let views = statuses.iter().filter_map(|(node, status)| Some((*node, &status.as_ref().ok()?.quorum)));
-    let best = views.max_by_key(|(node, it)| (it.leader == Some(*node), it.epoch, it.leader.is_none()));
+    let best = views.max_by_key(|(node, it)| (it.leader == Some(*node), it.epoch, it.leader.is_some()));
     let Quorum { leader, epoch, voters, observers } = best.map(|(_, it)| it.clone()).unwrap_or_default();
     let member = |(replica_id, end): (i32, Option<i64>)| ReplicaState {
         replica_id,

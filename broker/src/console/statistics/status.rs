@@ -31,7 +31,8 @@ pub(super) async fn gather<E: Effects>(shard: &Rc<ShardServices<E>>) -> Finish {
         ..NodeStatus::default()
     };
     if let Some(controller) = &shard.controller {
-        status.quorum = quorum(&controller.log_progress(), shard.identity.node_id, controller.is_alone());
+        status.quorum =
+            quorum(&controller.current_log_progress(), shard.identity.node_id, controller.is_alone());
         status.conditions.insert("disk_stalled".to_owned(), controller.is_disk_stalled().into());
     }
     Box::new(move || encode(&parts.into_iter().fold(status, add_shard)))

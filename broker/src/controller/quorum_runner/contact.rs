@@ -15,6 +15,9 @@ const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The least time that a new controller gives its predecessor before it fences it ([`replication::Sessions::note_former`]).
 const FORMER_SESSION_MIN: Duration = Duration::from_secs(1);
 
+/// A member that has been silent for this long is no longer reported as caught up, or as the leader.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
+
 /// The replies that this node has received as the leader.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
@@ -39,6 +42,11 @@ impl Replies {
     /// paused does not count as recent.
     pub(super) fn note(&mut self, from: VoterId) {
         self.replied_at.insert(from, self.ticks[0]);
+    }
+
+    /// Whether a member has stopped replying.
+    pub(super) fn is_silent(&self, member: VoterId) -> bool {
+        self.replied_at.get(&member).is_some_and(|at| self.ticks[0].since(*at) > SILENCE_MAX)
     }
 
     /// The contact with the voters other than this node, which always follows itself.

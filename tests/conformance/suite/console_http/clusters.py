@@ -1,11 +1,15 @@
-"""A second broker that cannot serve the console's requests."""
+"""Other nodes that cannot serve the console's requests."""
 import contextlib
+import os
+import pathlib
 import signal
+import tempfile
 
-from ..broker import Broker
+from ..broker import Broker, free_address
 from ..cluster import until
-from ..console.sites import SETTINGS, Single
+from ..console.sites import SETTINGS, Single, is_listening
 from ..report import check, check_equal
+from ..secured import Configured, write_properties
 from .visitor import Visitor, started
 
 
@@ -27,6 +31,7 @@ def pair(settings=None, executable=None):
         other.arguments += ["--join", site.bootstrap]
         cleanup.callback(other.close)
         other.start()
+        until("both brokers serve", lambda: site.cli("cluster", "brokers").count("serves") == 2, 30)
         site.cli("topic", "create", "t", "--partitions", 2, "--replication-factor", 1)
         yield Visitor(site.nodes[0].url), other
 
@@ -48,6 +53,7 @@ def a_frozen_broker_hangs_no_page():
     with pair() as (visitor, other):
         check_equal([reply.status for reply in produce(visitor)], [200, 200], "the statuses")
         other.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, other.pid, os.WSTOPPED)
         check_refusal(visitor, "broker 2")
         other.process.send_signal(signal.SIGCONT)
         until("the recovery", lambda: produce(visitor)[1].status == 200, 60)
@@ -66,9 +72,52 @@ def an_older_broker_is_not_asked(executable):
         check_refusal(visitor, "older version")
 
 
+def with_dedicated_controllers(cleanup):
+    """Returns a visitor of broker 4, and controllers 1 to 3."""
+    home = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+    addresses, console, nodes = {number: free_address() for number in (1, 2, 3, 4)}, free_address(), {}
+    voters = ",".join(f"{number}@{addresses[number]}" for number in (1, 2, 3))
+    for number, address in addresses.items():
+        role, listener, flags = ("broker", "PLAINTEXT", ["--management-listen", console]) if number == 4 else ("controller", "CONTROLLER", [])
+        file = home / f"{number}.properties"
+        write_properties(file, {**SETTINGS, "node.id": number, "process.roles": role, "listeners": f"{listener}://{address}",
+                                "controller.quorum.voters": voters, "controller.listener.names": "CONTROLLER"})
+        nodes[number] = cleanup.enter_context(contextlib.closing(Configured(home / f"data{number}", file, address, "--cores", "0", *flags)))
+        nodes[number].spawn()
+    nodes.pop(4).until_ready()
+    until("the console's listener", lambda: is_listening(console), 30)
+    return Visitor(f"http://{console}"), nodes
+
+
+def dedicated_controllers_are_reported_as_they_are():
+    def problems():
+        return [it["kind"] for it in visitor.get("overview").json["problems"] if it["severity"] != "notice"]
+
+    def voters():
+        return {it["node"]: it["lag"] for it in visitor.get("cluster/quorum").json["members"] if it["role"] != "observer"}
+
+    with contextlib.ExitStack() as cleanup:
+        visitor, controllers = with_dedicated_controllers(cleanup)
+        until("a healthy quorum", lambda: voters() == {1: 0, 2: 0, 3: 0} and not problems(), 60)
+        check_equal([it["id"] for it in visitor.get("cluster/brokers").json["items"]], [4], "the brokers")
+        leader = visitor.get("cluster/quorum").json["leader"]
+        follower = leader % 3 + 1
+        for number in (follower, leader):
+            controllers[number].kill()
+            until(f"the loss of controller {number}", lambda number=number: problems() == ["voter_down"] and voters()[number] is None, 30)
+            controllers[number].spawn()
+            until("its return", lambda: voters() == {1: 0, 2: 0, 3: 0} and not problems(), 60)
+        for controller in controllers.values():
+            controller.kill()
+        until("the loss of the quorum", lambda: "no_controller" in problems(), 30)
+        quorum = visitor.get("cluster/quorum").json
+        check_equal({quorum["leader"], *(it["lag"] for it in quorum["members"])}, {None}, "the leader and the lags")
+
+
 def cases(_cleanup, options):
     if options.full:
         yield (a_frozen_broker_hangs_no_page,)
         yield (a_broker_without_acls_refuses_the_users_of_one_with_acls,)
+        yield (dedicated_controllers_are_reported_as_they_are,)
     if options.older:
         yield an_older_broker_is_not_asked, options.older
