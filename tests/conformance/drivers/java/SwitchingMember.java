@@ -15,7 +15,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /** The Java client's counterpart of switching_member.py, with the same arguments and output. */
-public class SwitchingMember implements ConsumerRebalanceListener {
+public record SwitchingMember(Runnable commit) implements ConsumerRebalanceListener {
     static volatile boolean stop;
 
     public static void main(String[] arguments) {
@@ -32,7 +32,7 @@ public class SwitchingMember implements ConsumerRebalanceListener {
             if (producer != null) {
                 producer.initTransactions();
             }
-            consumer.subscribe(List.of(arguments[0]), new SwitchingMember());
+            consumer.subscribe(List.of(arguments[0]), new SwitchingMember(producer == null ? consumer::commitSync : () -> { }));
             while (!stop) {
                 var records = consumer.poll(Duration.ofMillis(50));
                 records.forEach(record -> report("taken", List.of(record.value())));
@@ -73,6 +73,8 @@ public class SwitchingMember implements ConsumerRebalanceListener {
 
     @Override
     public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
+        // A cooperative member auto-commits before it rejoins, but keeps reading until this call.
+        commit.run();
         reportPartitions("revoked", partitions);
     }
 

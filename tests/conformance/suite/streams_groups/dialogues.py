@@ -95,6 +95,21 @@ def standbys(group):
     yield "promoted", first.tasks
 
 
+def role_changes(group):
+    group.configure("num.standby.replicas", 1)
+    first, second = Member(group, "first"), Member(group, "second")
+    first.join()
+    both_active = dict(first.tasks)
+    yield "second joins", second.join()
+    yield "first must demote a task", first.send()
+    yield "the task is still active", [first.send(**both_active)["MemberEpoch"], second.confirm()]
+    yield "first has demoted it", first.confirm()
+    yield "second gets it", second.confirm()
+    second.leave()
+    yield "first promotes it", first.send()
+    yield "first has promoted it", first.confirm()
+
+
 def statuses(group):
     joined = {"SourceTopics": ["two", "three"], "CopartitionGroups": [{"SourceTopics": [0, 1]}]}
     for name, subtopology in [("missing source", {**STATEFUL, "SourceTopics": ["absent"]}), ("not copartitioned", joined),
@@ -199,7 +214,7 @@ def bad_requests(group):
     yield "full group", [Member(group, name).join()["ErrorCode"] for name in "abcm"]
 
 
-DIALOGUES = [rebalance, commits, standbys, statuses, internal_topics, static_members, other_protocols, descriptions, bad_requests]
+DIALOGUES = [rebalance, commits, standbys, role_changes, statuses, internal_topics, static_members, other_protocols, descriptions, bad_requests]
 
 
 def play(dialogue, connection):
