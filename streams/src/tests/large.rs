@@ -1,4 +1,4 @@
-//! Groups at the task limit. The test prints the CPU time of the longest step of each kind, which docs/reference/benchmarks.md quotes.
+//! Groups at the task limit. The test prints the CPU time of the longest step of each kind, which ADR 0024 quotes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
