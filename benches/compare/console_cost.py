@@ -18,6 +18,8 @@ import time
 from paired import Build, benchmark, parse_timed, parser_for
 
 TAIL = "topics/latency/browse"
+# What the page asks for under lasting traffic.
+TAIL_ROWS = 50
 SCREENS: dict[str, list[str]] = {
     "calm": [],
     "control": [],
@@ -36,7 +38,7 @@ class Page:
     def refresh(self, screen: str) -> None:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=10)) as connection:
             for route in SCREENS[screen]:
-                body = json.dumps({"cursor": self.cursor, "limit": 200}) if route == TAIL else None
+                body = json.dumps({"cursor": self.cursor, "limit": TAIL_ROWS}) if route == TAIL else None
                 connection.request("POST" if body else "GET", f"/api/console/{route}", body,
                                    {"X-Millrace-Console": "1", "Content-Type": "application/json"})
                 response = connection.getresponse()

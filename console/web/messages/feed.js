@@ -77,12 +77,16 @@ export class Feed {
   /** Prepends new rows until it is stopped, and retries while the broker is unavailable. */
   follow() {
     void this.#run(async (signal) => {
+      // A burst is shown in full. Lasting traffic gets one page a second, because more would raise the latency of clients.
+      let allowance = LIVE_ROWS_MAX;
       for (;;) {
+        allowance = Math.min(allowance + PAGE_SIZE, LIVE_ROWS_MAX);
         const { last, rows, skipped } = this.state.value;
         const isPaused = last !== null && isReading();
         this.#update({ isPaused });
         try {
-          const page = isPaused ? null : await this.#load({ cursor: last?.tail, limit: last ? LIVE_ROWS_MAX : PAGE_SIZE }, signal);
+          const page = isPaused ? null : await this.#load({ cursor: last?.tail, limit: last ? allowance : PAGE_SIZE }, signal);
+          allowance -= page?.items.length ?? 0;
           if (page) this.#update({ rows: [...page.items, ...rows].slice(0, LIVE_ROWS_MAX), skipped: last ? skipped + Number(page.remaining) : 0 });
         } catch (error) {
           if (!(error instanceof ApiError) || (error.status > 0 && error.status < 429)) throw error;
