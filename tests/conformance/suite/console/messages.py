@@ -324,3 +324,18 @@ def scheduled_messages_are_listed_and_cancelled(ui):
     ui.site.shell(ui.act("Cancel all"))
     ui.see("No messages are waiting")
     check_equal(consumed(ui.site, "m.reminders"), [], "delivered records")
+
+
+@case(full=True)
+def a_live_tail_slows_down_after_a_burst(ui):
+    create(ui.site, "m.busy", 1)
+    with ui.page.expect_response("**/browse"):
+        ui.open("/topics/m.busy?live=1")
+
+    def asks_for(limit):
+        return ui.page.expect_request(lambda it: it.url.endswith("/browse") and it.post_data_json["limit"] == limit)
+
+    with asks_for(50):
+        ui.site.shell("seq 1000 | millrace topic produce m.busy")
+    with asks_for(200):
+        expect(ui.page.locator("tbody tr")).to_have_count(200)
