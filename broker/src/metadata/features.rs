@@ -100,6 +100,11 @@ impl MetadataImage {
         self.has_level(level) || self.brokers().all(|broker| supports(broker, level))
     }
 
+    /// Whether a registered broker runs 0.1.0.
+    pub(crate) fn has_broker_of_first_release(&self) -> bool {
+        !self.supports_level(QUEUES_LEVEL)
+    }
+
     /// Whether a broker is registered and supports this level of [`MILLRACE_VERSION`].
     pub(crate) fn broker_supports_level(&self, node: NodeId, level: i16) -> bool {
         self.broker(node).is_some_and(|broker| supports(broker, level))

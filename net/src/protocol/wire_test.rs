@@ -363,7 +363,7 @@ fn a_tagged_struct_is_absent_null_or_present() {
 
     let session_timeout = |tags: &[u8]| {
         let value = [b"\0\0\0\0\x02c\x02h\x01\0\0\0\xea\x60\0", tags].concat();
-        let member = <Member as super::RecordValue>::decode(&value).unwrap();
+        let member = <Member as RecordValue>::decode(&value).unwrap();
         member.classic_member_metadata.map(|it| it.session_timeout_ms)
     };
     assert_eq!(session_timeout(&[0]), None);

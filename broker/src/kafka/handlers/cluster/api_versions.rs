@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use net::protocol::ErrorCode;
 use net::protocol::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
+use net::protocol::{ApiKey, ErrorCode};
 use runtime::Effects;
 
 use crate::kafka::request::RequestContext;
@@ -45,8 +45,10 @@ pub async fn handle<E: Effects>(
             return refused(ErrorCode::RebootstrapRequired);
         }
     }
+    let lists_sasl = lists_sasl(shard, &context.session.listener);
     let api_keys = crate::kafka::handlers::offered()
         .into_iter()
+        .filter(|(key, _)| lists_sasl || !matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate))
         .map(|(key, versions)| ApiVersion {
             api_key: key.code(),
             min_version: *versions.start(),
@@ -80,6 +82,13 @@ pub async fn handle<E: Effects>(
         }
     }
     response
+}
+
+/// Brokers of 0.1.0 lack the SASL APIs. While there is one, listeners without SASL omit them too: librdkafka's share consumer can fail
+/// fatally when its coordinator moves to a broker that lists fewer of them.
+fn lists_sasl<E: Effects>(shard: &ShardServices<E>, listener: &str) -> bool {
+    !shard.image().has_broker_of_first_release()
+        || shard.current.guard.security.listeners.get(listener).is_some_and(|it| it.server.sasl.is_some())
 }
 
 /// Kafka's pattern for names and versions of client software: `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.
