@@ -25,7 +25,7 @@ impl ClusterView {
     /// is new.
     pub(super) async fn look<E: Effects>(&mut self, shard: &ShardServices<E>) -> Option<ClusterStats> {
         let controller = shard.controller.as_ref()?;
-        let (progress, image) = (controller.log_progress(), shard.image());
+        let (progress, image) = (controller.current_log_progress(), shard.image());
         let is_controller = controller.leads();
         let here = shard.identity.node_id;
         let is_broker = shard.config().quorum().role != NodeRole::Controller;

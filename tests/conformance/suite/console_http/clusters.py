@@ -73,7 +73,7 @@ def an_older_broker_is_not_asked(executable):
 
 
 def with_dedicated_controllers(cleanup):
-    """Returns a visitor of broker 4, and controllers 1 to 3."""
+    """Returns a visitor of broker 4, that broker, and controllers 1 to 3."""
     home = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
     addresses, console, nodes = {number: free_address() for number in (1, 2, 3, 4)}, free_address(), {}
     voters = ",".join(f"{number}@{addresses[number]}" for number in (1, 2, 3))
@@ -84,9 +84,10 @@ def with_dedicated_controllers(cleanup):
                                 "controller.quorum.voters": voters, "controller.listener.names": "CONTROLLER"})
         nodes[number] = cleanup.enter_context(contextlib.closing(Configured(home / f"data{number}", file, address, "--cores", "0", *flags)))
         nodes[number].spawn()
-    nodes.pop(4).until_ready()
+    broker = nodes.pop(4)
+    broker.until_ready()
     until("the console's listener", lambda: is_listening(console), 30)
-    return Visitor(f"http://{console}"), nodes
+    return Visitor(f"http://{console}"), broker, nodes
 
 
 def dedicated_controllers_are_reported_as_they_are():
@@ -97,7 +98,7 @@ def dedicated_controllers_are_reported_as_they_are():
         return {it["node"]: it["lag"] for it in visitor.get("cluster/quorum").json["members"] if it["role"] != "observer"}
 
     with contextlib.ExitStack() as cleanup:
-        visitor, controllers = with_dedicated_controllers(cleanup)
+        visitor, broker, controllers = with_dedicated_controllers(cleanup)
         until("a healthy quorum", lambda: voters() == {1: 0, 2: 0, 3: 0} and not problems(), 60)
         check_equal([it["id"] for it in visitor.get("cluster/brokers").json["items"]], [4], "the brokers")
         leader = visitor.get("cluster/quorum").json["leader"]
@@ -107,11 +108,14 @@ def dedicated_controllers_are_reported_as_they_are():
             until(f"the loss of controller {number}", lambda number=number: problems() == ["voter_down"] and voters()[number] is None, 30)
             controllers[number].spawn()
             until("its return", lambda: voters() == {1: 0, 2: 0, 3: 0} and not problems(), 60)
+        until("a known controller", lambda: "\nmillrace_controller_known 1\n" in broker.admin("/metrics")[1], 30)
         for controller in controllers.values():
             controller.kill()
         until("the loss of the quorum", lambda: "no_controller" in problems(), 30)
         quorum = visitor.get("cluster/quorum").json
         check_equal({quorum["leader"], *(it["lag"] for it in quorum["members"])}, {None}, "the leader and the lags")
+        until("the loss in the metrics", lambda: "\nmillrace_controller_known 0\n" in broker.admin("/metrics")[1], 30)
+        until("the loss in the health check", lambda: "no active controller" in broker.admin("/health/ready")[1], 30)
 
 
 def cases(_cleanup, options):
