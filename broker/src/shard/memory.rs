@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use runtime::budget::{Budget, BudgetGrant, BudgetWatch};
+use runtime::buffer::BufferPool;
 use runtime::{Clock, Monotonic};
 use storage::{MemoryPart, ReadMemory};
 
@@ -176,7 +177,7 @@ impl<C: Clock> Reservation<'_, C> {
             let (records, bytes, copied_bytes) = if copied(part) {
                 let length = part.bytes.len();
                 self.memory.copied_bytes.fetch_add(length, Ordering::Relaxed);
-                (Bytes::copy_from_slice(&part.bytes), length, Some(Arc::clone(&self.memory.copied_bytes)))
+                (copy(&part.bytes), length, Some(Arc::clone(&self.memory.copied_bytes)))
             } else {
                 (part.bytes.clone(), part.held_bytes, None)
             };
@@ -186,6 +187,20 @@ impl<C: Clock> Reservation<'_, C> {
         charged.collect()
     }
 }
+
+/// Copy records. A large copy gets a pool of its own, which is unmapped with it. The heap would keep the memory, outside every budget.
+fn copy(records: &[u8]) -> Bytes {
+    let length = records.len();
+    if length <= HEAP_COPY_BYTES_MAX {
+        return Bytes::copy_from_slice(records);
+    }
+    let mut buffer = BufferPool::new(usize::MAX).buffer(length).expect("the pool has no limit");
+    buffer.as_mut()[..length].copy_from_slice(records);
+    buffer.into_bytes(0..length)
+}
+
+/// Above this, a pool rounds sizes up to a page only.
+const HEAP_COPY_BYTES_MAX: usize = 4 << 20;
 
 /// A response gets this part of what there is.
 const RESPONSES: usize = 8;
@@ -221,6 +236,13 @@ mod tests {
             Poll::Ready(output) => Some(output),
             Poll::Pending => None,
         }
+    }
+
+    #[test]
+    fn copies_are_equal_on_both_sides_of_the_heap_limit() {
+        let records: Vec<u8> = (0..251).cycle().take(HEAP_COPY_BYTES_MAX + 1).collect();
+        assert!(copy(&records[1..]) == records[1..] && copy(&records) == records);
+        assert!(BufferPool::size_of(records.len()) - records.len() < runtime::buffer::PAGE_SIZE);
     }
 
     #[test]
