@@ -223,7 +223,7 @@ impl<E: Effects> MetadataLog<E> {
 
     /// What somebody is told who should ask another node.
     pub(super) fn not_controller(&self) -> ControllerError {
-        let message = match self.quorum.leader() {
+        let message = match self.quorum.leader().filter(|_| self.quorum.hears_leader()) {
             Some(leader) => format!("The active controller is node {}.", leader.node_id),
             None => "There is no active controller.".to_owned(),
         };

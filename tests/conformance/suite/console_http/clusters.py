@@ -5,11 +5,11 @@ import pathlib
 import signal
 import tempfile
 
-from ..broker import Broker, free_address
+from ..broker import Broker, binary, free_address
 from ..cluster import until
 from ..console.sites import SETTINGS, Single, is_listening
 from ..report import check, check_equal
-from ..secured import Configured, write_properties
+from ..secured import Configured, run, write_properties
 from .visitor import Visitor, started
 
 
@@ -116,6 +116,8 @@ def dedicated_controllers_are_reported_as_they_are():
         check_equal({quorum["leader"], *(it["lag"] for it in quorum["members"])}, {None}, "the leader and the lags")
         until("the loss in the metrics", lambda: "\nmillrace_controller_known 0\n" in broker.admin("/metrics")[1], 30)
         until("the loss in the health check", lambda: "no active controller" in broker.admin("/health/ready")[1], 30)
+        status = run(binary(), "cluster", "--bootstrap", broker.address, status=1)
+        check("no active controller" in status, f"DescribeQuorum names a dead leader: {status}")
 
 
 def cases(_cleanup, options):

@@ -34,8 +34,9 @@ pub async fn handle<E: Effects>(
     context: &RequestContext,
     request: DescribeQuorumRequest<'_>,
 ) -> DescribeQuorumResponse {
-    let asked = shard
-        .call_controller(|_, controller| async move { (controller.log_progress(), controller.is_alone()) });
+    let asked = shard.call_controller(|_, controller| async move {
+        (controller.current_log_progress(), controller.is_alone())
+    });
     let (progress, is_alone) = asked.await;
     let node_id = shard.identity.node_id;
     let now = shard.effects.clock().unix_ms();
