@@ -335,7 +335,11 @@ def a_live_tail_slows_down_after_a_burst(ui):
     def asks_for(limit):
         return ui.page.expect_request(lambda it: it.url.endswith("/browse") and it.post_data_json["limit"] == limit)
 
-    with asks_for(50):
+    requests = []
+    ui.page.on("requestfinished", lambda it: it.url.endswith("/browse") and requests.append(it))
+    with asks_for(50) as limited:
         ui.site.shell("seq 1000 | millrace topic produce m.busy")
     with asks_for(200):
         expect(ui.page.locator("tbody tr")).to_have_count(200)
+    burst = requests[requests.index(limited.value) - 1]
+    check(limited.value.timing["startTime"] - burst.timing["startTime"] >= 2000, "a full page is followed by a pause of 2 s")
