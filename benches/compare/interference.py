@@ -1,12 +1,13 @@
 """Measures what background work does to end-to-end latency at 1,000 records/s.
 
-The broker has one core and the clients the other. Each kind of work is measured right after a run without it. The cold reader runs at idle
-priority, so that it does not delay the measuring client on their shared core. The bare device gets the same rate of durable writes beside
+The broker has one core and the client the other. Each kind of work is measured right after a run without it. The cold reader runs at idle
+priority on the broker's core, because the client leaves no idle time on its own. The bare device gets the same rate of durable writes beside
 about the same disk work, and a loop takes the place of the client, which polls. Writes interference.md.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
 import contextlib
+import json
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -36,11 +37,14 @@ def alter(build: Build, topic: str, setting: str) -> None:
 @contextlib.contextmanager
 def cold_reader(build: Build, seconds: float) -> Iterator[None]:
     load = ["--bootstrap", build.bootstrap, "--topic", "old", "--no-verify", "--rate", COLD_RECORDS_PER_S, "--duration", seconds]
-    command = ["chrt", "--idle", 0, "taskset", "-c", build.tools.client_core, build.tools.loadgen_bin, "consume", *load]
-    with subprocess.Popen([str(part) for part in command], stdout=subprocess.DEVNULL) as reader:
+    command = ["chrt", "--idle", 0, "taskset", "-c", build.tools.broker_core, build.tools.loadgen_bin, "consume", "--json", *load]
+    with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as reader:
         yield
+        report = reader.communicate()[0]
     if reader.returncode != 0:
         raise SystemExit("the cold reader failed")
+    if (rate := json.loads(report)["records_per_s"]) < 0.9 * COLD_RECORDS_PER_S:
+        raise SystemExit(f"the cold reader reached only {rate:,.0f} of {COLD_RECORDS_PER_S:,} records/s")
 
 
 @contextlib.contextmanager
