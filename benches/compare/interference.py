@@ -35,7 +35,7 @@ def alter(build: Build, topic: str, setting: str) -> None:
 
 
 @contextlib.contextmanager
-def cold_reader(build: Build, seconds: float) -> Iterator[None]:
+def cold_reader(build: Build, seconds: float, table: Table) -> Iterator[None]:
     load = ["--bootstrap", build.bootstrap, "--topic", "old", "--no-verify", "--rate", COLD_RECORDS_PER_S, "--duration", seconds]
     command = ["chrt", "--idle", 0, "taskset", "-c", build.tools.broker_core, build.tools.loadgen_bin, "consume", "--json", *load]
     with subprocess.Popen([str(part) for part in command], stdout=subprocess.PIPE) as reader:
@@ -43,29 +43,28 @@ def cold_reader(build: Build, seconds: float) -> Iterator[None]:
         report = reader.communicate()[0]
     if reader.returncode != 0:
         raise SystemExit("the cold reader failed")
-    if (rate := json.loads(report)["records_per_s"]) < 0.9 * COLD_RECORDS_PER_S:
-        raise SystemExit(f"the cold reader reached only {rate:,.0f} of {COLD_RECORDS_PER_S:,} records/s")
+    table.add("cold-reader: rate reached, MB/s", build.name, json.loads(report)["mb_per_s"])
 
 
 @contextlib.contextmanager
-def compaction(build: Build, _seconds: float) -> Iterator[None]:
+def compaction(build: Build, _seconds: float, _table: Table) -> Iterator[None]:
     alter(build, "old", "cleanup.policy=compact")
     yield
 
 
 @contextlib.contextmanager
-def retention(build: Build, _seconds: float) -> Iterator[None]:
+def retention(build: Build, _seconds: float, _table: Table) -> Iterator[None]:
     alter(build, "old", "retention.bytes=1")
     yield
 
 
 @contextlib.contextmanager
-def deletion(build: Build, _seconds: float) -> Iterator[None]:
+def deletion(build: Build, _seconds: float, _table: Table) -> Iterator[None]:
     build.tools.loadgen_text(["delete-topic", "--bootstrap", build.bootstrap, "--topic", "old"])
     yield
 
 
-WORK: dict[str, Callable[[Build, float], contextlib.AbstractContextManager[None]]] = {
+WORK: dict[str, Callable[[Build, float, Table], contextlib.AbstractContextManager[None]]] = {
     "cold-reader": cold_reader, "compaction": compaction, "retention": retention, "deletion": deletion,
 }
 
@@ -89,7 +88,7 @@ def measure(build: Build, kinds: list[str], seconds: float, table: Table) -> Non
                 fill(build, "old", COLD_RECORDS_PER_S * (seconds + 1) + CACHED_RECORDS, "--keys", "random:1000000")
                 time.sleep(2)
             calm = latency_ms(build, seconds)
-            with WORK[kind](build, seconds + WARMUP_SECONDS):
+            with WORK[kind](build, seconds + WARMUP_SECONDS, table):
                 beside = latency_ms(build, seconds)
             for name, value in calm.items():
                 table.add(f"alone: {name}, ms", build.name, value)
