@@ -57,11 +57,9 @@ pub struct LogProgress {
 }
 
 impl<E: Effects> super::Controller<E> {
-    /// The log's progress, without a leader that has gone silent. A node that does not vote never times out its leader.
+    /// The log's progress, without a leader that has gone silent.
     pub(crate) fn current_log_progress(&self) -> LogProgress {
-        let mut progress = self.log_progress();
-        progress.leader.take_if(|_| !self.log.quorum.hears_leader());
-        progress
+        LogProgress { leader: self.log.quorum.live_leader(), ..self.log_progress() }
     }
 }
 
@@ -223,8 +221,8 @@ impl<E: Effects> MetadataLog<E> {
 
     /// What somebody is told who should ask another node.
     pub(super) fn not_controller(&self) -> ControllerError {
-        let message = match self.quorum.leader().filter(|_| self.quorum.hears_leader()) {
-            Some(leader) => format!("The active controller is node {}.", leader.node_id),
+        let message = match self.quorum.live_leader() {
+            Some(leader) => format!("The active controller is node {leader}."),
             None => "There is no active controller.".to_owned(),
         };
         ControllerError::new(ErrorCode::NotController, message)

@@ -412,10 +412,11 @@ impl<E: Effects> QuorumRunner<E> {
         self.outboxes.note_alive(node);
     }
 
-    /// Whether this node leads, or has recently heard from the leader.
-    pub(super) fn hears_leader(&self) -> bool {
-        self.standing().role == Role::Leader
-            || self.effects.clock().now() < self.led_at.get() + contact::SILENCE_MAX
+    /// The leader, unless it has gone silent. On a node that does not vote, [`Self::leader`] never times out.
+    pub(super) fn live_leader(&self) -> Option<NodeId> {
+        let is_live = self.standing().role == Role::Leader
+            || self.effects.clock().now() < self.led_at.get() + contact::SILENCE_MAX;
+        self.leader().filter(|_| is_live).map(|leader| leader.node_id)
     }
 
     /// Whether a member has stopped replying to this node as the leader.
