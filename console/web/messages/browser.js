@@ -57,12 +57,13 @@ function QueryForm({ onRepeat }) {
 }
 
 /** @param {{feed: Feed, state: FeedState, query: Values}} props */
-function Status({ feed, state: { first, last, found, rows, bytes, skipped, isRunning, isPaused }, query }) {
-  if (query.live) {
-    return html`<${Badge} tone=${isRunning && !isPaused && "ok"}>${!isRunning ? "Stopped" : isPaused ? "Paused while you read" : "Live"}<//>
-      <span class="muted">${format.plural(found, "message")}${skipped > 0 && `; skipped ${format.plural(skipped, "offset")} to keep up`}</span>`;
-  }
+function Status({ feed, state: { first, last, found, rows, bytes, skipped, error, isRunning, isPaused }, query }) {
   const dropped = found > rows.length && `; the last ${format.count(rows.length)} are shown`;
+  if (query.live) {
+    const label = !isRunning ? "Stopped" : isPaused ? "Paused while you read" : error ? "Reconnecting" : "Live";
+    return html`<${Badge} tone=${label === "Live" && "ok"}>${label}<//>
+      <span class="muted">${format.plural(found, "message")}${dropped}${skipped > 0 && `; skipped ${format.plural(skipped, "offset")} to keep up`}</span>`;
+  }
   if (!query.q) return html`<span class="muted" role="status">${found > 0 && `${format.plural(found, "message")}, ${orderOf(query)} first`}${dropped}</span>`;
   const total = Number(first?.offsets ?? 0);
   const done = total - Number(last?.remaining ?? 0);
@@ -140,6 +141,7 @@ export function Messages({ topic: { name, records } }) {
       <div class="row message-status"><${Status} feed=${feed} state=${state} query=${query} /></div>
       <div class="row">
         ${!query.live && html`<${Button} kind=${hasNew && "message-news"} onClick=${repeat}>${hasNew ? "Show new messages" : "Reload"}<//>`}
+        ${query.live && !isRunning && html`<${Button} onClick=${repeat}>Restart live tail<//>`}
         <${Button} onClick=${toggleLive}>${query.live ? "Stop live tail" : "Live tail"}<//>
         <${Produce} topic=${name} />
       </div>

@@ -77,24 +77,25 @@ export class Feed {
   /** Prepends new rows until it is stopped, and retries while the broker is unavailable. */
   follow() {
     void this.#run(async (signal) => {
-      // A burst is shown in full. Lasting traffic gets one page every two seconds, because more would raise the latency of clients.
+      // A burst is shown in full. Lasting traffic gets one page every two seconds, to limit the effect on the latency of clients.
       let allowance = LIVE_ROWS_MAX;
       for (;;) {
         allowance = Math.min(allowance + PAGE_SIZE, LIVE_ROWS_MAX);
         const { last, rows, skipped } = this.state.value;
         const isPaused = last !== null && isReading();
         this.#update({ isPaused });
-        let added = 0;
+        let scanned = 0;
         try {
           const page = isPaused ? null : await this.#load({ cursor: last?.tail, limit: last ? allowance : PAGE_SIZE }, signal);
-          added = page?.items.length ?? 0;
-          allowance -= added;
+          // A search costs as much as it reads, however few records match.
+          scanned = page?.scanned.records ?? 0;
+          allowance -= page?.items.length ?? 0;
           if (page) this.#update({ rows: [...page.items, ...rows].slice(0, LIVE_ROWS_MAX), skipped: last ? skipped + Number(page.remaining) : 0 });
         } catch (error) {
           if (!(error instanceof ApiError) || (error.status > 0 && error.status < 429)) throw error;
           this.#update({ error });
         }
-        await sleep(TAIL_INTERVAL_MS * (1 + Math.min(added / PAGE_SIZE, 1)), signal);
+        await sleep(TAIL_INTERVAL_MS * (1 + Math.min(scanned / PAGE_SIZE, 1)), signal);
       }
     });
   }

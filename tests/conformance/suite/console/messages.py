@@ -343,3 +343,31 @@ def a_live_tail_slows_down_after_a_burst(ui):
         expect(ui.page.locator("tbody tr")).to_have_count(200)
     burst = requests[requests.index(limited.value) - 1]
     check(limited.value.timing["startTime"] - burst.timing["startTime"] >= 2000, "a full page is followed by a pause of 2 s")
+    ui.site.shell("echo last | millrace topic produce m.busy")
+    ui.see("the last 200 are shown")
+
+
+@case(full=True)
+def a_live_search_slows_down_without_matches(ui):
+    create(ui.site, "m.haystack", 1)
+    ui.site.shell("seq 1000 | millrace topic produce m.haystack")
+    with ui.page.expect_request("**/browse") as first:
+        ui.open("/topics/m.haystack?live=1&q=needle")
+    with ui.page.expect_request_finished(lambda it: it.url.endswith("/browse") and it != first.value) as second:
+        ui.see("Waiting for new messages")
+    check(second.value.timing["startTime"] - first.value.timing["startTime"] >= 2000, "a long scan is followed by a pause of 2 s")
+
+
+@case(full=True)
+def a_live_tail_shows_failures_and_restarts(ui):
+    create(ui.site, "m.again", 1)
+    ui.open("/topics/m.again?live=1")
+    ui.see("Waiting for new messages")
+    ui.page.route("**/browse", lambda route: route.abort())
+    ui.see("Reconnecting", ui.page.locator(".message-status"))
+    ui.page.route("**/browse", lambda route: route.fulfill(status=409, json={"error": "conflict", "reason": "the topic was created again"}))
+    ui.see("Stopped", ui.page.locator(".message-status"))
+    ui.page.unroute("**/browse")
+    write(ui.site, "m.again", [{"key": "after"}])
+    ui.click("Restart live tail")
+    expect(ui.page.locator(".message-key")).to_have_text(["after"])
