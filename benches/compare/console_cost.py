@@ -23,6 +23,10 @@ from paired import Build, benchmark, parse_timed, parser_for
 TAIL = "topics/latency/browse"
 # What the page asks for under lasting traffic.
 TAIL_ROWS = 50
+# A live tail with a search reads all records since its last refresh.
+SEARCH = {"search": "no record has this", "order": "oldest", "from": "2s"}
+# Fewer give no 95 % interval.
+ROUNDS_MIN = 6
 SCREENS: dict[str, list[str]] = {
     "calm": [],
     "control": [],
@@ -30,6 +34,7 @@ SCREENS: dict[str, list[str]] = {
     "topics": ["topics"],
     "partition map": ["cluster/map"],
     "live tail": [TAIL],
+    "live search": [TAIL],
 }
 
 
@@ -41,20 +46,23 @@ class Page:
     def refresh(self, screen: str) -> None:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=10)) as connection:
             for route in SCREENS[screen]:
-                body = json.dumps({"cursor": self.cursor, "limit": TAIL_ROWS}) if route == TAIL else None
+                query = SEARCH if screen == "live search" else {"cursor": self.cursor, "limit": TAIL_ROWS}
+                body = json.dumps(query) if route == TAIL else None
                 connection.request("POST" if body else "GET", f"/api/console/{route}", body,
                                    {"X-Millrace-Console": "1", "Content-Type": "application/json"})
                 response = connection.getresponse()
                 text = response.read()
                 if response.status != http.HTTPStatus.OK:
                     raise SystemExit(f"{route}: {text!r}")
-                if body:
+                if body and not json.loads(text)["scanned"]["records"]:
+                    raise SystemExit(f"{screen}: no record was read")
+                if screen == "live tail":
                     self.cursor = json.loads(text)["tail"]
 
 
 def measure(build: Build, screens: list[str], period: float, seconds: float) -> list[dict[str, float]]:
     """Each round's p99 by screen, in ms."""
-    rounds = max(1, int(seconds / period / len(screens)))
+    rounds = max(ROUNDS_MIN, int(seconds / period / len(screens)))
     # The order is random, so that no periodic work of the broker always meets the same screen.
     order = [screen for _ in range(rounds) for screen in random.sample(screens, len(screens))]
     page = Page(build.port + 2)
@@ -84,7 +92,9 @@ def measure(build: Build, screens: list[str], period: float, seconds: float) -> 
 
         # A thread of its own keeps the idle priority from later processes.
         with client, concurrent.futures.ThreadPoolExecutor(1) as pool:
-            pool.submit(browse).result()
+            if error := pool.submit(browse).exception():
+                client.terminate()
+                raise error
     if client.returncode:
         raise SystemExit("loadgen has failed")
     return [dict(zip(found, values, strict=True)) for values in zip(*found.values(), strict=True)]
