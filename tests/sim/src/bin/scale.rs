@@ -37,10 +37,11 @@ const BYTES_PER_MS: u64 = 1_250_000;
 const RECORD_US: u64 = 30;
 
 fn main() {
+    let topics = std::env::args().nth(1).map_or(TOPICS, |it| it.parse().expect("usage: scale [TOPICS]"));
     let mut rng = fastrand::Rng::with_seed(1);
     let here = OwnDirectories { node: NodeId(-1), working: Vec::new() };
     let facts = Facts { next_offset: Offset(1), here, config: Arc::new(BrokerConfig::default()) };
-    let mut image = populated(&facts, &mut rng);
+    let mut image = populated(topics, &facts, &mut rng);
     let partitions = image.partition_count();
     let snapshot = Snapshot { image: image.clone(), ..Snapshot::default() }.encode(LeaderEpoch(1), 0);
     let (record_bytes, peers) = (snapshot.expect("names are short").len() / partitions, peers_max(&image));
@@ -80,7 +81,7 @@ const fn is_lost(node: NodeId) -> bool {
     node.0 % RACKS == LOST_RACK
 }
 
-fn populated(facts: &Facts, rng: &mut fastrand::Rng) -> MetadataImage {
+fn populated(topics: usize, facts: &Facts, rng: &mut fastrand::Rng) -> MetadataImage {
     let mut id = || Uuid::random(|| rng.u64(..));
     let brokers = (0..BROKERS).map(|node| BrokerImage {
         id: NodeId(node),
@@ -91,7 +92,7 @@ fn populated(facts: &Facts, rng: &mut fastrand::Rng) -> MetadataImage {
     let image = MetadataImage::default()
         .with(&Vec::from_iter(brokers.map(|broker| MetadataRecord::Broker(Arc::new(broker)))));
     let mut creation = TopicCreation::new(&image, facts);
-    for number in 0..TOPICS {
+    for number in 0..topics {
         let assignment = TopicAssignment::Count { partitions: PARTITIONS_EACH, replication_factor: 3 };
         creation
             .create(NewTopic { name: format!("t{number}"), assignment, configs: Vec::new() }, id())
