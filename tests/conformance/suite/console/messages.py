@@ -349,10 +349,10 @@ def a_live_tail_slows_down_after_a_burst(ui):
 
 @case(full=True)
 def a_live_search_slows_down_without_matches(ui):
-    create(ui.site, "m.haystack", 1)
-    ui.site.shell("seq 1000 | millrace topic produce m.haystack")
+    create(ui.site, "m.no-match", 1)
+    ui.site.shell("seq 1000 | millrace topic produce m.no-match")
     with ui.page.expect_request("**/browse") as first:
-        ui.open("/topics/m.haystack?live=1&q=needle")
+        ui.open("/topics/m.no-match?live=1&q=needle")
     with ui.page.expect_request_finished(lambda it: it.url.endswith("/browse") and it != first.value) as second:
         ui.see("Waiting for new messages")
     check(second.value.timing["startTime"] - first.value.timing["startTime"] >= 2000, "a long scan is followed by a pause of 2 s")
