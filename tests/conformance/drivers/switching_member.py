@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 
 def report(name: str, values: list[int]) -> None:
@@ -48,8 +48,12 @@ def main() -> None:
         # One at a time: a batch can span a rebalance.
         if (message := consumer.poll(0.05)) is None:
             continue
-        if message.error():
-            raise KafkaException(message.error())
+        if error := message.error():
+            # As in Kafka, the group's upgrade ends a waiting JoinGroup with this error. The client joins again.
+            if error.code() != KafkaError.REBALANCE_IN_PROGRESS or not error.str().startswith("JoinGroup"):
+                raise KafkaException(error)
+            report("interrupted", [])
+            continue
         report("taken", [int(message.value())])
         if producer is not None:
             copy(consumer, producer, topic, message)
