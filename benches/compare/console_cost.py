@@ -54,10 +54,13 @@ class Page:
                 text = response.read()
                 if response.status != http.HTTPStatus.OK:
                     raise SystemExit(f"{route}: {text!r}")
-                if body and not json.loads(text)["scanned"]["records"]:
+                if route != TAIL:
+                    continue
+                page = json.loads(text)
+                if not page["scanned"]["records"]:
                     raise SystemExit(f"{screen}: no record was read")
                 if screen == "live tail":
-                    self.cursor = json.loads(text)["tail"]
+                    self.cursor = page["tail"]
 
 
 def measure(build: Build, screens: list[str], period: float, seconds: float) -> list[dict[str, float]]:
