@@ -9,8 +9,10 @@ import json
 import sys
 import threading
 import time
+import traceback
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition, libversion
+from watched_consumer import WatchedConsumer
 
 # A client that waits for a broker which says nothing finds the next leader only by these.
 COMMON = {"bootstrap.servers": sys.argv[1], "topic.metadata.refresh.interval.ms": 500, "metadata.max.age.ms": 300_000, "socket.timeout.ms": 2_000,
@@ -23,7 +25,7 @@ class Load:
     def __init__(self):
         self.topic, self.acked, self.wrong, self.threads = None, [], [], []
         self.stall_s, self.commits, self.from_followers = 0, 0, 0
-        self.ending, self.tailed = threading.Event(), []
+        self.ending, self.tailed, self.consumers = threading.Event(), [], []
 
     def hello(self):
         return {"client": f"librdkafka {libversion()[0]}", "cannot": []}
@@ -51,8 +53,12 @@ class Load:
 
     def finish(self):
         self.ending.set()
+        # Shorter than the time that the caller waits for a reply.
+        deadline = time.monotonic() + PATIENCE_S + 20
         for thread in self.threads:
-            thread.join()
+            thread.join(deadline - time.monotonic())
+            if thread.is_alive():
+                return {"error": "a client is stuck at\n" + "".join(traceback.format_stack(sys._current_frames()[thread.ident]))}
         for partition, acked in enumerate(self.acked):
             if acked != sorted(acked, key=lambda record: record[1]):
                 self.wrong.append(f"partition {partition}: acknowledged out of order")
@@ -61,7 +67,13 @@ class Load:
                 # librdkafka takes the acknowledgement of a batch for one of those before it, and has no offsets for them.
                 differs = [(told, found) for told, found in itertools.zip_longest(*pair) if not found or told not in (found, (None, found[1]))]
                 self.wrong += [f"partition {partition}: (offset, number) acknowledged and read: {differs[:3]}"] * bool(differs)
-        return {**self.look(), "commits": self.commits, "from_followers": self.from_followers}
+        return {**self.look(), "commits": self.commits, "from_followers": self.from_followers,
+                "deadlocks": sum(consumer.was_replaced for consumer in self.consumers)}
+
+    def consumer(self, settings, resume):
+        consumer = WatchedConsumer(lambda: Consumer({**READER, **settings}), resume)
+        self.consumers.append(consumer)
+        return consumer
 
     def produce(self, rate):
         # A batch is given up for another try after the shorter of the two timeouts.
@@ -87,9 +99,11 @@ class Load:
         def note(statistics):
             partitions = json.loads(statistics)["topics"].get(self.topic, {}).get("partitions", {}).values()
             self.from_followers += any(0 <= each["broker"] != each["leader"] >= 0 for each in partitions)
-        consumer = Consumer({**READER, "group.id": "none", "client.rack": rack, "statistics.interval.ms": 1_000, "stats_cb": note})
-        consumer.assign([TopicPartition(self.topic, partition, 0) for partition in range(len(self.acked))])
+
+        def resume(consumer):
+            consumer.assign([TopicPartition(self.topic, partition, some[-1][0] + 1 if some else 0) for partition, some in enumerate(read)])
         read, deadline = [[] for _ in self.acked], time.monotonic() + PATIENCE_S
+        consumer = self.consumer({"group.id": "none", "client.rack": rack, "statistics.interval.ms": 1_000, "stats_cb": note}, resume)
         while True:
             is_done, messages = not self.threads[0].is_alive(), consumer.consume(10_000, 0.2)
             for message in messages:
@@ -102,8 +116,7 @@ class Load:
                 return read
 
     def commit(self):
-        consumer, committed = Consumer({**READER, "group.id": f"of-{self.topic}"}), {}
-        consumer.subscribe([self.topic])
+        consumer, committed = self.consumer({"group.id": f"of-{self.topic}"}, lambda new: new.subscribe([self.topic])), {}
         while not self.ending.is_set():
             ends = {message.partition(): message.offset() + 1 for message in consumer.consume(10_000, 0.2) if not message.error()}
             further = [TopicPartition(self.topic, partition, end) for partition, end in ends.items() if end > committed.get(partition, 0)]

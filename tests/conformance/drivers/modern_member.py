@@ -5,6 +5,7 @@ import sys
 import time
 
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer
+from watched_consumer import WatchedConsumer
 
 
 def tell(name, **fields):
@@ -30,8 +31,8 @@ def produce(settings):
 
 
 def consume(settings):
-    consumer = Consumer({**settings, "group.id": "consume", "group.protocol": "consumer", "auto.offset.reset": "earliest", "auto.commit.interval.ms": 500})
-    consumer.subscribe(["^t.*"])
+    settings = {**settings, "group.id": "consume", "group.protocol": "consumer", "auto.offset.reset": "earliest", "auto.commit.interval.ms": 500}
+    consumer = WatchedConsumer(lambda: Consumer(settings), lambda new: new.subscribe(["^t.*"]))
     while True:
         if values := [int(message.value()) for message in consumer.consume(100, 0.2) if not message.error()]:
             tell("taken", values=values)

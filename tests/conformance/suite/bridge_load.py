@@ -4,6 +4,8 @@ import random
 import threading
 import time
 
+from drivers.watched_consumer import WatchedConsumer
+
 from .bridge_ledger import (
     DEAD,
     DUE,
@@ -180,14 +182,23 @@ class Producer(Client):
 
 class Reader(Client):
     def open(self):
-        self.client = kafka.Consumer({**self.load.kafka, "group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error",
-                                      "fetch.error.backoff.ms": 50})
-        self.client.assign([kafka.TopicPartition(topic, index, 0) for topic in TOPICS for index in range(PARTITIONS)])
+        settings = {**self.load.kafka, "group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error",
+                    "fetch.error.backoff.ms": 50}
+        self.next_offsets = {(topic, index): 0 for topic in TOPICS for index in range(PARTITIONS)}
+        self.offset_error = None
+        self.client = WatchedConsumer(lambda: kafka.Consumer(settings), self.resume)
+
+    def resume(self, consumer):
+        check(self.offset_error is None, f"a new consumer would hide this error: {self.offset_error}")
+        consumer.assign([kafka.TopicPartition(*partition, offset) for partition, offset in self.next_offsets.items()])
 
     def step(self):
         if (record := self.client.poll(0.1)) is not None:
             if record.error():
+                if record.error().name() in ("_AUTO_OFFSET_RESET", "_LOG_TRUNCATION"):
+                    self.offset_error = record.error()
                 raise kafka.KafkaException(record.error())
+            self.next_offsets[record.topic(), record.partition()] = record.offset() + 1
             self.receive(record.topic(), record.value())
 
 
