@@ -6,9 +6,9 @@ use security::{Properties, ServerSecurity};
 use super::login::KEY_SET;
 use crate::Mutator;
 
-const KEY: &str = include_str!("../../../../security/tests/stores/key.pem");
-const CERTIFICATE: &str = include_str!("../../../../security/tests/stores/certificate.pem");
-const JKS: &[u8] = include_bytes!("../../../../security/tests/stores/store.jks");
+const KEY: &str = include_str!("../../../../net/security/tests/stores/key.pem");
+const CERTIFICATE: &str = include_str!("../../../../net/security/tests/stores/certificate.pem");
+const JKS: &[u8] = include_bytes!("../../../../net/security/tests/stores/store.jks");
 const JAAS: &str =
     "KafkaServer { /* a */ x.PlainLoginModule required // b\n user_ann=\"key-secret\" user_bob='p;\\'w'; };";
 const RULES: &str = r"RULE:^CN=(.*?),OU=(a\/b|c)$/$1_$2/U, RULE:(.*)/$1/L,DEFAULT";
