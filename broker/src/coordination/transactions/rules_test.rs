@@ -1,4 +1,4 @@
-//! Proves the rules for epochs that no short run gets to, also across the record in the log. tests/conformance/tools-compared asks
+//! Proves the rules for epochs that no short run gets to, also across the record in the log. tests/conformance/kafka/tools-compared asks
 //! Apache Kafka for the others.
 
 use model::{PartitionId, Producer, ProducerId, TopicPartition};

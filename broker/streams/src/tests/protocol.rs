@@ -1,4 +1,4 @@
-//! Partition counts, timers and limits. tests/conformance/streams-groups compares the rest of the protocol with Kafka.
+//! Partition counts, timers and limits. tests/conformance/kafka/streams-groups compares the rest of the protocol with Kafka.
 
 use model::ErrorCode;
 use net::protocol::records::streams_group_topology::CopartitionGroup;

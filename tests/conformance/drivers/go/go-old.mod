@@ -1,4 +1,4 @@
-// Older releases of the Go clients, for tests/conformance/stored-shapes.
+// Older releases of the Go clients, for tests/conformance/kafka/stored-shapes.
 module conformance
 
 go 1.26.0

@@ -4,7 +4,7 @@
   <artifactId>old-clients</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <!-- An older Java client, for tests/conformance/stored-shapes. -->
+  <!-- An older Java client, for tests/conformance/kafka/stored-shapes. -->
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>

@@ -14,7 +14,7 @@ from ..report import check, check_equal
 from ..secured import run
 from .visitor import PAGE, Visitor, basic, started
 
-MANUAL = pathlib.Path(__file__).parents[4] / "docs/reference/console-api"
+MANUAL = pathlib.Path(__file__).resolve().parents[4] / "docs/reference/console-api"
 READS_BY_POST = {"session", "topics/TOPIC/browse", "queue/peek", "exchange/peek", "exchange/trace", "mqtt/retained/read"}
 
 

@@ -1,1 +1,1 @@
-"""The cases of tests/conformance/mqtt-protocol, and the raw MQTT client that they use."""
+"""The cases of tests/conformance/mqtt/mqtt-protocol, and the raw MQTT client that they use."""

@@ -1,1 +1,1 @@
-"""The cases of tests/conformance/packages. Each gets an empty directory, whose parent all of them share."""
+"""The cases of tests/conformance/release/packages. Each gets an empty directory, whose parent all of them share."""
