@@ -4,7 +4,7 @@
 name: millrace
 
 x-broker: &broker
-  image: localhost/millrace:0.1.0
+  image: localhost/millrace:0.3.0
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 1m
