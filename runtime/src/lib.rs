@@ -53,4 +53,5 @@ pub use new_files::keep_new_files_private;
 pub use shards::{RunningShards, ShardOptions, run_shards, run_shards_on};
 pub use stats::RuntimeStats;
 pub use time::Monotonic;
+pub use uring::affinity::allowed_cores;
 pub use uring::{DurableWrite, UringEffects, wait_for_port};

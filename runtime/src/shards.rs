@@ -63,7 +63,7 @@ impl RunningShards {
 /// when all of them are ready. They use io_uring if possible, and otherwise epoll.
 ///
 /// # Errors
-/// If a thread, its ring or its place on a core cannot be had; no `main` has run then.
+/// If a thread or its ring cannot be created; no `main` has run then. A shard that cannot be pinned logs a warning and runs.
 pub fn run_shards<F, Fut>(options: Vec<ShardOptions>, main: F) -> io::Result<RunningShards>
 where
     F: Fn(usize, UringEffects) -> Fut + Send + Clone + 'static,
@@ -149,8 +149,10 @@ where
 }
 
 fn prepare(backend: Backend, options: &ShardOptions) -> io::Result<PreparedShard> {
-    if let Some(core) = options.core {
-        crate::uring::pin_to_core(core)?;
+    if let Some(core) = options.core
+        && let Err(error) = crate::uring::pin_to_core(core)
+    {
+        tracing::warn!(core, %error, "cannot pin a shard to its core; it runs unpinned, which may raise latency");
     }
     PreparedShard::new(backend, options, Features::usable(backend)?)
         .map_err(|error| io::Error::new(error.kind(), format!("cannot set up {}: {error}", backend.name())))
@@ -192,13 +194,18 @@ mod tests {
         assert_eq!(count.load(Ordering::Relaxed), 6);
     }
 
-    /// A core that is not there is an error, and nothing runs.
     #[test]
-    fn a_missing_core_is_an_error() {
-        let options =
-            vec![ShardOptions::default(), ShardOptions { core: Some(1000), ..ShardOptions::default() }];
-        let error = run_shards(options, |_, _| async { panic!("must not run") }).unwrap_err();
-        assert!(error.to_string().contains("core 1000"), "{error}");
+    fn a_shard_that_cannot_be_pinned_runs_on_the_allowed_cores() {
+        for core in [60_000, usize::MAX] {
+            let (send, receive) = mpsc::channel();
+            let options = ShardOptions { core: Some(core), ring_entries: 8, ..ShardOptions::default() };
+            let shards = run_shards(vec![options], move |_, _| {
+                send.send(crate::allowed_cores().unwrap()).unwrap();
+                async {}
+            });
+            shards.unwrap().join();
+            assert_eq!(receive.try_recv().unwrap(), crate::allowed_cores().unwrap());
+        }
     }
 
     /// A panic on one shard ends the process while its sibling sleeps.

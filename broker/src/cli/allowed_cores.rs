@@ -1,20 +1,10 @@
 //! Which cores the process may run on and which of them get a shard.
 
-use std::{fmt, fs};
+use std::fmt;
 
-use crate::config::parse_cores;
-
-/// The cores that the scheduler lets this process run on, as the kernel reports the affinity mask.
+/// The online cores that this process may run on. Call it from a thread that is not pinned.
 pub fn allowed_cores() -> Result<Vec<usize>, String> {
-    let status =
-        fs::read_to_string("/proc/self/status").map_err(|error| format!("/proc/self/status: {error}"))?;
-    from_status(&status)
-}
-
-fn from_status(status: &str) -> Result<Vec<usize>, String> {
-    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    let cores = parse_cores(list.ok_or("the kernel does not report Cpus_allowed_list")?)?;
-    if cores.is_empty() { Err("the kernel reports no core to run on".to_owned()) } else { Ok(cores) }
+    runtime::allowed_cores().map_err(|error| format!("cannot list the CPU cores: sched_getaffinity: {error}"))
 }
 
 /// The cores of a broker.
@@ -82,19 +72,6 @@ fn ranges(cores: &[usize]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_affinity_mask_is_read() {
-        for (status, expected) in [
-            ("Name: x\nCpus_allowed:\t3\nCpus_allowed_list:\t0-1\n", Ok(vec![0, 1])),
-            ("Cpus_allowed_list:\t0,4-6\n", Ok(vec![0, 4, 5, 6])),
-            ("Cpus_allowed_list:\t\n", Err("the kernel reports no core to run on")),
-            ("Name: x\n", Err("the kernel does not report Cpus_allowed_list")),
-        ] {
-            assert_eq!(from_status(status), expected.map_err(str::to_owned), "{status}");
-        }
-        assert!(!allowed_cores().unwrap().is_empty());
-    }
 
     #[test]
     fn cores_must_be_allowed() {

@@ -86,52 +86,6 @@ pub(super) fn signal_eventfd(eventfd: &impl AsRawFd) {
     let _ignored = unsafe { libc::write(eventfd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
 }
 
-/// The cores that the process may use, as its first thread to be pinned had found it.
-static FREE: OnceLock<Affinity> = OnceLock::new();
-
-/// A set of cores.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Affinity(libc::cpu_set_t);
-
-/// The cores that the current thread may run on.
-pub(crate) fn affinity() -> io::Result<Affinity> {
-    // SAFETY: zeros are a valid, empty set.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the set is valid for a write of the size that is given.
-    check(unsafe { libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set) })?;
-    Ok(Affinity(set))
-}
-
-fn set_affinity(Affinity(set): &Affinity) -> io::Result<()> {
-    // SAFETY: the set lives across the call, and its size is given.
-    check(unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const *set) }).map(drop)
-}
-
-/// Keep the current thread on one core.
-pub(crate) fn pin_to_core(core: usize) -> io::Result<()> {
-    let limit = libc::CPU_SETSIZE.unsigned_abs() as usize;
-    if core >= limit {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("core {core} does not exist")));
-    }
-    if let Ok(before) = affinity() {
-        let _first = FREE.get_or_init(|| before);
-    }
-    // SAFETY: zeros are a valid, empty set.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the core lies within the set.
-    unsafe { libc::CPU_SET(core, &mut set) };
-    set_affinity(&Affinity(set))
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot run on core {core}: {error}")))
-}
-
-/// Let the current thread run wherever the process may, although the one that has started it was pinned.
-pub(crate) fn unpin() {
-    if let Some(free) = FREE.get() {
-        // Where that is refused it stays where it is, which is slower and not wrong.
-        let _slower = set_affinity(free);
-    }
-}
-
 /// Keep the current thread from preempting others when it wakes. Its share of the CPU stays the same.
 pub(crate) fn stop_preempting() {
     // SAFETY: the struct has only integers, for which zero is valid.
@@ -139,19 +93,6 @@ pub(crate) fn stop_preempting() {
     // A direct call, because musl does not implement the wrapper. If it is refused, only latency suffers.
     // SAFETY: the kernel reads `parameters`, which outlives the call.
     unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &raw const parameters) };
-}
-
-/// How many cores the process may use, although the current thread may be pinned to one.
-pub(crate) fn cores() -> usize {
-    // Asking reads the files of the control group.
-    static UNPINNED: OnceLock<usize> = OnceLock::new();
-    match FREE.get() {
-        // SAFETY: the set is a valid one.
-        Some(Affinity(free)) => unsafe { libc::CPU_COUNT(free) }.unsigned_abs() as usize,
-        None => {
-            *UNPINNED.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
-        }
-    }
 }
 
 /// End the process without running anything more of it.

@@ -16,8 +16,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use super::affinity::{cores, unpin};
 use super::clock;
-use super::fd::{cores, stop_preempting, unpin};
+use super::fd::stop_preempting;
 use crate::time::Monotonic;
 
 /// How long a pool waits before it asks again for a thread that was refused.
@@ -377,13 +378,14 @@ mod tests {
         static HELPER: Helper = Helper::new("test", Threads::Fixed(1));
         let (send, receive) = mpsc::channel();
         std::thread::spawn(move || {
-            let before = super::super::fd::affinity().expect("can be asked");
-            super::super::fd::pin_to_core(0).expect("there is a core");
-            let _pending = poll_once(pin!(HELPER.run(move || {
-                send.send((before, super::super::fd::affinity()?)).map_err(io::Error::other)
-            })));
+            let before = crate::allowed_cores().expect("can be asked");
+            crate::uring::pin_to_core(before[0]).expect("there is a core");
+            let _pending =
+                poll_once(pin!(HELPER.run(move || {
+                    send.send((before, crate::allowed_cores()?)).map_err(io::Error::other)
+                })));
         });
         let (before, after) = receive.recv().expect("the job runs");
-        assert_eq!(format!("{before:?}"), format!("{after:?}"));
+        assert_eq!(before, after);
     }
 }

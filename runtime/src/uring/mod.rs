@@ -4,6 +4,7 @@
 //! ([`reactor`]); what may block runs on helper threads ([`helper`]).
 
 mod address;
+pub(crate) mod affinity;
 mod clock;
 mod device;
 mod dir_sync;
@@ -37,11 +38,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use affinity::{pin_to_core, unpin};
 pub use clock::UringClock;
 pub use disk::UringDisk;
 pub(crate) use disk::space;
 pub use durable_write::DurableWrite;
-pub(crate) use fd::{check, exit_now, pin_to_core, unpin};
+pub(crate) use fd::{check, exit_now};
 pub(crate) use features::{DISABLE_VARIABLE, Feature, Features};
 pub use file::UringFile;
 pub(crate) use helper::COMPUTE;
