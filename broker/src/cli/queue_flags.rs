@@ -8,17 +8,17 @@ use super::ServeArgs;
 const FLAGS: [(&str, &str); 6] = [
     (
         "amqp-listen",
-        "Address for AMQP 0-9-1; empty disables it [default: 127.0.0.1:5672, unless listeners or security are configured]",
+        "Address for AMQP 0-9-1; off or empty disables it [default: 127.0.0.1:5672, unless listeners or security are configured]",
     ),
     ("amqp-tls-listen", "Address for AMQP 0-9-1 over TLS"),
     (
         "management-listen",
-        "Address for the console and the management HTTP API; empty disables it [default: 127.0.0.1:15672, unless listeners or security are configured]",
+        "Address for the console and the management HTTP API; off or empty disables it [default: 127.0.0.1:15672, unless listeners or security are configured]",
     ),
     ("management-tls-listen", "Address for the console and the management API over TLS"),
     (
         "mqtt-listen",
-        "Address for MQTT over TCP and WebSocket; empty disables it [default: 127.0.0.1:1883, unless listeners or security are configured]",
+        "Address for MQTT over TCP and WebSocket; off or empty disables it [default: 127.0.0.1:1883, unless listeners or security are configured]",
     ),
     ("mqtt-tls-listen", "Address for MQTT over TLS"),
 ];

@@ -23,7 +23,7 @@ pub struct ServeArgs {
     /// Brokers of the cluster to join. New brokers with the same list form a cluster once all are running [default port: 9092]
     #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',', value_parser = member_address)]
     pub join: Vec<(String, u16)>,
-    /// Address for metrics and health checks over HTTP; empty disables it [default: 127.0.0.1:9644]
+    /// Address for metrics and health checks over HTTP; off or empty disables it [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     pub admin_listen: Option<String>,
     /// CPU cores to use, one shard on each, such as 0,2-5 [default: all]

@@ -284,7 +284,7 @@ impl BrokerConfig {
             if layers.ignores_quorum { QuorumSettings::default() } else { QuorumSettings::read(&reader) };
         let listeners = kept(listeners::open(&reader, &quorum), &mut mistakes);
         let advertised_listeners = kept(listeners::advertised(&reader, &listeners, &quorum), &mut mistakes);
-        let admin_listen = reader.optional_text("millrace.admin.listen").filter(|text| !text.is_empty());
+        let admin_listen = reader.listen_address("millrace.admin.listen");
         let address_limits = kept(AddressLimits::read(&reader), &mut mistakes);
         let cores = reader.cores("millrace.cores");
         let partition_shards = reader.partition_shards("millrace.partition.shards");

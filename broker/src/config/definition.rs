@@ -137,7 +137,7 @@ pub enum Rule {
     ThrottledReplicas,
     /// `NAME://host:port` entries.
     Listeners,
-    /// `host:port`, or empty for off.
+    /// `host:port`, or `off` or empty to disable.
     HostPortOrEmpty,
     /// Core numbers such as `0,2-5`, or empty for all.
     Cores,
@@ -387,7 +387,7 @@ impl Definition {
             Rule::EachOf(words) => format!("a list of {}", words.join(", ")),
             Rule::ThrottledReplicas => "* or a list of partition:broker".to_owned(),
             Rule::Listeners => "a list of NAME://host:port".to_owned(),
-            Rule::HostPortOrEmpty => "host:port, or empty to disable".to_owned(),
+            Rule::HostPortOrEmpty => "host:port; off or empty disables it".to_owned(),
             Rule::Cores => "core numbers such as 0,2-5, or empty for all".to_owned(),
             Rule::PartitionShards => "a list of TOPIC-PARTITION:SHARD such as orders-3:0".to_owned(),
         }

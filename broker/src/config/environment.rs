@@ -178,6 +178,7 @@ mod tests {
             ("MILLRACE_CORES", "0", "millrace.cores", "0"),
             ("KAFKA_MILLRACE_SPIN_US", "0", "millrace.spin.us", "0"),
             ("MILLRACE_ADMIN_LISTEN", "", "millrace.admin.listen", ""),
+            ("MILLRACE_AMQP_LISTEN", "off", "millrace.amqp.listen", "off"),
             ("KAFKA_KRAFT_CLUSTER_ID", "abc", CLUSTER_ID, "abc"),
             ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://k:29092", "listeners", "PLAINTEXT://:29092"),
         ] {

@@ -73,7 +73,7 @@ impl BrokerConfig {
             let (host, port) = if is_optional {
                 ("127.0.0.1".to_owned(), kind.default_port.filter(|_| has_defaults)?)
             } else {
-                parse_host_port(&reader.optional_text(kind.key)?).ok()?
+                parse_host_port(&reader.listen_address(kind.key)?).ok()?
             };
             let listener = Listener { name: kind.name.to_owned(), host, port };
             Some(QueueListener { kind, listener, is_optional })
@@ -191,6 +191,21 @@ mod tests {
         ] {
             let listeners = config(settings).unwrap().queue_listeners();
             assert_eq!(Vec::from_iter(listeners.iter().map(|it| it.listener.port)), expected, "{settings:?}");
+        }
+    }
+
+    #[test]
+    fn off_disables_a_listener_as_the_empty_value_does() {
+        let listeners = |key, value| {
+            let config = config(&[(key, value)]).unwrap();
+            let ports = Vec::from_iter(config.queue_listeners().iter().map(|it| it.listener.port));
+            (config.admin_listen().map(str::to_owned), ports)
+        };
+        for key in KINDS.iter().map(|kind| kind.key).chain(["millrace.admin.listen"]) {
+            for value in ["off", " OFF "] {
+                assert_eq!(listeners(key, value), listeners(key, ""), "{key}={value}");
+            }
+            assert!(config(&[(key, "of")]).is_err(), "{key}");
         }
     }
 

@@ -87,6 +87,11 @@ impl Reader<'_> {
         self.found(key).map(|(_, found)| found.text.trim().to_owned())
     }
 
+    /// The address of a listener, unless it is disabled.
+    pub(super) fn listen_address(&self, key: &str) -> Option<String> {
+        self.optional_text(key).filter(|address| !value::is_off(address))
+    }
+
     pub(super) fn list(&self, key: &str) -> Vec<String> {
         self.found(key).map(|(_, found)| value::list(found.text)).unwrap_or_default()
     }

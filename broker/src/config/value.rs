@@ -74,6 +74,11 @@ pub(super) fn list(text: &str) -> Vec<String> {
     text.split(',').map(|item| item.trim().to_owned()).collect()
 }
 
+/// Whether this value, in place of an address, disables a listener.
+pub(super) fn is_off(address: &str) -> bool {
+    address.is_empty() || address.eq_ignore_ascii_case("off")
+}
+
 fn integer(value_type: ValueType, text: &str) -> Option<i64> {
     match value_type {
         ValueType::Short => text.parse::<i16>().ok().map(i64::from),
@@ -113,7 +118,7 @@ fn check_rule(definition: &Definition, text: &str, value: &Value) -> Result<(), 
             )
         }),
         (Rule::Listeners, Value::List(items)) => listener::parse_all(items).err(),
-        (Rule::HostPortOrEmpty, Value::Text(address)) if !address.is_empty() => {
+        (Rule::HostPortOrEmpty, Value::Text(address)) if !is_off(address) => {
             listener::parse_host_port(address).err()
         }
         (Rule::Cores, Value::Text(text)) => cores::parse(text).err(),
