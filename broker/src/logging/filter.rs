@@ -7,7 +7,26 @@ use std::str::FromStr;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// Our crates that log. `millrace` stands for all of them.
-pub(super) const CRATES: &[&str] = &["broker", "net", "replication", "runtime", "storage"];
+pub(super) const CRATES: &[&str] =
+    &["admin", "broker", "console", "management", "net", "replication", "runtime", "storage"];
+
+/// Modules that a release had under another path, and where their code is today. Filters may use either path.
+const MOVED: &[(&str, &str)] = &[
+    ("broker::admin::server", "admin::server"),
+    ("broker::api::dispatch", "broker::kafka::dispatch"),
+    ("broker::api::fetch::partitions", "broker::partitions::read::partitions"),
+    ("broker::api::fetch::read", "broker::partitions::read"),
+    ("broker::api::find_coordinator", "broker::kafka::handlers::groups::find_coordinator"),
+    ("broker::api::forwarding", "broker::kafka::forwarding"),
+    ("broker::api::loggers", "broker::kafka::handlers::configs::loggers"),
+    ("broker::api::produce", "broker::partitions::append"),
+    ("broker::api::transactions", "broker::partitions::transactions"),
+    ("broker::clients::connection", "broker::kafka::connection"),
+    ("broker::clients::connections", "broker::listeners::connections"),
+    ("broker::clients::listener", "broker::listeners::listener"),
+    ("broker::clients::peer", "broker::kafka::peer"),
+    ("storage::manager", "storage::upkeep::closing"),
+];
 
 /// The name that stands for all of [`CRATES`].
 pub(super) const ALL: &str = "millrace";
@@ -95,7 +114,22 @@ impl LogFilter {
 
     /// The same for the library that filters.
     pub(super) fn to_targets(&self) -> Targets {
-        Targets::new().with_default(self.root).with_targets(self.targets.clone())
+        let mut targets = self.targets.clone();
+        for (old, new) in MOVED {
+            // The name with more segments wins. Of two with as many, `max_by_key` returns the last, which is today's.
+            let matches = [old, new].into_iter().filter_map(|module| self.longest_match(module));
+            let closest = matches.max_by_key(|(name, _)| name.matches("::").count());
+            targets.insert((*new).to_owned(), closest.map_or(self.root, |(_, level)| level));
+        }
+        // The binary's own crate is named `millrace`, and logs the warnings about settings.
+        targets.insert(ALL.to_owned(), self.level("broker").max(self.root));
+        Targets::new().with_default(self.root).with_targets(targets)
+    }
+
+    /// The target that [`Targets`] would apply to a module: the longest one that is a prefix of its path.
+    fn longest_match(&self, module: &str) -> Option<(&str, LevelFilter)> {
+        let mut targets = self.targets.iter().map(|(name, level)| (name.as_str(), *level));
+        targets.rfind(|(name, _)| module.starts_with(name))
     }
 }
 
@@ -135,7 +169,76 @@ fn unknown(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    use tracing::Level;
+
     use super::*;
+
+    /// The directory of each library in the workspace that depends on `tracing`, by the library's name.
+    fn crates_that_log() -> BTreeMap<String, PathBuf> {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let workspace = fs::read_to_string(root.join("Cargo.toml")).unwrap();
+        let members = workspace.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
+        let mut found = BTreeMap::new();
+        for member in members.split('"').skip(1).step_by(2) {
+            let manifest = fs::read_to_string(root.join(member).join("Cargo.toml")).unwrap();
+            let logs = manifest.lines().any(|line| line.split(['.', ' ']).next() == Some("tracing"));
+            if let Some((_, library)) = manifest.split_once("[lib]").filter(|_| logs) {
+                found.insert(library.split('"').nth(1).unwrap().to_owned(), root.join(member));
+            }
+        }
+        found
+    }
+
+    #[test]
+    fn every_crate_that_logs_is_a_target() {
+        let crates = crates_that_log();
+        assert!(crates.contains_key("storage"), "{crates:?}");
+        for name in crates.keys() {
+            assert!(is_known(name), "add {name} to CRATES");
+        }
+    }
+
+    #[test]
+    fn every_moved_module_is_where_the_table_says() {
+        let crates = crates_that_log();
+        for (_, new) in MOVED {
+            let (name, module) = new.split_once("::").unwrap();
+            let path = crates[name].join("src").join(module.replace("::", "/"));
+            let source = fs::read_to_string(path.with_extension("rs"));
+            let source = source.or_else(|_| fs::read_to_string(path.join("mod.rs")));
+            assert!(source.is_ok_and(|text| text.contains("tracing::")), "{new} does not log: update MOVED");
+        }
+    }
+
+    #[test]
+    fn old_targets_select_the_code_that_they_named() {
+        let dispatch = "broker::kafka::dispatch";
+        for (text, module, expected) in [
+            ("broker::api::dispatch=debug", dispatch, true),
+            ("broker::api::dispatch", dispatch, true),
+            ("broker::api=debug", dispatch, true),
+            ("broker::api=debug", "broker::partitions::append", true),
+            ("broker::api=debug", "broker::kafka::connection", false),
+            ("broker::clients=debug", "broker::kafka::connection::from_broker", true),
+            ("broker::api::fetch::read=debug", "broker::partitions::read::partitions", false),
+            ("broker::admin=debug", "admin::server", true),
+            ("broker=debug", "admin::server", true),
+            ("broker=debug,admin=warn", "admin::server", false),
+            ("debug,broker::api=off", dispatch, false),
+            ("broker::api=debug,broker::api::dispatch=warn", dispatch, false),
+            ("broker::kafka=warn,broker::api::dispatch=debug", dispatch, true),
+            ("broker::kafka=debug,broker::api=warn", dispatch, true),
+            ("broker::kafka=debug", dispatch, true),
+            ("debug", dispatch, true),
+            ("millrace=debug", "millrace", true),
+        ] {
+            let targets = LogFilter::parse(text, true).unwrap().to_targets();
+            assert_eq!(targets.would_enable(module, &Level::DEBUG), expected, "{text} {module}");
+        }
+    }
 
     #[test]
     fn filters_are_read() {
@@ -160,7 +263,7 @@ mod tests {
         for (text, words) in [
             ("storage=loud", &["'loud'", "off, error, warn, info, debug"][..]),
             ("verbose", &["'verbose'", "millrace", "storage"]),
-            ("strorage=debug", &["'strorage'", "broker, net, replication, runtime, storage"]),
+            ("strorage=debug", &["'strorage'", "admin, broker, console, management, net"]),
             ("storage[span]=debug", &["'storage[span]'"]),
             ("storage::=debug", &["'storage::'"]),
             ("=debug", &["''"]),

@@ -167,7 +167,10 @@ mod tests {
         let levels: Vec<_> = levels.iter().map(|(name, level)| (name.as_str(), *level)).collect();
         let expected = [
             ("root", "ERROR"),
+            ("admin", "ERROR"),
             ("broker", "ERROR"),
+            ("console", "ERROR"),
+            ("management", "ERROR"),
             ("net", "ERROR"),
             ("replication", "ERROR"),
             ("runtime", "ERROR"),
@@ -177,6 +180,19 @@ mod tests {
         assert_eq!(levels, expected);
         loggers.change(&[change("storage::log", None)], false).unwrap();
         assert_eq!(told.lock().unwrap()[1], "error,storage=info");
+    }
+
+    #[test]
+    fn an_old_target_can_be_set_and_removed() {
+        let loggers = Loggers::default();
+        for level in [Some("DEBUG"), None] {
+            loggers.change(&[change("broker::api::dispatch", level)], false).unwrap();
+            let targets = loggers.lock().to_targets();
+            assert_eq!(
+                targets.would_enable("broker::kafka::dispatch", &tracing::Level::DEBUG),
+                level.is_some()
+            );
+        }
     }
 
     #[test]

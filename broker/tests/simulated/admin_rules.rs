@@ -291,7 +291,7 @@ fn log_levels_are_described_and_changed() {
         assert_eq!(alter(&mut client, (8, "2"), ("net", 0, Some("INFO"))).await, INVALID_REQUEST);
         assert_eq!(level(&mut client, "storage").await.0, "DEBUG");
         assert_eq!(level(&mut client, "net").await.0, "ERROR");
-        assert_eq!(describe(&mut client, 8, "1", None).await.configs.len(), 6);
+        assert_eq!(describe(&mut client, 8, "1", None).await.configs.len(), 9);
     });
 }
 
