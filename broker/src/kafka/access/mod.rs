@@ -3,7 +3,8 @@
 
 mod deliveries;
 mod refusals;
-#[cfg(debug_assertions)]
+// The feature alone is not enough: `cargo build --release --workspace` enables it for the simulator's sake.
+#[cfg(all(feature = "mutants", debug_assertions))]
 mod removed_checks;
 mod table;
 
@@ -50,7 +51,7 @@ impl<'a, E: Effects> Access<'a, E> {
     }
 
     /// Whether the client may do something. A denial is not logged.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         if !self.is_checked() {
             return true;
@@ -71,27 +72,27 @@ impl<'a, E: Effects> Access<'a, E> {
         }
     }
 
-    /// A release build has no way to remove a check.
-    #[cfg(not(debug_assertions))]
+    /// Other builds have no way to remove a check.
+    #[cfg(not(all(feature = "mutants", debug_assertions)))]
     const fn is_removed(&self, _: ResourceType) -> bool {
         false
     }
 
     /// Whether the client has what this API needs on a resource. A denial is not logged, because it only hides something or has an alternative.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn has(&self, resource: Resource<'_>) -> bool {
         !self.is_checked()
             || matches!(self.needed(resource.0), Some(operation) if self.may(operation, resource))
     }
 
     /// [`Access::has`] for a topic.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn has_topic(&self, name: &str) -> bool {
         self.has((ResourceType::Topic, name))
     }
 
     /// Require an operation that is not in the table.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         if self.may(operation, resource) {
             return Ok(());
@@ -105,7 +106,7 @@ impl<'a, E: Effects> Access<'a, E> {
     }
 
     /// Require what this API needs on a resource.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn check(&self, resource: Resource<'_>) -> Result<(), ErrorCode> {
         if !self.is_checked() {
             return Ok(());
@@ -113,28 +114,28 @@ impl<'a, E: Effects> Access<'a, E> {
         self.require(self.needed(resource.0).ok_or_else(|| denial(resource.0))?, resource)
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn cluster(&self) -> Result<(), ErrorCode> {
         self.check(THE_CLUSTER)
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn topic(&self, name: &str) -> Result<(), ErrorCode> {
         self.check((ResourceType::Topic, name))
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn group(&self, id: &str) -> Result<(), ErrorCode> {
         self.check((ResourceType::Group, id))
     }
 
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn transactional_id(&self, id: &str) -> Result<(), ErrorCode> {
         self.check((ResourceType::TransactionalId, id))
     }
 
     /// As [`named_topic`], if the client has what this API needs. A denied name does not show whether its topic exists.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn named_topic<'i>(
         &self,
         image: &'i MetadataImage,
@@ -147,7 +148,7 @@ impl<'a, E: Effects> Access<'a, E> {
     }
 
     /// Whether the client may write to at least one topic.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     fn may_write_any_topic(&self) -> bool {
         self.context
             .session
@@ -156,7 +157,7 @@ impl<'a, E: Effects> Access<'a, E> {
     }
 
     /// Those of the `supported` operations on a resource that the client may do, as a bit for each.
-    #[cfg_attr(debug_assertions, track_caller)]
+    #[cfg_attr(feature = "mutants", track_caller)]
     pub(super) fn operations(&self, resource: Resource<'_>, supported: i32) -> i32 {
         if !self.is_checked() {
             return supported;

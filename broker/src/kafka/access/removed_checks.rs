@@ -1,4 +1,5 @@
-//! Lets `tests/conformance/security/removed-checks` turn off one authorization check at a time. Only builds with debug assertions have this module.
+//! Lets `tests/conformance/security/removed-checks` turn off one authorization check at a time.
+//! Only builds with both the `mutants` feature and debug assertions have this module.
 //!
 //! If `PLANTED_ACL_CHECKS` names a file, each check that denies appends its name to it: the API, the resource type and the call site. A
 //! request whose client id is that name passes the check.

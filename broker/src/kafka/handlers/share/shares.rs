@@ -202,7 +202,7 @@ pub(super) fn leader_hint<E: Effects>(
 }
 
 /// Check that the topic of a partition exists, and that the client may read it.
-#[cfg_attr(debug_assertions, track_caller)]
+#[cfg_attr(feature = "mutants", track_caller)]
 pub(in crate::kafka) fn check_readable<E: Effects>(
     access: &Access<'_, E>,
     image: &MetadataImage,
