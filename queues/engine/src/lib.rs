@@ -5,6 +5,8 @@
 #![forbid(unsafe_code)]
 
 mod clock;
+#[cfg(any(test, feature = "mutants"))]
+mod invariant;
 mod io;
 mod loader;
 mod log;

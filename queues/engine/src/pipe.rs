@@ -13,6 +13,8 @@ use queue_types::{
 
 use crate::mutant::{Mutant, planted};
 
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 mod receive;
 mod send;
 #[cfg(test)]

@@ -14,27 +14,27 @@ pub(crate) type ConsumerKey = (PipeId, ConsumerId);
 pub(crate) struct Consumer {
     pub(crate) prefetch: u32,
     priority: i32,
-    exclusive: bool,
+    pub(super) exclusive: bool,
     /// Its place in the order of attachment.
     rank: u64,
     /// The number of its last delivery.
-    delivered: u64,
+    pub(super) delivered: u64,
     pub(crate) unacked: u32,
     #[serde(skip)]
-    has_turn: bool,
+    pub(super) has_turn: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Consumers {
-    all: SortedMap<ConsumerKey, Box<Consumer>>,
+    pub(super) all: SortedMap<ConsumerKey, Box<Consumer>>,
     attached: u64,
     last_served: Option<ConsumerKey>,
     /// The consumers that may have credit, by descending priority.
     #[serde(skip)]
-    turns: VecDeque<(i32, ConsumerKey)>,
+    pub(super) turns: VecDeque<(i32, ConsumerKey)>,
     /// The single active consumer, once it has been looked for.
     #[serde(skip)]
-    active: Option<ConsumerKey>,
+    pub(super) active: Option<ConsumerKey>,
 }
 
 impl Consumers {

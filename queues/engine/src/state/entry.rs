@@ -96,7 +96,7 @@ impl Entry {
 }
 
 /// The sums over a set of entries. They wrap, so that a damaged record causes no panic.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Totals {
     pub(crate) count: u64,
     pub(crate) payload: u64,

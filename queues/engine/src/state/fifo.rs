@@ -39,7 +39,7 @@ impl Members {
         self.bits.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    fn lowest(&self) -> Option<u64> {
+    pub(super) fn lowest(&self) -> Option<u64> {
         let word = self.bits.iter().position(|&word| word != 0)?;
         self.first.checked_add(word as u64 * 64 + u64::from(self.bits[word].trailing_zeros()))
     }

@@ -12,6 +12,8 @@ pub(crate) mod consumers;
 pub(crate) mod entry;
 pub(crate) mod feed;
 pub(crate) mod fifo;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 pub(crate) mod mqtt;
 pub(crate) mod offsets;
 pub(crate) mod pipes;

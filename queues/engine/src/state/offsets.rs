@@ -13,7 +13,7 @@ const CHANGES_MIN: usize = 4096;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct OffsetSet {
     #[serde(serialize_with = "save", deserialize_with = "load")]
-    offsets: RoaringTreemap,
+    pub(super) offsets: RoaringTreemap,
     count: u64,
     /// It is stored so that replay arrives at the same encoding.
     until_compression: usize,

@@ -144,7 +144,7 @@ pub(crate) struct Queue {
     pub(crate) ready: Totals,
     pub(crate) ready_dead_letters: u64,
     pub(crate) open: BTreeMap<u64, Open>,
-    unacked: Totals,
+    pub(super) unacked: Totals,
     pub(crate) delayed: Totals,
     /// Timers numbered below this are cancelled.
     pub(crate) timers_from: u64,

@@ -12,9 +12,9 @@ pub(crate) const WINDOW_BYTES_MIN: u64 = 16 << 10;
 /// The windows of one pipe's consumers. In each method, `full` is the size of a window that has not shrunk.
 #[derive(Debug, Default)]
 pub(crate) struct Windows {
-    unsent: BTreeMap<ConsumerId, u64>,
+    pub(super) unsent: BTreeMap<ConsumerId, u64>,
     /// A consumer adds at most a full window to this, so that one large message does not slow down the others.
-    total: u64,
+    pub(super) total: u64,
 }
 
 impl Windows {

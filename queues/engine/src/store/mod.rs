@@ -9,6 +9,8 @@ mod enqueue;
 mod expiry;
 mod feed;
 mod frames;
+#[cfg(any(test, feature = "mutants"))]
+mod invariants;
 mod mark;
 mod mqtt;
 mod outbox;

@@ -13,3 +13,5 @@ mod sources;
 mod walk;
 mod walk_clients;
 mod windows;
+
+pub(crate) use single::busy_store;

@@ -105,7 +105,10 @@ impl Node {
 
     /// Call it after a poll.
     pub(super) fn check_replay(&self, now: Now) {
-        assert!(self.load(now).logged_state() == self.store.logged_state(), "replay differs from the leader");
+        let successor = self.load(now);
+        self.store.check_invariants().unwrap();
+        successor.check_invariants().unwrap();
+        assert!(successor.logged_state() == self.store.logged_state(), "replay differs from the leader");
     }
 
     /// Replace the leader by one that has only the committed batches.

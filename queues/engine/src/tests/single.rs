@@ -36,6 +36,16 @@ pub(super) const fn config() -> Config {
     Config::new(StoreId::Shared(0))
 }
 
+/// A store whose only queue has one open, one delayed and three ready entries.
+pub(crate) fn busy_store() -> crate::Store {
+    let mut it = Single::new(config());
+    let queue = it.declare(QueueSettings::default());
+    it.fill(queue, 0..4);
+    it.send([publish(queue, message(4, None, None), 60_000)]);
+    it.send([Command::Attach { queue, consumer: ConsumerId(1), prefetch: 1, priority: 0, exclusive: false }]);
+    it.node.store
+}
+
 impl Single {
     pub(super) fn new(config: Config) -> Self {
         let (topology, now, peaks, deliveries) = Default::default();

@@ -276,6 +276,12 @@ impl Walk {
             126 => self.lose_leader(store),
             _ => self.rare_event(store, client, closes_pipes),
         }
+        self.check_invariants();
+    }
+
+    fn check_invariants(&self) {
+        self.stores.iter().for_each(|replica| replica.node.store.check_invariants().unwrap());
+        self.clients.iter().for_each(|client| client.pipe.check_invariants().unwrap());
     }
 
     /// Run without faults until nothing is left to do at this time.
@@ -292,6 +298,7 @@ impl Walk {
                 self.serve_reads(store);
                 self.serve_transfers(store);
             }
+            self.check_invariants();
             if !(self.poll(0) | self.poll(1)) {
                 return;
             }

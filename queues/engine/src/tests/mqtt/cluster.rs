@@ -183,6 +183,11 @@ impl<T> Cluster<T> {
         has_moved
     }
 
+    pub(super) fn check_invariants(&self) {
+        self.nodes.iter().for_each(|node| node.store.check_invariants().unwrap());
+        self.links.iter().flatten().for_each(|link| link.pipe.check_invariants().unwrap());
+    }
+
     /// Poll a store and carry out its output, but commit nothing. Returns whether it is busy.
     pub(super) fn poll(&mut self, store: usize) -> bool {
         let now = self.now();

@@ -68,6 +68,7 @@ impl Walk {
             _ => {}
         }
         self.handle_outputs();
+        self.cluster.check_invariants();
     }
 
     fn crash(&mut self, gateway: usize) {

@@ -116,6 +116,11 @@ impl Rig {
             self.peak_memory = self.peak_memory.max(self.node.store.stats().memory_bytes);
         }
         self.deliver_events();
+        // The tests of scale run without faults, and are too large to check at each turn.
+        if self.has_faults {
+            self.node.store.check_invariants().unwrap();
+            self.pipes.iter().for_each(|pipe| pipe.check_invariants().unwrap());
+        }
         let results: Vec<_> =
             take(&mut self.node.out.to_topics).into_iter().map(|it| (self.append(&it), it.topic)).collect();
         let batches = if self.fails(2) { self.rng.usize(..4) } else { usize::MAX };

@@ -1,6 +1,7 @@
 //! **Invariants** of a store's leader, checked after its polls:
 //!
 //! - replay gives the leader's state, both from the batches as it writes them and from the log that its successor loads;
+//! - its counters and indexes agree with its contents ([`Store::check_invariants`]);
 //! - it reads no record that a committed live set lets the replicas remove;
 //! - it transfers no message that is not committed;
 //! - its cache stays within the budget, and so does its state unless publishers are blocked.
@@ -25,6 +26,10 @@ use crate::cluster::stage::Stage;
 const CHECKSUMMED_BYTES_MAX: u64 = 64 << 10;
 /// The batches between two replays, at least.
 const REPLAY_INTERVAL: usize = 8;
+/// The polls between two checks of a store's structure, at least. A wrong counter stays wrong, so a later check finds it too.
+const STRUCTURE_INTERVAL: u64 = 16;
+/// The interval grows by one poll for this much state, which bounds the cost per poll.
+const STRUCTURE_BYTES_PER_POLL: u64 = 4 << 10;
 
 /// What is known of all stores.
 pub(crate) struct Stores {
@@ -45,6 +50,7 @@ struct Leader {
     /// Its batches from the newest checkpoint on.
     batches: VecDeque<Batch>,
     unreplayed: usize,
+    polls_until_check: u64,
     /// Those that it has committed.
     live_sets: Vec<Live>,
     held_reads: Vec<Read>,
@@ -106,6 +112,7 @@ impl Probe for Stage {
         if machine.deadline().is_none_or(|due| due > self.world.clock().now().0 / 1_000) {
             check("memory", stores.check_memory(at.0, machine));
         }
+        check("structure", stores.leaders.entry(at).or_default().check_structure(machine));
         if matches!(at.1, StoreId::Local(_)) {
             return true;
         }
@@ -217,6 +224,16 @@ impl Stores {
 }
 
 impl Leader {
+    /// The first poll after a load is always checked.
+    fn check_structure(&mut self, machine: &Store) -> Result<(), String> {
+        if self.polls_until_check > 0 {
+            self.polls_until_check -= 1;
+            return Ok(());
+        }
+        self.polls_until_check = STRUCTURE_INTERVAL + machine.stats().memory_bytes / STRUCTURE_BYTES_PER_POLL;
+        machine.check_invariants()
+    }
+
     fn check_reads(&mut self, out: &Output) -> Result<(), String> {
         self.live_sets.extend(out.live.clone());
         for &offset in out.reads.iter().flat_map(|read| &read.offsets) {
