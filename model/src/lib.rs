@@ -4,6 +4,7 @@
 //! Every other crate may use this one; it uses nothing of ours. Names are Kafka's.
 #![forbid(unsafe_code)]
 
+mod aborted;
 mod compression;
 mod error_code;
 mod ids;
@@ -16,6 +17,7 @@ mod topic_partition;
 mod transaction;
 mod uuid;
 
+pub use aborted::AbortedFilter;
 pub use compression::Compression;
 pub use error_code::{ErrorCode, UnknownErrorCode};
 pub use ids::{

@@ -1,11 +1,11 @@
 //! Reads the committed records of a topic, as a `read_committed` consumer does.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BinaryHeap, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
 
-use model::{EndMarker, Record, RecordBatch, RecordIter, TimestampType};
+use model::{AbortedFilter, Offset, ProducerId, Record, RecordBatch, RecordIter, TimestampType};
 use net::protocol::fetch::PartitionData;
 
 use crate::brokers::{Brokers, EARLIEST, LATEST, READ_COMMITTED, RETRY_BACKOFF};
@@ -173,20 +173,15 @@ fn starts_of_newest(mut tails: Vec<Tail>, count: usize) -> Vec<Option<i64>> {
 
 /// The batches of an answer, each with whether a `read_committed` consumer gets its records.
 pub fn judged(data: &PartitionData) -> impl Iterator<Item = (RecordBatch<'_>, bool)> {
-    let mut aborted: BTreeSet<_> =
-        data.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset)).collect();
+    let aborted = data.aborted_transactions.iter().flatten();
+    let mut filter =
+        AbortedFilter::new(aborted.map(|it| (ProducerId(it.producer_id), Offset(it.first_offset))));
     let parts = data.records.iter().flat_map(|records| records.parts()).filter_map(|part| match part {
         net::protocol::RecordsPart::Memory(bytes) => Some(bytes),
         _ => None,
     });
-    parts.flat_map(|bytes| model::batches(bytes).map_while(Result::ok)).map(move |batch| {
-        let producer = batch.producer_id().0;
-        let begun = aborted.range((producer, i64::MIN)..=(producer, batch.last_offset().0)).next().copied();
-        if let (Some(begun), Some(_)) = (begun, EndMarker::of(&batch)) {
-            aborted.remove(&begun);
-        }
-        (batch, begun.is_none() && !batch.is_control())
-    })
+    let batches = parts.flat_map(|bytes| model::batches(bytes).map_while(Result::ok));
+    batches.map(move |batch| (batch, filter.admits(&batch)))
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 
 use std::io;
 
-use model::{Offset, ProducerId, RawRecord, RecordBatch, RecordBatchBuilder, TimestampType, batches};
+use model::{
+    AbortedFilter, Offset, ProducerId, RawRecord, RecordBatch, RecordBatchBuilder, TimestampType, batches,
+};
 use queue_types::{Header, KafkaRecord, Message};
 
 /// Add a message to a batch for `topic`.
@@ -34,19 +36,15 @@ pub(crate) fn read_record<'a>(
 /// That is the very first record.
 pub(crate) fn each_committed(
     bytes: &[u8],
-    mut aborted: Vec<(ProducerId, Offset)>,
+    aborted: Vec<(ProducerId, Offset)>,
     from: Offset,
     visit: &mut dyn FnMut(&RecordBatch<'_>, &RawRecord<'_>) -> io::Result<()>,
 ) -> io::Result<Offset> {
+    let mut filter = AbortedFilter::new(aborted);
     let mut next = from;
     let outcome = batches(bytes).try_for_each(|batch| {
         let batch = batch.map_err(io::Error::other)?;
-        let covers = |&(producer, first): &(ProducerId, Offset)| {
-            producer == batch.producer_id() && first <= batch.base_offset()
-        };
-        if batch.is_control() {
-            aborted.retain(|transaction| !covers(transaction));
-        } else if !(batch.is_transactional() && aborted.iter().any(covers)) {
+        if filter.admits(&batch) {
             storage::each_record(&batch, |raw| {
                 let offset = batch.base_offset().0.saturating_add(raw.offset_delta.into());
                 if offset >= next.0 {
