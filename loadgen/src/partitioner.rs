@@ -2,6 +2,7 @@
 //! batch is full. Pure.
 
 use anyhow::{Result, bail};
+use murmur2::{KAFKA_SEED, murmur2};
 
 use crate::batch::{KEY_LEN, Keys, put_key};
 
@@ -100,24 +101,7 @@ impl Partitioner {
 
 /// Kafka's choice for a record with a key.
 fn partition_of(key: &[u8], partitions: usize) -> usize {
-    usize::try_from(murmur2(key) & 0x7fff_ffff).expect("31 bits fit") % partitions
-}
-
-/// `MurmurHash2` with the seed that Kafka's clients agree on.
-fn murmur2(bytes: &[u8]) -> u32 {
-    const FACTOR: u32 = 0x5bd1_e995;
-    let mut hash = 0x9747_b28c ^ crate::wire::len_u32(bytes.len());
-    let (words, tail) = bytes.as_chunks::<4>();
-    for word in words {
-        let mixed = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
-        hash = hash.wrapping_mul(FACTOR) ^ (mixed ^ (mixed >> 24)).wrapping_mul(FACTOR);
-    }
-    if !tail.is_empty() {
-        let rest = tail.iter().rev().fold(0, |rest, &byte| (rest << 8) | u32::from(byte));
-        hash = (hash ^ rest).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(FACTOR);
-    hash ^ (hash >> 15)
+    usize::try_from(murmur2(key, KAFKA_SEED) & 0x7fff_ffff).expect("31 bits fit") % partitions
 }
 
 /// A leader with one of many thousand partitions is still found.
@@ -138,7 +122,7 @@ mod tests {
             ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
             ("abc", 479_470_107),
         ] {
-            assert_eq!(murmur2(key.as_bytes()).cast_signed(), expect, "{key}");
+            assert_eq!(murmur2(key.as_bytes(), KAFKA_SEED).cast_signed(), expect, "{key}");
         }
     }
 

@@ -3,6 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+
 /// A 128-bit identifier of a topic, a directory or a cluster.
 #[derive(
     Clone,
@@ -53,20 +57,12 @@ impl Uuid {
     }
 }
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, it ignores the four spare bits of the last character.
+const BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bits = u128::from_be_bytes(self.0);
-        let mut text = String::with_capacity(22);
-        // 22 characters carry 132 bits: 128 of ours, then four zero bits.
-        for i in 0..22u32 {
-            let shift = 122i64 - 6 * i64::from(i);
-            let six = if shift >= 0 { bits >> shift } else { bits << -shift } & 63;
-            let index = usize::try_from(six).unwrap_or(0);
-            text.push(char::from(ALPHABET[index]));
-        }
-        f.write_str(&text)
+        f.write_str(&BASE64.encode(self.0))
     }
 }
 
@@ -86,20 +82,8 @@ impl FromStr for Uuid {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let bad = || ParseUuidError(text.to_owned());
-        let text = text.trim_end_matches('=');
-        if text.len() != 22 {
-            return Err(bad());
-        }
-        let mut bits = 0u128;
-        for (i, byte) in text.bytes().enumerate() {
-            let six = ALPHABET.iter().position(|&a| a == byte).ok_or_else(bad)? as u128;
-            if i < 21 {
-                bits = (bits << 6) | six;
-            } else {
-                bits = (bits << 2) | (six >> 4);
-            }
-        }
-        Ok(Self(bits.to_be_bytes()))
+        let bytes = BASE64.decode(text.trim_end_matches('=')).map_err(|_| bad())?;
+        bytes.try_into().map(Self).map_err(|_| bad())
     }
 }
 
@@ -121,6 +105,26 @@ mod tests {
         }
         assert!("short".parse::<Uuid>().is_err());
         assert!("MDEyMzQ1Njc4OWFiY2Rl!g".parse::<Uuid>().is_err());
+    }
+
+    #[test]
+    fn padding_and_spare_bits_are_ignored_and_nothing_else() {
+        for (end, is_valid) in [
+            ("Zg=", true),
+            ("Zg===", true),
+            ("Zv", true),
+            ("Z", false),
+            ("Z=", false),
+            ("=g", false),
+            ("ZgA", false),
+            ("Zg\n", false),
+            ("+g", false),
+            ("/g", false),
+            ("\u{fc}", false),
+        ] {
+            let parsed = format!("MDEyMzQ1Njc4OWFiY2Rl{end}").parse().ok();
+            assert_eq!(parsed, is_valid.then_some(Uuid(*b"0123456789abcdef")), "{end}");
+        }
     }
 
     #[test]
