@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin::http::StatusCode;
+use admin::url::match_route;
 
 use crate::url::Parameters;
 use crate::{Call, Error, Reply, Result};
@@ -53,19 +54,6 @@ impl Route {
     pub const fn delete(path: &'static str, handler: Handler) -> Self {
         Self { method: "DELETE", path, handler, is_change: true }
     }
-
-    fn parameters(&self, segments: &[String]) -> Option<Parameters> {
-        let (mut parameters, mut segments) = (Parameters::new(), segments.iter());
-        for pattern in self.path.split('/') {
-            let segment = segments.next()?;
-            if pattern.starts_with(|first: char| first.is_ascii_uppercase()) {
-                parameters.insert(pattern.to_owned(), segment.clone());
-            } else if pattern != segment {
-                return None;
-            }
-        }
-        segments.next().is_none().then_some(parameters)
-    }
 }
 
 fn all() -> impl Iterator<Item = &'static Route> {
@@ -76,9 +64,12 @@ fn all() -> impl Iterator<Item = &'static Route> {
 pub(crate) fn find(method: &str, segments: &[String]) -> Result<(&'static Route, Parameters)> {
     let mut allowed = BTreeSet::new();
     for route in all() {
-        let Some(parameters) = route.parameters(segments) else { continue };
+        let Some(parameters) = match_route(route.path, segments) else { continue };
         if route.method == method {
-            return Ok((route, parameters));
+            return Ok((
+                route,
+                parameters.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+            ));
         }
         allowed.insert(route.method);
     }

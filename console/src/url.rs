@@ -5,25 +5,17 @@ use std::net::IpAddr;
 
 use admin::http::Uri;
 use management::escape;
-use percent_encoding::percent_decode_str;
 
 use crate::{Error, Result};
 
 pub(crate) type Parameters = BTreeMap<String, String>;
 
-fn unescape(text: &str) -> Result<String> {
-    let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map(Into::into).map_err(|_| Error::bad_request("the URL is not valid UTF-8"))
-}
-
 pub(crate) fn segments(path: &str) -> Result<Vec<String>> {
-    path.strip_suffix('/').unwrap_or(path).split('/').map(unescape).collect()
+    admin::url::segments(path).map_err(|error| Error::bad_request(error.to_string()))
 }
 
 pub(crate) fn query(uri: &Uri) -> Result<Parameters> {
-    let pairs = uri.query().unwrap_or_default().split_terminator('&');
-    let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "true")));
-    pairs.map(|(name, value)| Ok((unescape(name)?, unescape(&value.replace('+', " "))?))).collect()
+    admin::url::query(uri.query().unwrap_or_default()).map_err(|error| Error::bad_request(error.to_string()))
 }
 
 pub(crate) fn form(pairs: &[(&str, &str)]) -> String {

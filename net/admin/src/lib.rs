@@ -9,6 +9,7 @@ mod client;
 mod gate;
 mod page;
 mod server;
+pub mod url;
 
 pub use api::{Admission, Api, BODY_BYTES_MAX, Handler};
 pub use client::send;

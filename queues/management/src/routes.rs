@@ -115,14 +115,7 @@ fn nothing(call: &Call<'_>) -> Result<Reply> {
 
 /// The routes for a path, with the values of their parameters.
 pub(crate) fn matching(segments: &[String]) -> impl Iterator<Item = (&'static Route, Parameters)> {
-    let is_parameter = |pattern: &str| pattern.starts_with(|first: char| first.is_ascii_uppercase());
-    ROUTES.iter().filter(|route| route.1.split('/').count() == segments.len()).filter_map(move |route| {
-        let pairs = route.1.split('/').zip(segments);
-        let matches = pairs.clone().all(|(pattern, segment)| is_parameter(pattern) || pattern == segment);
-        let parameters =
-            pairs.filter(|(pattern, _)| is_parameter(pattern)).map(|(name, value)| (name, value.clone()));
-        matches.then(|| (route, parameters.collect()))
-    })
+    ROUTES.iter().filter_map(|route| Some((route, admin::url::match_route(route.1, segments)?)))
 }
 
 /// Why a path of RabbitMQ's has no route. Tools would take a 404 to mean that the object has been deleted.
