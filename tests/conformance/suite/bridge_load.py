@@ -1,10 +1,12 @@
 """Paho and librdkafka clients for MQTT sessions, schedule topics, share groups and bridges. bridge_ledger.py checks their history."""
+import collections
+import contextlib
+import importlib
 import itertools
 import random
+import sys
 import threading
 import time
-
-from drivers.watched_consumer import WatchedConsumer
 
 from .bridge_ledger import (
     DEAD,
@@ -20,10 +22,15 @@ from .bridge_ledger import (
     WORKERS,
     Arrival,
     Message,
+    violations,
 )
-from .report import check
+from .cluster import until
+from .families import DRIVERS
+from .report import Failure, check
 from .topic_clients import client_module, create, kafka
 
+sys.path.append(str(DRIVERS.parent))
+WatchedConsumer = importlib.import_module("drivers.watched_consumer").WatchedConsumer
 paho = client_module("paho.mqtt.client", "-mqtt")
 MQTT_PORT, PARTITIONS = 1883, 2
 SETTINGS = {
@@ -226,7 +233,8 @@ class BridgeLoad:
         self.kafka = {"bootstrap.servers": cluster.bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200}
         self.subscribers = [Subscriber(self, SESSION), Subscriber(self, SLEEPER)]
         self.sources = [Publisher(self, "publisher"), Producer(self, "producer")]
-        self.clients = [*self.subscribers, *self.sources, Reader(self, "reader"), Worker(self, WORKERS)]
+        self.reader = Reader(self, "reader")
+        self.clients = [*self.subscribers, *self.sources, self.reader, Worker(self, WORKERS)]
 
     def __enter__(self):
         for client in self.subscribers:
@@ -256,3 +264,12 @@ class BridgeLoad:
         """Starts the second share group, which must skip all that has expired by now."""
         self.clients.append(Worker(self, LATECOMERS))
         self.clients[-1].start()
+
+    def judge(self, stop):
+        """After `drain`: waits for the last messages, calls `stop` with the clients and checks the history. Returns a summary."""
+        with contextlib.suppress(Failure):
+            until("all messages", lambda: "lost" not in violations(self.messages, self.arrivals[:]), 60 + len(self.messages) / 1000, 0.2)
+        stop(self.clients)
+        broken = [f"{len(found)} {rule}, such as {found[:3]}" for rule, found in violations(self.messages, self.arrivals).items()]
+        check(not broken, "\n".join(broken))
+        return ", ".join(f"{count} at {sink}" for sink, count in sorted(collections.Counter(it.sink for it in self.arrivals).items()))

@@ -26,7 +26,8 @@ def check_stored_state(brokers: Brokers, manifest: Manifest) -> None:
         for name, value in manifest["settings"][topic].items():
             check_equal(brokers.topic_setting(topic, name), value, f"{name} of {topic}")
     topics = {topic: len(leaders) for topic, (_, leaders) in brokers.any.metadata().items() if not topic.startswith("__")}
-    check_equal(topics, {topic: len(partitions) for topic, partitions in manifest["records"].items()}, "topics and partitions")
+    expected = {topic: len(partitions) for topic, partitions in manifest["records"].items()} | manifest.get("other_topics", {})
+    check_equal(topics, expected, "topics and partitions")
     for group, topic, offset in manifest["offsets"]:
         check_offset(brokers, group, topic, offset)
     member = manifest["classic_member"]

@@ -7,7 +7,7 @@ import time
 
 from . import amqp
 from .cluster import until
-from .queue_ledger import DEAD, DELAYED, EXPIRING
+from .queue_ledger import DEAD, DELAYED, EXPIRING, Ledger
 from .report import Failure, check
 
 SHARED, BACKLOG, DELAY_MS, PREFETCH = "shared", "backlog", 300, 20
@@ -181,6 +181,22 @@ class Load:
         self.stop(self.publishers)
         self.consumers.append(ClosingConsumer(self, self.nodes[0], BACKLOG))
         self.consumers[-1].start()
+
+    def judge(self):
+        """After `drain`: waits for the last messages, stops the consumers and checks the history. Returns a summary."""
+        def is_complete():
+            before = [consumer.rounds for consumer in self.consumers]
+            time.sleep(0.5)
+            is_idle = before == [consumer.rounds for consumer in self.consumers]
+            return is_idle and not Ledger(self.history[:]).lost_messages()
+        # The verdict below names the messages that are still missing.
+        with contextlib.suppress(Failure):
+            until("all messages", is_complete, 60 + len(self.history) / 5000)
+        self.stop(self.consumers)
+        ledger = Ledger(self.history)
+        broken = [f"{len(found)} {rule}, such as {found[:5]}" for rule, found in ledger.violations().items()]
+        check(not broken, "\n".join(broken))
+        return f"{len(ledger.confirmed)} confirmed copies, {len(ledger.deliveries)} deliveries"
 
     def stop(self, clients):
         for client in clients:

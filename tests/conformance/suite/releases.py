@@ -9,11 +9,25 @@ import tempfile
 from .broker import ROOT, Broker, binary
 from .cluster import Cluster, Node
 from .families import CACHE, run
+from .queue_brokers import Endpoint
 
 # A single node without transactions, compaction or the newer kinds of groups.
 FIRST = "8a8db18"
-# The release that a running cluster is upgraded from.
-PREVIOUS = "a138a4e"
+# 0.1.0, the last release without queues, MQTT, streams groups and logins.
+WITHOUT_QUEUES = "a138a4e"
+# 0.2.0, the first release with them. Its binary reports 0.1.0.
+WITH_QUEUES = "755581cb"
+# The release that a running cluster is upgraded from, and whose public Rust items must still exist.
+LATEST = WITH_QUEUES
+
+
+def export(commit: str, directory: pathlib.Path) -> None:
+    """Puts the sources of a commit into an existing directory."""
+    if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=False).returncode:
+        raise SystemExit(f"commit {commit} is not in this clone: run `git fetch --unshallow`")
+    with tempfile.NamedTemporaryFile() as archive:
+        run(["git", "archive", "--output", archive.name, commit], cwd=ROOT)
+        run(["tar", "-xf", archive.name], cwd=directory)
 
 
 def release_binary(commit: str) -> pathlib.Path:
@@ -24,14 +38,11 @@ def release_binary(commit: str) -> pathlib.Path:
     cached = pathlib.Path(CACHE, "releases", f"millrace-{commit}")
     if cached.exists():
         return cached
-    if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=False).returncode:
-        raise SystemExit(f"commit {commit} is not in this clone: run `git fetch --unshallow`, or name its binary in {variable}")
-    print(f"building release {commit} into {cached}", flush=True)
+    print(f"building release {commit} into {cached}; to use an existing binary, name it in {variable}", flush=True)
     cached.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=cached.parent) as name:
         source = pathlib.Path(name)
-        run(["git", "archive", "--output", source / "source.tar", commit], cwd=ROOT)
-        run(["tar", "-xf", "source.tar"], cwd=source)
+        export(commit, source)
         run(["cargo", "build", "--release", "--locked", "--bin", "millrace", "--target-dir", "target"], cwd=source)
         shutil.move(source / "target" / "release" / "millrace", cached)
     return cached
@@ -46,8 +57,12 @@ class ReleaseBroker(Broker):
         return [str(self.executable), *super().command()[1:]]
 
 
-class ReleaseNode(ReleaseBroker, Node):
-    """The same as a member of a cluster."""
+class ReleaseNode(ReleaseBroker, Node, Endpoint):
+    """The same as a member of a cluster. Its AMQP and management listeners are open only if the settings name them."""
+
+    def __init__(self, cluster: Cluster, number: int, disk_mib: int) -> None:
+        Node.__init__(self, cluster, number, disk_mib)
+        Endpoint.__init__(self, f"{self.host.ip}:5672", f"{self.host.ip}:15672")
 
 
 def cluster_of(executable: pathlib.Path, settings: dict[str, str]) -> Cluster:
