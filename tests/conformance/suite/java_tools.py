@@ -12,7 +12,8 @@ CONSOLE_PRODUCER, CONSOLE_CONSUMER = TOOLS + "ConsoleProducer", TOOLS + "consume
 # What some of Kafka's scripts run.
 SCRIPTS = {
     "kafka-topics.sh": TOPIC_COMMAND, "kafka-console-producer.sh": CONSOLE_PRODUCER,
-    "kafka-console-consumer.sh": CONSOLE_CONSUMER,
+    "kafka-console-consumer.sh": CONSOLE_CONSUMER, "kafka-configs.sh": CONFIG_COMMAND,
+    "kafka-streams-groups.sh": TOOLS + "streams.StreamsGroupCommand", "kafka-delegation-tokens.sh": TOOLS + "DelegationTokenCommand",
 }
 PERF_RECORDS = 20_000
 QUOTA_BYTES = 100_000
@@ -43,9 +44,6 @@ class Tools:
         if status is not None:
             check_equal(reply["status"], status, f"status of {tool.rsplit('.', 1)[1]}: {reply['output'][-2000:]}")
         return reply["output"]
-
-    def script(self, name, *arguments, **options):
-        return self.run(SCRIPTS[name], *arguments, **options)
 
     def client(self, tool, *arguments, **options):
         return self.run(tool, "--bootstrap-server", self.address, *arguments, **options)

@@ -1,0 +1,127 @@
+"""The pages whose code blocks are run, and what their blocks need. A block is named by text that only it contains."""
+import dataclasses
+
+from .broker import ROOT
+from .manual_reader import Step
+
+
+@dataclasses.dataclass(frozen=True)
+class Page:
+    steps: dict[str, Step] = dataclasses.field(default_factory=dict)
+    starts_broker: bool = False  # Otherwise it gets a new broker with the default addresses.
+    continues: str = ""  # A page that is followed first.
+
+
+def ready(**more):
+    return Step(then="curl -sf http://127.0.0.1:9644/health/ready", **more)
+
+
+NEW_CLUSTER = "docs/operations/security/new-cluster.md"
+BROKER_SETTINGS = ready(append_to="etc/server.properties", restart=True)
+OPEN_TRANSACTION = """python -c '
+import os, confluent_kafka
+producer = confluent_kafka.Producer({"bootstrap.servers": "127.0.0.1:9092", "transactional.id": "checkout-1"})
+producer.init_transactions()
+producer.begin_transaction()
+producer.produce("orders", "order 1")
+os._exit(producer.flush())'"""
+
+SPECIAL = {
+    "README.md": Page({
+        "cargo run": Step(skip="it builds the broker and runs the tests, this one included"),
+        "topic create events": Step(prints=("...\nhello",)),
+        "kcat -b": Step(prints=("hello", "hello\nhello")),
+        "kafka-topics.sh": Step(stdin="hello\n", keeps_running=True, prints=("...hello",)),
+        "confluent_kafka": Step(prints=("b'v'", "b'v'")),
+        "import pika": Step(prints=("b'hello'",)),
+        "mosquitto_pub": Step(prints=("sensors/hall 21.5",)),
+    }),
+    "docs/guide/bridges.md": Page({
+        "peek billing": Step(repeat=True),
+        "class Alerts": Step(keeps_running=True),
+        "import pika": Step(slow=True, wait="millrace queue peek alerts | grep -c sensors | grep -x 2"),
+    }),
+    "docs/guide/built-in-client.md": Page({
+        "--profile staging": Step(given="mkdir -p .config/millrace\n"
+                                        "echo bootstrap.servers=127.0.0.1:9092 > .config/millrace/staging.properties"),
+        "create orders": Step(replace=("--replication-factor 3", "--replication-factor 1")),
+        "lines.txt": Step(given="for topic in events users images; do millrace topic create $topic; done\n"
+                                "echo one > lines.txt; echo ann:admin > users.txt; printf '\\x89PNG\\r\\n' > logo.png"),
+        "--last 10": Step(replace=("2026-01-31", "2020-01-31"), keeps_running=True, prints=("...one\none\none",)),
+    }),
+    "docs/guide/console.md": Page({
+        "millrace serve": Step(keeps_running=True, then="curl -sf http://127.0.0.1:15672/ | grep -i '<html'"),
+        "oidc.issuer": Step(append_to="server.properties", then="millrace check --config server.properties"),
+    }, starts_broker=True),
+    "docs/guide/getting-started.md": Page({
+        "millrace serve\n": ready(keeps_running=True),
+        "millrace check": ready(stop=True, keeps_running=True),
+    }, starts_broker=True),
+    "docs/guide/groups.md": Page({
+        "group describe readers": Step(given="millrace topic create events; echo one | millrace topic produce events\n"
+                                             "millrace topic consume events --group readers"),
+        "ShareConsumer": Step(keeps_running=True),
+        "consume dlq.workers": Step(repeat=True),
+    }),
+    "docs/guide/guarantees.md": Page({"durability=kafka": Step(given="millrace topic create events")}),
+    "docs/guide/migrating-from-kafka.md": Page({
+        "millrace check": Step(given="printf 'node.id=1\\nnum.io.threads=8\\n' > server.properties"),
+    }),
+    "docs/guide/migrating-from-rabbitmq.md": Page({
+        "millrace serve": ready(keeps_running=True),
+        # The broker stands in for RabbitMQ. queues/queue-management imports a file that RabbitMQ wrote.
+        "queue import": Step(wait="millrace queue declare orders", replace=("-u admin", "-u guest:guest")),
+    }, starts_broker=True),
+    "docs/guide/mqtt.md": Page({
+        "sensors/kitchen": Step(keeps_running=True),
+        "-i logger": Step(keeps_running=True, prints=("21.5",)),
+        "$share": Step(keeps_running=True, then="curl -sf http://127.0.0.1:15672/api/console/mqtt/clients | grep 'jobs/#'"),
+    }),
+    "docs/guide/queues.md": Page({
+        "describe later": Step(then="millrace exchange describe later --json | grep -E '\"delayed\": ?1'"),
+        "peek mail.dead": Step(repeat=True),
+        "queue redrive": Step(then="millrace queue peek mail | grep first"),
+        "queue import": Step(then="millrace queue describe orders --json | grep -E '\"policy\": ?\"cap\"'"),
+    }),
+    "docs/guide/scheduling.md": Page({"create reminders-later": Step(keeps_running=True)}),
+    "docs/guide/streams.md": Page({
+        "class Words": Step(keeps_running=True),
+        "consume counts": Step(slow=True, repeat=True),
+        "--members": Step(prints=("...words Stable...ACTIVE: 0:[0]; 1:[0];...",)),
+        "--delete": Step(stop=True, wait="millrace group list | grep -i empty", then="! millrace topic list | grep changelog"),
+    }),
+    "docs/guide/transactions.md": Page({"abort-transaction": Step(given=OPEN_TRANSACTION, prints=("...checkout-1...",))}),
+    "docs/operations/quotas.md": Page(),
+    NEW_CLUSTER: Page({
+        "millrace serve": ready(keeps_running=True),
+        "bootstrap.servers": Step(given="echo PASSWORD | millrace user set shop --password-stdin", append_to="shop.properties"),
+    }, starts_broker=True),
+    "docs/operations/security/acls.md": Page({
+        "explain billing write": Step(replace=("payments", "payments || test $? = 1")),
+    }, continues=NEW_CLUSTER),
+    "docs/operations/security/audit-log.md": Page({
+        "millrace.audit.log": BROKER_SETTINGS,
+        "grep": Step(repeat=True),
+        "mv ": Step(then="millrace topic list; grep login log/audit.log"),
+    }, continues=NEW_CLUSTER),
+    "docs/operations/security/logins.md": Page({"secret.key": BROKER_SETTINGS}, continues=NEW_CLUSTER),
+    "docs/operations/security/mqtt.md": Page({
+        "tls.listen": BROKER_SETTINGS,
+        "mosquitto_sub": Step(keeps_running=True),
+    }, continues=NEW_CLUSTER),
+    "docs/operations/security/queues.md": Page({
+        "tls.listen": BROKER_SETTINGS,
+        "management.url": Step(append_to="millrace-security/admin.properties"),
+    }, continues=NEW_CLUSTER),
+    "docs/operations/security/running-cluster.md": Page(continues=NEW_CLUSTER),
+    "docs/operations/security/tls.md": Page({
+        "s_client": Step(repeat=True, then="millrace topic list"),
+        "listeners=SSL": Step(append_to="server.properties", given="export KEYSTORE_PASSWORD=s3cret\n"
+                              "openssl pkcs12 -export -in broker.pem -out etc/broker.p12 -passout env:KEYSTORE_PASSWORD"),
+    }, continues=NEW_CLUSTER),
+    "docs/reference/console-api/README.md": Page({"curl": Step(then="millrace topic describe orders")}),
+    "docs/reference/management-api.md": Page({"curl": Step(then="millrace queue describe orders")}),
+}
+# A new page in these folders is run without being listed.
+PAGES = {str(path.relative_to(ROOT)): Page() for folder in ("docs/guide", "docs/operations/security")
+         for path in (ROOT / folder).rglob("*.md")} | SPECIAL
