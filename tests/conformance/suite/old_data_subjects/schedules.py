@@ -1,8 +1,8 @@
-"""A schedule topic with records that were delivered, were cancelled, fall due before the opening, and wait until the year 2100."""
+"""A schedule topic with records that were delivered, were cancelled, fall due before the opening, and wait for a year."""
 import json
 
 from ..old_data_checks import eventually_equal
-from .site import FAR_FUTURE_MS, FUTURE_TIMESTAMPS, new_marker
+from .site import YEAR_MS, has_passed, new_marker, now_ms
 
 
 def until_waiting(site, offsets):
@@ -13,11 +13,11 @@ def until_waiting(site, offsets):
 
 def write(site):
     site.create_topic("reminders")
-    site.create_topic("schedule", {"millrace.deliver.to": "reminders", **FUTURE_TIMESTAMPS})
+    site.create_topic("schedule", {"millrace.deliver.to": "reminders"})
     site.produce("schedule", "delivered")
-    far = site.produce("schedule", "far", {"millrace-delay-ms": 1000}, timestamp=FAR_FUTURE_MS)
+    far = site.produce("schedule", "far", {"millrace-delay-ms": YEAR_MS})
     eventually_equal(lambda: site.values("reminders"), ["delivered"], "records in the target")
-    return {"waiting": [far], "delivered": ["delivered"]}
+    return {"waiting": [far], "far_due": now_ms() + YEAR_MS, "delivered": ["delivered"]}
 
 
 def finish(site, stored):
@@ -28,6 +28,8 @@ def finish(site, stored):
 
 
 def verify(site, stored):
+    if stored["waiting"] and has_passed(stored["far_due"]):
+        stored |= {"waiting": [], "delivered": [*stored["delivered"], "far"]}
     eventually_equal(lambda: site.values("reminders"), stored["delivered"], "records in the target")
     stored["delivered"].append(new_marker())
     site.produce("schedule", stored["delivered"][-1], {"millrace-delay-ms": 50})
@@ -35,4 +37,4 @@ def verify(site, stored):
     until_waiting(site, stored["waiting"])
 
 
-LOSSES = {"a waiting record": lambda site: site.command("topic scheduled schedule --cancel 0:1")}
+LOSSES = {"a record in the target": lambda site: site.brokers.delete_records("reminders", 0, 1)}

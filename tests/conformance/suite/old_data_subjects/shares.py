@@ -4,13 +4,13 @@ import time
 from ..coordinators import ACCEPT, GROUP_RESOURCE, REJECT, RELEASE, ShareSession
 from ..old_data_checks import eventually_equal
 from ..report import check, check_equal
-from .site import FAR_FUTURE_MS, FUTURE_TIMESTAMPS, new_marker, now_ms
+from .site import YEAR_MS, has_passed, new_marker, now_ms
 
 GROUP, TOPIC, DEAD = "workers", "jobs", "dlq.jobs"
 
 
 def write(site):
-    site.create_topic(TOPIC, {"millrace.queue.headers": "true", **FUTURE_TIMESTAMPS})
+    site.create_topic(TOPIC, {"millrace.queue.headers": "true"})
     site.create_topic(DEAD, {"errors.deadletterqueue.group.enable": "true"})
     site.brokers.set_config(GROUP_RESOURCE, GROUP, {"share.auto.offset.reset": "earliest", "errors.deadletterqueue.topic.name": DEAD,
                                                     "errors.deadletterqueue.copy.record.enable": "true"})
@@ -23,7 +23,7 @@ def write(site):
 
 
 def finish(site, stored):
-    site.produce(TOPIC, "far", {"millrace-delay-ms": 1000}, timestamp=FAR_FUTURE_MS)
+    stored["far"] = {"offset": site.produce(TOPIC, "far", {"millrace-delay-ms": YEAR_MS}), "due": now_ms() + YEAR_MS}
     delayed = site.produce(TOPIC, "delayed", {"millrace-deliver-at": site.soon})
     expiring = site.produce(TOPIC, "expired", {"millrace-ttl-ms": site.soon - now_ms()})
     accepted, rejected, released, locked = (site.produce(TOPIC, value) for value in ("accepted", "rejected", "released", "locked"))
@@ -41,6 +41,8 @@ def verify(site, stored):
     dead = [*stored["dead"], new_marker()]
     new = site.produce(TOPIC, dead[-1])
     unfinished = dict(stored["unfinished"]) | {new: [1]}
+    if "far" in stored and has_passed(stored["far"]["due"]):
+        unfinished[stored.pop("far")["offset"]] = [1]
     session = ShareSession(site.brokers, GROUP, "member", stored["topic_id"])
     while unfinished:
         deliveries = session.open_and_fetch()

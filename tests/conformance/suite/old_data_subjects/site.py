@@ -11,7 +11,7 @@ from ..cluster import Node, until
 from ..mqtt_protocol.client import Client
 from ..mqtt_protocol.wire import Codec, encode
 from ..queue_brokers import Endpoint
-from ..report import check, check_equal
+from ..report import Skipped, check, check_equal
 from ..secured import AUTHORIZER, run
 
 NEVER_EXPIRES = 2**32 - 1
@@ -26,9 +26,10 @@ SETTINGS = {
     **{f"group.{kind}.{bound}session.timeout.ms": "600000" for kind in ("consumer", "share", "streams") for bound in ("", "max.")},
 }
 PORTS = {"amqp": 5672, "management": 15672, "mqtt": 1883, "sasl": 9094}
-# A timestamp in the year 2100. Delays are limited to 366 days, but those of records count from their timestamps.
-FAR_FUTURE_MS = 4_102_444_800_000
-FUTURE_TIMESTAMPS = {"message.timestamp.after.max.ms": str(2**63 - 1)}
+# About the longest delay that a broker accepts.
+YEAR_MS = 365 * 86_400_000
+# A check takes less time than this. Closer to a timer's deadline, it cannot know whether the timer has fired.
+MARGIN_MS = 600_000
 
 
 def add_listeners(node):
@@ -40,6 +41,13 @@ def add_listeners(node):
 
 def now_ms():
     return int(time.time() * 1000)
+
+
+def has_passed(deadline_ms):
+    """Whether a long timer must have fired by today's date."""
+    if abs(deadline_ms - now_ms()) < MARGIN_MS:
+        raise Skipped("a long timer of the fixture falls due within minutes")
+    return deadline_ms < now_ms()
 
 
 def new_marker():
@@ -125,8 +133,8 @@ class Site(contextlib.ExitStack):
         until(f"{topic} on every broker", lambda: all(topic in each.metadata() for each in self.brokers.connections))
         self.topics[topic] = 1
 
-    def produce(self, topic, value, headers=None, key="key", timestamp=None):
-        return self.brokers.produce(topic, 0, batch_with_headers(key, value, headers or {}, timestamp or now_ms()))
+    def produce(self, topic, value, headers=None, key="key"):
+        return self.brokers.produce(topic, 0, batch_with_headers(key, value, headers or {}, now_ms()))
 
     def values(self, topic):
         return [value for _, _, value in self.brokers.read_committed(topic, 0)]

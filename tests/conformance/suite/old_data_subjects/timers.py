@@ -4,12 +4,9 @@ Most fall due between the old release's end and the opening. The longest delay a
 """
 from ..old_data_checks import eventually_equal
 from ..report import check, check_equal
-from .site import now_ms
+from .site import MARGIN_MS, YEAR_MS, has_passed, now_ms
 
-DAY_MS = 86_400_000
-DELAY_MAX_MS, TTL_MAX_MS = 365 * DAY_MS, 3650 * DAY_MS
-# Within this time of its deadline, a timer may or may not have fired.
-MARGIN_MS = 600_000
+TTL_MAX_MS = 10 * YEAR_MS
 # More than a store keeps in memory, so that it writes a run of timers.
 MANY = 33_000
 
@@ -22,9 +19,9 @@ def write(site):
     channel.exchange("later", "x-delayed-message", {"x-delayed-type": "direct"})
     for queue in ("due", "next-year"):
         channel.bind(queue, "later", queue)
-    site.publish("next-year", "delayed", "later", headers={"x-delay": DELAY_MAX_MS})
+    site.publish("next-year", "delayed", "later", headers={"x-delay": YEAR_MS})
     site.publish("ten-years", "expiring", expiration=str(TTL_MAX_MS))
-    return {"delay_ends": now_ms() + DELAY_MAX_MS, "ttl_ends": now_ms() + TTL_MAX_MS}
+    return {"delay_ends": now_ms() + YEAR_MS, "ttl_ends": now_ms() + TTL_MAX_MS}
 
 
 def finish(site, stored):
@@ -52,13 +49,13 @@ def verify(site, stored):
         bodies.clear()
     check_equal(channel.depth("expiring"), 0, "expired messages that are still ready")
     eventually_equal(lambda: channel.depth("many"), stored["many"], "messages from a run of timers")
-    if abs(left_ms := stored["ttl_ends"] - now_ms()) > MARGIN_MS:
-        eventually_equal(lambda: channel.depth("ten-years"), int(left_ms > 0), "messages with a TTL of ten years")
-    if abs(left_ms := stored["delay_ends"] - now_ms()) > MARGIN_MS:
-        eventually_equal(lambda: channel.depth("next-year"), int(left_ms < 0), "messages that were delayed by a year")
-        waiting = site.api("POST", "/exchanges/%2F/later/delayed/peek", {"count": 10, "encoding": "auto"})
-        check_equal([abs(it["due_in_ms"] - left_ms) < MARGIN_MS for it in waiting], [True] * (left_ms > 0),
-                    f"whether {waiting} are due in {left_ms} ms")
+    has_expired, is_due = has_passed(stored["ttl_ends"]), has_passed(stored["delay_ends"])
+    eventually_equal(lambda: channel.depth("ten-years"), int(not has_expired), "messages with a TTL of ten years")
+    eventually_equal(lambda: channel.depth("next-year"), int(is_due), "messages that were delayed by a year")
+    waiting = site.api("POST", "/exchanges/%2F/later/delayed/peek", {"count": 10, "encoding": "auto"})
+    check_equal(len(waiting), int(not is_due), "messages that still wait for a year to pass")
+    left_ms = stored["delay_ends"] - now_ms()
+    check(all(abs(it["due_in_ms"] - left_ms) < MARGIN_MS for it in waiting), f"{waiting} should be due in {left_ms} ms")
 
 
 def lose_long_timer(site):
