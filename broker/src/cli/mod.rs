@@ -42,7 +42,7 @@ pub const VERSION: &str = env!("MILLRACE_VERSION");
 #[command(
     name = "millrace",
     version = VERSION,
-    about = "A Kafka-protocol broker: every acknowledged record is on stable storage",
+    about = "A broker for Kafka, AMQP and MQTT clients: every acknowledged record is on stable storage",
     after_help = "Without a command, millrace runs the broker, like `millrace serve`.",
     args_conflicts_with_subcommands = true
 )]
@@ -76,7 +76,7 @@ pub enum Command {
     Cluster(ClusterArgs),
     /// Manage topics, and produce or consume records
     Topic(TopicArgs),
-    /// List consumer groups, show their lag and reset their offsets
+    /// List consumer, share and streams groups, show their lag and reset their offsets
     Group(GroupArgs),
     /// Print the contents of log segments, even damaged ones, without changing them
     DumpLog(DumpLogArgs),

@@ -46,7 +46,7 @@ struct InitArgs {
     /// Also serve AMQP over TLS on this port, usually 5671.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     amqp_port: Option<u16>,
-    /// Also serve the management API over TLS on this port, usually 15671.
+    /// Also serve the console and the management API over TLS on this port, usually 15671.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     management_port: Option<u16>,
     /// Also serve MQTT over TLS on this port, usually 8883.
