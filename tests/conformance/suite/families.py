@@ -1,4 +1,7 @@
 """The client families: how to install what each needs into the cache, and how to start its driver."""
+import contextlib
+import fcntl
+import filecmp
 import json
 import os
 import pathlib
@@ -6,6 +9,7 @@ import re
 import shutil
 import subprocess
 import sys
+import threading
 
 HERE = pathlib.Path(__file__).resolve().parent.parent
 DRIVERS = HERE / "drivers"
@@ -21,14 +25,38 @@ def run(command, **options):
         raise SystemExit(f"conformance: `{' '.join(str(c) for c in command)}` failed")
 
 
+_holder = threading.local()
+
+
+@contextlib.contextmanager
+def installing():
+    """One installation at a time, because tests that run side by side share apt, Maven and the cache. It may be nested."""
+    if getattr(_holder, "has_lock", False):
+        yield
+        return
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / "install.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _holder.has_lock = True
+        try:
+            yield
+        finally:
+            _holder.has_lock = False
+
+
 def once(stamp, inputs, install):
     """Runs `install` unless it already ran with exactly these input files."""
     content = "\n".join(path.read_text() for path in inputs)
-    if stamp.exists() and stamp.read_text() == content:
+
+    def is_done():
+        return stamp.exists() and stamp.read_text() == content
+    if is_done():
         return
-    stamp.parent.mkdir(parents=True, exist_ok=True)
-    install()
-    stamp.write_text(content)
+    with installing():
+        if not is_done():
+            stamp.parent.mkdir(parents=True, exist_ok=True)
+            install()
+            stamp.write_text(content)
 
 
 def apt_install(*packages):
@@ -36,7 +64,8 @@ def apt_install(*packages):
     sudo = [] if os.geteuid() == 0 else ["sudo", "-n"]
     environment = dict(os.environ, DEBIAN_FRONTEND="noninteractive")
     once(CACHE / "apt-updated", [], lambda: run([*sudo, "apt-get", "update"], env=environment))
-    run([*sudo, "apt-get", "install", "-y", "--no-install-recommends", *packages], env=environment)
+    with installing():
+        run([*sudo, "apt-get", "install", "-y", "--no-install-recommends", *packages], env=environment)
 
 
 def need(program, *packages):
@@ -83,7 +112,9 @@ def node(package, driver):
         run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=target)
     once(target / ".installed", [source / "package-lock.json"], install)
     # The driver is started from beside its modules, because that is where node looks for them.
-    shutil.copy(source / driver, target / driver)
+    if not ((target / driver).exists() and filecmp.cmp(source / driver, target / driver, shallow=False)):
+        with installing():
+            shutil.copy(source / driver, target / driver)
     return ["node", str(target / driver)]
 
 
