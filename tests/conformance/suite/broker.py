@@ -22,10 +22,10 @@ PROFILE = {
 
 
 def binary(name="millrace"):
-    """$MILLRACE_BIN, or the release build of this checkout."""
+    """$MILLRACE_BIN, or the release build of this checkout. loadgen is $MILLRACE_LOADGEN, or else beside the broker."""
     default = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
     broker = pathlib.Path(os.environ.get("MILLRACE_BIN", default / "millrace"))
-    return broker if name == "millrace" else broker.with_name(name)
+    return broker if name == "millrace" else pathlib.Path(os.environ.get(f"MILLRACE_{name.upper()}", broker.with_name(name)))
 
 
 # Ports that were found free and may not be in use yet.
