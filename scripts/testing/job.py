@@ -62,7 +62,10 @@ class Job:
         self.home.mkdir(parents=True, exist_ok=True)
         width = len(PORTS) // slots
         ports = PORTS[slot * width:][:width]
-        environment = os.environ | {"TMPDIR": str(self.home), "MILLRACE_TEST_PORTS": f"{ports[0]}-{ports[-1]}"}
+        self.identity = f"{step.name}-{os.getpid()}"
+        environment = os.environ | {
+            "TMPDIR": str(self.home), "MILLRACE_TEST_PORTS": f"{ports[0]}-{ports[-1]}", "MILLRACE_TEST_STEP": self.identity,
+        }
         lines = [IDLE if step.idle else "", "status=0", *(f'{line} "$@" || status=1' for line in step.run), "exit $status"]
         command = [*private_mounts(), "bash", "-u", "-o", "pipefail", "-c", "\n".join(lines), step.name, *arguments]
         self.started = time.monotonic()
@@ -77,7 +80,7 @@ class Job:
             self._signal(signal.SIGTERM)
 
     def poll(self) -> Result | None:
-        """Returns the result once the step has ended, and with it every process of its group."""
+        """Returns the result once the step has ended, and with it every process that it started."""
         now = time.monotonic()
         if now - self.started > self.step.limit_s:
             self.stop()
@@ -92,11 +95,19 @@ class Job:
         if self.stopped is not None and now - self.stopped <= GRACE_S and self._signal(0):
             return None
         self._signal(signal.SIGKILL)
+        self._kill_strays()
         result = Result.of(self.log.read_text(errors="replace"), self.process.returncode, os.environ.get("CI") != "true")
         if result.verdict == "ok":
             shutil.rmtree(self.home, ignore_errors=True)
         verdict = result.verdict if self.stopped is None else "FAILED (stopped)"
         return dataclasses.replace(result, verdict=verdict, seconds=now - self.started, cpu_seconds=self.cpu_seconds)
+
+    def _kill_strays(self) -> None:
+        """Kills processes that left the step's group. They still have the variable that names the step."""
+        for path in pathlib.Path("/proc").glob("[0-9]*/environ"):
+            with contextlib.suppress(OSError):
+                if os.fsencode(f"MILLRACE_TEST_STEP={self.identity}") in path.read_bytes().split(b"\0"):
+                    os.kill(int(path.parent.name), signal.SIGKILL)
 
     def _signal(self, number: int) -> bool:
         """Returns whether the step's process group still exists."""

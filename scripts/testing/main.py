@@ -3,12 +3,14 @@
   scripts/test --area queues              the unit tests, simulation and process tests of one area
   scripts/test --area queues --full       also its long steps
   scripts/test unit fuzz                  these steps only
-  scripts/test conformance kcat java      one step with its own arguments
+  scripts/test conformance kcat java      one step with its own arguments; the options below go before its name
 
 Each step's output is in target/test-logs. The last line is `N passed, N failed`, or `N passed, N failed, N skipped`.
 """
 import argparse
+import fcntl
 import os
+import pathlib
 import random
 import shutil
 import signal
@@ -18,11 +20,11 @@ import time
 
 from job import LOGS, TARGET, Job, Result
 from schedule import Schedule
-from table import ROOT, Step, Table
+from table import ROOT, Step, Table, TableError
 
 TAIL_LINES = 60
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 CORES = len(os.sched_getaffinity(0))
-PASSED = LOGS / "passed"
 
 
 def parse(table: Table) -> argparse.Namespace:
@@ -38,21 +40,19 @@ def parse(table: Table) -> argparse.Namespace:
     options = parser.parse_args()
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
-    options.names = options.words
-    options.arguments = []
-    if options.words and table.knows(options.words[0]) and not all(map(table.knows, options.words[:2])):
-        options.names = options.words[:1]
-        options.arguments = options.words[1:]
-    if unknown := [name for name in options.names if not table.knows(name)]:
-        parser.error(f"no step `{unknown[0]}`; there are: {' '.join(sorted([*table.steps, *table.groups]))}")
+    try:
+        options.names, options.arguments = table.split(options.words)
+    except TableError as error:
+        parser.error(str(error))
     return options
 
 
 class Run:
-    def __init__(self, steps: list[Step], arguments: dict[str, list[str]], jobs: int) -> None:
+    def __init__(self, steps: list[Step], arguments: dict[str, list[str]], jobs: int, passed: pathlib.Path) -> None:
         # Compiling a large crate often uses one core, so two idle steps run even though each could use all cores.
         self.schedule = Schedule(steps, jobs, idle_jobs=2)
         self.arguments = arguments
+        self.passed = passed
         self.jobs: list[Job] = []
         self.results: dict[str, Result] = {}
         self.started = time.monotonic()
@@ -73,6 +73,8 @@ class Run:
                     self.record(job, result)
 
     def stop(self) -> None:
+        for number in STOP_SIGNALS:
+            signal.signal(number, signal.SIG_IGN)
         for job in self.jobs:
             job.stop()
         while self.jobs:
@@ -86,7 +88,7 @@ class Run:
         if not has_passed:
             print(f"---- the last {TAIL_LINES} lines of {job.log}", *lines[-TAIL_LINES:], "----", sep="\n")
         elif not self.arguments.get(name):
-            (PASSED / name).write_text(self.commit)
+            (self.passed / name).write_text(self.commit)
         self.results[name] = result
         print(*(line for line in lines if line.startswith("SKIP ")), f"{self.clock()} {row(name, result)}", sep="\n", flush=True)
         for step in self.schedule.finish(job.step, has_passed):
@@ -100,46 +102,58 @@ def row(name: str, result: Result) -> str:
     return f"{name:20} {result.seconds:5.0f} s {result.cpu_seconds:5.0f} s of CPU  {result.verdict}"
 
 
-def prepare(options: argparse.Namespace, steps: list[Step]) -> None:
+def wait_for_other_runs() -> None:
+    """Runs in one checkout share their ports and directories. The lock lasts until this process ends."""
+    LOGS.mkdir(parents=True, exist_ok=True)
+    lock = os.open(LOGS / "lock", os.O_CREAT | os.O_RDWR)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        print("waiting for another run of scripts/test to end", flush=True)
+        fcntl.flock(lock, fcntl.LOCK_EX)
+
+
+def prepare(profile: str, seed: int, steps: list[Step], passed: pathlib.Path) -> None:
     """Sets the variables that the commands in the table use, and clears what earlier runs of these steps left."""
-    profile = "release" if options.release else "quick"
-    os.environ.update(TARGET=str(TARGET), PROFILE=profile, SEED=str(options.seed))
+    os.environ.update(TARGET=str(TARGET), PROFILE=profile, SEED=str(seed))
     os.environ.setdefault("MILLRACE_BIN", str(TARGET / profile / "millrace"))
     shutil.rmtree(TARGET / "test-tmp", ignore_errors=True)
-    PASSED.mkdir(parents=True, exist_ok=True)
+    passed.mkdir(parents=True, exist_ok=True)
     for step in steps:
-        (PASSED / step.name).unlink(missing_ok=True)
+        (passed / step.name).unlink(missing_ok=True)
     if any("SEED" in line for step in steps for line in step.run):
-        print(f"the long simulations start at --seed {options.seed}")
+        print(f"the long simulations start at --seed {seed}")
 
 
 def main() -> int:
     table = Table.read()
     options = parse(table)
+    profile = "release" if options.release else "quick"
+    has_own_binary = "MILLRACE_BIN" in os.environ
+    # A file for each step that passed with this kind of broker.
+    passed = LOGS / "passed" / ("other" if has_own_binary else profile)
     chosen = table.select(options.names, options.area, options.full)
-    earlier = [step for step in chosen if options.resume and (PASSED / step.name).exists()]
+    earlier = [step for step in chosen if options.resume and (passed / step.name).exists()]
     steps = table.with_needs([step for step in chosen if step not in earlier])
-    if "MILLRACE_BIN" in os.environ:
+    if has_own_binary:
         steps = [step for step in steps if step.name != "build"]
     if options.list:
         print(*(step.name for step in steps), sep="\n")
         return 0
-    prepare(options, steps)
-    run = Run(steps, {step.name: options.arguments for step in chosen}, options.jobs)
-    # A shell starts a background job with SIGINT ignored, and the tests would inherit that.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    signal.signal(signal.SIGHUP, lambda *_: sys.exit(129))
+    # This also covers a background job, which a shell starts with SIGINT ignored. The tests would inherit that.
+    for number in STOP_SIGNALS:
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+    wait_for_other_runs()
+    prepare(profile, options.seed, steps, passed)
+    run = Run(steps, dict.fromkeys(table.members(options.names), options.arguments), options.jobs, passed)
     try:
         run.complete()
-    except KeyboardInterrupt:
-        return 130
     finally:
         run.stop()
     print()
     for step in earlier:
         if step not in steps:
-            print(f"{step.name:20} passed earlier, on {(PASSED / step.name).read_text()}")
+            print(f"{step.name:20} passed earlier, on {(passed / step.name).read_text()}")
     results = [run.results[step.name] for step in steps]
     print(*(row(step.name, result) for step, result in zip(steps, results, strict=True)), sep="\n")
     print(f"{run.clock().strip()} in all, with {sum(it.cpu_seconds for it in results) / 60:.0f} minutes of CPU")

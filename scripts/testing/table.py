@@ -1,5 +1,6 @@
 """Reads and checks scripts/steps.toml, and selects steps from it."""
 import dataclasses
+import itertools
 import os
 import pathlib
 import re
@@ -68,12 +69,25 @@ class Table:
     def areas(self) -> list[str]:
         return list(dict.fromkeys(step.area for step in self.steps.values()))
 
-    def knows(self, name: str) -> bool:
-        return name in self.steps or name in self.groups
+    def members(self, names: list[str]) -> set[str]:
+        """The steps that these names of steps and groups stand for."""
+        return {member for name in names for member in self.groups.get(name, [name])}
+
+    def split(self, words: list[str]) -> tuple[list[str], list[str]]:
+        """Splits a command line into names and arguments. Only a single name can have arguments."""
+        known = {*self.steps, *self.groups}
+        unknown = [word for word in words if word not in known]
+        if not unknown:
+            return words, []
+        # After an option, a step's name may be that option's value.
+        plain = itertools.takewhile(lambda word: not word.startswith("-"), words[1:])
+        if words[0] not in known or known.intersection(plain):
+            raise TableError(f"no step `{unknown[0]}`; there are: {' '.join(sorted(known))}")
+        return words[:1], words[1:]
 
     def select(self, names: list[str], areas: list[str], full: bool) -> list[Step]:
         """The named steps and those of the areas, or else all. Long steps come only by name or with `full`."""
-        chosen = {member for name in names for member in self.groups.get(name, [name])}
+        chosen = self.members(names)
         for step in self.steps.values():
             is_wanted = step.area in areas or not (names or areas)
             if is_wanted and (full or not step.long):

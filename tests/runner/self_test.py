@@ -1,6 +1,8 @@
 """Tests scripts/testing, and that the table of steps covers every script and crate."""
+import contextlib
 import os
 import pathlib
+import select
 import sys
 import tempfile
 import time
@@ -69,6 +71,13 @@ class TheTable(unittest.TestCase):
         self.assertEqual(names(table.select([], ["a"], full=True)), ["one", "one-long"])
         self.assertEqual(names(table.select(["both", "one-long"], [], full=False)), ["one", "one-long", "two"])
 
+    def test_arguments_follow_a_single_name(self):
+        table = Table.parse(EXAMPLE)
+        self.assertEqual(table.split(["one", "both"]), (["one", "both"], []))
+        self.assertEqual(table.split(["one", "kcat", "--only", "two"]), (["one"], ["kcat", "--only", "two"]))
+        for words in (["typo"], ["one", "typo", "two"], ["one", "two", "--full"]):
+            self.assertRaises(TableError, table.split, words)
+
     def test_a_script_is_covered_only_by_its_whole_name(self):
         scripts = ["tests/conformance/a/one", "tests/conformance/a/on"]
         self.assertEqual(Table.parse(EXAMPLE).uncovered(scripts), scripts[1:])
@@ -115,6 +124,12 @@ class Jobs(unittest.TestCase):
         job = Job(Step("step", "", ["false", "echo $MILLRACE_TEST_PORTS"]), ["two words"], slot=1, slots=2)
         self.assertEqual(finish(job).verdict, "FAILED")
         self.assertEqual(job.log.read_text(), "21000-31999 two words\n")
+
+    def test_a_process_that_leaves_the_group_is_killed(self):
+        job = Job(Step("step", "", ["""setsid --wait sh -c 'sleep 600 & echo $!'"""]), [], 0, 1)
+        self.assertEqual(finish(job).verdict, "ok")
+        with contextlib.suppress(ProcessLookupError):
+            self.assertTrue(select.select([os.pidfd_open(int(job.log.read_text()))], [], [], 30)[0], "it still runs")
 
     def test_a_stopped_step_may_clean_up(self):
         job = Job(Step("step", "", ["""sh -c 'trap "sleep 0.3; echo cleaned; exit" TERM; echo ready; sleep 60 & wait'"""]), [], 0, 1)
