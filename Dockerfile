@@ -2,7 +2,9 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN scripts/package rootfs --out /out
+ARG MILLRACE_COMMIT
+ARG PACKAGE_OPTIONS
+RUN rustup component add llvm-tools && scripts/package rootfs $PACKAGE_OPTIONS --out /out
 
 # `scripts/package image` runs this stage too.
 FROM scratch

@@ -25,9 +25,11 @@ def rustc(*arguments: str) -> str:
 def compile_broker(directory: pathlib.Path, flag: str) -> pathlib.Path:
     # With an explicit target, build scripts and macros are compiled without the flag.
     host = rustc("--print", "host-tuple")
-    command = ["cargo", "build", "--release", "--locked", "-p", "millrace", "--target", host, "--target-dir", str(directory)]
-    subprocess.run(command, cwd=ROOT, check=True, env={**os.environ, "RUSTFLAGS": f"{os.environ.get('RUSTFLAGS', '')} {flag}"})
-    return directory / host / "release" / "millrace"
+    command = ["cargo", "build", "--profile", "dist", "--locked", "-p", "millrace", "--target", host]
+    command += ["--target-dir", str(directory)]
+    flags = "\x1f".join([*os.environ.get("RUSTFLAGS", "").split(), flag])
+    subprocess.run(command, cwd=ROOT, check=True, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": flags})
+    return directory / host / "dist" / "millrace"
 
 
 def train(build: Build) -> None:
@@ -48,11 +50,31 @@ def train(build: Build) -> None:
                 run(first, "e2e", "--rate", 20_000, "--record-size", 200, "--batch-bytes", "16k", "--compression", codec)
             for broker in brokers:
                 broker.stop()
+    train_queues(build)
+
+
+def train_queues(build: Build) -> None:
+    """The compiler optimizes code for size if no load ran it, so every protocol needs one."""
+    amqp = f"127.0.0.1:{build.port + 2}"
+    mqtt = f"127.0.0.1:{build.port + 3}"
+    build.flags = ["--amqp-listen", amqp, "--mqtt-listen", mqtt]
+    loads = [
+        *(["amqp", "--address", amqp, "--queue=loadgen-0", *more] for more in ([], ["--rate=3000"], ["--confirms=0", "--prefetch=0"])),
+        *(["mqtt", "--address", mqtt, *more] for more in (["--subscribers=4"], ["--qos=1", "--persistent"], ["--qos=2", "--persistent"])),
+        ["share", "--bootstrap", build.bootstrap, "--topic=load"],
+    ]
+    with build.fresh():
+        build.create("load", 4)
+        build.tools.loadgen_text(["amqp-queues", "--address", amqp, "--count=1"])
+        for load in loads:
+            build.tools.loadgen_text([*load, "--duration", SECONDS])
+        build.stop()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="build-pgo", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--profdata", type=pathlib.Path, help="llvm-profdata, if it is not the toolchain's")
+    parser.add_argument("--train-only", action="store_true", help="skip the final build, and print the profile's path")
     add_arguments(parser)
     options = parser.parse_args()
     profdata = options.profdata or pathlib.Path(rustc("--print", "target-libdir")).parent / "bin" / "llvm-profdata"
@@ -67,7 +89,7 @@ def main() -> None:
     shutil.rmtree(raw, ignore_errors=True)
     train(Build(tools, options.port, "instrumented", instrumented))
     subprocess.run([profdata, "merge", "-o", merged, raw], check=True)
-    print(compile_broker(home / "guided", f"-Cprofile-use={merged}"))
+    print(merged if options.train_only else compile_broker(home / "guided", f"-Cprofile-use={merged}"))
 
 
 if __name__ == "__main__":

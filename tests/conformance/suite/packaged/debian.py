@@ -32,7 +32,9 @@ def deb(home):
     check(is_quick or program.stat().st_size < 40_000_000, f"the binary has {program.stat().st_size} bytes")
     check(".symtab" not in run("readelf", "-S", program), "the binary is not stripped")
     build_id = re.search(r"Build ID: (\w+)", run("readelf", "-n", program))[1]
-    check(".debug_line" in run("readelf", "-S", home / f"usr/lib/debug/.build-id/{build_id[:2]}/{build_id[2:]}.debug"), "no line numbers")
+    symbols = run("readelf", "-S", home / f"usr/lib/debug/.build-id/{build_id[:2]}/{build_id[2:]}.debug")
+    check(".symtab" in symbols, "no function names")
+    check(".debug_line" in symbols or ".debug_line" not in run("readelf", "-S", binary()), "the line numbers are lost")
     check(b".TH millrace" in gzip.decompress((home / "usr/share/man/man1/millrace.1.gz").read_bytes()), "no manual page")
     run("bash", "-c", '. "$0" && complete -p millrace', home / "usr/share/bash-completion/completions/millrace")
     run("systemd-analyze", "security", "--offline=true", "--threshold=20", unit)
