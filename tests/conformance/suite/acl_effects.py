@@ -124,6 +124,34 @@ def no_scheduled_records(node, client_id):
         return all(errors(call(connection, api, 1, client_id=client_id, Resources=resources)) == [29] for api in ("DescribeConfigs", "IncrementalAlterConfigs"))
 
 
+def no_redrive(node, client_id):
+    batch = {"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [2]}
+    topics = [{"TopicId": topic_ids(node)["hidden"], "Partitions": [{"AcknowledgementBatches": [batch]}]}]
+    with logged_in(node.users, "owner") as connection:
+        response = call(connection, "ShareAcknowledge", 1, client_id=client_id, GroupId=new_name(), MemberId=None, ShareSessionEpoch=-2,
+                        Topics=topics)
+    return errors(response) == [29]
+
+
+def last_rebalance(node, user, group, client_id):
+    with logged_in(node.users, user) as connection:
+        return call(connection, "DescribeConfigs", 1, client_id=client_id, Resources=[{"ResourceType": 110, "ResourceName": group}])
+
+
+def no_last_rebalance(node, client_id):
+    return errors(last_rebalance(node, "nobody", OWN, client_id)) == [30]
+
+
+def no_reason_of_a_client(node, client_id):
+    """It may name topics, so only a user who may describe the cluster sees it."""
+    group = new_name()
+    joining = {"GroupId": group, "GroupInstanceId": "static", "SessionTimeoutMs": 60_000, "RebalanceTimeoutMs": 100, "ProtocolType": "other"}
+    member_id = as_admin(node, "JoinGroup", 9, Protocols=[{"Name": "only", "Metadata": b"1"}], **joining)["MemberId"]
+    as_admin(node, "JoinGroup", 9, MemberId=member_id, Protocols=[{"Name": "only", "Metadata": b"2"}], Reason="hidden", **joining)
+    shown = ["hidden" in str(last_rebalance(node, user, group, client_id)) for user in ("owner", "wildcard")]
+    return shown == [True, False]
+
+
 def balancer_plan(node, client_id):
     """A plan needs several brokers, so this starts a cluster of its own."""
     return plan_obeys_acls(node.prefix, client_id)
@@ -131,4 +159,4 @@ def balancer_plan(node, client_id):
 
 ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic, balancer_plan]
 AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch,
-                no_hidden_target, no_scheduled_records]
+                no_hidden_target, no_scheduled_records, no_redrive, no_last_rebalance, no_reason_of_a_client]
