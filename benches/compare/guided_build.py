@@ -5,31 +5,17 @@ Needs an llvm-profdata of the compiler's LLVM version (`rustup component add llv
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
 import argparse
-import os
 import pathlib
 import shutil
 import subprocess
 
+from dist_build import bundled_profdata, compile_broker
 from paired import ROOT, Build
 from request_costs import LOADS
 from tools import Tools, add_arguments
 
 SECONDS = 2
 CODECS = ["none", "lz4", "zstd"]
-
-
-def rustc(*arguments: str) -> str:
-    return subprocess.check_output(["rustc", *arguments], cwd=ROOT, text=True).strip()
-
-
-def compile_broker(directory: pathlib.Path, flag: str) -> pathlib.Path:
-    # With an explicit target, build scripts and macros are compiled without the flag.
-    host = rustc("--print", "host-tuple")
-    command = ["cargo", "build", "--profile", "dist", "--locked", "-p", "millrace", "--target", host]
-    command += ["--target-dir", str(directory)]
-    flags = "\x1f".join([*os.environ.get("RUSTFLAGS", "").split(), flag])
-    subprocess.run(command, cwd=ROOT, check=True, env={**os.environ, "CARGO_ENCODED_RUSTFLAGS": flags})
-    return directory / host / "dist" / "millrace"
 
 
 def train(build: Build) -> None:
@@ -77,7 +63,7 @@ def main() -> None:
     parser.add_argument("--train-only", action="store_true", help="skip the final build, and print the profile's path")
     add_arguments(parser)
     options = parser.parse_args()
-    profdata = options.profdata or pathlib.Path(rustc("--print", "target-libdir")).parent / "bin" / "llvm-profdata"
+    profdata = options.profdata or bundled_profdata()
     if not profdata.exists():
         parser.error(f"{profdata} does not exist; run `rustup component add llvm-tools`")
     tools = Tools(ROOT, options)
@@ -85,11 +71,11 @@ def main() -> None:
         tools.build(["millrace-loadgen"])
     home = tools.release.parent.resolve() / "pgo"
     raw, merged = home / "raw", home / "merged.profdata"
-    instrumented = compile_broker(home / "instrumented", f"-Cprofile-generate={raw}")
+    instrumented = compile_broker(home / "instrumented", [f"-Cprofile-generate={raw}"])
     shutil.rmtree(raw, ignore_errors=True)
     train(Build(tools, options.port, "instrumented", instrumented))
     subprocess.run([profdata, "merge", "-o", merged, raw], check=True)
-    print(merged if options.train_only else compile_broker(home / "guided", f"-Cprofile-use={merged}"))
+    print(merged if options.train_only else compile_broker(home / "guided", [f"-Cprofile-use={merged}"]))
 
 
 if __name__ == "__main__":

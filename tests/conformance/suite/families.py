@@ -77,6 +77,12 @@ def need(program, *packages):
     return found
 
 
+def chromium():
+    """Prefers the headless shell, which builds no browser window for each case."""
+    shell = "chromium-headless-shell"
+    return os.environ.get("CHROMIUM") or shutil.which(shell) or shutil.which("chromium") or need(shell, shell, "fonts-liberation")
+
+
 def python(driver, variant=""):
     """`variant` is "-old" for the older releases of the clients."""
     requirements, venv = DRIVERS / f"requirements{variant}.txt", CACHE / f"py{variant}"

@@ -1,10 +1,8 @@
 """Registers the cases and runs each in a page of its own. A script error or a violation of the content security policy fails the case."""
 import contextlib
 import dataclasses
-import os
 import pathlib
 import re
-import shutil
 import site as site_packages
 import traceback
 import urllib.parse
@@ -100,14 +98,8 @@ class Runner:
         return "\n".join(lines + [node.log_tail(5) for node in ui.site.stopped()])
 
 
-def find_chromium():
-    """Prefers the headless shell, which builds no browser window for each case."""
-    shell = "chromium-headless-shell"
-    return os.environ.get("CHROMIUM") or shutil.which(shell) or shutil.which("chromium") or families.need(shell, shell, "fonts-liberation")
-
-
 def run_cases(report, options):
-    chromium = find_chromium()
+    chromium = families.chromium()
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium, args=FLAGS) as browser, contextlib.ExitStack() as cleanup:
         runner = Runner(browser, options, cleanup)
