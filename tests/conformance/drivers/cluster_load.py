@@ -45,7 +45,7 @@ class Load:
         return {}
 
     def look(self):
-        return {"acked": [len(some) for some in self.acked], "wrong": self.wrong[:5]}
+        return {"acked": [len(some) for some in self.acked], "wrong": self.wrong[:5], "commits": self.commits}
 
     def stall(self):
         stall_s, self.stall_s = self.stall_s, 0
@@ -67,7 +67,7 @@ class Load:
                 # librdkafka takes the acknowledgement of a batch for one of those before it, and has no offsets for them.
                 differs = [(told, found) for told, found in itertools.zip_longest(*pair) if not found or told not in (found, (None, found[1]))]
                 self.wrong += [f"partition {partition}: (offset, number) acknowledged and read: {differs[:3]}"] * bool(differs)
-        return {**self.look(), "commits": self.commits, "from_followers": self.from_followers,
+        return {**self.look(), "from_followers": self.from_followers,
                 "deadlocks": sum(consumer.was_replaced for consumer in self.consumers)}
 
     def consumer(self, settings, resume):
@@ -116,7 +116,8 @@ class Load:
                 return read
 
     def commit(self):
-        consumer, committed = self.consumer({"group.id": f"of-{self.topic}"}, lambda new: new.subscribe([self.topic])), {}
+        settings = {"group.id": f"of-{self.topic}", "debug": "cgrp"}
+        consumer, committed = self.consumer(settings, lambda new: new.subscribe([self.topic])), {}
         while not self.ending.is_set():
             ends = {message.partition(): message.offset() + 1 for message in consumer.consume(10_000, 0.2) if not message.error()}
             further = [TopicPartition(self.topic, partition, end) for partition, end in ends.items() if end > committed.get(partition, 0)]
