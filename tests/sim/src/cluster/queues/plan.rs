@@ -95,7 +95,7 @@ impl Plan {
             }
         }
         if !is_heavy {
-            self.store_limits = (rng.u8(0..4) > 0).then(|| Limits::draw(rng));
+            self.store_limits = (rng.u8(0..4) > 0).then(|| Limits::draw(rng, self.net_us_max));
         }
     }
 

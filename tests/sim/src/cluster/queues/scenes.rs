@@ -75,14 +75,19 @@ fn old_table(plan: &mut Plan, _: &mut Rng) {
 }
 
 fn slow_mark(plan: &mut Plan, rng: &mut Rng) {
-    plan.store_limits =
-        Some(Limits { page_entries: 3, heap_entries: 64, cache_bytes: 0, rest_ms: 100, ..Limits::draw(rng) });
+    plan.store_limits = Some(Limits {
+        page_entries: 3,
+        heap_entries: 64,
+        cache_bytes: 0,
+        rest_ms: 100,
+        ..Limits::draw(rng, plan.net_us_max)
+    });
     plan.add(Item::Drill(Drill::RetryWhileMarking));
 }
 
 /// A store fails with a refusal that it has not reported, and then between the batches of one poll.
 fn lost_answers(plan: &mut Plan, rng: &mut Rng) {
-    plan.store_limits = Some(Limits { batch_bytes: 1, ..Limits::draw(rng) });
+    plan.store_limits = Some(Limits { batch_bytes: 1, ..Limits::draw(rng, plan.net_us_max) });
     add_publisher(plan, BOUNDED, 20);
     add_publisher(plan, WORK, 5);
     let fail = |at_ms, moment| (at_ms, Aim::One(0), Trouble::Store(StoreFault::FailAppend(moment)));
@@ -107,7 +112,7 @@ fn clock_step(plan: &mut Plan, _: &mut Rng) {
 
 /// Leaders mark while they cannot commit, and then lose power.
 fn uncommitted_mark(plan: &mut Plan, rng: &mut Rng) {
-    plan.store_limits = Some(Limits { rest_ms: 300, ..Limits::draw(rng) });
+    plan.store_limits = Some(Limits { rest_ms: 300, ..Limits::draw(rng, plan.net_us_max) });
     plan.set(STORES, 4);
     plan.set("log.roll.ms", 50);
     plan.set("millrace.checkpoint.ms", 100);
