@@ -90,6 +90,26 @@ impl Entrance {
         Some(ReachableBroker { id: broker.id, host, port, rack, is_fenced })
     }
 
+    /// The brokers of a Metadata response: the unfenced ones, or else all, or else this one.
+    ///
+    /// All are fenced for a moment when a whole cluster restarts. librdkafka forgets each broker that a response lacks, and after an
+    /// empty list it may never connect again.
+    pub(super) fn listed<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        image: &MetadataImage,
+    ) -> Vec<ReachableBroker> {
+        let mut brokers: Vec<_> = image.brokers().filter_map(|broker| self.reach(shard, broker)).collect();
+        if brokers.iter().any(|broker| !broker.is_fenced) {
+            brokers.retain(|broker| !broker.is_fenced);
+        }
+        if brokers.is_empty() {
+            let (id, (host, port)) = (shard.identity.node_id, self.here.clone());
+            brokers.push(ReachableBroker { id, host, port, rack: None, is_fenced: true });
+        }
+        brokers
+    }
+
     /// A broker that serves, and can be reached.
     pub(super) fn serving<E: Effects>(
         &self,

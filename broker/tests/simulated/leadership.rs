@@ -19,7 +19,10 @@ use net::protocol::metadata::MetadataRequest;
 use net::protocol::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use net::protocol::records::fence_broker_record::FenceBrokerRecord;
 use net::protocol::records::partition_record::PartitionRecord;
+use net::protocol::records::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
+use net::protocol::records::unregister_broker_record::UnregisterBrokerRecord;
 use net::protocol::{ErrorCode, encode_metadata};
 use runtime::Clock;
 use runtime::sim::{Fault, FaultKind, OpKind, SimEffects, SimWorld};
@@ -222,6 +225,40 @@ fn who_does_not_lead_any_more_sends_everybody_away_and_leads_again_when_told() {
         );
         assert_eq!(it.produced().await, OK);
         it.broker.stop().await;
+    });
+}
+
+#[test]
+fn metadata_always_lists_a_broker() {
+    in_world(129, async |world| {
+        let mut it = World::new(world).await;
+        let listed = async |it: &mut World, record: Bytes| {
+            it.publish_record(&record);
+            let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
+            let response = it.client.call(9, &request).await.expect("a response");
+            Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id))
+        };
+        let epoch = it.broker.shard.image().broker(NodeId(ME)).expect("registered").epoch.0;
+        let endpoint = BrokerEndpoint {
+            name: "PLAINTEXT".into(),
+            host: "other".into(),
+            port: 9092,
+            security_protocol: 0,
+        };
+        let other = RegisterBrokerRecord {
+            broker_id: OTHER,
+            broker_epoch: epoch,
+            end_points: vec![endpoint],
+            fenced: true,
+            ..RegisterBrokerRecord::default()
+        };
+        assert_eq!(listed(&mut it, encode_metadata(&other, 0).expect("encodes")).await, [ME]);
+        let fence = encode_metadata(&FenceBrokerRecord { id: ME, epoch }, 0).expect("encodes");
+        assert_eq!(listed(&mut it, fence).await, [ME, OTHER], "all are fenced");
+        for broker_id in [OTHER, ME] {
+            let gone = UnregisterBrokerRecord { broker_id, broker_epoch: epoch };
+            assert_eq!(listed(&mut it, encode_metadata(&gone, 0).expect("encodes")).await, [ME]);
+        }
     });
 }
 

@@ -170,8 +170,8 @@ impl<E: Effects> Describer<'_, E> {
     /// The answer with these topics.
     fn response(&self, topics: Vec<MetadataResponseTopic>) -> MetadataResponse {
         let Self { shard, image, access, variant, has_lease } = self;
-        let serving = image.brokers().filter(|broker| !broker.is_fenced);
-        let brokers = serving.filter_map(|broker| variant.entrance.reach(shard, broker));
+        let brokers = variant.entrance.listed(shard, image);
+        let are_all_fenced = brokers.iter().all(|broker| broker.is_fenced);
         let told = |broker: ReachableBroker| MetadataResponseBroker {
             node_id: broker.id.0,
             host: broker.host,
@@ -179,7 +179,7 @@ impl<E: Effects> Describer<'_, E> {
             rack: broker.rack,
         };
         let mut response = MetadataResponse {
-            brokers: brokers.map(told).collect(),
+            brokers: brokers.into_iter().map(told).collect(),
             cluster_id: Some(shard.identity.cluster_id.clone()),
             controller_id: shard.identity.node_id.0,
             topics,
@@ -190,7 +190,7 @@ impl<E: Effects> Describer<'_, E> {
             },
             ..MetadataResponse::default()
         };
-        if !has_lease {
+        if !has_lease && !are_all_fenced {
             leave_out(&mut response, shard.identity.node_id.0);
         }
         response
