@@ -7,6 +7,8 @@ model::mutants! {
     RestampsRetry,
     /// Give a batch the sequence number of one that was given up.
     ReusesAbandonedStamp,
+    /// Discard a damaged replica without checking that the leader's log is intact.
+    DiscardsUnverified,
     /// Send consumers what is not durable yet.
     ReadsBeyondHighWatermark,
     /// Leave the first of several fetches that wait for records asleep.
@@ -111,6 +113,10 @@ model::mutants! {
     HoldsNoAppends,
     /// Close a partition for another shard while producers wait for acknowledgements.
     HandsOverUnacknowledged,
+    /// Report no problem for a disk that completes no writes.
+    HidesStalledDisk,
+    /// Keep reporting a problem that has ended.
+    KeepsEndedProblem,
     /// Confirm a message when the first of its stores has it.
     ConfirmsAfterFirstStore,
     /// Route a message again when it is sent to a new leader.
@@ -121,6 +127,14 @@ model::mutants! {
     RoutesWithoutLease,
     /// Free a store's disk space by a live set that is not committed.
     SweepsUncommitted,
+    /// Keep a feed's cursor after an unclean election, unless it is beyond the end of the log.
+    FeedsPastLoss,
+    /// Copy the leader's records although the disk is below its reserve.
+    ReplicatesIntoReserve,
+    /// Stay in service although a full disk keeps the metadata log from being written.
+    StaysWithoutMetadata,
+    /// Block a store's publishers as soon as one replica is short of disk space.
+    BlocksForOneFullDisk,
     /// Send a classic member its target instead of its current assignment.
     SyncsTarget,
     /// Assume that a classic member has revoked all partitions when it rejoins.

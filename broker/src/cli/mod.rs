@@ -6,13 +6,17 @@ mod banner;
 mod check;
 mod doctor;
 mod internal_topics;
+pub(crate) mod kafka_directory;
 mod listen_flags;
 mod place_checks;
+pub(crate) mod preflight;
 mod queue_flags;
 mod remote;
+mod repair;
 mod security_init;
 mod serve_args;
 pub mod start_plan;
+mod trial_start;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -28,9 +32,12 @@ pub use check::{Checked, check};
 pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
+pub use remote::queue::StorageArgs;
 pub use remote::quota::QuotaArgs;
+pub use remote::support_bundle::SupportBundleArgs;
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
 pub use remote::{acl::AclArgs, queue::ExchangeArgs, queue::MqttArgs, queue::QueueArgs, user::UserArgs};
+pub use repair::RepairArgs;
 pub use security_init::SecurityArgs;
 pub use serve_args::ServeArgs;
 
@@ -178,6 +185,8 @@ mod cli_test;
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum MoreCommands {
+    /// Salvage the damaged data directories of a stopped broker, and report what is lost.
+    Repair(RepairArgs),
     /// Set up TLS, logins and ACLs for a new cluster.
     Security(SecurityArgs),
     /// List, create and delete the users that log in with SCRAM.
@@ -188,10 +197,14 @@ pub enum MoreCommands {
     Exchange(ExchangeArgs),
     /// List, change and explain ACLs.
     Acl(AclArgs),
-    /// List and delete MQTT sessions and retained messages.
+    /// List and delete MQTT sessions, retained messages and delayed messages.
     Mqtt(MqttArgs),
     /// List, set and remove client quotas.
     Quota(QuotaArgs),
+    /// Collect the cluster's settings, health, metrics and recent logs, without secrets.
+    SupportBundle(SupportBundleArgs),
+    /// Show what takes the disk space of each broker, and how to free it.
+    Storage(StorageArgs),
 }
 
 impl MoreCommands {
@@ -201,6 +214,7 @@ impl MoreCommands {
     /// It has failed.
     pub fn run(&self) -> anyhow::Result<ExitCode> {
         let result = match self {
+            Self::Repair(args) => return args.run(),
             Self::Security(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => return args.run(),
@@ -208,6 +222,8 @@ impl MoreCommands {
             Self::Exchange(args) => args.run(),
             Self::Mqtt(args) => args.run(),
             Self::Quota(args) => args.run(),
+            Self::SupportBundle(args) => args.run(),
+            Self::Storage(args) => args.run(),
         };
         result.map(|()| ExitCode::SUCCESS).map_err(remote::one_line)
     }

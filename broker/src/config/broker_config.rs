@@ -79,6 +79,7 @@ typed_settings! {
     delete_topic_enable: bool = "delete.topic.enable" by boolean;
     disk_reserve_bytes: u64 = "millrace.disk.reserve.bytes" by u64;
     disk_timeout: Option<Duration> = "millrace.disk.timeout.ms" by optional_milliseconds;
+    scrub_period: Option<Duration> = "millrace.scrub.period.ms" by optional_milliseconds;
     failed_login_delay: Duration = "connection.failed.authentication.delay.ms" by milliseconds;
     fetch_bytes_max: usize = "fetch.max.bytes" by usize;
     fetch_sessions_max: usize = "max.incremental.fetch.session.cache.slots" by usize;
@@ -137,6 +138,7 @@ typed_settings! {
     socket_request_bytes_max: usize = "socket.request.max.bytes" by usize;
     spin: Duration = "millrace.spin.us" by microseconds;
     stall_threshold: Duration = "millrace.stall.us" by microseconds;
+    holds_version: bool = "millrace.version.hold" by boolean;
     start_eager_partitions_max: usize = "millrace.start.eager.partitions.max" by usize;
     stop_checkpoints_max: usize = "millrace.stop.checkpoints.max" by usize;
     telemetry_bytes_max: i32 = "telemetry.max.bytes" by i32;
@@ -254,6 +256,14 @@ impl BrokerConfig {
         all_brokers: &BTreeMap<String, String>,
         this_broker: &BTreeMap<String, String>,
     ) -> Option<BrokerConfig> {
+        // A setting that was carried over from Kafka is in effect as a static one, so it deserves no warning.
+        let is_carried = |key: &String, text: &String| {
+            current.layers.fixed.get(key) == Some(text)
+                && Definitions::require(Scope::Broker, key).is_ok_and(|row| row.mode == UpdateMode::ReadOnly)
+        };
+        let mut stored = [all_brokers.clone(), this_broker.clone()];
+        stored.iter_mut().for_each(|settings| settings.retain(|key, text| !is_carried(key, text)));
+        let [all_brokers, this_broker] = &stored;
         let layers = Layers {
             fixed: Arc::clone(&current.layers.fixed),
             computed: Arc::clone(&current.layers.computed),

@@ -20,8 +20,10 @@ use runtime::{Clock, Effects, Monotonic};
 use storage::AppendError;
 
 use super::connection::{PING_INTERVAL, receive};
+use super::disk_space::has_space;
 use super::producers::{FEATURES, PendingProducers};
 use super::{Dial, LaneEnd};
+use crate::health::{Kind, Raised};
 use crate::peers::PeerConnection;
 use crate::replicas::{Changes, Partition, ReplicaManager, Throttle};
 
@@ -41,6 +43,9 @@ const ATTACH_PAUSE: Duration = Duration::from_millis(20);
 
 /// The same for one whose log takes nothing: its disk may be full.
 const APPEND_PAUSE: Duration = Duration::from_secs(1);
+
+/// A follower without disk space attaches again after that pause, plus this much for each partition of its lane.
+const SPACE_PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
 
 /// Which lane a partition is copied on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -199,6 +204,8 @@ struct Follower<'a, E: Effects, D: Dial<E>> {
     answers: RefCell<Vec<FollowerFrame>>,
     /// What the leader does not lead yet, or what could not take its records: in which epoch, and when to begin anew.
     refused: RefCell<BTreeMap<PartitionKey, (Stay, Monotonic)>>,
+    /// The health problems of those that wait for disk space.
+    out_of_space: RefCell<BTreeMap<PartitionKey, Raised>>,
     /// Logs of which the leader has deleted the beginning.
     deleted: RefCell<BTreeMap<PartitionKey, Offset>>,
     /// There is something in one of these two.
@@ -220,6 +227,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             attached: RefCell::default(),
             answers: RefCell::default(),
             refused: RefCell::default(),
+            out_of_space: RefCell::default(),
             deleted: RefCell::default(),
             upkeep: Notify::new(),
             producers: PendingProducers::default(),
@@ -333,7 +341,14 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 let Some(partition) = self.lane.staying(key, stay) else { return Ok(()) };
                 partition.leader_log_start.set(watermarks.log_start);
                 match partition.hear(input) {
-                    Ok(()) => self.take_watermarks(&partition, watermarks),
+                    Ok(()) => {
+                        self.take_watermarks(&partition, watermarks);
+                        if partition.log.log_end_offset() < watermarks.high_watermark
+                            && !has_space(&partition)
+                        {
+                            self.wait_for_space(&partition);
+                        }
+                    }
                     Err(error) => {
                         tracing::debug!(partition = %partition.name, %error, "the replica is not ready to follow; retrying");
                         self.attach_later(key, ATTACH_PAUSE);
@@ -389,6 +404,10 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             if partition.follower_progress().is_none() {
                 return Ok(None);
             }
+            if !has_space(&partition) {
+                self.wait_for_space(&partition);
+                return Ok(Some(partition));
+            }
             let some = rest.split_to(sizes[..count].iter().sum());
             sizes = &sizes[count..];
             let wanted = model::batches(&some).map_while(Result::ok).last().map(|last| last.next_offset());
@@ -431,6 +450,18 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         }
     }
 
+    /// Stop copying a partition, and leave its ISR if the other replicas are enough. Each new attachment brings the leader's watermarks,
+    /// which let retention and the deletion of records free space here too.
+    fn wait_for_space(&self, partition: &Partition<E>) {
+        partition.step_down();
+        self.out_of_space.borrow_mut().entry(partition.key()).or_insert_with(|| {
+            let cause = "its disk has less free space than millrace.disk.reserve.bytes";
+            self.lane.replicas.problems().raise_scoped(Kind::ReplicaOutOfSpace, &partition.name, cause)
+        });
+        let partitions = u32::try_from(self.lane.partitions.borrow().len()).unwrap_or(u32::MAX);
+        self.attach_later(partition.key(), APPEND_PAUSE + SPACE_PAUSE_PER_PARTITION * partitions);
+    }
+
     /// Begin anew with a partition, after a pause.
     fn attach_later(&self, key: PartitionKey, pause: Duration) {
         let Some((stay, _)) = self.attached.borrow_mut().remove(&key) else { return };
@@ -446,6 +477,9 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let clock = self.lane.replicas.effects().clock();
         loop {
             clock.sleep(PING_INTERVAL).await;
+            let still_waits =
+                |key| self.lane.followed(key).is_some_and(|(partition, _)| !has_space(&partition));
+            self.out_of_space.borrow_mut().retain(|key, _| still_waits(*key));
             self.answers.borrow_mut().push(FollowerFrame::Ping);
             self.wake_speaker();
         }

@@ -17,15 +17,18 @@ use crate::metadata::{MetadataImage, PartitionImage, QUEUE_TOPIC, TOPOLOGY_TOPIC
 use crate::queues::pipes::{self, Place, Service};
 use crate::queues::streams;
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-async fn ask<E: Effects, T: DeserializeOwned>(shard: &Shard<E>, place: Place, query: &Query) -> Option<T> {
-    let answer = pipes::call(shard, place, Service::Management, encode(query), QUERY_TIMEOUT).await.ok()?;
+pub(super) async fn ask<E: Effects, T: DeserializeOwned>(
+    shard: &Shard<E>,
+    place: Place,
+    query: &Query,
+) -> Option<T> {
+    let answer = pipes::call(shard, place, Service::Management, encode(query), query.timeout()).await.ok()?;
     postcard::from_bytes(&answer).ok()
 }
 
-async fn ask_store<E: Effects, T: DeserializeOwned>(
+pub(super) async fn ask_store<E: Effects, T: DeserializeOwned>(
     shard: &Shard<E>,
     store: StoreId,
     query: &Query,
@@ -35,7 +38,10 @@ async fn ask_store<E: Effects, T: DeserializeOwned>(
     loop {
         let is_last = clock.now() >= retry_until;
         let answer = ask(shard, Place::Store(store), query).await;
-        if answer.is_some() || is_last {
+        if answer.is_some()
+            || is_last
+            || Box::pin(crate::queues::store::store_outage(shard, store)).await.is_some()
+        {
             return answer;
         }
         clock.sleep(RETRY_PAUSE).await;
@@ -43,7 +49,7 @@ async fn ask_store<E: Effects, T: DeserializeOwned>(
 }
 
 /// The answers of the unfenced brokers, or only of this one.
-async fn ask_brokers<E: Effects, T: DeserializeOwned>(
+pub(super) async fn ask_brokers<E: Effects, T: DeserializeOwned>(
     shard: &Shard<E>,
     query: &Query,
     only_local: bool,
@@ -125,7 +131,11 @@ pub(super) async fn peek<E: Effects, T: DeserializeOwned>(
     retry_until: Monotonic,
 ) -> Result<Vec<T>> {
     let messages = ask_store(shard, store, query, retry_until).await;
-    messages.ok_or_else(|| Error::unavailable("the queue's leader did not respond; try again"))
+    if let Some(messages) = messages {
+        return Ok(messages);
+    }
+    let outage = Box::pin(crate::queues::store::store_outage(shard, store)).await;
+    Err(Error::unavailable(outage.unwrap_or_else(|| "the queue's leader did not respond; try again".into())))
 }
 
 pub(super) async fn mqtt_clients<E: Effects>(shard: &Shard<E>, ids: BTreeSet<String>) -> Vec<MqttClient> {
@@ -147,7 +157,7 @@ pub(super) async fn nodes<E: Effects>(shard: &Shard<E>, only_local: bool) -> Vec
     let brokers = image.brokers().filter(|broker| !only_local || broker.id == shard.identity.node_id);
     let states = brokers.map(|broker| NodeState {
         id: broker.id.0,
-        is_leaving: broker.is_leaving,
+        is_leaving: broker.is_leaving || crate::listeners::shedding::is_shedding(&image, broker.id),
         is_quorum_critical: partitions().any(|partition| depends_on(partition, broker.id)),
         ..answers.remove(&broker.id).flatten().unwrap_or_default()
     });

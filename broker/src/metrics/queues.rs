@@ -43,6 +43,7 @@ pub(crate) struct MqttCounters {
     pub(crate) delivered: Cell<u64>,
     pub(crate) delivered_bytes: Cell<u64>,
     pub(crate) skipped: Cell<u64>,
+    pub(crate) stream_dropped: Cell<u64>,
 }
 
 /// The feeders of a shard, and the feeds in its stores.
@@ -70,10 +71,13 @@ pub(crate) struct QueueMetrics {
     pub(crate) mqtt: MqttCounters,
     pub(crate) mqtt_stores: queue_engine::MqttStats,
     pub(crate) mqtt_live_dropped: u64,
+    pub(crate) mqtt_delayed: u64,
+    pub(crate) mqtt_delayed_bytes: u64,
     pub(crate) stores_serving: u64,
     pub(crate) stores_loading: u64,
     pub(crate) stores_blocked: u64,
     pub(crate) store_reloads: u64,
+    pub(crate) losses: u64,
     pub(crate) queues: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_budget_bytes: u64,
@@ -129,6 +133,9 @@ const OF_SHARDS: &[Metric<QueueMetrics>] = &[
     ("millrace_mqtt_delivered_bytes_total", Counter, "Payload bytes sent to MQTT clients.", |it| it.mqtt.delivered_bytes.get()),
     ("millrace_mqtt_skipped_total", Counter, "Messages not sent to an MQTT client because of its ACLs, its Maximum Packet Size or their expiry.", |it| it.mqtt.skipped.get()),
     ("millrace_mqtt_qos0_dropped_total", Counter, "QoS 0 messages that were dropped because a subscriber or a broker was too slow.", |it| it.mqtt_live_dropped),
+    ("millrace_mqtt_stream_dropped_total", Counter, "Messages from MQTT clients that a bound stream did not get because its topic does not exist.", |it| it.mqtt.stream_dropped.get()),
+    ("millrace_mqtt_delayed_messages", Gauge, "Delayed MQTT messages that wait in this broker's stores.", |it| it.mqtt_delayed),
+    ("millrace_mqtt_delayed_bytes", Gauge, "Disk space that those messages take on each replica.", |it| it.mqtt_delayed_bytes),
     ("millrace_mqtt_sessions", Gauge, "MQTT sessions in this broker's stores.", |it| it.mqtt_stores.sessions),
     ("millrace_mqtt_retained_messages", Gauge, "Retained messages in this broker's stores.", |it| it.mqtt_stores.retained),
     ("millrace_mqtt_memory_bytes", Gauge, "Memory that those sessions and the names of those messages take.", |it| it.mqtt_stores.memory_bytes),
@@ -139,6 +146,7 @@ const OF_SHARDS: &[Metric<QueueMetrics>] = &[
     ("millrace_queue_stores_loading", Gauge, "Queue stores that this broker leads and is still loading.", |it| it.stores_loading),
     ("millrace_queue_stores_blocked", Gauge, "Queue stores that take no messages, for lack of disk space, memory or in-sync replicas.", |it| it.stores_blocked),
     ("millrace_queue_store_reloads_total", Counter, "Times that a queue store was loaded again after a failure.", |it| it.store_reloads),
+    ("millrace_queue_log_losses_total", Counter, "Times that a queue store, feed, share group or stream consumer has found that a log lost committed records.", |it| it.losses),
     ("millrace_queue_memory_bytes", Gauge, "Memory that the state of queues takes.", |it| it.memory_bytes),
     ("millrace_queue_memory_budget_bytes", Gauge, "Memory that the state of queues may take.", |it| it.memory_budget_bytes),
     ("millrace_queue_topology_bytes", Gauge, "Memory that the definitions of queues, exchanges and bindings take.", |it| it.topology_bytes),
@@ -217,16 +225,6 @@ pub(super) fn render(shards: &[QueueMetrics]) -> String {
     out.finish()
 }
 
-/// The lines that /health/ready adds.
-pub(super) fn degradations(shards: &[QueueMetrics]) -> impl Iterator<Item = String> {
-    let counts: [(_, u64); 2] = [
-        ("are loading", shards.iter().map(|it| it.stores_loading).sum()),
-        ("block publishers", shards.iter().map(|it| it.stores_blocked).sum()),
-    ];
-    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-    counts.map(|(what, count)| format!("degraded: queue stores that {what}: {count}\n"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -241,10 +239,6 @@ mod tests {
         for line in ["millrace_queues_ready 6", r#"millrace_queue_ready{vhost="/",queue="a\"\n"} 3"#] {
             assert_eq!(text.lines().filter(|it| *it == line).count(), 1, "{line}");
         }
-        assert_eq!(
-            String::from_iter(degradations(&shards)),
-            "degraded: queue stores that block publishers: 2\n"
-        );
         assert_eq!(render(&[]), "");
     }
 }

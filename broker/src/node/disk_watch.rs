@@ -1,7 +1,7 @@
 //! Detects a log directory that hangs without returning errors, and takes the broker out of service until it recovers.
 //!
 //! A directory is stalled when it has pending writes and completes none, on any shard, for `millrace.disk.timeout.ms`. A slow disk
-//! keeps completing writes and is never stalled.
+//! keeps completing writes and is never stalled. A full directory is stalled only if the metadata log is in it and cannot be written.
 //!
 //! The broker then transfers the leadership of the quorum and stops sending heartbeats, so the controller fences it and its lease
 //! expires. Resigning partition by partition would not be enough: a broker that cannot write its metadata log never learns of the
@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use model::{DirectoryId, NodeId};
+use model::{DirectoryId, NodeId, PartitionId, TopicPartition};
 use runtime::{Clock, Effects};
 
 use crate::controller::Controller;
-use crate::metadata::MetadataImage;
+use crate::metadata::{CLUSTER_METADATA, MetadataImage};
+use crate::mutant::{Mutant, planted};
 use crate::shard::services::ShardServices;
 
 /// Time between two samples.
@@ -26,20 +27,32 @@ const SAMPLES_PER_TRANSFER: usize = 3;
 
 /// The writes of one log directory at one moment.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sample {
+pub(super) struct Sample {
     has_pending: bool,
     /// Changes whenever a write completes.
     progress: u64,
 }
 
+pub(super) type DirSample = (DirectoryId, Sample);
+
 /// For how long each directory has made no progress. Counts samples instead of reading a clock, so that a pause of the whole
 /// process is not taken for a stalled disk.
 #[derive(Debug, Default)]
-struct Stalls(BTreeMap<DirectoryId, (Sample, Duration)>);
+pub(super) struct Stalls(BTreeMap<DirectoryId, (Sample, Duration)>);
 
 impl Stalls {
     /// Take in the samples of all shards; return the directories that have made no progress for `timeout`.
     fn observe(&mut self, samples: &[(DirectoryId, Sample)], timeout: Option<Duration>) -> Vec<DirectoryId> {
+        self.observe_after(INTERVAL, samples, timeout)
+    }
+
+    /// The same for samples that are `interval` apart.
+    pub(super) fn observe_after(
+        &mut self,
+        interval: Duration,
+        samples: &[DirSample],
+        timeout: Option<Duration>,
+    ) -> Vec<DirectoryId> {
         let mut totals: BTreeMap<DirectoryId, Sample> = BTreeMap::new();
         for (directory, sample) in samples {
             let total = totals.entry(*directory).or_default();
@@ -49,7 +62,7 @@ impl Stalls {
         for (directory, now) in totals {
             let (before, stalled_for) = self.0.entry(directory).or_default();
             let is_stuck = before.has_pending && now.has_pending && before.progress == now.progress;
-            *stalled_for = if is_stuck { *stalled_for + INTERVAL } else { Duration::ZERO };
+            *stalled_for = if is_stuck { *stalled_for + interval } else { Duration::ZERO };
             *before = now;
         }
         let stalled = self.0.iter().filter(|(_, (_, time))| timeout.is_some_and(|timeout| *time >= timeout));
@@ -61,7 +74,11 @@ impl Stalls {
 pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc<Controller<E>>) {
     let (mut stalls, mut stalled_samples) = (Stalls::default(), 0);
     while !services.stopping() {
-        let samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
+        let mut samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
+        if let Some(metadata) = sample_full_metadata_log(&services, &controller) {
+            samples.retain(|(directory, _)| *directory != services.identity.directory);
+            samples.push((services.identity.directory, metadata));
+        }
         let stalled = stalls.observe(&samples, services.config().disk_timeout());
         let was_out = controller.is_disk_stalled();
         // Once fenced, the broker is in no ISR and has nothing to hand over, but it must stay out.
@@ -79,7 +96,7 @@ pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, cont
     }
 }
 
-fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<(DirectoryId, Sample)> {
+pub(super) fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<DirSample> {
     let samples = shard.logs.all().iter().map(|manager| {
         let stats = manager.stats();
         // Replicas in a full or failed directory resign by themselves.
@@ -89,6 +106,21 @@ fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<(DirectoryId, Sample)> {
         (manager.dir().directory_id(), Sample { has_pending, progress })
     });
     samples.collect()
+}
+
+/// The writes of the metadata log, if its disk is full. Other logs may still complete writes to the blocks that they have.
+fn sample_full_metadata_log<E: Effects>(
+    shard: &ShardServices<E>,
+    controller: &Controller<E>,
+) -> Option<Sample> {
+    if planted(Mutant::StaysWithoutMetadata) {
+        return None;
+    }
+    let name = TopicPartition::new(CLUSTER_METADATA, PartitionId(0));
+    let log = shard.logs.all().iter().find_map(|manager| manager.log(&name))?;
+    log.reserve_left()?;
+    let has_pending = controller.log_progress().log_end > log.durable_end();
+    Some(Sample { has_pending, progress: log.durable_end().0.cast_unsigned() })
 }
 
 /// Whether the cluster is better off with this broker fenced.

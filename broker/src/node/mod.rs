@@ -2,15 +2,18 @@
 
 mod address;
 mod admin_access;
-mod cluster_view;
+mod ballast;
 mod contacts;
 mod cordon;
 mod dedicated_controller;
 mod disk_watch;
 mod formatted;
 mod founding;
+mod health_watch;
 mod join;
+mod kafka_shares;
 mod load_reports;
+mod metadata_repair;
 mod newcomer;
 mod partition_moves;
 mod presence;
@@ -21,9 +24,12 @@ mod queue_stats;
 mod queues;
 mod registration;
 mod replica_places;
+mod rollback;
 mod securing;
 pub mod shard;
 pub mod simulated;
+#[cfg(feature = "mutants")]
+pub mod simulated_operator;
 pub mod start;
 pub mod stats_publisher;
 pub mod stop;

@@ -8,7 +8,7 @@ use queue_types::StoreId;
 use runtime::Effects;
 
 use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard};
-use crate::queues::{feeds, gateway, store, topology, wall_clock};
+use crate::queues::{feeds, gateway, losses, store, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// A shard with more queues than this looks at them only once after each scrape.
@@ -39,10 +39,13 @@ impl QueuePublisher {
             mqtt: mqtt.as_deref().cloned().unwrap_or_default(),
             mqtt_stores: stores.mqtt,
             mqtt_live_dropped: gateway::live_dropped(shard),
+            mqtt_delayed: stores.mqtt_delayed,
+            mqtt_delayed_bytes: stores.mqtt_delayed_bytes,
             stores_serving: stores.serving,
             stores_loading: stores.loading,
             stores_blocked: stores.blocked,
             store_reloads: stores.reloads,
+            losses: losses::count(shard),
             queues: stores.queues,
             memory_bytes: stores.memory_bytes,
             memory_budget_bytes: config.queue_memory_bytes() as u64,

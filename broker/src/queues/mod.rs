@@ -3,8 +3,10 @@
 pub(crate) mod access;
 pub(crate) mod acquire;
 pub(crate) mod connection;
+pub(crate) mod dependencies;
 pub(crate) mod feeds;
 pub(crate) mod gateway;
+pub(crate) mod losses;
 pub(crate) mod pipes;
 pub(crate) mod registry;
 pub(crate) mod sharer;

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod draining;
+mod full_disks;
+mod health;
 mod interrupted_moves;
 mod lost_partitions;
 mod readded_replicas;

@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod consumer;
 mod duration;
 mod error;
+pub mod feature_level;
 pub mod groups;
 mod lag;
 mod position;
@@ -25,6 +26,7 @@ pub mod rebalances;
 pub mod share_groups;
 pub mod topics;
 pub mod users;
+mod voters;
 
 pub use channel::Relay;
 pub use client::Client;

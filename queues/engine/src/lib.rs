@@ -12,6 +12,7 @@ mod loader;
 mod log;
 mod mutant;
 pub mod pipe;
+pub mod salvage;
 mod state;
 mod store;
 #[cfg(test)]
@@ -22,4 +23,4 @@ pub use loader::Loader;
 pub use log::format::{Anchors, anchors};
 pub use log::live::Live;
 pub use mutant::*;
-pub use store::{MqttStats, Store};
+pub use store::{Holding, HoldingOwner, MqttStats, Store};

@@ -7,7 +7,9 @@ pub(crate) mod checkpoint_files;
 pub(crate) mod clean_stop;
 pub(crate) mod creation;
 pub(crate) mod files;
+pub(crate) mod lost_writes;
 pub(crate) mod meta_properties;
+mod verify;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -23,19 +25,21 @@ use runtime::{Clock, Disk, Effects};
 
 use crate::dir::checkpoint::{
     CLEANER_FILE, FLUSHED_FILE, HIGH_WATERMARK_FILE, LOG_START_FILE, Offsets, PARTITION_METADATA_FILE,
-    RECOVERY_POINT_FILE, VIEW_FILE, copy_of, format_offsets, parse_partition_metadata,
+    RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, format_offsets, parse_partition_metadata,
 };
 use crate::dir::files::remove_if_there;
 use crate::dir::meta_properties::MetaProperties;
 use crate::{LogDirOptions, StorageError};
 
-const LOCK_FILE: &str = ".lock";
+pub(crate) const LOCK_FILE: &str = ".lock";
+/// A directory that exists while `millrace repair` has made only some of its changes.
+pub(crate) const REPAIR_PENDING: &str = "repair-pending";
 
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(2);
-const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
+pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 /// Takes the place of that marker after a quick stop. Kafka and older versions do not know it, and so recover the logs.
-const QUICK_STOP_FILE: &str = ".millrace_quickstop";
-const META_PROPERTIES_FILE: &str = "meta.properties";
+pub(crate) const QUICK_STOP_FILE: &str = ".millrace_quickstop";
+pub(crate) const META_PROPERTIES_FILE: &str = "meta.properties";
 /// Entries of a checkpoint that are taken at a time, while nobody else can change any.
 const FORMATTED_MAX: usize = 256;
 const METADATA_FILE_BYTES_MAX: u64 = 64 << 10;
@@ -50,6 +54,7 @@ pub struct LogDir {
     /// The registration of the last life, if that has stopped cleanly and says so.
     stopped_as: Option<BrokerEpoch>,
     failed: AtomicBool,
+    has_lost_writes: bool,
     /// The log says that there is too little room.
     short_of_room: AtomicBool,
     /// Directories that are of no use without this one: they fail with it.
@@ -114,13 +119,22 @@ pub(crate) enum Checkpoint {
     View = 4,
     /// Below this, a log's data is durable in its segments, although it may lie above the recovery point.
     Flushed = 5,
+    /// A replica that `millrace repair` has salvaged is complete only below this.
+    Salvaged = 6,
 }
 
 /// What a shard's journal is called, before its number.
 pub(crate) const JOURNAL_NAME_START: &str = "journal-";
 
-const CHECKPOINT_FILES: [&str; 6] =
-    [RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE, VIEW_FILE, FLUSHED_FILE];
+const CHECKPOINT_FILES: [&str; 7] = [
+    RECOVERY_POINT_FILE,
+    LOG_START_FILE,
+    HIGH_WATERMARK_FILE,
+    CLEANER_FILE,
+    VIEW_FILE,
+    FLUSHED_FILE,
+    SALVAGED_FILE,
+];
 
 impl LogDir {
     /// Create the directory if it is not there, and lock it; nothing in it is changed apart from its identity, if it has none.
@@ -169,14 +183,16 @@ impl LogDir {
         }
         let mut state = State::default();
         for (which, name) in CHECKPOINT_FILES.iter().enumerate() {
-            let (offsets, damaged) = checkpoint_files::read(disk, &path, name).await?;
+            let (offsets, damaged) = lost_writes::read_checkpoint(disk, &path, name).await?;
             state.checkpoints[which] = offsets;
             if damaged {
                 state.changes += 1;
                 state.changed[which] = state.changes;
             }
         }
+        let has_lost_writes = read_optional(disk, &path.join(lost_writes::MARKER_FILE), 0).await?.is_some();
         Ok(Arc::new(Self {
+            has_lost_writes,
             path,
             meta,
             clean,
@@ -589,6 +605,23 @@ async fn open_meta<E: Effects>(
     path: &Path,
     options: &LogDirOptions,
 ) -> Result<MetaProperties, StorageError> {
+    let (meta, is_stored) = read_meta(effects, path, options).await?.unwrap_or_else(|| {
+        let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_uuid(effects).to_string());
+        (MetaProperties { cluster_id, node_id: options.node_id, directory_id: random_uuid(effects) }, false)
+    });
+    if !is_stored {
+        // The metadata will say of replicas that they are here.
+        write_meta(effects, path, &meta).await?;
+    }
+    Ok(meta)
+}
+
+/// The checked identity of a directory, and whether its file has all of it. `None` for a new directory.
+pub(crate) async fn read_meta<E: Effects>(
+    effects: &E,
+    path: &Path,
+    options: &LogDirOptions,
+) -> Result<Option<(MetaProperties, bool)>, StorageError> {
     let file = path.join(META_PROPERTIES_FILE);
     if let Some(bytes) = read_optional(effects.disk(), &file, METADATA_FILE_BYTES_MAX).await? {
         let mut is_named = true;
@@ -599,11 +632,7 @@ async fn open_meta<E: Effects>(
         let meta = MetaProperties::parse(&bytes, draw);
         let meta = meta.and_then(|meta| meta.check(options).map(|()| meta));
         let meta = meta.map_err(|message| StorageError::Mismatch { path: file.clone(), message })?;
-        if !is_named {
-            // The metadata will say of replicas that they are here.
-            write_meta(effects, path, &meta).await?;
-        }
-        return Ok(meta);
+        return Ok(Some((meta, is_named)));
     }
     if let Some(partition) = any_partition(effects, path).await? {
         let message = format!(
@@ -615,10 +644,7 @@ async fn open_meta<E: Effects>(
         );
         return Err(StorageError::Mismatch { path: file, message });
     }
-    let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_uuid(effects).to_string());
-    let meta = MetaProperties { cluster_id, node_id: options.node_id, directory_id: random_uuid(effects) };
-    write_meta(effects, path, &meta).await?;
-    Ok(meta)
+    Ok(None)
 }
 
 pub(crate) async fn write_meta<E: Effects>(

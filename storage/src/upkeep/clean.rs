@@ -83,7 +83,7 @@ impl<E: Effects> Log<E> {
         // What retention removes need not be written again.
         self.apply_retention().await?;
         let cleanable = self.cleanable().await?;
-        if !self.is_due(&cleanable).await? || self.was_released() {
+        if !self.is_due(&cleanable).await? || self.was_released() || self.compacted.is_being_swept.get() {
             return Ok(false);
         }
         self.compacted.is_being_cleaned.set(true);
@@ -141,7 +141,8 @@ impl<E: Effects> Log<E> {
                 tracing::debug!(partition = %self.tp, %error, "compaction failed; retrying later");
             }
             StorageError::Corrupt { .. } | StorageError::Io { action: "read" | "compact", .. } => {
-                tracing::error!(partition = %self.tp, %error, "the log cannot be compacted and will grow until the broker restarts");
+                tracing::error!(partition = %self.tp, %error, "the log cannot be compacted and will grow until it is repaired or the broker restarts");
+                self.report(error);
                 self.compacted.set_uncleanable();
                 self.shard.stats.borrow_mut().logs_uncleanable += 1;
             }

@@ -17,6 +17,11 @@ pub trait CoordinatorLog: 'static {
     /// Its topic's id.
     fn topic_id(&self) -> TopicId;
 
+    /// The leader epoch of its last unclean election, if it has had one.
+    fn unclean_epoch(&self) -> Option<LeaderEpoch> {
+        None
+    }
+
     /// The epoch in which this broker leads it now.
     fn leader_epoch(&self) -> LeaderEpoch;
 
@@ -54,6 +59,10 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
         self.topic_id
     }
 
+    fn unclean_epoch(&self) -> Option<LeaderEpoch> {
+        Some(self.look_at_replica(|replica| replica.record().unclean_epoch)).filter(|epoch| epoch.0 > 0)
+    }
+
     fn leader_epoch(&self) -> LeaderEpoch {
         Partition::leader_epoch(self)
     }
@@ -61,7 +70,8 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
     async fn replay(&self, visit: impl FnMut(RecordBatch<'_>)) -> Result<(), ReadError> {
         // What the last leader has left counts once no other can be elected without it. If this one is deposed, nobody waits for it.
         let _deposed = Partition::committed(self, self.log.log_end_offset()).await;
-        self.log.replay(self.log.log_start_offset(), visit).await
+        let replayed = self.log.replay(self.log.log_start_offset(), visit).await;
+        replayed.inspect_err(|error| self.note_failed_read(error))
     }
 
     fn append(

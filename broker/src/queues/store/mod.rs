@@ -1,9 +1,11 @@
 //! Runs the queue engine: a shared store on the leader of each partition of `__queues`, and a local store for each shard's exclusive queues.
 
+mod calls;
 mod creation;
 mod disk_space;
 mod guarded_catalog;
 mod handle;
+mod outage;
 mod runner;
 mod scratch_log;
 mod shared_log;
@@ -24,7 +26,10 @@ use runtime::{Clock, Effects};
 
 pub(crate) use self::creation::{count, ensure, ensure_for_share_groups, is_ensured, leader, owner};
 use self::handle::Handle;
-pub(crate) use self::statistics::{all_queue_stats, peek, queue_stats, shares, stats, visit_feeds};
+pub(crate) use self::outage::{OUTAGE_INTERVAL, store_outage, topology_outage};
+pub(crate) use self::statistics::{
+    all_queue_stats, delayed_mqtt, peek, queue_stats, shares, stats, visit_feeds, visit_holdings,
+};
 use crate::queues::pipes::{self, Service};
 use crate::queues::wall_clock;
 use crate::shard::services::ShardServices;
@@ -42,6 +47,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 #[derive(Default)]
 struct Stores {
     handles: RefCell<BTreeMap<StoreId, Rc<Handle>>>,
+    failures: RefCell<BTreeMap<StoreId, outage::Failure>>,
     is_active: Cell<bool>,
     is_stopped: Cell<bool>,
     /// A store has loaded since the last search for unused queues.
@@ -72,7 +78,7 @@ impl Stores {
 /// Run this shard's stores as soon as `__queues` exists.
 pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     wall_clock::read(shard);
-    pipes::register(shard, Service::Store, disk_space::answer);
+    pipes::register(shard, Service::Store, calls::answer);
     let here = Rc::clone(shard);
     shard.effects.spawn(async move {
         while count(&here.image()) == 0 {

@@ -13,7 +13,7 @@ use queue_engine::{Config, Output, Read, Store};
 use queue_types::{BlockReason, Catalog, QueueId, Sender, StoreId, ToStore};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 
-use super::disk_space::{is_short_after, watch_followers};
+use super::disk_space::{blocks_publishers, watch_followers};
 use super::guarded_catalog::GuardedCatalog;
 use super::handle::Handle;
 use super::scratch_log::ScratchLog;
@@ -21,7 +21,7 @@ use super::shared_log::SharedLog;
 use super::{Stores, now, supervisor, topic_transfers, warn_limited};
 use crate::mutant::probe::probe;
 use crate::queues::pipes::{self, Link, LinkEvent};
-use crate::queues::{gateway, topology, wall_clock};
+use crate::queues::{gateway, losses, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// Bytes of frames that one turn takes.
@@ -110,8 +110,7 @@ impl<E: Effects> Runner<E> {
         match &self.log {
             StoreLog::Shared(log) if log.partition.is_under_min_isr() => Some(BlockReason::Replicas),
             StoreLog::Shared(log) => {
-                let is_short = is_short_after(&log.manager, self.stores.backlog_bytes());
-                (is_short || self.handle.has_full_follower.get()).then_some(BlockReason::Disk)
+                blocks_publishers(log, &self.handle, self.stores.backlog_bytes()).then_some(BlockReason::Disk)
             }
             StoreLog::Local(log) => log.is_full().then_some(BlockReason::Disk),
         }
@@ -143,7 +142,9 @@ impl<E: Effects> Runner<E> {
                     Rc::clone(&self.handle),
                     Rc::clone(log),
                 ));
-                log.load(&self.shard, config).await?
+                let loaded = log.load(&self.shard, config).await;
+                self.stores.note_load(&self.shard, (self.handle.id, &log.partition), loaded.as_ref().err());
+                loaded?
             }
         };
         // A leader that was deposed during the load may already have its successor's batches, which the machine lacks.
@@ -152,6 +153,9 @@ impl<E: Effects> Runner<E> {
         }
         if let Some(probe) = probe() {
             probe.loaded((self.shard.identity.node_id, self.handle.id), &machine, self.log.committed());
+        }
+        if matches!(&self.log, StoreLog::Shared(log) if losses::is_first_after_loss(&log.partition)) {
+            machine.records_lost();
         }
         supervisor::limit_backlogs(&self.shard.config(), &mut machine);
         self.handle.machine.replace(Some(machine));
@@ -228,6 +232,11 @@ impl<E: Effects> Runner<E> {
 
     /// Carry out everything that the machine asks for, except its appends.
     fn dispatch(&self, out: &mut Output) {
+        let notices = self.handle.machine.borrow_mut().as_mut().map(Store::take_notices);
+        for notice in notices.unwrap_or_default() {
+            let store = if let StoreLog::Shared(log) = &self.log { Some(&log.partition.name) } else { None };
+            losses::report_notice(&self.shard, store, notice);
+        }
         for (to, events) in out.events.drain(..) {
             pipes::emit(&self.shard, self.handle.id, to, events);
         }

@@ -105,6 +105,16 @@ pub(crate) struct Reroute {
     /// The running pass ends before this id.
     pub(crate) end: u64,
     pub(crate) not_before: u64,
+    pub(crate) grace: Grace,
+}
+
+/// The time in which an exchange that was missing can get its bindings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Grace {
+    #[default]
+    NotBegun,
+    Until(u64),
+    Over,
 }
 
 /// What only the leader knows about a queue.
@@ -140,7 +150,7 @@ pub(crate) struct Queue {
     #[serde(serialize_with = "without_empty")]
     pub(crate) fifos: Vec<Fifo>,
     /// How many ids were given out. A new FIFO counts from here, so no id is used twice.
-    pushed: u64,
+    pub(crate) pushed: u64,
     pub(crate) ready: Totals,
     pub(crate) ready_dead_letters: u64,
     pub(crate) open: BTreeMap<u64, Open>,

@@ -93,7 +93,9 @@ impl Store {
                 TopicOutcome::Count(status.waiting - visit.feed().waiting.count())
             }
             FeedCommand::CancelAll => {
-                self.create_source(key, status.cursor);
+                // The feed keeps its id, which its transfers name. Without a source they would be dropped if their topic is missing.
+                let id = visit.id;
+                self.replace_source(key, id, status.cursor);
                 TopicOutcome::Count(status.waiting)
             }
             FeedCommand::Remove => {
@@ -133,8 +135,11 @@ impl Feed {
             Some(FeedTarget::Topic(topic)) => targets.push(Target::Topic(topic.clone())),
             Some(FeedTarget::Queue(queue)) => targets.push(Target::Queue(*queue)),
             Some(FeedTarget::Exchange(vhost)) => {
-                let exists = catalog.route(vhost, message, None, &mut targets);
-                return if exists { Route::To(targets, aged) } else { Route::NoExchange };
+                if !catalog.route(vhost, message, None, &mut targets) {
+                    return Route::NoExchange;
+                } else if targets.is_empty() {
+                    return Route::Unbound;
+                }
             }
             None => return Route::To(targets, None),
         }

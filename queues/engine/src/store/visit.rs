@@ -5,10 +5,11 @@ use std::collections::btree_map;
 use std::sync::Arc;
 
 use queue_types::mqtt::is_mqtt;
-use queue_types::{Catalog, FromStore, QueueId, QueueInfo, QueueSettings, TableVersion};
+use queue_types::{Catalog, FromStore, QueueId, QueueInfo, QueueSettings, StoreId, TableVersion};
 
 use super::Store;
 use super::context::{Context, FITS, Held};
+use crate::Notice;
 use crate::clock::NEVER;
 use crate::state::Effect;
 use crate::state::consumers::ConsumerKey;
@@ -99,14 +100,14 @@ impl<'a> Visit<'a> {
             visit.refresh_definition(catalog);
         }
         if visit.queue.volatile.pipe_epoch != visit.cx.pipe_epoch {
-            visit.refresh_consumers();
+            visit.refresh_consumers(catalog);
         }
         visit
     }
 
     fn refresh_definition(&mut self, catalog: &dyn Catalog) {
         let volatile = &mut self.queue.volatile;
-        volatile.table = self.cx.table;
+        let table = std::mem::replace(&mut volatile.table, self.cx.table);
         // An MQTT queue ends with its session, whatever the table says.
         if is_mqtt(self.id) && volatile.info.is_some() {
             return;
@@ -126,11 +127,19 @@ impl<'a> Visit<'a> {
         volatile.is_deleted = true;
         let unknown = || QueueInfo { vhost: Arc::default(), name: Arc::default(), settings: Arc::default() };
         volatile.info.get_or_insert_with(|| self.queue.closed.as_deref().cloned().unwrap_or_else(unknown));
+        let (stats, is_open) = (self.queue.stats(), self.queue.closed.is_none());
+        let messages = stats.ready.saturating_add(stats.unacked).saturating_add(stats.delayed);
         self.close();
+        // An exclusive queue ends this way with its connection.
+        if is_open && messages > 0 && matches!(self.cx.config.id, StoreId::Shared(_)) {
+            self.cx.notify(Notice::Undefined { queue: self.id, table, messages });
+        }
     }
 
     /// Remove the consumers of closed pipes, and give the others a turn.
-    fn refresh_consumers(&mut self) {
+    ///
+    /// These consumers were lost with their broker and did not choose to leave. So a durable auto-delete queue waits for the next one.
+    fn refresh_consumers(&mut self, catalog: &dyn Catalog) {
         self.queue.volatile.pipe_epoch = self.cx.pipe_epoch;
         self.queue.volatile.orphans_from = self.queue.open.keys().next().copied();
         self.cx.work += self.queue.consumers.count() as usize / 16;
@@ -138,7 +147,7 @@ impl<'a> Visit<'a> {
         pipes.dedup();
         pipes.retain(|pipe| !self.cx.common.pipes.open.contains_key(pipe));
         for pipe in pipes {
-            self.remove_consumers(&Change::DetachAll(pipe));
+            self.remove_consumers(&Change::DetachAll(pipe), !catalog.is_durable(self.id));
         }
         self.queue.consumers.wake_all();
     }
@@ -189,14 +198,14 @@ impl<'a> Visit<'a> {
         if self.queue.consumers.contains(key) {
             let window_bytes = self.cx.config.window_bytes;
             self.cx.session(key.0).windows.remove(key.1, window_bytes);
-            self.remove_consumers(&Change::Detach(key));
+            self.remove_consumers(&Change::Detach(key), true);
         }
     }
 
-    fn remove_consumers(&mut self, change: &Change) {
+    fn remove_consumers(&mut self, change: &Change, may_auto_delete: bool) {
         self.change(change);
         self.touch();
-        if self.settings().auto_delete && self.queue.consumers.is_abandoned() {
+        if may_auto_delete && self.settings().auto_delete && self.queue.consumers.is_abandoned() {
             self.close();
         }
     }

@@ -7,10 +7,13 @@
 //!
 //! The storage scenarios beside this module go deeper into one broker's files; this one goes through its front door.
 
+mod bit_rot;
 mod clients;
 mod conductor;
 mod faults;
+mod full_disk;
 mod group_scenes;
+mod health;
 mod inside;
 mod leftovers;
 mod mutants;
@@ -21,6 +24,7 @@ mod plan;
 mod progress;
 mod queues;
 mod replicas;
+mod rollback;
 mod rot;
 mod rule;
 mod scenes;

@@ -36,6 +36,8 @@ pub const fn queue_mutants() -> &'static [Mutant] {
         Mutant::Broker(broker::Mutant::BindsWithoutWaiting),
         Mutant::Broker(broker::Mutant::RoutesWithoutLease),
         Mutant::Broker(broker::Mutant::SweepsUncommitted),
+        Mutant::Broker(broker::Mutant::BlocksForOneFullDisk),
+        Mutant::Storage(storage::Mutant::ScrubsSealedOnly),
         Mutant::Engine(queue_engine::Mutant::DeliversBeforeCommit),
         Mutant::Engine(queue_engine::Mutant::NoDedup),
         Mutant::Engine(queue_engine::Mutant::ForgetsRefusal),
@@ -49,13 +51,19 @@ pub const fn queue_mutants() -> &'static [Mutant] {
         Mutant::Engine(queue_engine::Mutant::SplitsStep),
         Mutant::Engine(queue_engine::Mutant::TimersOnWallClock),
         Mutant::Engine(queue_engine::Mutant::AckWaitsForCredit),
+        Mutant::Engine(queue_engine::Mutant::ReusesTransferNumbers),
+        Mutant::Engine(queue_engine::Mutant::KeepsLostPipes),
         Mutant::Topology(topology::mutant::Mutant::SettlesAtFirstBroker),
     ]
 }
 
 const OF_SEVERAL: &[Mutant] = &[
     Mutant::Broker(broker::Mutant::AnswersWithoutLease),
+    Mutant::Broker(broker::Mutant::ReplicatesIntoReserve),
+    Mutant::Broker(broker::Mutant::StaysWithoutMetadata),
     Mutant::Storage(storage::Mutant::FollowsWithoutAborts),
+    Mutant::Storage(storage::Mutant::IgnoresDamage),
+    Mutant::Storage(storage::Mutant::TrustsBatchEpoch),
     Mutant::Broker(broker::Mutant::MarksOnce),
     Mutant::Broker(broker::Mutant::TellsUnstableOffsets),
     Mutant::Broker(broker::Mutant::DecidesEarly),
@@ -87,6 +95,8 @@ const OF_SEVERAL: &[Mutant] = &[
     Mutant::Replication(replication::Mutant::SendsBeforeCut),
     Mutant::Replication(replication::Mutant::SendsBeforeDurable),
     Mutant::Replication(replication::Mutant::AppliesUncommitted),
+    Mutant::Replication(replication::Mutant::IgnoresGenerations),
+    Mutant::Replication(replication::Mutant::CountsRolledBack),
 ];
 
 const OF_ONE: &[Mutant] = &[
@@ -138,6 +148,8 @@ const OF_ONE: &[Mutant] = &[
     Mutant::Broker(broker::Mutant::TrimsBeforeSnapshot),
     Mutant::Broker(broker::Mutant::KeepsRequestMemory),
     Mutant::Broker(broker::Mutant::KeepsConnection),
+    Mutant::Broker(broker::Mutant::HidesStalledDisk),
+    Mutant::Broker(broker::Mutant::KeepsEndedProblem),
     Mutant::Broker(broker::Mutant::AssignsUnreleased),
     Mutant::Broker(broker::Mutant::StoresAcquiredComplete),
 ];

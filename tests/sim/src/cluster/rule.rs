@@ -72,6 +72,8 @@ struct Replica {
     durable_end: Offset,
     high_watermark: Offset,
     view: LeaderEpoch,
+    /// Its log may have been replaced since, by one that the watcher has yet to find.
+    is_distrusted: bool,
 }
 
 impl Replica {
@@ -83,6 +85,7 @@ impl Replica {
             durable_end: replica.durable_end(),
             high_watermark: replica.high_watermark(),
             view: replica.view(),
+            is_distrusted: replica.is_distrusted(),
         }
     }
 
@@ -229,8 +232,11 @@ impl Rule {
 
     fn see_deleted(&mut self, key: PartitionKey, directory: DirectoryId) -> Result<(), String> {
         self.partitions.entry(key).or_default().replicas.remove(&directory);
-        match self.image().partition(key).map(|it| it.record()) {
-            Some(record) if record.durable.among.contains(&directory) => {
+        let (image, feature) = (self.image(), format!("millrace.rolledback.{directory}"));
+        // A compacted log that was rolled back is copied again, and counts as no copy although it is on record.
+        let is_rolled_back = image.brokers().flat_map(|it| &it.features).any(|it| it.name == feature);
+        match image.partition(key).map(|it| it.record()) {
+            Some(record) if record.durable.among.contains(&directory) && !is_rolled_back => {
                 Err(format!("deleted from {directory}: {record:?}"))
             }
             _ => Ok(()),
@@ -247,11 +253,19 @@ impl Rule {
             return Ok(());
         }
         replica.check_invariants();
+        if replica.disputes_leader() {
+            return Err(format!("its leader lacks committed records: {replica:?}"));
+        }
         let life = (replica.node(), *self.lives.entry(replica.node()).or_default());
         let now = Replica::of(partition, replica, life);
+        let newest = self.image().partition(partition.key()).map_or(LeaderEpoch(0), |it| it.unclean_epoch);
+        let unclean_epoch = newest.max(replica.record().unclean_epoch);
         let (seen, is_sole) =
             (self.partitions.entry(partition.key()).or_default(), replica.record().replicas.len() == 1);
-        if let Some(before) = seen.replicas.get(&directory)
+        // An unclean election gives up what was acknowledged before it.
+        let is_given_up = |epoch: LeaderEpoch| unclean_epoch > epoch.max(LeaderEpoch(0));
+        seen.acknowledged.take_if(|it| is_given_up(it.by.0));
+        if let Some(before) = seen.replicas.get(&directory).filter(|it| !is_given_up(it.view))
             && before.life == life
             && (now.view < before.view || now.high_watermark < before.high_watermark)
         {
@@ -260,7 +274,7 @@ impl Rule {
         if now.view == replica.epoch() && replica.epoch_start().is_some_and(|start| now.durable_end < start) {
             return Err(format!("a view without its records: {replica:?}"));
         }
-        if let Some(epoch) = now.leads_in {
+        if let Some(epoch) = now.leads_in.filter(|it| !is_given_up(*it)) {
             if !is_sole && *seen.leaders.entry(epoch).or_insert(life) != life {
                 return Err(format!("two leaders in epoch {epoch}"));
             }
@@ -301,7 +315,9 @@ impl Rule {
                 continue;
             }
             let may_lead = record.isr.union(&record.elr).any(|node| *node == replica.life.0);
-            if (may_lead || replica.leads_in >= Some(epoch)) && !replica.has(it) {
+            let successor = replica.is_distrusted.then(|| self.look_up(key, *directory)).flatten();
+            if (may_lead || replica.leads_in >= Some(epoch)) && !successor.as_ref().unwrap_or(replica).has(it)
+            {
                 return broken("is not with everybody who may lead");
             }
         }
@@ -314,7 +330,7 @@ impl Rule {
         // One that was opened just now has not been looked at yet.
         let copies = record.durable.among.iter().filter(|directory| {
             seen.replicas.get(directory).is_none_or(|replica| {
-                let is_outdated = self.lives[&replica.life.0] != replica.life.1;
+                let is_outdated = replica.is_distrusted || self.lives[&replica.life.0] != replica.life.1;
                 is_copy(replica)
                     || (is_outdated && self.look_up(key, **directory).as_ref().is_some_and(is_copy))
             })

@@ -16,9 +16,12 @@ use runtime::Effects;
 
 use super::balancer::{self, TYPE_BALANCER};
 use super::config_resources::{Resource, authorize, resource};
+use super::dependents::{self, TYPE_DEPENDENTS};
+use super::health::{self, TYPE_HEALTH};
 use super::last_rebalance::{self, TYPE_LAST_REBALANCE};
 use super::loggers;
 use super::scheduled::{self, TYPE_SCHEDULED};
+use super::scrub::{self, TYPE_SCRUB};
 use crate::config::{
     ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
@@ -56,10 +59,16 @@ pub async fn handle<E: Effects>(
         let described = if asked.resource_type == TYPE_SCHEDULED {
             let page = asked.configuration_keys.and_then(|keys| keys.iter().next());
             answer.fetched(Box::pin(scheduled::describe(shard, context, asked.resource_name, page))).await
+        } else if asked.resource_type == TYPE_SCRUB {
+            answer.fetched(Box::pin(scrub::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_LAST_REBALANCE {
             answer.fetched(Box::pin(last_rebalance::describe(shard, context, asked.resource_name))).await
+        } else if asked.resource_type == TYPE_DEPENDENTS {
+            answer.fetched(Box::pin(dependents::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_BALANCER {
             answer.fetched(Box::pin(balancer::describe(shard, context))).await
+        } else if asked.resource_type == TYPE_HEALTH {
+            answer.fetched(Box::pin(health::describe(shard, context, asked.resource_name))).await
         } else {
             let allowed = authorize(&Access::of(shard, context), asked.resource_type, asked.resource_name);
             allowed.and_then(|()| answer.configs_of(shard, &asked))
