@@ -137,6 +137,7 @@ typed_settings! {
     socket_request_bytes_max: usize = "socket.request.max.bytes" by usize;
     spin: Duration = "millrace.spin.us" by microseconds;
     stall_threshold: Duration = "millrace.stall.us" by microseconds;
+    holds_version: bool = "millrace.version.hold" by boolean;
     start_eager_partitions_max: usize = "millrace.start.eager.partitions.max" by usize;
     stop_checkpoints_max: usize = "millrace.stop.checkpoints.max" by usize;
     telemetry_bytes_max: i32 = "telemetry.max.bytes" by i32;

@@ -206,6 +206,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.start.eager.partitions.max", Int, "1000", "A single broker with more partitions than this starts listening before their logs are open. It opens them in the background, and those that clients ask for first.").rule(AtLeast(0)).low(),
     Definition::broker("millrace.stop.checkpoints.max", Int, "1000", "If more logs than this have changed since their last checkpoint, a stop only flushes them, and the next start scans what is new.").rule(AtLeast(0)).cluster_wide().low(),
     Definition::broker("millrace.unlink.pause.ms", Int, "5", "Pause between file deletions, so that they do not delay writes. Large files are truncated in steps of 512 KiB plus the amount written since the last step.").rule(AtLeast(0)).low(),
+    Definition::broker("millrace.version.hold", Boolean, "false", "While any registered broker has this setting, only `millrace cluster version finalize` raises the feature level millrace.version, so an upgrade can be undone until then. Clients that need a higher level are refused. If false, the first such client raises it."),
     Definition::broker("min.insync.replicas", Int, "1", "The min.insync.replicas of topics that do not set their own.").rule(AtLeast(1)).cluster_wide().high(),
     Definition::broker("node.id", Int, "1", "The id of this node, unique in its cluster.").rule(AtLeast(0)).high(),
     Definition::broker("num.partitions", Int, "1", "The number of partitions of topics that are created without one.").rule(AtLeast(1)),

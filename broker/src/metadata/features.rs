@@ -2,10 +2,11 @@
 
 use std::ops::RangeInclusive;
 
-use model::NodeId;
+use model::{ErrorCode, NodeId};
 
 use super::decide::FeatureUpdate;
-use super::{BrokerImage, MetadataImage};
+use super::{BrokerImage, ControllerError, MetadataImage};
+use crate::config::BrokerConfig;
 
 /// Something that has levels.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub static FEATURES: [Feature; 7] = [
     // From Kafka's 3.3-IV3 to 4.4-IV2.
     Feature { name: "metadata.version", supported: 7..=33, default: 33, can_downgrade: false },
     // Records and fields of our own: docs/internals/replication.md.
-    Feature { name: MILLRACE_VERSION, supported: 1..=MIXED_GROUPS_LEVEL, default: 1, can_downgrade: false },
+    Feature { name: MILLRACE_VERSION, supported: 1..=RECOVERY_LEVEL, default: 1, can_downgrade: false },
     Feature { name: SHARE_VERSION, supported: 0..=DEAD_LETTERS_LEVEL, default: 1, can_downgrade: true },
     // At 2 clients that can add partitions by writing to them, and have an epoch for each transaction (KIP-890).
     Feature { name: "transaction.version", supported: 0..=2, default: 2, can_downgrade: true },
@@ -55,6 +56,19 @@ pub(crate) const BRIDGES_LEVEL: i16 = 3;
 /// The level of [`MILLRACE_VERSION`] for streams groups, and for consumer groups with classic members.
 pub(crate) const MIXED_GROUPS_LEVEL: i16 = 4;
 
+/// The level of [`MILLRACE_VERSION`] for what release 0.2.0 cannot read. Like the others, it is raised at its first use or by the
+/// operator, never by a start or by the creation of a cluster.
+pub(crate) const RECOVERY_LEVEL: i16 = 5;
+
+/// The setting that holds [`MILLRACE_VERSION`]. A broker that has it also lists this name among the features of its registration, which
+/// older controllers store unread. So one broker holds the level for the whole cluster.
+pub(crate) const VERSION_HOLD: &str = "millrace.version.hold";
+
+/// The entry in the features of a registration request that reports [`VERSION_HOLD`].
+pub(crate) fn hold_as_feature(config: &BrokerConfig) -> Option<(String, i16, i16)> {
+    config.holds_version().then(|| (VERSION_HOLD.to_owned(), 0, 1))
+}
+
 const SHARE_VERSION: &str = "share.version";
 
 /// The level of [`SHARE_VERSION`] with dead-letter topics (KIP-1191).
@@ -69,6 +83,26 @@ impl MetadataImage {
     /// Whether the cluster has this level of [`MILLRACE_VERSION`], which must be 3 or higher.
     pub(crate) fn has_level(&self, level: i16) -> bool {
         self.recorded_level(MILLRACE_VERSION) >= Some(level)
+    }
+
+    /// Whether only the operator may raise [`MILLRACE_VERSION`]. `config` has the settings of this node.
+    pub(crate) fn is_level_held(&self, config: &BrokerConfig) -> bool {
+        config.holds_version()
+            || self.brokers().any(|broker| broker.features.iter().any(|it| it.name == VERSION_HOLD))
+    }
+
+    /// Refuse the first use of `level` while the cluster is held at a lower one. Every automatic upgrade must pass this check.
+    pub(crate) fn check_not_held(&self, config: &BrokerConfig, level: i16) -> Result<(), ControllerError> {
+        let feature = FEATURES.iter().find(|it| it.name == MILLRACE_VERSION);
+        let current = self.level_of(feature.expect("it is in the table"));
+        if current >= level || !self.is_level_held(config) {
+            return Ok(());
+        }
+        let message = format!(
+            "this feature needs {MILLRACE_VERSION} {level}, but {VERSION_HOLD} keeps the cluster at {current}; \
+             finalize the upgrade with `millrace cluster version finalize`"
+        );
+        Err(ControllerError::new(ErrorCode::UnsupportedVersion, message))
     }
 
     /// Whether `streams.version` enables streams groups.

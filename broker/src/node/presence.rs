@@ -174,6 +174,7 @@ async fn register<E: Effects>(
         rack: config.rack().map(str::to_owned),
         features: all_features()
             .map(|it| (it.name.to_owned(), *it.supported.start(), *it.supported.end()))
+            .chain(crate::metadata::hold_as_feature(&config))
             .chain(cordon::cordoned_directories(services).into_iter().map(BrokerImage::cordon_as_feature))
             .collect(),
         clean_stop,

@@ -1,4 +1,4 @@
-//! Raises `millrace.version` at the first use of a feature that needs it.
+//! Raises `millrace.version` at the first use of a feature that needs it, unless `millrace.version.hold` is set.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Raise `millrace.version` to 3, unless the cluster has that level. Afterwards this shard's metadata has it.
 ///
 /// # Errors
-/// A broker is too old, or there is no controller. The message is meant for the client.
+/// A broker is too old, the level is held, or there is no controller. The message is meant for the client.
 pub(crate) async fn ensure_bridges<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ControllerError> {
     ensure_level(shard, BRIDGES_LEVEL).await
 }
@@ -35,6 +35,7 @@ async fn raise<E: Effects>(shard: &Rc<ShardServices<E>>, level: i16) -> Result<(
     if !shard.image().supports_level(level) {
         return Err(too_old());
     }
+    shard.image().check_not_held(&shard.config(), level)?;
     let raised = match upgrade_elsewhere(shard, &update.name, update.level).await {
         Some(raised) => raised,
         None => {

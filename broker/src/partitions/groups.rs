@@ -31,7 +31,7 @@ pub(crate) async fn ask<E: Effects>(
 }
 
 /// Like [`ask`], for a member that joins. The first join that mixes the classic and consumer protocols raises `millrace.version`. It is
-/// refused with `too_old` while a broker runs an older release.
+/// refused with `too_old` while a broker runs an older release, or the level is held.
 pub(crate) async fn ask_to_join<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     group_id: &str,
@@ -52,7 +52,11 @@ pub(crate) async fn ask_to_join<E: Effects>(
         }
         match ensure_level(&shard, MIXED_GROUPS_LEVEL).await {
             Ok(()) => ask_here(&shard, partition, request).await,
-            Err(error) if error.code == ErrorCode::UnsupportedVersion => request.refused(too_old),
+            Err(error) if error.code == ErrorCode::UnsupportedVersion => {
+                // A JoinGroup response has no message.
+                tracing::warn!(error = %error.message, "refusing a member that would mix the classic and consumer protocols in one group");
+                request.refused(too_old)
+            }
             Err(_) => request.refused(GroupError::CoordinatorNotAvailable),
         }
     });

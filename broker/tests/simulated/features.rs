@@ -3,11 +3,14 @@
 
 use net::protocol::ErrorCode;
 use net::protocol::api_versions::ApiVersionsRequest;
+use net::protocol::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use net::protocol::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
 use crate::elections::client_of;
-use crate::harness::in_world;
-use crate::quorum::cluster;
+use crate::harness::{Broker, in_world};
+use crate::quorum::{NAMES, cluster, pause};
 
 #[test]
 fn levels_change_only_to_what_is_supported() {
@@ -37,5 +40,39 @@ fn levels_change_only_to_what_is_supported() {
                 level
             );
         }
+    });
+}
+
+#[test]
+fn one_broker_holds_the_level_of_the_cluster_until_it_is_finalized() {
+    in_world(996, async |world| {
+        let first = Broker::start(world.node(NAMES[0]), 1, &[]).await;
+        let hold = [("millrace.version.hold", "true")];
+        let _second = Broker::join_with(world.node(NAMES[1]), 1, &hold, first.address).await;
+        pause(&world, 3_000).await;
+        let mut client = client_of(&world, &first).await;
+        let versions = ApiVersionsRequest {
+            client_software_name: "a",
+            client_software_version: "1",
+            ..Default::default()
+        };
+        let finalized = client.call(4, &versions).await.unwrap().finalized_features;
+        assert!(finalized.iter().any(|it| it.name == "millrace.version.hold"));
+
+        let name = "millrace.share.retry.backoff.ms";
+        let configs = [AlterableConfig { name, config_operation: 0, value: Some("100") }];
+        let resources =
+            [AlterConfigsResource { resource_type: 32, resource_name: "g", configs: configs[..].into() }];
+        let backoff =
+            IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false };
+        let refused = client.call(1, &backoff).await.unwrap().responses.remove(0);
+        assert_eq!(refused.error_code, ErrorCode::UnsupportedVersion.code());
+        assert!(refused.error_message.unwrap().contains("millrace cluster version finalize"));
+
+        let updates =
+            [FeatureUpdateKey { feature: "millrace.version", max_version_level: 3, ..Default::default() }];
+        let finalize = UpdateFeaturesRequest { feature_updates: updates[..].into(), ..Default::default() };
+        assert_eq!(client.call(2, &finalize).await.unwrap().error_code, 0);
+        assert_eq!(client.call(1, &backoff).await.unwrap().responses[0].error_code, 0);
     });
 }

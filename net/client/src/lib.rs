@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod consumer;
 mod duration;
 mod error;
+pub mod feature_level;
 pub mod groups;
 mod lag;
 mod position;

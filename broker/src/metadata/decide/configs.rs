@@ -12,9 +12,10 @@ use super::partition_changes::{COPIES_SETTINGS, PartitionChanges, has_own};
 use super::queue_topics::check_alteration;
 use super::{Command, Decision, Facts, required_topic};
 use crate::config::{
-    Alteration, BrokerConfig, BrokerScope, ConfigError, Scope, Settings, alter_broker, alter_named,
-    alter_topic,
+    Alteration, BrokerConfig, BrokerScope, ConfigError, GroupSettings, Scope, Settings, alter_broker,
+    alter_named, alter_topic,
 };
+use crate::metadata::BRIDGES_LEVEL;
 
 /// How a resource's own settings change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +88,14 @@ impl Command for AlterNamedConfigs {
             .change
             .apply(&before, |current, changes| alter_named(scope, &facts.config, current, changes));
         let altered = altered.map_err(|error| ControllerError::of_config(scope, &error))?;
+        let needs_store = |own: &Settings| {
+            let group = GroupSettings { broker: &facts.config, own: own.clone() };
+            group.dead_letter_topic().is_some() || group.retry_backoff_ms().0 > 0
+        };
+        // At a lower level these settings would have no effect.
+        if scope == Scope::Group && needs_store(&altered) && !needs_store(&before) {
+            image.check_not_held(&facts.config, BRIDGES_LEVEL)?;
+        }
         let record =
             |(key, value)| MetadataRecord::NamedConfig { resource: self.resource.clone(), key, value };
         Ok(Decision { records: difference(&before, &altered).map(record).collect(), outcome: () })

@@ -23,7 +23,8 @@ pub(super) fn check_creation(image: &MetadataImage, facts: &Facts) -> Result<(),
     }
     let update =
         FeatureUpdate { name: MILLRACE_VERSION.to_owned(), level: QUEUES_LEVEL, allows_downgrade: false };
-    is_change(image, facts, &update).map(drop).map_err(|reason| needs_upgrade(&reason))
+    is_change(image, facts, &update).map_err(|reason| needs_upgrade(&reason))?;
+    image.check_not_held(&facts.config, QUEUES_LEVEL)
 }
 
 /// The error for a cluster in which some brokers do not support queues.

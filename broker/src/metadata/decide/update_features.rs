@@ -42,7 +42,7 @@ impl Command for UpdateFeatures {
     }
 }
 
-/// The records that raise `millrace.version` to `level`, unless the cluster has it.
+/// The records that raise `millrace.version` to `level` at its first use, unless the cluster has it.
 pub(super) fn require_level(
     image: &MetadataImage,
     facts: &Facts,
@@ -53,6 +53,7 @@ pub(super) fn require_level(
     }
     let update = FeatureUpdate::to_level(level);
     is_change(image, facts, &update).map_err(|reason| update.refused(&reason))?;
+    image.check_not_held(&facts.config, level)?;
     Ok(vec![MetadataRecord::Feature { name: update.name, level: update.level }])
 }
 
@@ -98,5 +99,57 @@ pub(super) fn is_change(
             Err(format!("the current version is {current}; request a downgrade to lower it"))
         }
         _ => Ok(*level != current),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::Uuid;
+
+    use super::super::test_image::{applied, broker, counted, facts};
+    use super::super::{AlterNamedConfigs, AlterTopicConfigs, ConfigChange, TopicCreation};
+    use super::*;
+    use crate::config::{AlterOp, Alteration, BrokerConfig, Scope};
+    use crate::metadata::{BrokerImage, SupportedFeature, VERSION_HOLD, new_queue_topics};
+
+    fn set(name: &str, value: &str) -> ConfigChange {
+        let (name, value) = (name.to_owned(), Some(value.to_owned()));
+        ConfigChange::Incremental(vec![Alteration { name, op: AlterOp::Set, value }])
+    }
+
+    /// The error of each change that needs a level above 1.
+    fn first_uses(image: &MetadataImage, facts: &Facts) -> [Option<ControllerError>; 3] {
+        let queues = new_queue_topics(8, 1 << 20).into_iter().next().expect("there are two");
+        let schedule = AlterTopicConfigs { name: "t".into(), change: set("millrace.queue.headers", "true") };
+        let change = set("millrace.share.retry.backoff.ms", "100");
+        [
+            TopicCreation::new(image, facts).create(queues, Uuid([7; 16])).err(),
+            schedule.decide(image, facts).err(),
+            AlterNamedConfigs { resource: (Scope::Group, "g".into()), change }.decide(image, facts).err(),
+        ]
+    }
+
+    #[test]
+    fn a_held_level_rises_only_on_request() {
+        let free = applied(&MetadataImage::default(), 2, &[counted("t", 1, 1)]);
+        assert!(first_uses(&free, &facts()).iter().all(Option::is_none));
+
+        let listed = [("millrace.version", 1, 5), (VERSION_HOLD, 0, 1)];
+        let features = listed.map(|(name, min, max)| SupportedFeature { name: name.into(), min, max }).into();
+        let holder = MetadataRecord::Broker(Arc::new(BrokerImage { features, ..broker(2) }));
+        let config = BrokerConfig::from_static([(VERSION_HOLD.into(), "true".into())].into()).expect("valid");
+        let holding = Facts { config: Arc::new(config), ..facts() };
+        for (image, facts) in [(free.with(&[holder]), facts()), (free.clone(), holding)] {
+            for refusal in first_uses(&image, &facts) {
+                let message = refusal.expect("the level is held").message;
+                assert!(message.contains("`millrace cluster version finalize`"), "{message}");
+            }
+            let finalized = UpdateFeatures(vec![FeatureUpdate::to_level(3)]).decide(&image, &facts);
+            let image = image.with(&finalized.expect("the operator may raise it").records);
+            assert!(first_uses(&image, &facts).iter().all(Option::is_none));
+            assert!(image.check_not_held(&facts.config, 4).is_err());
+        }
     }
 }

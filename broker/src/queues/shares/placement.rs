@@ -52,7 +52,7 @@ pub(crate) fn place<E: Effects>(
     // A cluster cannot be downgraded after its level is raised, so an upgrade alone must not raise it.
     let may_raise = is_new || image.brokers().nth(1).is_none() || !matches!(creation.get(), Creation::None);
     let is_wanted = || {
-        (image.has_bridges() || may_raise)
+        (image.has_bridges() || (may_raise && !image.is_level_held(&config)))
             && config.share_stores_enable()
             && !is_less_available(&image, &config)
     };

@@ -16,6 +16,7 @@ mod moves;
 mod progress;
 mod tables;
 mod transactions;
+mod version;
 
 use std::process::ExitCode;
 
@@ -75,6 +76,8 @@ pub enum BrokerCommand {
     Transactions,
     /// Abort an open transaction and fence its producer
     AbortTransaction(transactions::AbortArgs),
+    /// Show the feature level, which decides what releases can run the cluster, or finalize an upgrade
+    Version(version::VersionArgs),
 }
 
 /// Subcommands about the leaders of partitions.
@@ -131,6 +134,9 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         }
         Question::Decommission(BrokerCommand::Throttle(args)) => {
             (moves::set_throttle(&mut client, &seen, args)?, true)
+        }
+        Question::Decommission(BrokerCommand::Version(args)) => {
+            (version::run(&mut client, &seen, args)?, true)
         }
         Question::Decommission(BrokerCommand::Transactions) => transactions::list(&args.remote)?,
         Question::Decommission(BrokerCommand::AbortTransaction(which)) => {

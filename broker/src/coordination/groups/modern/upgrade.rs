@@ -42,7 +42,9 @@ impl UpgradeObstacle {
             Self::Unreadable => "a member's subscription or assignment is malformed or too large",
             Self::CustomAssignor => "its custom assignor sends user data",
             Self::NoMemory => "the memory limit for groups is reached",
-            Self::FeatureLevel => "a broker runs an older release",
+            Self::FeatureLevel => {
+                "an upgrade is not finalized; upgrade all brokers, then run `millrace cluster version finalize`"
+            }
         }
     }
 }

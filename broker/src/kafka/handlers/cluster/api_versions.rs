@@ -10,7 +10,7 @@ use net::protocol::{ApiKey, ErrorCode};
 use runtime::Effects;
 
 use crate::kafka::request::RequestContext;
-use crate::metadata::all_features;
+use crate::metadata::{VERSION_HOLD, all_features};
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -79,6 +79,11 @@ pub async fn handle<E: Effects>(
                     min_version_level: level,
                 });
             }
+        }
+        if image.is_level_held(&shard.config()) {
+            let name = VERSION_HOLD.to_owned();
+            let held = FinalizedFeatureKey { name, max_version_level: 1, min_version_level: 1 };
+            response.finalized_features.push(held);
         }
     }
     response
