@@ -32,7 +32,7 @@ ROOMS = {
     ],
     "broker": [
         {"config", "logging", "mutant"},
-        {"transport"},
+        {"transport", "health"},
         {"metadata", "peers"},
         {"quotas", "access"},
         {"metrics"},

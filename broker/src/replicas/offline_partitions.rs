@@ -9,6 +9,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::{PartitionId, TopicId, TopicPartition};
 
+use crate::health::Problems;
+
 /// What is wrong with a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OfflinePartition {
@@ -39,9 +41,22 @@ pub struct OfflinePartitions {
     count: AtomicUsize,
     changes: AtomicU64,
     partitions: Mutex<Partitions>,
+    problems: Problems,
+}
+
+impl<E: runtime::Effects> super::ReplicaManager<E> {
+    /// The list of this node's problems.
+    pub(crate) fn problems(&self) -> &Problems {
+        self.offline.problems()
+    }
 }
 
 impl OfflinePartitions {
+    /// The list of this node's problems, which all shards share in the same way.
+    pub(crate) fn problems(&self) -> &Problems {
+        &self.problems
+    }
+
     /// Note what is wrong with a partition; the last word counts.
     pub fn note(&self, topic_id: TopicId, partition: OfflinePartition) {
         self.change(|partitions| drop(partitions.insert((topic_id, partition.name.partition), partition)));

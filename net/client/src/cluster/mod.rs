@@ -1,6 +1,7 @@
 //! A cluster's state and health, and the changes that an operator makes to it. `millrace cluster` and the console share this code.
 
 mod health;
+mod kinds;
 pub mod plan;
 mod requests;
 mod seen;
@@ -8,6 +9,7 @@ mod survey;
 pub mod transactions;
 
 pub use health::{Problem, Severity, counted, is_degraded, named_brokers};
+pub use kinds::Kind;
 pub use plan::{Assignment, Key};
 pub use requests::{
     Moves, THROTTLED_RATES, moving, origins, plan_decommission, request_elections, set_draining,
