@@ -83,7 +83,7 @@ impl<E: Effects> Log<E> {
         // What retention removes need not be written again.
         self.apply_retention().await?;
         let cleanable = self.cleanable().await?;
-        if !self.is_due(&cleanable).await? || self.was_released() {
+        if !self.is_due(&cleanable).await? || self.was_released() || self.compacted.is_being_swept.get() {
             return Ok(false);
         }
         self.compacted.is_being_cleaned.set(true);

@@ -12,6 +12,7 @@ pub(crate) mod replace;
 pub(crate) mod retention;
 pub(crate) mod space;
 mod sweep;
+mod trim;
 pub(crate) mod truncate;
 pub(crate) mod unused_reads;
 

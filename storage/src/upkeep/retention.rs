@@ -15,7 +15,7 @@ use crate::mutant::{Mutant, planted};
 use crate::recovery::ENDINGS;
 use crate::segment::LogSegment;
 use crate::shard::StorageShard;
-use crate::upkeep::every;
+use crate::upkeep::{every, space};
 use crate::{LogConfig, ReadError, SealedRead, StorageError};
 
 /// Bytes that are given back to the file system at a time, in addition to what is appended meanwhile. It has to note each extent, and the
@@ -73,7 +73,7 @@ pub(crate) async fn unlink<E: Effects>(shard: Rc<StorageShard<E>>) {
         };
         let now = clock.now();
         // While room is short nothing is kept for those who may still read it by name.
-        if due > now && shard.disk_full.get().is_none() {
+        if due > now && !space::is_short(&shard) {
             // Files wait in about the order in which they are due; nothing suffers from a longer wait.
             shard.unlinks.borrow_mut().push_back((due, path));
             clock.sleep_until(now + LOOK_PAUSE.min(due - now)).await;
@@ -160,6 +160,19 @@ impl<E: Effects> Log<E> {
     }
 
     async fn apply_limits(self: &Rc<Self>, limits: Option<(Offset, &LogConfig)>) -> Result<(), StorageError> {
+        self.delete_old_segments(limits).await?;
+        if !space::is_short(&self.shard) {
+            return Ok(());
+        }
+        let own = self.config();
+        let (needed, config) = limits.unwrap_or((Offset(i64::MAX), &own));
+        Box::pin(self.trim(needed, config)).await
+    }
+
+    async fn delete_old_segments(
+        self: &Rc<Self>,
+        limits: Option<(Offset, &LogConfig)>,
+    ) -> Result<(), StorageError> {
         // What is counted must not change meanwhile.
         let _turn = self.retention.acquire(1).await;
         let waits = self.compacted.is_being_cleaned.get() && self.shard.disk_full.get().is_none();
@@ -211,10 +224,7 @@ impl<E: Effects> Log<E> {
             return 0;
         };
         let state = self.state.borrow();
-        // What is not durable yet may never be, and must not cost what is.
-        let durable: u64 =
-            state.segments.iter().map(|segment| segment.state.borrow().acknowledged_size()).sum();
-        let mut surplus = durable.saturating_sub(retention_bytes);
+        let mut surplus = self.acknowledged_bytes().saturating_sub(retention_bytes);
         let mut count = 0;
         for segment in state.segments.iter() {
             let size = segment.size();
@@ -228,6 +238,11 @@ impl<E: Effects> Log<E> {
             count += 1;
         }
         count
+    }
+
+    /// The size that counts for `retention.bytes`. Bytes that are not durable yet may never be, and must not displace those that are.
+    pub(super) fn acknowledged_bytes(&self) -> u64 {
+        self.state.borrow().segments.iter().map(|segment| segment.state.borrow().acknowledged_size()).sum()
     }
 
     /// Delete the first `count` segments; if those are all, an empty one takes their place.

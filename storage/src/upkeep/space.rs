@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use runtime::{Clock, Disk, Effects};
 
-use crate::StorageError;
 use crate::shard::{SPACE_CREDIT_MIN, StorageShard};
+use crate::{Log, LogManager, StorageError};
 
 /// How often free space is looked at.
 const SPACE_CHECK: Duration = Duration::from_secs(1);
@@ -63,7 +63,14 @@ pub(crate) async fn check<E: Effects>(shard: &Rc<StorageShard<E>>) -> Result<(),
     // After a full disk a little more than nothing must be there before it is tried again.
     let enough = if was_full { reserve.max(MARGIN_BYTES) } else { reserve };
     if space.available < enough {
+        if !was_full {
+            shard.retention_due.forget_short();
+        }
         shard.note_short_of_room(space.available);
+        // The metadata log may be among the stalled ones, and nothing can be deleted without it.
+        if space.available >= MARGIN_BYTES {
+            resume_stalled(shard, space.available / 2 / shard.options().disk_sharers);
+        }
         return Ok(());
     }
     if was_full {
@@ -73,13 +80,60 @@ pub(crate) async fn check<E: Effects>(shard: &Rc<StorageShard<E>>) -> Result<(),
         shard.disk_full.set(None);
         shard.retention_due.forget_short();
     }
-    let stalled = std::mem::take(&mut *shard.stalled.borrow_mut());
-    for log in stalled {
-        log.commit.resume();
-        log.queue_commit();
+    if is_short(shard) {
+        shard.retention_due.add_all(shard.effects.clock().now());
     }
+    resume_stalled(shard, u64::MAX);
     Ok(())
 }
+
+/// Repeat the failed writes of those logs whose pending bytes fit into `budget` together.
+fn resume_stalled<E: Effects>(shard: &StorageShard<E>, mut budget: u64) {
+    let stalled = std::mem::take(&mut *shard.stalled.borrow_mut());
+    for log in stalled {
+        let unwritten =
+            log.state.borrow().unsealed().map(|it| it.size() - it.state.borrow().durable_size).sum();
+        if let Some(left) = budget.checked_sub(unwritten) {
+            budget = left;
+            log.commit.resume();
+            log.queue_commit();
+        } else {
+            shard.stalled.borrow_mut().push(log);
+        }
+    }
+}
+
+/// Whether the disk was full or nearly full at the last check.
+pub(crate) fn is_short<E: Effects>(shard: &StorageShard<E>) -> bool {
+    let stats = shard.stats.borrow();
+    let spare = stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes);
+    shard.disk_full.get().is_some() || is_little(spare, stats.disk_total_bytes)
+}
+
+fn is_little(spare: u64, total: u64) -> bool {
+    spare <= (total / SHORT_SHARE).min(SHORT_BYTES_MAX)
+}
+
+impl<E: Effects> LogManager<E> {
+    /// Whether the disk is full or nearly full once this many more bytes are appended. Nearly full means that the free space above the
+    /// reserve is at most a sixteenth of the disk, and at most 256 MiB.
+    pub fn is_short_after(&self, bytes: u64) -> bool {
+        let space = self.spare_space();
+        is_little(space.available.saturating_sub(bytes), space.total)
+    }
+}
+
+impl<E: Effects> Log<E> {
+    /// The free bytes and the reserve, while the disk is too full for the appends of clients.
+    #[inline]
+    pub fn reserve_left(&self) -> Option<(u64, u64)> {
+        self.shard.disk_full.get().map(|available| (available, self.shard.options().disk_reserve_bytes))
+    }
+}
+
+/// A disk is nearly full when the free space above the reserve is at most this fraction of it, up to a limit.
+const SHORT_SHARE: u64 = 16;
+const SHORT_BYTES_MAX: u64 = 256 << 20;
 
 /// What must be free before a full disk is tried again.
 const MARGIN_BYTES: u64 = 1 << 20;

@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
 
@@ -45,14 +46,21 @@ impl<E: Effects> Log<E> {
         live: Arc<dyn LiveRecords>,
         thorough: bool,
     ) -> Result<(), StorageError> {
+        self.in_sweep(move |log| Box::pin(async move { log.sweep_segments(&live, thorough).await })).await
+    }
+
+    /// Do `work` in a task that a close waits for, and that the caller cannot cancel halfway. A log has one such task at a time.
+    pub(super) async fn in_sweep(
+        self: &Rc<Self>,
+        work: impl FnOnce(Rc<Self>) -> LocalBoxFuture<'static, Result<(), StorageError>> + 'static,
+    ) -> Result<(), StorageError> {
         self.check_open()?;
-        // In a task that a close waits for, and that the caller cannot cancel halfway.
         let (log, (sender, done)) = (Rc::clone(self), oneshot::channel());
         self.shard.spawn(async move {
             if log.compacted.is_being_swept.replace(true) {
                 return drop(sender.send(Err(StorageError::Replaced)));
             }
-            let swept = log.sweep_segments(&live, thorough).await;
+            let swept = work(Rc::clone(&log)).await;
             log.compacted.is_being_swept.set(false);
             match &swept {
                 Err(StorageError::Io { action: "read" | "compact", .. }) => {}
@@ -65,10 +73,10 @@ impl<E: Effects> Log<E> {
     }
 
     /// A rewrite may use most of the reserve, because it frees at least twice what it takes.
-    async fn check_space(&self, bytes: usize) -> Result<(), StorageError> {
+    pub(super) async fn check_space(&self, bytes: u64) -> Result<(), StorageError> {
         space::check(&self.shard).await?;
         let stats = self.shard.stats.borrow();
-        if stats.disk_available_bytes < stats.disk_reserve_bytes / SPARED_SHARE + to_u64(bytes) {
+        if stats.disk_available_bytes < stats.disk_reserve_bytes / SPARED_SHARE + bytes {
             return Err(StorageError::io("compact", &self.dir, &ErrorKind::StorageFull.into()));
         }
         Ok(())
@@ -110,14 +118,18 @@ impl<E: Effects> Log<E> {
     async fn roll_if_mostly_dead(self: &Rc<Self>, live: &dyn LiveRecords) -> Result<(), StorageError> {
         let active = self.active();
         if self.offline().is_none() && !self.is_small(&active) && is_mostly_dead(&active, live) {
-            let next = self.next_segment(self.log_end_offset(), self.shard.effects.clock().unix_ms());
-            self.roll(&mut self.state.borrow_mut(), next);
-            self.mark_busy();
+            self.roll_now();
         }
         if self.state.borrow().to_seal.is_empty() {
             return Ok(());
         }
         self.checkpoint().await
+    }
+
+    pub(super) fn roll_now(self: &Rc<Self>) {
+        let next = self.next_segment(self.log_end_offset(), self.shard.effects.clock().unix_ms());
+        self.roll(&mut self.state.borrow_mut(), next);
+        self.mark_busy();
     }
 
     fn is_small(&self, segment: &LogSegment<E>) -> bool {
@@ -155,7 +167,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Replace `old` by one segment with their live records. Long dead stretches are not read.
-    async fn rewrite(
+    pub(super) async fn rewrite(
         self: &Rc<Self>,
         old: &[Segment<E>],
         live: &Arc<dyn LiveRecords>,
@@ -180,7 +192,7 @@ impl<E: Effects> Log<E> {
             (filter, out) = filtered.await?.map_err(|damage| damaged(&old[0], 0, damage))?;
             // A small result may use the last of the reserve: it frees far more.
             if fresh.size() > self.config().segment_bytes / SMALL_SHARE {
-                self.check_space(out.len()).await?;
+                self.check_space(to_u64(out.len())).await?;
             }
             fresh.append(self, out).await?;
         }

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use model::Offset;
 use runtime::sim::{SimEffects, SimWorld};
+use runtime::{Clock, Effects};
 use storage::{Log, LogConfig, LogManagerOptions};
 
 use crate::support::{Broker, append, append_durably, batch, pause, start};
@@ -136,6 +137,84 @@ fn logs_at_rest_give_back_what_was_prewritten_though_a_full_disk_takes_no_checkp
         pause(&node, 6_000).await;
         let stats = broker.manager.stats();
         assert!(!stats.disk_full, "{} bytes are free", stats.disk_available_bytes);
+    });
+    world.end();
+}
+
+/// Twenty batches of 100 kB in one active segment, a second apart and up to the present, on a disk that is then below its reserve.
+async fn fill_one_segment(world: &SimWorld, node: &SimEffects) -> (Broker, Rc<Log<SimEffects>>, LogConfig) {
+    let config = LogConfig { retention_ms: None, ..LogConfig::default() };
+    let broker = start(node.clone(), options()).await.unwrap();
+    let log = broker.log(0, &config).await;
+    for number in 0..20 {
+        append_durably(&log, &batch(number, 1, 100_000, node.clock().unix_ms())).await;
+        pause(node, 1_000).await;
+    }
+    pause(node, 3_000).await;
+    world.disk("a").set_capacity(Some(used(world) + 1_000_000));
+    pause(node, 2_000).await;
+    assert!(broker.manager.stats().disk_full && log.segment_count() == 1);
+    (broker, log, config)
+}
+
+#[test]
+fn the_start_of_the_only_segment_is_freed_and_the_rest_survives_a_power_cut() {
+    for (way, starts) in [("bytes", 14..=16), ("time", 15..=17), ("records", 17..=17), ("all", 20..=20)] {
+        let world = SimWorld::new(5);
+        world.block_on(async {
+            let node = world.node("a");
+            let (broker, log, config) = fill_one_segment(&world, &node).await;
+            match way {
+                "bytes" => log.set_config(LogConfig { retention_bytes: Some(400_000), ..config.clone() }),
+                "time" => log.set_config(LogConfig { retention_ms: Some(9_500), ..config.clone() }),
+                "records" => drop(log.advance_log_start(Offset(17)).await.unwrap()),
+                _ => drop(log.advance_log_start(Offset(20)).await.unwrap()),
+            }
+            pause(&node, 3_000).await;
+            let first = log.log_start_offset();
+            assert!(starts.contains(&first.0) && !broker.manager.stats().disk_full, "{way}: {first}");
+            append_durably(&log, &batch(1, 1, 1_000, 1_000)).await;
+            log.check_invariants();
+            world.crash("a");
+            drop((broker, log));
+            let broker = start(world.node("a"), options()).await.unwrap();
+            let log = broker.log(0, &config).await;
+            let mut offsets = Vec::new();
+            log.replay(first, |batch| offsets.push(batch.base_offset().0)).await.unwrap();
+            assert_eq!(offsets, Vec::from_iter(first.0..=20), "{way}");
+        });
+        world.end();
+    }
+}
+
+#[test]
+fn a_segment_stays_whole_if_its_rest_does_not_fit() {
+    let world = SimWorld::new(6);
+    world.block_on(async {
+        let node = world.node("a");
+        let (_broker, log, config) = fill_one_segment(&world, &node).await;
+        log.set_config(LogConfig { retention_bytes: Some(1_400_000), ..config });
+        pause(&node, 3_000).await;
+        assert_eq!((log.log_start_offset(), log.segment_count()), (Offset(0), 1));
+    });
+    world.end();
+}
+
+#[test]
+fn a_small_write_that_found_no_space_is_repeated_within_the_reserve() {
+    let world = SimWorld::new(7);
+    world.block_on(async {
+        let node = world.node("a");
+        let options = LogManagerOptions { disk_reserve_bytes: 64 << 20, ..options() };
+        let broker = start(node.clone(), options).await.unwrap();
+        let log = broker.log(0, &config()).await;
+        world.disk("a").set_capacity(Some(used(&world)));
+        append(&log, &batch(1, 1, 10_000, 1_000)).unwrap();
+        pause(&node, 2_000).await;
+        assert_eq!(log.durable_end(), Offset(0));
+        world.disk("a").set_capacity(Some(used(&world) + (4 << 20)));
+        pause(&node, 2_000).await;
+        assert!(log.durable_end() == Offset(1) && broker.manager.stats().disk_full);
     });
     world.end();
 }
