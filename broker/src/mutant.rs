@@ -121,6 +121,12 @@ model::mutants! {
     RoutesWithoutLease,
     /// Free a store's disk space by a live set that is not committed.
     SweepsUncommitted,
+    /// Copy the leader's records although the disk is below its reserve.
+    ReplicatesIntoReserve,
+    /// Stay in service although a full disk keeps the metadata log from being written.
+    StaysWithoutMetadata,
+    /// Block a store's publishers as soon as one replica is short of disk space.
+    BlocksForOneFullDisk,
     /// Send a classic member its target instead of its current assignment.
     SyncsTarget,
     /// Assume that a classic member has revoked all partitions when it rejoins.

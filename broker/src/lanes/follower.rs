@@ -20,6 +20,7 @@ use runtime::{Clock, Effects, Monotonic};
 use storage::AppendError;
 
 use super::connection::{PING_INTERVAL, receive};
+use super::disk_space::has_space;
 use super::producers::{FEATURES, PendingProducers};
 use super::{Dial, LaneEnd};
 use crate::peers::PeerConnection;
@@ -41,6 +42,9 @@ const ATTACH_PAUSE: Duration = Duration::from_millis(20);
 
 /// The same for one whose log takes nothing: its disk may be full.
 const APPEND_PAUSE: Duration = Duration::from_secs(1);
+
+/// A follower without disk space attaches again after that pause, plus this much for each partition of its lane.
+const SPACE_PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
 
 /// Which lane a partition is copied on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -333,7 +337,14 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
                 let Some(partition) = self.lane.staying(key, stay) else { return Ok(()) };
                 partition.leader_log_start.set(watermarks.log_start);
                 match partition.hear(input) {
-                    Ok(()) => self.take_watermarks(&partition, watermarks),
+                    Ok(()) => {
+                        self.take_watermarks(&partition, watermarks);
+                        if partition.log.log_end_offset() < watermarks.high_watermark
+                            && !has_space(&partition)
+                        {
+                            self.wait_for_space(&partition);
+                        }
+                    }
                     Err(error) => {
                         tracing::debug!(partition = %partition.name, %error, "the replica is not ready to follow; retrying");
                         self.attach_later(key, ATTACH_PAUSE);
@@ -389,6 +400,10 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             if partition.follower_progress().is_none() {
                 return Ok(None);
             }
+            if !has_space(&partition) {
+                self.wait_for_space(&partition);
+                return Ok(Some(partition));
+            }
             let some = rest.split_to(sizes[..count].iter().sum());
             sizes = &sizes[count..];
             let wanted = model::batches(&some).map_while(Result::ok).last().map(|last| last.next_offset());
@@ -429,6 +444,14 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             self.deleted.borrow_mut().insert(partition.key(), log_start);
             self.upkeep.notify_all();
         }
+    }
+
+    /// Stop copying a partition, and leave its ISR if the other replicas are enough. Each new attachment brings the leader's watermarks,
+    /// which let retention and the deletion of records free space here too.
+    fn wait_for_space(&self, partition: &Partition<E>) {
+        partition.step_down();
+        let partitions = u32::try_from(self.lane.partitions.borrow().len()).unwrap_or(u32::MAX);
+        self.attach_later(partition.key(), APPEND_PAUSE + SPACE_PAUSE_PER_PARTITION * partitions);
     }
 
     /// Begin anew with a partition, after a pause.

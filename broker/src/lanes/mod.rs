@@ -5,6 +5,7 @@
 //! their records. Who decides are the pure machines; here is what they need done.
 
 mod connection;
+mod disk_space;
 mod follower;
 mod home;
 mod leader;

@@ -1,7 +1,7 @@
 //! Detects a log directory that hangs without returning errors, and takes the broker out of service until it recovers.
 //!
 //! A directory is stalled when it has pending writes and completes none, on any shard, for `millrace.disk.timeout.ms`. A slow disk
-//! keeps completing writes and is never stalled.
+//! keeps completing writes and is never stalled. A full directory is stalled only if the metadata log is in it and cannot be written.
 //!
 //! The broker then transfers the leadership of the quorum and stops sending heartbeats, so the controller fences it and its lease
 //! expires. Resigning partition by partition would not be enough: a broker that cannot write its metadata log never learns of the
@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use model::{DirectoryId, NodeId};
+use model::{DirectoryId, NodeId, PartitionId, TopicPartition};
 use runtime::{Clock, Effects};
 
 use crate::controller::Controller;
-use crate::metadata::MetadataImage;
+use crate::metadata::{CLUSTER_METADATA, MetadataImage};
+use crate::mutant::{Mutant, planted};
 use crate::shard::services::ShardServices;
 
 /// Time between two samples.
@@ -61,7 +62,11 @@ impl Stalls {
 pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc<Controller<E>>) {
     let (mut stalls, mut stalled_samples) = (Stalls::default(), 0);
     while !services.stopping() {
-        let samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
+        let mut samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
+        if let Some(metadata) = sample_full_metadata_log(&services, &controller) {
+            samples.retain(|(directory, _)| *directory != services.identity.directory);
+            samples.push((services.identity.directory, metadata));
+        }
         let stalled = stalls.observe(&samples, services.config().disk_timeout());
         let was_out = controller.is_disk_stalled();
         // Once fenced, the broker is in no ISR and has nothing to hand over, but it must stay out.
@@ -89,6 +94,21 @@ fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<(DirectoryId, Sample)> {
         (manager.dir().directory_id(), Sample { has_pending, progress })
     });
     samples.collect()
+}
+
+/// The writes of the metadata log, if its disk is full. Other logs may still complete writes to the blocks that they have.
+fn sample_full_metadata_log<E: Effects>(
+    shard: &ShardServices<E>,
+    controller: &Controller<E>,
+) -> Option<Sample> {
+    if planted(Mutant::StaysWithoutMetadata) {
+        return None;
+    }
+    let name = TopicPartition::new(CLUSTER_METADATA, PartitionId(0));
+    let log = shard.logs.all().iter().find_map(|manager| manager.log(&name))?;
+    log.reserve_left()?;
+    let has_pending = controller.log_progress().log_end > log.durable_end();
+    Some(Sample { has_pending, progress: log.durable_end().0.cast_unsigned() })
 }
 
 /// Whether the cluster is better off with this broker fenced.

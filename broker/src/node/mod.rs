@@ -2,6 +2,7 @@
 
 mod address;
 mod admin_access;
+mod ballast;
 mod cluster_view;
 mod contacts;
 mod cordon;

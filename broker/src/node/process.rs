@@ -291,11 +291,13 @@ async fn run_first(
         let signal = stop.recv().await;
         tracing::info!(signal = signal.map(Signal::name), "shutting down");
     };
+    super::ballast::release_at_start(&effects, &start.options.config).await;
     let shard = match start_first_unless(stopped, effects, &start.options, ports, start.shards).await {
         Err(error) if error.is::<Interrupted>() => return Ok(()),
         started => started?,
     };
     spawn_publisher(&shard, start);
+    shard.services.effects.spawn(super::ballast::keep(Rc::clone(&shard.services)));
     let outcome = match open_listeners(&shard, start).await {
         Ok(_served) => {
             announce_ready(&shard.services, &start.board, &start.readiness).await;

@@ -160,6 +160,9 @@ impl<E: Effects> Partition<E> {
         let appended = self.log.append(batch, origin, epoch, now_ms)?;
         self.traffic.note_written(batch.len());
         self.appended();
+        if self.log.reserve_left().is_some() {
+            self.step_down();
+        }
         Ok(appended.last_offset.plus(1))
     }
 
@@ -241,9 +244,14 @@ impl<E: Effects> Partition<E> {
             && matches!(self.log.offline(), None | Some(StorageError::Truncating))
     }
 
-    /// Have another replica lead, if the others are enough: this one's disk is full.
+    /// Leave the ISR, and so give up any leadership, if the other replicas are enough: this one's disk is full.
     pub fn step_down(&self) {
-        self.make_way(self.look_at_replica(|it| it.config().min_insync_replicas()));
+        let now = self.effects.clock().now();
+        let is_spare = self.look_at_replica(|it| it.record().isr.len() > it.config().min_insync_replicas());
+        if is_spare && self.is_in_sync() && now >= self.stays_until.get() {
+            self.stays_until.set(now + STEP_DOWN_PAUSE);
+            self.tasks.alter(self.key(), Alteration::Withdraw { leader_epoch: self.leader_epoch() });
+        }
     }
 
     /// Have another replica lead if a read has met damage: its copy is likely to be whole. This one is kept, as that may be damaged elsewhere.

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod draining;
+mod full_disks;
 mod interrupted_moves;
 mod lost_partitions;
 mod readded_replicas;

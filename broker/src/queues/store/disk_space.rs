@@ -1,86 +1,71 @@
-//! When a disk is too full for publishes.
+//! When the disks of a store are too full for publishes.
 //!
-//! Draining a queue takes writes on a quorum: acknowledgements, checkpoints and the sweep. So publishers are blocked before the disk of
-//! any in-sync replica reaches its reserve.
+//! Draining a queue takes writes on `min.insync.replicas` replicas: acknowledgements, checkpoints and the sweep. So publishers are blocked
+//! when fewer in-sync replicas than that have space to spare. While enough others have, a replica whose disk is full leaves the ISR.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, join_all};
-use model::NodeId;
+use futures_util::future::join_all;
 use runtime::{Clock, Effects};
-use storage::LogManager;
 
-use super::creation::partition_key;
+use super::calls::{self, Question};
 use super::handle::Handle;
 use super::shared_log::SharedLog;
-use crate::queues::pipes::{self, Place, Service};
+use crate::mutant::{Mutant, planted};
 use crate::shard::services::ShardServices;
 
-/// Space above the reserve for publishes that are already in flight: this fraction of the disk, up to a limit.
-const MARGIN_SHARE: u64 = 16;
-const MARGIN_BYTES_MAX: u64 = 256 << 20;
-
-/// How often followers are asked while the log grows slowly, and how long they may take to respond.
+/// How often followers are asked while the log grows slowly.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The first byte of a request. The store's number follows, and the response is one byte: 1 if the replica's disk is short.
-const ASK_SPACE: u8 = 1;
-
-pub(super) fn is_short<E: Effects>(manager: &LogManager<E>) -> bool {
-    is_short_after(manager, 0)
+/// Whether publishers must wait, with `backlog_bytes` still to append. A leader whose disk is full also hands the store over, if it can.
+pub(super) fn blocks_publishers<E: Effects>(
+    log: &SharedLog<E>,
+    handle: &Handle,
+    backlog_bytes: usize,
+) -> bool {
+    let is_short = log.manager.is_short_after(backlog_bytes as u64);
+    let short_followers = handle.short_followers.borrow();
+    let Some(short) = short_followers.as_ref().filter(|short| is_short || !short.is_empty()) else {
+        return is_short;
+    };
+    if planted(Mutant::BlocksForOneFullDisk) {
+        return true;
+    }
+    let has_enough = log.partition.look_at_replica(|replica| {
+        let with_space = replica.isr().difference(short).filter(|node| **node != replica.node() || !is_short);
+        with_space.count() >= replica.config().min_insync_replicas()
+    });
+    let is_full = log.manager.spare_space().available <= backlog_bytes as u64;
+    if has_enough && is_full {
+        log.partition.step_down();
+    }
+    is_full || !has_enough
 }
 
-/// The same once this many more bytes are appended.
-pub(super) fn is_short_after<E: Effects>(manager: &LogManager<E>, bytes: usize) -> bool {
-    let space = manager.spare_space();
-    space.available.saturating_sub(bytes as u64) <= (space.total / MARGIN_SHARE).min(MARGIN_BYTES_MAX)
-}
-
-/// Keep [`Handle::has_full_follower`] current until the store ends.
+/// Keep [`Handle::short_followers`] current until the store ends.
 pub(super) async fn watch_followers<E: Effects>(
     shard: Rc<ShardServices<E>>,
     handle: Rc<Handle>,
     log: Rc<SharedLog<E>>,
 ) {
-    let (clock, mut full) = (shard.effects.clock(), BTreeSet::new());
-    let [.., high, low] = log.partition.name.partition.0.to_be_bytes();
-    let request = Bytes::from(vec![ASK_SPACE, high, low]);
+    let (clock, mut short) = (shard.effects.clock(), BTreeSet::new());
     while !handle.has_ended.get() {
-        if log.unchecked_bytes.take() > 0 || !full.is_empty() {
+        let is_short = log.manager.is_short_after(0);
+        if log.unchecked_bytes.take() > 0 || is_short || !short.is_empty() {
             let mut followers = log.partition.look_at_replica(|replica| replica.record().isr.clone());
             followers.remove(&shard.identity.node_id);
             let asked = followers.into_iter().map(async |node| {
-                let answer =
-                    pipes::call(&shard, Place::Broker(node), Service::Store, request.clone(), INTERVAL).await;
-                answer.map_or(full.contains(&node), |answer| answer.first() == Some(&1)).then_some(node)
+                let answer = calls::ask(&shard, node, Question::Space, log.partition.name.partition).await;
+                answer.map_or(short.contains(&node), |answer| answer.first() == Some(&1)).then_some(node)
             });
-            full = join_all(asked).await.into_iter().flatten().collect();
-            if handle.has_full_follower.replace(!full.is_empty()) == full.is_empty() {
+            short = join_all(asked).await.into_iter().flatten().collect();
+            let before = handle.short_followers.replace(Some(short.clone()));
+            if is_short || before.unwrap_or_default() != short {
                 handle.wake.notify_one();
             }
         }
         clock.finish_by(clock.now() + INTERVAL, log.grown.notified()).await;
     }
-}
-
-/// Respond to a leader. An unknown request gets an empty response.
-pub(super) fn answer<E: Effects>(
-    shard: Rc<ShardServices<E>>,
-    _from: NodeId,
-    request: Bytes,
-) -> LocalBoxFuture<'static, Bytes> {
-    Box::pin(async move {
-        let [ASK_SPACE, high, low] = request[..] else { return Bytes::new() };
-        let Some(key) = partition_key(&shard.image(), u16::from_be_bytes([high, low])) else {
-            return Bytes::new();
-        };
-        let is_full = shard.call(shard.owner(key.topic, key.partition), move |owner| async move {
-            let partition = owner.replicas.hosted(key.topic, key.partition);
-            partition.and_then(|it| owner.replicas.manager_of(&it)).is_some_and(|manager| is_short(manager))
-        });
-        Bytes::from(vec![u8::from(is_full.await)])
-    })
 }

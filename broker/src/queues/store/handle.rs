@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use model::NodeId;
 use queue_engine::Store;
 use queue_types::{Command, Peeked, Sender, StoreId, ToStore};
 use runtime::sync::{Notify, oneshot};
@@ -22,8 +23,8 @@ pub(super) struct Handle {
     /// Makes the runner take a turn.
     pub(super) wake: Notify,
     pub(super) has_ended: Cell<bool>,
-    /// An in-sync follower is short of disk space.
-    pub(super) has_full_follower: Cell<bool>,
+    /// The in-sync followers that are short of disk space, once they have been asked.
+    pub(super) short_followers: RefCell<Option<BTreeSet<NodeId>>>,
     /// Gateways that have opened or resumed a pipe since the last review.
     pub(super) newcomers: RefCell<BTreeSet<Sender>>,
     /// Gateways that were told of too few replicas without the machine.
@@ -39,7 +40,7 @@ impl Handle {
             inbox: RefCell::default(),
             wake: Notify::new(),
             has_ended: Cell::new(false),
-            has_full_follower: Cell::new(false),
+            short_followers: RefCell::default(),
             newcomers: RefCell::default(),
             warned: RefCell::default(),
             peeks: RefCell::default(),

@@ -1,5 +1,6 @@
 //! Runs the queue engine: a shared store on the leader of each partition of `__queues`, and a local store for each shard's exclusive queues.
 
+mod calls;
 mod creation;
 mod disk_space;
 mod guarded_catalog;
@@ -72,7 +73,7 @@ impl Stores {
 /// Run this shard's stores as soon as `__queues` exists.
 pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     wall_clock::read(shard);
-    pipes::register(shard, Service::Store, disk_space::answer);
+    pipes::register(shard, Service::Store, calls::answer);
     let here = Rc::clone(shard);
     shard.effects.spawn(async move {
         while count(&here.image()) == 0 {

@@ -13,7 +13,7 @@ use queue_engine::{Config, Output, Read, Store};
 use queue_types::{BlockReason, Catalog, QueueId, Sender, StoreId, ToStore};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 
-use super::disk_space::{is_short_after, watch_followers};
+use super::disk_space::{blocks_publishers, watch_followers};
 use super::guarded_catalog::GuardedCatalog;
 use super::handle::Handle;
 use super::scratch_log::ScratchLog;
@@ -110,8 +110,7 @@ impl<E: Effects> Runner<E> {
         match &self.log {
             StoreLog::Shared(log) if log.partition.is_under_min_isr() => Some(BlockReason::Replicas),
             StoreLog::Shared(log) => {
-                let is_short = is_short_after(&log.manager, self.stores.backlog_bytes());
-                (is_short || self.handle.has_full_follower.get()).then_some(BlockReason::Disk)
+                blocks_publishers(log, &self.handle, self.stores.backlog_bytes()).then_some(BlockReason::Disk)
             }
             StoreLog::Local(log) => log.is_full().then_some(BlockReason::Disk),
         }

@@ -14,7 +14,6 @@ use runtime::{Clock, Disk, Effects, Monotonic, OpenOptions};
 use storage::LogManager;
 
 use super::READ_BYTES_MAX;
-use super::disk_space::is_short;
 use crate::shard::services::ShardServices;
 
 /// A file is written, read and deleted as a whole. It has about this size, unless one batch is larger.
@@ -76,7 +75,7 @@ impl<E: Effects> ScratchLog<E> {
             self.batches.borrow_mut().push_back(batch);
         }
         let clock = self.effects.clock();
-        while self.is_full() && !is_short(&self.manager) && clock.now() >= self.retry_at.get() {
+        while self.is_full() && !self.manager.is_short_after(0) && clock.now() >= self.retry_at.get() {
             if let Err(error) = Box::pin(self.write_file()).await {
                 tracing::warn!(path = %self.directory.display(), %error, "cannot write the messages of exclusive queues to disk; their publishers are blocked");
                 self.retry_at.set(clock.now() + RETRY_PAUSE);

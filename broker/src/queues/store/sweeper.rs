@@ -1,4 +1,6 @@
 //! Returns disk space on every replica, by the newest live set that is committed and on the replica's own disk.
+//!
+//! A follower that has stopped copying for lack of space uses its leader's live set instead. It cannot be elected before it has that one too.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,8 +14,8 @@ use queue_engine::{Live, anchors};
 use runtime::{Clock, Effects, Monotonic};
 use storage::{LiveRecords, Log, ReadError, StorageError};
 
+use super::calls::{self, Question};
 use super::creation::{count, partition_key};
-use super::disk_space::is_short;
 use super::shared_log::batch_at;
 use super::{Stores, warn_limited};
 use crate::mutant::{Mutant, planted};
@@ -37,6 +39,8 @@ struct Progress {
     /// The live set of the last sweep, whether that was thorough, and whether the log was idle. Only then were all its segments committed.
     swept: Option<(u64, bool, bool)>,
     retry_at: Option<Monotonic>,
+    /// When the leader may next be asked for its live set.
+    ask_at: Monotonic,
 }
 
 /// Sweep this shard's replicas, one at a time, until the stores stop.
@@ -54,8 +58,9 @@ pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stor
             if progress.retry_at > Some(clock.now()) {
                 continue;
             }
-            let is_short = shard.replicas.manager_of(&partition).is_some_and(|manager| is_short(manager));
-            if let Err(error) = progress.advance(&partition, is_short).await {
+            let is_short = shard.replicas.manager_of(&partition).is_some_and(|it| it.is_short_after(0));
+            let own = progress.advance(&partition, is_short).await;
+            if let Err(error) = own.and(progress.follow_leader(&shard, &partition).await) {
                 progress.retry_at = Some(clock.now() + RETRY_PAUSE);
                 if !matches!(error.downcast_ref(), Some(StorageError::Replaced))
                     && partition.log.offline().is_none()
@@ -92,12 +97,41 @@ impl Progress {
             return Ok(());
         }
         if let Some(batch) = unswept_batch(log, Offset(offset.cast_signed())).await? {
-            let live = partition.effects.compute(move || Live::decode(&batch)).await??;
-            log.sweep(Arc::new(LiveSet(live)), thorough).await?;
+            sweep(partition, batch, thorough).await?;
         }
         self.swept = Some((offset, thorough, is_idle));
         Ok(())
     }
+
+    /// Sweep a replica that is out of sync on a full disk by its leader's live set.
+    async fn follow_leader<E: Effects>(
+        &mut self,
+        shard: &Rc<ShardServices<E>>,
+        partition: &Partition<E>,
+    ) -> anyhow::Result<()> {
+        let now = shard.effects.clock().now();
+        let is_due = partition.log.reserve_left().is_some() && !partition.is_in_sync() && now >= self.ask_at;
+        let Some((leader, _)) = partition.followed().filter(|_| is_due) else { return Ok(()) };
+        self.ask_at = now + RETRY_PAUSE;
+        match calls::ask(shard, leader, Question::LiveSet, partition.name.partition).await {
+            Some(batch) if !batch.is_empty() => sweep(partition, batch, true).await,
+            _ => Ok(()),
+        }
+    }
+}
+
+async fn sweep<E: Effects>(partition: &Partition<E>, batch: Bytes, thorough: bool) -> anyhow::Result<()> {
+    let live = partition.effects.compute(move || Live::decode(&batch)).await??;
+    Ok(partition.log.sweep(Arc::new(LiveSet(live)), thorough).await?)
+}
+
+/// The batch with the newest live set that is committed and on this replica's disk.
+pub(super) async fn newest_live_set<E: Effects>(partition: &Partition<E>) -> Option<Bytes> {
+    let (log, end) = (&partition.log, partition.high_watermark().min(partition.log.durable_end()));
+    let last = unswept_batch(log, end.plus(-1)).await.ok()??;
+    let batch = unswept_batch(log, Offset(anchors(&last).ok()?.live?.cast_signed())).await.ok()??;
+    // A copy, so that a slow link does not hold a buffer of the pool.
+    Some(Bytes::copy_from_slice(&batch))
 }
 
 /// The batch that holds `offset`, if it has all its records. A follower that catches up may have only what its leader's sweep has left.
