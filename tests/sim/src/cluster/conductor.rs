@@ -127,6 +127,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         Workload::Bridges => bridges::finish(stage, plan, &brokers).await?,
     }
     replicas::check(stage, &brokers).await?;
+    super::full_disk::run(stage, plan, &brokers).await?;
     for broker in &brokers {
         leftovers::check(stage, broker, plan.workload).await?;
     }

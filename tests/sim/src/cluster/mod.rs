@@ -10,6 +10,7 @@
 mod clients;
 mod conductor;
 mod faults;
+mod full_disk;
 mod group_scenes;
 mod inside;
 mod leftovers;

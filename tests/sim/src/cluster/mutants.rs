@@ -36,6 +36,7 @@ pub const fn queue_mutants() -> &'static [Mutant] {
         Mutant::Broker(broker::Mutant::BindsWithoutWaiting),
         Mutant::Broker(broker::Mutant::RoutesWithoutLease),
         Mutant::Broker(broker::Mutant::SweepsUncommitted),
+        Mutant::Broker(broker::Mutant::BlocksForOneFullDisk),
         Mutant::Engine(queue_engine::Mutant::DeliversBeforeCommit),
         Mutant::Engine(queue_engine::Mutant::NoDedup),
         Mutant::Engine(queue_engine::Mutant::ForgetsRefusal),
@@ -55,6 +56,8 @@ pub const fn queue_mutants() -> &'static [Mutant] {
 
 const OF_SEVERAL: &[Mutant] = &[
     Mutant::Broker(broker::Mutant::AnswersWithoutLease),
+    Mutant::Broker(broker::Mutant::ReplicatesIntoReserve),
+    Mutant::Broker(broker::Mutant::StaysWithoutMetadata),
     Mutant::Storage(storage::Mutant::FollowsWithoutAborts),
     Mutant::Broker(broker::Mutant::MarksOnce),
     Mutant::Broker(broker::Mutant::TellsUnstableOffsets),

@@ -244,7 +244,7 @@ fn settings(rng: &mut fastrand::Rng) -> BTreeMap<String, String> {
         pick("millrace.checkpoint.ms", &["100", "500", "3000"]),
         pick("millrace.fetch.sealed", &["direct", "sendfile"]),
         pick("millrace.produce.validation", &["records", "header"]),
-        pick("millrace.disk.reserve.bytes", &["0"]),
+        pick("millrace.disk.reserve.bytes", &[&super::full_disk::RESERVE_BYTES.to_string()]),
         pick("socket.request.max.bytes", &["4194304"]),
         pick("log.segment.delete.delay.ms", &["0", "100"]),
         pick("log.retention.check.interval.ms", &["50", "500"]),

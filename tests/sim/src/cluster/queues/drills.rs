@@ -70,6 +70,14 @@ async fn confirming(client: &Client, broker: NodeId) -> Option<Channel> {
     Some(channel)
 }
 
+/// Declare a queue through `broker`, publish one message to it, and delete it. `None` unless the message is confirmed.
+pub(crate) async fn publish_one(client: &Client, broker: NodeId) -> Option<()> {
+    let mut channel = confirming(client, broker).await?;
+    binder::bind(&client.stage, &mut channel, "one", false).await?;
+    binder::publish(&mut channel, "one").await?.then_some(())?;
+    binder::check_and_delete(&client.stage, &mut channel, "one", true).await
+}
+
 /// Declare the drill's queue and publish to it.
 async fn fill(client: &mut Client, arguments: &Table, count: u64) -> Option<Channel> {
     let mut channel = Channel::open(client).await?;

@@ -25,7 +25,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use runtime::{Clock, Effects};
 
-pub(crate) use self::drills::Drill;
+pub(crate) use self::drills::{Drill, publish_one};
 pub(crate) use self::faults::{Limits, StoreFault};
 use self::layout::QUEUES;
 pub(super) use self::layout::declare_all;
