@@ -96,7 +96,7 @@ pub enum ReplicationError {
         /// The leader's.
         leader_end: Offset,
     },
-    /// The log would lose records that may have been acknowledged.
+    /// Never returned: a follower whose leader lacks committed records claims the leadership instead.
     #[error("cannot truncate to offset {log_end}, below the high watermark {high_watermark}")]
     TruncatesAcknowledged {
         /// The wanted end.

@@ -129,7 +129,7 @@ impl PartitionReplica {
                     && self.settled.is_none()
                     && self.record.replicas.keys().all(is_in_place)
             }
-            Role::Reconciling { leader } => leader.is_some(),
+            Role::Reconciling { leader } => leader.is_some() && self.objection.is_none() && !self.is_outdated,
             Role::Follower { .. } => true,
         }
     }

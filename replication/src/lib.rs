@@ -26,6 +26,7 @@ pub mod quorum;
 mod reassignment;
 mod record_requests;
 mod requests;
+pub mod rollback;
 mod sessions;
 mod time;
 
@@ -40,6 +41,7 @@ mod reassignment_test;
 
 pub use config::{Acks, Durability, ReplicaConfig};
 pub use error::{MalformedFrame, RecordError, ReplicationError};
+pub use follower::Replacement;
 pub use input::{Action, AttachAt, Input, IsrProposal, Role, Settle};
 pub use lag::{FollowerLag, LagLimits};
 #[cfg(any(test, feature = "mutants"))]

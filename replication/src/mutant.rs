@@ -90,4 +90,16 @@ model::mutants! {
     RelaysUncommitted,
     /// Ask the voters of the last checkpoint after a restart, whatever the log says.
     ForgetsMembers,
+    /// Ignore that other nodes remember a later generation of a directory.
+    IgnoresGenerations,
+    /// Take part in the quorum after a start without waiting for enough voters.
+    AsksNoVoters,
+    /// Vote after a rollback as if nothing had been lost.
+    IgnoresFloor,
+    /// Keep counting a rolled-back directory as a durable copy.
+    CountsRolledBack,
+    /// Ask only the rolled-back directories on record, although other replicas may have more.
+    AsksOnlyRolledBack,
+    /// Keep a rolled-back compacted log, which may have missed tombstones.
+    KeepsOutdatedLog,
 }

@@ -237,6 +237,40 @@ impl PartitionRecord {
         }
     }
 
+    /// Stop counting a replica as a durable copy, because its directory went back in time. The caller then registers it as unclean.
+    /// `is_rolled_back` tells the directories that are known to have gone back.
+    ///
+    /// The directory stays on record, since it may still be the best copy. But a recovery has to hear all directories on record, or
+    /// all replicas if none of those directories is intact.
+    pub fn roll_back(&mut self, node: NodeId, is_rolled_back: &dyn Fn(DirectoryId) -> bool) {
+        let is_counted = self.replicas.get(&node).is_some_and(|it| self.durable.among.contains(it));
+        if !is_counted || planted(Mutant::CountsRolledBack) {
+            return;
+        }
+        let mut durable = DurableSet { copies: 1, ..self.durable.clone() };
+        if durable.among.iter().copied().all(is_rolled_back) && !planted(Mutant::AsksOnlyRolledBack) {
+            durable.among.extend(self.replicas.values());
+        }
+        if durable != self.durable {
+            self.durable = durable;
+            self.changed();
+        }
+    }
+
+    /// Elect the best of the followers that have committed records which the leader lacks. A follower reports in an epoch with a leader
+    /// only for that reason, and only while the leader has acknowledged nothing in their place.
+    ///
+    /// Returns whether the leader was replaced.
+    pub fn take_over(&mut self, claims: &[RecoveryReport], config: ReplicaConfig) -> bool {
+        let mut claims = self.current(claims);
+        claims.retain(|_, claim| self.leader.is_some_and(|leader| leader != claim.node));
+        if !self.elect_best(&claims, config) {
+            return false;
+        }
+        self.durable = DurableSet { among: self.directories(&self.isr), copies: 1 };
+        true
+    }
+
     /// Take a broker that is not heard of, or wants to stop, out of the ISR, and elect another leader where it led.
     pub fn fence(&mut self, node: NodeId, brokers: &Brokers, config: ReplicaConfig) {
         self.remove_from_isr(node, config);

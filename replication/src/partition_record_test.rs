@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
+use crate::mutant::{Mutant, plant};
 use crate::{
     BrokerState, Brokers, Durability, DurableSet, IsrProposal, PartitionRecord, RecordError, RecoveryReport,
     ReplicaConfig, Settle,
@@ -210,5 +211,51 @@ fn a_lost_disk_is_waited_for_only_if_something_may_have_been_acknowledged() {
         let report =
             RecoveryReport { node: NodeId(0), directory: directory(9), epoch, view, log_end: Offset::ZERO };
         assert_eq!(record.recover(&[report], config(m)), recovers, "min.insync.replicas={m}");
+    }
+}
+
+#[test]
+fn all_replicas_are_asked_when_no_directory_on_record_is_intact() {
+    for (mutant, asked) in [(None, &[0, 1, 2][..]), (Some(Mutant::AsksOnlyRolledBack), &[0])] {
+        let mut record = record(1);
+        record.durable = DurableSet { among: directories(&[0]), copies: 1 };
+        plant(mutant);
+        record.roll_back(NodeId(0), &|it| it == directory(0));
+        plant(None);
+        assert_eq!(record.durable.among, directories(asked));
+    }
+}
+
+#[test]
+fn a_rolled_back_directory_is_no_copy_but_may_be_elected() {
+    let report = |record: &PartitionRecord, node, log_end| RecoveryReport {
+        node: NodeId(node),
+        directory: directory(node),
+        epoch: record.leader_epoch,
+        view: LeaderEpoch(0),
+        log_end: Offset(log_end),
+    };
+    // The directories on record, those that went back, and the reports that elect the last one's node.
+    for (on_record, rolled_back, ends) in [
+        (&[0, 1, 2][..], &[0][..], &[(0, 5), (2, 8), (1, 9)][..]),
+        (&[0, 1], &[0], &[(0, 5), (1, 9)]),
+        (&[0, 1], &[0, 1], &[(0, 5), (1, 6), (2, 7)]),
+        (&[0, 1, 2], &[0, 1, 2], &[(1, 5), (2, 6), (0, 7)]),
+    ] {
+        let mut record = record(2);
+        record.durable.among = directories(on_record);
+        (record.isr, record.leader) = (BTreeSet::new(), None);
+        for node in rolled_back {
+            record.roll_back(NodeId(*node), &|it| directories(rolled_back).contains(&it));
+        }
+        let before = record.clone();
+        record.roll_back(NodeId(0), &|it| directories(rolled_back).contains(&it));
+        assert_eq!(record, before, "a registration may be repeated");
+
+        let reports: Vec<_> = ends.iter().map(|(node, end)| report(&record, *node, *end)).collect();
+        let (last, others) = reports.split_last().unwrap();
+        assert!(!record.recover(others, config(2)), "{on_record:?} {rolled_back:?}");
+        assert!(record.recover(&reports, config(2)));
+        assert_eq!(record.leader, Some(last.node));
     }
 }

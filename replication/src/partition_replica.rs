@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 
+use crate::follower::Objection;
 use crate::lag::Lag;
 use crate::mutant::{Mutant, planted};
 use crate::{
@@ -57,6 +58,9 @@ pub struct PartitionReplica {
     /// What the controller has been told since the newest record.
     pub(crate) settled: Option<Settle>,
     pub(crate) high_watermark: Offset,
+    /// See [`PartitionReplica::distrust_log`].
+    pub(crate) is_outdated: bool,
+    pub(crate) objection: Option<Objection>,
 }
 
 impl PartitionReplica {
@@ -118,6 +122,8 @@ impl PartitionReplica {
             proposal: None,
             settled: None,
             high_watermark: high_watermark.min(log_end),
+            is_outdated: false,
+            objection: None,
         })
     }
 
@@ -266,10 +272,13 @@ impl PartitionReplica {
         self.epoch_start
     }
 
-    /// What this replica says when no member of ISR and ELR is left; `None` while it has a leader.
+    /// What this replica says when no member of ISR and ELR is left. While there is a leader, a report is a claim to replace it
+    /// ([`PartitionRecord::take_over`]).
     #[must_use]
     pub fn recovery_report(&self) -> Option<RecoveryReport> {
-        if self.role != (Role::Reconciling { leader: None }) && !planted(Mutant::ReportsWithoutPromise) {
+        let is_due = self.role == (Role::Reconciling { leader: None })
+            || matches!(self.objection, Some(Objection::Claims { .. }));
+        if !is_due && !planted(Mutant::ReportsWithoutPromise) {
             return None;
         }
         let directory = *self.record.replicas.get(&self.node)?;
@@ -386,6 +395,8 @@ impl PartitionReplica {
             return Err(ReplicationError::LeaderNotInIsr { node: self.node });
         }
         let leader = record.leader;
+        // It has been elected as the best copy, or the partition is newer than the rollback.
+        self.is_outdated &= !record.isr.contains(&self.node);
         self.is_settled = record.is_settled(config);
         (self.record, self.config) = (record, config);
         if given > current {
@@ -399,6 +410,7 @@ impl PartitionReplica {
             // What the others had under another leader says nothing about what they have now.
             self.progress.clear();
             self.lags.clear();
+            self.objection = None;
             self.role = if leads { Role::Leader } else { Role::Reconciling { leader } };
             self.epoch_start = leads.then_some(self.log_end);
         }

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::mutant::{Mutant, plant};
 use crate::{
     Acks, Action, AttachAt, Durability, DurableSet, Input, Millis, PartitionRecord, PartitionReplica,
-    ReplicaConfig, ReplicationError, Role,
+    Replacement, ReplicaConfig, ReplicationError, Role,
 };
 
 const ME: NodeId = NodeId(0);
@@ -149,7 +149,9 @@ impl Judge {
         match input {
             Input::Durable { durable_end } => self.durable = durable_end.0,
             Input::ViewWritten { view } => self.view = self.view.max(view.0),
-            Input::Attached { at: AttachAt::End(end), .. } => self.durable = self.durable.min(end.0),
+            Input::Attached { at: AttachAt::End(end), .. } if *end >= self.replica.high_watermark() => {
+                self.durable = self.durable.min(end.0);
+            }
             // What a follower said under another leader is no fact about this epoch.
             Input::FollowerProgress { node, epoch, log_end, durable_end, .. }
                 if *epoch == self.record.leader_epoch =>
@@ -199,7 +201,9 @@ impl Judge {
             !wants_view || replica.epoch_start().is_some_and(|start| self.durable >= start.0),
             "a view too early",
         )?;
-        let cuts = matches!(input, Input::Attached { at: AttachAt::End(end), .. } if *end < before.log_end());
+        let uncommitted = before.high_watermark()..before.log_end();
+        let cuts =
+            matches!(input, Input::Attached { at: AttachAt::End(end), .. } if uncommitted.contains(end));
         want(
             cuts == actions.iter().any(|action| matches!(action, Action::Truncate(_))),
             "a cut was not told",
@@ -494,8 +498,8 @@ fn a_follower_agrees_with_its_leader_before_it_believes_it() {
         let refused = replica.step(early, Millis(0));
         assert!(matches!(refused, Err(ReplicationError::NotReconciled { .. })));
     }
-    let refused = replica.step(attached(3, 8), Millis(0));
-    assert!(matches!(refused, Err(ReplicationError::TruncatesAcknowledged { .. })));
+    assert_eq!(replica.step(attached(3, 8), Millis(0)), Ok(vec![]));
+    assert!(replica.disputes_leader() && replica.log_end() == Offset(10));
     assert_eq!(replica.step(attached(6, 8), Millis(0)), Ok(vec![Action::Truncate(Offset(6))]));
     assert!(matches!(
         replica.step(high_watermark(6), Millis(0)),
@@ -508,6 +512,44 @@ fn a_follower_agrees_with_its_leader_before_it_believes_it() {
     assert_eq!(replica.step(high_watermark(9), Millis(0)), Ok(expect), "only what it has");
     assert_eq!(replica.step(high_watermark(5), Millis(0)), Ok(vec![]));
     assert!(matches!(replica.step(told(1, 1, 1), Millis(0)), Err(ReplicationError::NotLeader { .. })));
+}
+
+#[test]
+fn a_follower_with_committed_records_that_its_leader_lacks_asks_to_lead() {
+    let epoch = LeaderEpoch(3);
+    for at in [AttachAt::End(Offset(5)), AttachAt::LogStart(Offset(2))] {
+        let mut replica = follower(10, 8);
+        replica.distrust_log();
+        replica.step(Input::Attached { epoch, epoch_start: Offset(5), at }, Millis(0)).unwrap();
+        assert_eq!(replica.recovery_report(), None, "the leader's high watermark is not known yet");
+        assert_eq!(replica.step(high_watermark(5), Millis(0)), Ok(vec![]));
+        assert!(!replica.is_at_rest(&BTreeSet::new()) && replica.replacement().is_none());
+
+        let (claim, mut record) = (replica.recovery_report().unwrap(), replica.record().clone());
+        assert!(record.take_over(&[claim], replica.config()));
+        assert!(!record.take_over(&[claim], replica.config()), "a claim counts in one epoch");
+        let mut elected = replica.clone();
+        elected.step(Input::Image { record, config: replica.config() }, Millis(0)).unwrap();
+        assert_eq!((elected.role(), elected.log_end()), (Role::Leader, Offset(10)));
+        assert!(!elected.is_distrusted() && !elected.disputes_leader());
+
+        replica.step(high_watermark(6), Millis(0)).unwrap();
+        assert_eq!((replica.recovery_report(), replica.replacement()), (None, Some(Replacement::Diverged)));
+    }
+}
+
+#[test]
+fn a_distrusted_log_is_replaced_only_when_a_leader_has_its_committed_records() {
+    for (mutant, replacement) in [(None, Some(Replacement::Outdated)), (Some(Mutant::KeepsOutdatedLog), None)]
+    {
+        plant(mutant);
+        let mut replica = follower(10, 8);
+        replica.distrust_log();
+        assert_eq!(replica.replacement(), None);
+        replica.step(attached(10, 12), Millis(0)).unwrap();
+        assert_eq!(replica.replacement(), replacement);
+    }
+    plant(None);
 }
 
 #[test]

@@ -51,14 +51,19 @@ pub enum QuorumError {
         /// Where the log ends.
         last: u64,
     },
-    /// This voter once had entries that are gone: its promises are void. It takes no part any more, and must be replaced by
-    /// one with another directory id.
+    /// Never returned: a member that has lost entries copies them again.
     #[error("the log ends at {last}, but entries up to {committed} were acknowledged")]
     LostLog {
         /// What was acknowledged.
         committed: u64,
         /// Where the log ends.
         last: u64,
+    },
+    /// The leader's log differs from entries that this member knows to be committed. The member takes no part any more.
+    #[error("the leader's log differs from this node's committed entry {index}")]
+    Diverged {
+        /// The first such entry that was seen.
+        index: u64,
     },
     /// What was recovered does not fit together.
     #[error("the quorum's log is damaged: {0}")]

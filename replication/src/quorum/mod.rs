@@ -24,7 +24,7 @@ pub use error::QuorumError;
 pub use member::{MemberChange, Membership, VoterId};
 pub use message::{FRAME_BYTES_MAX, Message};
 pub use relays::{RELAY_FAN_OUT, relay_of};
-pub use voter::{Ballot, Effects, Quorum, Recovered, Role, Standing, Write};
+pub use voter::{Ballot, Effects, Floor, Position, Quorum, Recovered, Role, Standing, Write};
 
 /// The largest payload of an entry.
 pub const ENTRY_BYTES_MAX: usize = 8 << 20;

@@ -1,5 +1,7 @@
 //! One voter: what reaches raft, what follows from it, and when that may be told.
 
+mod abstention;
+
 use std::collections::VecDeque;
 use std::mem;
 
@@ -7,6 +9,8 @@ use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{GetEntriesContext, RawNode, SnapshotStatus, StateRole, Storage};
 
+use self::abstention::Abstention;
+pub use self::abstention::{Floor, Position};
 use super::log::Log;
 use super::{
     Checkpoint, ENTRY_BYTES_MAX, Entry, LOG_BYTES_MAX, MemberChange, Membership, Message, Payload,
@@ -141,6 +145,7 @@ pub struct Quorum {
     standing: Standing,
     /// Why this voter takes no part any more.
     lost: Option<QuorumError>,
+    abstention: Abstention,
 }
 
 impl Quorum {
@@ -149,6 +154,16 @@ impl Quorum {
     /// # Errors
     /// [`QuorumError::Damaged`] if that has gaps.
     pub fn recover(me: VoterId, recovered: Recovered) -> Result<Self, QuorumError> {
+        let mut quorum = Self::recover_held(me, recovered)?;
+        quorum.release(None);
+        Ok(quorum)
+    }
+
+    /// The same, but it takes no part until [`Quorum::release`].
+    ///
+    /// # Errors
+    /// As [`Quorum::recover`].
+    pub fn recover_held(me: VoterId, recovered: Recovered) -> Result<Self, QuorumError> {
         let Recovered { mut ballot, checkpoint, entries } = recovered;
         let mut last = (checkpoint.index, checkpoint.term);
         for entry in &entries {
@@ -174,11 +189,10 @@ impl Quorum {
         };
         let entries = entries.into_iter().map(Entry::into_raft).collect();
         let log = Log::new(checkpoint, entries, ballot.term, ballot.vote.map_or(0, VoterId::raw));
-        let mut node = RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!()))
+        let node = RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!()))
             .map_err(|_| QuorumError::Damaged("its membership is invalid"))?;
-        if node.store().checkpoint.members.voters.iter().eq([&me]) {
-            let _ = node.campaign();
-        }
+        let mut abstention = Abstention::default();
+        abstention.is_held = true;
         Ok(Self {
             me,
             node,
@@ -190,6 +204,7 @@ impl Quorum {
             begun: 0,
             standing: Standing { term: ballot.term, role: Role::Unled },
             lost: None,
+            abstention,
         })
     }
 
@@ -207,7 +222,10 @@ impl Quorum {
         }
         // Raft draws a timeout itself whenever its role changes; only this one is ever looked at.
         raft.set_randomized_election_timeout(self.election_ticks);
-        if self.lost.is_none() && (raft.state == StateRole::Leader || self.is_written()) {
+        let leads = raft.state == StateRole::Leader;
+        if self.abstains() && !leads {
+            self.tick_abstaining();
+        } else if self.lost.is_none() && (leads || self.is_written()) {
             self.node.tick();
         }
     }
@@ -215,11 +233,14 @@ impl Quorum {
     /// Take in a peer's message. One with a [`Message::checkpoint`] comes when that is here whole.
     ///
     /// # Errors
-    /// [`QuorumError`] for what cannot be true. [`QuorumError::LostLog`] is for good.
+    /// [`QuorumError`] for what cannot be true. [`QuorumError::Diverged`] is for good.
     pub fn step(&mut self, message: Message) -> Result<(), QuorumError> {
+        if self.is_held() {
+            return self.lost.map_or(Ok(()), Err);
+        }
         let message = message.into_raft();
         self.check(&message)?;
-        if message.msg_type != MessageType::MsgTimeoutNow || self.is_written() {
+        if let Some(message) = self.screen(message) {
             // It refuses answers of those who are no members any more, which need no answer.
             let _ = self.node.step(message);
         }
@@ -307,6 +328,7 @@ impl Quorum {
         if log.applied < installed && installed <= log.persisted {
             self.node.advance_apply_to(installed);
         }
+        self.note_caught_up();
     }
 
     /// What a checkpoint written now has to say of itself, if it covers all that came as committed; `None` while
@@ -432,16 +454,13 @@ impl Quorum {
                 let to = VoterId::from_raw(message.to).expect("checked when it was decoded");
                 return Err(QuorumError::NotForMe { to });
             }
-            MessageType::MsgHeartbeat if message.term >= raft.term && message.commit > last => {
-                self.lost = Some(QuorumError::LostLog { committed: message.commit, last });
-            }
             MessageType::MsgAppendResponse
                 if raft.state == StateRole::Leader && message.term == raft.term && claimed > last =>
             {
                 let from = VoterId::from_raw(message.from).expect("checked when it was decoded");
                 return Err(QuorumError::AheadOfLeader { from, index: claimed, last });
             }
-            _ => {}
+            _ => self.lost = self.divergence(message).map(|index| QuorumError::Diverged { index }),
         }
         self.lost.map_or(Ok(()), Err)
     }

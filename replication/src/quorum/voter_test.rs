@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::message_test::frames;
 use super::{
-    Checkpoint, Effects, Entry, LOG_BYTES_MAX, MemberChange, Membership, Message, Payload, Quorum,
-    QuorumError, Recovered, Role, Standing, VoterId,
+    Checkpoint, Effects, Entry, Floor, LOG_BYTES_MAX, MemberChange, Membership, Message, Payload, Position,
+    Quorum, QuorumError, Recovered, Role, Standing, VoterId,
 };
 use crate::mutant::{Mutant, plant};
 
@@ -182,15 +182,60 @@ fn a_restart_remembers_which_members_are_committed() {
     plant(None);
 }
 
+fn sent(quorum: &mut Quorum) -> Vec<raft::eraftpb::Message> {
+    settle(quorum).into_iter().flat_map(|effects| effects.send).map(Message::into_raft).collect()
+}
+
 #[test]
-fn a_voter_that_lost_its_log_takes_no_part() {
+fn a_voter_that_lost_entries_tells_its_leader_and_does_not_stand_for_election() {
     let mut quorum = follower();
-    let lost = Err(QuorumError::LostLog { committed: 5, last: 4 });
-    assert_eq!(quorum.step(heartbeat(3, 4)), Ok(()));
-    assert_eq!(quorum.step(heartbeat(3, 5)), lost);
-    assert_eq!(quorum.step(heartbeat(3, 4)), lost);
+    quorum.step(heartbeat(3, 5)).unwrap();
+    let replies = sent(&mut quorum);
+    assert!(matches!(&replies[..], [reply] if reply.reject && reply.reject_hint == 4), "{replies:?}");
+    assert!(quorum.has_lost_entries() && quorum.abstains());
+    wait_for_election(&mut quorum);
+    assert_eq!(sent(&mut quorum), []);
+}
+
+#[test]
+fn a_leader_that_ignores_lost_entries_is_made_to_start_a_new_term() {
+    let mut quorum = follower();
+    (0..40).for_each(|_| quorum.step(heartbeat(3, 5)).unwrap());
+    assert_eq!(sent(&mut quorum).last().map(|reply| reply.term), Some(4));
+}
+
+#[test]
+fn a_heartbeat_does_not_commit_entries_that_its_leader_may_have_replaced() {
+    let mut quorum = follower();
+    quorum.step(heartbeat(4, 4)).unwrap();
+    assert_eq!(quorum.commit_index(), 1);
+}
+
+#[test]
+fn a_voter_whose_committed_entries_the_leader_lacks_takes_no_part() {
+    let mut quorum = follower();
+    quorum.step(heartbeat(3, 4)).unwrap();
+    settle(&mut quorum);
+    assert_eq!(quorum.step(message(0, 3, [4, 3, 3, 0])), Ok(()), "a late append");
+    assert_eq!(quorum.step(message(0, 3, [4, 4, 3, 0])), Err(QuorumError::Diverged { index: 3 }));
     wait_for_election(&mut quorum);
     assert!(quorum.effects().is_none());
+}
+
+#[test]
+fn a_voter_with_a_floor_votes_neither_twice_nor_for_a_log_below_it() {
+    let grants = |term, last: Position| {
+        let mut quorum = follower();
+        quorum.hold();
+        quorum.release(Some(Floor { term: 5, position: Position::new(4, 9) }));
+        quorum.step(message(6, 3, [term, last.term, last.index, 0])).unwrap();
+        sent(&mut quorum).iter().any(|reply| !reply.reject)
+    };
+    assert!(grants(6, Position::new(4, 9)));
+    assert!(!grants(5, Position::new(4, 9)) && !grants(6, Position::new(4, 8)));
+    plant(Some(Mutant::IgnoresFloor));
+    assert!(grants(5, Position::new(4, 9)) && grants(6, Position::new(4, 8)));
+    plant(None);
 }
 
 #[test]
