@@ -131,6 +131,22 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// [`StorageError`].
     pub async fn delete_log(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        self.remove_log(tp, false).await
+    }
+
+    /// Close a log if it is open, and rename its directory to `-stray`, where it stays until an operator removes it.
+    ///
+    /// # Errors
+    /// [`StorageError`].
+    pub async fn keep_aside(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        // A release writes out what only the journal has. It fails for a damaged log, which takes no writes.
+        if self.release_log(tp).await.is_err() && self.log(tp).is_some() {
+            return self.remove_log(tp, true).await;
+        }
+        removal::rename_away(&self.shard, tp, "stray").await.map(drop)
+    }
+
+    async fn remove_log(&self, tp: &TopicPartition, keeps_files: bool) -> Result<(), StorageError> {
         let Some(log) = self.log(tp) else { return Ok(()) };
         log.leave_shard();
         let _permit = log.maintenance.acquire(1).await;
@@ -141,7 +157,9 @@ impl<E: Effects> LogManager<E> {
         log.until_idle().await;
         self.shard.journal.release(&log);
         log.free_segments();
-        if let Some(renamed) = removal::rename_away(&self.shard, tp, "delete").await? {
+        let renamed =
+            removal::rename_away(&self.shard, tp, if keeps_files { "stray" } else { "delete" }).await?;
+        if let Some(renamed) = renamed.filter(|_| !keeps_files) {
             let delay = Duration::from_millis(log.config().file_delete_delay_ms);
             self.shard.unlink_at(self.shard.effects.clock().now() + delay, renamed);
         }

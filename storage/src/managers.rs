@@ -184,6 +184,14 @@ impl<E: Effects> LogManagers<E> {
         self.manager(directory)?.set_aside(tp).await
     }
 
+    /// As [`LogManager::keep_aside`].
+    ///
+    /// # Errors
+    /// [`StorageError`].
+    pub async fn keep_aside(&self, tp: &TopicPartition, directory: DirectoryId) -> Result<(), StorageError> {
+        self.manager(directory)?.keep_aside(tp).await
+    }
+
     /// Counters of all directories together, without the sizes of logs.
     pub fn stats(&self) -> StorageStats {
         self.sum(self.managers.iter().map(|manager| manager.stats()))

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{BrokerEpoch, DirectoryId, NodeId};
+use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId};
 use net::protocol::ErrorCode;
 use replication::lane::PartitionKey;
 use replication::link::{Alteration, Purpose, Registration};
@@ -18,12 +18,12 @@ use runtime::{Clock, Effects, Monotonic};
 use super::{Controller, ControllerHost};
 use crate::config::millis;
 use crate::metadata::decide::{
-    AlterPartitions, CHANGED_AT_ONCE, ChangeRoles, DrainLeaderships, ElectLeaders, Election, FollowSettings,
-    LeadPreferred, RaiseInternalReplicas, RecoverPartitions, RegisterBroker, RoleChange, is_draining,
-    is_to_be_replaced,
+    AlterPartitions, CHANGED_AT_ONCE, ChangeRoles, Command, Decision, DrainLeaderships, ElectLeaders,
+    Election, Facts, FollowSettings, LeadPreferred, RaiseInternalReplicas, RecoverPartitions, RegisterBroker,
+    RoleChange, is_draining, is_to_be_replaced,
 };
 use crate::metadata::{
-    BrokerImage, ControllerError, Endpoint, MetadataImage, PartitionImage, SupportedFeature,
+    BrokerImage, ControllerError, Endpoint, MetadataImage, MetadataRecord, PartitionImage, SupportedFeature,
 };
 use crate::peers::PeerError;
 
@@ -81,12 +81,40 @@ impl<E: Effects> Controller<E> {
         let is_heard =
             !is_successor && self.with_sessions(host, |sessions, now| sessions.is_heard(node, now));
         let command = RegisterBroker { broker, clean_stop, is_heard };
+        self.note_lost_records(host, &command).await?;
         loop {
             if let Some(epoch) = self.change(host, command.clone(), false, None).await? {
                 self.with_sessions(host, |sessions, now| sessions.register(node, epoch, now));
                 return Ok(epoch);
             }
         }
+    }
+
+    /// Before a new incarnation registers, record an unclean election for each partition whose only replica was rolled back. Readers
+    /// and other logs may know of offsets that it will use again.
+    async fn note_lost_records<H: ControllerHost<E>>(
+        self: &Rc<Self>,
+        host: &H,
+        registration: &RegisterBroker,
+    ) -> Result<(), ControllerError> {
+        let (image, broker) = (self.image(), &registration.broker);
+        let rolled_back: Vec<DirectoryId> = broker.rolled_back().collect();
+        if rolled_back.is_empty()
+            || image.broker(broker.id).is_some_and(|it| it.incarnation == broker.incarnation)
+        {
+            return Ok(());
+        }
+        // A clone of a running broker is refused.
+        self.change(host, registration.clone(), true, None).await?;
+        let keys: Vec<PartitionKey> = image
+            .partitions_on(broker.id)
+            .filter(|(.., it)| it.replicas.len() == 1 && rolled_back.contains(&it.directory(broker.id)))
+            .map(|(topic, partition, _)| PartitionKey { topic: topic.id, partition })
+            .collect();
+        for keys in keys.chunks(CHANGED_AT_ONCE) {
+            self.change(host, BeginUncleanEpochs(keys.to_vec()), false, None).await?;
+        }
+        Ok(())
     }
 
     /// Take in a heartbeat, without waiting for anything; yield the broker's role. If another one is due, a later one tells that.
@@ -193,7 +221,8 @@ impl<E: Effects> Controller<E> {
         Ok(())
     }
 
-    /// Take in what a broker has of partitions that nobody leads; elect leaders where enough have said so.
+    /// Take in what a broker has of partitions that nobody leads; elect leaders where enough have said so. A report about a
+    /// partition with a leader is a follower's claim to replace it.
     ///
     /// # Errors
     /// This node does not lead.
@@ -206,15 +235,21 @@ impl<E: Effects> Controller<E> {
         let is_unled = |key: &PartitionKey| {
             image.partition(*key).is_some_and(|partition| partition.leader == PartitionImage::NO_LEADER)
         };
+        let (reports, claims): (Vec<_>, Vec<_>) = reports.into_iter().partition(|(key, _)| is_unled(key));
+        // Other reports are late ones, from an epoch without a leader.
+        let claims = claims.into_iter().filter(|(key, claim)| {
+            image.partition(*key).is_some_and(|partition| partition.leader_epoch == claim.epoch)
+        });
         let unled: Vec<_> = {
             let mut known = self.reports.borrow_mut();
             known.retain(|key, _| is_unled(key));
             let mut changed = BTreeSet::new();
-            for (key, report) in reports.into_iter().filter(|(key, _)| is_unled(key)) {
+            for (key, report) in reports {
                 known.entry(key).or_default().insert(report.directory, report);
                 changed.insert(key);
             }
-            changed.into_iter().map(|key| (key, known[&key].values().copied().collect())).collect()
+            let unled = changed.into_iter().map(|key| (key, known[&key].values().copied().collect()));
+            unled.chain(claims.map(|(key, claim)| (key, vec![claim]))).collect()
         };
         if unled.is_empty() { Ok(()) } else { self.change(host, RecoverPartitions(unled), false, None).await }
     }
@@ -317,6 +352,30 @@ impl<E: Effects> Controller<E> {
             *heard = Some(Heard { term, sessions });
         }
         work(&mut heard.as_mut().expect("it is there").sessions, now)
+    }
+}
+
+/// Gives partitions a new epoch with the same leader, and records that they have lost acknowledged records.
+struct BeginUncleanEpochs(Vec<PartitionKey>);
+
+impl Command for BeginUncleanEpochs {
+    type Outcome = ();
+    const IS_URGENT: bool = true;
+
+    fn decide(self, image: &MetadataImage, _: &Facts) -> Result<Decision<()>, ControllerError> {
+        let records = self.0.into_iter().filter_map(|key| {
+            let before = image.partition(key).filter(|it| it.replicas.len() == 1)?;
+            let (leader_epoch, partition_epoch) =
+                (LeaderEpoch(before.leader_epoch.0 + 1), before.partition_epoch + 1);
+            let image = PartitionImage {
+                leader_epoch,
+                partition_epoch,
+                unclean_epoch: leader_epoch,
+                ..before.clone()
+            };
+            Some(MetadataRecord::Partition { topic_id: key.topic, partition: key.partition, image })
+        });
+        Ok(Decision { records: records.collect(), outcome: () })
     }
 }
 

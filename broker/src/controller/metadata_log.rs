@@ -21,12 +21,14 @@ use model::{LeaderEpoch, NodeId, Offset, RecordBatch};
 use net::protocol::ErrorCode;
 use replication::link::Identity;
 use replication::quorum::{
-    Ballot, Checkpoint, Entry, LOG_BYTES_MAX, MemberChange, Membership, Payload, QuorumError, Standing,
-    VoterId,
+    Ballot, Checkpoint, Entry, LOG_BYTES_MAX, MemberChange, Membership, Payload, Position, QuorumError,
+    Standing, VoterId,
 };
+use replication::rollback::Start;
 use runtime::{Clock, Effects, Monotonic};
 use storage::{CutCommitted, Log, StorageError};
 
+use super::generations::{Generations, members_of};
 use super::in_flight::{ChangeEnd, Place};
 use super::membership::Admitted;
 use super::quorum_runner::{Decided, Found, QuorumRunner, epoch_of, voter_of};
@@ -106,39 +108,36 @@ impl<E: Effects> MetadataLog<E> {
         dialer: Rc<Dialer>,
         log: Rc<Log<E>>,
         admitted: Option<Admitted>,
+        generations: Option<&Generations>,
     ) -> anyhow::Result<(Self, MetadataImage, ChangeEnd)> {
         let snapshots = Rc::new(Snapshots::open(effects.clone(), Rc::clone(&log)).await?);
+        let has_joined = admitted.is_some() && generations.is_none_or(|it| !it.check().has_lost_metadata());
         if let Some(Admitted { end: (end, epoch), snapshot, .. }) = admitted {
             // Its index is in there.
             snapshots.install(SnapshotId { end, epoch }, 0, snapshot.into()).await?;
-        }
-        let mut replayed = replay(&log, &snapshots, &me).await?;
-        let (snapshot, is_in_transaction) = (&mut replayed.snapshot, replayed.is_in_transaction);
-        // Where Apache Kafka has its voters from its settings, nothing is on record, and it wants nothing to be.
-        if snapshot.voters.is_empty() && !snapshot.image.is_of_kafka() {
-            let alone = QuorumMember { node_id: me.node_id, directory: me.directory, endpoint: None };
-            snapshot.voters = VoterRecords::of(&[alone], &[])?;
-        }
-        // A later start that went on from there would not know of the transaction, which has to be ended.
-        if snapshots.is_empty() && !is_in_transaction {
-            let id =
-                SnapshotId { end: log.log_end_offset(), epoch: log.latest_epoch().unwrap_or(LeaderEpoch(0)) };
-            match snapshots.write(id, snapshot.clone(), SnapshotRetention::ALL).await {
-                Err(error) if is_disk_full(&error) => {
-                    // Only others would ask for it, and deleting topics must remain possible.
-                    tracing::warn!(error = format!("{error:#}"), "cannot write the first metadata snapshot");
-                }
-                written => written?,
+            if log.log_end_offset() < end {
+                log.reset_to(end, CutCommitted::Allow).await?;
             }
         }
-        let Replayed { snapshot, bytes, place, entries, .. } = replayed;
+        let mut replayed = replay(&log, &snapshots, &me).await?;
+        if let Some(generations) = generations.filter(|it| it.has_peers()) {
+            check_knows_cluster(&replayed, &snapshots, &me, generations.check().applied())?;
+        }
+        complete_first_start(&mut replayed, &log, &snapshots, &me).await?;
+        let Replayed { snapshot, bytes, place, entries, is_in_transaction, .. } = replayed;
         super::learn_listeners(&dialer, &snapshot.image);
         let has_others = !entries.is_empty();
         let Snapshot { image, voters, last_timestamp, .. } = snapshot;
         let members = members_with(&voters, &me)?;
         let file = snapshots.dir().join(QUORUM_STATE_FILE);
-        let ballot = recover_ballot(&effects, &file, is_alone(&members, &me)).await?;
+        let start = match is_alone(&members, &me) && !has_others {
+            true => Start::Alone,
+            false if has_joined => Start::Joined,
+            false => Start::Member,
+        };
+        let ballot = recover_ballot(&effects, &file, is_alone(&members, &me), generations).await?;
         let found = Found {
+            is_held: generations.is_some() && start == Start::Member,
             ballot,
             checkpoint: Checkpoint { index: place.index, term: place.term, members },
             end: place.end,
@@ -165,6 +164,11 @@ impl<E: Effects> MetadataLog<E> {
             is_taking_snapshot: Cell::new(false),
             writing_snapshot: Mutex::new(()),
         };
+        if let Some(generations) = generations {
+            let observed = loaded.quorum.observed();
+            generations.check().note_members(observed.applied, members_of(loaded.quorum.members()));
+            generations.check().start(start, observed);
+        }
         if is_in_transaction {
             loaded.quorum.leading().await.map_err(|_| failed())?;
             let aborted = loaded.quorum.propose(abort_transaction(effects.clock().unix_ms()))?;
@@ -332,6 +336,15 @@ impl<E: Effects> MetadataLog<E> {
         true
     }
 
+    /// Make the next snapshot due if the newest one was found damaged; return whether it was.
+    pub(super) fn expire_damaged_snapshot(&self) -> bool {
+        let has_damage = self.snapshots.has_damage.take();
+        if has_damage {
+            self.bytes_since_snapshot.set(u64::MAX / 2);
+        }
+        has_damage
+    }
+
     /// Write a snapshot of a committed image. If that fails, the log tells, and the next one comes in its time.
     pub(super) async fn take_snapshot(&self, taken: Taken, config: &BrokerConfig) {
         let end = taken.end.place.end;
@@ -409,6 +422,51 @@ pub(super) struct Taken {
     pub(super) voters: VoterRecords,
     /// The last batch in it.
     pub(super) end: ChangeEnd,
+}
+
+/// Check that what is left of a cluster member's metadata does not make it a cluster of its own.
+fn check_knows_cluster<E: Effects>(
+    replayed: &Replayed,
+    snapshots: &Snapshots<E>,
+    me: &Identity,
+    applied: Position,
+) -> anyhow::Result<()> {
+    anyhow::ensure!(!snapshots.is_empty(), "the metadata log has no intact snapshot");
+    let Replayed { snapshot, place, entries, .. } = replayed;
+    let seems_alone = entries.is_empty() && is_alone(&members_with(&snapshot.voters, me)?, me);
+    anyhow::ensure!(
+        !seems_alone || Position::new(place.term, place.index) >= applied,
+        "the metadata log ends before the other nodes joined"
+    );
+    Ok(())
+}
+
+/// Put this node on record as the only voter, and write the first snapshot, if those are missing.
+async fn complete_first_start<E: Effects>(
+    replayed: &mut Replayed,
+    log: &Log<E>,
+    snapshots: &Snapshots<E>,
+    me: &Identity,
+) -> anyhow::Result<()> {
+    let snapshot = &mut replayed.snapshot;
+    // Where Apache Kafka has its voters from its settings, nothing is on record, and it wants nothing to be.
+    if snapshot.voters.is_empty() && !snapshot.image.is_of_kafka() {
+        let alone = QuorumMember { node_id: me.node_id, directory: me.directory, endpoint: None };
+        snapshot.voters = VoterRecords::of(&[alone], &[])?;
+    }
+    // A later start that went on from there would not know of the transaction, which has to be ended.
+    if !snapshots.is_empty() || replayed.is_in_transaction {
+        return Ok(());
+    }
+    let id = SnapshotId { end: log.log_end_offset(), epoch: log.latest_epoch().unwrap_or(LeaderEpoch(0)) };
+    match snapshots.write(id, snapshot.clone(), SnapshotRetention::ALL).await {
+        Err(error) if is_disk_full(&error) => {
+            // Only others would ask for it, and deleting topics must remain possible.
+            tracing::warn!(error = format!("{error:#}"), "cannot write the first metadata snapshot");
+            Ok(())
+        }
+        written => written,
+    }
 }
 
 /// Go through the newest snapshot and what follows it in the log.
@@ -540,6 +598,7 @@ async fn recover_ballot<E: Effects>(
     effects: &E,
     file: &std::path::Path,
     is_alone: bool,
+    generations: Option<&Generations>,
 ) -> anyhow::Result<Ballot> {
     Ok(match read_ballot(effects.disk(), file).await? {
         KnownBallot::None => Ballot::default(),
@@ -549,9 +608,11 @@ async fn recover_ballot<E: Effects>(
             tracing::warn!(path = %file.display(), "the quorum state file is damaged; rewriting it");
             Ballot::default()
         }
-        KnownBallot::Damaged => anyhow::bail!(
-            "{} is damaged: this node has lost the record of its vote, and must not vote again. Remove its log directories and let it rejoin the cluster",
-            file.display()
-        ),
+        KnownBallot::Damaged => {
+            let generations = generations.with_context(|| format!("{} is damaged", file.display()))?;
+            tracing::warn!(path = %file.display(), "the quorum state file is damaged; this node votes again only in a term that the other voters have not reached");
+            generations.check().note_lost_metadata();
+            Ballot::default()
+        }
     })
 }

@@ -12,6 +12,7 @@ pub(crate) mod balancing;
 mod brokers;
 mod departures;
 mod expired_tokens;
+pub(crate) mod generations;
 mod in_flight;
 mod leases;
 mod membership;
@@ -67,6 +68,7 @@ use crate::metadata::{
 };
 use crate::mutant::{Mutant, planted};
 use crate::peers::PeerError;
+use generations::Generations;
 use in_flight::{ChangeEnd, InFlight, Place, Proposed};
 use quorum_runner::Decided;
 pub use requests::Asked;
@@ -134,6 +136,7 @@ pub struct Controller<E: Effects> {
     published: Cell<Offset>,
     /// About changes for which there is no room.
     refusal_lines: LineLimit,
+    generations: Option<Rc<Generations>>,
 }
 
 /// Changes that are under way while shards still follow earlier ones; more wait.
@@ -188,21 +191,30 @@ impl<E: Effects> Controller<E> {
         log: Rc<Log<E>>,
         admitted: Option<Admitted>,
     ) -> anyhow::Result<Rc<Self>> {
-        Self::load_with_dialer(effects, me, Rc::default(), log, admitted).await
+        Self::load_checked(effects, me, Rc::default(), log, admitted, None).await
     }
 
-    /// The same for a node whose connections to others may be secured.
-    pub(crate) async fn load_with_dialer(
+    /// The same for a node whose connections to others may be secured. With `generations`, a member of a cluster takes no part in the
+    /// quorum until the rollback check admits it.
+    pub(crate) async fn load_checked(
         effects: E,
         me: Arc<Identity>,
         dialer: Rc<Dialer>,
         log: Rc<Log<E>>,
         admitted: Option<Admitted>,
+        generations: Option<Rc<Generations>>,
     ) -> anyhow::Result<Rc<Self>> {
         let [leader_line, heartbeat_line] =
             [(); 2].map(|()| RequestLine::with_dialer(effects.clone(), Arc::clone(&me), Rc::clone(&dialer)));
-        let (log, image, end) =
-            MetadataLog::load(effects.clone(), Arc::clone(&me), Rc::clone(&dialer), log, admitted).await?;
+        let (log, image, end) = MetadataLog::load(
+            effects.clone(),
+            Arc::clone(&me),
+            Rc::clone(&dialer),
+            log,
+            admitted,
+            generations.as_deref(),
+        )
+        .await?;
         Ok(Rc::new(Self {
             effects,
             log,
@@ -229,6 +241,7 @@ impl<E: Effects> Controller<E> {
             balancing: balancing::Balancing::default(),
             published: Cell::new(Offset::ZERO),
             refusal_lines: LineLimit::new(1, REFUSAL_LINES_PERIOD),
+            generations,
         }))
     }
 
@@ -677,6 +690,13 @@ impl<E: Effects> Controller<E> {
         }
         let (controller, taken) = (Rc::clone(self), self.taken());
         host.effects().spawn(async move { controller.log.take_snapshot(taken, &config).await });
+    }
+
+    /// Write a new snapshot if the newest one was found damaged, since members that lag need it.
+    pub(crate) fn replace_damaged_snapshot<H: ControllerHost<E>>(self: &Rc<Self>, host: &H) {
+        if self.log.expire_damaged_snapshot() {
+            self.take_snapshot_if_due(host);
+        }
     }
 
     /// What a snapshot taken now is of.

@@ -32,6 +32,10 @@ impl<E: Effects> Controller<E> {
             0,
         );
         while self.is_observer() && !self.log.has_failed() {
+            if self.log.quorum().is_held() {
+                clock.sleep(PAUSE).await;
+                continue;
+            }
             let (members, image) = (self.members().unwrap_or_default().concat(), self.image());
             let mut ids: Vec<NodeId> = members.iter().map(|member| member.node_id).collect();
             ids.sort();

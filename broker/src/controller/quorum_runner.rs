@@ -24,14 +24,16 @@ use model::{LeaderEpoch, NodeId, Offset, RecordBatch};
 use replication::MalformedFrame;
 use replication::link::{self, Identity, LinkError};
 use replication::quorum::{
-    Ballot, Checkpoint, Effects as Asked, Entry, MemberChange, Message, Payload, Quorum, QuorumError,
-    Recovered, Role, Standing, VoterId,
+    Ballot, Checkpoint, Effects as Asked, Entry, MemberChange, Message, Payload, Position, Quorum,
+    QuorumError, Recovered, Role, Standing, VoterId,
 };
+use replication::rollback::{Admission, Observed};
 use runtime::sync::Notify;
 use runtime::{Clock, Disk, Effects, Monotonic};
 use storage::{AppendError, AppendOrigin, CutCommitted, Log, LogEvent, LogSubscriber, StorageError};
 
 use self::contact::{Contact, Replies};
+use super::generations::DIVERGED;
 use super::in_flight::Place;
 use super::outboxes::Outboxes;
 use super::quorum_state::QuorumState;
@@ -51,6 +53,8 @@ const TICK: Duration = Duration::from_millis(50);
 
 /// What a member finds on its disk.
 pub(super) struct Found {
+    /// It takes no part before [`QuorumRunner::follow_admission`] says so.
+    pub(super) is_held: bool,
     /// What `quorum-state` says.
     pub(super) ballot: Ballot,
     /// Stands for what is applied.
@@ -70,6 +74,9 @@ pub(super) struct QuorumRunner<E: Effects> {
     log: Rc<Log<E>>,
     snapshots: Rc<Snapshots<E>>,
     state_file: PathBuf,
+    /// What that file says.
+    stored_ballot: Cell<Ballot>,
+    has_diverged: Cell<bool>,
     quorum: RefCell<Quorum>,
     outboxes: Outboxes<E>,
     /// What was committed last on record about the members.
@@ -159,14 +166,15 @@ impl<E: Effects> QuorumRunner<E> {
         found: Found,
     ) -> anyhow::Result<Rc<Self>> {
         let voter = voter_of(&me)?;
-        let Found { ballot, checkpoint, end, entries, voters } = found;
+        let Found { is_held, ballot, checkpoint, end, entries, voters } = found;
         let committed = Place { index: checkpoint.index, term: checkpoint.term, end };
         let mut uncommitted = VecDeque::with_capacity(entries.len());
         for entry in &entries {
             let before = uncommitted.back().copied().unwrap_or(end);
             uncommitted.push_back(end_behind(before, batch_of(entry)));
         }
-        let quorum = Quorum::recover(voter, Recovered { ballot, checkpoint, entries })?;
+        let recover = if is_held { Quorum::recover_held } else { Quorum::recover };
+        let quorum = recover(voter, Recovered { ballot, checkpoint, entries })?;
         log.update_high_watermark(end);
         let runner = Rc::new(Self {
             outboxes: Outboxes::new(effects.clone(), Arc::clone(&me), dialer),
@@ -175,6 +183,8 @@ impl<E: Effects> QuorumRunner<E> {
             log,
             snapshots,
             state_file,
+            stored_ballot: Cell::new(ballot),
+            has_diverged: Cell::new(false),
             quorum: RefCell::new(quorum),
             voters: RefCell::new(voters),
             keeps_entries: Cell::new(false),
@@ -273,7 +283,7 @@ impl<E: Effects> QuorumRunner<E> {
         self.is_relayed.set(from.is_none());
         match stepped {
             Ok(()) => {}
-            Err(error @ QuorumError::LostLog { .. }) => self.fail(&error),
+            Err(QuorumError::Diverged { .. }) => self.follow_admission(Admission::Diverged),
             Err(error) => {
                 tracing::debug!(%sender, %error, "rejected a quorum message")
             }
@@ -314,6 +324,54 @@ impl<E: Effects> QuorumRunner<E> {
     fn proposed(&self, index: u64) -> Place {
         self.act();
         Place { index, term: self.quorum.borrow().standing().term, end: self.log_end() }
+    }
+
+    /// What the rollback check needs to know of this member.
+    pub(super) fn observed(&self) -> Observed {
+        let (quorum, mut observed) = (self.quorum.borrow(), Observed::default());
+        observed.term = quorum.standing().term;
+        observed.ballot = self.stored_ballot.get();
+        observed.position = quorum.position();
+        observed.applied = quorum.checkpoint().map(|it| Position::new(it.term, it.index)).unwrap_or_default();
+        observed.has_leader = quorum.leader().is_some();
+        observed.abstains = quorum.abstains();
+        observed.has_lost_entries = quorum.has_lost_entries();
+        observed
+    }
+
+    /// Take part or not, as the rollback check has decided.
+    pub(super) fn follow_admission(&self, admission: Admission) {
+        let is_held = self.is_held();
+        match admission {
+            Admission::Admitted(floor) if is_held => self.quorum.borrow_mut().release(floor),
+            Admission::Held if !is_held => self.quorum.borrow_mut().hold(),
+            Admission::Diverged if !self.has_diverged.replace(true) => {
+                self.quorum.borrow_mut().hold();
+                return self.fail(&DIVERGED);
+            }
+            _ => return,
+        }
+        self.act();
+    }
+
+    /// Whether this member takes no part at present.
+    pub(super) fn is_held(&self) -> bool {
+        self.quorum.borrow().is_held()
+    }
+
+    /// Whether the cluster has continued without metadata that this node has.
+    pub(super) fn has_diverged(&self) -> bool {
+        self.has_diverged.get()
+    }
+
+    /// The last entry of the log.
+    pub(super) fn last_entry(&self) -> Position {
+        self.quorum.borrow().last_entry()
+    }
+
+    /// The committed voters and learners.
+    pub(super) fn members(&self) -> [Vec<QuorumMember>; 2] {
+        self.voters.borrow().members().unwrap_or_default()
     }
 
     /// Whether nothing more will be committed.
@@ -620,6 +678,7 @@ impl<E: Effects> QuorumRunner<E> {
                 while let Err(error) = self.write_ballot(ballot).await {
                     self.pause_behind(error).await?;
                 }
+                self.stored_ballot.set(ballot);
             }
             if let Some(end) = cut {
                 while let Err(error) = self.log.truncate_to(end, CutCommitted::Refuse).await {

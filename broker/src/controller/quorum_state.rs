@@ -8,6 +8,8 @@ use anyhow::Context;
 use model::{DirectoryId, LeaderEpoch, NodeId, Uuid};
 use runtime::Disk;
 
+use super::snapshots::keep_damaged;
+
 /// The name of the file, in the directory of the metadata log.
 pub(super) const QUORUM_STATE_FILE: &str = "quorum-state";
 
@@ -76,6 +78,9 @@ pub(super) async fn read_ballot<D: Disk>(disk: &D, path: &Path) -> anyhow::Resul
         Err(error) => return Err(error).with_context(|| format!("{} cannot be read", path.display())),
     };
     let known = ballot_in(&file).map(|(epoch, vote)| KnownBallot::Newest(epoch, vote));
+    if known.is_none() {
+        keep_damaged(disk, path, file).await;
+    }
     Ok(known.unwrap_or(KnownBallot::Damaged))
 }
 

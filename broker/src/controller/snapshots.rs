@@ -4,9 +4,9 @@
 //! So a start can go on from any of them. It begins to give way only when there are [`KEPT_MIN`], in case the newest one
 //! cannot be read.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use anyhow::Context;
@@ -27,6 +27,8 @@ pub(super) struct Snapshots<E: Effects> {
     files: RefCell<Vec<SnapshotFile>>,
     /// One file is written at a time: this node's own snapshot and the leader's may have the same name.
     writing: Mutex<()>,
+    /// A snapshot that another node needs was found damaged.
+    pub(super) has_damage: Cell<bool>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +65,13 @@ impl<E: Effects> Snapshots<E> {
     /// # Errors
     /// The directory cannot be read.
     pub(super) async fn open(effects: E, log: Rc<Log<E>>) -> anyhow::Result<Self> {
-        let snapshots = Self { effects, log, files: RefCell::default(), writing: Mutex::default() };
+        let snapshots = Self {
+            effects,
+            log,
+            files: RefCell::default(),
+            writing: Mutex::default(),
+            has_damage: Cell::new(false),
+        };
         let dir = snapshots.dir();
         let entries = snapshots.effects.disk().list_dir(&dir).await;
         let entries = entries.with_context(|| format!("{} cannot be listed", dir.display()))?;
@@ -155,8 +163,17 @@ impl<E: Effects> Snapshots<E> {
         let known = self.files.borrow().iter().rfind(|file| file.index == index).copied();
         let file =
             known.with_context(|| format!("the snapshot that ends at entry {index} no longer exists"))?;
-        let content = self.effects.disk().read_file(&self.path(file.id), FILE_BYTES_MAX).await;
-        Ok((file.id, content?))
+        let path = self.path(file.id);
+        let content = self.effects.disk().read_file(&path, FILE_BYTES_MAX).await;
+        let content = content.inspect_err(|_| self.has_damage.set(true))?;
+        let (decoded, content) =
+            self.effects.compute(move || (Snapshot::decode(&content).map(drop), content)).await?;
+        if let Err(error) = decoded {
+            self.has_damage.set(true);
+            keep_damaged(self.effects.disk(), &path, content).await;
+            return Err(error.context(format!("{} is damaged", path.display())));
+        }
+        Ok((file.id, content))
     }
 
     /// Whether there is none, or none that is good.
@@ -253,5 +270,14 @@ impl<E: Effects> Snapshots<E> {
 
     fn path(&self, id: SnapshotId) -> PathBuf {
         self.dir().join(id.file_name())
+    }
+}
+
+/// Keep the content of a damaged file beside it, before it is written again.
+pub(super) async fn keep_damaged<D: Disk>(disk: &D, path: &Path, content: Vec<u8>) {
+    let mut copy = path.as_os_str().to_owned();
+    copy.push(".damaged");
+    if let Err(error) = disk.write_file(Path::new(&copy), content).await {
+        tracing::warn!(path = %path.display(), %error, "cannot keep a copy of the damaged file");
     }
 }

@@ -16,6 +16,7 @@ use security::Principal;
 
 use super::dispatch::{Handled, dispatch_here};
 use crate::controller::balancing::BALANCER_API_KEY;
+use crate::controller::generations::{GENERATIONS_API_KEY, SNAPSHOT_API_KEY};
 use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
 use crate::kafka::handlers::configs::scheduled::TYPE_SCHEDULED;
 use crate::kafka::reply::{ExternalPart, Reply};
@@ -123,6 +124,17 @@ pub(crate) async fn answer<E: Effects>(
             let mut frame = vec![encode(&(id, LeaderReply::Response { metadata_end: model::Offset::ZERO }))];
             frame.extend(Box::pin(answer_broker(shard, body)).await);
             return (frame, Vec::new());
+        }
+        LeaderRequest::Client {
+            api_key: key @ (GENERATIONS_API_KEY | SNAPSHOT_API_KEY),
+            api_version: 0,
+            ..
+        } => {
+            let served = shard.call_controller(move |shard, controller| async move {
+                controller.serve_generations(&shard, key, body).await
+            });
+            let (reply, response) = served.await;
+            return ([vec![encode(&(id, reply))], response].concat(), Vec::new());
         }
         LeaderRequest::Client { api_key: BALANCER_API_KEY, api_version: 0, .. } => {
             let (reply, response) = shard

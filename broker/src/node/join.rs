@@ -25,6 +25,7 @@ use storage::DirIdentity;
 
 use crate::config::BrokerConfig;
 use crate::controller::Admitted;
+use crate::controller::generations::Generations;
 use crate::metadata::CLUSTER_METADATA;
 use crate::node::contacts::Contacts;
 use crate::node::formatted::Formatted;
@@ -92,6 +93,17 @@ pub(super) async fn find_origin<E: Effects>(
         new_cluster_id: config.cluster_id().filter(|_| known.is_none()).map(str::to_owned),
     };
     let is_checked = contacts.is_some() || config.quorum().problem.is_some();
+    if let Some(known) = &known
+        && Generations::is_of_cluster(effects, dir, known).await
+    {
+        // A log that is missing is fetched again like a damaged one: joining would forget its votes.
+        let log = dir.join(format!("{CLUSTER_METADATA}-0"));
+        if effects.disk().list_dir(&log).await.is_err() {
+            let created = effects.disk().create_dir_all(&log).await;
+            created.with_context(|| format!("{} cannot be created", log.display()))?;
+        }
+        return Ok(alone);
+    }
     if !is_checked {
         return Ok(alone);
     }

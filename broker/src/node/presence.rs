@@ -23,9 +23,9 @@ use crate::lanes::{Registered, follow};
 use crate::metadata::decide::CHANGED_AT_ONCE;
 use crate::metadata::{BrokerImage, all_features};
 use crate::node::address::make_known;
-use crate::node::cordon;
 use crate::node::disk_watch::watch_disks;
 use crate::node::shard::Shard;
+use crate::node::{cordon, rollback};
 use crate::replicas::ControllerRequests;
 use crate::shard::services::ShardServices;
 
@@ -51,6 +51,11 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
         return;
     }
     let Some(host) = make_known(services, &controller, ports[0]).await else { return };
+    if !is_registered {
+        rollback::checked(services, &controller).await;
+    }
+    let rolled_back = rollback::rolled_back(&controller);
+    services.call_all(move |shard| async move { shard.replicas.distrust_logs(&rolled_back).await }).await;
     services.effects.spawn(report_unled(Rc::clone(services), Rc::clone(&controller)));
     services.effects.spawn(watch_disks(Rc::clone(services), Rc::clone(&controller)));
     let own = services.image().broker(services.identity.node_id).map(|broker| broker.incarnation);
@@ -123,13 +128,18 @@ pub(super) async fn leave<E: Effects>(services: &Rc<ShardServices<E>>) {
     let Some(controller) = services.controller.clone().filter(|controller| !controller.is_alone()) else {
         return;
     };
+    hand_over(services, &controller).await;
+    rollback::store(services, &controller).await;
+}
+
+async fn hand_over<E: Effects>(services: &Rc<ShardServices<E>>, controller: &Rc<Controller<E>>) {
     controller.hand_over().await;
     let clock = services.effects.clock();
     let deadline = clock.now() + LEAVE_PATIENCE;
     let node = services.identity.node_id;
     let Some(epoch) = services.image().broker(node).map(|broker| broker.epoch) else { return };
     while clock.now() < deadline {
-        let asked = send_heartbeat(services, &controller, epoch);
+        let asked = send_heartbeat(services, controller, epoch);
         match clock.finish_by(deadline, pin!(asked)).await {
             Some(Some(LeaderReply::Heard { role: BrokerRole::Gone })) => return,
             // The broker has not seen its new registration yet. So it is still fenced, and has nothing to hand over.
@@ -176,6 +186,7 @@ async fn register<E: Effects>(
             .map(|it| (it.name.to_owned(), *it.supported.start(), *it.supported.end()))
             .chain(crate::metadata::hold_as_feature(&config))
             .chain(cordon::cordoned_directories(services).into_iter().map(BrokerImage::cordon_as_feature))
+            .chain(rollback::rolled_back(controller).into_iter().map(BrokerImage::rollback_as_feature))
             .collect(),
         clean_stop,
     };
@@ -226,10 +237,17 @@ fn is_unknown(reply: Option<&LeaderReply>) -> bool {
     matches!(reply, Some(LeaderReply::Refused { code, .. }) if codes.contains(code))
 }
 
-/// Tell the controller what this broker has of partitions that nobody leads.
+/// Tell the controller what this broker has of partitions that nobody leads, or whose leaders lack committed records. Replace the logs
+/// that a rollback has made stale.
 async fn report_unled<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc<Controller<E>>) {
     while !services.stopping() {
-        let reports = services.call_all(|shard| async move { shard.replicas.recovery_reports() }).await;
+        let look = |shard: Rc<ShardServices<E>>| async move {
+            (shard.replicas.replace_stale_logs().await, shard.replicas.recovery_reports())
+        };
+        let (distrusted, reports): (Vec<bool>, Vec<_>) = services.call_all(look).await.into_iter().unzip();
+        if let Some(generations) = controller.generations().filter(|_| !distrusted.contains(&true)) {
+            generations.check().note_recovered();
+        }
         for reports in reports.concat().chunks(REPORTS_MAX).map(<[_]>::to_vec) {
             let _asked_again = controller.have_done(&services, LeaderRequest::Report { reports }).await;
         }

@@ -1,18 +1,18 @@
 //! The start of a node: opens the log directories, then the logs on all shards, then the listeners.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::Context;
-use model::{BrokerEpoch, PartitionId, TopicId, TopicPartition, Uuid};
+use model::{BrokerEpoch, TopicPartition};
 use replication::link::Identity;
 use runtime::hash::HashMap;
 use runtime::mesh::{MeshPort, mesh};
 use runtime::{Clock, Effects, Monotonic};
 use storage::{
-    LOCK_PATIENCE, LogConfig, LogDirOptions, LogDirPlaces, LogDirs, LogManagerOptions, LogManagers,
-    PRODUCER_BYTES,
+    LOCK_PATIENCE, LogDirOptions, LogDirPlaces, LogDirs, LogManagerOptions, LogManagers, PRODUCER_BYTES,
 };
 
 use crate::config::memory_plan::BESIDE_SHARE;
@@ -24,10 +24,10 @@ use crate::logging::Loggers;
 use crate::mesh::placement::Placement;
 use crate::metadata::{CLUSTER_METADATA, MetadataDelta, MetadataImage};
 use crate::node::join::{Origin, find_origin, forget_joining, warn_of_unused_settings};
+use crate::node::metadata_repair::{self, MetadataStart};
 use crate::node::presence::be_present;
 use crate::node::shard::{CallPorts, Shard, Shared};
 use crate::node::{dedicated_controller, registration, replica_places};
-use crate::peers::Dialer;
 use crate::shard::services::ShardServices;
 
 /// What every shard is started with.
@@ -92,8 +92,9 @@ pub(super) async fn start_first_unless<E: Effects>(
     ports: ShardPorts<E>,
     shards: usize,
 ) -> anyhow::Result<Rc<Shard<E>>> {
-    let opened = match find_origin(&effects, options, stop).await {
-        Ok(origin) => open_first(&effects, options, origin, shards).await,
+    let mut stop = pin!(stop);
+    let opened = match find_origin(&effects, options, stop.as_mut()).await {
+        Ok(origin) => open_first(&effects, options, origin, shards, stop).await,
         Err(error) => Err(error),
     };
     let (shared, logs, controller) = match opened {
@@ -118,15 +119,15 @@ async fn open_first<E: Effects>(
     options: &StartOptions,
     origin: Origin,
     shards: usize,
+    stop: impl Future<Output = ()>,
 ) -> anyhow::Result<Opened<E>> {
     let config = &options.config;
     let Origin { node_id, admitted, is_restart, new_cluster_id: cluster_id } = origin;
     let dir_options = LogDirOptions { node_id, cluster_id, lock: options.lock.then_some(LOCK_PATIENCE) };
-    let name = TopicPartition::new(CLUSTER_METADATA, PartitionId(0));
     let places = LogDirPlaces {
         partitions: config.log_dirs().to_vec(),
         metadata: config.metadata_log_dir().to_owned(),
-        metadata_log: name.clone(),
+        metadata_log: metadata_repair::name(),
     };
     let log_dirs = LogDirs::open(effects, &places, dir_options).await?;
     // Before the first logs are opened, which then remove what is left of deleted partitions.
@@ -142,27 +143,9 @@ async fn open_first<E: Effects>(
         throttles: Arc::default(),
     };
     let logs = open_logs(effects, &shared, options).await?;
-    let log_config = LogConfig {
-        retention_ms: None,
-        retention_bytes: None,
-        delete_retention: false,
-        segment_bytes: config.metadata_segment_bytes(),
-        segment_ms: config.metadata_segment_age().map_or(u64::MAX, millis),
-        // A change is one batch.
-        max_message_bytes: usize::MAX,
-        ..LogConfig::default()
-    };
-    let directory = log_dirs.metadata().directory_id();
-    let opened = logs.open_log(name, METADATA_TOPIC_ID, directory, log_config).await;
-    let log = opened.context("the metadata log")?;
-    if let Some(error) = log.offline() {
-        return Err(error).context("the metadata log is damaged, so this node must not vote; restore the directory from a backup or, if the cluster has other nodes, start with an empty directory");
-    }
     let has_joined = admitted.is_some();
-    let dialer = Rc::new(Dialer::new(config));
-    let controller =
-        Controller::load_with_dialer(effects.clone(), Arc::clone(&shared.identity), dialer, log, admitted)
-            .await?;
+    let metadata = MetadataStart { effects, config, me: &shared.identity, logs: &logs };
+    let controller = Box::pin(metadata.load(admitted, stop)).await?;
     if has_joined {
         forget_joining(effects, config.metadata_log_dir()).await;
     }
@@ -321,6 +304,7 @@ pub async fn bring_up<E: Effects>(
     services.effects.spawn(Rc::clone(controller).tend_brokers(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).tend_partitions(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).observe());
+    services.effects.spawn(super::rollback::run(Rc::clone(services), Rc::clone(controller)));
     let ports: Vec<u16> = bound.iter().map(SocketAddr::port).collect();
     let is_broker = options.config.quorum().role != NodeRole::Controller;
     if is_broker {
@@ -393,9 +377,6 @@ async fn report_opened<E: Effects>(services: Rc<ShardServices<E>>, partitions: u
     }
     tell_of_unfinished(dirs.iter().flat_map(|dir| dir.take_unfinished()));
 }
-
-/// Kafka's id of the metadata topic.
-const METADATA_TOPIC_ID: TopicId = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 
 /// Partitions that a line of the start names.
 const NAMED_MAX: usize = 10;

@@ -25,6 +25,7 @@ mod replica_state_test;
 mod replica_stats;
 mod replica_tasks;
 mod review;
+mod stale_logs;
 mod strays;
 mod throttles;
 mod transactions;

@@ -365,6 +365,11 @@ impl<E: Effects> Partition<E> {
         look(self.state.borrow().replica())
     }
 
+    /// See [`PartitionReplica::distrust_log`].
+    pub(super) fn distrust_log(&self) {
+        self.state.borrow_mut().distrust_log();
+    }
+
     /// Whether other brokers have replicas.
     pub(super) fn has_other_replicas(&self) -> bool {
         self.state.borrow().replica().record().replicas.len() > 1

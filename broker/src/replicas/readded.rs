@@ -38,6 +38,7 @@ impl<E: Effects> ReplicaManager<E> {
         if self.log_changes.is_replaced(partition.key()) {
             return true;
         }
+        self.distrust_after_unclean_election(partition, image);
         let was_spared = self.log_changes.spared.borrow_mut().remove(&partition.key());
         let log = &partition.log;
         if image.moves.is_none() || log.offline().is_some() {

@@ -132,7 +132,7 @@ impl ReplicaState {
     }
 
     /// Take in what another replica says, or what is asked of a leader. An error means that it came too late or cannot be,
-    /// which is no fault of this replica; but one whose leader lacks acknowledged records is offline.
+    /// which is no fault of this replica.
     ///
     /// # Errors
     /// [`ReplicationError`]; nothing has changed.
@@ -140,11 +140,12 @@ impl ReplicaState {
         if matches!(self.fault, Some(Fault::Progress(_) | Fault::Gone)) {
             return Ok(Stepped::NOTHING);
         }
-        match self.replica.step(input, now) {
-            Ok(actions) => Ok(Stepped { actions, transition: Transition::None }),
-            Err(error @ ReplicationError::TruncatesAcknowledged { .. }) => Ok(self.contradicted(error)),
-            Err(error) => Err(error),
-        }
+        Ok(Stepped { actions: self.replica.step(input, now)?, transition: Transition::None })
+    }
+
+    /// See [`PartitionReplica::distrust_log`].
+    pub(super) const fn distrust_log(&mut self) {
+        self.replica.distrust_log();
     }
 
     /// The log is not what the replica was told that it is.

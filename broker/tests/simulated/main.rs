@@ -67,6 +67,7 @@ mod replicated;
 mod replication;
 mod request_errors;
 mod request_limits;
+mod rollback;
 mod scale;
 mod share_groups;
 mod stored_shapes;

@@ -504,6 +504,11 @@ impl DiskModel {
         self.stable.insert(path, Entry::File(inode));
     }
 
+    pub(super) fn erase(&mut self, dir: &Path) {
+        self.names.remove_tree(dir);
+        self.stable.remove_tree(dir);
+    }
+
     pub(super) fn files(&self) -> Vec<PathBuf> {
         let all = self.names.all().filter(|(_, entry)| *entry != Entry::Dir);
         all.map(|(path, _)| path).collect::<BTreeSet<_>>().into_iter().collect()

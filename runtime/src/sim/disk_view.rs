@@ -61,6 +61,21 @@ impl DiskView {
         self.with(|disk| disk.place_file(path.as_ref(), &content));
     }
 
+    /// The files below a directory, as a snapshot of the file system would have them.
+    #[must_use]
+    pub fn copy(&self, dir: impl AsRef<Path>) -> Vec<(PathBuf, Vec<u8>)> {
+        let below = self.files().into_iter().filter(|path| path.starts_with(&dir));
+        below.filter_map(|path| self.read(&path).map(|content| (path, content))).collect()
+    }
+
+    /// Replace everything below a directory with these files, durably. The node must be down.
+    pub fn restore(&self, dir: impl AsRef<Path>, files: &[(PathBuf, Vec<u8>)]) {
+        self.with(|disk| {
+            disk.erase(dir.as_ref());
+            files.iter().for_each(|(path, content)| disk.place_file(path, content));
+        });
+    }
+
     /// Make operations fail by a rule.
     pub fn inject(&self, fault: Fault) {
         self.with(|disk| disk.faults.push(fault));

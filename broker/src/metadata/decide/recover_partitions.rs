@@ -10,7 +10,8 @@ use super::{Command, Decision, Facts};
 use crate::config::TopicConfig;
 
 /// Elects leaders of partitions that have none, where these reports are enough to be sure that nothing acknowledged is lost
-/// ([`replication::PartitionRecord::recover`]), or where the topic would rather lose records than wait.
+/// ([`replication::PartitionRecord::recover`]), or where the topic would rather lose records than wait. Replaces a leader that lacks
+/// committed records ([`replication::PartitionRecord::take_over`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoverPartitions(pub Vec<(PartitionKey, Vec<RecoveryReport>)>);
 
@@ -20,6 +21,7 @@ impl Command for RecoverPartitions {
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
         let mut changes = PartitionChanges::new(image, facts);
+        let rolled_back: Vec<_> = image.brokers().flat_map(|broker| broker.rolled_back()).collect();
         for (key, reports) in self.0 {
             let Some(topic) = image.topic_by_id(key.topic) else { continue };
             let Some(partition) = topic.partition(key.partition) else { continue };
@@ -29,7 +31,11 @@ impl Command for RecoverPartitions {
                     |node| reports.iter().any(|report| report.node == node && record.is_current(report));
                 let have_all = brokers.iter().all(|(node, broker)| broker.is_fenced || has_reported(*node));
                 let may_lose = have_all && TopicConfig::resolve(&facts.config, &topic.configs).elects_unclean;
-                elect_by(record, &reports, may_lose, brokers, config)
+                let has_intact =
+                    reports.iter().any(|it| record.is_current(it) && !rolled_back.contains(&it.directory));
+                if elect_by(record, &reports, may_lose, brokers, config) && !has_intact {
+                    record.unclean_epoch = record.leader_epoch;
+                }
             });
         }
         Ok(Decision { records: changes.into_records(), outcome: () })
@@ -46,5 +52,7 @@ pub(super) fn elect_by(
 ) -> bool {
     let serves = |report: &RecoveryReport| brokers.get(&report.node).is_some_and(|broker| !broker.is_fenced);
     let reports: Vec<_> = reports.iter().copied().filter(serves).collect();
-    record.recover(&reports, config) || (may_lose && record.elect_unclean(&reports, config))
+    record.take_over(&reports, config)
+        || record.recover(&reports, config)
+        || (may_lose && record.elect_unclean(&reports, config))
 }

@@ -17,6 +17,21 @@ use super::partition_changes::PartitionChanges;
 use super::{Command, Decision, Facts};
 use crate::metadata::all_features;
 
+/// A registration lists each directory that was rolled back as a feature with this prefix, which an older controller ignores.
+const ROLLED_BACK_FEATURE_PREFIX: &str = "millrace.rolledback.";
+
+impl BrokerImage {
+    /// The entry in the features of a registration that reports a directory as rolled back.
+    pub(crate) fn rollback_as_feature(directory: DirectoryId) -> (String, i16, i16) {
+        (format!("{ROLLED_BACK_FEATURE_PREFIX}{directory}"), 0, 0)
+    }
+
+    /// The directories that were rolled back before this registration.
+    pub(crate) fn rolled_back(&self) -> impl Iterator<Item = DirectoryId> {
+        self.features.iter().filter_map(|it| it.name.strip_prefix(ROLLED_BACK_FEATURE_PREFIX)?.parse().ok())
+    }
+}
+
 /// Registers a life of a broker, fenced. Yields its epoch; `None` if the partitions of its former life are too many for one batch:
 /// then it is to be asked for again.
 ///
@@ -58,6 +73,7 @@ impl Command for RegisterBroker {
             return Ok(Decision { records: vec![MetadataRecord::Broker(Arc::new(broker))], outcome });
         }
         let is_clean = before.is_some_and(|before| Some(before.epoch) == clean_stop);
+        let own_rolled_back: BTreeSet<_> = broker.rolled_back().collect();
         (broker.epoch, broker.is_fenced, broker.is_leaving) = (BrokerEpoch(facts.next_offset.0), true, false);
         let (id, epoch) = (broker.id, broker.epoch);
         let directories: BTreeSet<_> = broker.directories.iter().copied().collect();
@@ -66,8 +82,15 @@ impl Command for RegisterBroker {
         let registration = vec![MetadataRecord::Broker(Arc::new(broker))];
         let after = image.with(&registration);
         let mut partitions = PartitionChanges::new(&after, facts);
+        let rolled_back: BTreeSet<_> = after.brokers().flat_map(|it| it.rolled_back()).collect();
         partitions.change_all_on([id], |record, brokers, config| {
-            take_back(record, id, is_clean, &directories, &mut replacements, brokers, config);
+            match record.replicas.get(&id).copied().filter(|it| own_rolled_back.contains(it)) {
+                Some(directory) => {
+                    record.roll_back(id, &|it| rolled_back.contains(&it));
+                    record.register(id, directory, false, brokers, config);
+                }
+                None => take_back(record, id, is_clean, &directories, &mut replacements, brokers, config),
+            }
         });
         let (records, is_all) = partitions.into_batch(registration);
         Ok(Decision { records, outcome: is_all.then_some(epoch) })
