@@ -19,10 +19,12 @@ pub enum Ablation {
     MarksCleanEarly,
     /// A cut counts as done while the disk still has the old end.
     CutNotDurable,
+    /// A broker whose disk was restored registers as it would after any other start.
+    HidesRollback,
 }
 
 /// All that the model has to notice.
-pub const ABLATIONS: [Ablation; 35] = [
+pub const ABLATIONS: [Ablation; 37] = [
     Ablation::Planted(Mutant::AckBeforeDurable),
     Ablation::Planted(Mutant::AckBeforeReplicated),
     Ablation::Planted(Mutant::CountsOneTooFew),
@@ -58,4 +60,6 @@ pub const ABLATIONS: [Ablation; 35] = [
     Ablation::CutNotDurable,
     Ablation::LastRecordsEpoch,
     Ablation::ActsBeforeRegistration,
+    Ablation::HidesRollback,
+    Ablation::Planted(Mutant::CountsRolledBack),
 ];

@@ -53,12 +53,23 @@ pub(crate) struct Broker {
     pub(crate) epoch: BrokerEpoch,
     /// The record that its last incarnation knew.
     pub(crate) old_image: Option<(replication::PartitionRecord, ReplicaConfig)>,
+    pub(crate) backup: Option<Disk>,
+    /// Its disk was restored, and it has not registered since.
+    pub(crate) is_rolled_back: bool,
 }
 
 impl Broker {
     pub(crate) fn new(node: NodeId) -> Self {
         let directory = directory(node, 0);
-        Self { node, disk: Disk::new(directory), memory: None, epoch: BrokerEpoch(0), old_image: None }
+        Self {
+            node,
+            disk: Disk::new(directory),
+            memory: None,
+            epoch: BrokerEpoch(0),
+            old_image: None,
+            backup: None,
+            is_rolled_back: false,
+        }
     }
 
     /// Start with what the disk has.

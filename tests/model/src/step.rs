@@ -61,6 +61,10 @@ pub enum Step {
     Delete(usize),
     /// The controller hears reports from these brokers (bits) and elects behind a blackout.
     Recover(usize),
+    /// A snapshot of a broker's disk is taken.
+    BackUp(usize),
+    /// A broker's disk is replaced by its snapshot, with its power cut.
+    Restore(usize),
 }
 
 impl World {
@@ -112,6 +116,8 @@ impl World {
             Step::Reassign(bits) => Ok(self.reassign(bits)),
             Step::Delete(node) => Ok(self.delete(node)),
             Step::Recover(bits) => Ok(self.recover(bits)),
+            Step::BackUp(node) => Ok(self.back_up(node)),
+            Step::Restore(node) => Ok(self.restore(node)),
         }
     }
 

@@ -8,6 +8,9 @@ use crate::{Ablation, World};
 
 /// Steps of a walk.
 const STEPS: usize = 140;
+/// One walk in this many goes on for [`ROLLBACK_STEPS`], in which disks are restored from snapshots.
+const ROLLBACK_EVERY: u64 = 4;
+const ROLLBACK_STEPS: usize = 100;
 /// Draws for one step before the walk ends for want of a possible one.
 const DRAWS_MAX: usize = 200;
 
@@ -93,22 +96,21 @@ fn walk(
 ) -> Result<(), Broken> {
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut world = new_world(&mut rng, ablation);
-    let weights = weights(&mut rng);
+    let mut weights = weights(&mut rng);
     let result = (|| {
-        for _ in 0..STEPS {
-            let mut draws = 0;
-            loop {
-                let step = draw(&mut rng, &weights);
-                path.push(step);
-                if world.do_step(step).map_err(Broken::Safety)? {
-                    break;
-                }
-                path.pop();
-                draws += 1;
-                if draws == DRAWS_MAX {
-                    return Ok(());
-                }
-            }
+        // Snapshots change nothing else, so the first part of a walk is the same with and without them.
+        let rolls_back = seed.is_multiple_of(ROLLBACK_EVERY);
+        for step in (0..NODES).map(Step::BackUp).filter(|_| rolls_back) {
+            path.push(step);
+            world.do_step(step).map_err(Broken::Safety)?;
+        }
+        if !take_steps(&mut world, (&mut rng, &weights), STEPS, path)? {
+            return Ok(());
+        }
+        if rolls_back {
+            world.clone().heal()?;
+            weights.extend(ROLLBACKS);
+            take_steps(&mut world, (&mut rng, &weights), ROLLBACK_STEPS, path)?;
         }
         world.heal()
     })();
@@ -116,6 +118,27 @@ fn walk(
     outcome.acknowledged += world.acknowledged.len() as u64;
     outcome.elections += u64::from(world.elections);
     result
+}
+
+/// Take so many random steps; `false` if the walk ends before that.
+fn take_steps(
+    world: &mut World,
+    (rng, weights): (&mut fastrand::Rng, &[(Draw, u32)]),
+    steps: usize,
+    path: &mut Vec<Step>,
+) -> Result<bool, Broken> {
+    'steps: for _ in 0..steps {
+        for _ in 0..DRAWS_MAX {
+            let step = draw(rng, weights);
+            path.push(step);
+            if world.do_step(step).map_err(Broken::Safety)? {
+                continue 'steps;
+            }
+            path.pop();
+        }
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 /// What makes progress, and how often it is drawn next to the rest.
@@ -151,6 +174,9 @@ const FAULTS: [(Draw, u32); 12] = [
     (|rng| Step::Configure(rng.usize(1..=3), rng.u8(..4) == 0), 1),
     (|rng| Step::Reassign(rng.usize(1..1 << NODES)), 2),
 ];
+
+const ROLLBACKS: [(Draw, u32); 2] =
+    [(|rng| Step::BackUp(node(rng)), 6), (|rng| Step::Restore(node(rng)), 12)];
 
 type Draw = fn(&mut fastrand::Rng) -> Step;
 

@@ -121,6 +121,9 @@ impl World {
             Err(error) => return Err(format!("broker {node} refuses {input:?}: {error}")),
         };
         memory.replica.check_invariants();
+        if memory.replica.disputes_leader() {
+            return Err(format!("the leader of broker {node} lacks committed records"));
+        }
         for action in actions {
             self.act(node, action)?;
         }
@@ -186,8 +189,10 @@ impl World {
     /// enough behind a blackout at this moment. So a loss is found without the many steps that lead to its election.
     fn check_successors(&self) -> Result<(), String> {
         let lacks = |log: &[Rec]| !log.starts_with(&self.acknowledged);
-        let recorded =
-            || self.brokers.iter().filter(|it| self.record.durable.among.contains(&it.disk.directory));
+        // A restored disk reports nothing before it has registered.
+        let may_report =
+            |it: &&Broker| self.record.durable.among.contains(&it.disk.directory) && !it.is_rolled_back;
+        let recorded = || self.brokers.iter().filter(may_report);
         let rank = |broker: &Broker| (broker.disk.view, broker.disk.log.len());
         for (node, broker) in self.brokers.iter().enumerate() {
             if broker.memory.as_ref().is_some_and(|it| it.replica.view() > broker.disk.view) {
@@ -228,11 +233,12 @@ impl World {
 
     /// Register the broker's newest incarnation with the controller, which fences it at first.
     pub(crate) fn register(&mut self, node: usize) {
+        let is_current = self.report_rollback(node);
         let broker = &mut self.brokers[node];
         let (id, epoch, directory) = (broker.node, broker.epoch, broker.disk.directory);
         let before = self.registered.get(&id).map(|before| before.epoch);
         let marker = broker.disk.clean_marker.take();
-        let is_clean = marker.is_some() && marker == before;
+        let is_clean = is_current && marker.is_some() && marker == before;
         self.registered.insert(id, BrokerState { epoch, is_fenced: true });
         self.record.register(id, directory, is_clean, &self.registered, self.config);
         if self.record.leader == Some(id) {

@@ -284,6 +284,7 @@ async fn run_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) {
 }
 
 fn start_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running: &AtWork) {
+    super::rollback::start(stage, plan, brokers, running);
     for (number, item) in &plan.items {
         let Item::Trouble { at_ms, aim, what } = item else { continue };
         let (stage, brokers, aim, what) = (Rc::clone(stage), brokers.to_vec(), *aim, what.clone());

@@ -22,6 +22,7 @@ mod plan;
 mod progress;
 mod queues;
 mod replicas;
+mod rollback;
 mod rot;
 mod rule;
 mod scenes;

@@ -90,6 +90,8 @@ const OF_SEVERAL: &[Mutant] = &[
     Mutant::Replication(replication::Mutant::SendsBeforeCut),
     Mutant::Replication(replication::Mutant::SendsBeforeDurable),
     Mutant::Replication(replication::Mutant::AppliesUncommitted),
+    Mutant::Replication(replication::Mutant::IgnoresGenerations),
+    Mutant::Replication(replication::Mutant::CountsRolledBack),
 ];
 
 const OF_ONE: &[Mutant] = &[

@@ -229,8 +229,11 @@ impl Rule {
 
     fn see_deleted(&mut self, key: PartitionKey, directory: DirectoryId) -> Result<(), String> {
         self.partitions.entry(key).or_default().replicas.remove(&directory);
-        match self.image().partition(key).map(|it| it.record()) {
-            Some(record) if record.durable.among.contains(&directory) => {
+        let (image, feature) = (self.image(), format!("millrace.rolledback.{directory}"));
+        // A compacted log that was rolled back is copied again, and counts as no copy although it is on record.
+        let is_rolled_back = image.brokers().flat_map(|it| &it.features).any(|it| it.name == feature);
+        match image.partition(key).map(|it| it.record()) {
+            Some(record) if record.durable.among.contains(&directory) && !is_rolled_back => {
                 Err(format!("deleted from {directory}: {record:?}"))
             }
             _ => Ok(()),
@@ -247,6 +250,9 @@ impl Rule {
             return Ok(());
         }
         replica.check_invariants();
+        if replica.disputes_leader() {
+            return Err(format!("its leader lacks committed records: {replica:?}"));
+        }
         let life = (replica.node(), *self.lives.entry(replica.node()).or_default());
         let now = Replica::of(partition, replica, life);
         let (seen, is_sole) =
