@@ -1,12 +1,16 @@
 """What goes wrong in a cluster of processes. Each fault calls `meanwhile` while it lasts, if the others can go on, and mends itself."""
 import os
+import random
 import shutil
 import signal
 import time
 
 from .cluster import until
+from .disk import run
 from .network import OWN_IP
 from .report import check, check_equal
+
+ROLLED_BACK = "is older than what the cluster knows of it"
 
 
 def kill(cluster, nodes, meanwhile):
@@ -75,6 +79,43 @@ def wipe(cluster, nodes, meanwhile):
             shutil.rmtree(node.data_dir)
         meanwhile()
     kill(cluster, nodes, remove)
+
+
+def roll_back(cluster, nodes, meanwhile):
+    """One of the nodes is restored from a copy, taken while it was stopped or suspended. If there are others, they go down with it, and one of
+    them returns late."""
+    restored, *others = random.sample(nodes, len(nodes))
+    copy, is_stopped = cluster.home / "copy", random.random() < 0.5
+    if is_stopped:
+        check_equal(restored.stop(), 0, "status")
+    else:
+        restored.process.send_signal(signal.SIGSTOP)
+        # Writes that the kernel has been given complete meanwhile.
+        time.sleep(0.5)
+    run("cp", "-a", str(restored.data_dir), str(copy))
+    if is_stopped:
+        cluster.start(restored)
+    else:
+        restored.process.send_signal(signal.SIGCONT)
+    cluster.until_whole()
+    # The other voters have a later generation after two seconds.
+    time.sleep(4)
+    if others:
+        others[0].kill()
+        time.sleep(1)
+    for node in [restored, *others[1:]]:
+        node.kill()
+    warnings = restored.log_path.read_text().count(ROLLED_BACK)
+    shutil.rmtree(restored.data_dir)
+    run("cp", "-a", str(copy), str(restored.data_dir))
+    shutil.rmtree(copy)
+    meanwhile()
+    started = [(node, node.spawn()) for node in [restored, *others[:1]]]
+    time.sleep(3 if others else 0)
+    cluster.start(*others[1:])
+    for node, at in started:
+        node.until_answering(at)
+    until("the rollback is noticed", lambda: restored.log_path.read_text().count(ROLLED_BACK) > warnings)
 
 
 def fill_disk(_cluster, nodes, meanwhile):
