@@ -28,7 +28,7 @@ ROOMS = {
         {"recovery"},
         {"upkeep"},
         {"manager", "dump_log"},
-        {"managers"},
+        {"managers", "repair"},
     ],
     "broker": [
         {"config", "logging", "mutant"},

@@ -31,9 +31,11 @@ pub enum IoClass {
     Compaction,
     /// Freeing the blocks of deleted files.
     Deletion,
+    /// Reads of the scrubber.
+    Scrub,
 }
 
-const CLASSES: usize = 7;
+const CLASSES: usize = 8;
 
 impl IoClass {
     /// Its share of the window, relative to the other classes that have work.
@@ -42,7 +44,7 @@ impl IoClass {
             Self::TailRead | Self::Replication => 16,
             Self::CatchUp | Self::Checkpoint => 4,
             Self::ColdRead => 2,
-            Self::Compaction | Self::Deletion => 1,
+            Self::Compaction | Self::Deletion | Self::Scrub => 1,
         }
     }
 

@@ -97,6 +97,9 @@ pub enum StorageError {
         /// What is wrong.
         message: String,
     },
+    /// A read has found damage, and another replica may have an intact copy. The same read can succeed after the repair.
+    #[error("{0}; it is being repaired from another replica")]
+    Repairing(Box<StorageError>),
     /// A write or sync of this data directory has failed before; nothing is written any more.
     #[error("the data directory has failed: {0}")]
     DirectoryFailed(String),
@@ -131,11 +134,11 @@ impl StorageError {
         Self::Io { action, path: path.to_owned(), kind: error.kind(), message }
     }
 
-    /// Whether the same may succeed later: the disk is full, or there are no descriptors left (see `runtime::Disk`). Then
-    /// the directory is not to be given up.
+    /// Whether the same may succeed later: the disk is full, there are no descriptors left (see `runtime::Disk`), or damage is
+    /// being repaired. Then the directory is not to be given up.
     #[must_use]
     pub fn is_passing(&self) -> bool {
-        self.is_busy() || self.is_disk_full()
+        self.is_busy() || self.is_disk_full() || matches!(self, Self::Repairing(_))
     }
 
     /// Whether a directory cannot be written for a reason that does not pass, and that no single file in it accounts for.

@@ -121,4 +121,16 @@ model::mutants! {
     MergesProducerWithCommits,
     /// Try merging again right after it has failed.
     MergesWithoutBackoff,
+    /// Do not remember where a read has found damage.
+    IgnoresDamage,
+    /// Believe the leader epoch of a stored batch.
+    TrustsBatchEpoch,
+    /// Repair a range with batches of another leader epoch.
+    CopiesAnyEpoch,
+    /// Write fetched batches in place although their size differs.
+    PatchesAnySize,
+    /// Repair a range from a replica that may have dropped a needed tombstone.
+    SplicesExpiredTombstones,
+    /// Leave the active segment out of a scrub.
+    ScrubsSealedOnly,
 }

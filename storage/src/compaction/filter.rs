@@ -217,11 +217,15 @@ fn without_records(batch: &RecordBatch<'_>) -> [u8; RecordBatch::HEADER_SIZE] {
     header
 }
 
+/// Whether a batch only stands for missing offsets.
+pub(crate) fn is_gap(batch: &RecordBatch<'_>) -> bool {
+    batch.record_count() == 0 && !batch.is_control() && !batch.producer_id().is_some()
+}
+
 /// What a batch that stands for missing offsets says of those from `from` on, for a log that ends among them. `None` for any other
 /// batch: those that compaction leaves begin and end where they did before it.
 pub(crate) fn rest_of_gap(batch: &RecordBatch<'_>, from: Offset) -> Option<Vec<u8>> {
-    let is_gap = batch.record_count() == 0 && !batch.is_control() && !batch.producer_id().is_some();
-    if !is_gap || from < batch.base_offset() || from > batch.last_offset() {
+    if !is_gap(batch) || from < batch.base_offset() || from > batch.last_offset() {
         return None;
     }
     let delta = i32::try_from(batch.last_offset().0 - from.0).ok()?;
@@ -251,7 +255,7 @@ pub fn fill_gaps(batches: &[u8], mut from: Offset) -> Vec<u8> {
 }
 
 /// Append a batch that stands for missing offsets.
-pub(super) fn put_gap(
+pub(crate) fn put_gap(
     base: Offset,
     last_offset_delta: i32,
     epoch: LeaderEpoch,

@@ -8,6 +8,7 @@ pub(crate) mod clean_stop;
 pub(crate) mod creation;
 pub(crate) mod files;
 pub(crate) mod meta_properties;
+mod verify;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

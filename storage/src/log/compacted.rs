@@ -28,7 +28,7 @@ pub(crate) struct Compacted {
     has_empty_batches: Cell<bool>,
     /// Segments were replaced so often since the log was opened.
     replacements: Cell<u64>,
-    /// It could not be cleaned, and is not tried again before the next start.
+    /// It could not be cleaned, and is not tried again before a repair or the next start.
     uncleanable: Cell<bool>,
     /// Retention waits for that, as in Kafka: else a cleaning that takes longer than a segment lives would never end.
     pub(crate) is_being_cleaned: Cell<bool>,
@@ -77,6 +77,16 @@ impl Compacted {
 
     pub(crate) fn set_uncleanable(&self) {
         self.uncleanable.set(true);
+    }
+
+    /// Let compaction try again after a repair; return whether it had given up.
+    pub(crate) fn clear_uncleanable(&self) -> bool {
+        self.uncleanable.take()
+    }
+
+    /// Whether a cleaner has been over these records, here or on the replica that they were copied from.
+    pub(crate) fn has_lost_records(&self) -> bool {
+        self.is_marked.get() || self.was_cleaned.get() || self.has_empty_batches.get()
     }
 }
 

@@ -28,6 +28,9 @@ pub trait LogSubscriber {
 
     /// Retention, compaction or a truncation has changed the size of the log.
     fn resized(&self) {}
+
+    /// A read has found damage, which [`crate::Log::repair`] should look at.
+    fn damaged(&self) {}
 }
 
 /// The subscribers of a log, in no order. Each ends its subscription by being dropped.

@@ -44,6 +44,12 @@ impl LeaderEpochCache {
         self.epochs.last().map(|&(epoch, _)| epoch)
     }
 
+    /// The epoch of the record at `offset`, unless that lies before the first known epoch.
+    pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let begun = self.epochs.partition_point(|&(_, start)| start <= offset);
+        Some(self.epochs[begun.checked_sub(1)?].0)
+    }
+
     pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
         &self.epochs
     }

@@ -8,6 +8,7 @@ pub(crate) mod append;
 pub(crate) mod compacted;
 pub(crate) mod consumer_read;
 pub(crate) mod cuts;
+pub(crate) mod damage;
 pub(crate) mod events;
 pub(crate) mod follower;
 pub(crate) mod leader_epoch_cache;
@@ -39,6 +40,7 @@ use crate::commit::state::{CommitState, Turn};
 use crate::dir::Checkpoint;
 use crate::log::compacted::Compacted;
 use crate::log::cuts::Cuts;
+use crate::log::damage::Damage;
 use crate::log::events::{LogEvent, LogSubscriber, Subscribers};
 use crate::log::leader_epoch_cache::LeaderEpochCache;
 use crate::log::segments::Segments;
@@ -92,6 +94,7 @@ pub struct Log<E: Effects> {
     pub(crate) commit: CommitState,
     pub(crate) cuts: Cuts,
     pub(crate) compacted: Compacted,
+    pub(crate) damage: Damage<E>,
     /// The shard's list of busy logs has it.
     pub(crate) busy: Cell<bool>,
     /// Its part of the shard's totals, and whether it has changed since.
@@ -112,6 +115,8 @@ pub struct Log<E: Effects> {
     pub(crate) has_maintenance_task: Cell<bool>,
     /// One pass of retention, one cut or one replacement at a time: only they remove segments.
     pub(crate) retention: Semaphore,
+    /// One new segment at a time is written beside the old ones: by compaction, a sweep or a repair.
+    pub(crate) replacing: Semaphore,
     /// One rebuild of transaction indexes at a time: each reads the whole log.
     pub(crate) txn_rebuild: Semaphore,
     /// Something became durable, or never will.
@@ -179,6 +184,7 @@ impl<E: Effects> Log<E> {
             commit: CommitState::new(),
             cuts: Cuts::default(),
             compacted: Compacted::default(),
+            damage: Damage::default(),
             busy: Cell::new(false),
             counted: Cell::default(),
             is_size_stale: Cell::new(false),
@@ -190,6 +196,7 @@ impl<E: Effects> Log<E> {
             is_released: Cell::new(false),
             has_maintenance_task: Cell::new(false),
             retention: Semaphore::new(1),
+            replacing: Semaphore::new(1),
             txn_rebuild: Semaphore::new(1),
             progress: Notify::new(),
         })

@@ -104,7 +104,7 @@ impl<E: Effects> Log<E> {
         self.shard.stats.borrow_mut().reads_file += 1;
         let cuts = self.cuts.count();
         let read = self.read_files(from, limits, sendfile, memory).await;
-        self.check_uncut(cuts, read)
+        self.check_uncut(cuts, read).map_err(|error| self.report_read(error))
     }
 
     /// Whether sealed segments may be read as ranges of files.
@@ -124,7 +124,7 @@ impl<E: Effects> Log<E> {
             Some(read) => read,
             None => {
                 let read = self.read_files(from, limits, false, &Unmetered).await;
-                self.check_uncut(cuts, read)?
+                self.check_uncut(cuts, read).map_err(|error| self.report_read(error))?
             }
         };
         let mut parts = read.in_memory();
@@ -233,7 +233,8 @@ impl<E: Effects> Log<E> {
         loop {
             let end = self.readable_end(segment);
             if position >= end {
-                let missing = from < segment.next_offset() && end == segment.size() && !self.has_gaps();
+                let missing =
+                    from < segment.next_offset() && end == segment.size() && !self.may_end_early(segment);
                 let error = model::BatchError::Inconsistent("no batch holds the offset");
                 return if missing { Err(self.corrupt(segment, position, from, &error)) } else { Ok(None) };
             }
@@ -352,7 +353,8 @@ impl<E: Effects> Log<E> {
                 Err(_) => return Ok(start.map_or(Selected::Nothing, |start| Selected::Range(start, at))),
             };
             let place = position + to_u64(at);
-            match (self.check_offset(segment, place, *due, &batch, &rest[batch.size()..]), start) {
+            let checked = self.check_offset(segment, place, *due, &batch, &rest[batch.size()..]);
+            match (checked.and_then(|()| self.check_epoch(&batch)), start) {
                 (Ok(()), _) => *due = Due::Base(batch.next_offset()),
                 (Err(_), Some(start)) => return Ok(Selected::Range(start, at)),
                 (Err(model::BatchError::Truncated { needed, .. }), None) => {
@@ -423,7 +425,9 @@ impl<E: Effects> Log<E> {
     ) -> ReadError {
         self.shard.stats.borrow_mut().reads_corrupt += 1;
         let path = segment.path("log");
-        tracing::error!(path = %path.display(), position, %offset, %error, "a read found a damaged batch");
+        if !self.is_suspect(segment, position) {
+            tracing::error!(path = %path.display(), position, %offset, %error, "a read found a damaged batch");
+        }
         ReadError::Corrupt(StorageError::Corrupt { path, position, offset, message: error.to_string() })
     }
 

@@ -59,11 +59,11 @@ impl<E: Effects> Log<E> {
                 (segment, at + 1 == state.segments.len())
             };
             // Compaction may have removed the last records of a segment that others follow.
-            let may_end_early = self.has_gaps() && !is_last;
+            let may_end_early = self.may_end_early(&segment) && !is_last;
             let replayed = self.replay_segment(&segment, next.get()..end, may_end_early, &mut visit).await;
             match self.check_uncut(cuts, replayed) {
                 Err(_) if segment.is_replaced() => {}
-                replayed => next.set(next.get().max(replayed?)),
+                replayed => next.set(next.get().max(replayed.map_err(|error| self.report_read(error))?)),
             }
         }
         self.check_whole()

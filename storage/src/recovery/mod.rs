@@ -253,7 +253,8 @@ impl<E: Effects> Recovery<'_, E> {
         let from = segment.state.borrow().size;
         let expected = segment.state.borrow().next_offset;
         let interval = self.config.index_interval_bytes;
-        let (snapshot, now_ms) = (self.snapshot, self.now_ms);
+        let (snapshot, now_ms, epochs_lost) =
+            (self.snapshot, self.now_ms, self.epochs_lost || self.epochs.latest().is_none());
         let (producers, epochs) = (&mut self.producers, &mut self.epochs);
         let (epochs_dirty, new_bytes, known) =
             (&mut self.epochs_dirty, &mut self.new_bytes, self.recovery_point);
@@ -266,7 +267,10 @@ impl<E: Effects> Recovery<'_, E> {
                     segment.aborted.borrow_mut().add(aborted.filter(|_| !planted(Mutant::RecoversNoAborts)));
                 }
                 *new_bytes += if batch.base_offset() >= known { to_u64(batch.size()) } else { 0 };
-                *epochs_dirty |= epochs.note_batch(batch.leader_epoch(), batch.base_offset());
+                // Below the recovery point the file decides, because it has a checksum and a batch's epoch has none.
+                if epochs_lost || batch.base_offset() >= known {
+                    *epochs_dirty |= epochs.note_batch(batch.leader_epoch(), batch.base_offset());
+                }
             })
             .await?;
         if from > 0 && end.position == from {

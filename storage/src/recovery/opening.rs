@@ -14,7 +14,7 @@ use crate::log::unsynced::{UNSYNCED_FILE, Unsynced};
 use crate::log::{Log, LogState};
 use crate::producer::budget::ChargedProducers;
 use crate::recovery::side_files::SideFiles;
-use crate::recovery::{recover, segment_files, swap};
+use crate::recovery::{recover, segment_files, swap, with_ending};
 use crate::segment::{LogSegment, file_name};
 use crate::shard::StorageShard;
 use crate::{LogConfig, StorageError};
@@ -44,6 +44,7 @@ pub(crate) async fn open<E: Effects>(
     if swap::finish(shard, &dir, &found.entries).await? {
         found = SideFiles::list(shard, &tp, &dir).await?;
     }
+    let lost_start = lost_start(shard, &tp, &found.entries);
     if shard.dir.is_released(&tp) {
         // The shard that has released the log frees these gradually. There may be gigabytes of them.
         found.entries.retain(|entry| !entry.name.ends_with(".deleted"));
@@ -61,11 +62,28 @@ pub(crate) async fn open<E: Effects>(
     let log = Log::new(shard, tp, topic_id, dir, config, state, unsynced);
     let was_cleaned = log.shard.dir.checkpoint(Checkpoint::Cleaner, &log.tp).is_some();
     log.compacted.load(compacted, was_cleaned);
+    log.damage.lost_start.set(lost_start);
     if log.offline().is_none() {
         // What a recovery has found it has synced.
         log.unmark_synced().await?;
     }
     Ok(log)
+}
+
+/// The recorded start of a log whose first segment file has gone without its index. Retention would have left it as `.deleted`.
+fn lost_start<E: Effects>(
+    shard: &StorageShard<E>,
+    tp: &TopicPartition,
+    entries: &[DirEntry],
+) -> Option<Offset> {
+    let (first, start) =
+        (segment_files(entries).first()?.base, shard.dir.checkpoint(Checkpoint::LogStart, tp)?);
+    let orphan = with_ending(entries, "index").into_iter().rfind(|base| (start..first).contains(base))?;
+    if with_ending(entries, "log.deleted").contains(&orphan) {
+        return None;
+    }
+    tracing::error!(partition = %tp, %start, %first, "the segment file with the oldest records is missing");
+    Some(start)
 }
 
 /// Refuse to create a partition that the checkpoints know: they forget a partition before its directory is renamed or a

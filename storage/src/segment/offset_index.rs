@@ -68,6 +68,14 @@ impl OffsetIndex {
         self.lookup(offset).1..self.entries.get(at + 1).map_or(size, |&(_, position)| u64::from(position))
     }
 
+    /// Entries after `position`, or else at or before it: the nearest one, and then others at doubling distances.
+    pub(crate) fn sample(&self, position: u64, is_after: bool) -> Vec<(Offset, u64)> {
+        let at = self.entries.partition_point(|&(_, start)| u64::from(start) <= position);
+        let distances = (0..u32::BITS).map(|power| 1_usize << power);
+        let numbers = distances.map(|it| if is_after { at.checked_add(it - 1) } else { at.checked_sub(it) });
+        numbers.map_while(|number| number.filter(|it| *it < self.len())).map(|it| self.entry(it)).collect()
+    }
+
     pub(crate) fn last(&self) -> Option<(Offset, u64)> {
         self.entries.len().checked_sub(1).map(|i| self.entry(i))
     }

@@ -141,7 +141,8 @@ impl<E: Effects> Log<E> {
                 tracing::debug!(partition = %self.tp, %error, "compaction failed; retrying later");
             }
             StorageError::Corrupt { .. } | StorageError::Io { action: "read" | "compact", .. } => {
-                tracing::error!(partition = %self.tp, %error, "the log cannot be compacted and will grow until the broker restarts");
+                tracing::error!(partition = %self.tp, %error, "the log cannot be compacted and will grow until it is repaired or the broker restarts");
+                self.report(error);
                 self.compacted.set_uncleanable();
                 self.shard.stats.borrow_mut().logs_uncleanable += 1;
             }

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use model::{EndMarker, Offset};
 use runtime::buffer::AppendChunk;
+use runtime::sync::Permit;
 use runtime::{Clock, Disk, Effects, File, IoClass, WriteMode};
 
 use crate::StorageError;
@@ -45,6 +46,9 @@ pub(crate) struct Replacement<E: Effects> {
     rest: Vec<u8>,
     /// Where markers stand that abort.
     aborts: Vec<Offset>,
+    /// It restores damaged records, so the log need not be compacted, and gets no gaps unless it says so itself.
+    pub(crate) is_repair: bool,
+    turn: Option<Permit>,
 }
 
 impl<E: Effects> Replacement<E> {
@@ -114,6 +118,7 @@ impl<E: Effects> Replacement<E> {
 impl<E: Effects> Log<E> {
     /// Begin a segment at `base` beside that of the same name.
     pub(crate) async fn begin_replacement(&self, base: Offset) -> Result<Replacement<E>, StorageError> {
+        let turn = Some(self.replacing.acquire(1).await);
         // A deletion waits for this, so that no file is made in the directory of whoever has the name then.
         let _permit = self.maintenance.acquire(1).await;
         if let Some(error) = self.offline() {
@@ -124,11 +129,22 @@ impl<E: Effects> Log<E> {
         let path = self.dir.join(file_name(base, &format!("log.{CLEANED}")));
         let file = self.shard.open_to_write(&path).await?.in_class(IoClass::Compaction);
         let segment = LogSegment::new(Rc::clone(&self.dir), base, 0);
-        Ok(Replacement { segment, file, path, written: 0, rest: Vec::new(), aborts: Vec::new() })
+        Ok(Replacement {
+            segment,
+            file,
+            path,
+            written: 0,
+            rest: Vec::new(),
+            aborts: Vec::new(),
+            is_repair: false,
+            turn,
+        })
     }
 
     /// Remove what was written of a segment that does not take its place: it may be large, and the disk full.
     pub(crate) async fn give_up_replacement(&self) {
+        // The next replacement has removed it already.
+        let Some(_turn) = self.replacing.try_acquire(1) else { return };
         let _permit = self.maintenance.acquire(1).await;
         if self.offline().is_none() {
             // What is left goes before the next one is begun, or at the next start.
@@ -156,6 +172,7 @@ impl<E: Effects> Log<E> {
         old: &[Rc<LogSegment<E>>],
         mut replacement: Replacement<E>,
     ) -> Result<bool, StorageError> {
+        let _turn = replacement.turn.take();
         let (first, last) = (&old[0], &old[old.len() - 1]);
         let (base, end) = (first.base, last.next_offset());
         assert_eq!(replacement.segment.base, base, "it takes the place of the first");
@@ -164,10 +181,12 @@ impl<E: Effects> Log<E> {
         replacement.finish(&self.shard).await?;
         let _retention = self.retention.acquire(1).await;
         let _maintenance = self.maintenance.acquire(1).await;
-        let is_wanted =
-            self.offline().is_none() && (self.config().compact || self.compacted.is_being_swept.get());
+        let is_compacted = self.config().compact || self.compacted.is_being_swept.get();
+        let is_wanted = self.offline().is_none() && (is_compacted || replacement.is_repair);
         let Some(at) = self.find_run(old).filter(|_| is_wanted) else { return Ok(false) };
-        self.allow_gaps().await?;
+        if !replacement.is_repair {
+            self.allow_gaps().await?;
+        }
         self.shard.dir.write_checkpoints(&self.shard.effects).await?;
         self.carry_aborted(old, &replacement).await?;
         let path = replacement.path.clone();

@@ -37,7 +37,7 @@ use crate::recovery::{recover, segment_files};
 use crate::segment::scan::Scan;
 use crate::segment::tail::to_u64;
 use crate::segment::{LogSegment, file_name, parse_file_name, txn_index};
-use crate::{StorageError, TruncateError};
+use crate::{ReadError, StorageError, TruncateError};
 
 /// Whether a cut may take what is below the high watermark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,10 @@ impl<E: Effects> Log<E> {
         }
         if offset < self.log_end_offset() {
             self.begin_cutting().await?;
-            let cut = self.locate(offset).await.inspect_err(|_| self.finish_cutting(None))?;
+            let cut = self.locate(offset).await.map_err(|error| {
+                self.finish_cutting(None);
+                self.report_read(ReadError::Storage(error)).into_storage()
+            })?;
             // A batch that reaches behind the offset may begin before the high watermark.
             self.check_committed(cut.end, committed).inspect_err(|_| self.finish_cutting(None))?;
             self.carry_out(cut).await?;

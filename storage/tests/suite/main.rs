@@ -28,6 +28,7 @@ mod quiet_start;
 mod read_cache;
 mod real_disk;
 mod release;
+mod repair;
 mod replays;
 mod roll;
 mod scale;

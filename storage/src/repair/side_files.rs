@@ -1,0 +1,215 @@
+//! Verifies the files beside the segments. The broker can write all of them again from its memory or from the segments.
+
+use std::path::Path;
+use std::rc::Rc;
+
+use model::Offset;
+use runtime::{Effects, File, IoClass, OpenOptions};
+
+use super::Verified;
+use super::walk::WINDOW;
+use crate::dir::checkpoint::{
+    LEADER_EPOCH_FILE, PARTITION_METADATA_FILE, format_partition_metadata, parse_epochs,
+    parse_partition_metadata,
+};
+use crate::dir::files::remove_snapshot;
+use crate::log::Log;
+use crate::log::damage::is_damage;
+use crate::producer::snapshot::BATCHES_ENDING;
+use crate::recovery::opening::list;
+use crate::recovery::side_files::SIDE_FILE_BYTES_MAX;
+use crate::segment::scan::Scan;
+use crate::segment::tail::to_u64;
+use crate::segment::time_index::TimeIndex;
+use crate::segment::{LogSegment, parse_file_name, txn_index};
+use crate::shard::StorageShard;
+use crate::{LogManager, StorageError};
+
+/// What a file holds in place of bytes that cannot be read. No format accepts it.
+const UNREADABLE: &[u8] = b"#unreadable";
+
+impl<E: Effects> LogManager<E> {
+    /// Verify the identity and the checkpoint files of the directory, and write those again that are damaged.
+    ///
+    /// # Errors
+    /// [`StorageError`] if a file cannot be opened or written.
+    pub async fn verify_directory(&self) -> Result<Verified, StorageError> {
+        let (shard, mut verified) = (&self.shard, Verified::default());
+        for name in crate::LogDir::own_files() {
+            let path = shard.dir.path().join(&name);
+            let content = read_direct(shard, &path, SIDE_FILE_BYTES_MAX).await?;
+            verified.bytes += content.as_ref().map_or(0, |it| to_u64(it.len()));
+            if shard.dir.rewrite_if_damaged(&shard.effects, &name, content).await? {
+                verified.rewritten += report(&path);
+            }
+        }
+        Ok(verified)
+    }
+}
+
+impl<E: Effects> Log<E> {
+    /// Verify the log's identity, leader epochs, producer snapshots and transaction indexes, and replace those that are damaged.
+    ///
+    /// # Errors
+    /// [`StorageError`] if the log is offline, or a file cannot be opened or written.
+    pub async fn verify_side_files(self: &Rc<Self>) -> Result<Verified, StorageError> {
+        let entries = list(&self.shard, &self.dir).await?.unwrap_or_default();
+        let listed =
+            entries.iter().map(|entry| entry.name.as_str()).filter(|it| *it != PARTITION_METADATA_FILE);
+        let mut verified = Verified::default();
+        for name in listed.chain([PARTITION_METADATA_FILE]) {
+            let Some(kind) = SideFile::named(name) else { continue };
+            let content = self.read_stored(name, SIDE_FILE_BYTES_MAX).await?;
+            verified.bytes += content.as_ref().map_or(0, |it| to_u64(it.len()));
+            let is_intact = match (kind, content) {
+                (SideFile::Identity, content) => {
+                    content.and_then(|it| parse_partition_metadata(&it)) == Some(self.topic_id())
+                }
+                // It was removed after the listing.
+                (_, None) => true,
+                (SideFile::Epochs, Some(content)) => content.is_empty() || parse_epochs(&content).is_some(),
+                (SideFile::Producers(_), Some(content)) => has_producer_checksum(&content),
+                (SideFile::Aborted(_), Some(content)) => txn_index::parse(&content).is_some(),
+            };
+            if !is_intact && self.replace_side_file(kind).await? {
+                verified.rewritten += report(&self.dir.join(name));
+            }
+        }
+        Ok(verified)
+    }
+
+    /// A file of the log's directory, read from the disk in the lowest I/O class; `None` if it is not there. A file that is too large or
+    /// cannot be read yields a few bytes that are valid in no format.
+    ///
+    /// # Errors
+    /// [`StorageError`] if it cannot be opened.
+    pub async fn read_stored(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StorageError> {
+        read_direct(&self.shard, &self.dir.join(name), bytes_max).await
+    }
+
+    /// Return `false` for a file that belongs to no segment.
+    async fn replace_side_file(self: &Rc<Self>, kind: SideFile) -> Result<bool, StorageError> {
+        let _maintenance = self.maintenance.acquire(1).await;
+        if let Some(error) = self.offline() {
+            return Err(error);
+        }
+        match kind {
+            SideFile::Identity => {
+                let content = format_partition_metadata(self.topic_id());
+                self.shard.write_whole(&self.dir.join(PARTITION_METADATA_FILE), content).await?;
+            }
+            SideFile::Epochs => {
+                self.state.borrow_mut().epochs_dirty = true;
+                self.seal_and_checkpoint().await?;
+            }
+            SideFile::Producers(offset) => {
+                // A newer snapshot takes its place, unless the log still ends there.
+                self.seal_and_checkpoint().await?;
+                let producers =
+                    (offset == self.log_end_offset()).then(|| self.state.borrow().producers.freeze());
+                remove_snapshot(self.shard.effects.disk(), &self.dir, offset).await?;
+                if let Some(producers) = producers {
+                    self.write_snapshot(offset, &producers).await?;
+                }
+            }
+            SideFile::Aborted(base) => {
+                let segment = self.state.borrow().floor(base).filter(|(_, it)| it.base == base);
+                let Some((_, segment)) = segment else { return Ok(false) };
+                self.aborted_in(&segment).await?;
+                segment.aborted.borrow_mut().is_dirty = true;
+                self.write_aborted(&segment).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Compare the index files of a sealed segment with the indexes that its batches give, and replace those that differ. Return how
+    /// many were damaged.
+    pub(super) async fn verify_indexes(
+        &self,
+        segment: &Rc<LogSegment<E>>,
+        indexed: &LogSegment<E>,
+    ) -> Result<u64, StorageError> {
+        let files = {
+            let mut state = indexed.state.borrow_mut();
+            state.finish_time_index();
+            let indexes = state.whole_indexes();
+            [("index", indexes.offsets.encode(0)), ("timeindex", indexes.times.encode(0))]
+        };
+        let mut damaged = 0;
+        for (ending, content) in files {
+            let path = segment.path(ending);
+            let stored = read_direct(&self.shard, &path, SIDE_FILE_BYTES_MAX).await?.unwrap_or_default();
+            if stored == content {
+                continue;
+            }
+            // A log that was idle has additional time entries. Nothing confirms them, so they go, but they are no damage.
+            let mut entries = stored.chunks(TimeIndex::ENTRY_SIZE);
+            let has_all = content.chunks(TimeIndex::ENTRY_SIZE).all(|entry| entries.any(|it| it == entry));
+            let _retention = self.retention.acquire(1).await;
+            let _maintenance = self.maintenance.acquire(1).await;
+            self.check_holds(segment)?;
+            self.shard.write_whole(&path, content).await?;
+            segment.release();
+            if ending == "index" || !has_all {
+                damaged += report(&path);
+            }
+        }
+        Ok(damaged)
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum SideFile {
+    Identity,
+    Epochs,
+    Producers(Offset),
+    Aborted(Offset),
+}
+
+impl SideFile {
+    fn named(name: &str) -> Option<Self> {
+        match name {
+            PARTITION_METADATA_FILE => Some(Self::Identity),
+            LEADER_EPOCH_FILE => Some(Self::Epochs),
+            _ => parse_file_name(name, "snapshot")
+                .or_else(|| parse_file_name(name, BATCHES_ENDING))
+                .map(Self::Producers)
+                .or_else(|| parse_file_name(name, txn_index::ENDING).map(Self::Aborted)),
+        }
+    }
+}
+
+/// Both files of a producer snapshot start with version 1 and the checksum of the rest.
+fn has_producer_checksum(content: &[u8]) -> bool {
+    let Some(([0, 1, sum @ ..], rest)) = content.split_first_chunk::<6>() else { return false };
+    u32::from_be_bytes(*sum) == crc32c::crc32c(rest)
+}
+
+fn report(path: &Path) -> u64 {
+    tracing::warn!(path = %path.display(), "replaced a file that was damaged or did not match its log");
+    1
+}
+
+async fn read_direct<E: Effects>(
+    shard: &StorageShard<E>,
+    path: &Path,
+    bytes_max: u64,
+) -> Result<Option<Vec<u8>>, StorageError> {
+    let file = match shard.open_direct(path, OpenOptions::default()).await {
+        Err(error) if is_damage(&error) => return Ok(None),
+        file => file?.in_class(IoClass::Scrub),
+    };
+    let length = file.length().await.map_err(|error| StorageError::io("stat", path, &error))?;
+    if length > bytes_max {
+        return Ok(Some(UNREADABLE.to_vec()));
+    }
+    let (scan, mut content) = (Scan::patient(&shard.effects, &file, path, length), Vec::new());
+    while to_u64(content.len()) < length {
+        match scan.read(to_u64(content.len()), WINDOW).await {
+            Err(error) if is_damage(&error) => return Ok(Some(UNREADABLE.to_vec())),
+            piece => content.extend_from_slice(&piece?),
+        }
+    }
+    Ok(Some(content))
+}

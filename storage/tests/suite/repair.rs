@@ -1,0 +1,414 @@
+//! Verification finds damage in any byte of a log, and a repair restores it from other replicas without making anything worse.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use model::{LeaderEpoch, Offset, RecordBatchBuilder};
+use runtime::IoClass;
+use runtime::sim::{OpKind, SimEffects, SimWorld};
+use storage::{
+    CompactionConfig, Copied, Log, LogConfig, LogManagerOptions, Mutant, ReadError, RepairError, Replicas,
+    StorageError, plant,
+};
+
+use crate::support::{Broker, pause, read_all, start};
+
+type SimLog = Rc<Log<SimEffects>>;
+
+/// Every batch has this size, so a segment has four.
+const BATCH_BYTES: usize = 80;
+const RECORDS: i64 = 14;
+
+/// `None` stands for a replica that does not respond.
+struct Others<'a>(&'a [Option<&'a SimLog>]);
+
+impl Replicas for Others<'_> {
+    fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    fn are_swept(&self) -> bool {
+        false
+    }
+
+    async fn copy(&self, replica: usize, from: Offset) -> Copied {
+        match self.0[replica] {
+            Some(log) => log.copy(from).await,
+            None => Copied::Unavailable,
+        }
+    }
+}
+
+fn config(compact: bool) -> LogConfig {
+    LogConfig {
+        segment_bytes: 4 * 80 + 40,
+        segment_ms: u64::MAX,
+        index_interval_bytes: 100,
+        file_delete_delay_ms: 0,
+        retention_ms: None,
+        compact,
+        compaction: CompactionConfig {
+            dirty_ratio_min_ppm: 0,
+            delete_retention_ms: 1_000,
+            ..Default::default()
+        },
+        ..LogConfig::default()
+    }
+}
+
+async fn open(world: &SimWorld, name: &str, compact: bool) -> (Broker, SimLog) {
+    let mut options = LogManagerOptions::default();
+    options.cleaner.enable = false;
+    let broker = start(world.node(name), options).await.unwrap();
+    let log = broker.log(0, &config(compact)).await;
+    log.set_has_replicas(true);
+    log.update_high_watermark(log.durable_end());
+    (broker, log)
+}
+
+async fn follow(log: &SimLog, epoch: i32, key: &str, value: Option<&str>) {
+    let batch = RecordBatchBuilder::new(log.log_end_offset()).leader_epoch(LeaderEpoch(epoch));
+    let batch = batch.record(1_000, Some(key.as_bytes()), value.map(str::as_bytes)).build();
+    log.append_as_follower(&batch, LeaderEpoch(epoch), 1_000).unwrap();
+    log.flush().await.unwrap();
+    log.update_high_watermark(log.durable_end());
+}
+
+/// Even offsets share a key. An epoch has six records.
+async fn write(log: &SimLog, offsets: Range<i64>) {
+    for offset in offsets {
+        let key = format!("{:02}", offset % 2 * offset);
+        follow(log, i32::try_from(offset / 6).unwrap(), &key, Some(&format!("{offset:010}"))).await;
+    }
+}
+
+async fn filled(world: &SimWorld, name: &str, compact: bool) -> (Broker, SimLog) {
+    let (broker, log) = open(world, name, compact).await;
+    write(&log, 0..RECORDS).await;
+    log.checkpoint().await.unwrap();
+    (broker, log)
+}
+
+fn segment(base: i64) -> String {
+    format!("/data/topic-0/{base:020}.log")
+}
+
+/// Change a byte in the value of a record that has not been compacted.
+fn flip(world: &SimWorld, name: &str, offset: i64) {
+    let position = usize::try_from(offset % 4).unwrap() * BATCH_BYTES + 75;
+    assert!(world.disk(name).corrupt(segment(offset / 4 * 4), position));
+}
+
+/// The batches in a node's segment files.
+fn stored(world: &SimWorld, name: &str) -> Vec<u8> {
+    let disk = world.disk(name);
+    let logs = disk.files().into_iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
+    let batches = |file: Vec<u8>| -> Vec<u8> {
+        model::batches(&file).map_while(Result::ok).flat_map(|batch| batch.bytes().to_vec()).collect()
+    };
+    logs.flat_map(|path| batches(disk.read(path).unwrap())).collect()
+}
+
+/// The number of damaged ranges and of rewritten side files.
+async fn scrub(log: &SimLog) -> (u64, u64) {
+    let (mut next, mut found) = (Some(Offset::ZERO), (0, 0));
+    while let Some(from) = next {
+        let step = log.verify(from, 100, IoClass::Scrub).await.unwrap();
+        (next, found) = (step.next, (found.0 + step.damaged, found.1 + step.rewritten));
+    }
+    (found.0, found.1 + log.verify_side_files().await.unwrap().rewritten)
+}
+
+/// The newest value of each key that has one.
+async fn table(log: &SimLog) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, ReadError> {
+    let mut table = BTreeMap::new();
+    let replay = log.replay(Offset::ZERO, |batch| {
+        for record in batch.iter().map(Result::unwrap) {
+            match record.value {
+                Some(value) => table.insert(record.key.unwrap().to_vec(), value.to_vec()),
+                None => table.remove(record.key.unwrap()),
+            };
+        }
+    });
+    replay.await?;
+    Ok(table)
+}
+
+fn in_world<T>(mutant: Option<Mutant>, test: impl AsyncFnOnce(&SimWorld) -> T) -> T {
+    let world = SimWorld::new(1);
+    plant(mutant);
+    let result = world.block_on(test(&world));
+    plant(None);
+    world.end();
+    result
+}
+
+/// The first byte of the active segment or of a sealed one that stays wrong.
+fn first_unrepaired_byte(mutant: Option<Mutant>) -> Option<(i64, usize)> {
+    in_world(mutant, async |world| {
+        let ((_a, log), (_b, other)) = (filled(world, "a", false).await, filled(world, "b", false).await);
+        assert_eq!((scrub(&log).await, stored(world, "a").len()), ((0, 0), 14 * BATCH_BYTES));
+        let sealed = (0..4 * BATCH_BYTES).filter(|at| at / BATCH_BYTES != 1).map(|at| (4, at));
+        for (base, position) in [(12, 150)].into_iter().chain(sealed) {
+            assert!(world.disk("a").corrupt(segment(base), position));
+            let found = scrub(&log).await.0;
+            log.repair(&Others(&[Some(&other)])).await.unwrap();
+            if (found, log.take_repaired().0) != (1, 1) || stored(world, "a") != stored(world, "b") {
+                return Some((base, position));
+            }
+            assert!(log.damage().is_none());
+        }
+        write(&log, RECORDS..RECORDS + 1).await;
+        assert_eq!(read_all(&log, Offset::ZERO, 1 << 20).await.unwrap().len(), 15);
+        None
+    })
+}
+
+#[test]
+fn every_byte_is_verified_and_restored() {
+    assert_eq!(first_unrepaired_byte(None), None);
+    assert_eq!(first_unrepaired_byte(Some(Mutant::TrustsBatchEpoch)), Some((4, 12)));
+    for mutant in [Mutant::IgnoresDamage, Mutant::ScrubsSealedOnly] {
+        assert_eq!(first_unrepaired_byte(Some(mutant)), Some((12, 150)), "{mutant:?}");
+    }
+}
+
+#[test]
+fn replicas_that_are_damaged_in_neighboring_batches_repair_each_other() {
+    in_world(None, async |world| {
+        let ((_a, a), (_b, b)) = (filled(world, "a", false).await, filled(world, "b", false).await);
+        let intact = stored(world, "a");
+        [1, 2, 4, 6].into_iter().for_each(|offset| flip(world, "a", offset));
+        [0, 3, 5, 7].into_iter().for_each(|offset| flip(world, "b", offset));
+        assert!(scrub(&a).await.0 > 0 && scrub(&b).await.0 > 0);
+        for _ in 0..4 {
+            let _may_wait = (a.repair(&Others(&[Some(&b)])).await, b.repair(&Others(&[Some(&a)])).await);
+        }
+        assert_eq!((a.damage().is_none(), b.damage().is_none()), (true, true));
+        assert!(stored(world, "a") == intact && stored(world, "b") == intact);
+    });
+}
+
+#[test]
+fn a_reader_is_asked_to_retry_until_no_replica_can_have_a_copy() {
+    in_world(None, async |world| {
+        let ((a, _), (_b, other)) = (filled(world, "a", false).await, filled(world, "b", false).await);
+        a.stop().await;
+        world.kill("a");
+        ["a", "b"].into_iter().for_each(|name| flip(world, name, 5));
+        let (damaged, (_a, log)) = (stored(world, "a"), open(world, "a", false).await);
+        let is_retried =
+            async || matches!(table(&log).await, Err(ReadError::Storage(StorageError::Repairing(_))));
+        assert!(is_retried().await);
+        assert!(matches!(log.repair(&Others(&[Some(&other), None])).await, Err(RepairError::Unreachable)));
+        assert!(is_retried().await);
+        assert!(matches!(log.repair(&Others(&[Some(&other)])).await, Err(RepairError::Lost)));
+        assert!(matches!(table(&log).await, Err(ReadError::Corrupt(_))));
+        assert_eq!(stored(world, "a"), damaged);
+        flip(world, "b", 5);
+        log.repair(&Others(&[Some(&other)])).await.unwrap();
+        assert_eq!(table(&log).await.unwrap(), table(&other).await.unwrap());
+    });
+}
+
+#[test]
+fn records_of_another_leader_are_no_copy() {
+    for mutant in [None, Some(Mutant::CopiesAnyEpoch)] {
+        let is_untouched = in_world(mutant, async |world| {
+            let ((_a, log), (_b, deposed)) = (filled(world, "a", false).await, open(world, "b", false).await);
+            write(&deposed, 0..6).await;
+            for _ in 6..8 {
+                follow(&deposed, 0, "xx", Some("not the same")).await;
+            }
+            flip(world, "a", 7);
+            let damaged = stored(world, "a");
+            assert_eq!(scrub(&log).await.0, 1);
+            let outcome = log.repair(&Others(&[Some(&deposed)])).await;
+            matches!(outcome, Err(RepairError::Lost)) && stored(world, "a") == damaged
+        });
+        assert_eq!(is_untouched, mutant.is_none());
+    }
+}
+
+/// Open the log of "a" and repair it as a broker does.
+async fn recover(world: &SimWorld, other: &SimLog, compact: bool) -> Result<SimLog, RepairError> {
+    let (broker, mut log) = open(world, "a", compact).await;
+    for _ in 0..4 {
+        if log.offline().is_some() {
+            log.repair(&Others(&[Some(other)])).await?;
+            log = broker.log(0, &config(compact)).await;
+            log.set_has_replicas(true);
+        }
+    }
+    scrub(&log).await;
+    log.repair(&Others(&[Some(other)])).await?;
+    assert_eq!(scrub(&log).await.0, 0);
+    log.check_invariants();
+    Ok(log)
+}
+
+#[test]
+fn damage_from_before_the_start_is_restored() {
+    type Harm = fn(&mut Vec<u8>);
+    let cases: [(i64, Harm); 7] = [
+        (12, |file| file[75] ^= 1),
+        (12, |file| file[155] ^= 1),
+        (12, |file| file.truncate(100)),
+        (4, |file| file.truncate(100)),
+        (4, |file| file.truncate(2 * BATCH_BYTES)),
+        (4, Vec::clear),
+        (0, |file| file.fill(0)),
+    ];
+    for (case, (base, harm)) in cases.into_iter().enumerate() {
+        in_world(None, async |world| {
+            let ((a, _), (_b, other)) = (filled(world, "a", false).await, filled(world, "b", false).await);
+            a.stop().await;
+            world.kill("a");
+            let mut file = world.disk("a").read(segment(base)).unwrap();
+            harm(&mut file);
+            world.disk("a").set_content(segment(base), file);
+            recover(world, &other, false).await.unwrap_or_else(|error| panic!("case {case}: {error}"));
+            assert!(stored(world, "a") == stored(world, "b"), "case {case}");
+        });
+    }
+}
+
+#[test]
+fn a_missing_segment_file_is_restored_or_the_log_is_copied_again() {
+    use runtime::{Disk, Effects};
+    for (base, is_running, is_restored) in
+        [(4, true, true), (4, false, true), (0, true, true), (0, false, false)]
+    {
+        in_world(None, async |world| {
+            let ((a, log), (_b, other)) = (filled(world, "a", false).await, filled(world, "b", false).await);
+            a.effects.disk().remove_file(segment(base).as_ref()).await.unwrap();
+            let outcome = if is_running {
+                assert_eq!(scrub(&log).await.0, 1);
+                log.repair(&Others(&[Some(&other)])).await
+            } else {
+                a.stop().await;
+                world.kill("a");
+                recover(world, &other, false).await.map(drop)
+            };
+            assert!(matches!(outcome, Ok(()) | Err(RepairError::Incompatible)), "{base}: {outcome:?}");
+            assert_eq!(
+                (outcome.is_ok(), stored(world, "a") == stored(world, "b")),
+                (is_restored, is_restored)
+            );
+        });
+    }
+}
+
+/// A replica of which compaction has removed the even offsets below 10.
+async fn compacted(world: &SimWorld) -> SimLog {
+    let (_, log) = filled(world, "b", true).await;
+    assert!(log.compact().await.unwrap());
+    log
+}
+
+#[test]
+fn a_replica_that_was_compacted_further_repairs_across_a_power_cut() {
+    // Offset 5 is written in place. Offset 6 is gone from the other replica, so the segment is rewritten.
+    for offset in [5, 6] {
+        for at in 1.. {
+            let world = SimWorld::new(at);
+            let (node, disk) = (world.node("a"), world.disk("a"));
+            let (other, (_a, log)) =
+                world.block_on(async { (compacted(&world).await, filled(&world, "a", true).await) });
+            flip(&world, "a", offset);
+            assert_eq!(world.block_on(scrub(&log)).0, 1);
+            disk.crash_at(OpKind::Any, disk.changes(OpKind::Any) + at);
+            let outcome = world.run_on(&node, log.repair(&Others(&[Some(&other)])));
+            if outcome.is_some() {
+                world.run_for(std::time::Duration::from_secs(5));
+            }
+            let is_whole = world.is_up("a");
+            if is_whole {
+                world.crash("a");
+            }
+            world.block_on(async {
+                let log = recover(&world, &other, true).await.unwrap();
+                assert_eq!(table(&log).await.unwrap(), table(&other).await.unwrap(), "{offset}, cut at {at}");
+            });
+            world.end();
+            if is_whole {
+                outcome.unwrap().unwrap();
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn batches_of_another_size_are_not_written_in_place() {
+    for mutant in [None, Some(Mutant::PatchesAnySize)] {
+        let repairs = in_world(mutant, async |world| {
+            let (other, (_a, log)) = (compacted(world).await, filled(world, "a", true).await);
+            flip(world, "a", 6);
+            scrub(&log).await;
+            log.repair(&Others(&[Some(&other)])).await.unwrap();
+            log.take_repaired().0
+        });
+        assert_eq!(repairs == 1, mutant.is_none(), "{repairs} repairs");
+    }
+}
+
+#[test]
+fn a_deleted_key_does_not_come_back() {
+    for mutant in [None, Some(Mutant::SplicesExpiredTombstones)] {
+        in_world(mutant, async |world| {
+            let ((_a, log), (b, other)) = (open(world, "a", true).await, open(world, "b", true).await);
+            for log in [&log, &other] {
+                write(log, 0..4).await;
+                follow(log, 0, "01", None).await;
+                write(log, 5..RECORDS).await;
+                log.checkpoint().await.unwrap();
+            }
+            for more in [RECORDS..18, 18..22] {
+                assert!(other.compact().await.unwrap());
+                pause(&b.effects, 5_000).await;
+                write(&other, more).await;
+                other.checkpoint().await.unwrap();
+            }
+            assert!(world.disk("a").corrupt(segment(4), 65));
+            assert_eq!(scrub(&log).await.0, 1);
+            match log.repair(&Others(&[Some(&other)])).await {
+                Ok(()) => assert!(mutant.is_some() && table(&log).await.unwrap().contains_key(&b"01"[..])),
+                Err(error) => {
+                    assert!(mutant.is_none() && matches!(error, RepairError::Incompatible), "{error}")
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn damaged_side_files_are_written_again() {
+    in_world(None, async |world| {
+        let (broker, log) = filled(world, "a", false).await;
+        log.advance_log_start(Offset(1)).await.unwrap();
+        pause(&broker.effects, 120_000).await;
+        let (disk, mut endings) = (world.disk("a"), Vec::new());
+        let rewritten =
+            async || scrub(&log).await.1 + broker.manager.verify_directory().await.unwrap().rewritten;
+        assert_eq!(rewritten().await, 0);
+        for path in disk.files() {
+            let name = path.file_name().unwrap().to_str().unwrap().trim_start_matches(char::is_numeric);
+            // The active segment's indexes are in memory.
+            let is_active = path.to_string_lossy().contains("012.");
+            let length = disk.read(&path).map_or(0, |it| it.len());
+            if name == ".log" || name.contains("journal") || is_active || length == 0 {
+                continue;
+            }
+            disk.set_content(&path, vec![b'?'; length]);
+            assert_eq!((rewritten().await, rewritten().await), (1, 0), "{}", path.display());
+            endings.push(name.to_owned());
+        }
+        for expected in
+            [".index", ".timeindex", "partition.metadata", "leader-epoch-checkpoint", "meta.properties"]
+        {
+            assert!(endings.iter().any(|it| it == expected), "{expected} is not in {endings:?}");
+        }
+    });
+}
