@@ -7,6 +7,8 @@ model::mutants! {
     RestampsRetry,
     /// Give a batch the sequence number of one that was given up.
     ReusesAbandonedStamp,
+    /// Discard a damaged replica without checking that the leader's log is intact.
+    DiscardsUnverified,
     /// Send consumers what is not durable yet.
     ReadsBeyondHighWatermark,
     /// Leave the first of several fetches that wait for records asleep.

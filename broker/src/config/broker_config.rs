@@ -79,6 +79,7 @@ typed_settings! {
     delete_topic_enable: bool = "delete.topic.enable" by boolean;
     disk_reserve_bytes: u64 = "millrace.disk.reserve.bytes" by u64;
     disk_timeout: Option<Duration> = "millrace.disk.timeout.ms" by optional_milliseconds;
+    scrub_period: Option<Duration> = "millrace.scrub.period.ms" by optional_milliseconds;
     failed_login_delay: Duration = "connection.failed.authentication.delay.ms" by milliseconds;
     fetch_bytes_max: usize = "fetch.max.bytes" by usize;
     fetch_sessions_max: usize = "max.incremental.fetch.session.cache.slots" by usize;

@@ -371,6 +371,18 @@ impl<E: Effects> MetadataLog<E> {
         self.snapshots.read(index).await
     }
 
+    /// See [`super::Controller::replace_snapshots`].
+    pub(super) async fn replace_snapshots(
+        &self,
+        taken: Taken,
+        config: &BrokerConfig,
+        damaged: Option<&[SnapshotId]>,
+    ) -> anyhow::Result<()> {
+        let written = SnapshotId { end: taken.end.place.end, epoch: epoch_of(taken.end.place.term) };
+        self.write_snapshot(taken, config).await?;
+        self.snapshots.discard(written, damaged).await
+    }
+
     async fn write_snapshot(&self, taken: Taken, config: &BrokerConfig) -> anyhow::Result<()> {
         let _writing = self.writing_snapshot.lock().await;
         let Taken { image, voters, end: ChangeEnd { place: Place { index, term, end }, timestamp } } = taken;

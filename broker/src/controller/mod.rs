@@ -699,6 +699,15 @@ impl<E: Effects> Controller<E> {
         }
     }
 
+    /// Write a snapshot and remove the `damaged` ones. With `None`, remove all older snapshots and the log that the new one covers.
+    pub(crate) async fn replace_snapshots(
+        &self,
+        config: &BrokerConfig,
+        damaged: Option<&[crate::metadata::SnapshotId]>,
+    ) -> anyhow::Result<()> {
+        self.log.replace_snapshots(self.taken(), config, damaged).await
+    }
+
     /// What a snapshot taken now is of.
     fn taken(&self) -> Taken {
         let in_flight = self.in_flight.borrow();

@@ -245,6 +245,25 @@ impl<E: Effects> Snapshots<E> {
         Ok(())
     }
 
+    /// Remove the `damaged` snapshots, which `written` replaces. With `None`, remove all older ones and the log up to `written`.
+    pub(super) async fn discard(
+        &self,
+        written: SnapshotId,
+        damaged: Option<&[SnapshotId]>,
+    ) -> anyhow::Result<()> {
+        let _writing = self.writing.lock().await;
+        let known: Vec<SnapshotId> = self.files.borrow().iter().map(|file| file.id).collect();
+        anyhow::ensure!(known.contains(&written), "another snapshot has replaced the new one");
+        if damaged.is_none() {
+            self.log.advance_log_start(written.end).await?;
+        }
+        for id in damaged.unwrap_or(&known).iter().filter(|id| **id != written && id.end <= written.end) {
+            self.remove(*id).await?;
+            self.files.borrow_mut().retain(|kept| kept.id != *id);
+        }
+        Ok(())
+    }
+
     async fn remove(&self, id: SnapshotId) -> Result<(), StorageError> {
         let path = self.path(id);
         match self.effects.disk().remove_file(&path).await {

@@ -19,10 +19,12 @@ use crate::controller::balancing::BALANCER_API_KEY;
 use crate::controller::generations::{GENERATIONS_API_KEY, SNAPSHOT_API_KEY};
 use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
 use crate::kafka::handlers::configs::scheduled::TYPE_SCHEDULED;
+use crate::kafka::handlers::configs::scrub::TYPE_SCRUB;
 use crate::kafka::reply::{ExternalPart, Reply};
 use crate::kafka::request::RequestContext;
 use crate::listeners::session::Session;
 use crate::partitions::leader_calls::answer_broker;
+use crate::partitions::repair::peers::{self, COPY_API_KEY, VERIFY_API_KEY};
 use crate::shard::controller_requests::{FRAME_SIZE_BYTES, response_to};
 use crate::shard::services::ShardServices;
 
@@ -80,8 +82,8 @@ fn throttle_time(context: &RequestContext, frame: &[u8]) -> Option<Duration> {
 /// Whether only the active controller can answer a request.
 pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool {
     let version = context.api_version;
-    // The levels of its log each broker changes itself. Scheduled records are not metadata either.
-    let is_shared = |kind: i8| kind != TYPE_BROKER_LOGGER && kind != TYPE_SCHEDULED;
+    // The levels of its log each broker changes itself. Scheduled records and scrubs are not metadata either.
+    let is_shared = |kind: i8| ![TYPE_BROKER_LOGGER, TYPE_SCHEDULED, TYPE_SCRUB].contains(&kind);
     match context.api_key {
         ApiKey::AddRaftVoter
         | ApiKey::AlterClientQuotas
@@ -135,6 +137,11 @@ pub(crate) async fn answer<E: Effects>(
             });
             let (reply, response) = served.await;
             return ([vec![encode(&(id, reply))], response].concat(), Vec::new());
+        }
+        LeaderRequest::Client { api_key: key @ (COPY_API_KEY | VERIFY_API_KEY), api_version: 0, .. } => {
+            let mut frame = vec![encode(&(id, LeaderReply::Response { metadata_end: model::Offset::ZERO }))];
+            frame.extend(Box::pin(peers::answer(shard, key, body)).await);
+            return (frame, Vec::new());
         }
         LeaderRequest::Client { api_key: BALANCER_API_KEY, api_version: 0, .. } => {
             let (reply, response) = shard

@@ -9,6 +9,7 @@ mod cluster_stats;
 mod exposition;
 mod gate;
 mod health;
+mod integrity;
 mod latency_histogram;
 mod process;
 mod queues;
@@ -22,6 +23,7 @@ mod thread_clock;
 
 pub use client_stats::{GroupLag, Sample};
 pub use cluster_stats::{ClusterStats, FollowerStats, ReplicationStats};
+pub(crate) use integrity::{RepairStats, ScrubStats};
 pub use latency_histogram::LatencyHistogram;
 pub(crate) use queues::{AmqpCounters, FeedMetrics, FeedSize, MqttCounters, NamedQueue, QueueMetrics};
 pub(crate) use recent::{Flow, Intervals, Recent, Tick};

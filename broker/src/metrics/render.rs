@@ -71,6 +71,7 @@ pub(super) fn render_page(
     errors(&mut out, shards);
     throttle_times(&mut out, shards);
     shard_extras(&mut out, extras);
+    super::integrity::render(&mut out, extras);
     for metric in SUMMED {
         out.family(metric.name, metric.kind, metric.help);
         out.sample(metric.name, &[], shards.iter().map(metric.value).sum::<u64>());

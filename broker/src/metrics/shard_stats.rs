@@ -152,6 +152,8 @@ pub struct ShardExtras {
     pub partitions_moved: u64,
     /// Logs that the start has not opened yet.
     pub logs_deferred: u64,
+    pub(crate) repair: super::RepairStats,
+    pub(crate) scrub: super::ScrubStats,
     /// CPU time of the shard's thread.
     pub cpu_time: Duration,
 }

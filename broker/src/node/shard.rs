@@ -25,6 +25,7 @@ use crate::metadata::TRANSACTION_TOPIC;
 use crate::metrics::stats::Stats;
 use crate::node::start::StartOptions;
 use crate::partitions::transactions::markers;
+use crate::partitions::{repair, scrub};
 use crate::quotas::QuotaUsage;
 use crate::replicas::offline_partitions::OfflinePartitions;
 use crate::replicas::{LeadershipSubscriber, Partition, ReplicaManager, Throttles};
@@ -135,6 +136,10 @@ impl<E: Effects> Shard<E> {
         shard.services.current.set_connections(Rc::<Connections>::downgrade(&shard.connections));
         shard.services.effects.spawn(Calls::serve(Rc::clone(&shard)));
         super::queues::start(&shard.services);
+        shard.services.effects.spawn(repair::run(Rc::clone(&shard.services)));
+        if index == 0 {
+            scrub::start(&shard.services);
+        }
         shard
     }
 

@@ -109,6 +109,8 @@ pub async fn publish<E: Effects>(
             connections_moved: shard.stats.connections_moved(),
             partitions_moved: shard.stats.partitions_moved(),
             logs_deferred: shard.replicas.deferred_count() as u64,
+            repair: crate::partitions::repair::stats(&shard),
+            scrub: crate::partitions::scrub::stats(&shard),
             cpu_time: shard.effects.cpu_time(),
         };
         remember(&shard, &stats, shard.effects.clock().now().since(started), extras.cpu_time, flows);

@@ -58,6 +58,8 @@ pub(crate) fn read_error_code(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
+        // Every client retries this one without telling the application.
+        ReadError::Storage(StorageError::Repairing(_)) => ErrorCode::NotLeaderOrFollower,
         ReadError::Storage(StorageError::OverBudget) => ErrorCode::RequestTimedOut,
         ReadError::Storage(_) => ErrorCode::KafkaStorageError,
         _ => ErrorCode::UnknownServerError,

@@ -13,7 +13,9 @@ pub(crate) mod leader_calls;
 pub(crate) mod owners;
 pub(crate) mod read;
 mod reader;
+pub(crate) mod repair;
 pub mod response_records;
+pub(crate) mod scrub;
 pub(crate) mod topic_creation;
 pub(crate) mod transactions;
 

@@ -1,12 +1,12 @@
 //! Partitions whose logs have yet to follow the metadata: one image after the other, in order, behind the image itself.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
-use model::{DirectoryId, PartitionId, TopicId};
+use model::{DirectoryId, NodeId, PartitionId, TopicId};
 use replication::lane::PartitionKey;
 use runtime::Effects;
 use runtime::sync::oneshot;
@@ -30,6 +30,8 @@ pub(super) struct LogChanges {
     replaced: RefCell<BTreeSet<(TopicId, PartitionId)>>,
     /// Outdated logs that are kept while their partitions have no leader.
     pub(super) spared: RefCell<BTreeSet<PartitionKey>>,
+    /// Damaged logs that cannot be repaired in place, each with a broker whose replica was found intact.
+    pub(super) intact_sources: RefCell<BTreeMap<PartitionKey, NodeId>>,
 }
 
 /// Partitions, and who hears when their logs are in line.
@@ -227,7 +229,9 @@ impl<E: Effects> ReplicaManager<E> {
     fn forget(&self, topic_id: TopicId, partition: PartitionId) -> Option<Hosted<E>> {
         self.reopening.forget(topic_id, partition);
         self.log_changes.replaced.borrow_mut().remove(&(topic_id, partition));
-        self.log_changes.spared.borrow_mut().remove(&PartitionKey { topic: topic_id, partition });
+        let key = PartitionKey { topic: topic_id, partition };
+        self.log_changes.spared.borrow_mut().remove(&key);
+        self.log_changes.intact_sources.borrow_mut().remove(&key);
         self.offline.forget(topic_id, partition);
         self.set_hosted(topic_id, partition, None)
     }

@@ -18,6 +18,7 @@ mod partition;
 mod producer_starts;
 mod readded;
 mod reopening;
+mod repairs;
 mod replica_manager;
 mod replica_state;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub(crate) use handover::Released;
 pub use moves::move_note;
 pub use partition::Partition;
 pub use producer_starts::{ProducerStarts, SentBatch};
+pub(crate) use repairs::Damaged;
 pub use replica_manager::{LeadershipSubscriber, Owns, ReplicaManager};
 pub use replica_stats::ReplicaStats;
 pub use replica_tasks::ControllerRequests;

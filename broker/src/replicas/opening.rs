@@ -10,6 +10,7 @@ use storage::{Log, StorageError};
 
 use super::offline_partitions::OfflinePartition;
 use super::partition::Partition;
+use super::repairs::is_damage;
 use super::replica_manager::{Hosted, ReplicaManager};
 use super::replica_state::Transition;
 use crate::config::TopicConfig;
@@ -28,7 +29,11 @@ impl<E: Effects> ReplicaManager<E> {
             Ok(log) => self.host(topic, id, log),
             Err(error) => {
                 self.note_unopened(&name, topic.id, &error);
-                self.tasks.restless.borrow_mut().insert(PartitionKey { topic: topic.id, partition: id });
+                let key = PartitionKey { topic: topic.id, partition: id };
+                self.tasks.restless.borrow_mut().insert(key);
+                if is_damage(&error) {
+                    self.tasks.damaged.note(key);
+                }
                 self.set_hosted(topic.id, id, Some(Hosted::Offline(name, error)));
             }
         }
@@ -40,6 +45,7 @@ impl<E: Effects> ReplicaManager<E> {
         let Some(image) = topic.partition(id).or_else(|| opened.partition(id)) else { return };
         let config = self.topic_config(topic);
         log.set_config(self.log_config(&config));
+        log.set_has_replicas(image.replicas.len() > 1);
         let config = config.of_replicas(image.factor());
         let (effects, offline, tasks) =
             (self.effects.clone(), Arc::clone(&self.offline), Rc::clone(&self.tasks));
@@ -63,6 +69,9 @@ impl<E: Effects> ReplicaManager<E> {
         self.set_hosted(topic.id, id, Some(Hosted::Online(Rc::clone(&partition))));
         self.note_role(&partition);
         self.note_availability(&partition);
+        if partition.log.offline().is_some_and(|error| is_damage(&error)) {
+            self.tasks.damaged.note(partition.key());
+        }
 
         if newest.is_none() {
             // It was deleted meanwhile: its turn comes.
@@ -100,7 +109,7 @@ impl<E: Effects> ReplicaManager<E> {
             return;
         }
         match partition.log.offline() {
-            Some(error @ StorageError::Corrupt { .. }) => {
+            Some(error) if is_damage(&error) => {
                 let reason = error.to_string();
                 self.offline.note(topic_id, OfflinePartition { name, is_readable: true, reason });
             }

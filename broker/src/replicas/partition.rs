@@ -24,6 +24,7 @@ use super::fetch_waits::{FetchWait, FetchWaiters};
 use super::lease::NewerEpoch;
 use super::load::Traffic;
 use super::offline_partitions::{OfflinePartition, OfflinePartitions};
+use super::repairs::is_damage;
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
 use super::replica_tasks::{Cut, ReplicaTasks};
 use super::transactions::Tickets;
@@ -133,6 +134,7 @@ impl<E: Effects> Partition<E> {
     /// Take over the controller's record of an image.
     pub(super) fn apply_record(&self, record: PartitionRecord, config: ReplicaConfig) -> Transition {
         let now = self.now();
+        self.log.set_has_replicas(record.replicas.len() > 1);
         self.tombstone_hold
             .set((record.isr.len() < record.replicas.len()).then(|| self.log.hold_tombstones()));
         let stepped = self.state.borrow_mut().apply_record(record, config, now);
@@ -254,14 +256,17 @@ impl<E: Effects> Partition<E> {
         }
     }
 
-    /// Have another replica lead if a read has met damage: its copy is likely to be whole. This one is kept, as that may be damaged elsewhere.
+    /// Have another replica lead if a read has failed for a lasting reason. If the log knows the damage, its repair decides that.
     pub fn note_failed_read(&self, error: &ReadError) {
-        if matches!(error, ReadError::Corrupt(_)) {
+        let is_of_files =
+            matches!(error, ReadError::Corrupt(_) | ReadError::Storage(StorageError::Io { .. }));
+        if is_of_files && !error.is_passing() && self.log.damage().is_none() {
             self.make_way(1);
         }
     }
 
-    fn make_way(&self, others_min: usize) {
+    /// Leave the ISR, and so the leadership, if it has `others_min` other members.
+    pub(crate) fn make_way(&self, others_min: usize) {
         let now = self.effects.clock().now();
         if now >= self.stays_until.get() && self.look_at_replica(|it| it.isr().len() > others_min) {
             self.stays_until.set(now + STEP_DOWN_PAUSE);
@@ -630,7 +635,18 @@ impl<E: Effects> Partition<E> {
         self.follow_up(stepped);
     }
 
-    fn log_failed(&self, error: &StorageError) {
+    /// Why nothing more is acknowledged, if the log is the reason.
+    pub(super) fn failure(&self) -> Option<StorageError> {
+        match self.state.borrow().check_acknowledges() {
+            Err(PartitionError::Storage(error)) => Some(error),
+            _ => None,
+        }
+    }
+
+    pub(super) fn log_failed(&self, error: &StorageError) {
+        if is_damage(error) {
+            self.damaged();
+        }
         tracing::error!(partition = %self.name, %error, "the log has failed and accepts no more writes");
         let stepped = self.state.borrow_mut().log_failed(error.clone());
         self.follow_up(stepped);
@@ -653,5 +669,9 @@ impl<E: Effects> LogSubscriber for Partition<E> {
 
     fn resized(&self) {
         self.tasks.census.note_change(self);
+    }
+
+    fn damaged(&self) {
+        self.tasks.damaged.note(self.key());
     }
 }

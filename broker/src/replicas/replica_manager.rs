@@ -182,6 +182,7 @@ impl<E: Effects> ReplicaManager<E> {
     pub fn stop(&self) {
         self.stopping.set(true);
         self.roles.close();
+        self.tasks.damaged.close();
         self.registered.notify_all();
     }
 

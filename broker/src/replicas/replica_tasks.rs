@@ -15,6 +15,7 @@ use runtime::{Clock, Effects};
 use storage::{CutCommitted, LogManagers, TruncateError};
 
 use super::census::Census;
+use super::changes::Changes;
 use super::partition::Partition;
 
 /// Logs of a shard that are cut at the same time.
@@ -49,6 +50,8 @@ pub(super) struct ReplicaTasks<E: Effects> {
     /// Partitions that may want something of the controller as time passes.
     pub(super) restless: RefCell<BTreeSet<PartitionKey>>,
     pub(super) census: Census,
+    /// Partitions in which damage has been found.
+    pub(super) damaged: Changes,
     controller: RefCell<Option<Rc<dyn ControllerRequests>>>,
 }
 
@@ -69,6 +72,7 @@ impl<E: Effects> ReplicaTasks<E> {
             cuts: Semaphore::new(CUTS_MAX),
             restless: RefCell::default(),
             census: Census::default(),
+            damaged: Changes::default(),
             controller: RefCell::default(),
         })
     }

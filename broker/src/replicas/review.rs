@@ -10,9 +10,8 @@ use replication::lane::PartitionKey;
 use replication::link::Alteration;
 use replication::{LagLimits, RecoveryReport};
 use runtime::{Clock, Effects, yield_now};
-use storage::StorageError;
 
-use super::replica_manager::{Hosted, VISITED_AT_ONCE};
+use super::replica_manager::VISITED_AT_ONCE;
 use super::{ControllerRequests, ReplicaManager};
 
 /// How often they are looked at.
@@ -63,7 +62,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
-    /// Have the others do without a replica that cannot be used; once they can, have it copied anew if it is damaged. Say whether there is
+    /// Have the others do without a replica that cannot be used; once they can, have it copied anew if its repair asks for that. Say whether there is
     /// nothing to do until its record changes.
     fn withdraw(
         self: &Rc<Self>,
@@ -71,13 +70,10 @@ impl<E: Effects> ReplicaManager<E> {
         found_in: &mut BTreeMap<PartitionKey, LeaderEpoch>,
     ) -> bool {
         let image = self.image();
-        let error = self.hosted.borrow().get(&(key.topic, key.partition)).map(|hosted| match hosted {
-            Hosted::Online(partition) => partition.log.offline(),
-            Hosted::Offline(_, error) => Some(error.clone()),
-        });
+        let is_hosted = self.hosted.borrow().contains_key(&(key.topic, key.partition));
         let record =
             image.partition(key).filter(|it| it.replicas.len() > 1 && it.replicas.contains(&self.node));
-        let (Some(error), Some(record)) = (error, record.map(|it| it.record())) else {
+        let Some(record) = record.filter(|_| is_hosted).map(|it| it.record()) else {
             found_in.remove(&key);
             return true;
         };
@@ -87,9 +83,9 @@ impl<E: Effects> ReplicaManager<E> {
             self.tasks.alter(key, Alteration::Withdraw { leader_epoch });
             return false;
         }
-        let is_spare =
-            record.leader.is_some() && !record.durable.among.contains(&record.replicas[&self.node]);
-        if is_spare && matches!(error, Some(StorageError::Corrupt { .. } | StorageError::Missing { .. })) {
+        let source = self.log_changes.intact_sources.borrow().get(&key).copied();
+        let is_spare = !record.durable.among.contains(&record.replicas[&self.node]);
+        if is_spare && source.is_some() && source == record.leader {
             self.replace_log(key);
         }
         true

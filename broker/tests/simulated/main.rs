@@ -16,6 +16,7 @@ mod connection_limits;
 mod cut_off;
 mod damaged_groups;
 mod damaged_metadata;
+mod damaged_replicas;
 mod deferred_logs;
 mod departures;
 mod elections;

@@ -61,7 +61,8 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
     async fn replay(&self, visit: impl FnMut(RecordBatch<'_>)) -> Result<(), ReadError> {
         // What the last leader has left counts once no other can be elected without it. If this one is deposed, nobody waits for it.
         let _deposed = Partition::committed(self, self.log.log_end_offset()).await;
-        self.log.replay(self.log.log_start_offset(), visit).await
+        let replayed = self.log.replay(self.log.log_start_offset(), visit).await;
+        replayed.inspect_err(|error| self.note_failed_read(error))
     }
 
     fn append(

@@ -15,6 +15,7 @@ use runtime::{Clock, Effects};
 use super::calls::{RETRY_PAUSE, call, log_key, unless_metadata};
 use super::leadership::{Leadership, members};
 use crate::coordination::runner::{CoordinatorLog, LoadError};
+use crate::health::Kind;
 use crate::queues::pipes::Place;
 use crate::replicas::Partition;
 use crate::replicas::offline_partitions::OfflinePartition;
@@ -96,12 +97,15 @@ async fn wait_after<E: Effects>(shard: &ShardServices<E>, log: &Partition<E>, er
     }
     tracing::error!(partition = %log.name, %error, "failed to load the queue topology; it has no leader");
     let reason = format!("the queue topology cannot be loaded: {error}");
-    shard
-        .replicas
-        .offline()
-        .note(log.topic_id, OfflinePartition { name: log.name.clone(), is_readable: true, reason });
-    while log.leads() && !shard.stopping() {
+    let _problem = shard.replicas.problems().raise_scoped(Kind::TopologyUnavailable, &log.name, &error);
+    let (offline, id) = (shard.replicas.offline(), log.name.partition);
+    offline.note(log.topic_id, OfflinePartition { name: log.name.clone(), is_readable: true, reason });
+    // A repair of the log removes the entry.
+    while log.leads() && !shard.stopping() && offline.find(log.topic_id, id).is_some() {
         clock.sleep(LOAD_PAUSE).await;
+    }
+    if log.is_usable() {
+        offline.forget(log.topic_id, id);
     }
 }
 

@@ -14,6 +14,7 @@ mod elections;
 mod factor;
 mod moves;
 mod progress;
+mod scrub;
 mod tables;
 mod transactions;
 mod version;
@@ -72,6 +73,8 @@ pub enum BrokerCommand {
     Balancer(balancer::BalancerArgs),
     /// Limit the traffic of the moves in progress, until the limit is removed with --off
     Throttle(moves::ThrottleArgs),
+    /// Verify the brokers' stored data now and repair it from other replicas; exit with 1 if damage remains
+    Scrub(scrub::ScrubArgs),
     /// List the open transactions, oldest first
     Transactions,
     /// Abort an open transaction and fence its producer
@@ -138,6 +141,7 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         Question::Decommission(BrokerCommand::Version(args)) => {
             (version::run(&mut client, &seen, args)?, true)
         }
+        Question::Decommission(BrokerCommand::Scrub(which)) => scrub::run(&args.remote, &seen, which)?,
         Question::Decommission(BrokerCommand::Transactions) => transactions::list(&args.remote)?,
         Question::Decommission(BrokerCommand::AbortTransaction(which)) => {
             (transactions::abort(&args.remote, which)?, true)

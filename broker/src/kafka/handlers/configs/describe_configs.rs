@@ -19,6 +19,7 @@ use super::config_resources::{Resource, authorize, resource};
 use super::last_rebalance::{self, TYPE_LAST_REBALANCE};
 use super::loggers;
 use super::scheduled::{self, TYPE_SCHEDULED};
+use super::scrub::{self, TYPE_SCRUB};
 use crate::config::{
     ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };
@@ -56,6 +57,8 @@ pub async fn handle<E: Effects>(
         let described = if asked.resource_type == TYPE_SCHEDULED {
             let page = asked.configuration_keys.and_then(|keys| keys.iter().next());
             answer.fetched(Box::pin(scheduled::describe(shard, context, asked.resource_name, page))).await
+        } else if asked.resource_type == TYPE_SCRUB {
+            answer.fetched(Box::pin(scrub::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_LAST_REBALANCE {
             answer.fetched(Box::pin(last_rebalance::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_BALANCER {

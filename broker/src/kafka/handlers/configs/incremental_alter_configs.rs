@@ -13,6 +13,7 @@ use runtime::Effects;
 use super::balancer::{TYPE_BALANCER, apply};
 use super::config_changes::alter;
 use super::scheduled::{TYPE_SCHEDULED, cancel};
+use super::scrub::{self, TYPE_SCRUB};
 use crate::config::{AlterOp, Alteration};
 use crate::kafka::named_twice::times_named;
 use crate::kafka::request::RequestContext;
@@ -40,6 +41,11 @@ pub async fn handle<E: Effects>(
             }
             Ok(changes) if asked.resource_type == TYPE_BALANCER => {
                 Box::pin(apply(shard, context, &changes, request.validate_only)).await.map(|()| None)
+            }
+            Ok(changes) if asked.resource_type == TYPE_SCRUB => {
+                let started =
+                    scrub::start(shard, context, asked.resource_name, &changes, request.validate_only);
+                Box::pin(started).await.map(|()| None)
             }
             Ok(changes) => alter(
                 shard,

@@ -12,3 +12,4 @@ mod last_rebalance;
 pub mod list_config_resources;
 pub(crate) mod loggers;
 pub(crate) mod scheduled;
+pub(crate) mod scrub;

@@ -1,0 +1,102 @@
+//! Decides what a replica does about damage that an attempt has not repaired. Pure.
+
+use std::time::Duration;
+
+/// An in-sync replica that stays silent for this long is alive, or it would have been fenced. It may only be unable to give copies.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// Why the damaged range was not restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// Every other replica lacks it.
+    Lost,
+    /// Some replica has not responded.
+    Unreachable { is_in_sync: bool },
+    /// Another replica has it, or may have, but this log cannot take it.
+    Unfit,
+    /// The cause will pass, such as a truncation or a shortage of memory.
+    Interrupted,
+}
+
+/// The replica and its partition.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Situation {
+    pub(super) failure: Failure,
+    /// Since the damage was found.
+    pub(super) age: Duration,
+    pub(super) leads: bool,
+    /// It still takes appends.
+    pub(super) is_usable: bool,
+    /// The damage begins below the high watermark.
+    pub(super) is_committed: bool,
+    /// Another broker leads.
+    pub(super) has_other_leader: bool,
+    /// The other in-sync replicas are enough for `min.insync.replicas`.
+    pub(super) is_dispensable: bool,
+}
+
+/// What to do before the next attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    Wait,
+    /// Have another replica lead, because it can serve the range.
+    StepDown,
+    /// Copy the whole log again, provided that the leader's is intact.
+    CopyAgain,
+}
+
+pub(super) fn decide(now: Situation) -> Next {
+    let is_old = now.age >= SILENCE_MAX;
+    let another_can_serve = match now.failure {
+        // Uncommitted records that only this leader has would hold up the followers for ever.
+        Failure::Lost => !now.is_committed,
+        Failure::Unreachable { is_in_sync } => is_in_sync && is_old,
+        Failure::Unfit => true,
+        Failure::Interrupted => is_old,
+    };
+    // A replica that still works is given up only if no later attempt can succeed, and producers do not depend on it.
+    let is_hopeless = matches!(now.failure, Failure::Lost | Failure::Unfit) && now.is_dispensable;
+    let is_stuck = !now.is_usable && (now.failure != Failure::Interrupted || is_old);
+    if now.has_other_leader && (is_stuck || is_hopeless) {
+        Next::CopyAgain
+    } else if now.leads && another_can_serve {
+        Next::StepDown
+    } else {
+        Next::Wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_gives_way_only_where_that_helps() {
+        let leader = Situation {
+            failure: Failure::Lost,
+            age: Duration::ZERO,
+            leads: true,
+            is_usable: true,
+            is_committed: true,
+            has_other_leader: false,
+            is_dispensable: true,
+        };
+        let follower = Situation { leads: false, has_other_leader: true, failure: Failure::Unfit, ..leader };
+        let [dead, mute] = [false, true].map(|is_in_sync| Failure::Unreachable { is_in_sync });
+        for (now, next) in [
+            (leader, Next::Wait),
+            (Situation { is_committed: false, ..leader }, Next::StepDown),
+            (Situation { failure: Failure::Unfit, ..leader }, Next::StepDown),
+            (Situation { failure: mute, ..leader }, Next::Wait),
+            (Situation { failure: mute, age: SILENCE_MAX, ..leader }, Next::StepDown),
+            (Situation { failure: dead, age: SILENCE_MAX, ..leader }, Next::Wait),
+            (follower, Next::CopyAgain),
+            (Situation { is_dispensable: false, ..follower }, Next::Wait),
+            (Situation { failure: dead, ..follower }, Next::Wait),
+            (Situation { failure: dead, is_usable: false, ..follower }, Next::CopyAgain),
+            (Situation { is_usable: false, has_other_leader: false, ..follower }, Next::Wait),
+        ] {
+            assert_eq!(decide(now), next, "{now:?}");
+        }
+    }
+}
