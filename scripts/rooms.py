@@ -45,6 +45,7 @@ ROOMS = {
         {"listeners"},
         {"partitions"},
         {"queues"},
+        {"diagnosis"},
         FRONT_ENDS,
         {"console"},
         {"cli"},

@@ -9,6 +9,7 @@ pub mod config;
 mod console;
 pub mod controller;
 pub mod coordination;
+mod diagnosis;
 mod health;
 pub mod kafka;
 pub mod lanes;

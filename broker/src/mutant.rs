@@ -113,6 +113,10 @@ model::mutants! {
     HoldsNoAppends,
     /// Close a partition for another shard while producers wait for acknowledgements.
     HandsOverUnacknowledged,
+    /// Report no problem for a disk that completes no writes.
+    HidesStalledDisk,
+    /// Keep reporting a problem that has ended.
+    KeepsEndedProblem,
     /// Confirm a message when the first of its stores has it.
     ConfirmsAfterFirstStore,
     /// Route a message again when it is sent to a new leader.

@@ -9,6 +9,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not serving clients"
           description: "The broker is starting, stopping or recovering its logs, its disk is stalled, or the cluster refuses it. Read its log and /health/ready."
+      - alert: MillraceProblem
+        expr: >-
+          max by (job, kind) (millrace_problems{severity="critical", scope="cluster", kind!~"disk_failed|offline_replicas|no_controller|no_leader|disk_full|publishers_blocked|store_unavailable"}) > 0
+          or millrace_problems{severity="critical", scope="node", kind!~"disk_failed|offline_replicas|no_controller|no_leader|disk_full|publishers_blocked|store_unavailable"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ or $labels.instance $labels.job }} has the problem {{ $labels.kind }}"
+          description: "`millrace cluster` prints its causes and its cure."
+      - alert: MillraceWarning
+        expr: >-
+          max by (job, kind) (millrace_problems{severity="warning", scope="cluster", kind!~"under_replicated|corrupt_reads|slow_produce"}) > 0
+          or millrace_problems{severity="warning", scope="node", kind!~"under_replicated|corrupt_reads|slow_produce"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ or $labels.instance $labels.job }} has the problem {{ $labels.kind }}"
+          description: "`millrace cluster` prints its causes and its cure."
       - alert: MillraceRestarts
         expr: changes(process_start_time_seconds[30m]) > 2
         labels: {severity: warning}
@@ -16,40 +34,40 @@ groups:
           summary: "{{ $labels.instance }} started {{ $value }} times in 30 minutes"
           description: "Read the last log lines before each start, and check for out-of-memory kills."
       - alert: MillraceDataDirectoryFailed
-        expr: millrace_log_dir_offline > 0
+        expr: millrace_problems{kind="disk_failed"} > 0
         labels: {severity: critical}
         annotations:
-          summary: "log directory {{ $labels.directory }} on {{ $labels.instance }} is offline"
-          description: "A write or sync failed, or the directory could not be opened. Other directories keep working, unless this one has the metadata log. Replace the disk or repair the file system, then restart."
+          summary: "a log directory on {{ $labels.instance }} is offline"
+          description: "A write or sync failed, or the directory could not be opened; /health/problems names it. Other directories keep working, unless this one has the metadata log. Replace the disk or repair the file system, then restart."
       - alert: MillraceOfflinePartitions
-        expr: millrace_offline_partitions > 0
+        expr: millrace_problems{kind="offline_replicas"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} are offline"
           description: "/health/ready lists them with the reason. Restore their files from a backup, or delete the topic."
       - alert: MillraceNoController
-        expr: max by (job) (millrace_active_controller) == 0
+        expr: min by (job) (millrace_problems{kind="no_controller"}) > 0
         for: 15s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no active controller"
           description: "A majority of the voters is down or unreachable. Replicated partitions are unavailable, and topics and settings cannot change. Start the missing brokers."
       - alert: MillraceUnservedPartitions
-        expr: max by (job) (millrace_unserved_partitions) > 0
+        expr: min by (job) (millrace_problems{kind="no_leader"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions in {{ $labels.job }} have no leader"
           description: "All brokers with a complete copy are down, or the only copy is lost. millrace_fenced_brokers counts the missing brokers; start them."
       - alert: MillraceUnderReplicated
-        expr: sum by (job) (millrace_under_replicated_partitions) > 0
+        expr: max by (job) (millrace_problems{kind="under_replicated"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions in {{ $labels.job }} are under-replicated"
           description: "A broker is down or lagging; millrace_follower_lag_seconds names it. Do not stop another broker until it has caught up."
       - alert: MillraceDiskFull
-        expr: max by (instance) (millrace_disk_full) > 0
+        expr: max by (instance) (millrace_problems{kind="disk_full"}) > 0
         labels: {severity: critical}
         annotations:
           summary: "a disk on {{ $labels.instance }} is full and refuses produce requests"
@@ -66,7 +84,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has read damaged records"
-          description: "The log names the file and position. Check the disk, and restore the partition from a backup."
+          description: "The log names the file and position. Check the disk. `millrace cluster` shows whether the damage is still being repaired."
       - alert: MillraceServerErrors
         expr: sum by (instance, api, error) (increase(millrace_request_errors_total{error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR"}[10m])) > 0
         labels: {severity: warning}
@@ -100,14 +118,14 @@ groups:
           summary: "{{ $labels.instance }} is dropping log lines"
           description: "The reader of its standard error is slow or has exited."
       - alert: MillracePublishersBlocked
-        expr: millrace_queue_stores_blocked > 0
+        expr: millrace_problems{kind="publishers_blocked"} > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "queues on {{ $labels.instance }} take no messages"
           description: "A queue store lacks disk space, memory or in-sync replicas."
       - alert: MillraceQueueStoreLoading
-        expr: millrace_queue_stores_loading > 0
+        expr: millrace_problems{kind="store_unavailable"} > 0
         for: 2m
         labels: {severity: critical}
         annotations:

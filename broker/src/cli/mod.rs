@@ -29,6 +29,7 @@ pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use remote::quota::QuotaArgs;
+pub use remote::support_bundle::SupportBundleArgs;
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
 pub use remote::{acl::AclArgs, queue::ExchangeArgs, queue::MqttArgs, queue::QueueArgs, user::UserArgs};
 pub use security_init::SecurityArgs;
@@ -192,6 +193,8 @@ pub enum MoreCommands {
     Mqtt(MqttArgs),
     /// List, set and remove client quotas.
     Quota(QuotaArgs),
+    /// Collect the cluster's settings, health, metrics and recent logs, without secrets.
+    SupportBundle(SupportBundleArgs),
 }
 
 impl MoreCommands {
@@ -208,6 +211,7 @@ impl MoreCommands {
             Self::Exchange(args) => args.run(),
             Self::Mqtt(args) => args.run(),
             Self::Quota(args) => args.run(),
+            Self::SupportBundle(args) => args.run(),
         };
         result.map(|()| ExitCode::SUCCESS).map_err(remote::one_line)
     }

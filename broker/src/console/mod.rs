@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 
 use self::questions::Asker;
 pub(crate) use self::questions::answer_peer;
+pub(crate) use self::statistics::node_status;
 use crate::config::{ListenerKind, QueueProtocol};
 use crate::management;
 use crate::shard::services::ShardServices;

@@ -5,10 +5,14 @@ use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use client::cluster::Diagnosis;
 use model::TopicPartition;
+use runtime::Monotonic;
 
 use super::Kind;
+use crate::mutant::{Mutant, planted};
 
 /// The most subjects of one kind. Further ones are not recorded.
 const SUBJECTS_MAX: usize = 1 << 17;
@@ -16,6 +20,8 @@ const SUBJECTS_MAX: usize = 1 << 17;
 const CAUSES_MAX: usize = 100;
 /// A longer name or cause is truncated.
 const TEXT_BYTES_MAX: usize = 512;
+/// How long lost messages are reported.
+const LOSS_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// What has a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +30,8 @@ pub(crate) enum Subject {
     Broker,
     /// This node's replica of a partition.
     Partition(TopicPartition),
+    /// A topic, which need not exist.
+    Topic(Arc<str>),
     /// Anything else, such as a directory.
     Named(String),
 }
@@ -68,6 +76,8 @@ struct Entry {
     cause: String,
     /// The number of the latest raise.
     raise: u64,
+    /// The time of the first [`Problems::expire`] after that raise.
+    noticed: Option<Monotonic>,
 }
 
 /// Clears its problem when it is dropped, unless the problem has been raised again since.
@@ -105,6 +115,53 @@ impl Problems {
         }
     }
 
+    /// Make these the only subjects of a kind, for a caller that finds all of them at once.
+    pub(crate) fn replace(&self, kind: Kind, found: BTreeMap<Subject, String>) {
+        if !planted(Mutant::KeepsEndedProblem)
+            && let Some(entries) = self.lock().kinds.get_mut(&kind)
+        {
+            let before = entries.len();
+            entries.retain(|subject, _| found.contains_key(subject));
+            self.0.count.fetch_sub(before - entries.len(), Ordering::Release);
+        }
+        found.into_iter().for_each(|(subject, cause)| self.raise(kind, subject, cause));
+    }
+
+    /// End old reports of lost messages, and the problems of replicas that this node no longer has. A problem outlives the first call
+    /// after its raise, because the shard that raised it may have newer metadata than the caller.
+    pub(crate) fn expire(&self, now: Monotonic, has_replica: &dyn Fn(&TopicPartition) -> bool) {
+        self.retain(|kind, subject, entry| match (*entry.noticed.get_or_insert(now), subject) {
+            (noticed, _) if kind == Kind::MessagesLost => now.since(noticed) < LOSS_REPORTED_FOR,
+            (noticed, Subject::Partition(partition)) => noticed == now || has_replica(partition),
+            _ => true,
+        });
+    }
+
+    /// One entry for each kind that is raised on `node`, which is this one.
+    pub(crate) fn diagnoses(&self, node: i32) -> Vec<Diagnosis> {
+        let describe = |found: Diagnosis, (subject, entry): (&Subject, &Entry)| match subject {
+            Subject::Broker => found.with_cause("", None, &entry.cause),
+            Subject::Partition(it) => found.with_cause(&it.to_string(), Some(&it.topic), &entry.cause),
+            Subject::Topic(topic) => found.with_cause(topic, Some(topic), &entry.cause),
+            Subject::Named(name) => found.with_cause(name, None, &entry.cause),
+        };
+        let state = self.lock();
+        let raised = state.kinds.iter().filter(|(_, entries)| !entries.is_empty()).map(|(kind, entries)| {
+            let found = Diagnosis::new(*kind, node).with_count(entries.len() as u64);
+            entries.iter().take(Diagnosis::CAUSES_MAX).fold(found, describe)
+        });
+        raised.collect()
+    }
+
+    fn retain(&self, mut keep: impl FnMut(Kind, &Subject, &mut Entry) -> bool) {
+        let mut state = self.lock();
+        for (kind, entries) in &mut state.kinds {
+            let before = entries.len();
+            entries.retain(|subject, entry| keep(*kind, subject, entry));
+            self.0.count.fetch_sub(before - entries.len(), Ordering::Release);
+        }
+    }
+
     /// The subjects that have a problem of this kind, in order, each with its cause.
     #[cfg(test)]
     pub(crate) fn of_kind(&self, kind: Kind) -> Vec<(Subject, String)> {
@@ -122,14 +179,14 @@ impl Problems {
         let others = entries.len();
         match entries.get_mut(&subject) {
             Some(entry) => {
-                entry.raise = raise;
+                (entry.raise, entry.noticed) = (raise, None);
                 if others <= CAUSES_MAX || !entry.cause.is_empty() {
                     entry.cause = cause;
                 }
             }
             None if others < SUBJECTS_MAX => {
                 let cause = if others < CAUSES_MAX { cause } else { String::new() };
-                entries.insert(subject, Entry { cause, raise });
+                entries.insert(subject, Entry { cause, raise, noticed: None });
                 self.0.count.fetch_add(1, Ordering::Release);
             }
             None => {}
@@ -190,6 +247,19 @@ mod tests {
         assert_eq!(problems.of_kind(Kind::StoreUnavailable), [("s".into(), "new".to_owned())]);
         drop(new);
         assert_eq!(problems.of_kind(Kind::StoreUnavailable), []);
+    }
+
+    #[test]
+    fn problems_end_with_their_replica_and_losses_after_an_hour() {
+        let (problems, gone) = (Problems::default(), TopicPartition::new("t", PartitionId(0)));
+        problems.raise(Kind::RolledBack, &gone, "old");
+        problems.raise(Kind::MessagesLost, &gone, "3 messages");
+        for (seconds, expected) in
+            [(0, &["rolled_back", "messages_lost"][..]), (1, &["messages_lost"]), (3_600, &[])]
+        {
+            problems.expire(Monotonic(0) + Duration::from_secs(seconds), &|_| false);
+            assert_eq!(Vec::from_iter(problems.diagnoses(1).into_iter().map(|it| it.kind)), expected);
+        }
     }
 
     #[test]

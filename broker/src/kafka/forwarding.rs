@@ -143,6 +143,10 @@ pub(crate) async fn answer<E: Effects>(
             frame.extend(Box::pin(peers::answer(shard, key, body)).await);
             return (frame, Vec::new());
         }
+        LeaderRequest::Client { api_key: crate::diagnosis::HEALTH_API_KEY, api_version: 0, .. } => {
+            let (reply, response) = Box::pin(crate::diagnosis::answer_node(shard, body)).await;
+            return (vec![encode(&(id, reply)), response], Vec::new());
+        }
         LeaderRequest::Client { api_key: BALANCER_API_KEY, api_version: 0, .. } => {
             let (reply, response) = shard
                 .call_controller(|shard, controller| async move { controller.serve_balancer(&shard, body) })

@@ -117,8 +117,7 @@ impl Connections {
     /// As [`Self::drain`], for the listeners of queues only, and before the shard is stopping.
     pub(crate) async fn drain_queue_clients<E: Effects>(&self, shard: &ShardServices<E>) {
         self.refuses_queue_clients.set(true);
-        let mut clients = self.all();
-        clients.retain(|it| self.refuses(it.listener()));
+        let clients = self.queue_clients();
         clients.iter().for_each(|it| it.drain());
         let mut clients: Vec<_> = clients.into_iter().map(|it| Rc::downgrade(&it)).collect();
         self.wait_until(shard, DRAIN, || {
@@ -126,6 +125,13 @@ impl Connections {
             clients.is_empty()
         })
         .await;
+    }
+
+    /// The AMQP and MQTT connections.
+    pub(super) fn queue_clients(&self) -> Vec<Rc<dyn OpenConnection>> {
+        let mut clients = self.all();
+        clients.retain(|it| ListenerKind::named(it.listener()).is_some());
+        clients
     }
 
     fn refuses(&self, listener: &str) -> bool {
@@ -300,7 +306,7 @@ impl Drop for Place {
     }
 }
 
-/// End connections without traffic, until the broker stops.
+/// End connections without traffic, and those that a draining broker sheds, until the broker stops.
 pub async fn close_idle<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc<Connections>) {
     while !shard.stopping() {
         let now = shard.effects.clock().now();
@@ -310,6 +316,7 @@ pub async fn close_idle<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc
             let idle: Vec<_> = connections.open.borrow().values().filter(is_idle).cloned().collect();
             idle.iter().for_each(|it| it.abort());
         }
+        super::shedding::start_if_due(&shard, &connections);
         shard.effects.clock().sleep_until(now + IDLE_CHECK).await;
     }
 }

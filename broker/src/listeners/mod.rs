@@ -12,4 +12,5 @@ pub(crate) mod protocol;
 pub mod rates;
 pub mod session;
 pub(crate) mod share_session;
+pub(crate) mod shedding;
 pub(crate) mod slots;

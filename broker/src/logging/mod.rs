@@ -5,6 +5,8 @@ mod filter;
 mod line_limit;
 mod line_queue;
 mod loggers;
+mod recent_lines;
+mod secrets;
 
 use std::io::{self, IsTerminal, Write};
 use std::panic::PanicHookInfo;
@@ -27,6 +29,8 @@ use filter::LogFilter;
 pub use line_limit::LineLimit;
 use line_queue::LineQueue;
 pub use loggers::{LoggerChange, LoggerError, Loggers, ROOT};
+use recent_lines::RecentLines;
+pub(crate) use secrets::without_secrets;
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -44,6 +48,13 @@ const LAST_LINES_PATIENCE: Duration = Duration::from_secs(1);
 /// The lines on their way to standard error, once logging has been set up.
 static LINES: OnceLock<Arc<LineQueue>> = OnceLock::new();
 
+static RECENT: RecentLines = RecentLines::new();
+
+/// The latest lines of the log, including those that standard error did not take.
+pub(crate) fn recent_lines() -> String {
+    RECENT.text()
+}
+
 /// Start logging to standard error. `level` comes from the command line and wins over `environment` (RUST_LOG).
 ///
 /// # Errors
@@ -58,7 +69,10 @@ pub fn init(
     let (targets, reloading) = reload::Layer::<Targets, _>::new(filter.to_targets());
     let registry = tracing_subscriber::registry().with(targets);
     let lines = Arc::clone(&queue);
-    let layer = layer(format, move |line| lines.add(line));
+    let layer = layer(format, move |line| {
+        RECENT.add(line);
+        lines.add(line);
+    });
     registry.with(layer).try_init().map_err(|error| error.to_string())?;
     let writer = Arc::clone(&queue);
     let write = move || writer.write_to(io::stderr(), |dropped| notice(format, dropped));

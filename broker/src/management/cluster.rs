@@ -147,7 +147,7 @@ pub(super) async fn nodes<E: Effects>(shard: &Shard<E>, only_local: bool) -> Vec
     let brokers = image.brokers().filter(|broker| !only_local || broker.id == shard.identity.node_id);
     let states = brokers.map(|broker| NodeState {
         id: broker.id.0,
-        is_leaving: broker.is_leaving,
+        is_leaving: broker.is_leaving || crate::listeners::shedding::is_shedding(&image, broker.id),
         is_quorum_critical: partitions().any(|partition| depends_on(partition, broker.id)),
         ..answers.remove(&broker.id).flatten().unwrap_or_default()
     });

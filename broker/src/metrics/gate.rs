@@ -122,7 +122,7 @@ impl Gate for AdminGate {
     }
 
     fn is_public(&self, path: &str) -> bool {
-        matches!(path, "/health/live" | "/health/ready")
+        matches!(path, "/health/live" | "/health/ready" | "/health/accepting")
     }
 
     fn admit(&self, caller: &Caller) -> Result<(), Refusal> {

@@ -1,75 +1,170 @@
-//! What /health/ready says. A pure function of the statistics.
+//! A node's list of problems on the admin port: the body of /health/ready, and the metrics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use client::cluster::{Diagnosis, Kind, Scope, Severity};
 
 use super::cluster_stats::ReplicationStats;
+use super::exposition::Exposition;
+use super::exposition::Kind::Gauge;
 use super::shard_stats::ShardStats;
+use crate::logging::Escaped;
 
 /// The answer while the broker is not ready; its log has the reason.
 const NOT_READY: &str = "starting or stopping, opening logs, waiting to join a cluster, refused by the cluster, or waiting for a stalled disk; see the log\n";
 
-/// Whether clients should be sent here, as a status of HTTP, and what keeps the broker from being whole, a line each.
-pub(super) fn ready(serves: bool, shards: &[ShardStats]) -> (u16, String) {
-    if !serves {
-        return (503, NOT_READY.to_owned());
-    }
-    if shards.iter().any(|stats| stats.storage.failed) {
-        return (503, "the data directory has failed: nothing can be written, see the log\n".to_owned());
-    }
-    let mut body = "ready\n".to_owned();
-    let log_dirs = || shards.iter().flat_map(|stats| &stats.log_dirs);
-    let full: BTreeSet<_> = log_dirs().filter(|dir| dir.is_full).map(|dir| &dir.path).collect();
-    let failed = log_dirs().filter_map(|dir| Some((&dir.path, dir.failure.as_ref()?)));
-    let failed: BTreeMap<_, _> = failed.collect();
-    // Of one directory among several its name is told.
-    let are_several = shards.iter().any(|stats| stats.log_dirs.len() > 1);
-    if are_several {
-        for path in full {
-            let path = path.display();
-            body.push_str(&format!("degraded: {path} is low on free space; writes to it are refused\n"));
-        }
-        for (path, reason) in failed {
-            let (path, reason) = (path.display(), reason.replace('\n', " "));
-            body.push_str(&format!("degraded: the log directory {path} is offline: {reason}\n"));
-        }
-    } else if shards.iter().any(|stats| stats.storage.disk_full) {
-        body.push_str("degraded: the disk is low on free space; writes are refused\n");
-    }
-    for stats in shards.iter().filter(|stats| stats.offline.count > 0) {
-        body.push_str(&format!("degraded: offline partitions: {}\n", stats.offline.count));
-        for partition in &stats.offline.some {
-            body.push_str(&format!("offline: {}\n", partition.replace('\n', " ")));
-        }
-    }
-    tell_cluster(&mut body, shards);
-    (200, body)
+/// The health of one node.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Assessment {
+    /// Its own problems and those of its cluster's metadata, most urgent first.
+    pub(crate) problems: Vec<Diagnosis>,
+    /// It moves its AMQP and MQTT clients to other brokers.
+    pub(crate) is_shedding: bool,
+    cannot_write: bool,
+    has_several_dirs: bool,
 }
 
-/// What this broker does not do, or not have, of what the cluster has given it.
-fn tell_cluster(body: &mut String, shards: &[ShardStats]) {
-    let cluster = shards.iter().find_map(|stats| stats.cluster);
-    if cluster.is_some_and(|cluster| !cluster.has_controller) {
-        body.push_str(
-            "degraded: the cluster has no active controller; topics and settings cannot be changed\n",
-        );
-    }
-    if cluster.is_some_and(|cluster| cluster.is_fenced) {
-        body.push_str("degraded: this broker is fenced and leads no replicated partitions\n");
-    }
-    let sum = |value: fn(&ReplicationStats) -> u64| -> u64 {
-        shards.iter().map(|stats| value(&stats.replication)).sum()
-    };
-    for (what, count) in [
-        ("out-of-sync replicas on this broker", sum(|stats| stats.out_of_sync)),
-        ("under-replicated partitions led by this broker", sum(|stats| stats.under_replicated)),
-        (
-            "partitions led by this broker that are below min.insync.replicas",
-            sum(|stats| stats.under_min_isr),
-        ),
-    ] {
-        if count > 0 {
-            body.push_str(&format!("degraded: {what}: {count}\n"));
+impl Assessment {
+    /// The problems that the statistics of `node` show.
+    pub(crate) fn of_stats(node: i32, shards: &[ShardStats]) -> Self {
+        let (new, mut problems) = (|kind| Diagnosis::new(kind, node), Vec::new());
+        for dir in shards.iter().flat_map(|stats| &stats.log_dirs) {
+            let at = |kind, cause: &str| new(kind).with_cause(&dir.path.display().to_string(), None, cause);
+            problems.extend(dir.is_full.then(|| at(Kind::DiskFull, "")));
+            problems.extend(dir.failure.as_ref().map(|reason| at(Kind::DiskFailed, reason)));
         }
+        for stats in shards.iter().filter(|stats| stats.offline.count > 0) {
+            let offline = new(Kind::OfflineReplicas).with_count(stats.offline.count);
+            problems.push(stats.offline.some.iter().fold(offline, |offline, line| {
+                let (name, reason) = line.split_once(": ").unwrap_or((line, ""));
+                offline.with_cause(name, name.rsplit_once('-').map(|(topic, _)| topic), reason)
+            }));
+        }
+        let cluster = shards.iter().find_map(|stats| stats.cluster);
+        let sum = |value: fn(&ReplicationStats) -> u64| -> u64 {
+            shards.iter().map(|stats| value(&stats.replication)).sum()
+        };
+        let counts = [
+            (Kind::DiskFull, u64::from(shards.iter().any(|stats| stats.storage.disk_full))),
+            (Kind::NoController, u64::from(cluster.is_some_and(|it| !it.has_controller))),
+            (Kind::Fenced, u64::from(cluster.is_some_and(|it| it.is_fenced))),
+            (Kind::OutOfSync, sum(|stats| stats.out_of_sync)),
+            (Kind::FollowersOutOfSync, sum(|stats| stats.under_replicated)),
+            (Kind::UnderMinIsr, sum(|stats| stats.under_min_isr)),
+            (Kind::UncleanableLogs, shards.iter().map(|stats| stats.storage.logs_uncleanable).sum()),
+        ];
+        problems.extend(
+            counts.into_iter().filter(|it| it.1 > 0).map(|(kind, count)| new(kind).with_count(count)),
+        );
+        Self {
+            problems: Diagnosis::merged(problems),
+            is_shedding: false,
+            cannot_write: shards.iter().any(|stats| stats.storage.failed),
+            has_several_dirs: shards.iter().any(|stats| stats.log_dirs.len() > 1),
+        }
+    }
+
+    /// The status and body of /health/ready. After `ready` comes a line for each problem that a rolling restart has to wait for.
+    pub(super) fn ready(&self, serves: bool) -> (u16, String) {
+        if !serves {
+            return (503, NOT_READY.to_owned());
+        }
+        if self.cannot_write {
+            return (503, "the data directory has failed: nothing can be written, see the log\n".to_owned());
+        }
+        let lines = self.problems.iter().flat_map(|problem| self.lines(problem));
+        let lines = lines.map(|line| format!("{}\n", Escaped(line.replace('\n', " "))));
+        (200, std::iter::once("ready\n".to_owned()).chain(lines).collect())
+    }
+
+    /// The status and body of /health/accepting, which tells load balancers whether to send new clients.
+    pub(super) fn accepting(&self, serves: bool) -> (u16, String) {
+        match self.ready(serves) {
+            (200, _) if self.is_shedding => (503, "draining\n".to_owned()),
+            (200, _) => (200, "accepting\n".to_owned()),
+            not_ready => not_ready,
+        }
+    }
+
+    /// Scripts match these texts.
+    fn lines(&self, problem: &Diagnosis) -> Vec<String> {
+        let Some(kind) = problem.known_kind() else { return Vec::new() };
+        let (causes, count) = (problem.causes.iter(), problem.count);
+        let line = match kind {
+            Kind::DiskFull if self.has_several_dirs && causes.len() > 0 => {
+                let line = |path| format!("degraded: {path} is low on free space; writes to it are refused");
+                return causes.map(|it| line(&it.subject)).collect();
+            }
+            Kind::DiskFailed => {
+                let line = |path, cause| format!("degraded: the log directory {path} is offline: {cause}");
+                return causes.map(|it| line(&it.subject, &it.cause)).collect();
+            }
+            Kind::OfflineReplicas => {
+                let named = causes.map(|it| format!("offline: {}: {}", it.subject, it.cause));
+                return std::iter::once(format!("degraded: offline partitions: {count}"))
+                    .chain(named)
+                    .collect();
+            }
+            Kind::DiskFull => "the disk is low on free space; writes are refused".to_owned(),
+            Kind::NoController => {
+                "the cluster has no active controller; topics and settings cannot be changed".to_owned()
+            }
+            Kind::Fenced => "this broker is fenced and leads no replicated partitions".to_owned(),
+            Kind::OutOfSync => format!("out-of-sync replicas on this broker: {count}"),
+            Kind::FollowersOutOfSync => format!("under-replicated partitions led by this broker: {count}"),
+            Kind::UnderMinIsr => {
+                format!("partitions led by this broker that are below min.insync.replicas: {count}")
+            }
+            Kind::StoresLoading => format!("queue stores that are loading: {count}"),
+            Kind::PublishersBlocked => format!("queue stores that block publishers: {count}"),
+            _ if kind.scope() == Scope::Degraded => {
+                let named = problem.cause_lines().into_iter().map(|line| format!("{}: {line}", kind.code()));
+                return std::iter::once(format!("degraded: {}: {count}", kind.what())).chain(named).collect();
+            }
+            _ => return Vec::new(),
+        };
+        vec![format!("degraded: {line}")]
+    }
+
+    /// The body of /health/problems.
+    pub(super) fn to_json(&self, serves: bool) -> String {
+        let json = serde_json::json!({"healthy": self.is_healthy(serves), "problems": self.problems});
+        crate::logging::escape_json(&format!("{json:#}\n")).into_owned()
+    }
+
+    fn is_healthy(&self, serves: bool) -> bool {
+        serves
+            && !self.cannot_write
+            && self.problems.iter().all(|problem| problem.severity == Severity::Notice)
+    }
+
+    /// The metrics. Every kind has a series, so that an alert can tell a problem that has ended from a broker that is gone.
+    pub(super) fn render(&self, serves: bool) -> String {
+        let mut out = Exposition::default();
+        out.family(
+            "millrace_healthy",
+            Gauge,
+            "Whether this node is ready and knows of no problem other than notices.",
+        );
+        out.sample("millrace_healthy", &[], u8::from(self.is_healthy(serves)));
+        out.family(
+            "millrace_accepting",
+            Gauge,
+            "Whether load balancers should send new clients to this broker.",
+        );
+        out.sample("millrace_accepting", &[], u8::from(self.accepting(serves).0 == 200));
+        let help = "The partitions, directories or other subjects that have this kind of problem.";
+        out.family("millrace_problems", Gauge, help);
+        for kind in Kind::ALL {
+            let count = self.problems.iter().find(|it| it.kind == kind.code()).map_or(0, |it| it.count);
+            let scope =
+                if matches!(kind.scope(), Scope::Metadata | Scope::Cluster) { "cluster" } else { "node" };
+            let (code, severity) = (kind.code(), kind.severity().name());
+            out.sample(
+                "millrace_problems",
+                &[("kind", &code), ("severity", &severity), ("scope", &scope)],
+                count,
+            );
+        }
+        out.finish()
     }
 }
 
@@ -80,6 +175,47 @@ mod tests {
     use super::super::cluster_stats::ClusterStats;
     use super::super::shard_stats::OfflineStats;
     use super::*;
+
+    fn ready(serves: bool, shards: &[ShardStats]) -> (u16, String) {
+        Assessment::of_stats(1, shards).ready(serves)
+    }
+
+    #[test]
+    fn only_what_a_broker_lacks_holds_up_a_rolling_restart() {
+        let with = |kind| Assessment { problems: vec![Diagnosis::new(kind, 1)], ..Assessment::default() };
+        for kind in
+            [Kind::NoFailureTolerance, Kind::CertificateExpiring, Kind::TargetMissing, Kind::ScrubOverdue]
+        {
+            assert_eq!(with(kind).ready(true), (200, "ready\n".to_owned()));
+            assert!(with(kind).render(true).contains("\nmillrace_healthy 0\n"));
+        }
+        assert!(with(Kind::FeatureLevelHeld).render(true).contains("\nmillrace_healthy 1\n"));
+        let old = Diagnosis::new(Kind::RolledBack, 1).with_cause("t-0", None, "a\nb\x1b");
+        let (status, body) = Assessment { problems: vec![old], ..Assessment::default() }.ready(true);
+        let lines = "ready\ndegraded: data that went back in time: 1\nrolled_back: broker 1: t-0: a b\\x1b\n";
+        assert_eq!((status, &*body), (200, lines));
+    }
+
+    #[test]
+    fn a_draining_broker_is_ready_but_wants_no_new_clients() {
+        let draining = Assessment { is_shedding: true, ..Assessment::default() };
+        assert_eq!((draining.ready(true), draining.accepting(true).0), ((200, "ready\n".to_owned()), 503));
+        assert_eq!([true, false].map(|serves| Assessment::default().accepting(serves).0), [200, 503]);
+    }
+
+    #[test]
+    fn the_manual_and_the_alerts_know_every_kind() {
+        let page = include_str!("../../../docs/reference/problems.md");
+        for kind in Kind::ALL {
+            let row = format!("| `{}` | {} |", kind.code(), kind.severity().name());
+            assert_eq!(page.matches(&row).count(), 1, "{row}");
+        }
+        let alerts = include_str!("../../../docs/monitoring/alerts.yml");
+        let matchers =
+            ["kind=\"", "kind=~\"", "kind!~\""].into_iter().flat_map(|it| alerts.split(it).skip(1));
+        let codes = Vec::from_iter(matchers.flat_map(|rest| rest.split('"').next().unwrap().split('|')));
+        assert!(codes.len() > 8 && codes.iter().all(|code| Kind::from_code(code).is_some()), "{codes:?}");
+    }
 
     #[test]
     fn what_is_wrong_is_told() {
@@ -123,8 +259,8 @@ mod tests {
         shards.iter_mut().for_each(|stats| stats.log_dirs[1].failure = Some("EIO".to_owned()));
         shards[1].log_dirs[2].is_full = true;
         shards[1].storage.disk_full = true;
-        let lines = "ready\ndegraded: /c is low on free space; writes to it are refused\n\
-                     degraded: the log directory /b is offline: EIO\n";
+        let lines = "ready\ndegraded: the log directory /b is offline: EIO\n\
+                     degraded: /c is low on free space; writes to it are refused\n";
         assert_eq!(ready(true, &shards), (200, lines.to_owned()));
     }
 }

@@ -1,4 +1,4 @@
-//! The admin HTTP listener: /metrics for Prometheus, /health/live and /health/ready.
+//! The admin HTTP listener: /metrics for Prometheus, and the routes under /health.
 //!
 //! It runs on threads of its own and never waits for a shard. Admin reads statistics, it never changes them. It has
 //! TLS and authentication only if `millrace.admin.security.protocol` asks for them.
@@ -23,11 +23,13 @@ mod thread_clock;
 
 pub use client_stats::{GroupLag, Sample};
 pub use cluster_stats::{ClusterStats, FollowerStats, ReplicationStats};
+pub(crate) use health::Assessment;
 pub(crate) use integrity::{RepairStats, ScrubStats};
 pub use latency_histogram::LatencyHistogram;
 pub(crate) use queues::{AmqpCounters, FeedMetrics, FeedSize, MqttCounters, NamedQueue, QueueMetrics};
 pub(crate) use recent::{Flow, Intervals, Recent, Tick};
 pub use render::{TOPICS_MAX, render_metrics};
+pub(crate) use server::metrics_page;
 pub use server::{AdminServer, Readiness};
 pub use shard_stats::{
     ApiStats, ErrorStats, OfflineStats, PartitionStats, ShardExtras, ShardStats, StatsSource, TopicStats,

@@ -217,16 +217,6 @@ pub(super) fn render(shards: &[QueueMetrics]) -> String {
     out.finish()
 }
 
-/// The lines that /health/ready adds.
-pub(super) fn degradations(shards: &[QueueMetrics]) -> impl Iterator<Item = String> {
-    let counts: [(_, u64); 2] = [
-        ("are loading", shards.iter().map(|it| it.stores_loading).sum()),
-        ("block publishers", shards.iter().map(|it| it.stores_blocked).sum()),
-    ];
-    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-    counts.map(|(what, count)| format!("degraded: queue stores that {what}: {count}\n"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -241,10 +231,6 @@ mod tests {
         for line in ["millrace_queues_ready 6", r#"millrace_queue_ready{vhost="/",queue="a\"\n"} 3"#] {
             assert_eq!(text.lines().filter(|it| *it == line).count(), 1, "{line}");
         }
-        assert_eq!(
-            String::from_iter(degradations(&shards)),
-            "degraded: queue stores that block publishers: 2\n"
-        );
         assert_eq!(render(&[]), "");
     }
 }

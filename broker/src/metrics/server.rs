@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use admin::{Gate, Page, Server, Site};
 
 use super::gate::AdminGate;
-use super::health;
+use super::health::Assessment;
 use super::process::ProcessStats;
 use super::queues;
 use super::render::render_page;
@@ -76,28 +76,47 @@ struct Pages {
     security: Arc<Security>,
 }
 
+impl Pages {
+    /// A program that starts the listener with statistics of its own has only the problems that those show.
+    fn assessment(&self) -> Arc<Assessment> {
+        let published = self.board.as_ref().and_then(|board| board.assessment());
+        published.unwrap_or_else(|| Arc::new(Assessment::of_stats(0, &self.stats.snapshot())))
+    }
+
+    fn metrics(&self) -> String {
+        let (version, ready) = (env!("CARGO_PKG_VERSION"), self.readiness.is_ready());
+        let (shards, extras) = (self.stats.snapshot(), self.stats.extras());
+        let balancer = self.board.as_ref().and_then(|board| board.balancer());
+        let body = render_page(version, ready, ProcessStats::read(), &shards, &extras, &self.security)
+            + &queues::render(&self.board.as_ref().map(|board| board.queues()).unwrap_or_default())
+            + &balancer.as_deref().map(super::balancer::render).unwrap_or_default()
+            + &self.assessment().render(ready);
+        self.board.iter().for_each(|board| board.note_scrape());
+        body
+    }
+}
+
+/// The text of /metrics. It locks and reads files, so a shard must not call it.
+pub(crate) fn metrics_page(board: Arc<StatsBoard>, readiness: Readiness, security: Arc<Security>) -> String {
+    Pages { board: Some(Arc::clone(&board)), stats: board, readiness, security }.metrics()
+}
+
 impl Site for Pages {
     fn page(&self, path: &str) -> Page {
         let ready = self.readiness.is_ready();
-        let of_queues = || self.board.as_ref().map(|board| board.queues()).unwrap_or_default();
+        let text = |(status, body): (u16, String)| Page::text(status, body);
         match path {
             "/" => Page::text(200, INDEX),
-            "/metrics" => {
-                let version = env!("CARGO_PKG_VERSION");
-                let (shards, extras) = (self.stats.snapshot(), self.stats.extras());
-                let balancer = self.board.as_ref().and_then(|board| board.balancer());
-                let body =
-                    render_page(version, ready, ProcessStats::read(), &shards, &extras, &self.security)
-                        + &queues::render(&of_queues())
-                        + &balancer.as_deref().map(super::balancer::render).unwrap_or_default();
-                self.board.iter().for_each(|board| board.note_scrape());
-                Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body }
-            }
+            "/metrics" => Page {
+                status: 200,
+                content_type: "text/plain; version=0.0.4; charset=utf-8",
+                body: self.metrics(),
+            },
             "/health/live" => Page::text(200, "live\n"),
-            "/health/ready" => {
-                let (status, mut body) = health::ready(ready, &self.stats.snapshot());
-                body.extend(queues::degradations(&of_queues()));
-                Page::text(status, body)
+            "/health/ready" => text(self.assessment().ready(ready)),
+            "/health/accepting" => text(self.assessment().accepting(ready)),
+            "/health/problems" => {
+                Page { status: 200, content_type: "application/json", body: self.assessment().to_json(ready) }
             }
             _ => Page::text(404, "Not found; / lists what is here.\n"),
         }
@@ -105,9 +124,11 @@ impl Site for Pages {
 }
 
 const INDEX: &str = "Millrace admin\n\n\
-    /metrics       statistics in Prometheus' text format\n\
-    /health/live   200 while the process runs\n\
-    /health/ready  200 while clients are served, with what is degraded, else 503\n";
+    /metrics           statistics in Prometheus' text format\n\
+    /health/live       200 while the process runs\n\
+    /health/ready      200 while clients are served, with what is degraded, else 503\n\
+    /health/accepting  the same for load balancers, but 503 while the broker is draining\n\
+    /health/problems   the problems that this node knows of, with causes and cures, as JSON\n";
 
 #[cfg(test)]
 mod tests {
@@ -137,6 +158,8 @@ mod tests {
             (false, "GET /health/live HTTP/1.1\r\n\r\n", "200 OK", "live"),
             (false, "GET /health/ready HTTP/1.1\r\n\r\n", "503 Service Unavailable", "starting"),
             (true, "GET /health/ready HTTP/1.1\r\n\r\n", "200 OK", "ready"),
+            (true, "GET /health/accepting HTTP/1.1\r\n\r\n", "200 OK", "accepting"),
+            (false, "GET /health/problems HTTP/1.1\r\n\r\n", "200 OK", "\"healthy\": false"),
             (true, "GET /metrics HTTP/1.1\r\n\r\n", "200 OK", "millrace_ready 1"),
             (
                 true,

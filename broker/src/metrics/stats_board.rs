@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
+use super::health::Assessment;
 use super::queues::QueueMetrics;
 use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
 use crate::metadata::AccessImage;
@@ -15,6 +16,8 @@ pub struct StatsBoard {
     extras: Vec<Mutex<ShardExtras>>,
     queues: Vec<Mutex<Option<QueueMetrics>>>,
     balancer: Mutex<Option<Arc<balancer::Status>>>,
+    /// Locked only to copy the pointer.
+    assessment: Mutex<Option<Arc<Assessment>>>,
     scrapes: AtomicU64,
     /// Locked only to copy a few pointers.
     access: Mutex<KnownAccess>,
@@ -40,6 +43,7 @@ impl StatsBoard {
             extras,
             queues,
             balancer: Mutex::default(),
+            assessment: Mutex::default(),
             scrapes: AtomicU64::new(0),
             access: Mutex::default(),
         }
@@ -84,6 +88,15 @@ impl StatsBoard {
 
     pub(super) fn balancer(&self) -> Option<Arc<balancer::Status>> {
         self.balancer.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Replace the node's list of problems.
+    pub(crate) fn publish_assessment(&self, assessment: Assessment) {
+        *self.assessment.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(assessment));
+    }
+
+    pub(super) fn assessment(&self) -> Option<Arc<Assessment>> {
+        self.assessment.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn note_scrape(&self) {

@@ -27,20 +27,32 @@ const SAMPLES_PER_TRANSFER: usize = 3;
 
 /// The writes of one log directory at one moment.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sample {
+pub(super) struct Sample {
     has_pending: bool,
     /// Changes whenever a write completes.
     progress: u64,
 }
 
+pub(super) type DirSample = (DirectoryId, Sample);
+
 /// For how long each directory has made no progress. Counts samples instead of reading a clock, so that a pause of the whole
 /// process is not taken for a stalled disk.
 #[derive(Debug, Default)]
-struct Stalls(BTreeMap<DirectoryId, (Sample, Duration)>);
+pub(super) struct Stalls(BTreeMap<DirectoryId, (Sample, Duration)>);
 
 impl Stalls {
     /// Take in the samples of all shards; return the directories that have made no progress for `timeout`.
     fn observe(&mut self, samples: &[(DirectoryId, Sample)], timeout: Option<Duration>) -> Vec<DirectoryId> {
+        self.observe_after(INTERVAL, samples, timeout)
+    }
+
+    /// The same for samples that are `interval` apart.
+    pub(super) fn observe_after(
+        &mut self,
+        interval: Duration,
+        samples: &[DirSample],
+        timeout: Option<Duration>,
+    ) -> Vec<DirectoryId> {
         let mut totals: BTreeMap<DirectoryId, Sample> = BTreeMap::new();
         for (directory, sample) in samples {
             let total = totals.entry(*directory).or_default();
@@ -50,7 +62,7 @@ impl Stalls {
         for (directory, now) in totals {
             let (before, stalled_for) = self.0.entry(directory).or_default();
             let is_stuck = before.has_pending && now.has_pending && before.progress == now.progress;
-            *stalled_for = if is_stuck { *stalled_for + INTERVAL } else { Duration::ZERO };
+            *stalled_for = if is_stuck { *stalled_for + interval } else { Duration::ZERO };
             *before = now;
         }
         let stalled = self.0.iter().filter(|(_, (_, time))| timeout.is_some_and(|timeout| *time >= timeout));
@@ -84,7 +96,7 @@ pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, cont
     }
 }
 
-fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<(DirectoryId, Sample)> {
+pub(super) fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<DirSample> {
     let samples = shard.logs.all().iter().map(|manager| {
         let stats = manager.stats();
         // Replicas in a full or failed directory resign by themselves.

@@ -3,13 +3,13 @@
 mod address;
 mod admin_access;
 mod ballast;
-mod cluster_view;
 mod contacts;
 mod cordon;
 mod dedicated_controller;
 mod disk_watch;
 mod formatted;
 mod founding;
+mod health_watch;
 mod join;
 mod load_reports;
 mod metadata_repair;

@@ -4,11 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use client::cluster::Severity;
 use runtime::Effects;
 
 use crate::config::{BrokerConfig, QueueProtocol};
 use crate::node::shard::Shard;
 use crate::node::start::{StartOptions, bring_up, shard_ports, start_first, start_other};
+use crate::shard::services::ShardServices;
 
 /// Start a node with a shard on each of `effects`, at `ip`; yield the first shard and the addresses that it listens on. `descriptors` and
 /// `join` are as in [`StartOptions`]. Another shard that cannot start says so through `fail`: the others may wait for it for ever.
@@ -60,6 +62,22 @@ pub async fn start<E: Effects>(
         }
     }
     Ok((shard, bound))
+}
+
+/// Start the task that finds problems which show only over time, unless it runs already. A process starts it by itself.
+pub fn watch_health<E: Effects>(shard: &Rc<ShardServices<E>>) {
+    struct Watched;
+    shard.extension(|| {
+        shard.effects.spawn(super::stats_publisher::watch_health(Rc::clone(shard), None));
+        Watched
+    });
+}
+
+/// What `millrace cluster` would report through this broker: the code and a description of each problem that is more than a notice.
+pub async fn problems<E: Effects>(shard: &Rc<ShardServices<E>>) -> Vec<(String, String)> {
+    let problems = crate::diagnosis::of_cluster(shard, &[]).await.problems.into_iter();
+    let serious = problems.filter(|problem| problem.severity != Severity::Notice);
+    serious.map(|it| (it.kind.clone(), format!("{} {:?}", it.summary, it.cause_lines()))).collect()
 }
 
 /// Memory of each shard that keeps what was read from disk.

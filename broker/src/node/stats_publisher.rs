@@ -11,12 +11,13 @@ use runtime::hash::HashMap;
 use runtime::{Clock, Effects, yield_now};
 use storage::{LogDirStats, StorageStats};
 
+use crate::diagnosis::{self, Census, MetricsSource, cluster_stats, offline};
 use crate::metadata::MetadataImage;
 use crate::metrics::{
-    AmqpCounters, ApiStats, ErrorStats, Flow, MqttCounters, OfflineStats, PartitionStats, Readiness, Recent,
+    AmqpCounters, ApiStats, ErrorStats, Flow, MqttCounters, PartitionStats, Readiness, Recent,
     ReplicationStats, ShardExtras, ShardStats, StatsBoard, StatsSource, TOPICS_MAX, Tick, TopicStats,
 };
-use crate::node::cluster_view::ClusterView;
+use crate::node::health_watch::{self, HealthWatch};
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
 
@@ -29,9 +30,6 @@ const TRIMMED_BYTES: usize = 2 << 20;
 
 /// Flows that are added up between two yields.
 const FLOWS_AT_ONCE: usize = 1_000;
-
-/// Offline partitions that are named with their reason.
-const OFFLINE_NAMED_MAX: usize = 10;
 
 /// How often readiness follows the broker's standing in its cluster.
 const READINESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -48,6 +46,7 @@ pub async fn announce_ready<E: Effects>(
 ) {
     let Some(controller) = shard.controller.clone() else { return };
     super::admin_access::start_publishing(shard, board);
+    shard.extension(|| MetricsSource(Arc::clone(board), readiness.clone()));
     let is_alone = controller.is_alone();
     let deferred = shard.call_all(|shard| async move { shard.replicas.deferred_count() }).await;
     let is_ready = is_alone && deferred.iter().all(|count| *count == 0);
@@ -78,13 +77,26 @@ pub async fn announce_ready<E: Effects>(
 }
 
 /// Refresh what `/health/ready` reads, ahead of the next regular publication.
-async fn publish_health<E: Effects>(shard: &ShardServices<E>, board: &StatsBoard) {
-    let cluster = ClusterView::default().look(shard).await;
+async fn publish_health<E: Effects>(shard: &Rc<ShardServices<E>>, board: &StatsBoard) {
+    board.publish_assessment(Box::pin(diagnosis::assess(shard, Census::Fresh)).await);
+    let cluster = cluster_stats(shard).await;
     let (storage, log_dirs) = shard.logs.stats_with_sizes().await;
     let published = board.snapshot().swap_remove(shard.index);
     let stats = ShardStats { offline: offline(shard), cluster, storage, log_dirs, ..published };
     while !board.publish(stats.clone()) {
         yield_now().await;
+    }
+}
+
+/// Keep the list of problems current until the broker stops; run on shard 0. Without a `board` it is only read on request.
+pub(super) async fn watch_health<E: Effects>(shard: Rc<ShardServices<E>>, board: Option<Arc<StatsBoard>>) {
+    let mut watch = HealthWatch::default();
+    while !shard.stopping() {
+        watch.review(&shard).await;
+        if let Some(board) = &board {
+            board.publish_assessment(diagnosis::assess(&shard, Census::Last).await);
+        }
+        shard.effects.clock().sleep(health_watch::INTERVAL).await;
     }
 }
 
@@ -95,13 +107,16 @@ pub async fn publish<E: Effects>(
     board: Arc<StatsBoard>,
     executor: impl Fn() -> ExecutorStats,
 ) {
-    let (mut traffic, mut cluster) = (TrafficTotals::default(), ClusterView::default());
+    let mut traffic = TrafficTotals::default();
     let mut queues = super::queue_stats::QueuePublisher::default();
     shard.effects.spawn(crate::partitions::lag::watch(Rc::clone(&shard)));
+    if shard.index == 0 {
+        shard.effects.spawn(watch_health(Rc::clone(&shard), Some(Arc::clone(&board))));
+    }
     let started = shard.effects.clock().now();
     while !shard.stopping() {
         let (told, flows) = traffic.gather(&shard).await;
-        let cluster = cluster.look(&shard).await;
+        let cluster = cluster_stats(&shard).await;
         let storage = shard.logs.stats_with_sizes().await;
         let stats = ShardStats { cluster, ..snapshot(&shard, read_cache_bytes, executor(), storage, told) };
         let extras = ShardExtras {
@@ -194,17 +209,6 @@ fn snapshot<E: Effects>(
     }
 }
 
-/// The broker's offline partitions, which one shard tells.
-fn offline<E: Effects>(shard: &ShardServices<E>) -> OfflineStats {
-    if shard.index != 0 {
-        return OfflineStats::default();
-    }
-    let offline = shard.replicas.offline();
-    let some = offline.some(OFFLINE_NAMED_MAX);
-    let some = some.into_iter().map(|partition| format!("{}: {}", partition.name, partition.reason));
-    OfflineStats { count: offline.count() as u64, some: some.collect() }
-}
-
 /// What the shard has, with what it keeps to use it again.
 fn memory_used_bytes<E: Effects>(shard: &ShardServices<E>) -> usize {
     shard.effects.buffers().mapped_bytes()
@@ -233,6 +237,7 @@ impl TrafficTotals {
     /// name, which are the same on all shards, and the first partitions of topics that are not internal, if any are asked for.
     async fn gather<E: Effects>(&mut self, shard: &ShardServices<E>) -> (Told, Vec<Flow>) {
         let replication = shard.replicas.take_census().await;
+        diagnosis::note_census(shard, &replication);
         let image = shard.image();
         if !self.pruned_for.ptr_eq(&Arc::downgrade(&image)) {
             self.by_topic.retain(|id, _| image.topic_by_id(*id).is_some());

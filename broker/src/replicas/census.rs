@@ -150,7 +150,7 @@ fn measure<E: Effects>(partition: &Partition<E>) -> (Share, BTreeMap<i32, Follow
 }
 
 impl<E: Effects> ReplicaManager<E> {
-    /// Bring the totals up to date, and return those about replication. Only one task may call this.
+    /// Bring the totals up to date, and return those about replication. While two calls overlap, each may lack the lag of some followers.
     pub async fn take_census(&self) -> ReplicationStats {
         let (census, mut stats) = (&self.tasks.census, self.stats.counted());
         let stale = Vec::from_iter(census.stale.take());

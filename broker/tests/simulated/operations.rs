@@ -3,6 +3,7 @@
 
 mod draining;
 mod full_disks;
+mod health;
 mod interrupted_moves;
 mod lost_partitions;
 mod readded_replicas;

@@ -57,7 +57,8 @@ fn overview(call: &Call<'_>) -> Result<Reply> {
     if is_operator {
         view.ask_dedicated_controller(call);
     }
-    let problems = health::problems(&view, is_operator, unix_ms(SystemTime::now()) / 1000);
+    let reported = is_operator.then(|| health::reported(call, &view));
+    let problems = health::problems(&view, reported.as_ref(), unix_ms(SystemTime::now()) / 1000);
     let mut figures = Figures::default();
     view.running().for_each(|(_, status)| figures.merge(&status.figures()));
     let topics = || view.seen.topics.iter().filter(|topic| !topic.is_internal);

@@ -5,13 +5,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::cluster::Key;
+use client::cluster::{Key, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::figures::{Buckets, Figures, History, Lag, Merge};
 
 /// The most partitions in [`Question::Replicas`].
 pub const REPLICAS_MAX: usize = 10_000;
+
+/// A disk is nearly full when less than one part in so many is free, unless that is still ample and more than the broker stores.
+const FREE_SHARE: u64 = 10;
+const AMPLE_BYTES: u64 = 5 << 30;
+const CERTIFICATE_WARNING_S: i64 = 14 * 86_400;
+const SLOW_PRODUCE_MS: f64 = 1_000.0;
 
 /// A question to one node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -60,7 +66,7 @@ pub struct NodeStatus {
     pub disks: Vec<Disk>,
     /// Its view of the metadata quorum.
     pub quorum: Quorum,
-    /// The conditions that apply, each with a count. `overview::health` explains them.
+    /// The codes of some kinds of problems, each with a count, for the console of 0.2.0.
     pub conditions: BTreeMap<String, u64>,
     /// Some of the replicas that it cannot open.
     pub offline: Vec<Key>,
@@ -78,6 +84,22 @@ impl NodeStatus {
         let mut sum = Figures::default();
         self.cores.iter().for_each(|core| sum.merge(&core.figures));
         sum
+    }
+
+    /// The problems that these figures show, each with its directory if it has one.
+    pub fn crossed_thresholds(&self, now_s: i64) -> Vec<(Kind, Option<&str>)> {
+        let figures = self.figures();
+        let ample = figures.log_bytes.max(AMPLE_BYTES);
+        let is_short =
+            |it: &&Disk| !it.is_full && it.available_bytes < ample.min(it.total_bytes / FREE_SHARE);
+        let short = self.disks.iter().filter(is_short).map(|it| (Kind::DiskNearlyFull, Some(&*it.path)));
+        let certificate = match self.certificate_expiry.map(|expiry| expiry.saturating_sub(now_s)) {
+            Some(..0) => Some(Kind::CertificateExpired),
+            Some(0..CERTIFICATE_WARNING_S) => Some(Kind::CertificateExpiring),
+            _ => None,
+        };
+        let slow = (figures.produce.quantile_ms(0.99) > Some(SLOW_PRODUCE_MS)).then_some(Kind::SlowProduce);
+        short.chain(certificate.into_iter().chain(slow).map(|kind| (kind, None))).collect()
     }
 }
 

@@ -1,7 +1,7 @@
 // The sentence on health, and each problem with its cure.
 import { Badge, Button, Command, html } from "../ui/index.js";
 
-/** @typedef {{kind: string, severity: "critical" | "warning" | "notice", summary: string, cure: string, command: string | null, broker: number | null}} Problem */
+/** @typedef {{kind: string, severity: "critical" | "warning" | "notice", summary: string, cure: string, causes: string[], command: string | null, broker: number | null}} Problem */
 
 const TONES = { ok: "ok", notice: "info", warning: "warn", critical: "bad" };
 const SEVERITIES = { notice: "Advice", warning: "Warning", critical: "Critical" };
@@ -10,6 +10,9 @@ const SEVERITIES = { notice: "Advice", warning: "Warning", critical: "Critical" 
 const SCREENS = {
   no_controller: ["Show the quorum", "/cluster"],
   voter_down: ["Show the quorum", "/cluster"],
+  no_failure_tolerance: ["Show the quorum", "/cluster"],
+  single_voter: ["Show the quorum", "/cluster"],
+  stream_topic_missing: ["Show the queues", "/queues"],
   no_leader: ["Show the partitions", "/cluster/partitions?show=no_leader"],
   under_replicated: ["Show the partitions", "/cluster/partitions?show=under_replicated"],
   under_min_isr: ["Show the partitions", "/cluster/partitions?show=under_replicated"],
@@ -24,13 +27,14 @@ const SCREENS = {
 export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
 /** @param {Problem} problem */
-function Cure({ kind, severity, summary, cure, command, broker }) {
+function Cure({ kind, severity, summary, cure, causes, command, broker }) {
   const [label, href] = SCREENS[kind] ?? [`Show broker ${broker}`, `/cluster/brokers/${broker}`];
   return html`<li>
     <div class="spread">
       <div class="row"><${Badge} tone=${TONES[severity]}>${SEVERITIES[severity]}<//><strong>${summary}</strong></div>
       ${(kind in SCREENS || broker !== null) && html`<${Button} small href=${href}>${label}<//>`}
     </div>
+    ${causes.map((cause) => html`<p><code>${cause}</code></p>`)}
     <p>${withCode(cure)}</p>
     ${command && html`<${Command} text=${command} />`}
   </li>`;

@@ -7,7 +7,8 @@ import struct
 import sys
 
 NUMBERS = {"io_uring_setup": 425, "io_uring_enter": 426, "io_uring_register": 427,
-           "pwritev2": 328 if platform.machine() == "x86_64" else 287}
+           "pwritev2": 328 if platform.machine() == "x86_64" else 287,
+           "sched_setaffinity": 203 if platform.machine() == "x86_64" else 122}
 ACTIONS = {"EPERM": 0x50000 | errno.EPERM, "ENOSYS": 0x50000 | errno.ENOSYS, "KILL": 0x80000000}
 LOAD, JUMP_IF_EQUAL, RETURN, ALLOW = 0x20, 0x15, 0x06, 0x7FFF0000
 SET_NO_NEW_PRIVS, SET_SECCOMP, MODE_FILTER = 38, 22, 2

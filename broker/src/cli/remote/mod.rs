@@ -13,6 +13,7 @@ pub(super) mod queue;
 pub(super) mod quota;
 mod scheduled;
 pub(super) mod settings;
+pub(super) mod support_bundle;
 mod table;
 mod timing;
 pub(super) mod topic;

@@ -15,6 +15,7 @@ use ::console::statistics::{History, Question};
 use bytes::Bytes;
 use runtime::Effects;
 
+pub(crate) use self::status::node_status;
 use super::{Asker, decode, encode, off_shard};
 use crate::metrics::Recent;
 use crate::shard::services::ShardServices;

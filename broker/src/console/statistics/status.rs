@@ -16,14 +16,20 @@ use crate::shard::services::ShardServices;
 const OFFLINE_MAX: usize = 1_000;
 
 pub(super) async fn gather<E: Effects>(shard: &Rc<ShardServices<E>>) -> Finish {
+    let mut status = node_status(shard).await;
+    let closed = shard.replicas.offline().some(OFFLINE_MAX).into_iter().filter(|it| !it.is_readable);
+    status.offline = closed.map(|it| (it.name.topic.to_string(), it.name.partition.0)).collect();
+    Box::new(move || encode(&status))
+}
+
+/// This node's status, without the names of its offline replicas.
+pub(crate) async fn node_status<E: Effects>(shard: &Rc<ShardServices<E>>) -> NodeStatus {
     let parts = shard.call_all(|shard| async move { of_shard(&shard) }).await;
     let (offline, listeners) = (shard.replicas.offline(), &shard.current.guard.security.listeners);
-    let closed = offline.some(OFFLINE_MAX).into_iter().filter(|it| !it.is_readable);
     let mut status = NodeStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_s: recent(shard).borrow().uptime.as_secs(),
         conditions: [("offline_replicas".to_owned(), offline.count() as u64)].into(),
-        offline: closed.map(|it| (it.name.topic.to_string(), it.name.partition.0)).collect(),
         certificate_expiry: listeners
             .values()
             .filter_map(|it| Some(it.server.tls.as_ref()?.expires_unix_s()))
@@ -35,7 +41,7 @@ pub(super) async fn gather<E: Effects>(shard: &Rc<ShardServices<E>>) -> Finish {
             quorum(&controller.current_log_progress(), shard.identity.node_id, controller.is_alone());
         status.conditions.insert("disk_stalled".to_owned(), controller.is_disk_stalled().into());
     }
-    Box::new(move || encode(&parts.into_iter().fold(status, add_shard)))
+    parts.into_iter().fold(status, add_shard)
 }
 
 fn of_shard<E: Effects>(shard: &Rc<ShardServices<E>>) -> NodeStatus {

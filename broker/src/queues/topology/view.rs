@@ -50,7 +50,8 @@ impl View {
         None
     }
 
-    fn is_current<E: Effects>(&self, shard: &ShardServices<E>) -> bool {
+    /// Whether [`Self::routable`] would return the table.
+    pub(crate) fn is_current<E: Effects>(&self, shard: &ShardServices<E>) -> bool {
         self.caught_up.get().is_some_and(|epoch| registration(shard) == Some(epoch))
             && !shard.replicas.may_lag()
             && (shard.replicas.has_lease() || planted(Mutant::RoutesWithoutLease))

@@ -1,16 +1,18 @@
-//! The problems that a cluster's metadata shows, each with its cure. Pure.
+//! The problems that a cluster's metadata shows to a client. Pure.
 
 use std::fmt;
 
 use net::protocol::metadata::MetadataResponsePartition;
+use serde::{Deserialize, Serialize};
 
-use super::{Moves, Seen, is_under_replicated};
+use super::{Moves, Outline, PartitionOutline, Seen, is_under_replicated};
 
 /// The most brokers that one sentence names.
 const NAMED_MAX: usize = 5;
 
 /// How urgent a problem is, most urgent first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Some requests fail.
     Critical,
@@ -18,6 +20,18 @@ pub enum Severity {
     Warning,
     /// The cluster is healthy all the same.
     Notice,
+}
+
+impl Severity {
+    /// The name in JSON and in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Notice => "notice",
+        }
+    }
 }
 
 /// Something that an operator should fix.
@@ -110,105 +124,34 @@ impl Seen {
 
     /// The problems, most urgent first.
     pub fn problems(&self, moves: &Moves) -> Vec<Problem> {
-        let found = [
-            self.no_controller(),
-            self.offline_partitions(),
-            self.brokers_down(),
-            self.under_replicated(moves),
-            self.draining(),
-            self.single_copies(),
-        ];
-        found.into_iter().flatten().collect()
+        self.outline(moves).problems().into_iter().map(|(problem, _)| problem).collect()
     }
 
-    fn no_controller(&self) -> Option<Problem> {
-        self.staleness()?;
-        let voters = self.quorum.current_voters.len();
-        let cure = format!(
-            "Leaders, topics and settings cannot change, and these figures may be out of date. Start the missing voters: {} of {voters} must run and reach each other.",
-            voters / 2 + 1
-        );
-        Some(
-            Problem::new("no_controller", Severity::Critical, "the cluster has no active controller", cure)
-                .with_command("cluster quorum"),
-        )
-    }
-
-    fn offline_partitions(&self) -> Option<Problem> {
-        let mut offline = self.all_partitions().filter(|(_, it)| it.leader_id < 0);
-        let (topic, first) = offline.next()?;
-        let summary = counted(1 + offline.count(), "partition has no leader", "partitions have no leader");
-        let cure = format!(
-            "{topic}-{} has no leader, so clients cannot use it; {} its replicas. Start the brokers or repair their disks. If the data is gone for good, use `millrace cluster elect --unclean` or `millrace cluster reset-partition`, which lose records.",
-            first.partition_index,
-            named_brokers(&first.replica_nodes, "holds", "hold")
-        );
-        Some(
-            Problem::new("no_leader", Severity::Critical, summary, cure)
-                .with_command("cluster partitions --under-replicated"),
-        )
-    }
-
-    fn in_state(&self, state: &str) -> Vec<i32> {
-        self.cluster.brokers.iter().filter(|it| self.state_of(it) == state).map(|it| it.broker_id).collect()
-    }
-
-    fn brokers_down(&self) -> Option<Problem> {
-        let down = self.in_state("fenced");
-        let id = *down.first()?;
-        let cure = format!(
-            "Start broker {id}, or read its log if it is running. If it is gone for good, decommission it."
-        );
-        let problem =
-            Problem::new("broker_down", Severity::Warning, named_brokers(&down, "is down", "are down"), cure);
-        Some(problem.with_command(&format!("cluster decommission {id}")).on(id))
-    }
-
-    fn under_replicated(&self, moves: &Moves) -> Option<Problem> {
-        let lacking =
-            self.all_partitions().filter(|(topic, it)| it.leader_id >= 0 && is_degraded(topic, it, moves));
-        let lacking = Vec::from_iter(lacking.map(|(_, partition)| partition));
-        let cure = match lacking.iter().any(|it| !it.offline_replicas.is_empty()) {
-            true => {
-                "Bring the missing brokers or disks back, and their replicas will catch up. Do not stop another broker until then."
-            }
-            false => {
-                "Replicas are catching up, so do not stop a broker yet. If this lasts, check the disks and the network of their brokers."
-            }
+    /// The facts from which those follow.
+    pub fn outline(&self, moves: &Moves) -> Outline {
+        let in_state = |state: &str| {
+            let brokers = self.cluster.brokers.iter().filter(|it| self.state_of(it) == state);
+            Vec::from_iter(brokers.map(|it| it.broker_id))
         };
-        let summary =
-            counted(lacking.len(), "partition is under-replicated", "partitions are under-replicated");
-        let problem = Problem::new("under_replicated", Severity::Warning, summary, cure);
-        (!lacking.is_empty()).then(|| problem.with_command("cluster partitions --under-replicated"))
-    }
-
-    fn draining(&self) -> Option<Problem> {
-        let draining = self.in_state("draining");
-        let id = *draining.first()?;
-        let cure = "A draining broker hands over its leaderships and gets no new replicas. Undrain it when the maintenance is over.";
-        let problem = Problem::new(
-            "draining",
-            Severity::Notice,
-            named_brokers(&draining, "is draining", "are draining"),
-            cure,
-        );
-        Some(problem.with_command(&format!("cluster undrain {id}")).on(id))
-    }
-
-    fn single_copies(&self) -> Option<Problem> {
-        let copies = Some(self.cluster.brokers.len().min(3)).filter(|copies| *copies > 1)?;
-        // A partition without a leader cannot be copied.
-        let mut single =
-            self.all_partitions().filter(|(_, it)| it.replica_nodes.len() == 1 && it.leader_id >= 0);
-        let (topic, _) = single.next()?;
-        let summary =
-            counted(1 + single.count(), "partition has a single copy", "partitions have a single copy");
-        let command = match topic.starts_with('-') {
-            true => format!("topic alter --replicas {copies} -- {topic}"),
-            false => format!("topic alter {topic} --replicas {copies}"),
-        };
-        let cure = "A partition with a single copy is lost with its disk. Add copies.";
-        Some(Problem::new("single_copy", Severity::Notice, summary, cure).with_command(&command))
+        let mut outline = Outline::new(self.cluster.brokers.len(), in_state("fenced"), in_state("draining"));
+        outline.has_controller = self.staleness().is_none();
+        outline.voters = self.quorum.current_voters.len();
+        // A dedicated controller that is down does not show among the brokers, but the leader reports no log end for it.
+        if self.quorum_members().any(|it| it.role == "leader" && it.log_end.is_some()) {
+            let silent = self.quorum_members().filter(|it| it.role == "voter" && it.log_end.is_none());
+            outline.silent_controllers =
+                silent.map(|it| it.node).filter(|id| self.broker(*id).is_err()).collect();
+        }
+        for (topic, partition) in self.all_partitions() {
+            let state = match partition.leader_id {
+                ..0 => PartitionOutline::Leaderless,
+                _ if !is_degraded(topic, partition, moves) => PartitionOutline::InSync,
+                _ if partition.offline_replicas.is_empty() => PartitionOutline::CatchingUp,
+                _ => PartitionOutline::LacksReplica,
+            };
+            outline.add(topic, partition.partition_index, state, partition.replica_nodes.iter().copied());
+        }
+        outline
     }
 }
 
@@ -259,6 +202,25 @@ mod tests {
                 "1 partition is under-replicated"
             ]
         );
+    }
+
+    #[test]
+    fn a_quorum_that_tolerates_no_failure_is_reported() {
+        for (voters, expected) in [
+            (1, Some(("single_voter", Severity::Notice))),
+            (2, Some(("no_failure_tolerance", Severity::Warning))),
+            (3, None),
+        ] {
+            let mut seen = seen(&[1, 2, 3], &[1, 2, 3]);
+            seen.quorum.current_voters.resize_with(voters, Default::default);
+            seen.quorum.current_voters.iter_mut().zip(1..).for_each(|(voter, id)| voter.replica_id = id);
+            let found = seen.problems(&Moves::new());
+            assert_eq!(found.first().map(|it| (it.kind, it.severity)), expected, "{voters} voters");
+        }
+        let mut alone = Outline::new(1, vec![], vec![]);
+        (alone.has_controller, alone.voters) = (true, 1);
+        alone.add("t", 0, PartitionOutline::InSync, [1].into_iter());
+        assert_eq!(alone.diagnoses(), []);
     }
 
     #[test]

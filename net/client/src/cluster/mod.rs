@@ -1,15 +1,19 @@
 //! A cluster's state and health, and the changes that an operator makes to it. `millrace cluster` and the console share this code.
 
+mod diagnosis;
 mod health;
 mod kinds;
+mod outline;
 pub mod plan;
 mod requests;
 mod seen;
 mod survey;
 pub mod transactions;
 
+pub use diagnosis::{Cause, Diagnosis, HEALTH_RESOURCE_TYPE, Health};
 pub use health::{Problem, Severity, counted, is_degraded, named_brokers};
-pub use kinds::Kind;
+pub use kinds::{Kind, Scope};
+pub use outline::{Outline, PartitionOutline};
 pub use plan::{Assignment, Key};
 pub use requests::{
     Moves, THROTTLED_RATES, moving, origins, plan_decommission, request_elections, set_draining,

@@ -15,6 +15,7 @@ mod factor;
 mod moves;
 mod progress;
 mod scrub;
+mod status;
 mod tables;
 mod transactions;
 mod version;
@@ -22,10 +23,11 @@ mod version;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use client::cluster::{Moves, Seen, Severity};
+use client::cluster::Seen;
 
 use super::Remote;
 pub(super) use factor::{check_replication_factor, set_replication_factor};
+pub(super) use status::documents;
 
 /// The arguments of `cluster`.
 #[derive(Debug, Args)]
@@ -41,7 +43,7 @@ pub struct ClusterArgs {
 /// The subcommands of `cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum Question {
-    /// Show the cluster's health; exit with 1 if a broker is down or a partition is offline or under-replicated
+    /// Show the cluster's problems with their causes and cures; exit with 1 if it is not healthy
     Status,
     /// List the brokers with their state, leaderships and replicas
     Brokers,
@@ -119,7 +121,7 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         _ => Seen::ask(&mut client)?,
     };
     let (table, is_good) = match question {
-        Question::Status => return status(&args.remote, &mut client, &seen),
+        Question::Status => return status::run(&args.remote, &mut client, &seen),
         Question::Brokers => (tables::brokers(&seen), true),
         Question::Quorum => (tables::quorum(&seen), true),
         Question::Partitions(which) => (tables::partitions(&seen, which), true),
@@ -159,29 +161,4 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         seen.assignment(which.topic.as_deref(), None)?;
     }
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Print the status, each problem with its cure, and the balancer's plan. The balancer's moves are no failure.
-fn status(remote: &Remote, client: &mut client::Client, seen: &Seen) -> anyhow::Result<ExitCode> {
-    remote.print(&tables::status(seen))?;
-    let has_controller = seen.staleness().is_none();
-    let moves = match has_controller && !seen.is_whole() {
-        true => client::cluster::moving(client).unwrap_or_default(),
-        false => Moves::new(),
-    };
-    let problems = seen.problems(&moves);
-    if !remote.json {
-        problems.iter().for_each(|problem| note!("{problem}"));
-        if !moves.is_empty() {
-            note!("{} partition(s) are moving; `millrace cluster reassign` lists them", moves.len());
-        }
-        if has_controller {
-            balancer::advice(client).iter().for_each(|line| note!("{line}"));
-        }
-    }
-    let is_healthy = problems.iter().all(|problem| problem.severity == Severity::Notice);
-    // Scripts wait for their own reassignments by this exit status.
-    let is_settled = moves.is_empty()
-        || matches!(client.balancer_status(), Ok(Some(status)) if status.running_moves >= moves.len());
-    Ok(if is_healthy && is_settled { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

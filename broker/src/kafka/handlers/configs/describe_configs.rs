@@ -16,6 +16,7 @@ use runtime::Effects;
 
 use super::balancer::{self, TYPE_BALANCER};
 use super::config_resources::{Resource, authorize, resource};
+use super::health::{self, TYPE_HEALTH};
 use super::last_rebalance::{self, TYPE_LAST_REBALANCE};
 use super::loggers;
 use super::scheduled::{self, TYPE_SCHEDULED};
@@ -63,6 +64,8 @@ pub async fn handle<E: Effects>(
             answer.fetched(Box::pin(last_rebalance::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_BALANCER {
             answer.fetched(Box::pin(balancer::describe(shard, context))).await
+        } else if asked.resource_type == TYPE_HEALTH {
+            answer.fetched(Box::pin(health::describe(shard, context, asked.resource_name))).await
         } else {
             let allowed = authorize(&Access::of(shard, context), asked.resource_type, asked.resource_name);
             allowed.and_then(|()| answer.configs_of(shard, &asked))

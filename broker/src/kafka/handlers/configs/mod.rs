@@ -7,6 +7,7 @@ pub(crate) mod config_changes;
 pub(crate) mod config_resources;
 pub mod describe_client_quotas;
 pub mod describe_configs;
+mod health;
 pub mod incremental_alter_configs;
 mod last_rebalance;
 pub mod list_config_resources;

@@ -1,0 +1,121 @@
+//! Raises the problems that show only over time or by a threshold. Runs on shard 0, once a second.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use model::TopicPartition;
+use runtime::{Clock, Effects};
+
+use super::disk_watch::{self, Stalls};
+use crate::config::NodeRole;
+use crate::diagnosis::MissingTargets;
+use crate::health::{Kind, Problems, Subject};
+use crate::metadata::{CLUSTER_METADATA, TOPOLOGY_TOPIC};
+use crate::mutant::{Mutant, planted};
+use crate::queues::{store, topology};
+use crate::shard::services::ShardServices;
+
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Rounds for which a load may last before it is a problem, and for which a damaged read is one.
+const ROUNDS_MAX: u32 = 10;
+
+/// A stall is reported after this long, whatever `millrace.disk.timeout.ms` allows.
+const STALL_MAX: Duration = Duration::from_secs(20);
+
+const THRESHOLDS: [Kind; 4] =
+    [Kind::CertificateExpired, Kind::CertificateExpiring, Kind::DiskNearlyFull, Kind::SlowProduce];
+
+/// Counts rounds instead of reading a clock, so that a pause of the whole process raises nothing.
+#[derive(Default)]
+pub(super) struct HealthWatch {
+    stalls: Stalls,
+    targets: MissingTargets,
+    rounds_loading_stores: u32,
+    rounds_without_table: u32,
+    corrupt_reads: u64,
+    /// Rounds until the last damaged read is no longer reported.
+    rounds_of_corruption: u32,
+}
+
+impl HealthWatch {
+    /// Run one round.
+    pub(super) async fn review<E: Effects>(&mut self, shard: &Rc<ShardServices<E>>) {
+        let (image, here) = (shard.image(), shard.identity.node_id);
+        shard.replicas.problems().expire(shard.effects.clock().now(), &|name: &TopicPartition| {
+            let partition = image.topic(&name.topic).and_then(|topic| topic.partition(name.partition));
+            &*name.topic == CLUSTER_METADATA || partition.is_some_and(|it| it.replicas.contains(&here))
+        });
+        let parts = shard.call_all(|shard| async move {
+            let corrupt_reads: u64 = shard.logs.all().iter().map(|it| it.stats().reads_corrupt).sum();
+            (disk_watch::sample(&shard), store::stats(&shard).loading > 0, corrupt_reads)
+        });
+        let parts = parts.await;
+        self.review_disks(shard, &Vec::from_iter(parts.iter().flat_map(|it| it.0.iter().copied())));
+        self.review_loads(shard, parts.iter().any(|it| it.1));
+        self.review_reads(shard.replicas.problems(), parts.iter().map(|it| it.2).sum());
+        review_thresholds(shard).await;
+        self.targets.review(shard).await;
+    }
+
+    /// Unlike `disk_watch`, this also covers a broker that has no other to hand over to.
+    fn review_disks<E: Effects>(&mut self, shard: &ShardServices<E>, samples: &[disk_watch::DirSample]) {
+        if planted(Mutant::HidesStalledDisk) {
+            return;
+        }
+        let timeout = shard.config().disk_timeout().map_or(STALL_MAX, |it| it.min(STALL_MAX));
+        let stalled = self.stalls.observe_after(INTERVAL, samples, Some(timeout));
+        let dirs = shard.logs.dirs().all().iter().filter(|dir| stalled.contains(&dir.directory_id()));
+        let cause = || format!("no write has completed for {timeout:?}");
+        let mut found = BTreeMap::from_iter(dirs.map(|dir| (Subject::from(dir.path()), cause())));
+        if found.is_empty() && shard.controller.as_ref().is_some_and(|it| it.is_disk_stalled()) {
+            found.insert(Subject::Broker, "it has handed its leaderships to other brokers".to_owned());
+        }
+        shard.replicas.problems().replace(Kind::DiskStalled, found);
+    }
+
+    /// A load that fails raises its own problem. This notices one that does not end.
+    fn review_loads<E: Effects>(&mut self, shard: &ShardServices<E>, is_store_loading: bool) {
+        let image = shard.image();
+        let lacks_table = shard.config().quorum().role != NodeRole::Controller
+            && image.queue_topic(TOPOLOGY_TOPIC).is_some()
+            && image.broker(shard.identity.node_id).is_some_and(|own| !own.is_fenced)
+            && shard.replicas.has_lease()
+            && !topology::view(shard).is_current(shard);
+        for (kind, rounds, is_loading) in [
+            (Kind::StoreUnavailable, &mut self.rounds_loading_stores, is_store_loading),
+            (Kind::TopologyUnavailable, &mut self.rounds_without_table, lacks_table),
+        ] {
+            *rounds = if is_loading { rounds.saturating_add(1) } else { 0 };
+            match *rounds > ROUNDS_MAX {
+                true => {
+                    shard.replicas.problems().raise(kind, LOADING, format_args!("for over {ROUNDS_MAX} s"))
+                }
+                false => shard.replicas.problems().clear(kind, LOADING),
+            }
+        }
+    }
+
+    fn review_reads(&mut self, problems: &Problems, corrupt_reads: u64) {
+        let has_risen = std::mem::replace(&mut self.corrupt_reads, corrupt_reads) < corrupt_reads;
+        self.rounds_of_corruption =
+            if has_risen { ROUNDS_MAX } else { self.rounds_of_corruption.saturating_sub(1) };
+        let found = (self.rounds_of_corruption > 0)
+            .then(|| (Subject::Broker, format!("{corrupt_reads} since its start")));
+        problems.replace(Kind::CorruptReads, found.into_iter().collect());
+    }
+}
+
+/// The subject of a load that does not end.
+const LOADING: &str = "still loading";
+
+async fn review_thresholds<E: Effects>(shard: &Rc<ShardServices<E>>) {
+    let status = crate::console::node_status(shard).await;
+    let crossed = status.crossed_thresholds(shard.effects.clock().unix_ms() / 1_000);
+    for kind in THRESHOLDS {
+        let found = crossed.iter().filter(|it| it.0 == kind);
+        let found = found.map(|(_, path)| (path.map_or(Subject::Broker, Subject::from), String::new()));
+        shard.replicas.problems().replace(kind, found.collect());
+    }
+}

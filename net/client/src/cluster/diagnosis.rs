@@ -1,0 +1,246 @@
+//! The list of problems, in the form that brokers send and that the command line, the console and the admin port show.
+
+use net::protocol::ErrorCode;
+use serde::{Deserialize, Serialize};
+
+use super::{Kind, Problem, Scope, Severity, named_brokers};
+use crate::{Client, Error, Result};
+
+/// The type of the resource whose description is a cluster's [`Health`], or a part of a node's support data.
+pub const HEALTH_RESOURCE_TYPE: i8 = 114;
+
+/// One subject that has a problem, and why.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Cause {
+    /// The node that has it, unless the whole cluster does.
+    pub node: Option<i32>,
+    /// A partition, a topic or a directory. Empty for the node itself.
+    pub subject: String,
+    /// The topic that a user must be allowed to describe to see this.
+    pub topic: Option<String>,
+    /// What has happened, as a clause without a full stop. It may be empty.
+    pub cause: String,
+}
+
+/// Everything that is known about one kind of problem.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// The code of a [`Kind`], or of a kind in a newer release.
+    pub kind: String,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// What is wrong, as a clause without a full stop.
+    pub summary: String,
+    /// The effect and what to do, in full sentences.
+    pub cure: String,
+    /// The arguments of a `millrace` command that helps; empty if there is none.
+    pub command: Vec<String>,
+    /// The nodes that have it.
+    pub nodes: Vec<i32>,
+    /// The number of subjects that have it.
+    pub count: u64,
+    /// The first [`Self::CAUSES_MAX`] of them.
+    pub causes: Vec<Cause>,
+}
+
+impl Diagnosis {
+    /// The most causes that are listed.
+    pub const CAUSES_MAX: usize = 10;
+
+    /// A problem that `node` reports.
+    #[must_use]
+    pub fn new(kind: Kind, node: i32) -> Self {
+        let is_of_cluster = matches!(kind.scope(), Scope::Metadata | Scope::Cluster);
+        let nodes = if is_of_cluster { Vec::new() } else { vec![node] };
+        let problem = Problem::new(kind.code(), kind.severity(), summary(kind, &nodes), kind.cure());
+        Self { nodes, ..problem.into() }
+    }
+
+    /// Brokers that are not fenced and do not respond, if there are any.
+    #[must_use]
+    pub fn unresponsive(nodes: Vec<i32>) -> Option<Self> {
+        let found = Self::new(Kind::BrokerUnresponsive, *nodes.first()?).with_count(nodes.len() as u64);
+        Some(Self { summary: named_brokers(&nodes, "does not respond", "do not respond"), nodes, ..found })
+    }
+
+    /// Set the number of subjects.
+    #[must_use]
+    pub fn with_count(self, count: u64) -> Self {
+        Self { count, ..self }
+    }
+
+    /// Add a subject, which belongs to `topic` if that is given.
+    #[must_use]
+    pub fn with_cause(mut self, subject: &str, topic: Option<&str>, cause: &str) -> Self {
+        self.add_cause(Cause {
+            node: self.nodes.first().copied(),
+            subject: subject.to_owned(),
+            topic: topic.map(str::to_owned),
+            cause: cause.to_owned(),
+        });
+        self
+    }
+
+    /// Its kind, unless that is of a newer release.
+    #[must_use]
+    pub fn known_kind(&self) -> Option<Kind> {
+        Kind::from_code(&self.kind)
+    }
+
+    /// Its scope. A kind of a newer release counts as a node's.
+    #[must_use]
+    pub fn scope(&self) -> Scope {
+        self.known_kind().map_or(Scope::Node, Kind::scope)
+    }
+
+    /// Each cause as a line for people, and a last line that counts those left out.
+    #[must_use]
+    pub fn cause_lines(&self) -> Vec<String> {
+        let line = |it: &Cause| {
+            let node = it.node.map(|node| format!("broker {node}")).unwrap_or_default();
+            Vec::from_iter([&*node, &it.subject, &it.cause].into_iter().filter(|it| !it.is_empty()))
+                .join(": ")
+        };
+        let mut lines = Vec::from_iter(self.causes.iter().map(line));
+        let more = self.count.saturating_sub(lines.len() as u64);
+        if more > 0 && lines.len() == Self::CAUSES_MAX {
+            lines.push(format!("and {more} more"));
+        }
+        lines
+    }
+
+    /// One entry for each kind, most urgent first.
+    #[must_use]
+    pub fn merged(all: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut merged = Vec::<Self>::new();
+        for next in all {
+            match merged.iter_mut().find(|it| it.kind == next.kind) {
+                Some(first) => first.merge(next),
+                None => merged.push(next),
+            }
+        }
+        merged.sort_by_key(|it| (it.severity, it.known_kind().is_none(), it.known_kind()));
+        merged
+    }
+
+    fn merge(&mut self, other: Self) {
+        let known = self.nodes.len();
+        self.nodes.extend(other.nodes);
+        self.nodes.sort_unstable();
+        self.nodes.dedup();
+        // Two reports about the same nodes may count the same subjects.
+        let is_new = self.nodes.len() > known;
+        self.count =
+            if is_new { self.count.saturating_add(other.count) } else { self.count.max(other.count) };
+        other.causes.into_iter().for_each(|cause| self.add_cause(cause));
+        if let Some(kind) = self.known_kind().filter(|_| is_new)
+            && !matches!(kind.scope(), Scope::Metadata | Scope::Cluster)
+        {
+            self.summary = summary(kind, &self.nodes);
+        }
+    }
+
+    fn add_cause(&mut self, cause: Cause) {
+        let is_known = self.causes.iter().any(|it| it.node == cause.node && it.subject == cause.subject);
+        if !is_known && self.causes.len() < Self::CAUSES_MAX {
+            self.causes.push(cause);
+            self.count = self.count.max(self.causes.len() as u64);
+        }
+    }
+}
+
+fn summary(kind: Kind, nodes: &[i32]) -> String {
+    match nodes {
+        [] => format!("the cluster has {}", kind.what()),
+        _ => format!("{} {}", named_brokers(nodes, "has", "have"), kind.what()),
+    }
+}
+
+impl From<Problem> for Diagnosis {
+    fn from(Problem { kind, severity, summary, cure, command, broker }: Problem) -> Self {
+        let (kind, nodes) = (kind.to_owned(), Vec::from_iter(broker));
+        Self { kind, severity, summary, cure, command, nodes, count: 1, causes: Vec::new() }
+    }
+}
+
+/// The problems of a whole cluster, as one broker has collected them.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Health {
+    /// Most urgent first.
+    pub problems: Vec<Diagnosis>,
+    /// The nodes that have reported theirs. The others are down, or run a release without this list.
+    pub nodes: Vec<i32>,
+}
+
+impl Health {
+    /// Replace the problems of the metadata with those that the client has found, so that they agree with the figures that it shows.
+    #[must_use]
+    pub fn combined_with(&self, own: Vec<Diagnosis>) -> Vec<Diagnosis> {
+        let reported = self.problems.iter().filter(|it| it.scope() != Scope::Metadata);
+        Diagnosis::merged(own.into_iter().chain(reported.cloned()))
+    }
+}
+
+impl Client {
+    /// The problems of all nodes except `skipped`. `None` if the broker is Kafka or runs a release without this list.
+    ///
+    /// # Errors
+    /// The broker refuses. This needs the Describe permission on the cluster.
+    pub fn health(&mut self, skipped: &[i32]) -> Result<Option<Health>> {
+        let skipped = Vec::from_iter(skipped.iter().map(i32::to_string)).join(",");
+        let Some(json) = self.health_document(&format!("problems/{skipped}"))? else { return Ok(None) };
+        let unreadable = |error| Error::Protocol(format!("the list of problems cannot be read: {error}"));
+        serde_json::from_str(&json).map(Some).map_err(unreadable)
+    }
+
+    /// A node's `settings`, `metrics` or `log`, without secrets. `None` as for [`Self::health`].
+    ///
+    /// # Errors
+    /// The broker refuses, or cannot get it from the node. This needs the Alter permission on the cluster.
+    pub fn support_data(&mut self, node: i32, part: &str) -> Result<Option<String>> {
+        self.health_document(&format!("{part}/{node}"))
+    }
+
+    /// A document arrives in pieces, whose names give their order.
+    fn health_document(&mut self, name: &str) -> Result<Option<String>> {
+        match self.describe_configs(HEALTH_RESOURCE_TYPE, name) {
+            Err(error) if error.is(ErrorCode::InvalidRequest) => Ok(None),
+            pieces => Ok(Some(pieces?.into_iter().filter_map(|piece| piece.value).collect())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_of_one_kind_become_one_entry() {
+        let full = |node, path| Diagnosis::new(Kind::DiskFull, node).with_cause(path, None, "");
+        let missing =
+            |node| Diagnosis::new(Kind::TargetMissing, node).with_cause("t", Some("t"), "no target");
+        let merged = Diagnosis::merged([missing(1), full(2, "/a"), full(2, "/a"), full(1, "/a"), missing(2)]);
+        let [full, missing] = &merged[..] else { panic!("{merged:?}") };
+        assert_eq!((&*full.summary, full.count), ("brokers 1 and 2 have a full disk", 2));
+        assert_eq!(full.cause_lines(), ["broker 2: /a", "broker 1: /a"]);
+        assert_eq!((missing.count, missing.cause_lines()), (1, vec!["t: no target".to_owned()]));
+    }
+
+    #[test]
+    fn causes_are_bounded_and_the_rest_is_counted() {
+        let all = (0..50).map(|node| Diagnosis::new(Kind::RolledBack, node).with_cause("t-0", None, "old"));
+        let lines = Diagnosis::merged(all)[0].cause_lines();
+        assert_eq!((lines.len(), &*lines[Diagnosis::CAUSES_MAX]), (11, "and 40 more"));
+    }
+
+    #[test]
+    fn a_kind_of_a_newer_release_is_kept_and_stale_metadata_is_not() {
+        let newer = Diagnosis::from(Problem::new("newer", Severity::Warning, "something", "Fix it."));
+        let problems = vec![Diagnosis::new(Kind::BrokerDown, 1), newer.clone()];
+        let json = serde_json::to_string(&Health { problems, nodes: vec![1] }).unwrap();
+        assert_eq!(serde_json::from_str::<Health>(&json).unwrap().combined_with(Vec::new()), [newer]);
+    }
+}
