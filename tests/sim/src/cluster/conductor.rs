@@ -128,6 +128,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     }
     replicas::check(stage, &brokers).await?;
     super::full_disk::run(stage, plan, &brokers).await?;
+    super::health::run(stage, plan, &brokers).await?;
     for broker in &brokers {
         leftovers::check(stage, broker, plan.workload).await?;
     }

@@ -12,6 +12,7 @@ mod conductor;
 mod faults;
 mod full_disk;
 mod group_scenes;
+mod health;
 mod inside;
 mod leftovers;
 mod mutants;

@@ -143,6 +143,8 @@ const OF_ONE: &[Mutant] = &[
     Mutant::Broker(broker::Mutant::TrimsBeforeSnapshot),
     Mutant::Broker(broker::Mutant::KeepsRequestMemory),
     Mutant::Broker(broker::Mutant::KeepsConnection),
+    Mutant::Broker(broker::Mutant::HidesStalledDisk),
+    Mutant::Broker(broker::Mutant::KeepsEndedProblem),
     Mutant::Broker(broker::Mutant::AssignsUnreleased),
     Mutant::Broker(broker::Mutant::StoresAcquiredComplete),
 ];

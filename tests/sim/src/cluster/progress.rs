@@ -49,6 +49,9 @@ impl AtWork {
                 );
                 return Err(Broken { invariant: "progress", what });
             }
+            if let Some(request) = stage.stuck.take() {
+                super::health::require_problem(stage, nodes, &request).await?;
+            }
             clock.sleep_until(clock.now() + Duration::from_millis(50)).await;
         }
         Ok(())

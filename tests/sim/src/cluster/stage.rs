@@ -47,6 +47,8 @@ pub(crate) struct Stage {
     pub(crate) has_good_disks: bool,
     /// Logs are damaged for a while, so that nobody knows where they end.
     pub(crate) loses_ends: bool,
+    /// A request that has been failing for so long that health must report a problem.
+    pub(crate) stuck: RefCell<Option<String>>,
     healed_at: Cell<Option<u64>>,
     /// From then on nothing is an excuse. None while things go wrong.
     calm_from: Cell<Option<u64>>,
@@ -69,6 +71,7 @@ impl Stage {
             reassigned: RefCell::default(),
             has_good_disks: plan.has_good_disks(),
             loses_ends: plan.has_rot(),
+            stuck: RefCell::default(),
             healed_at: Cell::new(None),
             calm_from: Cell::new(Some(world.clock().now().0)),
             world,

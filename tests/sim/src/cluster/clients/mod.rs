@@ -39,6 +39,7 @@ pub(crate) use share_member::{
 pub(crate) use transactor::{ENDS_LIFE, Transactor, TransactorPlan};
 
 use self::connection::Connection;
+use super::health::SILENCE_MAX;
 use super::oracle::PartitionKey;
 use super::stage::Stage;
 
@@ -176,6 +177,7 @@ impl Client {
         R: Request<'a> + Encode,
         R::Response: Response + for<'b> Decode<'b>,
     {
+        let mut began = Some(self.effects.clock().now());
         loop {
             let known = self.targets.remove(&target);
             if let Some(address) = if known.is_some() { known } else { self.find(target).await }
@@ -189,6 +191,13 @@ impl Client {
                 self.stage.oracle.tell(|| {
                     format!("{}: {} for {target:?}: {}", self.name, R::API_KEY.name(), name_of(code))
                 });
+            }
+            if began.take_if(|began| self.effects.clock().now().since(*began) >= SILENCE_MAX).is_some() {
+                self.stage.stuck.replace(Some(format!(
+                    "{} of {} for {target:?}",
+                    R::API_KEY.name(),
+                    self.name
+                )));
             }
             self.pause(100).await;
         }
