@@ -61,6 +61,7 @@ impl<E: Effects> MetadataStart<'_, E> {
         if generations.check().admission() == Admission::Diverged {
             bail!(DIVERGED);
         }
+        self.record_lost_writes(&generations).await?;
         let mut damage = anyhow!("its replacement was interrupted");
         let loads = if generations.check().is_refetching() { 0 } else { LOADS_MAX };
         for _ in 0..loads {
@@ -113,6 +114,21 @@ impl<E: Effects> MetadataStart<'_, E> {
             (self.effects.clone(), Arc::clone(self.me), Rc::new(Dialer::new(self.config)));
         Box::pin(Controller::load_checked(effects, me, dialer, log, admitted, Some(Rc::clone(generations))))
             .await
+    }
+
+    /// Treat the directories that were opened without a damaged journal or checkpoint as rolled back.
+    async fn record_lost_writes(&self, generations: &Generations) -> anyhow::Result<()> {
+        for dir in self.logs.dirs().all().iter().filter(|dir| dir.has_lost_writes()) {
+            anyhow::ensure!(
+                generations.has_peers(),
+                "{} has damaged files, now ending in .damaged, and this node knows of no other. Remove its file lost-writes to start without them, or also rename them back and run `millrace repair`",
+                dir.path().display()
+            );
+            generations.check().note_lost_writes(dir.directory_id());
+            generations.store_all(self.effects).await.context("cannot record the loss of a damaged file")?;
+            dir.forget_lost_writes(self.effects).await?;
+        }
+        Ok(())
     }
 
     /// Ask the other members in turn, until one sends a snapshot or the time is up.

@@ -74,6 +74,10 @@ pub(super) fn is_damage(error: &StorageError) -> bool {
     match error {
         StorageError::Corrupt { .. } | StorageError::Missing { .. } => true,
         StorageError::Mismatch { path, .. } => path.ends_with("partition.metadata"),
+        // The ids of two topics are never this similar.
+        StorageError::OtherTopic { found, expected, .. } => {
+            found.0.iter().zip(expected.0).filter(|(found, expected)| *found != expected).count() <= 2
+        }
         _ => false,
     }
 }

@@ -180,6 +180,15 @@ impl RollbackCheck {
         }
     }
 
+    /// Note that a directory has started without a damaged file that held acknowledged writes. It counts as rolled back.
+    pub fn note_lost_writes(&mut self, directory: DirectoryId) {
+        self.directory(directory).is_rolled_back = true;
+        if directory == self.home {
+            self.note_lost_metadata();
+        }
+        self.schedule(directory, Due::Now);
+    }
+
     /// Note that the replacement of a damaged metadata log begins or has ended. The caller stores that before it goes on.
     pub fn set_refetching(&mut self, is_refetching: bool) {
         self.ledger.is_refetching = is_refetching;

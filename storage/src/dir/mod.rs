@@ -7,6 +7,7 @@ pub(crate) mod checkpoint_files;
 pub(crate) mod clean_stop;
 pub(crate) mod creation;
 pub(crate) mod files;
+pub(crate) mod lost_writes;
 pub(crate) mod meta_properties;
 mod verify;
 
@@ -51,6 +52,7 @@ pub struct LogDir {
     /// The registration of the last life, if that has stopped cleanly and says so.
     stopped_as: Option<BrokerEpoch>,
     failed: AtomicBool,
+    has_lost_writes: bool,
     /// The log says that there is too little room.
     short_of_room: AtomicBool,
     /// Directories that are of no use without this one: they fail with it.
@@ -170,14 +172,16 @@ impl LogDir {
         }
         let mut state = State::default();
         for (which, name) in CHECKPOINT_FILES.iter().enumerate() {
-            let (offsets, damaged) = checkpoint_files::read(disk, &path, name).await?;
+            let (offsets, damaged) = lost_writes::read_checkpoint(disk, &path, name).await?;
             state.checkpoints[which] = offsets;
             if damaged {
                 state.changes += 1;
                 state.changed[which] = state.changes;
             }
         }
+        let has_lost_writes = read_optional(disk, &path.join(lost_writes::MARKER_FILE), 0).await?.is_some();
         Ok(Arc::new(Self {
+            has_lost_writes,
             path,
             meta,
             clean,

@@ -51,7 +51,12 @@ pub(crate) async fn take_over<E: Effects>(effects: &E, dir: &Path, clean: bool) 
         let bytes = disk.read_file(path, FILE_BYTES_MAX).await;
         let bytes = bytes.map_err(|error| StorageError::io("read", path, &error))?;
         let mismatch = |message| StorageError::Mismatch { path: path.clone(), message };
-        replay(effects, dir, &entries_in(&bytes).map_err(mismatch)?).await?;
+        match async { replay(effects, dir, &entries_in(&bytes).map_err(mismatch)?).await }.await {
+            Err(error @ StorageError::Mismatch { .. }) => {
+                crate::dir::lost_writes::give_up_journal(disk, dir, path, error).await?;
+            }
+            replayed => replayed?,
+        }
     }
     if !clean && entries.iter().any(|entry| entry.is_dir) {
         // At once: a sync for each of thousands of logs is what a start would take longest for.
@@ -175,7 +180,17 @@ fn below(batches: &[u8], from: Offset) -> &[u8] {
 
 async fn replay<E: Effects>(effects: &E, dir: &Path, entries: &[Entry<'_>]) -> Result<(), StorageError> {
     let segments = parts_by_segment(entries).into_iter().filter(|(_, parts)| !parts.is_empty());
-    at_once(SEGMENTS_MAX, segments.map(|(segment, parts)| replay_segment(effects, dir, segment, parts))).await
+    // The start may go on after a damaged segment, so no write to another one may be left in flight.
+    let damage = &std::cell::Cell::new(None);
+    let replays = segments.map(|(segment, parts)| async move {
+        match replay_segment(effects, dir, segment, parts).await {
+            Err(error @ StorageError::Mismatch { .. }) => damage.set(Some(error)),
+            replayed => replayed?,
+        }
+        Ok::<(), StorageError>(())
+    });
+    at_once(SEGMENTS_MAX, replays).await?;
+    damage.take().map_or(Ok(()), Err)
 }
 
 async fn replay_segment<E: Effects>(
