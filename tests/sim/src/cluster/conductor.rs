@@ -10,6 +10,7 @@ use futures_util::future::{Either, join_all, select};
 use runtime::sim::{Fault, FaultKind, Latency, OpKind, SimWorld};
 use runtime::{Clock, Effects};
 
+use super::bit_rot::{self, BitRot};
 use super::clients::{
     Admin, AdminStep, Client, Consumer, LEDGER, LEDGER_PARTITIONS, MODERN_GROUP, Member, ModernMember,
     Producer, ShareMember, Transactor, audit, read_commits, read_everything, read_settings,
@@ -73,7 +74,7 @@ pub(super) async fn conduct(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken
 async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
     let office = stage.world.node(OFFICE);
     let brokers: Vec<Rc<Node>> = (0..plan.brokers)
-        .map(|number| Node::new(stage, number, &plan.settings, plan.seed + number as u64))
+        .map(|number| Node::new(stage, number, &bit_rot::settings(plan), plan.seed + number as u64))
         .collect();
     for broker in &brokers {
         office.spawn(Rc::clone(broker).supervise());
@@ -107,6 +108,7 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         start_clients(stage, plan, &at_work);
         start_admin(stage, plan, admin, &at_work);
     }
+    let rot = BitRot::start(stage, plan, &brokers);
     run_troubles(stage, plan, &brokers).await;
     stage.world.heal();
     stage.heal();
@@ -127,6 +129,9 @@ async fn script(stage: &Rc<Stage>, plan: &Plan) -> Result<(), Broken> {
         Workload::Bridges => bridges::finish(stage, plan, &brokers).await?,
     }
     replicas::check(stage, &brokers).await?;
+    if let Some(rot) = rot {
+        rot.check().await?;
+    }
     super::full_disk::run(stage, plan, &brokers).await?;
     super::health::run(stage, plan, &brokers).await?;
     for broker in &brokers {

@@ -7,6 +7,7 @@
 //!
 //! The storage scenarios beside this module go deeper into one broker's files; this one goes through its front door.
 
+mod bit_rot;
 mod clients;
 mod conductor;
 mod faults;

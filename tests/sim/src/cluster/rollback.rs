@@ -39,9 +39,18 @@ struct Copied {
     files: Vec<(PathBuf, Vec<u8>)>,
 }
 
+fn rng_of(plan: &Plan) -> fastrand::Rng {
+    fastrand::Rng::with_seed(plan.seed.rotate_left(24) ^ 0x726f_6c6c)
+}
+
+/// Whether this run has a rollback, if its faults allow one.
+pub(super) fn is_drawn(plan: &Plan) -> bool {
+    rng_of(plan).u8(0..3) == 0
+}
+
 /// Begin a rollback in a third of the runs that have faults but good disks.
 pub(super) fn start(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running: &AtWork) {
-    let mut rng = fastrand::Rng::with_seed(plan.seed.rotate_left(24) ^ 0x726f_6c6c);
+    let mut rng = rng_of(plan);
     let has = |is_it: fn(&Trouble) -> bool| {
         plan.items.values().any(|item| matches!(item, Item::Trouble { what, .. } if is_it(what)))
     };
