@@ -6,6 +6,7 @@ about the same disk work, and a loop takes the place of the client, which polls.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
+import concurrent.futures
 import contextlib
 import json
 import subprocess
@@ -22,7 +23,7 @@ COLD_RECORDS_PER_S = 100_000
 # The broker keeps this many of the newest records in memory.
 CACHED_RECORDS = 150_000
 # What each kind of work reads, writes and frees, in MB/s.
-DISK_WORK = {"cold-reader": (100, 0, 0), "compaction": (76, 30, 30), "retention": (0, 0, 90), "deletion": (0, 0, 90)}
+DISK_WORK = {"cold-reader": (100, 0, 0), "scrub": (100, 0, 0), "compaction": (76, 30, 30), "retention": (0, 0, 90), "deletion": (0, 0, 90)}
 
 
 def fill(build: Build, topic: str, records: float, *options: object) -> None:
@@ -47,6 +48,25 @@ def cold_reader(build: Build, seconds: float, table: Table) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def scrub(build: Build, seconds: float, table: Table) -> Iterator[None]:
+    """Requested passes, one after the other. Those of the period are slower."""
+    command = ["chrt", "--idle", 0, "taskset", "-c", build.tools.broker_core, build.binary, "cluster", "scrub", "--json", "--bootstrap", build.bootstrap]
+    began = time.monotonic()
+
+    def repeat() -> float:
+        verified = 0
+        while time.monotonic() < began + seconds:
+            done = subprocess.run([str(part) for part in command], capture_output=True, check=True)
+            verified += int(json.loads(done.stdout)[0]["size_bytes"])
+        return verified / 1e6 / (time.monotonic() - began)
+
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        rate = pool.submit(repeat)
+        yield
+    table.add("scrub: rate reached, MB/s", build.name, rate.result())
+
+
+@contextlib.contextmanager
 def compaction(build: Build, _seconds: float, _table: Table) -> Iterator[None]:
     alter(build, "old", "cleanup.policy=compact")
     yield
@@ -65,7 +85,7 @@ def deletion(build: Build, _seconds: float, _table: Table) -> Iterator[None]:
 
 
 WORK: dict[str, Callable[[Build, float, Table], contextlib.AbstractContextManager[None]]] = {
-    "cold-reader": cold_reader, "compaction": compaction, "retention": retention, "deletion": deletion,
+    "cold-reader": cold_reader, "scrub": scrub, "compaction": compaction, "retention": retention, "deletion": deletion,
 }
 
 
@@ -74,7 +94,8 @@ def latency_ms(build: Build, seconds: float) -> dict[str, float]:
     report = build.tools.loadgen("e2e", build, load)
     if "failed" in report:
         raise SystemExit(f"{build.name}: {report['failed']}")
-    return {name: report["end_to_end_latency_us"][name] / 1000 for name in ("p50", "p90", "p99")}
+    end_to_end = {name: report["end_to_end_latency_us"][name] / 1000 for name in ("p50", "p90", "p99")}
+    return {**end_to_end, "produce p99": report["produce_latency_us"]["p99"] / 1000}
 
 
 def measure(build: Build, kinds: list[str], seconds: float, table: Table) -> None:
@@ -94,8 +115,9 @@ def measure(build: Build, kinds: list[str], seconds: float, table: Table) -> Non
                 table.add(f"alone: {name}, ms", build.name, value)
             for name, value in beside.items():
                 table.add(f"{kind}: {name}, ms", build.name, value)
-            table.add(f"{kind}: p99 relative to the run before", build.name, beside["p99"] / calm["p99"])
-            is_filled = kind == "cold-reader"
+            for name in ("p99", "produce p99"):
+                table.add(f"{kind}: {name} relative to the run before", build.name, beside[name] / calm[name])
+            is_filled = kind in ("cold-reader", "scrub")
             if kind in ("compaction", "retention"):
                 build.tools.loadgen_text(["delete-topic", "--bootstrap", build.bootstrap, "--topic", "old"])
             if not is_filled and kind != kinds[-1]:
