@@ -46,20 +46,26 @@ impl Change {
 struct Plan {
     before: Assignment,
     after: Assignment,
+    /// What the user should know before confirming.
+    warning: Option<String>,
 }
 
 impl Plan {
     fn new(view: &View, before: Assignment, mut after: Assignment) -> Self {
         let before = cluster::targets(before, moves(view));
         after.retain(|key, replicas| before.get(key).is_some_and(|old| old != replicas));
-        Self { before, after }
+        Self { before, after, warning: None }
     }
 
     fn to_json(&self) -> Value {
         let listed = self.after.iter().take(LISTED_MAX).map(
             |(key, to)| json!({"topic": key.0, "partition": key.1, "from": self.before.get(key), "to": to}),
         );
-        json!({"moves": self.after.len(), "plan": Vec::from_iter(listed)})
+        let mut reply = json!({"moves": self.after.len(), "plan": Vec::from_iter(listed)});
+        if let Some(warning) = &self.warning {
+            reply["warning"] = json!(warning);
+        }
+        reply
     }
 
     fn start(&self, call: &Call<'_>, throttle: Option<NonZeroU64>) -> Result<Value> {
@@ -112,12 +118,15 @@ pub(super) fn decommission(call: &Call<'_>) -> Result<Reply> {
     let (view, Change { throttle, .. }) = (super::view(call)?, call.json()?);
     let id = named(call, &view)?.broker_id;
     let command = call.command("cluster decommission").arg(id).option_if("--throttle", throttle);
-    plan_decommission(&view, id)?.respond(call, command, || {
+    let mut plan = plan_decommission(&view, id)?;
+    plan.warning = call.client()?.warning_before_removal(&view.seen, id);
+    plan.respond(call, command, || {
         let client = &mut call.client()?;
         cluster::set_draining(client, id, true)?;
         // Topics may have been created before the mark took effect.
         let view = View::of(call)?;
-        let mut reply = plan_decommission(&view, id)?.start(call, throttle)?;
+        let mut reply =
+            Plan { warning: plan.warning.clone(), ..plan_decommission(&view, id)? }.start(call, throttle)?;
         let is_empty = !view.seen.all_partitions().any(|(_, it)| it.replica_nodes.contains(&id));
         let is_removed = is_empty && view.seen.broker(id)?.is_fenced;
         if is_removed {

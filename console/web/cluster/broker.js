@@ -54,7 +54,7 @@ function Actions({ id, draining, replicas, state, irreplaceable }) {
           <p>For maintenance: the broker hands over its leaderships and gets no new replicas, but keeps its data. This continues if you close the page.</p>
           ${irreplaceable > 0 && html`<${Notice} tone="warn">It will keep leading ${format.plural(irreplaceable, "partition")} that no other broker can take over.<//>`}
         <//>`}
-    <${Action} key=${verb} label=${verb} title=${`${verb} broker ${id}`} confirm=${`broker ${id}`} preview=${showPlan}
+    <${Action} key=${verb} label=${verb} title=${`${verb} broker ${id}`} confirm=${`broker ${id}`} preview=${showRemoval}
       done=${isRemovable ? "Broker removed" : "Decommissioning started"}
       danger=${isRemovable ? "The broker is removed from the cluster." : "The broker deletes each replica once another broker has a full copy."}
       request=${(/** @type {Values} */ values) => ({ url: `${url}/decommission`, body: { throttle: throttleOf(values) } })}
@@ -62,6 +62,11 @@ function Actions({ id, draining, replicas, state, irreplaceable }) {
       ${!isRemovable && html`<p>Drains the broker and moves all its replicas away. This continues if you close the page.</p><${ThrottleField} />`}
     <//>`;
 }
+
+/** @param {Parameters<typeof showPlan>[0] & {warning?: string}} plan */
+const showRemoval = (plan) => html`
+  ${plan.warning && html`<${Notice} tone="warn" title="The cluster would not survive a failure">${visible(plan.warning)}.<//>`}
+  ${showPlan(plan)}`;
 
 /** How far a drain has come. @param {Details} broker */
 function DrainNotice({ leads, irreplaceable, leaving, replicas, state }) {

@@ -26,6 +26,7 @@ pub mod rebalances;
 pub mod share_groups;
 pub mod topics;
 pub mod users;
+mod voters;
 
 pub use channel::Relay;
 pub use client::Client;

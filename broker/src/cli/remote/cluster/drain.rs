@@ -78,6 +78,9 @@ pub(super) fn decommission(
     let is_stopped = seen.broker(id)?.is_fenced;
     // A broker that cannot be emptied is not marked.
     let (before, after) = plan_decommission(seen, moving(client)?, id)?;
+    if let Some(warning) = client.warning_before_removal(seen, id) {
+        note!("warning: {warning}");
+    }
     if how.dry_run {
         warn_of_leaderless(seen, &before);
         return carry_out(client, &before, after, how);
