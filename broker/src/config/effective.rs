@@ -25,6 +25,7 @@ pub struct EffectiveSetting {
 /// All broker settings that do something, by name; `places` knows where they were set.
 #[must_use]
 pub fn effective_settings(config: &BrokerConfig, places: &StaticSettings) -> Vec<EffectiveSetting> {
+    let queue_listeners = config.queue_listeners();
     let mut settings: Vec<EffectiveSetting> = Definitions::broker()
         .filter(|row| row.effect == Effect::Active)
         .map(|row| {
@@ -46,15 +47,37 @@ pub fn effective_settings(config: &BrokerConfig, places: &StaticSettings) -> Vec
                 None => "default".to_owned(),
             };
             let is_default = origin == "default";
-            let value = match &found {
-                Some(_) if row.sensitive => HIDDEN.to_owned(),
-                Some(found) if found.factor != 1 => super::read::integer(found).to_string(),
-                Some(found) => found.text.trim().to_owned(),
-                None => String::new(),
+            // The default of such a listener depends on other settings, so the table has none.
+            let listener = queue_listeners.iter().find(|it| it.is_optional && it.kind.key == row.name);
+            let value = match (listener, &found) {
+                (Some(default), _) => default.listener.address(),
+                (None, Some(_)) if row.sensitive => HIDDEN.to_owned(),
+                (None, Some(found)) if found.factor != 1 => super::read::integer(found).to_string(),
+                (None, Some(found)) => found.text.trim().to_owned(),
+                (None, None) => String::new(),
             };
             EffectiveSetting { name: row.name, value, origin, is_default }
         })
         .collect();
     settings.sort_by_key(|setting| setting.name);
     settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_listener_for_queues_is_shown_only_if_it_opens() {
+        for (assignment, expected) in [
+            ("node.id=1", "127.0.0.1:1883"),
+            ("listeners=PLAINTEXT://:1", ""),
+            ("millrace.mqtt.listen=:2", ":2"),
+        ] {
+            let mut places = StaticSettings::default();
+            places.add_assignment(assignment);
+            let settings = effective_settings(&places.clone().build().unwrap(), &places);
+            assert_eq!(settings.iter().find(|it| it.name == "millrace.mqtt.listen").unwrap().value, expected);
+        }
+    }
 }

@@ -49,7 +49,12 @@ fn parse(item: &str) -> Result<Listener, String> {
 /// Split `host:port` or `[ipv6]:port`.
 pub(super) fn parse_host_port(address: &str) -> Result<(String, u16), String> {
     let Some((host, port)) = address.rsplit_once(':') else {
-        return Err(format!("'{address}' has no port; write host:port"));
+        return Err(match address.parse::<u16>() {
+            Ok(port) => format!(
+                "'{port}' has no host; write 127.0.0.1:{port} for this machine only, or 0.0.0.0:{port} for all interfaces"
+            ),
+            Err(_) => format!("'{address}' has no port; write host:port"),
+        });
     };
     let Ok(port) = port.parse::<u16>() else {
         return Err(format!("'{port}' is not a port from 0 to 65535"));
@@ -75,6 +80,12 @@ mod tests {
             ("127.0.0.1:9092", Err("'127.0.0.1:9092' is not of the form PLAINTEXT://host:port")),
             ("://127.0.0.1:9092", Err("'://127.0.0.1:9092' has no listener name in front of ://")),
             ("PLAINTEXT://localhost", Err("'localhost' has no port; write host:port")),
+            (
+                "PLAINTEXT://1883",
+                Err(
+                    "'1883' has no host; write 127.0.0.1:1883 for this machine only, or 0.0.0.0:1883 for all interfaces",
+                ),
+            ),
             ("PLAINTEXT://localhost:", Err("'' is not a port from 0 to 65535")),
             ("PLAINTEXT://localhost:65536", Err("'65536' is not a port from 0 to 65535")),
             ("PLAINTEXT://::1:9092", Err("'::1' is not a host; write an IPv6 address in brackets")),
