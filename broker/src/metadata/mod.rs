@@ -29,7 +29,9 @@ pub(crate) use control::{is_term_start, leader_change};
 pub use decide::{CreatedTopic, NewTopic, TopicAssignment};
 pub use delta::MetadataDelta;
 pub use error::ControllerError;
-pub(crate) use features::{BRIDGES_LEVEL, MIXED_GROUPS_LEVEL, VERSION_HOLD, all_features, hold_as_feature};
+pub(crate) use features::{
+    BRIDGES_LEVEL, MIXED_GROUPS_LEVEL, RECOVERY_LEVEL, VERSION_HOLD, all_features, hold_as_feature,
+};
 pub use features::{FEATURES, Feature};
 pub use image::{ImageBuilder, MetadataImage, TopicImage};
 pub use partition::PartitionImage;

@@ -1,5 +1,6 @@
 //! Access control lists with the rules of Kafka's `StandardAuthorizer`. Pure.
 
+mod address_range;
 mod authorizer;
 #[cfg(test)]
 mod authorizer_test;
@@ -12,6 +13,7 @@ mod rule;
 use std::fmt;
 use std::net::IpAddr;
 
+pub use address_range::AddressRange;
 pub use authorizer::{Action, Authorizer, Verdict};
 pub use filter::{AclFilter, NameMatch};
 pub use index::{AclId, Acls};
@@ -101,7 +103,7 @@ pub struct Acl {
     pub name: String,
     /// Such as `User:alice`.
     pub principal: String,
-    /// The client's IP address, or `*`.
+    /// The client's IP address, an [`AddressRange`], or `*`.
     pub host: String,
     /// What it allows or denies.
     pub operation: Operation,
@@ -124,7 +126,9 @@ impl Acl {
     fn covers_client(&self, principal: &Principal, address: IpAddr) -> bool {
         let is_host = |host: IpAddr| host.to_canonical() == address.to_canonical();
         (principal.is(&self.principal) || self.principal == "User:*")
-            && (self.host == WILDCARD || self.host.parse().is_ok_and(is_host))
+            && (self.host == WILDCARD
+                || self.host.parse().is_ok_and(is_host)
+                || AddressRange::parse(&self.host).is_some_and(|range| range.contains(address)))
     }
 
     /// Allowing an operation also allows describing its resource. Denying one denies nothing else.

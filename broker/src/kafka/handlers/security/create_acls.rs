@@ -9,15 +9,16 @@ use net::protocol::ErrorCode;
 use net::protocol::create_acls::{AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use runtime::Effects;
 use security::acl::{
-    Acl, CLUSTER, MQTT_PREFIX, Operation, PatternType, Permission, QueueResource, ResourceType, WILDCARD,
-    mqtt_filter_problem,
+    Acl, AddressRange, CLUSTER, MQTT_PREFIX, Operation, PatternType, Permission, QueueResource, ResourceType,
+    WILDCARD, mqtt_filter_problem,
 };
 
 use super::acl_fields::{audited, check_changeable, known};
 use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
-use crate::metadata::ControllerError;
 use crate::metadata::decide::access::create_acls;
+use crate::metadata::{ControllerError, RECOVERY_LEVEL};
+use crate::partitions::features::ensure_level;
 use crate::shard::services::ShardServices;
 
 /// All stable versions of Kafka 4.4.
@@ -33,7 +34,14 @@ pub async fn handle<E: Effects>(
         .creations
         .iter()
         .map(|creation| check_changeable(shard, context).and_then(|()| acl(&creation)));
-    let read: Vec<_> = read.collect();
+    let mut read: Vec<_> = read.collect();
+    // An older broker would match no client against a range, and so admit those that the ACL denies.
+    let has_range = |acl: &Result<Acl, ControllerError>| acl.as_ref().is_ok_and(|acl| acl.host.contains('/'));
+    if read.iter().any(has_range)
+        && let Err(error) = ensure_level(shard, RECOVERY_LEVEL).await
+    {
+        read.iter_mut().filter(|acl| has_range(acl)).for_each(|acl| *acl = Err(error.clone()));
+    }
     let acls: Vec<_> =
         read.iter().flatten().map(|acl| (Uuid::random(|| shard.effects.random()).0, acl.clone())).collect();
     let created = if acls.is_empty() {
@@ -86,10 +94,11 @@ fn acl(creation: &AclCreation<'_>) -> Result<Acl, ControllerError> {
         "A principal has the form User:NAME"
     } else if acl.host != WILDCARD
         && acl.host.parse::<IpAddr>().is_err()
+        && AddressRange::parse(&acl.host).is_none()
         && (acl.permission == Permission::Deny || acl.host.contains('/'))
     {
         // It would match no client, which is dangerous in a rule that denies.
-        "A host is one IP address or *. Host names and address ranges are not supported"
+        "A host is one IP address, a range such as 10.0.0.0/8, or *. Host names are not supported"
     } else {
         return Ok(acl);
     };
