@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 
 use runtime::probe::Resources;
 
+use super::kafka_directory::{self, Takeover};
 use super::{CheckArgs, allowed_cores};
 use crate::cli::start_plan::{StartPlan, has_metadata_log};
-use crate::config::{BrokerConfig, NodeRole, effective_settings};
+use crate::config::{BrokerConfig, NodeRole, StaticSettings, effective_settings};
 use crate::logging;
 
 /// What to print, and whether a start would get past its settings.
@@ -22,11 +23,16 @@ pub struct Checked {
 /// Check the settings as `serve` would with the same options.
 #[must_use]
 pub fn check(args: &CheckArgs) -> Checked {
-    let settings = args.serve.settings();
+    let mut settings = args.serve.settings();
     let environment = std::env::var("RUST_LOG").ok();
     let log_level = logging::check(args.serve.log_level.as_deref(), environment.as_deref()).err();
     let planned = settings.clone().check();
     let planned = planned.map_err(|mistakes| mistakes.iter().map(ToString::to_string).collect());
+    let mut takeover = Takeover::default();
+    let planned = planned.and_then(kafka_directory::inspect).map(|(config, found)| {
+        takeover = found;
+        config
+    });
     let planned = planned.and_then(|config| with_cluster(config, args).map_err(|problem| vec![problem]));
     let planned = planned.and_then(|config| {
         let plan = allowed_cores().and_then(|allowed| StartPlan::new(config, &allowed, &Resources::read()));
@@ -38,8 +44,11 @@ pub fn check(args: &CheckArgs) -> Checked {
         (planned, None) => planned,
     };
     let mut text = String::new();
-    for warning in settings.warnings() {
+    for warning in settings.warnings().iter().chain(&takeover.warnings) {
         let _ = writeln!(text, "warning  {}", logging::Escaped(warning));
+    }
+    for (key, value) in &takeover.overrides {
+        settings.add(key, value, &takeover.settings_file().display().to_string());
     }
     let plan = match planned {
         Ok(plan) => plan,
@@ -71,18 +80,18 @@ pub fn check(args: &CheckArgs) -> Checked {
     }
     let _ = writeln!(text, "cores    {}", plan.cores);
     let _ = writeln!(text, "memory   {}", plan.memory);
-    let shown: Vec<_> = effective_settings(&plan.config, &settings)
-        .into_iter()
-        .filter(|setting| args.all || !setting.is_default)
-        .collect();
-    let what =
-        if args.all { "Every setting" } else { "Settings that are not defaults (--all shows every one)" };
+    list_settings(&mut text, &plan.config, &settings, args.all);
+    Checked { text, is_good: true }
+}
+
+fn list_settings(text: &mut String, config: &BrokerConfig, places: &StaticSettings, all: bool) {
+    let what = if all { "Every setting" } else { "Settings that are not defaults (--all shows every one)" };
     let _ = writeln!(text, "{what}:");
-    for setting in shown {
+    for setting in effective_settings(config, places).into_iter().filter(|setting| all || !setting.is_default)
+    {
         let (value, origin) = (logging::Escaped(&setting.value), logging::Escaped(&setting.origin));
         let _ = writeln!(text, "  {} = {value}   [{origin}]", setting.name);
     }
-    Checked { text, is_good: true }
 }
 
 /// The settings as they apply with `--join`, or why a new node could not join the cluster that they describe.

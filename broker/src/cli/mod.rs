@@ -6,6 +6,7 @@ mod banner;
 mod check;
 mod doctor;
 mod internal_topics;
+pub(crate) mod kafka_directory;
 mod listen_flags;
 mod place_checks;
 mod queue_flags;

@@ -256,6 +256,14 @@ impl BrokerConfig {
         all_brokers: &BTreeMap<String, String>,
         this_broker: &BTreeMap<String, String>,
     ) -> Option<BrokerConfig> {
+        // A setting that was carried over from Kafka is in effect as a static one, so it deserves no warning.
+        let is_carried = |key: &String, text: &String| {
+            current.layers.fixed.get(key) == Some(text)
+                && Definitions::require(Scope::Broker, key).is_ok_and(|row| row.mode == UpdateMode::ReadOnly)
+        };
+        let mut stored = [all_brokers.clone(), this_broker.clone()];
+        stored.iter_mut().for_each(|settings| settings.retain(|key, text| !is_carried(key, text)));
+        let [all_brokers, this_broker] = &stored;
         let layers = Layers {
             fixed: Arc::clone(&current.layers.fixed),
             computed: Arc::clone(&current.layers.computed),

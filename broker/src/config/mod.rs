@@ -18,6 +18,7 @@ mod describe;
 mod effective;
 mod environment;
 mod error;
+pub(crate) mod from_kafka;
 mod group_settings;
 mod layers;
 mod listener;

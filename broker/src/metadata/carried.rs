@@ -5,6 +5,8 @@ use bytes::Bytes;
 use net::protocol::records::MetadataRecord as Wire;
 use rpds::RedBlackTreeMapSync;
 
+use super::{AccessChange, MetadataImage};
+
 /// Records by what they are about, as they stand in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CarriedRecords(RedBlackTreeMapSync<Subject, Bytes>);
@@ -60,6 +62,17 @@ impl CarriedRecords {
     /// About what they take in memory.
     pub(super) fn bytes(&self) -> usize {
         self.0.values().map(bytes_of).sum()
+    }
+}
+
+impl MetadataImage {
+    /// The resource names of the ACLs that are carried but not enforced, because this release does not know one of their codes.
+    pub(crate) fn unknown_acls(&self) -> impl Iterator<Item = String> {
+        let records = self.carried_records().filter_map(|value| Wire::decode(value).ok());
+        records.filter(|record| AccessChange::of(record).is_none()).filter_map(|record| match record {
+            Wire::AccessControlEntry(acl) => Some(acl.resource_name),
+            _ => None,
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use model::{ErrorCode, NodeId};
 
 use super::decide::FeatureUpdate;
-use super::{BrokerImage, ControllerError, MetadataImage};
+use super::{BrokerImage, ControllerError, MetadataImage, MetadataRecord};
 use crate::config::BrokerConfig;
 
 /// Something that has levels.
@@ -56,7 +56,7 @@ pub(crate) const BRIDGES_LEVEL: i16 = 3;
 /// The level of [`MILLRACE_VERSION`] for streams groups, and for consumer groups with classic members.
 pub(crate) const MIXED_GROUPS_LEVEL: i16 = 4;
 
-/// The level of [`MILLRACE_VERSION`] for what release 0.2.0 cannot read. Like the others, it is raised at its first use or by the
+/// The level of [`MILLRACE_VERSION`] for what release 0.2.0 cannot read, such as ACLs for address ranges. Like the others, it is raised at its first use or by the
 /// operator, never by a start or by the creation of a cluster.
 pub(crate) const RECOVERY_LEVEL: i16 = 5;
 
@@ -103,6 +103,15 @@ impl MetadataImage {
              finalize the upgrade with `millrace cluster version finalize`"
         );
         Err(ControllerError::new(ErrorCode::UnsupportedVersion, message))
+    }
+
+    /// The recorded features whose levels are too high for this release, or that it does not know.
+    pub(crate) fn unsupported_levels(&self) -> impl Iterator<Item = (String, i16)> {
+        self.feature_records().into_iter().filter_map(|record| {
+            let MetadataRecord::Feature { name, level } = record else { return None };
+            let highest = all_features().find(|it| it.name == name).map_or(0, |it| *it.supported.end());
+            (level > highest).then_some((name, level))
+        })
     }
 
     /// Whether `streams.version` enables streams groups.

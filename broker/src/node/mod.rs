@@ -11,6 +11,7 @@ mod formatted;
 mod founding;
 mod health_watch;
 mod join;
+mod kafka_shares;
 mod load_reports;
 mod metadata_repair;
 mod newcomer;

@@ -73,6 +73,9 @@ pub fn serve(
     join: Vec<(String, u16)>,
 ) -> anyhow::Result<()> {
     let descriptors = descriptors();
+    let (config, takeover) = crate::cli::kafka_directory::inspect(config)
+        .map_err(|refusals| anyhow::anyhow!(refusals.join("; ")))?;
+    takeover.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let config = settle_quorum(config, &join)?;
     let allowed = allowed_cores().map_err(anyhow::Error::msg)?;
     let plan = StartPlan::new(config, &allowed, &Resources::read()).map_err(anyhow::Error::msg)?;
@@ -81,6 +84,7 @@ pub fn serve(
     enough_descriptors(descriptors, cores.list.len()).map_err(anyhow::Error::msg)?;
     let listen = addresses(config)?;
     super::securing::start(config, &listen, !join.is_empty())?;
+    takeover.save()?;
     tell_settings(config);
     let readiness = Readiness::default();
     let board = Arc::new(StatsBoard::new(cores.list.len()));

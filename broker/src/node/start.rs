@@ -282,6 +282,9 @@ pub async fn bring_up<E: Effects>(
     let services = &shard.services;
     let controller = services.controller.as_ref().context("only shard 0 brings the broker up")?;
     open_replicas(shard, controller, options).await;
+    if controller.is_alone() {
+        Box::pin(super::kafka_shares::import(services)).await?;
+    }
     let mut bound = Vec::new();
     for (listener, address) in options.config.opened_listeners().zip(&options.listen) {
         let (name, mut address) = (Arc::<str>::from(&*listener.name), *address);

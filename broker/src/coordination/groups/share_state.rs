@@ -2,6 +2,7 @@
 //! as metadata `PARTITIONS/HOLDER:SEQUENCE:DELIVERIES`: how many partitions the topic had when the group began with it, and the last [`ShareWrite`].
 
 use model::Offset;
+use replication::lane::PartitionKey;
 use replication::link::{ShareState, ShareWrite};
 
 use super::api::{CommitRequest, GroupError, GroupKind, OffsetDeleteRequest, Request, Response};
@@ -79,6 +80,41 @@ impl GroupCoordinator {
             topic_id: topic.id,
         };
         Ok((topic.name.to_string(), committed, state))
+    }
+
+    /// Store the progress that a group has made under Apache Kafka, unless the group is further here. No leader holds that state.
+    /// The token gets a [`Response::Heartbeat`].
+    pub(crate) fn inherit_share_state(
+        &mut self,
+        token: RequestToken,
+        group: String,
+        key: PartitionKey,
+        state: &ShareState,
+    ) {
+        let (config, partition) = (&self.context.config, key.partition.0);
+        let exists = self.modern_group(GroupKind::Share, &group).is_ok();
+        let Some(topic) = config.image.topic_by_id(key.topic).filter(|_| exists).cloned() else {
+            return self.acknowledge(token);
+        };
+        let stored = self.offsets.latest((&group, &topic.name, partition)).filter(|it| it.is_in(topic.id));
+        if stored.is_some_and(|it| it.offset >= state.start.0) {
+            return self.acknowledge(token);
+        }
+        if !config.memory.has_lasting_room(OFFSET_BYTES + state.deliveries.len()) {
+            return self.context.reply(token, Response::Heartbeat(Some(GroupError::NoRoomForOffset)));
+        }
+        let committed = CommittedOffset {
+            offset: state.start.0,
+            leader_epoch: -1,
+            metadata: format!("{}/::{}", topic.partitions.len(), state.deliveries),
+            commit_timestamp_ms: self.context.now.wall_ms,
+            expire_timestamp_ms: None,
+            topic_id: topic.id,
+        };
+        let record = records::offset_commit(&group, &topic.name, partition, &committed);
+        self.offsets.stage((&group, &topic.name, partition), self.context.next_append(), Some(committed));
+        let change = Change::Offsets { group, changed: vec![(topic.name.to_string(), partition)] };
+        self.context.append_then_reply(vec![record], change, token, Response::Heartbeat(None));
     }
 
     /// An administrator says where a share group without members goes on. No leader holds that state.
