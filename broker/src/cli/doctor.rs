@@ -45,8 +45,12 @@ impl fmt::Display for Report {
 pub fn diagnose(args: &ServeArgs) -> Report {
     let checked = args.settings().check();
     let mut findings = probe::machine_for(checked.as_ref().ok().and_then(|config| config.io_backend()));
-    match checked {
-        Ok(config) => {
+    match checked.map(super::kafka_directory::inspect) {
+        Ok(Err(refusals)) => {
+            findings.extend(refusals.into_iter().map(|it| Finding::fail("Kafka's data", it, "")));
+        }
+        Ok(Ok((config, takeover))) => {
+            findings.extend(takeover.warnings.into_iter().map(|it| Finding::warn("Kafka's data", it, "")));
             findings.extend(place_checks::plan(&config));
             findings.extend(config.security().describe().map(|listener| Finding::ok("listener", listener)));
             if let (true, Err(problem)) = (args.join.is_empty(), config.check_dialing(false)) {
