@@ -103,6 +103,40 @@ pub struct Output {
     pub live: Option<Live>,
 }
 
+/// A loss that the runner has to report: see [`crate::Store::take_notices`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notice {
+    /// The store has acted on [`crate::Store::records_lost`].
+    RecordsLost,
+    /// The log has lost transfers. The remaining ones have new numbers, and may arrive twice.
+    TransfersLost {
+        /// The store that had applied them.
+        receiver: StoreId,
+    },
+    /// The log has lost deliveries. The pipe that they were sent on is closed.
+    DeliveriesLost {
+        /// The gateway that had received them.
+        gateway: GatewayId,
+    },
+    /// A queue is no longer in the routing table, although the store had not closed it. Its messages are dropped.
+    Undefined {
+        /// The queue.
+        queue: QueueId,
+        /// The last table in which this leader has found it, or 0.
+        table: TableVersion,
+        /// How many messages it had.
+        messages: u64,
+    },
+    /// Messages that had waited for their exchange are dropped, because it has got no matching binding in time.
+    Unbound {
+        /// The virtual host and the name of their queue. `None` for the records of a feed.
+        queue: Option<(Arc<str>, Arc<str>)>,
+        /// How many they are.
+        messages: u64,
+    },
+}
+
 /// A complete Kafka record batch.
 #[derive(Debug, Clone)]
 pub struct Batch {

@@ -97,6 +97,10 @@ impl Loader {
             }
             Effect::Mqtt(change) => self.common.mqtt.apply(change.into_owned()),
             Effect::End => self.phase = Phase::Complete,
+            // A checkpoint may renumber the transfers.
+            Effect::Begin(common) if !is_restoring => {
+                self.common.transfers = format::decode::<Common>(&common).ok()?.transfers
+            }
             Effect::Begin(_) | Effect::Snapshot(..) | Effect::Clock => {}
         }
         Some(())

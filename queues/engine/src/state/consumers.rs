@@ -50,6 +50,11 @@ impl Consumers {
         self.all.contains_key(&key)
     }
 
+    /// The number of a consumer's last delivery.
+    pub(crate) fn delivered(&self, key: ConsumerKey) -> Option<u64> {
+        self.all.get(&key).map(|consumer| consumer.delivered)
+    }
+
     pub(crate) fn has_exclusive(&self) -> bool {
         self.all.iter().next().is_some_and(|(_, only)| only.exclusive)
     }

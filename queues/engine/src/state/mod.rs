@@ -58,7 +58,7 @@ pub(crate) enum Effect<'a> {
     /// The encoded state of one queue.
     Snapshot(QueueId, Bytes),
     End,
-    /// Changes nothing. Its batch records a step of the wall clock.
+    /// Changes nothing. Its batch records a step of the wall clock, or the leader's epoch.
     Clock,
     Mqtt(Cow<'a, mqtt::MqttChange>),
 }

@@ -105,6 +105,16 @@ pub(crate) struct Reroute {
     /// The running pass ends before this id.
     pub(crate) end: u64,
     pub(crate) not_before: u64,
+    pub(crate) grace: Grace,
+}
+
+/// The time in which an exchange that was missing can get its bindings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Grace {
+    #[default]
+    NotBegun,
+    Until(u64),
+    Over,
 }
 
 /// What only the leader knows about a queue.

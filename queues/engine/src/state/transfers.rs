@@ -67,6 +67,9 @@ pub(crate) struct Outbound {
     pub(crate) transfers: VecDeque<Transfer>,
     pub(crate) sealed: Option<usize>,
     pub(crate) producer: Vec<u8>,
+    /// Whether this leader has sealed an append, and so has a producer id of its own.
+    #[serde(skip)]
+    pub(crate) has_own_producer: bool,
     #[serde(skip)]
     pub(crate) progress: Progress,
 }
@@ -106,6 +109,19 @@ impl Transfers {
             TransferChange::Producer(to, producer) => self.to.get_mut(to)?.producer.clone_from(producer),
         }
         Some(0)
+    }
+
+    /// The highest number that a destination can have got from this log.
+    pub(crate) fn last_number(&self, to: &Destination) -> u64 {
+        self.to.get(to).map_or(self.total, |it| it.done.saturating_add(it.transfers.len() as u64))
+    }
+
+    /// Number the transfers to a destination from after `last`. Only a checkpoint can log this.
+    pub(crate) fn continue_after(&mut self, to: &Destination, last: u64) {
+        if let Some(outbound) = self.to.get_mut(to) {
+            (outbound.done, outbound.progress) = (last, Progress::default());
+        }
+        self.total = self.total.max(last).max(self.last_number(to));
     }
 
     fn finish(&mut self, to: &Destination, count: usize) -> Option<u64> {

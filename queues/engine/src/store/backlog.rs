@@ -26,7 +26,7 @@ fn key_of(source: QueueId, to: &Destination) -> SourceKey {
 
 impl Context {
     fn takes_transfer(&self, to: &Destination, queues: &[QueueId]) -> bool {
-        !self.is_busy(to) && !self.delays_broadcast(to, queues)
+        self.has_agreed(to) && !self.is_busy(to) && !self.delays_broadcast(to, queues)
     }
 }
 
@@ -132,6 +132,7 @@ impl Visit<'_> {
         let Address { queues, delay_ms } = self.backlog().first.clone();
         self.cx.work += queues.len() / 4;
         if !self.cx.takes_transfer(&key.to, &queues) {
+            self.cx.ask_to_agree(&key.to);
             self.cx.stalled.insert(self.id);
             return Poll::Pending;
         }

@@ -42,7 +42,7 @@ impl Store {
         if self.checkpoints.running.is_none() {
             let is_due = self.cx.log.since_checkpoint >= self.checkpoint_interval();
             let marks = self.checkpoints.mark.is_none() && self.is_mark_due(is_due);
-            if is_due || marks {
+            if is_due || marks || self.cx.must_renumber() {
                 self.begin_checkpoint(marks);
             }
         }
@@ -98,6 +98,7 @@ impl Store {
         };
         // A local store is never loaded, so it saves no state.
         if matches!(cx.config.id, StoreId::Shared(_)) {
+            cx.renumber();
             let common = format::encode(&cx.common);
             self.checkpoints.bytes = common.len() as u64;
             cx.log.add_effect(&Effect::Begin(common));
@@ -129,6 +130,7 @@ impl Store {
         self.cx.log.header.anchors.replay_from = running.begin;
         self.cx.log.close(self.cx.now);
         self.cx.log.since_checkpoint = 0;
+        self.cx.finish_renumbering();
         self.checkpoints.count += 1;
         if let Some(before) = running.before_mark {
             self.checkpoints.mark = Some((self.begin_mark(running.begin), before));

@@ -1,14 +1,15 @@
 //! Everything in a store but its queues, so that one queue can be borrowed next to it.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use queue_types::{
-    BlockReason, Catalog, FromStore, GatewayId, Message, Peeked, PipeId, QueueId, Sender, TableVersion,
-    WallTime,
+    BlockReason, Catalog, FromStore, GatewayId, Message, Peeked, PipeId, QueueId, Sender, StoreId,
+    TableVersion, WallTime,
 };
 
 use super::mqtt::MqttLeader;
+use super::numbering::Agreement;
 use crate::clock::{Clock, NEVER, RETRY_MS, Stamp};
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
@@ -17,7 +18,7 @@ use crate::state::pipes::{PipeChange, Session};
 use crate::state::timers::TimerChange;
 use crate::state::transfers::TransferChange;
 use crate::state::{Common, Effect};
-use crate::{Config, Live, Now, Output};
+use crate::{Config, Live, Notice, Now, Output};
 
 /// Stopping is better than committing an effect that no successor could replay.
 pub(super) const FITS: &str = "the leader derives its effects from its state";
@@ -31,6 +32,7 @@ pub(super) enum Held {
     Live(Live),
     ToSubscribers(GatewayId, (TableVersion, Message)),
     Peeked(u64, Vec<Peeked>),
+    Notice(Notice),
 }
 
 /// How much of the memory budget is used.
@@ -57,6 +59,9 @@ pub(super) struct Context {
     pub(super) mqtt: MqttLeader,
     /// Each item with the offset that must be committed first.
     pub(super) held: VecDeque<(u64, Held)>,
+    /// Those whose causes are committed.
+    pub(super) notices: Vec<Notice>,
+    pub(super) agreements: BTreeMap<StoreId, Agreement>,
     pub(super) runnable: VecDeque<QueueId>,
     pub(super) alarms: BTreeSet<(u64, QueueId)>,
     /// Queues whose outbox waits for other transfers to finish, or for disk space.
@@ -98,7 +103,7 @@ impl Context {
             pipe.session.heard_at = now.time;
         }
         Self {
-            mqtt: MqttLeader::new(&config, now.time),
+            mqtt: MqttLeader::new(&config, now),
             config,
             clock,
             now,
@@ -108,6 +113,8 @@ impl Context {
             log,
             common,
             held: VecDeque::new(),
+            notices: Vec::new(),
+            agreements: BTreeMap::new(),
             runnable: VecDeque::new(),
             alarms: BTreeSet::new(),
             stalled: BTreeSet::new(),
@@ -198,6 +205,10 @@ impl Context {
         self.held.push_back((self.log.end(), item));
     }
 
+    pub(super) fn notify(&mut self, notice: Notice) {
+        self.hold(Held::Notice(notice));
+    }
+
     /// The first queue to run may take all that has become free, so they take turns.
     pub(super) fn release_stalled(&mut self) {
         let mut stalled = Vec::from_iter(std::mem::take(&mut self.stalled));
@@ -279,6 +290,7 @@ impl Context {
                 Held::Remove(queue) => out.remove.push(queue),
                 Held::Live(live) => out.live = Some(live),
                 Held::Peeked(token, found) => out.peeked.push((token, found)),
+                Held::Notice(notice) => self.notices.push(notice),
             }
         }
         let next = self.log.cache.poll(self.now.time, committed, &mut out.reads);

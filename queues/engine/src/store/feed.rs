@@ -133,8 +133,11 @@ impl Feed {
             Some(FeedTarget::Topic(topic)) => targets.push(Target::Topic(topic.clone())),
             Some(FeedTarget::Queue(queue)) => targets.push(Target::Queue(*queue)),
             Some(FeedTarget::Exchange(vhost)) => {
-                let exists = catalog.route(vhost, message, None, &mut targets);
-                return if exists { Route::To(targets, aged) } else { Route::NoExchange };
+                if !catalog.route(vhost, message, None, &mut targets) {
+                    return Route::NoExchange;
+                } else if targets.is_empty() {
+                    return Route::Unbound;
+                }
             }
             None => return Route::To(targets, None),
         }

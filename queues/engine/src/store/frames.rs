@@ -4,9 +4,9 @@ use queue_types::{Catalog, Command, FromStore, Outcome, PipeId, Sender, StoreId,
 
 use super::Store;
 use super::context::{Context, Held};
-use crate::Now;
 use crate::mutant::{Mutant, planted};
 use crate::state::pipes::{Note, Pipe, PipeChange};
+use crate::{Notice, Now};
 
 impl Store {
     /// Handle a frame. If it needs a newer table or a read, it waits in the store, and so do the sender's later commands.
@@ -68,6 +68,13 @@ impl Store {
         while let Some(frame) = self.cx.session(pipe).parked.pop_front() {
             let is_done = match &frame {
                 ToStore::Close { .. } => return self.cx.close_pipe(pipe),
+                ToStore::Resume { received, .. } if self.lacks_deliveries(pipe, received) => {
+                    if let Sender::Gateway(gateway) = self.cx.common.pipes.open[&pipe].sender {
+                        self.cx.close_pipe(pipe);
+                        self.cx.notify(Notice::DeliveriesLost { gateway });
+                    }
+                    return;
+                }
                 ToStore::Resume { received, .. } => self.resume(pipe, received),
                 ToStore::Commands { first, seen, table, commands, .. } => {
                     self.cx.session(pipe).acknowledge(*seen);

@@ -13,6 +13,7 @@ mod frames;
 mod invariants;
 mod mark;
 mod mqtt;
+mod numbering;
 mod outbox;
 mod peek;
 mod resume;
@@ -33,9 +34,10 @@ pub use self::mqtt::MqttStats;
 use crate::clock::{NEVER, Stamp};
 use crate::log::Log;
 use crate::log::format::{Anchors, Header};
+use crate::mutant::{Mutant, planted};
 use crate::state::queue::Queue;
-use crate::state::{Common, Queues};
-use crate::{BadRecord, Config, Now, Output, StoreStats};
+use crate::state::{Common, Effect, Queues};
+use crate::{BadRecord, Config, Notice, Now, Output, StoreStats};
 
 /// The state machine of one store. Call [`Store::poll`] after any input, after a change of the routing table, and at [`Store::deadline`].
 #[derive(Debug)]
@@ -146,6 +148,32 @@ impl Store {
         });
         gone.into_iter().for_each(|pipe| self.cx.close_pipe(pipe));
         self.drop_transfers_to(is_gone);
+        self.cx.end_agreements(is_gone);
+    }
+
+    /// Forget what gateways and MQTT clients may have changed in records that the log has lost. Call it before any other input.
+    ///
+    /// It writes one batch, so a log that has a batch of a later leader epoch than the loss does not need it again.
+    pub fn records_lost(&mut self) {
+        self.close_gateway_pipes();
+        self.cx.release_all_packet_ids();
+        self.cx.log.add_effect(&Effect::Clock);
+        self.cx.notify(Notice::RecordsLost);
+    }
+
+    /// Their consumers, delivery numbers and entry ids no longer match those of the gateways.
+    fn close_gateway_pipes(&mut self) {
+        if planted(Mutant::KeepsLostPipes) {
+            return;
+        }
+        for pipe in self.cx.common.pipes.select(|pipe| matches!(pipe.sender, Sender::Gateway(_))) {
+            self.cx.close_pipe(pipe);
+        }
+    }
+
+    /// The losses since the last call. Call it after each poll.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.cx.notices)
     }
 
     /// Start the expiry of a queue that may never get a command.

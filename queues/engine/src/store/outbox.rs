@@ -13,18 +13,24 @@ use super::Store;
 use super::context::{Context, Held};
 use super::enqueue::Arrival;
 use super::visit::Visit;
+use crate::Notice;
 use crate::clock::RETRY_MS;
 use crate::mutant::{Mutant, planted};
 use crate::state::backlog::Address;
 use crate::state::entry::{Body, Entry, FifoId};
-use crate::state::queue::Change;
+use crate::state::queue::{Change, Grace};
 use crate::state::source::Source;
 use crate::state::transfers::{Destination, Transfer, TransferChange};
+
+/// How long messages that have waited for their exchange also wait for a binding, which can only be added afterwards.
+const BINDING_GRACE_MS: u64 = 5 * 60_000;
 
 pub(super) enum Route {
     /// Send the message, or this changed copy, to the targets. Without targets it is dropped.
     To(Vec<Target>, Option<Message>),
     NoExchange,
+    /// Its exchange has no matching binding. It is dropped, unless it has waited for that exchange.
+    Unbound,
     /// It has no target and must not be dropped.
     Keep,
 }
@@ -44,12 +50,27 @@ impl Visit<'_> {
         if fifo.head_id() < Some(reroute.end) {
             return true;
         }
-        let starts = reroute.table != table && self.is_due(reroute.not_before);
+        let (is_new_table, not_before) = (reroute.table != table, reroute.not_before);
+        // A new table may have the binding, so it is tried before the grace ends.
+        let starts = if is_new_table { self.is_due(not_before) } else { self.ends_grace() };
         if starts {
             self.queue.volatile.reroute.table = table;
             self.queue.volatile.reroute.end = end;
         }
         starts
+    }
+
+    /// Whether the unrouted entries have now waited long enough for a binding. The next pass drops them.
+    fn ends_grace(&mut self) -> bool {
+        let Grace::Until(end) = self.queue.volatile.reroute.grace else { return false };
+        if !self.is_due(end) {
+            return false;
+        }
+        self.queue.volatile.reroute.grace = Grace::Over;
+        let info = self.queue.source.is_none().then(|| self.queue.volatile.info());
+        let queue = info.map(|it| (it.vhost.clone(), it.name.clone()));
+        self.cx.notify(Notice::Unbound { queue, messages: self.queue.length(FifoId::UNROUTED) });
+        true
     }
 
     /// The FIFO whose first entry is routed next.
@@ -100,8 +121,12 @@ impl Visit<'_> {
         let letter =
             death::dead_letter(message, &info.name, reason, to, self.cx.now.wall_ms.max(0).cast_unsigned());
         let has_exchange = catalog.route(&info.vhost, &letter, None, &mut targets);
-        if self.queue.closed.is_none() && targets.is_empty() && (to.at_least_once || !has_exchange) {
-            return if has_exchange { Route::Keep } else { Route::NoExchange };
+        if self.queue.closed.is_none() && targets.is_empty() {
+            return match (has_exchange, to.at_least_once) {
+                (false, _) => Route::NoExchange,
+                (true, true) => Route::Keep,
+                (true, false) => Route::Unbound,
+            };
         }
         targets.retain(|target| match target {
             Target::Queue(queue) => {
@@ -123,11 +148,17 @@ impl Visit<'_> {
     }
 
     /// Keep an entry that has no target: a dead letter among the unrouted ones, and a redriven one at the end of its queue.
-    fn keep(&mut self, entry: Entry, has_exchange: bool) {
+    fn keep(&mut self, entry: Entry, route: &Route) {
         let (fifo, unrouted) = (FifoId::of(entry.id), self.queue.length(FifoId::UNROUTED));
         let reroute = &mut self.queue.volatile.reroute;
+        reroute.grace = match (route, reroute.grace) {
+            (Route::Unbound, Grace::NotBegun) => Grace::Until(self.cx.now.time + BINDING_GRACE_MS),
+            (Route::Unbound, running) => running,
+            (_, running) if fifo.is_ready() => running,
+            _ => Grace::NotBegun,
+        };
         if fifo == FifoId::UNROUTED {
-            if !has_exchange {
+            if matches!(route, Route::NoExchange) {
                 reroute.end = 0;
                 return;
             }
@@ -162,12 +193,18 @@ impl Store {
         visit.cx.work += 2 + entry.bytes as usize / 1024;
         let (routed, copy) = match visit.route(&entry, &message, catalog) {
             Route::To(targets, copy) => (targets, copy),
+            Route::Unbound
+                if fifo != FifoId::UNROUTED || visit.queue.volatile.reroute.grace == Grace::Over =>
+            {
+                (Vec::new(), None)
+            }
             route => {
-                visit.keep(entry, matches!(route, Route::Keep));
+                visit.keep(entry, &route);
                 return Poll::Ready(true);
             }
         };
         let targets = by_destination(&routed);
+        targets.keys().for_each(|(to, _)| self.cx.ask_to_agree(to));
         let must_wait = targets.iter().any(|((to, _), queues)| self.holds_up_outbox(id, to, queues));
         let Some(mut visit) = self.visit(id, catalog) else { return Poll::Ready(false) };
         let cx = &mut *visit.cx;

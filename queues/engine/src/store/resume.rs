@@ -6,6 +6,7 @@ use queue_types::mqtt::MqttOutcome;
 use queue_types::{ConsumerId, FromStore, Outcome, PipeId, QueueId};
 
 use super::Store;
+use crate::mutant::{Mutant, planted};
 use crate::state::entry::Entry;
 use crate::state::pipes::Note;
 use crate::state::windows::Windows;
@@ -36,6 +37,17 @@ fn queues_of(consumers: &Known) -> BTreeSet<QueueId> {
 }
 
 impl Store {
+    /// Whether a gateway has received deliveries that the log has lost. It would take new ones for repeats.
+    pub(super) fn lacks_deliveries(&self, pipe: PipeId, received: &[(QueueId, ConsumerId, u64)]) -> bool {
+        if planted(Mutant::KeepsLostPipes) {
+            return false;
+        }
+        received.iter().any(|&(queue, consumer, last)| {
+            let delivered = self.queues.get(&queue).and_then(|it| it.consumers.delivered((pipe, consumer)));
+            delivered.is_some_and(|delivered| delivered < last)
+        })
+    }
+
     /// Returns false while messages are being read.
     pub(super) fn resume(&mut self, pipe: PipeId, received: &[(QueueId, ConsumerId, u64)]) -> bool {
         let arrivals = self.cx.log.cache.arrivals;

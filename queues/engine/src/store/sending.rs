@@ -26,7 +26,9 @@ impl Store {
     /// Handle another store's response to [`Output::to_stores`].
     pub fn receive_answer(&mut self, from: StoreId, event: FromStore) {
         let to = Destination::Store(from);
+        self.cx.compare_numbers(from, &event);
         if let FromStore::Answered { through, .. } = event
+            && self.cx.has_agreed(&to)
             && let Some(outbound) = self.cx.common.transfers.to.get(&to)
             && let Ok(count) = usize::try_from(through.saturating_sub(outbound.done))
             && (1..=outbound.transfers.len()).contains(&count)
@@ -37,6 +39,7 @@ impl Store {
 
     /// Frames to this store may have been lost, so send them again now.
     pub fn link_reset(&mut self, to: StoreId) {
+        self.cx.ask_again(to);
         if let Some(outbound) = self.cx.common.transfers.to.get_mut(&Destination::Store(to)) {
             outbound.progress = Progress::default();
         }
@@ -134,9 +137,13 @@ impl Context {
     }
 
     pub(super) fn send_transfers(&mut self, out: &mut Output) {
-        let mut unsealed = Vec::new();
+        let waiting = self.common.transfers.to.keys().filter(|to| !self.has_agreed(to));
+        let (waiting, mut unsealed) = (Vec::from_iter(waiting.cloned()), Vec::new());
+        waiting.iter().for_each(|to| self.ask_to_agree(to));
+        self.run_agreements(out);
         for (to, outbound) in self.common.transfers.to.iter_mut().filter(|(_, it)| !it.transfers.is_empty()) {
             match to {
+                Destination::Store(_) if waiting.contains(to) => continue,
                 Destination::Store(store) => {
                     out.to_stores.extend(
                         outbound
@@ -154,7 +161,19 @@ impl Context {
             self.wake_at = self.wake_at.min(outbound.progress.retry_at.unwrap_or(NEVER));
         }
         for (to, count) in unsealed {
+            self.renew_producer(&to);
             self.prepare_append(&to, &TransferChange::Seal(to.clone(), count));
+        }
+    }
+
+    /// Give up the producer id of an earlier leader. If the log has lost appends, the topic would take new ones for their repeats.
+    fn renew_producer(&mut self, to: &Destination) {
+        if planted(Mutant::ReusesProducerId) {
+            return;
+        }
+        let Some(outbound) = self.common.transfers.to.get_mut(to) else { return };
+        if !std::mem::replace(&mut outbound.has_own_producer, true) && !outbound.producer.is_empty() {
+            self.change_transfers(&TransferChange::Producer(to.clone(), Vec::new()));
         }
     }
 }

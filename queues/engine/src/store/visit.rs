@@ -5,10 +5,11 @@ use std::collections::btree_map;
 use std::sync::Arc;
 
 use queue_types::mqtt::is_mqtt;
-use queue_types::{Catalog, FromStore, QueueId, QueueInfo, QueueSettings, TableVersion};
+use queue_types::{Catalog, FromStore, QueueId, QueueInfo, QueueSettings, StoreId, TableVersion};
 
 use super::Store;
 use super::context::{Context, FITS, Held};
+use crate::Notice;
 use crate::clock::NEVER;
 use crate::state::Effect;
 use crate::state::consumers::ConsumerKey;
@@ -106,7 +107,7 @@ impl<'a> Visit<'a> {
 
     fn refresh_definition(&mut self, catalog: &dyn Catalog) {
         let volatile = &mut self.queue.volatile;
-        volatile.table = self.cx.table;
+        let table = std::mem::replace(&mut volatile.table, self.cx.table);
         // An MQTT queue ends with its session, whatever the table says.
         if is_mqtt(self.id) && volatile.info.is_some() {
             return;
@@ -126,7 +127,13 @@ impl<'a> Visit<'a> {
         volatile.is_deleted = true;
         let unknown = || QueueInfo { vhost: Arc::default(), name: Arc::default(), settings: Arc::default() };
         volatile.info.get_or_insert_with(|| self.queue.closed.as_deref().cloned().unwrap_or_else(unknown));
+        let (stats, is_open) = (self.queue.stats(), self.queue.closed.is_none());
+        let messages = stats.ready.saturating_add(stats.unacked).saturating_add(stats.delayed);
         self.close();
+        // An exclusive queue ends this way with its connection.
+        if is_open && messages > 0 && matches!(self.cx.config.id, StoreId::Shared(_)) {
+            self.cx.notify(Notice::Undefined { queue: self.id, table, messages });
+        }
     }
 
     /// Remove the consumers of closed pipes, and give the others a turn.

@@ -224,6 +224,8 @@ fn dead_letters_wait_for_an_exchange_a_binding_and_space() {
     assert_eq!((it.stats(lossy).outbox, it.stats(queue).outbox), (2, 5));
     it.topology.bind("dead", &[], None);
     it.run();
+    it.pipe.keep_open(true);
+    it.wait(301_000);
     assert_eq!((it.stats(lossy).dropped, it.stats(queue).outbox), (2, 5));
     let dead =
         it.declare(QueueSettings { max_length: Some(1), overflow: Overflow::RejectPublish, ..plain() });

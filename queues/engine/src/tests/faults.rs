@@ -65,8 +65,10 @@ fn a_successor_with_a_stale_table_makes_the_receiver_wait_for_the_target_queue()
     let dead = it.topology.declare(1, plain());
     it.topology.bind("dead", &[dead], None);
     it.fill(queue, 0..1);
+    it.agree_with(StoreId::Shared(1));
     it.topology = stale;
     it.fail_over();
+    it.agree_with(StoreId::Shared(1));
     let frames = &it.node.out.to_stores;
     assert!(matches!(frames[..], [(_, ToStore::Commands { table, .. })] if table.0 > dead.0), "{frames:?}");
 }

@@ -34,7 +34,11 @@ impl Topology {
             .iter()
             .filter_map(|&id| self.target(id))
             .chain(topic.map(|name| Target::Topic(name.into())));
-        self.exchanges.insert(exchange.into(), targets.collect());
+        self.bind_targets(exchange, targets.collect());
+    }
+
+    pub(super) fn bind_targets(&mut self, exchange: &str, targets: Vec<Target>) {
+        self.exchanges.insert(exchange.into(), targets);
         self.version += 1;
     }
 

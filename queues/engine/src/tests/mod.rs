@@ -4,6 +4,7 @@ mod bad_records;
 mod behavior;
 mod faults;
 mod fixtures;
+mod lost_records;
 mod mqtt;
 mod node;
 mod oracle;

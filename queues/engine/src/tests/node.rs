@@ -111,6 +111,12 @@ impl Node {
         assert!(successor.logged_state() == self.store.logged_state(), "replay differs from the leader");
     }
 
+    /// Replace the leader by one whose log ends earlier. The log must not have been swept.
+    pub(super) fn go_back(&mut self, end: u64, now: Now) {
+        self.committed = end;
+        self.fail_over(now);
+    }
+
     /// Replace the leader by one that has only the committed batches.
     pub(super) fn fail_over(&mut self, now: Now) {
         self.log.split_off(&(self.committed + 1));

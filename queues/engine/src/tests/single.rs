@@ -152,6 +152,14 @@ impl Single {
         self.run();
     }
 
+    /// Answer the question for the last transfer number as a store that has got none.
+    pub(super) fn agree_with(&mut self, other: StoreId) {
+        self.node.out.to_stores.clear();
+        self.node.store.receive_answer(other, FromStore::Resumed { pipe: PipeId(1) });
+        self.node.store.receive_answer(other, FromStore::Answered { through: 0, outcomes: Vec::new() });
+        self.run();
+    }
+
     pub(super) fn send(&mut self, commands: impl IntoIterator<Item = Command>) {
         commands.into_iter().for_each(|command| self.pipe.push(0, self.topology.version(), command, None));
         self.run();

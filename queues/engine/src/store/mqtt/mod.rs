@@ -24,11 +24,14 @@ use super::commands::Reply;
 use super::context::Context;
 use super::enqueue::Arrival;
 use crate::Config;
+use crate::clock::Stamp;
 use crate::state::Effect;
 use crate::state::mqtt::MqttChange;
 
 /// Encoding or comparing this many bytes counts as one unit of work.
 const BYTES_PER_WORK: usize = 64;
+/// A session's id has 44 bits for its epoch. A wrong clock takes at most half of them.
+const FIRST_EPOCH_MAX: i64 = 1 << 43;
 
 /// The size of a store's MQTT state, and its counters since its leader was elected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub struct MqttStats {
 /// What only the leader knows about MQTT.
 #[derive(Debug)]
 pub(super) struct MqttLeader {
+    /// The time of its election. It is above the epochs and session ids that the log may have lost, and that the topology still has.
+    first_epoch: u64,
     session_memory_max: usize,
     retained_memory_max: usize,
     backlog_messages: u64,
@@ -66,15 +71,16 @@ pub(super) struct MqttLeader {
 }
 
 impl MqttLeader {
-    pub(super) fn new(config: &Config, now: u64) -> Self {
+    pub(super) fn new(config: &Config, now: Stamp) -> Self {
         Self {
+            first_epoch: now.wall_ms.clamp(0, FIRST_EPOCH_MAX).cast_unsigned(),
             session_memory_max: config.memory_bytes,
             retained_memory_max: config.memory_bytes,
             backlog_messages: 1_000_000,
             backlog_bytes: 1 << 30,
             definitions: queues::Definitions::new(),
             evictions: BTreeMap::new(),
-            recent_wills: wills::RecentWills::new(now),
+            recent_wills: wills::RecentWills::new(now.time),
             scans: background::Scans::default(),
             snapshot: snapshot::Cursor::Start,
             counters: MqttStats::default(),

@@ -33,7 +33,8 @@ impl Store {
         if self.awaits_will(&connect.client_id) {
             return Err(MqttOutcome::Retry);
         }
-        let (cx, epoch) = (&self.cx, self.cx.common.mqtt.epoch + 1);
+        let epoch = self.cx.next_epoch();
+        let cx = &self.cx;
         let resumed = cx.find_session(&connect.client_id);
         let prefetch = connect.prefetch.clamp(1, IN_FLIGHT_MAX);
         let mut session = Box::new(MqttSession {
@@ -165,6 +166,28 @@ impl Store {
 }
 
 impl Context {
+    fn next_epoch(&mut self) -> u64 {
+        let next = self.common.mqtt.epoch + 1;
+        if next >= self.mqtt.first_epoch || planted(Mutant::ReusesSessionIds) {
+            return next;
+        }
+        // The subscriptions of lost sessions now count as those of ended ones.
+        self.mqtt.scans.swept_table = None;
+        self.mqtt.first_epoch
+    }
+
+    /// Forget all inbound packet ids, because their PUBREL may be lost. A new message with such an id would count as a repeat.
+    pub(in crate::store) fn release_all_packet_ids(&mut self) {
+        if planted(Mutant::KeepsLostPacketIds) {
+            return;
+        }
+        let receiving = self.common.mqtt.sessions.iter().filter(|(_, it)| !it.received.is_empty());
+        for (id, mut session) in receiving.map(|(id, it)| (*id, it.clone())).collect::<Vec<_>>() {
+            session.received = Vec::new();
+            self.change_mqtt(MqttChange::Session(id, Some(session)));
+        }
+    }
+
     fn has_memory_for(&self, session: &MqttSession) -> bool {
         let limit = self.mqtt.session_memory_max;
         let extra = if session.is_persistent { 0 } else { limit / TRANSIENT_SHARE };

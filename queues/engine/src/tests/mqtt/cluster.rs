@@ -264,6 +264,15 @@ impl<T> Cluster<T> {
         (0..GATEWAYS).for_each(|gateway| self.break_link(gateway, store));
     }
 
+    /// An unclean election, after which the store's log ends at `end`.
+    pub(super) fn go_back(&mut self, store: usize, end: u64) {
+        let now = self.now();
+        self.nodes[store].go_back(end, now);
+        self.nodes[store].store.records_lost();
+        (0..GATEWAYS).for_each(|gateway| self.break_link(gateway, store));
+        self.run();
+    }
+
     /// Replace a gateway's pipes. A store closes the old one when the new one opens.
     pub(super) fn crash(&mut self, gateway: usize) {
         self.attempts += 1;

@@ -5,9 +5,10 @@ use queue_types::*;
 
 use super::cluster::{connect, gateway_id, numbered, tiny};
 use super::script::{Script, topic_away_from};
-use crate::Config;
 use crate::tests::fixtures::{attach, from_env, number_of};
+use crate::tests::lost_records::shows;
 use crate::tests::single::Single;
+use crate::{Config, Mutant};
 
 fn with_will(delay_s: u32, expiry_s: u32) -> Connect {
     Connect {
@@ -261,4 +262,39 @@ fn the_clients_of_a_lost_gateway_are_handled_in_slices() {
     it.run();
     assert_eq!((it.routed.len() as u64, it.nodes[0].store.mqtt_stats().sessions), (clients, 0));
     assert!(it.peak_bytes < 256 << 10, "one poll wrote {} bytes", it.peak_bytes);
+}
+
+#[test]
+fn a_new_session_does_not_inherit_the_subscriptions_of_a_lost_one() {
+    assert!(shows(Mutant::ReusesSessionIds, || {
+        let mut it = Script::new(Config::new);
+        let lost = it.connect(0, connect("a")).unwrap();
+        let (home, session) = (lost.route.1, lost.got.claim.session);
+        it.table.subscribe(session);
+        it.wait(1000);
+        it.go_back(home, 0);
+        let new = it.connect(1, connect("a")).unwrap().got;
+        it.wait(11_000);
+        new.claim.session > session && it.table.sessions.is_empty()
+    }));
+}
+
+#[test]
+fn a_packet_id_whose_release_is_lost_can_be_used_again() {
+    assert!(shows(Mutant::KeepsLostPacketIds, || {
+        let mut it = Script::new(Config::new);
+        let receive = |claim, number| {
+            let message = numbered("t", number, false, None);
+            MqttCommand::Receive { claim, packet_id: 5, message, delay_ms: 0 }
+        };
+        let old = it.connect(0, connect("a")).unwrap();
+        let (home, claim) = (old.route.1, old.got.claim);
+        it.call(old.route, receive(claim, 1));
+        let end = it.nodes[home].end();
+        it.call(old.route, MqttCommand::Release { claim, packet_id: 5 });
+        it.go_back(home, end);
+        let new = it.connect(1, connect("a")).unwrap();
+        it.call(new.route, receive(new.got.claim, 2));
+        it.routed_numbers() == [1, 2]
+    }));
 }
