@@ -127,6 +127,8 @@ model::mutants! {
     RoutesWithoutLease,
     /// Free a store's disk space by a live set that is not committed.
     SweepsUncommitted,
+    /// Keep a feed's cursor after an unclean election, unless it is beyond the end of the log.
+    FeedsPastLoss,
     /// Copy the leader's records although the disk is below its reserve.
     ReplicatesIntoReserve,
     /// Stay in service although a full disk keeps the metadata log from being written.

@@ -10,7 +10,7 @@ use runtime::{Clock, Effects};
 
 use super::{Controller, ControllerHost};
 use crate::metadata::ControllerError;
-use crate::metadata::decide::AllocateProducerIds;
+use crate::metadata::decide::AllocateProducerIdsAt;
 use crate::peers::RequestLine;
 
 /// What became of a request.
@@ -154,7 +154,7 @@ impl<E: Effects> Controller<E> {
                 self.readdress(host, node, directory, (name, port)).await.map(|()| LeaderReply::Decided)
             }
             LeaderRequest::ProducerIds => self
-                .change(host, AllocateProducerIds, false, None)
+                .change(host, AllocateProducerIdsAt { unix_ms: self.effects.clock().unix_ms() }, false, None)
                 .await
                 .map(|first| LeaderReply::ProducerIds { first }),
             LeaderRequest::Verify { .. }

@@ -28,6 +28,8 @@ mod rollback;
 mod securing;
 pub mod shard;
 pub mod simulated;
+#[cfg(feature = "mutants")]
+pub mod simulated_operator;
 pub mod start;
 pub mod stats_publisher;
 pub mod stop;

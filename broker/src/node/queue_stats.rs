@@ -8,7 +8,7 @@ use queue_types::StoreId;
 use runtime::Effects;
 
 use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard};
-use crate::queues::{feeds, gateway, store, topology, wall_clock};
+use crate::queues::{feeds, gateway, losses, store, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// A shard with more queues than this looks at them only once after each scrape.
@@ -43,6 +43,7 @@ impl QueuePublisher {
             stores_loading: stores.loading,
             stores_blocked: stores.blocked,
             store_reloads: stores.reloads,
+            losses: losses::count(shard),
             queues: stores.queues,
             memory_bytes: stores.memory_bytes,
             memory_budget_bytes: config.queue_memory_bytes() as u64,

@@ -141,6 +141,10 @@ impl<E: Effects> Shard<E> {
             scrub::start(&shard.services);
         }
         shard
+            .services
+            .effects
+            .spawn(crate::partitions::transactions::hanging::watch(Rc::clone(&shard.services)));
+        shard
     }
 
     /// As [`Calls::call`].

@@ -5,6 +5,7 @@ pub(crate) mod acquire;
 pub(crate) mod connection;
 pub(crate) mod feeds;
 pub(crate) mod gateway;
+pub(crate) mod losses;
 pub(crate) mod pipes;
 pub(crate) mod registry;
 pub(crate) mod sharer;

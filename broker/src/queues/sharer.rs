@@ -10,7 +10,7 @@ use replication::lane::PartitionKey;
 use replication::link::{LeaderReply, LeaderRequest, ShareState, ShareWrite};
 use runtime::{Clock, Effects, Monotonic};
 
-use super::shares::{Owner, Placement, place};
+use super::shares::{Owner, Placement, place, rewind_coordinator};
 use crate::config::{OffsetReset, millis};
 use crate::coordination::shares::{
     Acknowledgement, Acquirer, DeliveryLimits, Lock, SharePartition, ShareWindow, StoreMark,
@@ -111,6 +111,7 @@ impl Sharer {
                 String::new()
             },
         };
+        rewind_coordinator(shard, (name.0, partition), shared, &first).await?;
         let state = write_state(shard, name, shared, (0, first)).await.ok()?;
         while !is_loaded(shard, shared) && !shared.is_fenced.get() {
             let placement = match StoreMark::split(&state.deliveries).0 {
@@ -257,20 +258,30 @@ pub(super) async fn write_state<E: Effects>(
     (sequence, state): (u64, ShareState),
 ) -> Result<ShareState, ErrorCode> {
     let SharePartition { leader_epoch, holder, .. } = *shared;
-    let write =
-        Box::new(ShareWrite { group_id: group_id.to_owned(), key, leader_epoch, holder, sequence, state });
-    let coordinator =
-        coordinator_of(shard, GROUP_TOPIC, group_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    match Box::pin(ask_broker(shard, coordinator, LeaderRequest::Share { write })).await {
-        Some(LeaderReply::Shared { state: Ok(state) }) => {
-            shared.stored.update(|stored| stored.max(sequence));
-            Ok(state)
+    let write = ShareWrite { group_id: group_id.to_owned(), key, leader_epoch, holder, sequence, state };
+    let Ok(state) = send_write(shard, write).await.ok_or(ErrorCode::CoordinatorNotAvailable)? else {
+        shared.is_fenced.set(true);
+        return Err(ErrorCode::NotLeaderOrFollower);
+    };
+    shared.stored.update(|stored| stored.max(sequence));
+    Ok(state)
+}
+
+/// The coordinator has a state of another holder or of a later leader epoch, or the group has no members.
+pub(super) struct Fenced;
+
+/// `None` if the coordinator is not available.
+pub(super) async fn send_write<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    write: ShareWrite,
+) -> Option<Result<ShareState, Fenced>> {
+    let coordinator = coordinator_of(shard, GROUP_TOPIC, &write.group_id)?;
+    match Box::pin(ask_broker(shard, coordinator, LeaderRequest::Share { write: Box::new(write) })).await? {
+        LeaderReply::Shared { state: Ok(state) } => Some(Ok(state)),
+        LeaderReply::Shared { state: Err(code) } if code == ErrorCode::FencedStateEpoch.code() => {
+            Some(Err(Fenced))
         }
-        Some(LeaderReply::Shared { state: Err(code) }) if code == ErrorCode::FencedStateEpoch.code() => {
-            shared.is_fenced.set(true);
-            Err(ErrorCode::NotLeaderOrFollower)
-        }
-        _ => Err(ErrorCode::CoordinatorNotAvailable),
+        _ => None,
     }
 }
 

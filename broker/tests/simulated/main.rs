@@ -42,6 +42,7 @@ mod listeners;
 mod log_dirs;
 mod log_lines;
 mod long_polls;
+mod lost_records;
 mod markers;
 mod metadata;
 mod metadata_answers;

@@ -21,6 +21,7 @@ use runtime::sim::{Latency, SimWorld};
 
 use crate::elections::{client_of, cluster_with, record, write};
 use crate::harness::{Broker, Client, in_world};
+use crate::lost_records::{cluster_of, lose};
 use crate::quorum::pause;
 use crate::reassignment::create_on;
 use crate::records::{create_topic, produce};
@@ -371,4 +372,46 @@ fn one_of_two_brokers_is_enough() {
         assert_eq!(a.acknowledge(0, 0, &[RELEASE]).await, ErrorCode::None);
         assert_eq!(a.fetch(1_000).await, [(0, 0, 2)]);
     });
+}
+
+/// A member that fetches from `leader`. That or one of the others is the coordinator.
+async fn join_at<const N: usize>(
+    world: &SimWorld,
+    leader: &Broker,
+    others: [&Broker; N],
+    id: &'static str,
+) -> Member {
+    let member = Member::connect(world, leader, id).await;
+    pause(world, 2_000).await;
+    let node = leader.shard.image().topic("__consumer_offsets").expect("created").partitions[0].leader;
+    let coordinator = others.into_iter().chain([leader]).find(|it| it.shard.identity.node_id == node);
+    Member::join(world, coordinator.expect("it runs"), id).await;
+    member
+}
+
+#[test]
+fn a_group_gets_the_new_records_at_offsets_that_an_unclean_election_has_lost() {
+    for settings in [STORES, WINDOWS] {
+        in_world(4502, async |world| {
+            let brokers = cluster_of(&world, settings).await;
+            create_on(&mut client_of(&world, &brokers[0]).await, "t", &[3, 2]).await;
+            // The internal topics are created while all brokers run.
+            join_at(&world, &brokers[2], [&brokers[0], &brokers[1]], "a").await.respond(3_000).await;
+            let consume = async || {
+                let mut member = join_at(&world, &brokers[2], [&brokers[0]], "b").await;
+                for _ in 0..2 {
+                    write(&world, &brokers[2], -1).await;
+                }
+                assert_eq!(member.fetch(3_000).await, [(0, 1, 1)]);
+                assert_eq!(member.acknowledge(0, 1, &[ACCEPT]).await, ErrorCode::None);
+                pause(&world, 2_000).await;
+            };
+            let second = lose(&world, (&brokers, settings), "t", consume).await;
+            for _ in 0..3 {
+                write(&world, &second, -1).await;
+            }
+            let mut member = join_at(&world, &second, [&brokers[0]], "c").await;
+            assert_eq!(member.fetch(5_000).await, [(0, 2, 1)]);
+        });
+    }
 }

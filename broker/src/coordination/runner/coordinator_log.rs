@@ -17,6 +17,11 @@ pub trait CoordinatorLog: 'static {
     /// Its topic's id.
     fn topic_id(&self) -> TopicId;
 
+    /// The leader epoch of its last unclean election, if it has had one.
+    fn unclean_epoch(&self) -> Option<LeaderEpoch> {
+        None
+    }
+
     /// The epoch in which this broker leads it now.
     fn leader_epoch(&self) -> LeaderEpoch;
 
@@ -52,6 +57,10 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
 
     fn topic_id(&self) -> TopicId {
         self.topic_id
+    }
+
+    fn unclean_epoch(&self) -> Option<LeaderEpoch> {
+        Some(self.look_at_replica(|replica| replica.record().unclean_epoch)).filter(|epoch| epoch.0 > 0)
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {

@@ -60,6 +60,9 @@ pub trait CoordinatorMachine: Sized + 'static {
     /// Take over the end of a transaction.
     fn replay_marker(&mut self, _marker: EndMarker) {}
 
+    /// An unclean election may have lost records at this point of the replay.
+    fn replay_loss(&mut self) {}
+
     /// Handle one input and say what is to be done.
     #[must_use]
     fn step(&mut self, input: Input<Self::Request, Self::Notice>, now: Now) -> Vec<Action<Self::Response>>;

@@ -49,13 +49,19 @@ async fn load_once<L: CoordinatorLog, M: CoordinatorMachine>(
     is_wanted: &impl Fn() -> bool,
 ) -> Result<M, LoadError> {
     let mut machine = M::new(config.clone());
-    let mut bad = None;
+    let (mut bad, mut unclean_epoch) = (None, log.unclean_epoch());
     let replayed = log.replay(|batch| {
+        if unclean_epoch.take_if(|epoch| *epoch <= batch.leader_epoch()).is_some() {
+            machine.replay_loss();
+        }
         if bad.is_none() && is_wanted() {
             bad = replay(&mut machine, &batch).err();
         }
     });
     replayed.await?;
+    if unclean_epoch.is_some() {
+        machine.replay_loss();
+    }
     bad.map_or(Ok(machine), Err)
 }
 

@@ -33,6 +33,8 @@ type Reply = Result<Response, TransactionError>;
 pub struct TransactionCoordinator {
     config: TransactionConfig,
     ids: BTreeMap<Arc<str>, Entry>,
+    /// The producer ids from before an unclean election. Partitions may know later epochs of them than this log does.
+    outdated: BTreeSet<ProducerId>,
     timers: BTreeSet<(u64, Arc<str>)>,
     changes: BTreeMap<AppendToken, Change>,
     appended: u64,
@@ -97,6 +99,7 @@ impl CoordinatorMachine for TransactionCoordinator {
             ticket: config.first_ticket,
             config,
             ids: BTreeMap::new(),
+            outdated: BTreeSet::new(),
             timers: BTreeSet::new(),
             changes: BTreeMap::new(),
             appended: 0,
@@ -119,6 +122,11 @@ impl CoordinatorMachine for TransactionCoordinator {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    fn replay_loss(&mut self) {
+        self.outdated =
+            self.ids.values().filter_map(|entry| Some(entry.known.as_ref()?.producer.id)).collect();
     }
 
     fn step(&mut self, input: Input<Request, Self::Notice>, now: Now) -> Vec<Action<Reply>> {
@@ -199,12 +207,24 @@ impl TransactionCoordinator {
     /// Decide on the requests that wait for an id, as far as that can be done now, and set its timer.
     fn decide_waiting(&mut self, id: &Arc<str>) {
         let now = self.now;
-        while let entry = self.entry(id)
+        while let entry = self.ids.entry(Arc::clone(id)).or_default()
             && !entry.is_changing
             && let Some(asked) = entry.waiting.pop_front()
         {
             let before = entry.known.as_ref().map_or(0, |known| id.len() + known.bytes());
-            match decide(entry.known.as_ref(), &asked.operation, asked.spare, now.wall_ms) {
+            // A producer that starts with an outdated id gets a new one, as if its transactional id had expired.
+            let is_replaced = |known: &Transaction| {
+                matches!(asked.operation, Operation::Init { .. })
+                    && known.state != TransactionState::Ongoing
+                    && !known.state.is_prepared()
+                    && self.outdated.contains(&known.producer.id)
+            };
+            match decide(
+                entry.known.as_ref().filter(|it| !is_replaced(it)),
+                &asked.operation,
+                asked.spare,
+                now.wall_ms,
+            ) {
                 Err(TransactionError::Concurrent) => {
                     entry.waiting.push_front(asked);
                     break;

@@ -48,6 +48,7 @@ pub use internal_replicas::{RaiseInternalReplicas, internal_replicas};
 pub use partition_changes::CHANGED_AT_ONCE;
 pub use placement::{DirectoryChoice, OwnDirectories};
 pub use preferred_leaders::LeadPreferred;
+pub(crate) use producer_ids::AllocateProducerIdsAt;
 pub use producer_ids::{AllocateProducerIds, PRODUCER_ID_BLOCK};
 pub use reassign_replicas::{ReassignReplicas, Reassignment};
 pub use recover_partitions::RecoverPartitions;

@@ -1,5 +1,6 @@
 //! What the APIs of transactions share: asking a coordinator, wherever it is, and its errors.
 
+pub(crate) mod hanging;
 pub(crate) mod markers;
 pub(crate) mod verification;
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use model::Offset;
+use model::{LeaderEpoch, Offset, TopicPartition};
 use queue_types::{FeedBatch, FeedCommand, StoreId};
 use runtime::sync::Semaphore;
 use runtime::{Clock, Effects, Monotonic};
@@ -16,9 +16,10 @@ use super::copies::{Copier, Copies, Destination, RECORDS_MAX};
 use super::statistics::{Feeders, Progress};
 use super::supervisor::Assignment;
 use super::{FeedClient, PROBE, retention};
+use crate::mutant::{Mutant, planted};
 use crate::partitions::leader_calls::retry_pauses;
 use crate::partitions::{ReadFrom, read};
-use crate::queues::{streams, topology, wall_clock};
+use crate::queues::{losses, streams, topology, wall_clock};
 use crate::replicas::{FetchWait, Partition};
 use crate::shard::services::ShardServices;
 
@@ -40,6 +41,8 @@ struct Feeder<'a, E: Effects> {
     cursor: Option<Offset>,
     /// The log end when this task started, until the cursor has been checked against it. New records may hide a loss later.
     first_end: &'a mut Option<Offset>,
+    /// The earlier leader epoch that the store has for the cursor, until the cursor has been checked against it.
+    earlier_epoch: Option<LeaderEpoch>,
     /// A queue may be full for hours, so a retry offers only one record.
     was_refused: bool,
     next_retention: Monotonic,
@@ -97,6 +100,7 @@ async fn connect_and_feed<E: Effects>(
 ) -> anyhow::Result<()> {
     let (clock, key) = (shard.effects.clock(), feed.key);
     let store = FeedClient::connect(shard, key, feed.to.queue()).await?;
+    let earlier_epoch = store.replace_epoch(feed.epoch, feed.epoch).await?.filter(|it| *it < feed.epoch);
     let cursor = store.cursor_after(PROBE).await?.map(Offset);
     let mut feeder = Feeder {
         shard,
@@ -105,6 +109,7 @@ async fn connect_and_feed<E: Effects>(
         store,
         cursor,
         first_end,
+        earlier_epoch,
         was_refused: false,
         next_retention: clock.now(),
     };
@@ -127,6 +132,7 @@ impl<E: Effects> Feeder<'_, E> {
         let (from, known_end) =
             (self.cursor.unwrap_or(start), self.first_end.unwrap_or(end).min(end).max(start));
         self.progress.next.set(Some(from));
+        let known_end = self.lost_from(&partition).map_or(known_end, |lost| lost.min(known_end).max(start));
         if from > known_end {
             drop(partition);
             return self.rewind(from, known_end).await;
@@ -135,8 +141,14 @@ impl<E: Effects> Feeder<'_, E> {
         if self.shard.effects.clock().now() >= self.next_retention {
             self.apply_retention(&partition);
         }
+        if let Some(earlier) = self.earlier_epoch {
+            drop(partition);
+            let stored = self.store.replace_epoch(earlier, self.feed.epoch).await?;
+            self.earlier_epoch = stored.filter(|it| *it < self.feed.epoch);
+            return Ok(self.earlier_epoch.is_none());
+        }
         if from < start {
-            return self.move_cursor(from, start, "records were deleted before they were delivered").await;
+            return self.move_cursor(from, start).await;
         }
         if from >= partition.last_stable_offset() {
             let more = Rc::new(FetchWait::default());
@@ -158,6 +170,16 @@ impl<E: Effects> Feeder<'_, E> {
     fn led(&self) -> Option<Rc<Partition<E>>> {
         let Assignment { key, epoch, .. } = *self.feed;
         self.shard.replicas.led_with_lease(key.topic, key.partition, epoch).ok()
+    }
+
+    /// Where the log has other records than the cursor's epoch had, if there has been an unclean election since. Without one the epoch
+    /// proves nothing, because a leader of release 0.2.0 moves only the cursor.
+    fn lost_from(&self, partition: &Partition<E>) -> Option<Offset> {
+        if planted(Mutant::FeedsPastLoss) {
+            return None;
+        }
+        let epoch = self.earlier_epoch.filter(|it| Some(*it) <= losses::epoch_before_loss(partition))?;
+        Some(losses::end_of_epoch(partition, epoch))
     }
 
     fn turns(&self) -> Rc<Semaphore> {
@@ -223,14 +245,18 @@ impl<E: Effects> Feeder<'_, E> {
         if self.led().is_none_or(|it| it.log.offline().is_some()) {
             return Ok(false);
         }
-        self.move_cursor(cursor, end, "the log has lost records that were delivered").await
+        self.move_cursor(cursor, end).await
     }
 
-    async fn move_cursor(&mut self, cursor: Offset, next: Offset, what: &str) -> anyhow::Result<bool> {
+    async fn move_cursor(&mut self, cursor: Offset, next: Offset) -> anyhow::Result<bool> {
         let has_moved = self.append(cursor, Copies::none(next, self.shard.effects.clock().unix_ms())).await?;
-        if self.cursor == Some(next) {
-            self.count_skipped((next.0 - cursor.0).max(0).cast_unsigned());
-            self.feed.warn(&format!("{what}; continuing at offset {next} instead of {cursor}"));
+        let effect = format!("continuing at offset {next} instead of {cursor}");
+        if self.cursor == Some(next) && next < cursor {
+            let partition = TopicPartition::new(self.feed.topic.clone(), self.feed.key.partition);
+            losses::report(self.shard, &partition, &format_args!("they were delivered; {effect}"));
+        } else if self.cursor == Some(next) {
+            self.count_skipped((next.0 - cursor.0).cast_unsigned());
+            self.feed.warn(&format!("records were deleted before they were delivered; {effect}"));
         }
         Ok(has_moved)
     }

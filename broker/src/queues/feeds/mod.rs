@@ -4,6 +4,7 @@
 //! that cursor, so a new leader or a repeated command adds nothing twice. The store holds each copy until it is due, and then transfers it.
 
 mod copies;
+mod epoch;
 mod feeder;
 mod retention;
 mod statistics;
@@ -73,7 +74,11 @@ impl<E: Effects> FeedClient<E> {
     }
 
     async fn call(&self, command: FeedCommand) -> Result<TopicOutcome, QueueError> {
-        let command = Command::Topic(Box::new(TopicCommand::Feed(self.key, command)));
+        self.call_for(self.key, command).await
+    }
+
+    async fn call_for(&self, key: FeedKey, command: FeedCommand) -> Result<TopicOutcome, QueueError> {
+        let command = Command::Topic(Box::new(TopicCommand::Feed(key, command)));
         Ok(match self.client.call(self.store, command).await? {
             Some(Outcome::Topic(outcome)) => *outcome,
             _ => TopicOutcome::Unknown,

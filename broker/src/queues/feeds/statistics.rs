@@ -11,6 +11,7 @@ use replication::lane::PartitionKey;
 use runtime::{Effects, yield_now};
 
 use super::TOPICS_PER_TURN;
+use super::epoch::is_companion;
 use crate::metrics::{FeedMetrics, FeedSize};
 use crate::queues::store;
 use crate::shard::services::ShardServices;
@@ -58,6 +59,9 @@ pub(crate) async fn metrics<E: Effects>(shard: &ShardServices<E>, topics_max: us
         yield_now().await;
     }
     store::visit_feeds(shard, &mut |key, status| {
+        if is_companion(key) {
+            return;
+        }
         let size = sizes.entry(Uuid(key.partition.topic)).or_default();
         size.delayed += status.waiting.saturating_sub(status.due);
         size.due += status.due + status.sending;

@@ -70,6 +70,10 @@ impl<E: Effects> Owner<E> {
     ) -> Result<Fed, ReadError> {
         let _turn = self.feeding.acquire(1).await;
         for _ in 0..FEEDS_MAX {
+            // The next owner would take a cursor beyond the records of this leader epoch for a loss.
+            if partition.leader_epoch() != self.shared.leader_epoch {
+                return Ok(Fed::Paused);
+            }
             self.trim(partition);
             let end = self.readable_end(partition);
             let from = {

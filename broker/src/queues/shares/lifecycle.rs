@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join3, select};
-use queue_types::{ShareCommand, ShareEpochs, ShareOpen, TopicOutcome};
+use model::{LeaderEpoch, Offset};
+use queue_types::{ShareCommand, ShareEpochs, ShareOpen, ShareStatus, TopicOutcome};
 use replication::link::ShareState;
 use runtime::{Clock, Effects};
 
@@ -18,7 +19,7 @@ use super::{command, partition_key, signed, topic_outcome, unsigned};
 use crate::coordination::shares::StoreMark;
 use crate::partitions::brokers::PATIENCE;
 use crate::queues::sharer::write_state;
-use crate::queues::topology;
+use crate::queues::{losses, topology};
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// Keeps a failure from being retried at full speed.
@@ -75,10 +76,11 @@ impl<E: Effects> Owner<E> {
         self.client.watch(self.store);
         let call =
             async |asked| topic_outcome(self.client.call(self.store, command(&self.key, asked)).await.ok()?);
-        let stored = match call(ShareCommand::Describe).await? {
-            TopicOutcome::Share(status, _) => status.epochs.state,
-            _ => 0,
+        let known = match call(ShareCommand::Describe).await? {
+            TopicOutcome::Share(status, _) => Some(status),
+            _ => None,
         };
+        let stored = known.map_or(0, |it| it.epochs.state);
         let ((mark, window), leader) = (StoreMark::split(&state.deliveries), self.shared.leader_epoch.0);
         // The leader epoch puts a new state epoch above any that a former leader may still be sending.
         let seconds = u32::try_from(self.shard.effects.clock().unix_ms() / 1_000).unwrap_or(0);
@@ -86,18 +88,18 @@ impl<E: Effects> Owner<E> {
         let mark = mark.filter(|it| it.epoch >= stored.max(1)).unwrap_or(StoreMark { epoch, finished: 0 });
         // The coordinator keeps the window until the store has committed it.
         self.write(ShareState { start: state.start, deliveries: mark.join(window) }, None).await?;
+        let lost_from = known.filter(|_| mark.epoch == stored).and_then(|it| self.lost_from(&it));
         let mut has_warned = false;
         let ledger = loop {
             self.refresh();
             let settings = self.options.borrow().settings.clone();
+            let log_end = self.partition().filter(|_| !self.shared.is_fenced.get())?.log.log_end_offset();
             let open = ShareOpen {
                 client: self.client.id(),
                 epochs: ShareEpochs { state: mark.epoch, leader },
                 settings: settings.clone(),
                 initial: import(unsigned(state.start), window),
-                log_end: unsigned(
-                    self.partition().filter(|_| !self.shared.is_fenced.get())?.log.log_end_offset(),
-                ),
+                log_end: unsigned(lost_from.unwrap_or(log_end)),
             };
             match call(ShareCommand::Open(open)).await? {
                 TopicOutcome::Share(status, _) => break Ledger::new(status, settings.max_locks),
@@ -111,12 +113,22 @@ impl<E: Effects> Owner<E> {
             }
             self.shard.effects.clock().sleep(MEMORY_RETRY).await;
         };
+        if let Some(offset) = lost_from {
+            let effect = format!("share group {:?} continues at offset {offset} or earlier", self.key.group);
+            losses::report(&self.shard, &self.partition()?.name, &effect);
+        }
         self.ledger.replace(ledger);
         self.backlog_end.set(self.readable_end(&*self.partition()?));
         self.is_open.set(true);
         self.changed.notify_all();
         self.shared.waiters.wake();
         Some(())
+    }
+
+    /// The first offset that the store's last owner has fed, and that the log has lost since. The store starts again from there.
+    fn lost_from(&self, status: &ShareStatus) -> Option<Offset> {
+        let epoch = Some(LeaderEpoch(status.epochs.leader)).filter(|it| *it < self.shared.leader_epoch)?;
+        Some(losses::end_of_epoch(&*self.partition()?, epoch)).filter(|end| unsigned(*end) < status.cursor)
     }
 
     /// Wait until records may be taken. After a session has entered, the coordinator first confirms that the group was not reset.

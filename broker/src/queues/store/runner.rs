@@ -21,7 +21,7 @@ use super::shared_log::SharedLog;
 use super::{Stores, now, supervisor, topic_transfers, warn_limited};
 use crate::mutant::probe::probe;
 use crate::queues::pipes::{self, Link, LinkEvent};
-use crate::queues::{gateway, topology, wall_clock};
+use crate::queues::{gateway, losses, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// Bytes of frames that one turn takes.
@@ -152,6 +152,9 @@ impl<E: Effects> Runner<E> {
         if let Some(probe) = probe() {
             probe.loaded((self.shard.identity.node_id, self.handle.id), &machine, self.log.committed());
         }
+        if matches!(&self.log, StoreLog::Shared(log) if losses::is_first_after_loss(&log.partition)) {
+            machine.records_lost();
+        }
         supervisor::limit_backlogs(&self.shard.config(), &mut machine);
         self.handle.machine.replace(Some(machine));
         self.stores.has_loaded.set(true);
@@ -227,6 +230,11 @@ impl<E: Effects> Runner<E> {
 
     /// Carry out everything that the machine asks for, except its appends.
     fn dispatch(&self, out: &mut Output) {
+        let notices = self.handle.machine.borrow_mut().as_mut().map(Store::take_notices);
+        for notice in notices.unwrap_or_default() {
+            let store = if let StoreLog::Shared(log) = &self.log { Some(&log.partition.name) } else { None };
+            losses::report_notice(&self.shard, store, notice);
+        }
         for (to, events) in out.events.drain(..) {
             pipes::emit(&self.shard, self.handle.id, to, events);
         }

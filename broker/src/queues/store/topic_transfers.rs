@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use model::{
     ErrorCode, Offset, PartitionId, ProducerEpoch, ProducerId, RecordBatch, RecordBatchBuilder, Sequence,
+    TopicPartition,
 };
 use queue_engine::{TopicAppend, TopicResult};
 use queue_types::Message;
@@ -26,7 +27,7 @@ use super::warn_limited;
 use crate::metadata::TopicImage;
 use crate::partitions::leader_calls::{call_leader, error_of};
 use crate::partitions::transactions::new_producer_id;
-use crate::queues::streams;
+use crate::queues::{losses, streams};
 use crate::shard::services::ShardServices;
 
 const VERSION: u8 = 1;
@@ -96,7 +97,14 @@ async fn round<E: Effects>(
             let request = RecordsRequest { key, operation: RecordsOperation::Append };
             call_leader(shard, request, part.batch.clone()).await.0
         });
-        producer.take_replies(&parts, join_all(sent).await)?;
+        for partition in producer.take_replies(&parts, join_all(sent).await)? {
+            let partition = TopicPartition::new(topic.name.clone(), PartitionId(partition));
+            losses::report(
+                shard,
+                &partition,
+                &"messages that a queue store has moved to it may be missing or repeated",
+            );
+        }
     } else {
         let id = new_producer_id(shard).await.map_err(|code| anyhow!("cannot get a producer id: {code}"))?;
         let sequences = BTreeMap::new();
@@ -166,7 +174,10 @@ impl Producer {
     }
 
     /// Take the reply to each part. After an error, the round must be repeated with the earlier state.
-    fn take_replies(&mut self, parts: &[Part], replies: Vec<RecordsReply>) -> anyhow::Result<()> {
+    ///
+    /// Returns the partitions that disagree with the store about the sequence, because one of the two logs has lost records.
+    fn take_replies(&mut self, parts: &[Part], replies: Vec<RecordsReply>) -> anyhow::Result<Vec<i32>> {
+        let mut disagreeing = Vec::new();
         for (part, reply) in parts.iter().zip(replies) {
             let (epoch, sequence) = self.sequences.entry(part.partition).or_default();
             if matches!(reply, RecordsReply::Appended { .. }) {
@@ -176,7 +187,9 @@ impl Producer {
             }
             match error_of(reply) {
                 // The partition has lost the batch before this one, so it cannot have this one.
-                (ErrorCode::OutOfOrderSequenceNumber, _) => {}
+                (ErrorCode::OutOfOrderSequenceNumber, _) => disagreeing.push(part.partition),
+                // The store has lost its later epochs, and cannot know how many there were.
+                (ErrorCode::InvalidProducerEpoch, _) => self.topic = [0; 16],
                 (
                     ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidRecord,
                     _,
@@ -200,7 +213,7 @@ impl Producer {
         while self.ahead.remove(&self.done) {
             self.done += 1;
         }
-        Ok(())
+        Ok(disagreeing)
     }
 }
 
@@ -253,6 +266,20 @@ mod tests {
             producer.sequences.values().all(|(epoch, _)| *epoch == 0),
             "every batch was within the limit"
         );
+    }
+
+    #[test]
+    fn a_producer_epoch_from_lost_records_is_left_for_a_new_producer_id() {
+        let mut producer =
+            Producer { topic: [1; 16], partitions: 1, batch_bytes: 1_000, ..Producer::default() };
+        let parts = producer.parts(
+            "t",
+            &[Message::new(&Envelope { properties: &[0, 0], ..Envelope::default() }, b"")],
+            5,
+        );
+        let fenced = RecordsReply::Failed { code: ErrorCode::InvalidProducerEpoch.code(), message: None };
+        producer.take_replies(&parts, vec![fenced]).expect("it is not repeated for ever");
+        assert_eq!((producer.topic, producer.done), ([0; 16], 0));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use runtime::{Clock, Effects, Monotonic};
 use super::arguments::Start;
 use crate::partitions::leader_calls::retry_pauses;
 use crate::partitions::{ReadFrom, read};
+use crate::queues::losses;
 use crate::queues::pipes::{self, Place, Service};
 use crate::shard::services::ShardServices;
 
@@ -20,6 +21,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const MARKERS_MAX: usize = 16;
 
 const VERSION: u8 = 1;
+/// In place of the version, it asks for the offsets from the end of a leader epoch on. That epoch takes the place of the time.
+const AFTER_EPOCH: u8 = 2;
 /// The version, the partition, and the time in milliseconds since 1970 at which the range starts.
 type Request = (u8, PartitionKey, Option<i64>);
 /// The start and the end. `None` if the broker is not the leader, or does not know the version.
@@ -38,12 +41,17 @@ pub(crate) async fn answer_peer<E: Effects>(shard: Rc<ShardServices<E>>, request
 }
 
 async fn range_here<E: Effects>(shard: &Rc<ShardServices<E>>, request: Bytes) -> Response {
-    let Ok(((VERSION, key, since_unix_ms), _)) = decode::<Request>(request) else { return None };
+    let Ok(((version @ (VERSION | AFTER_EPOCH), key, since), _)) = decode::<Request>(request) else {
+        return None;
+    };
     shard.replicas.opened(std::iter::once((key.topic, key.partition))).await;
     let partition = shard.replicas.led_with_lease(key.topic, key.partition, LeaderEpoch::NONE).ok()?;
     partition.check_end_known().ok().and(partition.known_high_watermark())?;
     let end = partition.last_stable_offset();
-    let start = match since_unix_ms {
+    let start = match since {
+        Some(epoch) if version == AFTER_EPOCH => {
+            losses::end_of_epoch(&partition, LeaderEpoch(epoch.try_into().ok()?))
+        }
         Some(time) => {
             partition.log.offset_for_timestamp(time, end).await.ok()?.map_or(end, |found| found.offset)
         }
@@ -59,8 +67,26 @@ pub(crate) async fn range<E: Effects>(
     since_unix_ms: Option<i64>,
     deadline: Monotonic,
 ) -> Option<Range> {
-    let (clock, mut next_pause) = (shard.effects.clock(), retry_pauses());
-    let (request, leader) = (encode(&(VERSION, key, since_unix_ms)), Place::Leader(key.topic, key.partition));
+    ask_leader(shard, (VERSION, key, since_unix_ms), deadline).await
+}
+
+/// Where the records of a leader epoch and all earlier ones end. A leader of release 0.2.0 does not say.
+pub(super) async fn end_of_epoch<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    key: PartitionKey,
+    epoch: LeaderEpoch,
+    deadline: Monotonic,
+) -> Option<Offset> {
+    Some(ask_leader(shard, (AFTER_EPOCH, key, Some(epoch.0.into())), deadline).await?.start)
+}
+
+async fn ask_leader<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    request: Request,
+    deadline: Monotonic,
+) -> Option<Range> {
+    let (clock, mut next_pause, key) = (shard.effects.clock(), retry_pauses(), request.1);
+    let (request, leader) = (encode(&request), Place::Leader(key.topic, key.partition));
     while clock.now() < deadline && !shard.stopping() && shard.image().partition(key).is_some() {
         let response = pipes::call(shard, leader, Service::Streams, request.clone(), ATTEMPT_TIMEOUT).await;
         if let Ok(Ok((Some((start, end)), _))) = response.map(decode::<Response>) {

@@ -12,7 +12,7 @@ use ::topology::{Error, ErrorKind};
 use futures_util::future::{Either, select};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use futures_util::task::AtomicWaker;
-use model::{ErrorCode, Offset, TopicId};
+use model::{ErrorCode, LeaderEpoch, Offset, TopicId, TopicPartition};
 use queue_types::{Message, Table};
 use replication::lane::PartitionKey;
 use runtime::sync::{Notify, Semaphore, oneshot};
@@ -23,6 +23,7 @@ use super::decode::{Chunk, Decoded, weight};
 use super::reads::read_shared;
 use super::{LOOKUPS_MAX, offsets, topics};
 use crate::partitions::{ReadFrom, ReadRecords};
+use crate::queues::losses;
 use crate::shard::services::ShardServices;
 
 /// What a consumer reads at a time from all its partitions, unless a batch is larger.
@@ -176,9 +177,14 @@ impl<E: Effects> Reader<E> {
 
     async fn follow(&self, key: PartitionKey, mut offset: Offset) -> Result<(), String> {
         let (shard, clock) = (&self.shard, self.shard.effects.clock());
+        let unclean_epoch = || shard.image().partition(key).map(|it| it.unclean_epoch);
+        let mut known = unclean_epoch();
         while !shard.stopping() {
             while !self.inbox.is_wanted.get() {
                 self.inbox.wanted.notified().await;
+            }
+            if let Some(epoch) = unclean_epoch().filter(|it| Some(*it) > known) {
+                (known, offset) = (Some(epoch), self.rewind(key, offset, epoch).await?);
             }
             let max_bytes = (self.allowance().min(READ_BYTES) / self.partitions.get()).max(DECODED_BYTES_MIN);
             let wanted = ReadFrom {
@@ -210,6 +216,21 @@ impl<E: Effects> Reader<E> {
             }
         }
         Ok(())
+    }
+
+    /// Where to continue after the unclean election of this epoch. New records take the offsets of the lost ones.
+    async fn rewind(&self, key: PartitionKey, offset: Offset, epoch: LeaderEpoch) -> Result<Offset, String> {
+        let deadline = self.shard.effects.clock().now() + LOOKUP_TIMEOUT;
+        let end = offsets::end_of_epoch(&self.shard, key, LeaderEpoch(epoch.0 - 1), deadline).await;
+        let end = end.ok_or_else(|| {
+            format!("partition {} may have lost records in an unclean election", key.partition.0)
+        })?;
+        if let Some(topic) = self.shard.image().topic_by_id(key.topic).filter(|_| end < offset) {
+            let effect =
+                format!("a consumer of its stream queue continues at offset {end} instead of {offset}");
+            losses::report(&self.shard, &TopicPartition::new(topic.name.clone(), key.partition), &effect);
+        }
+        Ok(offset.min(end))
     }
 
     fn allowance(&self) -> usize {

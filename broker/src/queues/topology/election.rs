@@ -16,6 +16,7 @@ use super::calls::{RETRY_PAUSE, call, log_key, unless_metadata};
 use super::leadership::{Leadership, members};
 use crate::coordination::runner::{CoordinatorLog, LoadError};
 use crate::health::Kind;
+use crate::queues::losses;
 use crate::queues::pipes::Place;
 use crate::replicas::Partition;
 use crate::replicas::offline_partitions::OfflinePartition;
@@ -52,7 +53,7 @@ pub(super) async fn lead_when_elected<E: Effects>(shard: Rc<ShardServices<E>>) {
         if let Ok(log) = shard.replicas.led(key.topic, key.partition, epoch) {
             loads += 1;
             let term = Term { epoch: epoch.0, load: loads };
-            let loading = Box::pin(load(&shard, &log, term, used));
+            let loading = Box::pin(load(&shard, &log, term, used.max(losses::version_to_skip(&log))));
             if let Some(table) = unless_metadata(&shard, is_deposed, loading).await.flatten() {
                 let leadership = Leadership::new(&shard, log, term, table);
                 shard.extension(Elected::<E>::default).replace(Rc::downgrade(&leadership));

@@ -112,9 +112,12 @@ kinds! {
     /// The target of a schedule or a bridge does not exist, or the topic that a queue reads. The subject is the source topic.
     TargetMissing = "target_missing", Warning, Cluster, "bridges or schedules whose target or source is missing",
         "Records wait until it exists. Create it, or remove the setting or the queue that names it.";
-    /// An unclean election has lost confirmed messages. The subject is the partition. Nothing clears it: it expires after an hour.
-    MessagesLost = "messages_lost", Warning, Node, "lost messages in an unclean election",
-        "Have the publishers send again what they sent before the election. This report ends after an hour.";
+    /// A transaction is open for longer than any coordinator allows. The subject is the partition.
+    HangingTransaction = "hanging_transaction", Warning, Node, "a hanging transaction",
+        "read_committed consumers cannot pass it. Find it with `kafka-transactions.sh describe-producers`, and end it with `kafka-transactions.sh abort`.";
+    /// An unclean election or a restore has lost confirmed messages. The subject is the partition. Nothing clears it: it expires after an hour.
+    MessagesLost = "messages_lost", Warning, Threshold, "lost messages in an unclean election or a restore",
+        "Have the publishers send again what they sent before it. This report ends after an hour.";
     /// A listener's certificate has expired.
     CertificateExpired = "certificate_expired", Critical, Node, "an expired certificate",
         "New TLS connections fail. Replace the certificate file; the broker loads it without a restart.";
