@@ -255,9 +255,14 @@ impl Rule {
         }
         let life = (replica.node(), *self.lives.entry(replica.node()).or_default());
         let now = Replica::of(partition, replica, life);
+        let newest = self.image().partition(partition.key()).map_or(LeaderEpoch(0), |it| it.unclean_epoch);
+        let unclean_epoch = newest.max(replica.record().unclean_epoch);
         let (seen, is_sole) =
             (self.partitions.entry(partition.key()).or_default(), replica.record().replicas.len() == 1);
-        if let Some(before) = seen.replicas.get(&directory)
+        // An unclean election gives up what was acknowledged before it.
+        let is_given_up = |epoch: LeaderEpoch| unclean_epoch > epoch.max(LeaderEpoch(0));
+        seen.acknowledged.take_if(|it| is_given_up(it.by.0));
+        if let Some(before) = seen.replicas.get(&directory).filter(|it| !is_given_up(it.view))
             && before.life == life
             && (now.view < before.view || now.high_watermark < before.high_watermark)
         {
@@ -266,7 +271,7 @@ impl Rule {
         if now.view == replica.epoch() && replica.epoch_start().is_some_and(|start| now.durable_end < start) {
             return Err(format!("a view without its records: {replica:?}"));
         }
-        if let Some(epoch) = now.leads_in {
+        if let Some(epoch) = now.leads_in.filter(|it| !is_given_up(*it)) {
             if !is_sole && *seen.leaders.entry(epoch).or_insert(life) != life {
                 return Err(format!("two leaders in epoch {epoch}"));
             }

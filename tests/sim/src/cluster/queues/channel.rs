@@ -135,6 +135,17 @@ impl Channel {
     }
 
     pub(super) async fn consume(&mut self, queue: &str, prefetch_count: u16, no_ack: bool) -> Option<()> {
+        self.consume_with(queue, prefetch_count, no_ack, &Table::new()).await
+    }
+
+    pub(super) async fn consume_with(
+        &mut self,
+        queue: &str,
+        prefetch_count: u16,
+        no_ack: bool,
+        arguments: &Table,
+    ) -> Option<()> {
+        let arguments = TableBuf::new(arguments);
         self.call(&Method::BasicQos { prefetch_size: 0, prefetch_count, global: false }).await?;
         self.call(&Method::BasicConsume {
             queue,
@@ -143,7 +154,7 @@ impl Channel {
             no_ack,
             exclusive: false,
             nowait: false,
-            arguments: TableView::default(),
+            arguments: arguments.view(),
         })
         .await
     }

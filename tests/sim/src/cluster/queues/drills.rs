@@ -12,13 +12,13 @@ use runtime::Clock;
 
 use super::bridges::BridgeDrill;
 use super::channel::Channel;
-use super::{QUEUE_TOPIC, StoreFault, binder};
+use super::{QUEUE_TOPIC, StoreFault, binder, unclean};
 use crate::cluster::clients::Client;
 use crate::cluster::nodes::Node;
 
 const QUEUE: &str = "drill";
 const MESSAGES: u64 = 8;
-const DELIVERY_TIME_MAX: Duration = Duration::from_secs(20);
+pub(super) const DELIVERY_TIME_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Drill {
@@ -32,6 +32,8 @@ pub(crate) enum Drill {
     LeadWithOldTable,
     /// Let retry timers fire while a mark waits for a page.
     RetryWhileMarking,
+    /// Elect a replica that has missed some traffic, in one partition of this topic.
+    LoseRecords(&'static str),
     Bridge(BridgeDrill),
 }
 
@@ -50,6 +52,7 @@ impl Drill {
             Self::ConsumeWhileBlocked => consume_while_blocked(&mut client, &brokers).await,
             Self::LeadWithOldTable => lead_with_old_table(&client, &brokers).await,
             Self::RetryWhileMarking => retry_while_marking(&mut client, &brokers).await,
+            Self::LoseRecords(topic) => unclean::lose_records(&mut client, &brokers, topic).await,
             Self::Bridge(drill) => drill.run(&mut client, &brokers).await,
         };
         stage.world.heal();
@@ -64,7 +67,7 @@ pub(super) async fn wait(client: &Client, ms: u64) {
     client.stage.world.clock().sleep(Duration::from_millis(ms + 3 * client.stage.request_ms)).await;
 }
 
-async fn confirming(client: &Client, broker: NodeId) -> Option<Channel> {
+pub(super) async fn confirming(client: &Client, broker: NodeId) -> Option<Channel> {
     let mut channel = Channel::open_at(client, broker).await?;
     channel.call(&Method::ConfirmSelect { nowait: false }).await?;
     Some(channel)

@@ -34,6 +34,8 @@ struct History {
     published: Published,
     confirmed_at: Option<u64>,
     is_refused: bool,
+    /// It was sent before a log lost records, so no invariant applies to it.
+    is_excused: bool,
     seen: BTreeMap<&'static str, Seen>,
 }
 
@@ -96,9 +98,15 @@ impl Ledger {
             published,
             confirmed_at: None,
             is_refused: false,
+            is_excused: false,
             seen: BTreeMap::new(),
         });
         self.messages.len() - 1
+    }
+
+    /// A log is about to lose records.
+    pub(super) fn excuse_all(&mut self) {
+        self.messages.iter_mut().for_each(|it| it.is_excused = true);
     }
 
     /// Its number, repeated.
@@ -215,6 +223,10 @@ impl History {
     }
 
     fn require(&self, message: usize, invariant: &'static str, holds: bool) -> Result<(), Broken> {
-        if holds { Ok(()) } else { Err(Broken { invariant, what: format!("message {message}: {self:?}") }) }
+        if holds || self.is_excused {
+            Ok(())
+        } else {
+            Err(Broken { invariant, what: format!("message {message}: {self:?}") })
+        }
     }
 }

@@ -56,8 +56,8 @@ impl Trigger {
             | (Self::Receive, Command::Mqtt(MqttCommand::Receive { .. }))
             | (Self::Advance, Command::Mqtt(MqttCommand::Advance { .. })) => true,
             (_, Command::Topic(command)) => match (self, &**command) {
-                (Self::Feed, TopicCommand::Feed(_, FeedCommand::Append(_)))
-                | (Self::ShareOpen, TopicCommand::Share(_, ShareCommand::Open(_))) => true,
+                (Self::Feed, TopicCommand::Feed(_, FeedCommand::Append(batch))) => !batch.records.is_empty(),
+                (Self::ShareOpen, TopicCommand::Share(_, ShareCommand::Open(_))) => true,
                 (Self::ShareSettle, TopicCommand::Share(_, ShareCommand::Step(_, ops))) => {
                     ops.iter().any(|op| matches!(op, ShareOp::Settle { .. }))
                 }

@@ -5,6 +5,7 @@
 mod binder;
 pub(super) mod bridges;
 mod channel;
+mod chores;
 mod clocks;
 mod consumer;
 mod drills;
@@ -18,6 +19,7 @@ mod publisher;
 mod scenes;
 mod socket;
 mod stores;
+mod unclean;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,6 +45,7 @@ use super::stage::{Stage, within};
 const AMQP_PORT: u16 = 5672;
 const SEGMENT_BYTES: usize = 1 << 20;
 const QUEUE_TOPIC: &str = "__queues";
+const TOPOLOGY_TOPIC: &str = "__topology";
 
 /// What one AMQP client does until the faults are over.
 #[derive(Debug, Clone)]
@@ -50,6 +53,7 @@ pub(crate) enum Role {
     Publisher(publisher::Publisher),
     Consumer(consumer::Consumer),
     Binder { pause_ms: u64 },
+    Chore(chores::Chore),
 }
 
 impl Role {
@@ -59,6 +63,7 @@ impl Role {
                 Self::Publisher(publisher) => publisher.session(&mut client).await,
                 Self::Consumer(consumer) => consumer.session(&mut client).await,
                 Self::Binder { pause_ms } => binder::session(&mut client, *pause_ms).await,
+                Self::Chore(chore) => return chore.run(client).await,
             };
             client.pause(200).await;
         }

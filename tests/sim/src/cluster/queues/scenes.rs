@@ -5,18 +5,19 @@ use broker::Mutant::{
 };
 use fastrand::Rng;
 use queue_engine::Mutant::{
-    AckWaitsForCredit, DeliversBeforeCommit, DropsByStaleTable, ForgetsRefusal, MarksInSlices, NoDedup,
-    PagesNotMarked, ReopensClosedPipe, SeesUnansweredTransfers, SplitsStep, TimersNotMarked,
-    TimersOnWallClock, TransfersBeforeCommit,
+    AckWaitsForCredit, DeliversBeforeCommit, DropsByStaleTable, ForgetsRefusal, KeepsLostPipes,
+    MarksInSlices, NoDedup, PagesNotMarked, ReopensClosedPipe, ReusesTransferNumbers,
+    SeesUnansweredTransfers, SplitsStep, TimersNotMarked, TimersOnWallClock, TransfersBeforeCommit,
 };
 use topology::mutant::Mutant::SettlesAtFirstBroker;
 
+use super::chores::Chore;
 use super::consumer::Consumer;
 use super::faults::Moment;
 use super::layout::{BOUNDED, BRIEF, LATER, RANKED, ROUTES, WORK};
-use super::plan::Load;
+use super::plan::{Load, pick};
 use super::publisher::Publisher;
-use super::{Drill, Limits, Role, StoreFault};
+use super::{Drill, Limits, QUEUE_TOPIC, Role, StoreFault, TOPOLOGY_TOPIC};
 use crate::cluster::Mutant::{self, Broker, Engine, Topology};
 use crate::cluster::faults::Trouble;
 use crate::cluster::plan::{Item, Plan, Workload};
@@ -48,8 +49,8 @@ const SCENES: [(Scene, &[Mutant]); 12] = [
     (clock_step, &[Engine(TimersOnWallClock)]),
     (uncommitted_mark, &[Broker(SweepsUncommitted)]),
     (waiting_transfers, &[Engine(SeesUnansweredTransfers), Engine(TransfersBeforeCommit)]),
-    (|_, _| {}, &[]),
-    (|_, _| {}, &[]),
+    (unclean_election, &[Engine(ReusesTransferNumbers), Engine(KeepsLostPipes)]),
+    (chores, &[]),
 ];
 
 fn scene_of(seed: u64) -> (Scene, &'static [Mutant]) {
@@ -64,8 +65,11 @@ impl Mutant {
     /// Whether this seed of the workload has the scene for the bug.
     #[must_use]
     pub fn has_scene_in(self, workload: Workload, seed: u64) -> bool {
-        let scene_of = if workload == Workload::Bridges { super::bridges::scene_of } else { scene_of };
-        scene_of(seed).1.contains(&self)
+        if workload == Workload::Bridges {
+            super::bridges::has_scene_for(self, seed)
+        } else {
+            scene_of(seed).1.contains(&self)
+        }
     }
 }
 
@@ -129,6 +133,26 @@ fn waiting_transfers(plan: &mut Plan, _: &mut Rng) {
     let lose = Trouble::Store(StoreFault::LoseTopology { for_ms: 550 });
     let turns = [100, 600, 1_100].into_iter().zip(0..plan.brokers);
     begin_with(plan, 1_600, turns.map(|(at_ms, broker)| (at_ms, Aim::One(broker), lose.clone())));
+}
+
+/// A store or the topology loses records while dead letters move between the stores.
+fn unclean_election(plan: &mut Plan, rng: &mut Rng) {
+    plan.set(STORES, rng.u8(2..4));
+    // Their queues might be lost while they use them.
+    plan.items.retain(|_, item| !matches!(item, Item::Amqp(Role::Binder { .. })));
+    add_publisher(plan, BRIEF, 10);
+    add_publisher(plan, LATER, 5);
+    plan.add(Item::Amqp(Role::Consumer(Consumer { queue: LATER, prefetch: Some(0), pause_ms: 1_000 })));
+    plan.add(Item::Drill(Drill::LoseRecords(pick(
+        rng,
+        [QUEUE_TOPIC, QUEUE_TOPIC, QUEUE_TOPIC, TOPOLOGY_TOPIC],
+    ))));
+}
+
+fn chores(plan: &mut Plan, _: &mut Rng) {
+    for chore in [Chore::Purge, Chore::PolicyAndRedrive, Chore::Stream] {
+        plan.add(Item::Amqp(Role::Chore(chore)));
+    }
 }
 
 fn add_publisher(plan: &mut Plan, queue: &str, burst: usize) {

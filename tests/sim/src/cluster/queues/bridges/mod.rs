@@ -26,7 +26,7 @@ pub(crate) use self::drills::BridgeDrill;
 pub(in crate::cluster) use self::layout::set_up;
 use self::layout::{DEAD_LETTERS, DUE, EVENTS, JOBS, SCHEDULE};
 pub use self::plan::bridge_mutants;
-pub(super) use self::plan::scene_of;
+pub(super) use self::plan::has_scene_for;
 pub(crate) use self::traffic::Traffic;
 use super::logs;
 use crate::cluster::clients::Client;

@@ -25,13 +25,20 @@ const EXPIRY_S: u32 = 86_400;
 struct Session {
     version: Version,
     exists: bool,
+    /// The losses of records before its last connection. A later one may have taken the session.
+    losses: u32,
     /// The previous connection, if it was left open.
     old: Option<Link>,
 }
 
 impl Session {
     fn new(client: &mut Client, exists: bool) -> Self {
-        Self { version: pick(&mut client.rng, [Version::V311, Version::V5, Version::V5]), exists, old: None }
+        Self {
+            version: pick(&mut client.rng, [Version::V311, Version::V5, Version::V5]),
+            exists,
+            losses: 0,
+            old: None,
+        }
     }
 
     /// Connect to any broker, and run `work` there.
@@ -49,8 +56,10 @@ impl Session {
             properties: Properties(&properties),
             ..Connect::default()
         };
+        let losses = traffic::losses(client);
         let mut link = Link::open(client, broker, connect).await?;
-        if std::mem::replace(&mut self.exists, true) && !link.is_resumed {
+        let may_be_lost = std::mem::replace(&mut self.losses, losses) < traffic::losses(client);
+        if std::mem::replace(&mut self.exists, true) && !link.is_resumed && !may_be_lost {
             client.stage.oracle.broke("sessions last", format!("{} has lost its session", client.name));
         }
         let closing = OptionFuture::from(self.old.take().map(|old| old.until_closed("a takeover")));
@@ -116,6 +125,8 @@ impl Inbox {
         }
         let Packet::Publish(publish) = *packet else { panic!("a subscriber received {packet:?}") };
         let (message, known) = (traffic::identify(client, publish.payload), self.0.get(&publish.id).copied());
+        // A store that has lost a delivery never sends its PUBREL, and uses the packet id again.
+        let known = known.filter(|number| !client.stage.traffic.borrow().messages[*number].is_excused);
         let qos = if let Source::Mqtt { qos } = message.source { qos.min(granted) } else { granted };
         report(
             &client.stage,

@@ -9,7 +9,7 @@ use super::layout::{BOUND, DELIVERY_LIMIT, FED, LOCK_MS};
 use super::mqtt_link::MQTT_PORT;
 use super::share_locks::Handover;
 use super::{DEAD_LETTERS, DUE, EVENTS, JOBS, SCHEDULE, Sink, Source};
-use crate::cluster::Mutant::{self, Engine, Mqtt};
+use crate::cluster::Mutant::{self, Broker, Engine, Mqtt};
 use crate::cluster::faults::Trouble;
 use crate::cluster::oracle::Promise;
 use crate::cluster::plan::{Item, Plan, Workload};
@@ -17,7 +17,7 @@ use crate::cluster::queues::faults::Moment;
 use crate::cluster::queues::links::{LinkFault, Trigger};
 use crate::cluster::queues::plan::{adapt, pick};
 use crate::cluster::queues::scenes::{STORES, Scene, begin_with};
-use crate::cluster::queues::{Drill, StoreFault};
+use crate::cluster::queues::{Drill, QUEUE_TOPIC, StoreFault, TOPOLOGY_TOPIC};
 use crate::cluster::several::Aim;
 
 /// Each with the planted bugs that it is most likely to show. Consecutive seeds take turns.
@@ -62,6 +62,10 @@ const SCENES: [(Scene, &[Mutant]); 12] = [
     (old_connection, &[Engine(store::AcceptsOldSessionEpoch)]),
 ];
 
+/// The planted bugs that need lost records, each with a topic of the scene that shows it.
+const AFTER_LOSS: [(&str, Mutant); 2] =
+    [(DUE, Engine(store::ReusesProducerId)), (SCHEDULE, Broker(broker::Mutant::FeedsPastLoss))];
+
 /// A broker whose clock is behind the producer's delays records by that much more, and the run has to wait for them.
 const LONGEST_STEP_BACK_MS: i64 = -2_000;
 
@@ -78,14 +82,31 @@ const SHARE_SETTINGS_MS: [(&str, u64); 7] = [
     ("assignment.interval", 0),
 ];
 
-pub(in crate::cluster::queues) fn scene_of(seed: u64) -> (Scene, &'static [Mutant]) {
+fn scene_of(seed: u64) -> (Scene, &'static [Mutant]) {
     SCENES[usize::try_from(seed % SCENES.len() as u64).expect("few scenes")]
+}
+
+/// The topics of which one loses records after this seed's scene. That is in every fourth turn of four scenes.
+fn losing_topics(seed: u64) -> &'static [&'static str] {
+    let scenes = SCENES.len() as u64;
+    match (seed / scenes % 4, seed % scenes) {
+        (3, 0) => &[QUEUE_TOPIC, QUEUE_TOPIC, TOPOLOGY_TOPIC],
+        (3, 2) => &[QUEUE_TOPIC, QUEUE_TOPIC, SCHEDULE, SCHEDULE, DUE],
+        (3, 3) => &[QUEUE_TOPIC, JOBS, JOBS, DEAD_LETTERS],
+        (3, 4) => &[QUEUE_TOPIC, EVENTS],
+        _ => &[],
+    }
+}
+
+pub(in crate::cluster::queues) fn has_scene_for(mutant: Mutant, seed: u64) -> bool {
+    let is_for_loss = |(topic, it): &(&str, Mutant)| *it == mutant && losing_topics(seed).contains(topic);
+    scene_of(seed).1.contains(&mutant) || AFTER_LOSS.iter().any(is_for_loss)
 }
 
 /// The planted bugs that the bridge workload is to show on three brokers.
 #[must_use]
 pub fn bridge_mutants() -> Vec<Mutant> {
-    SCENES.iter().flat_map(|(_, mutants)| *mutants).copied().collect()
+    SCENES.iter().flat_map(|(_, mutants)| *mutants).copied().chain(AFTER_LOSS.map(|(_, it)| it)).collect()
 }
 
 impl Plan {
@@ -117,6 +138,7 @@ impl Plan {
         add_opening(&mut self, rng);
         scene_of(self.seed).0(&mut self, rng);
         add_link_faults(&mut self, rng);
+        add_unclean_election(&mut self, rng);
         self
     }
 
@@ -157,6 +179,17 @@ fn add_opening(plan: &mut Plan, rng: &mut Rng) {
         3 => begin_with(plan, 600, [(at_ms - 200, aim, fail), (at_ms, aim, Trouble::Stop)]),
         _ => {}
     }
+}
+
+fn add_unclean_election(plan: &mut Plan, rng: &mut Rng) {
+    let Some(&topic) = rng.choice(losing_topics(plan.seed)) else { return };
+    // A transaction whose marker is lost stays open until an operator aborts it.
+    for item in plan.items.values_mut() {
+        if let Item::Source(Source::Kafka { topic: written, transactional }) = item {
+            *transactional &= *written != topic;
+        }
+    }
+    plan.add(Item::Drill(Drill::LoseRecords(topic)));
 }
 
 fn add_link_faults(plan: &mut Plan, rng: &mut Rng) {

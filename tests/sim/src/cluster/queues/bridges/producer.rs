@@ -32,10 +32,12 @@ struct Writer {
 
 /// Write to one partition until the faults are over or the producer is fenced.
 pub(super) async fn produce(client: &mut Client, topic: &'static str, transactional: bool) -> Option<()> {
+    let losses = traffic::losses(client);
     let Err(code) = write_bursts(client, topic, transactional.then_some(topic)).await else {
         return Some(());
     };
-    if !(transactional && ENDS_LIFE.map(ErrorCode::code).contains(&code)) {
+    let is_gap = code == ErrorCode::OutOfOrderSequenceNumber.code() && traffic::losses(client) > losses;
+    if !(is_gap || (transactional && ENDS_LIFE.map(ErrorCode::code).contains(&code))) {
         client.stage.oracle.broke("replies", format!("{} is refused with {}", client.name, name_of(code)));
     }
     None

@@ -1,5 +1,7 @@
 //! Kafka consumers: readers by offset, and members of the share group.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::join_all;
 use model::{Record, batches};
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchTopic};
@@ -23,8 +25,12 @@ pub(super) async fn read_topic(mut client: Client, topic: &'static str) {
 }
 
 async fn read_partition(mut client: Client, topic: &'static str, partition: i32) {
-    let mut fetch_offset = 0;
+    let (mut fetch_offset, mut losses, mut read) = (0, 0, BTreeSet::new());
     loop {
+        // Kafka's consumers find the point of divergence by leader epoch. This one reads everything again.
+        if std::mem::replace(&mut losses, traffic::losses(&client)) != losses {
+            fetch_offset = 0;
+        }
         let partitions =
             [FetchPartition { partition, fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
         let topics = [FetchTopic { topic, partitions: partitions[..].into(), ..Default::default() }];
@@ -37,7 +43,10 @@ async fn read_partition(mut client: Client, topic: &'static str, partition: i32)
         let (leader, sent_wrong) = (Target::Leader(topic, partition), client.stage.sent_wrong());
         let response =
             client.insist(leader, 12, &request, |it| it.responses[0].partitions[0].error_code).await;
-        let Some(response) = response.ok().filter(|_| client.stage.sent_wrong() == sent_wrong) else {
+        let Some(response) = response
+            .ok()
+            .filter(|_| client.stage.sent_wrong() == sent_wrong && traffic::losses(&client) == losses)
+        else {
             client.pause(100).await;
             continue;
         };
@@ -46,6 +55,9 @@ async fn read_partition(mut client: Client, topic: &'static str, partition: i32)
             fetch_offset = batch.next_offset().0;
             for record in batch.iter().flatten().filter(|_| !batch.is_control()) {
                 let message = identify(&client, &record);
+                if !read.insert((record.offset, message.number)) {
+                    continue;
+                }
                 Arrival { sink: Sink::Topic(topic), asked_at: 0, may_repeat: false }
                     .record(&client, message.number);
                 let has_cause = topic != DEAD_LETTERS || may_be_dead(&message, &record);

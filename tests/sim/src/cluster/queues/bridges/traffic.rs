@@ -22,6 +22,8 @@ pub(crate) struct Traffic {
     pub(super) messages: Vec<Message>,
     sinks: BTreeSet<Sink>,
     keys: u32,
+    /// How often a log has lost records.
+    losses: u32,
     /// The newest message without delay or TTL that each sink has seen of each key.
     newest: BTreeMap<(Sink, u32), usize>,
     /// Ends the sinks.
@@ -42,6 +44,8 @@ pub(super) struct Message {
     /// How often an MQTT client has sent it again.
     pub(super) resends: u32,
     pub(super) fate: Fate,
+    /// It was sent before a log lost records, so no invariant applies to it.
+    pub(super) is_excused: bool,
     pub(super) share: ShareHistory,
     seen: BTreeMap<Sink, Seen>,
 }
@@ -89,6 +93,11 @@ pub(super) fn new_key(client: &Client) -> u32 {
     traffic.keys
 }
 
+/// How often a log has lost records. What a client has learned before the last time may be wrong.
+pub(super) fn losses(client: &Client) -> u32 {
+    client.stage.traffic.borrow().losses
+}
+
 /// Draw a message that is about to be sent. `adapt` limits it to what its protocol can express.
 pub(super) fn draw(
     client: &mut Client,
@@ -110,6 +119,7 @@ pub(super) fn draw(
         sent_at,
         resends: 0,
         fate: Fate::Unknown,
+        is_excused: false,
         share: ShareHistory::default(),
         seen: BTreeMap::new(),
     };
@@ -162,6 +172,12 @@ impl Traffic {
 
     pub(crate) const fn count(&self) -> usize {
         self.messages.len()
+    }
+
+    /// A log is about to lose records.
+    pub(in crate::cluster::queues) fn excuse_all(&mut self) {
+        self.losses += 1;
+        self.messages.iter_mut().for_each(|it| it.is_excused = true);
     }
 
     fn add(&mut self, client: &Client, number: usize, arrival: Arrival) -> Result<(), Broken> {
@@ -222,7 +238,7 @@ impl Traffic {
 
     /// Every confirmed message has reached each of its sinks, unless it could expire.
     pub(super) fn check_complete(&self) -> Result<(), Broken> {
-        for message in self.messages.iter().filter(|it| it.is_confirmed()) {
+        for message in self.messages.iter().filter(|it| it.is_confirmed() && !it.is_excused) {
             let is_owed = |sink: Sink| match sink {
                 DEAD => self.sinks.contains(&Sink::ShareGroup) && message.must_be_dead(),
                 Sink::ShareGroup if message.seen.contains_key(&DEAD) => false,
@@ -302,6 +318,6 @@ impl Message {
     }
 
     pub(super) fn require(&self, invariant: &'static str, holds: bool) -> Result<(), Broken> {
-        if holds { Ok(()) } else { Err(Broken { invariant, what: format!("{self:?}") }) }
+        if holds || self.is_excused { Ok(()) } else { Err(Broken { invariant, what: format!("{self:?}") }) }
     }
 }
