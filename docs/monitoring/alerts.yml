@@ -53,7 +53,7 @@ groups:
           summary: "{{ $labels.job }} has no active controller"
           description: "A majority of the voters is down or unreachable. Replicated partitions are unavailable, and topics and settings cannot change. Start the missing brokers."
       - alert: MillraceUnservedPartitions
-        expr: min by (job) (millrace_problems{kind="no_leader"}) > 0
+        expr: max by (job) (millrace_problems{kind="no_leader"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:

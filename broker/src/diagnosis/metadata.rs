@@ -9,7 +9,7 @@ use runtime::{Effects, yield_now};
 
 use crate::config::NodeRole;
 use crate::metadata::decide::is_draining;
-use crate::metadata::{MetadataImage, PartitionImage};
+use crate::metadata::{FEATURES, MetadataImage, PartitionImage};
 use crate::metrics::ClusterStats;
 use crate::shard::services::ShardServices;
 
@@ -73,6 +73,12 @@ fn state_of(partition: &PartitionImage, is_online: impl Fn(NodeId) -> bool) -> P
     } else {
         PartitionOutline::LacksReplica
     }
+}
+
+/// Whether the operator keeps `millrace.version` below what this release supports.
+pub(super) fn is_level_held_back<E: Effects>(shard: &ShardServices<E>) -> bool {
+    let (image, version) = (shard.image(), FEATURES.iter().find(|it| it.name == "millrace.version"));
+    image.is_level_held(&shard.config()) && version.is_some_and(|it| image.level_of(it) < *it.supported.end())
 }
 
 /// The cluster's figures for the metrics; `None` on shards without a controller.

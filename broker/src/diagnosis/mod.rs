@@ -54,6 +54,7 @@ pub(crate) async fn assess<E: Effects>(shard: &Rc<ShardServices<E>>, census: Cen
     let is_refused = shard.controller.as_ref().is_some_and(|it| !it.is_available() && !it.is_disk_stalled());
     let counts = [
         (Kind::Refused, u64::from(is_refused)),
+        (Kind::FeatureLevelHeld, u64::from(metadata::is_level_held_back(shard))),
         (Kind::StoresLoading, stores.iter().map(|[loading, _]| loading).sum()),
         (Kind::PublishersBlocked, stores.iter().map(|[_, blocked]| blocked).sum()),
     ];

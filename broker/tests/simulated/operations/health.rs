@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use broker::node::simulated::{problems, watch_health};
 use bytes::BytesMut;
+use net::protocol::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use net::protocol::unregister_broker::UnregisterBrokerRequest;
 use runtime::sim::SimWorld;
 use runtime::{Clock, Effects, Net, Stream};
@@ -85,6 +86,24 @@ fn a_schedule_is_reported_until_its_target_exists() {
         create_topic(client, "due", 1).await;
         pause(&world, 2_000).await;
         assert_eq!(codes(&broker).await, [""; 0]);
+    });
+}
+
+#[test]
+fn a_held_feature_level_leaves_a_broker_healthy() {
+    in_world(2385, async |world| {
+        let broker = Broker::start(world.node("broker"), 1, &[("millrace.version.hold", "true")]).await;
+        assert_eq!(codes(&broker).await, [""; 0]);
+        let key = DescribeConfigsResource {
+            resource_type: 114,
+            resource_name: "problems",
+            configuration_keys: None,
+        };
+        let resources = [key];
+        let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
+        let response = client_of(&world, &broker).await.call(4, &request).await.unwrap();
+        let json = response.results[0].configs[0].value.clone().unwrap();
+        assert!(json.contains(r#""kind":"feature_level_held","severity":"notice""#), "{json}");
     });
 }
 

@@ -135,7 +135,7 @@ kinds! {
         "They keep growing. The broker's log names the damaged file: restore it with the broker stopped.";
     /// The scrubber has not verified everything within its period. The subject is the directory or the broker.
     ScrubOverdue = "scrub_overdue", Warning, Node, "data that was not verified within the scrub period",
-        "Damage may go unnoticed. Run `millrace cluster scrub`. If the disk is too busy to keep up, lengthen the period.";
+        "Damage may go unnoticed. Run `millrace cluster scrub`. If the disk is too busy to keep up, raise `millrace.scrub.period.ms`.";
     /// The 99th percentile of Produce requests is over a second.
     SlowProduce = "slow_produce", Warning, Threshold, "Produce requests that take over a second",
         "If the fsync time is high too, send fewer and larger batches, or use a faster disk. Otherwise check the followers and the network.";
@@ -162,7 +162,7 @@ kinds! {
         "A partition with a single copy is lost with its disk. Add copies.";
     /// The operator holds the feature level below what the brokers support.
     FeatureLevelHeld = "feature_level_held", Notice, Cluster, "a held feature level",
-        "The cluster can still be downgraded, and newer features are off. Finalize the upgrade once you are sure of it.";
+        "The cluster can still be downgraded, and newer features are off. Run `millrace cluster version finalize` once you are sure of the upgrade.";
 }
 
 impl Kind {

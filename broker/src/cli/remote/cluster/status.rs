@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use client::Client;
 use client::cluster::{Diagnosis, Moves, Scope, Seen, Severity};
-use net::protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use super::{PartitionsArgs, balancer, tables};
@@ -25,13 +24,8 @@ impl Status {
             false => Moves::new(),
         };
         let reported = match client.health(&[]) {
-            // Kafka treats a resource type that it does not know in several ways, and a user may lack the permission.
             Err(error @ client::Error::Refused { .. }) => {
-                if error.is(ErrorCode::ClusterAuthorizationFailed) {
-                    note!(
-                        "warning: without Describe on the cluster, the problems of single brokers are not shown"
-                    );
-                }
+                note!("warning: the problems of single brokers are not shown: {}", Escaped(error));
                 None
             }
             reported => reported?,
