@@ -1,5 +1,5 @@
-//! `millrace doctor`: checks the machine and the place of the data, and says what to do about each finding. The checks
-//! themselves are `runtime`'s.
+//! `millrace doctor`: checks the machine and the place of the data, and says what to do about each finding. It runs the
+//! same preflight as `serve`, and adds `runtime`'s probes and a trial start of the shards.
 
 use std::fmt;
 use std::fs;
@@ -8,8 +8,11 @@ use std::path::{Path, PathBuf};
 
 use runtime::probe::{self, Finding, Status};
 
-use super::place_checks;
+use super::preflight::Preflight;
 use super::serve_args::ServeArgs;
+use super::{place_checks, trial_start};
+use crate::config::BrokerConfig;
+use crate::logging;
 
 /// All findings; `Display` is the text for people.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,37 +45,51 @@ impl fmt::Display for Report {
 /// Examine this machine and what a start with these options would use. Write small temporary files to where the data is
 /// or will be and leaves nothing behind.
 #[must_use]
+#[inline] // As `serve`.
 pub fn diagnose(args: &ServeArgs) -> Report {
     let checked = args.settings().check();
     let mut findings = probe::machine_for(checked.as_ref().ok().and_then(|config| config.io_backend()));
-    match checked.map(super::kafka_directory::inspect) {
-        Ok(Err(refusals)) => {
-            findings.extend(refusals.into_iter().map(|it| Finding::fail("Kafka's data", it, "")));
-        }
-        Ok(Ok((config, takeover))) => {
-            findings.extend(takeover.warnings.into_iter().map(|it| Finding::warn("Kafka's data", it, "")));
-            findings.extend(place_checks::plan(&config));
-            findings.extend(config.security().describe().map(|listener| Finding::ok("listener", listener)));
-            if let (true, Err(problem)) = (args.join.is_empty(), config.check_dialing(false)) {
-                findings.push(Finding::fail("settings", problem, "`millrace config KEY` explains a setting"));
-            }
-            let is_running = place_checks::is_locked(config.metadata_log_dir());
-            findings.extend(place_checks::ports(&config, is_running));
-            for path in config.all_log_dirs() {
-                findings.extend(of_directory(path, config.disk_reserve_bytes()));
-                if path.is_dir() {
-                    findings.extend(place_checks::existing(path, &config, is_running));
-                }
-            }
-            findings.extend(place_checks::together(&config));
-        }
+    if let Err(mistake) = logging::check(args.log_level.as_deref(), std::env::var("RUST_LOG").ok().as_deref())
+    {
+        findings.push(Finding::fail("log level", mistake, "correct it, or leave it out"));
+    }
+    let config = match checked {
+        Ok(config) => config,
         Err(mistakes) => {
             let fix = "`millrace config KEY` explains a setting";
             findings
                 .extend(mistakes.iter().map(|mistake| Finding::fail("settings", mistake.to_string(), fix)));
+            return Report { findings };
+        }
+    };
+    let (joins, is_running) = (!args.join.is_empty(), place_checks::is_locked(config.metadata_log_dir()));
+    let preflight = Preflight::run(config.clone(), joins, is_running);
+    findings.extend(preflight.findings);
+    let config = preflight.prepared.as_ref().map_or(&config, |prepared| &prepared.plan.config);
+    findings.extend(config.security().describe().map(|listener| Finding::ok("listener", listener)));
+    findings.extend(of_directories(config, joins, is_running));
+    findings.extend(preflight.prepared.iter().flat_map(trial_start::shards));
+    Report { findings }
+}
+
+fn of_directories(config: &BrokerConfig, joins: bool, is_running: bool) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for path in config.all_log_dirs() {
+        findings.extend(of_directory(path, config.disk_reserve_bytes()));
+        if path.is_dir() {
+            findings.extend(place_checks::existing(path, is_running));
+        }
+        if !is_running && place_checks::is_locked(path) {
+            let detail = format!("another broker uses {}", path.display());
+            findings.push(Finding::fail("lock", detail, "give each broker directories of its own"));
         }
     }
-    Report { findings }
+    findings.extend(place_checks::together(config));
+    findings.extend(trial_start::replicas_of_controller(config));
+    if !is_running {
+        findings.extend(trial_start::metadata(config, joins));
+    }
+    findings
 }
 
 fn of_directory(data_dir: &Path, reserve_bytes: u64) -> Vec<Finding> {

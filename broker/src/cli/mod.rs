@@ -9,11 +9,13 @@ mod internal_topics;
 pub(crate) mod kafka_directory;
 mod listen_flags;
 mod place_checks;
+pub(crate) mod preflight;
 mod queue_flags;
 mod remote;
 mod security_init;
 mod serve_args;
 pub mod start_plan;
+mod trial_start;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,24 +1,20 @@
 //! `millrace serve` as a process: real shards, signals, the admin listener and the banner.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use futures_util::future::{Either, select};
 use runtime::injector::{Injector, InjectorPort, injector};
-use runtime::probe::Resources;
 use runtime::signal::{Signal, Signals};
-use runtime::{
-    Clock, Effects, ShardOptions, UringEffects, raise_descriptor_limit, run_shards_on, wait_for_port,
-};
+use runtime::{Clock, Effects, UringEffects, run_shards_on};
 
-use crate::cli::start_plan::{StartPlan, has_metadata_log};
-use crate::cli::{Banner, DataPlace, IoMode, QueueBanner, allowed_cores};
-use crate::config::{BrokerConfig, Listener, NodeRole, StaticSettings, effective_settings};
+use crate::cli::preflight::{Preflight, Prepared};
+use crate::cli::start_plan::StartPlan;
+use crate::cli::{Banner, DataPlace, IoMode, QueueBanner};
+use crate::config::{BrokerConfig, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
 use crate::metrics::{AdminServer, Readiness, StatsBoard};
 use crate::node::join::Interrupted;
@@ -35,12 +31,6 @@ const MESH_CAPACITY: usize = 256;
 
 /// The process's exit code when a shard other than the first cannot start.
 pub const EXIT_SHARD_FAILED: i32 = 71;
-
-/// How long a start waits for a port that a killed broker is still about to give back.
-pub(super) const PORT_PATIENCE: Duration = Duration::from_secs(2);
-
-/// Entries of each shard's submission queue.
-const RING_ENTRIES: u32 = 1024;
 
 /// What every shard's thread gets.
 #[derive(Clone)]
@@ -72,18 +62,13 @@ pub fn serve(
     log_format: LogFormat,
     join: Vec<(String, u16)>,
 ) -> anyhow::Result<()> {
-    let descriptors = descriptors();
-    let (config, takeover) = crate::cli::kafka_directory::inspect(config)
-        .map_err(|refusals| anyhow::anyhow!(refusals.join("; ")))?;
-    takeover.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let config = settle_quorum(config, &join)?;
-    let allowed = allowed_cores().map_err(anyhow::Error::msg)?;
-    let plan = StartPlan::new(config, &allowed, &Resources::read()).map_err(anyhow::Error::msg)?;
-    let StartPlan { config, cores, memory, .. } = &plan;
-    let read_cache_bytes = memory.read_cache_bytes;
-    enough_descriptors(descriptors, cores.list.len()).map_err(anyhow::Error::msg)?;
-    let listen = addresses(config)?;
-    super::securing::start(config, &listen, !join.is_empty())?;
+    let preflight = Preflight::run(config, !join.is_empty(), false);
+    preflight.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let prepared = preflight.accept()?;
+    let options = prepared.shard_options();
+    let Prepared { plan: StartPlan { config, cores, memory }, takeover, listen, descriptors } = prepared;
+    let (config, read_cache_bytes) = (&config, memory.read_cache_bytes);
+    super::securing::start(config, &listen)?;
     takeover.save()?;
     tell_settings(config);
     let readiness = Readiness::default();
@@ -105,11 +90,6 @@ pub fn serve(
     };
     let shards = cores.list.len();
     let ports = shard_ports(shards, MESH_CAPACITY).into_iter().map(Some).collect();
-    let options: Vec<ShardOptions> = cores
-        .list
-        .iter()
-        .map(|core| shard_options(config, read_cache_bytes, cores.is_pinned.then_some(*core)))
-        .collect();
     let start = Start {
         options: StartOptions {
             config: Arc::new(config.clone()),
@@ -144,21 +124,6 @@ pub fn serve(
     failure.map_or(Ok(()), Err)
 }
 
-/// Ignore Kafka's quorum settings if `join` replaces them, or if the controller listener cannot be opened on a node that has run before:
-/// earlier versions did not open it, so its port may be taken. Log the warnings about the settings that result.
-fn settle_quorum(config: BrokerConfig, join: &[(String, u16)]) -> anyhow::Result<BrokerConfig> {
-    let config = if join.is_empty() { config } else { config.ignoring_quorum()? };
-    for warning in config.warnings() {
-        tracing::warn!("{warning}");
-    }
-    let quorum = config.quorum();
-    let optional =
-        quorum.listener.as_ref().filter(|_| quorum.role == NodeRole::Combined && has_metadata_log(&config));
-    let Some(Err(error)) = optional.map(free_address) else { return Ok(config) };
-    tracing::warn!("the controller listener stays closed, and {} is ignored: {error:#}", quorum.key);
-    Ok(config.ignoring_quorum()?)
-}
-
 /// Try how the log directories can be written and read. Without the one of the metadata log there is no start.
 fn data_places(config: &BrokerConfig) -> Result<Vec<DataPlace>, String> {
     let probe = |path: &Path| match IoMode::probe(path) {
@@ -167,32 +132,6 @@ fn data_places(config: &BrokerConfig) -> Result<Vec<DataPlace>, String> {
         probed => Ok(DataPlace { path: path.to_owned(), io_mode: probed.ok() }),
     };
     config.all_log_dirs().map(probe).collect()
-}
-
-/// How many descriptors the process may have.
-fn descriptors() -> usize {
-    match raise_descriptor_limit() {
-        Ok(descriptors) => usize::try_from(descriptors).unwrap_or(usize::MAX),
-        Err(error) => {
-            tracing::warn!(%error, "cannot raise the open file limit");
-            usize::MAX
-        }
-    }
-}
-
-/// Descriptors of the process itself, and of each shard: below that, logs could not all be opened, nor connections served.
-const DESCRIPTORS_MIN: usize = 64;
-const DESCRIPTORS_PER_SHARD_MIN: usize = 64;
-
-/// Refuse a start that would run out of descriptors in its midst.
-fn enough_descriptors(descriptors: usize, shards: usize) -> Result<(), String> {
-    let needed = DESCRIPTORS_MIN + shards * DESCRIPTORS_PER_SHARD_MIN;
-    if descriptors >= needed {
-        return Ok(());
-    }
-    Err(format!(
-        "the open file limit is {descriptors}, but {shards} core(s) need at least {needed}: raise the limit (`ulimit -n`, LimitNOFILE, --ulimit nofile), or use fewer cores"
-    ))
 }
 
 /// Tell the first shard about the first signal. Further ones change nothing: supervisors and terminals send several.
@@ -210,47 +149,6 @@ fn pass_on(signals: &Signals, stop: &Injector<Signal>) {
             told = true;
         }
     }
-}
-
-fn shard_options(config: &BrokerConfig, read_cache_bytes: u64, core: Option<usize>) -> ShardOptions {
-    let read_cache_bytes = usize::try_from(read_cache_bytes).unwrap_or(usize::MAX);
-    ShardOptions {
-        core,
-        ring_entries: RING_ENTRIES,
-        // The rest is for requests on their way in.
-        buffer_budget_bytes: (config.memory_per_shard_bytes() / 4 * 3).saturating_add(read_cache_bytes),
-        spin: config.spin(),
-        stall_threshold: config.stall_threshold(),
-        ..ShardOptions::default()
-    }
-}
-
-fn addresses(config: &BrokerConfig) -> anyhow::Result<Vec<SocketAddr>> {
-    config.opened_listeners().map(free_address).collect()
-}
-
-/// Resolve the address of a listener, and check that no other process listens there.
-fn free_address(listener: &Listener) -> anyhow::Result<SocketAddr> {
-    let address = resolve(listener)?;
-    wait_for_port(address, PORT_PATIENCE)?;
-    Ok(address)
-}
-
-pub(super) fn resolve(listener: &Listener) -> anyhow::Result<SocketAddr> {
-    if listener.host.is_empty() {
-        return Ok(all_interfaces(listener.port));
-    }
-    let text = listener.address();
-    let mut resolved = text.to_socket_addrs().with_context(|| format!("cannot resolve {text}"))?;
-    let Some(address) = resolved.next() else { bail!("{text} has no address") };
-    Ok(address)
-}
-
-/// The address that takes IPv6 and IPv4 clients, where there is IPv6.
-fn all_interfaces(port: u16) -> SocketAddr {
-    let has_v6 = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
-    let ip = if has_v6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
-    SocketAddr::new(ip, port)
 }
 
 /// What somebody, or the machine, has set otherwise than the table of settings.
@@ -365,18 +263,4 @@ fn spawn_publisher(shard: &Rc<Shard<UringEffects>>, start: &Start) {
     let read_cache_bytes = start.options.read_cache_bytes;
     let executor = move || effects.stats().executor;
     shard.services.effects.spawn(publish(services, read_cache_bytes, board, executor));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_start_without_descriptors_is_refused() {
-        for (descriptors, shards, enough) in
-            [(32, 1, false), (127, 1, false), (128, 1, true), (256, 4, false)]
-        {
-            assert_eq!(enough_descriptors(descriptors, shards).is_ok(), enough, "{descriptors} {shards}");
-        }
-    }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use runtime::{Effects, reserve_descriptors, wait_for_port};
 
-use super::process::{PORT_PATIENCE, resolve};
+use crate::cli::preflight::{PORT_PATIENCE, resolve};
 use crate::config::{BrokerConfig, ListenerKind, QueueListener, QueueProtocol};
 use crate::console;
 use crate::listeners::listener::QueueAddresses;

@@ -12,8 +12,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// `addresses` are those of the opened listeners.
 #[expect(clippy::disallowed_methods, reason = "the thread that sleeps is not a shard")]
-pub(super) fn start(config: &BrokerConfig, addresses: &[SocketAddr], joins: bool) -> anyhow::Result<()> {
-    config.check_dialing(joins).map_err(anyhow::Error::msg)?;
+pub(super) fn start(config: &BrokerConfig, addresses: &[SocketAddr]) -> anyhow::Result<()> {
     warn_of_exposure(config, addresses);
     let security = Arc::clone(config.security());
     if let Some(audit) = &security.audit {

@@ -594,6 +594,23 @@ async fn open_meta<E: Effects>(
     path: &Path,
     options: &LogDirOptions,
 ) -> Result<MetaProperties, StorageError> {
+    let (meta, is_stored) = read_meta(effects, path, options).await?.unwrap_or_else(|| {
+        let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_uuid(effects).to_string());
+        (MetaProperties { cluster_id, node_id: options.node_id, directory_id: random_uuid(effects) }, false)
+    });
+    if !is_stored {
+        // The metadata will say of replicas that they are here.
+        write_meta(effects, path, &meta).await?;
+    }
+    Ok(meta)
+}
+
+/// The checked identity of a directory, and whether its file has all of it. `None` for a new directory.
+pub(crate) async fn read_meta<E: Effects>(
+    effects: &E,
+    path: &Path,
+    options: &LogDirOptions,
+) -> Result<Option<(MetaProperties, bool)>, StorageError> {
     let file = path.join(META_PROPERTIES_FILE);
     if let Some(bytes) = read_optional(effects.disk(), &file, METADATA_FILE_BYTES_MAX).await? {
         let mut is_named = true;
@@ -604,11 +621,7 @@ async fn open_meta<E: Effects>(
         let meta = MetaProperties::parse(&bytes, draw);
         let meta = meta.and_then(|meta| meta.check(options).map(|()| meta));
         let meta = meta.map_err(|message| StorageError::Mismatch { path: file.clone(), message })?;
-        if !is_named {
-            // The metadata will say of replicas that they are here.
-            write_meta(effects, path, &meta).await?;
-        }
-        return Ok(meta);
+        return Ok(Some((meta, is_named)));
     }
     if let Some(partition) = any_partition(effects, path).await? {
         let message = format!(
@@ -620,10 +633,7 @@ async fn open_meta<E: Effects>(
         );
         return Err(StorageError::Mismatch { path: file, message });
     }
-    let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_uuid(effects).to_string());
-    let meta = MetaProperties { cluster_id, node_id: options.node_id, directory_id: random_uuid(effects) };
-    write_meta(effects, path, &meta).await?;
-    Ok(meta)
+    Ok(None)
 }
 
 pub(crate) async fn write_meta<E: Effects>(

@@ -21,7 +21,7 @@ use runtime::{Disk, Effects};
 
 use super::name_locks::{NameLock, NameLocks};
 use crate::dir::meta_properties::MetaProperties;
-use crate::dir::{Checkpoint, ClaimedDir, meta_in, random_uuid, write_meta};
+use crate::dir::{Checkpoint, ClaimedDir, meta_in, random_uuid, read_meta, write_meta};
 use crate::{LogDir, LogDirOptions, StorageError};
 
 /// Where a broker keeps its logs.
@@ -129,6 +129,39 @@ impl LogDirs {
         }))
     }
 
+    /// Apply the rules by which [`Self::open`] and [`Self::partitions`] refuse directories, without locking or changing anything.
+    ///
+    /// # Errors
+    /// The first reason for which a start would be refused.
+    pub async fn inspect<E: Effects>(
+        effects: &E,
+        places: &LogDirPlaces,
+        node_id: NodeId,
+    ) -> Result<(), StorageError> {
+        let own = Some(&places.metadata).filter(|path| !places.partitions.contains(path));
+        let paths: Vec<&Path> = places.partitions.iter().chain(own).map(PathBuf::as_path).collect();
+        let cluster_id = check_contents(effects, &paths, places).await?;
+        let (options, mut seen, mut found) =
+            (LogDirOptions { node_id, cluster_id, lock: None }, Vec::new(), Vec::new());
+        for path in paths {
+            let Ok(entries) = effects.disk().list_dir(path).await else { continue };
+            let names = entries.iter().filter(|entry| entry.is_dir);
+            found.extend(
+                names.filter_map(|entry| TopicPartition::from_dir_name(&entry.name)).map(|tp| (path, tp)),
+            );
+            match read_meta(effects, path, &options).await {
+                Ok(Some((meta, _))) => {
+                    check_identity((path, meta.directory_id), seen.iter().copied())?;
+                    seen.push((path, meta.directory_id));
+                }
+                Ok(None) => {}
+                Err(StorageError::Io { .. }) if path != places.metadata => {}
+                Err(error) => return Err(error),
+            }
+        }
+        check_has_metadata(&places.metadata, &places.metadata_log, found.iter().map(|(path, tp)| (*path, tp)))
+    }
+
     /// The directories that were opened, in the order of the settings.
     #[must_use]
     pub fn all(&self) -> &[Arc<LogDir>] {
@@ -213,19 +246,10 @@ impl LogDirs {
                 Err(error) => dir.fail(&error),
             }
         }
-        let all = || found.iter().flat_map(|(dir, partitions)| partitions.iter().map(move |tp| (dir, tp)));
-        match all().next() {
-            Some((dir, tp)) if all().all(|(_, tp)| *tp != self.metadata_log) => {
-                let (name, data) = (self.metadata_log.dir_name(), dir.path().join(tp.dir_name()));
-                let message = format!(
-                    "there is no {name} here, but there are partitions ({}): without it they belong to no topic. Specify the directory that \
-                     has it (metadata.log.dir, or the first of log.dirs), or restore it from a copy",
-                    data.display()
-                );
-                Err(StorageError::Mismatch { path: self.metadata.path().to_owned(), message })
-            }
-            _ => Ok(found),
-        }
+        let all =
+            found.iter().flat_map(|(dir, partitions)| partitions.iter().map(move |tp| (dir.path(), tp)));
+        check_has_metadata(self.metadata.path(), &self.metadata_log, all)?;
+        Ok(found)
     }
 
     /// Have a partition refused that stands in two directories: nobody can tell which one has what was acknowledged.
@@ -307,7 +331,8 @@ async fn open_several<E: Effects>(
         }
         match LogDir::claim(effects, path, options.clone()).await {
             Ok(dir) => {
-                check_identity(&dir, &claimed)?;
+                let others = claimed.iter().map(|other| (other.path.as_path(), other.meta.directory_id));
+                check_identity((&dir.path, dir.meta.directory_id), others)?;
                 claimed.push(dir);
             }
             Err(error @ StorageError::Io { .. }) => leave_out(path, error)?,
@@ -383,12 +408,31 @@ fn check_named_once(path: &Path, claimed: &[ClaimedDir]) -> Result<(), StorageEr
 }
 
 /// Refuse a directory that is a copy of another one.
-fn check_identity(dir: &ClaimedDir, claimed: &[ClaimedDir]) -> Result<(), StorageError> {
-    let is_same = |other: &&ClaimedDir| other.meta.directory_id == dir.meta.directory_id;
-    let Some(first) = claimed.iter().find(is_same) else { return Ok(()) };
+fn check_identity<'a>(
+    (path, id): (&Path, DirectoryId),
+    mut others: impl Iterator<Item = (&'a Path, DirectoryId)>,
+) -> Result<(), StorageError> {
+    let Some((first, _)) = others.find(|(_, other)| *other == id) else { return Ok(()) };
     let message = format!(
         "it has the directory.id of {}, so one is a copy of the other; remove the copy from log.dirs",
-        first.path.display()
+        first.display()
     );
-    Err(StorageError::Mismatch { path: dir.path.clone(), message })
+    Err(StorageError::Mismatch { path: path.to_owned(), message })
+}
+
+/// Refuse partitions without a metadata log: a new one would know nothing of them.
+fn check_has_metadata<'a>(
+    metadata_dir: &Path,
+    metadata_log: &TopicPartition,
+    mut partitions: impl Iterator<Item = (&'a Path, &'a TopicPartition)> + Clone,
+) -> Result<(), StorageError> {
+    let has_metadata = partitions.clone().any(|(_, tp)| tp == metadata_log);
+    let Some((dir, tp)) = partitions.next().filter(|_| !has_metadata) else { return Ok(()) };
+    let (name, data) = (metadata_log.dir_name(), dir.join(tp.dir_name()));
+    let message = format!(
+        "there is no {name} here, but there are partitions ({}): without it they belong to no topic. Specify the directory that \
+         has it (metadata.log.dir, or the first of log.dirs), or restore it from a copy",
+        data.display()
+    );
+    Err(StorageError::Mismatch { path: metadata_dir.to_owned(), message })
 }

@@ -97,17 +97,20 @@ impl Takeover {
         self.dir.join(SETTINGS_FILE)
     }
 
+    /// Refuse the first start while Kafka holds the directory.
+    pub(crate) fn check_kafka_stopped(&self) -> anyhow::Result<()> {
+        let is_running = self.shares.is_some() && is_locked_by_kafka(&self.dir);
+        ensure!(!is_running, "Kafka is still running in {}: stop it first", self.dir.display());
+        Ok(())
+    }
+
     /// At the first start, store what this and later starts need.
     ///
     /// # Errors
     /// Kafka is running, or a file cannot be written.
     pub(crate) fn save(&self) -> anyhow::Result<()> {
         let Some(shares) = &self.shares else { return Ok(()) };
-        ensure!(
-            !is_locked_by_kafka(&self.dir),
-            "Kafka is still running in {}: stop it first",
-            self.dir.display()
-        );
+        self.check_kafka_stopped()?;
         let settings =
             (!self.overrides.is_empty()).then(|| saved::format_settings(&self.overrides).into_bytes());
         let shares = (!shares.is_empty()).then(|| serde_json::to_vec(shares)).transpose()?;
