@@ -23,6 +23,7 @@ use super::connection::{PING_INTERVAL, receive};
 use super::disk_space::has_space;
 use super::producers::{FEATURES, PendingProducers};
 use super::{Dial, LaneEnd};
+use crate::health::{Kind, Raised};
 use crate::peers::PeerConnection;
 use crate::replicas::{Changes, Partition, ReplicaManager, Throttle};
 
@@ -203,6 +204,8 @@ struct Follower<'a, E: Effects, D: Dial<E>> {
     answers: RefCell<Vec<FollowerFrame>>,
     /// What the leader does not lead yet, or what could not take its records: in which epoch, and when to begin anew.
     refused: RefCell<BTreeMap<PartitionKey, (Stay, Monotonic)>>,
+    /// The health problems of those that wait for disk space.
+    out_of_space: RefCell<BTreeMap<PartitionKey, Raised>>,
     /// Logs of which the leader has deleted the beginning.
     deleted: RefCell<BTreeMap<PartitionKey, Offset>>,
     /// There is something in one of these two.
@@ -224,6 +227,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
             attached: RefCell::default(),
             answers: RefCell::default(),
             refused: RefCell::default(),
+            out_of_space: RefCell::default(),
             deleted: RefCell::default(),
             upkeep: Notify::new(),
             producers: PendingProducers::default(),
@@ -450,6 +454,10 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
     /// which let retention and the deletion of records free space here too.
     fn wait_for_space(&self, partition: &Partition<E>) {
         partition.step_down();
+        self.out_of_space.borrow_mut().entry(partition.key()).or_insert_with(|| {
+            let cause = "its disk has less free space than millrace.disk.reserve.bytes";
+            self.lane.replicas.problems().raise_scoped(Kind::ReplicaOutOfSpace, &partition.name, cause)
+        });
         let partitions = u32::try_from(self.lane.partitions.borrow().len()).unwrap_or(u32::MAX);
         self.attach_later(partition.key(), APPEND_PAUSE + SPACE_PAUSE_PER_PARTITION * partitions);
     }
@@ -469,6 +477,9 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let clock = self.lane.replicas.effects().clock();
         loop {
             clock.sleep(PING_INTERVAL).await;
+            let still_waits =
+                |key| self.lane.followed(key).is_some_and(|(partition, _)| !has_space(&partition));
+            self.out_of_space.borrow_mut().retain(|key, _| still_waits(*key));
             self.answers.borrow_mut().push(FollowerFrame::Ping);
             self.wake_speaker();
         }

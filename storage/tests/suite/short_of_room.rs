@@ -143,7 +143,7 @@ fn logs_at_rest_give_back_what_was_prewritten_though_a_full_disk_takes_no_checkp
 
 /// Twenty batches of 100 kB in one active segment, a second apart and up to the present, on a disk that is then below its reserve.
 async fn fill_one_segment(world: &SimWorld, node: &SimEffects) -> (Broker, Rc<Log<SimEffects>>, LogConfig) {
-    let config = LogConfig { retention_ms: None, ..LogConfig::default() };
+    let config = LogConfig { retention_ms: None, timestamp_after_max_ms: i64::MAX, ..LogConfig::default() };
     let broker = start(node.clone(), options()).await.unwrap();
     let log = broker.log(0, &config).await;
     for number in 0..20 {
