@@ -15,7 +15,7 @@ use queue_types::{BlockReason, Delivery, EntryId, Envelope, Message, Settlement,
 use runtime::{Clock, Effects};
 
 use super::consumers::StreamConsumer;
-use super::requests::{Cancel, Outcome, Services, lost, refused};
+use super::requests::{Cancel, Outcome, Services, refused};
 use crate::queues::connection::PublishRun;
 use crate::queues::gateway::{Confirm, Consumer, Event};
 use crate::queues::topology::{self, View};
@@ -120,7 +120,10 @@ impl<E: Effects> BrokerHost<E> {
                 BlockReason::Replicas => "too few replicas are in sync",
             })),
             Event::Writable | Event::Answered { .. } | Event::Store { .. } | Event::Resumed { .. } => {}
-            Event::Lost => protocol.close(self, &lost()),
+            Event::Lost => {
+                let reason = self.services.lost();
+                protocol.close(self, &reason);
+            }
         }
     }
 

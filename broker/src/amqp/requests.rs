@@ -97,13 +97,13 @@ impl<E: Effects> Services<E> {
             }
             Request::Flush { used, awaits_credit } => {
                 let scope = FlushScope { stores: used.stores, has_topics: used.has_topics, awaits_credit };
-                self.client.flush_only(&scope).await.map(|()| Response::Done).map_err(|_| lost())
+                self.client.flush_only(&scope).await.map(|()| Response::Done).map_err(|_| self.lost())
             }
             Request::DeleteExclusiveQueues => {
                 Box::pin(self.client.delete_exclusive_queues()).await;
                 Ok(Response::Done)
             }
-            Request::Release => self.client.close().await.map(|()| Response::Done).map_err(|_| lost()),
+            Request::Release => self.client.close().await.map(|()| Response::Done).map_err(|_| self.lost()),
         }
     }
 
@@ -164,7 +164,7 @@ impl<E: Effects> Services<E> {
         }
         match self.client.commit(transaction).await {
             Ok(()) => Ok(Response::Done),
-            Err(QueueError::Lost) => Err(lost()),
+            Err(QueueError::Lost | QueueError::Outage(_)) => Err(self.lost()),
             Err(_) => Err(Code::PreconditionFailed.because("partial tx completion")),
         }
     }
@@ -174,9 +174,16 @@ impl<E: Effects> Services<E> {
         format!("queue '{name}' in vhost '{}'", self.vhost())
     }
 
+    pub(super) fn lost(&self) -> Exception {
+        match self.client.loss() {
+            QueueError::Outage(cause) => Code::InternalError.because(&*cause),
+            error => Code::ConnectionForced.because(format!("{error}; reconnect")),
+        }
+    }
+
     pub(super) fn queue_failure(&self, error: QueueError, name: &str) -> Exception {
         match error {
-            QueueError::Lost => lost(),
+            QueueError::Lost | QueueError::Outage(_) => self.lost(),
             error => refused(error.for_queue(self.vhost(), name)),
         }
     }
@@ -219,10 +226,6 @@ impl From<Denied> for Exception {
 
 pub(super) fn refused(error: ::topology::Error) -> Exception {
     Code::from_number(error.kind.code()).because(error.text)
-}
-
-pub(super) fn lost() -> Exception {
-    Code::ConnectionForced.because("this broker lost contact with the leader of a queue; reconnect")
 }
 
 fn not_ready() -> Exception {

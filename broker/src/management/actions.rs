@@ -190,6 +190,7 @@ impl<E: Effects> Actor<E> {
         });
         match clock.finish_by(clock.now() + STEP_TIMEOUT, confirm).await {
             Some(Ok(Ok(true))) => Ok(true),
+            Some(Ok(Err(error))) => Err(Error::unavailable(error.to_string())),
             Some(Ok(Ok(false))) => Err(Error::bad_request("Unable to publish message. Check queue limits.")),
             _ => Err(timed_out()),
         }

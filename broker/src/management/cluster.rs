@@ -35,7 +35,10 @@ async fn ask_store<E: Effects, T: DeserializeOwned>(
     loop {
         let is_last = clock.now() >= retry_until;
         let answer = ask(shard, Place::Store(store), query).await;
-        if answer.is_some() || is_last {
+        if answer.is_some()
+            || is_last
+            || Box::pin(crate::queues::store::store_outage(shard, store)).await.is_some()
+        {
             return answer;
         }
         clock.sleep(RETRY_PAUSE).await;
@@ -125,7 +128,11 @@ pub(super) async fn peek<E: Effects, T: DeserializeOwned>(
     retry_until: Monotonic,
 ) -> Result<Vec<T>> {
     let messages = ask_store(shard, store, query, retry_until).await;
-    messages.ok_or_else(|| Error::unavailable("the queue's leader did not respond; try again"))
+    if let Some(messages) = messages {
+        return Ok(messages);
+    }
+    let outage = Box::pin(crate::queues::store::store_outage(shard, store)).await;
+    Err(Error::unavailable(outage.unwrap_or_else(|| "the queue's leader did not respond; try again".into())))
 }
 
 pub(super) async fn mqtt_clients<E: Effects>(shard: &Shard<E>, ids: BTreeSet<String>) -> Vec<MqttClient> {

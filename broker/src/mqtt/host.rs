@@ -18,7 +18,7 @@ use runtime::{Clock, Effects};
 use super::handle::Handle;
 use super::{origin, refused};
 use crate::queues::connection::{Charge, PublishRun};
-use crate::queues::gateway::{Confirm, Consumer, Event, QueueError};
+use crate::queues::gateway::{Confirm, Consumer, Event};
 use crate::queues::topology;
 
 /// What a message counts toward quotas besides its payload, so that empty messages are not free.
@@ -125,7 +125,7 @@ impl<'a, E: Effects> BrokerHost<'a, E> {
             }
             Event::Cancelled { consumer } => handle.leave_share(consumer.queue),
             Event::Blocked(reason) => handle.is_blocked.set(reason.is_some()),
-            Event::Lost => handle.close_with(QueueError::Lost.into()),
+            Event::Lost => handle.close_with(handle.client.loss().into()),
             Event::Writable | Event::Reply { .. } | Event::Store { .. } | Event::Resumed { .. } => {}
         }
     }

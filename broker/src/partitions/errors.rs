@@ -1,9 +1,39 @@
 //! The one place where internal errors become Kafka's error codes.
 
-use model::ErrorCode;
+use model::{ErrorCode, PartitionId, TopicId};
+use replication::lane::PartitionKey;
+use runtime::Effects;
 use storage::{AppendError, BrokenRule, ReadError, StorageError};
 
 use crate::replicas::PartitionError;
+use crate::shard::services::ShardServices;
+
+/// Whether this broker has the only replica of a partition, and cannot serve it until an operator acts.
+pub(crate) fn is_beyond_repair<E: Effects>(
+    shard: &ShardServices<E>,
+    topic: TopicId,
+    partition: PartitionId,
+) -> bool {
+    shard.replicas.offline().lasting(topic, partition).is_some()
+        && shard.image().partition(PartitionKey { topic, partition }).is_some_and(|it| it.replicas.len() == 1)
+}
+
+/// The code for a request of an admin client. Kafka's clients retry both storage errors until their time is over, so damage that
+/// will stay gets the only fitting code that they do not retry.
+pub(crate) fn code_for_tools<E: Effects>(
+    shard: &ShardServices<E>,
+    (topic, partition): (&str, i32),
+    code: ErrorCode,
+) -> ErrorCode {
+    let is_offline = || {
+        shard.image().topic(topic).is_some_and(|it| is_beyond_repair(shard, it.id, PartitionId(partition)))
+    };
+    match code {
+        ErrorCode::CorruptMessage => ErrorCode::UnknownServerError,
+        ErrorCode::KafkaStorageError if is_offline() => ErrorCode::UnknownServerError,
+        code => code,
+    }
+}
 
 /// The code for a batch that was not appended.
 #[must_use]

@@ -33,7 +33,8 @@ pub enum Availability {
     Offline,
 }
 
-type Partitions = BTreeMap<(TopicId, PartitionId), OfflinePartition>;
+/// Each with whether its cause may pass by itself.
+type Partitions = BTreeMap<(TopicId, PartitionId), (OfflinePartition, bool)>;
 
 /// The offline partitions of a broker.
 #[derive(Debug, Default)]
@@ -59,7 +60,12 @@ impl OfflinePartitions {
 
     /// Note what is wrong with a partition; the last word counts.
     pub fn note(&self, topic_id: TopicId, partition: OfflinePartition) {
-        self.change(|partitions| drop(partitions.insert((topic_id, partition.name.partition), partition)));
+        self.note_cause(topic_id, partition, false);
+    }
+
+    /// As [`Self::note`], for a cause that may pass by itself.
+    pub(super) fn note_cause(&self, topic_id: TopicId, partition: OfflinePartition, may_pass: bool) {
+        self.change(|all| drop(all.insert((topic_id, partition.name.partition), (partition, may_pass))));
     }
 
     /// Forget a partition: it is online, or gone.
@@ -93,7 +99,13 @@ impl OfflinePartitions {
         if self.is_empty() {
             return None;
         }
-        self.lock().get(&(topic_id, partition)).cloned()
+        self.lock().get(&(topic_id, partition)).map(|(found, _)| found.clone())
+    }
+
+    /// As [`Self::find`], unless the cause may pass by itself.
+    pub(crate) fn lasting(&self, topic_id: TopicId, partition: PartitionId) -> Option<OfflinePartition> {
+        let found = self.find(topic_id, partition)?;
+        self.lock().get(&(topic_id, partition)).is_some_and(|(_, may_pass)| !may_pass).then_some(found)
     }
 
     /// What the broker can do with a partition.
@@ -104,7 +116,7 @@ impl OfflinePartitions {
         }
         match self.lock().get(&(topic_id, partition)) {
             None => Availability::Online,
-            Some(found) if found.is_readable => Availability::ReadOnly,
+            Some((found, _)) if found.is_readable => Availability::ReadOnly,
             Some(_) => Availability::Offline,
         }
     }
@@ -112,7 +124,10 @@ impl OfflinePartitions {
     /// Some of them, at most `max`.
     #[must_use]
     pub fn some(&self, max: usize) -> Vec<OfflinePartition> {
-        if self.is_empty() { Vec::new() } else { self.lock().values().take(max).cloned().collect() }
+        if self.is_empty() {
+            return Vec::new();
+        }
+        self.lock().values().take(max).map(|(found, _)| found.clone()).collect()
     }
 
     fn change(&self, change: impl FnOnce(&mut Partitions)) {

@@ -85,7 +85,7 @@ impl<E: Effects> ReplicaManager<E> {
     fn note_unopened(self: &Rc<Self>, name: &TopicPartition, topic: TopicId, error: &StorageError) {
         let reason = error.to_string();
         let offline = OfflinePartition { name: name.clone(), is_readable: false, reason };
-        self.offline.note(topic, offline);
+        self.offline.note_cause(topic, offline, error.may_pass());
         if !error.may_pass() {
             self.reopening.forget(topic, name.partition);
             // With its registration a broker that has another disk gets other places for what others have, too.

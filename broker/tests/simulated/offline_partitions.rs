@@ -9,14 +9,15 @@ use net::protocol::describe_log_dirs::DescribeLogDirsRequest;
 use net::protocol::describe_topic_partitions::{DescribeTopicPartitionsRequest, TopicRequest};
 use net::protocol::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use net::protocol::find_coordinator::FindCoordinatorRequest;
+use net::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use net::protocol::metadata::{MetadataRequest, MetadataRequestTopic};
 use net::protocol::produce::ProduceResponse;
 use runtime::sim::SimWorld;
 use runtime::{Disk, Effects};
 
 use crate::codes::{
-    COORDINATOR_NOT_AVAILABLE, ELECTION_NOT_NEEDED, ELIGIBLE_LEADERS_NOT_AVAILABLE, KAFKA_STORAGE_ERROR,
-    LEADER_NOT_AVAILABLE, PREFERRED_LEADER_NOT_AVAILABLE,
+    ELECTION_NOT_NEEDED, ELIGIBLE_LEADERS_NOT_AVAILABLE, KAFKA_STORAGE_ERROR, LEADER_NOT_AVAILABLE,
+    PREFERRED_LEADER_NOT_AVAILABLE,
 };
 use crate::groups::find;
 use crate::harness::{Broker, Client, in_world};
@@ -62,6 +63,14 @@ async fn elect(client: &mut Client, election_type: i8, partitions: Option<&[i32]
     told.iter().map(|partition| (partition.partition_id, partition.error_code)).collect()
 }
 
+/// The error code of a request for the end of partition 1.
+async fn latest_offset_error(client: &mut Client) -> i16 {
+    let partitions = [ListOffsetsPartition { partition_index: 1, timestamp: -1, ..Default::default() }];
+    let topics = [ListOffsetsTopic { name: "t", partitions: partitions[..].into() }];
+    let request = ListOffsetsRequest { topics: topics[..].into(), ..Default::default() };
+    client.call(7, &request).await.expect("an answer").topics[0].partitions[0].error_code
+}
+
 /// A broker with topic "t" whose partition 1 has records; it has stopped.
 async fn stopped(world: &SimWorld, groups: bool) {
     let broker = Broker::start(world.node("broker"), 2, &[("offsets.topic.num.partitions", "1")]).await;
@@ -101,6 +110,13 @@ fn without_leader(seed: u64, why: &str, harm: impl AsyncFnOnce(&SimWorld)) {
         let whole = (0, 1, vec![1], vec![]);
         let offline = (LEADER_NOT_AVAILABLE, -1, vec![], vec![1]);
         assert_eq!(told(&mut client, "t").await, [whole.clone(), offline, whole.clone()]);
+        let topics = [MetadataRequestTopic { name: Some("t"), ..MetadataRequestTopic::default() }];
+        let (topics, allow_auto_topic_creation) = (Some((&topics[..]).into()), false);
+        let request = MetadataRequest { topics, allow_auto_topic_creation, ..MetadataRequest::default() };
+        let for_tools = client.call(9, &request).await.expect("an answer");
+        let codes: Vec<_> = for_tools.topics[0].partitions.iter().map(|it| it.error_code).collect();
+        assert_eq!(codes, [0, ErrorCode::CorruptMessage.code(), 0]);
+        assert_eq!(latest_offset_error(&mut client).await, ErrorCode::UnknownServerError.code());
         for (election_type, nobody) in
             [(0, PREFERRED_LEADER_NOT_AVAILABLE), (1, ELIGIBLE_LEADERS_NOT_AVAILABLE)]
         {
@@ -149,6 +165,7 @@ fn a_damaged_log_can_be_read_and_has_no_replica_in_sync() {
         let behind = fetch(&mut client, "t", &[(1, 2)], 1, Duration::ZERO).await.expect("an answer");
         assert_eq!(behind.responses[0].partitions[0].error_code, ErrorCode::KafkaStorageError.code());
         assert_eq!(produce(&mut client, "t", &[1], -1, "v").await, Some(vec![(KAFKA_STORAGE_ERROR, -1)]));
+        assert_eq!(latest_offset_error(&mut client).await, ErrorCode::UnknownServerError.code());
         broker.stop().await;
     });
 }
@@ -169,7 +186,7 @@ fn groups_of_a_damaged_partition_have_no_coordinator() {
         };
         let response = client.call(4, &request).await.expect("an answer");
         let found = &response.coordinators[0];
-        assert_eq!((found.error_code, found.node_id), (COORDINATOR_NOT_AVAILABLE, -1));
+        assert_eq!((found.error_code, found.node_id), (KAFKA_STORAGE_ERROR, -1));
         let message = found.error_message.as_deref().unwrap_or_default();
         assert!(message.contains("__consumer_offsets-0 is offline"), "{message}");
         broker.stop().await;

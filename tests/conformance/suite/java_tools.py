@@ -193,10 +193,8 @@ def offline_partition(tools, broker):
     described = tools.client(TOPIC_COMMAND, "--describe", "--unavailable-partitions")
     found = re.findall(r"Topic: (\S+)\s+Partition: (\d+)\s+Leader: (\S+)", described)
     check_equal(found, [(topic, "5", "none")], f"unavailable partitions in {described}")
-    # It asks again and again until its time is over.
-    patience = broker.data_dir.with_name("patience.properties")
-    patience.write_text("default.api.timeout.ms=3000\nrequest.timeout.ms=3000\n")
-    offsets = tools.client(TOOLS + "GetOffsetShell", "--topic", topic, "--command-config", patience)
+    offsets = tools.client(TOOLS + "GetOffsetShell", "--topic", topic)
+    check("CorruptRecordException" in offsets and "Timeout" not in offsets, f"it does not fail at once with the cause: {offsets}")
     partitions = re.findall(rf"^{topic}:(\d+):\d+$", offsets, re.MULTILINE)
     check_equal(partitions, ["0", "1", "2", "3", "4"], f"partitions in {offsets}")
     check(f"{topic}-5" in offsets, f"the one without is not told: {offsets}")

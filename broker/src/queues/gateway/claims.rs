@@ -34,8 +34,9 @@ impl<E: Effects> Client<E> {
     pub(crate) fn connect(&self, home: StoreId, connect: Connect) -> Answer<MqttOutcome> {
         let local_store = local_store(&self.session().shard);
         let awaited = self.session().state().connect(self.id(), (home, self.table()), local_store, connect);
+        let session = Rc::clone(self.session());
         Box::pin(async move {
-            match awaited.await? {
+            match awaited.await.map_err(|_| session.loss())? {
                 Some(Outcome::Mqtt(outcome)) => Ok(outcome),
                 other => Err(QueueError::of(other)),
             }

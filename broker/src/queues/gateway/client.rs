@@ -96,10 +96,15 @@ impl<E: Effects> Client<E> {
     ) -> Result<bool, QueueError> {
         let (token, awaited) = Token::caller();
         self.session().state().publish(self.id(), (targets, table), message, Some(token));
-        match awaited.await? {
+        match awaited.await.map_err(|_| self.loss())? {
             None => Ok(true),
             Some(_) => self.session().check().map(|()| false),
         }
+    }
+
+    /// The reason for [`Event::Lost`].
+    pub(crate) fn loss(&self) -> QueueError {
+        self.session().loss()
     }
 
     /// If not, the connection must stop reading until [`Event::Writable`].
@@ -126,7 +131,7 @@ impl<E: Effects> Client<E> {
         let (consumer, awaited) = self.session().state().attach(self.id(), (queue, self.table()), options);
         let mut pending = PendingConsume { session: Rc::clone(self.session()), consumer: Some(consumer) };
         Box::pin(async move {
-            let outcome = awaited.await?;
+            let outcome = awaited.await.map_err(|_| pending.session.loss())?;
             pending.consumer = None;
             let mut state = pending.session.state();
             if outcome.is_some() {
@@ -215,10 +220,10 @@ impl<E: Effects> Client<E> {
         }))
     }
 
-    fn ask(&self, queue: QueueRef, command: Command) -> Awaited {
-        let (token, awaited) = Token::caller();
-        self.session().state().request(self.id(), (queue, self.table()), command, token);
-        awaited
+    fn ask(&self, queue: QueueRef, command: Command) -> Answer<Option<Outcome>> {
+        let ((token, awaited), session) = (Token::caller(), Rc::clone(self.session()));
+        session.state().request(self.id(), (queue, self.table()), command, token);
+        Box::pin(async move { awaited.await.map_err(|_| session.loss()) })
     }
 
     pub(super) fn table(&self) -> TableVersion {
@@ -228,7 +233,7 @@ impl<E: Effects> Client<E> {
 
 impl<E: Effects> PendingGet<E> {
     async fn take(mut self) -> Result<Option<(Delivery, u64)>, QueueError> {
-        match (&mut self.awaited).await? {
+        match (&mut self.awaited).await.map_err(|_| self.session.loss())? {
             Some(Outcome::Got(delivery, ready)) => Ok(Some((*delivery, ready))),
             Some(Outcome::Empty) => Ok(None),
             other => Err(QueueError::of(other)),

@@ -13,6 +13,7 @@ use super::live::Live;
 use super::publishing::TopicToken;
 use super::state::State;
 use crate::queues::pipes::{self, Link};
+use crate::queues::store::store_outage;
 use crate::queues::streams::Publisher;
 use crate::shard::services::ShardServices;
 
@@ -120,12 +121,26 @@ impl Gateway {
                 self.close_pipes();
             }
             let mut state = self.state.borrow_mut();
+            for store in state.silent_stores() {
+                shard.effects.spawn(Rc::clone(&self).fail_during_outage(Rc::clone(&shard), store));
+            }
             state.stores().into_iter().for_each(|store| state.with_pipe(store, |_| {}));
             state.tick_outlets(shard.identity.node_id.0);
             let State { fan_out, clients, .. } = &mut *state;
             if fan_out.bytes() > 0 {
                 fan_out
                     .evict(clients.values().filter_map(|inbox| Some(&*inbox.claimed.as_ref()?.subscriber)));
+            }
+        }
+    }
+
+    /// Close the pipe to a store that cannot load, so that its callers get the cause.
+    async fn fail_during_outage<E: Effects>(self: Rc<Self>, shard: Rc<ShardServices<E>>, store: StoreId) {
+        if let Some(outage) = store_outage(&shard, store).await {
+            let frames = self.state.borrow_mut().fail_pipe(store, Some(&outage.into()));
+            let link = self.links.borrow_mut().remove(&store);
+            if let Some(link) = link {
+                link.send(frames);
             }
         }
     }

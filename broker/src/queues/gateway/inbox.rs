@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use queue_types::{BlockReason, ConsumerId, GatewayId, Message, StoreId};
@@ -49,6 +50,8 @@ pub(super) struct Activity {
     pub(super) topic_barriers: Vec<Token>,
     /// The local store that has its exclusive queues, once it has declared one.
     pub(super) own_store: Option<StoreId>,
+    /// Why it was lost, if its store cannot load.
+    pub(super) outage: Option<Arc<str>>,
 }
 
 impl Deref for Inbox {
@@ -64,6 +67,7 @@ impl Deref for Inbox {
             topic_bytes: 0,
             topic_barriers: Vec::new(),
             own_store: None,
+            outage: None,
         };
         self.activity.as_deref().unwrap_or(NONE)
     }

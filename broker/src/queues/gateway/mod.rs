@@ -1,5 +1,7 @@
 //! A shard's access to all queues of the cluster, for any protocol. See `docs/internals/gateways.md`.
 
+use std::sync::Arc;
+
 use ::topology::{Error, ErrorKind};
 use futures_util::future::LocalBoxFuture;
 use queue_types::{BlockReason, ConsumerId, Delivery, FromStore, Message, Outcome, QueueRef, StoreId};
@@ -100,6 +102,9 @@ pub(crate) enum QueueError {
     Refused,
     #[error("this broker lost contact with the leader of a queue")]
     Lost,
+    /// As `Lost`, but reconnecting does not help until an operator has acted.
+    #[error("{0}")]
+    Outage(Arc<str>),
     #[error("{0}")]
     Topology(Error),
 }
@@ -115,7 +120,7 @@ impl QueueError {
             Self::InUse => failed("in use"),
             Self::NotEmpty => failed("not empty"),
             Self::Refused => failed("refused a message"),
-            Self::Lost => Error::new(ErrorKind::Unavailable, self.to_string()),
+            Self::Lost | Self::Outage(_) => Error::new(ErrorKind::Unavailable, self.to_string()),
             Self::Topology(error) => error,
         }
     }

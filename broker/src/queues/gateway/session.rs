@@ -49,7 +49,13 @@ impl<E: Effects> Session<E> {
     }
 
     pub(super) fn check(&self) -> Result<(), QueueError> {
-        if self.state().is_lost(self.id) { Err(QueueError::Lost) } else { Ok(()) }
+        if self.state().is_lost(self.id) { Err(self.loss()) } else { Ok(()) }
+    }
+
+    /// The error of a command whose pipe has closed.
+    pub(super) fn loss(&self) -> QueueError {
+        let outage = self.state().clients.get(&self.id).and_then(|inbox| inbox.outage.clone());
+        outage.map_or(QueueError::Lost, QueueError::Outage)
     }
 
     /// Run `work` to its end, whether or not its answer is awaited.

@@ -55,6 +55,8 @@ pub(super) struct Joint {
 struct OpenPipe {
     pipe: Pipe<Token>,
     is_dirty: bool,
+    /// Its store has sent something since the last tick, or it was opened since.
+    has_news: bool,
     /// The clients whose publishes wait for credit.
     waiters: BTreeSet<ClientId>,
     watchers: BTreeSet<ClientId>,
@@ -153,6 +155,12 @@ impl State {
         self.pipes.iter().filter(|(_, open)| !open.pipe.is_answered()).map(|(store, _)| *store).collect()
     }
 
+    /// The stores that have commands to answer, and have sent nothing since the last call.
+    pub(super) fn silent_stores(&mut self) -> Vec<StoreId> {
+        let is_silent = |open: &mut OpenPipe| !std::mem::take(&mut open.has_news) && !open.pipe.is_answered();
+        self.pipes.iter_mut().filter_map(|(store, open)| is_silent(open).then_some(*store)).collect()
+    }
+
     /// Queue a command, and open a pipe for it if there is none.
     pub(super) fn push(
         &mut self,
@@ -182,7 +190,10 @@ impl State {
         if !self.pipes.contains_key(&store) {
             let (pipe, (waiters, watchers, abandoned)) =
                 (Pipe::new(self.next_id(), self.pipe_credit()), Default::default());
-            self.pipes.insert(store, OpenPipe { pipe, is_dirty: false, waiters, watchers, abandoned });
+            self.pipes.insert(
+                store,
+                OpenPipe { pipe, is_dirty: false, has_news: true, waiters, watchers, abandoned },
+            );
         }
     }
 
@@ -267,6 +278,7 @@ impl State {
     }
 
     fn receive(&mut self, store: StoreId, events: Vec<FromStore>) {
+        self.pipes.get_mut(&store).into_iter().for_each(|open| open.has_news = true);
         let mut events = events.into_iter().peekable();
         let is_only_for_pipe =
             |it: &FromStore| it.client().is_none() && !matches!(it, FromStore::Resumed { .. });
@@ -288,6 +300,11 @@ impl State {
     /// End a pipe for good, and return its last frames. The clients that depend on it are lost. A client that only used the exclusive queue of
     /// another connection is not: its publishes are refused.
     pub(super) fn close_pipe(&mut self, store: StoreId) -> Vec<ToStore> {
+        self.fail_pipe(store, None)
+    }
+
+    /// As [`Self::close_pipe`], with a message for the clients that wait for it.
+    pub(super) fn fail_pipe(&mut self, store: StoreId, outage: Option<&Arc<str>>) -> Vec<ToStore> {
         let Some(OpenPipe { mut pipe, waiters, watchers, .. }) = self.pipes.remove(&store) else {
             return Vec::new();
         };
@@ -296,6 +313,9 @@ impl State {
             self.with_inbox(client, |inbox| {
                 if matches!(store, StoreId::Shared(_)) || inbox.own_store == Some(store) {
                     inbox.lose();
+                }
+                if let Some(outage) = outage {
+                    inbox.outage = Some(Arc::clone(outage));
                 }
                 inbox.release(Obstacle::Store(store));
             });

@@ -8,10 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use model::{NodeId, PartitionId};
+use queue_types::StoreId;
+use replication::lane::PartitionKey;
 use runtime::Effects;
 
 use super::creation::partition_key;
-use super::sweeper;
+use super::{outage, sweeper};
+use crate::metadata::{MetadataImage, TOPOLOGY_TOPIC};
 use crate::queues::pipes::{self, Place, Service};
 use crate::shard::services::ShardServices;
 
@@ -21,6 +24,24 @@ pub(super) enum Question {
     Space = 1,
     /// The response is the batch with the newest committed live set, or empty.
     LiveSet = 2,
+    /// The response is the reason why the replica cannot serve until an operator acts, or empty.
+    StoreFailure = 3,
+    /// The same for `__topology`.
+    TopologyFailure = 4,
+}
+
+impl Question {
+    const ALL: [Self; 4] = [Self::Space, Self::LiveSet, Self::StoreFailure, Self::TopologyFailure];
+
+    /// The partition that it is about.
+    pub(super) fn partition(self, image: &MetadataImage, number: u16) -> Option<PartitionKey> {
+        match self {
+            Self::TopologyFailure => {
+                Some(PartitionKey { topic: image.queue_topic(TOPOLOGY_TOPIC)?.id, partition: PartitionId(0) })
+            }
+            _ => partition_key(image, number),
+        }
+    }
 }
 
 /// Ask a broker about its replica of a partition of `__queues`. `None` if it does not respond.
@@ -44,22 +65,26 @@ pub(super) fn answer<E: Effects>(
 ) -> LocalBoxFuture<'static, Bytes> {
     Box::pin(async move {
         let [byte, high, low] = request[..] else { return Bytes::new() };
-        let question = [Question::Space, Question::LiveSet].into_iter().find(|it| *it as u8 == byte);
         let number = u16::from_be_bytes([high, low]);
-        let Some((question, key)) = question.zip(partition_key(&shard.image(), number)) else {
+        let question = Question::ALL.into_iter().find(|it| *it as u8 == byte);
+        let Some((question, key)) = question.and_then(|it| Some((it, it.partition(&shard.image(), number)?)))
+        else {
             return Bytes::new();
         };
         let answered = shard.call(shard.owner(key.topic, key.partition), move |owner| async move {
-            let Some(partition) = owner.replicas.hosted(key.topic, key.partition) else {
-                return Bytes::new();
-            };
-            match question {
-                Question::Space => {
+            let failure = |store| outage::own_failure(&owner, key, store).unwrap_or_default().into();
+            match (question, owner.replicas.hosted(key.topic, key.partition)) {
+                (Question::StoreFailure, _) => failure(Some(StoreId::Shared(number))),
+                (Question::TopologyFailure, _) => failure(None),
+                (_, None) => Bytes::new(),
+                (Question::Space, Some(partition)) => {
                     let is_short =
                         owner.replicas.manager_of(&partition).is_some_and(|it| it.is_short_after(0));
                     Bytes::from(vec![u8::from(is_short)])
                 }
-                Question::LiveSet => sweeper::newest_live_set(&partition).await.unwrap_or_default(),
+                (Question::LiveSet, Some(partition)) => {
+                    sweeper::newest_live_set(&partition).await.unwrap_or_default()
+                }
             }
         });
         answered.await

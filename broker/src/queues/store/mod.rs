@@ -5,6 +5,7 @@ mod creation;
 mod disk_space;
 mod guarded_catalog;
 mod handle;
+mod outage;
 mod runner;
 mod scratch_log;
 mod shared_log;
@@ -25,6 +26,7 @@ use runtime::{Clock, Effects};
 
 pub(crate) use self::creation::{count, ensure, ensure_for_share_groups, is_ensured, leader, owner};
 use self::handle::Handle;
+pub(crate) use self::outage::{OUTAGE_INTERVAL, store_outage, topology_outage};
 pub(crate) use self::statistics::{all_queue_stats, peek, queue_stats, shares, stats, visit_feeds};
 use crate::queues::pipes::{self, Service};
 use crate::queues::wall_clock;
@@ -43,6 +45,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 #[derive(Default)]
 struct Stores {
     handles: RefCell<BTreeMap<StoreId, Rc<Handle>>>,
+    failures: RefCell<BTreeMap<StoreId, outage::Failure>>,
     is_active: Cell<bool>,
     is_stopped: Cell<bool>,
     /// A store has loaded since the last search for unused queues.

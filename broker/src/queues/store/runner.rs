@@ -142,7 +142,9 @@ impl<E: Effects> Runner<E> {
                     Rc::clone(&self.handle),
                     Rc::clone(log),
                 ));
-                log.load(&self.shard, config).await?
+                let loaded = log.load(&self.shard, config).await;
+                self.stores.note_load(&self.shard, (self.handle.id, &log.partition), loaded.as_ref().err());
+                loaded?
             }
         };
         // A leader that was deposed during the load may already have its successor's batches, which the machine lacks.

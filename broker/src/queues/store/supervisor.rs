@@ -60,6 +60,7 @@ async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) 
     let reviews = async {
         while !stores.has_stopped(&shard) {
             start_led();
+            stores.failures.borrow_mut().retain(|id, _| led_partition(&shard, *id).is_some());
             let handles = stores.all();
             divide_memory(&shard.config(), &handles);
             for handle in handles {

@@ -45,6 +45,11 @@ fn unavailable(reason: &str) -> Error {
     Error::new(ErrorKind::Unavailable, format!("the queue topology is unavailable: {reason}"))
 }
 
+/// Fail if waiting for the leader is useless.
+async fn check_outage<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), Error> {
+    Box::pin(store::topology_outage(shard)).await.map_or(Ok(()), |cause| Err(unavailable(&cause)))
+}
+
 /// Wait until the shard may route, and return its table.
 pub(crate) async fn current<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<Rc<RoutingTable>, Error> {
     let (view, clock) = (view(shard), shard.effects.clock());
@@ -54,8 +59,15 @@ pub(crate) async fn current<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<
             return Ok(table);
         }
         let deadline = *deadline.get_or_insert_with(|| clock.now() + TIMEOUT);
-        if shard.stopping() || clock.finish_by(deadline, pin!(view.changed())).await.is_none() {
+        if shard.stopping() || clock.now() >= deadline {
             return Err(unavailable("this broker cannot reach the controller or the leader of __topology"));
+        }
+        if clock
+            .finish_by(deadline.min(clock.now() + store::OUTAGE_INTERVAL), pin!(view.changed()))
+            .await
+            .is_none()
+        {
+            check_outage(shard).await?;
         }
     }
 }
@@ -123,6 +135,9 @@ async fn submit<E: Effects>(
             _ if clock.now() < deadline && !shard.stopping() => clock.sleep(pause).await,
             Reply::Retry(reason) => return Err(unavailable(&reason)),
             _ => return Err(unavailable("this broker is fenced")),
+        }
+        if pause == RETRY_PAUSE_MAX {
+            check_outage(shard).await?;
         }
         is_repeated = true;
         pause = RETRY_PAUSE_MAX.min(2 * pause);

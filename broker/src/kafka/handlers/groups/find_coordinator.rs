@@ -11,6 +11,7 @@ use security::acl::ResourceType;
 use crate::kafka::access::{Access, denied};
 use crate::kafka::cluster::{Entrance, ReachableBroker};
 use crate::kafka::request::RequestContext;
+use crate::partitions::errors::is_beyond_repair;
 use crate::partitions::internal_topics::{ensure, locate};
 use crate::shard::services::ShardServices;
 
@@ -111,7 +112,12 @@ fn coordinator<E: Effects>(
         if leader == here
             && let Some(offline) = shard.replicas.offline().find(topic_id, id)
         {
-            return Err(refuse(format!("{} is offline: {}", offline.name, offline.reason)));
+            let message = format!("{} is offline: {}", offline.name, offline.reason);
+            // Admin clients give up at once on this code. Consumers report it, and keep trying.
+            if is_beyond_repair(shard, topic_id, id) {
+                return Err(ControllerError::new(ErrorCode::KafkaStorageError, message));
+            }
+            return Err(refuse(message));
         }
     }
     entrance.serving(shard, &image, leader).ok_or_else(|| {

@@ -18,8 +18,7 @@ use crate::kafka::named_topic::named_partition;
 use crate::kafka::named_twice::Repeated;
 use crate::kafka::request::RequestContext;
 use crate::metadata::TopicImage;
-use crate::partitions::errors::partition_error_code;
-use crate::partitions::errors::read_error_code;
+use crate::partitions::errors::{code_for_tools, partition_error_code, read_error_code};
 use crate::partitions::owners::{PartitionQuestion, ask_owners};
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
@@ -78,7 +77,9 @@ pub async fn handle<E: Effects>(
             .map(|((partition, _), outcome)| DeleteRecordsPartitionResult {
                 partition_index: partition.partition_index,
                 low_watermark: outcome.map_or(-1, |start| start.0),
-                error_code: outcome.err().unwrap_or(ErrorCode::None).code(),
+                error_code: outcome.err().map_or(0, |code| {
+                    code_for_tools(shard, (asked.name, partition.partition_index), code).code()
+                }),
             });
         DeleteRecordsTopicResult { name: asked.name.to_owned(), partitions: partitions.collect() }
     });

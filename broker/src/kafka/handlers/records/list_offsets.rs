@@ -16,7 +16,7 @@ use crate::kafka::access::Access;
 use crate::kafka::named_topic::named_partition;
 use crate::kafka::named_twice::Repeated;
 use crate::kafka::request::RequestContext;
-use crate::partitions::errors::{partition_error_code, read_error_code};
+use crate::partitions::errors::{code_for_tools, partition_error_code, read_error_code};
 use crate::partitions::owners::{PartitionQuestion, ask_owners};
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
@@ -81,9 +81,14 @@ pub async fn handle<E: Effects>(
     let topics = request.topics.iter().map(|asked| {
         let once =
             asked.partitions.iter().zip(&mut places).filter(|(_, place)| !repeated.is_superseded(*place));
-        let partitions = once
-            .zip(&mut answers)
-            .map(|((partition, _), answer)| respond(context.api_version, partition.partition_index, answer));
+        let partitions = once.zip(&mut answers).map(|((partition, _), answer)| {
+            let index = partition.partition_index;
+            respond(
+                context.api_version,
+                index,
+                answer.map_err(|code| code_for_tools(shard, (asked.name, index), code)),
+            )
+        });
         ListOffsetsTopicResponse { name: asked.name.to_owned(), partitions: partitions.collect() }
     });
     ListOffsetsResponse { throttle_time_ms: 0, topics: topics.collect() }

@@ -29,6 +29,7 @@ use crate::metadata::{
     MetadataImage, NewTopic, PartitionImage, TopicAssignment, TopicImage, is_internal, is_reserved,
     validate_topic_name,
 };
+use crate::partitions::errors::is_beyond_repair;
 use crate::partitions::topic_creation;
 use crate::shard::services::ShardServices;
 use crate::transport::request_memory::FREE_BYTES;
@@ -96,12 +97,26 @@ pub(crate) async fn handle<E: Effects>(
     let memory = for_partitions(shard, known, granted).await;
     let (mut named, mut topics, mut pace) = (BTreeSet::new(), Vec::new(), Pace::default());
     for topic in asked.iter().filter(|topic| named.insert((topic.topic_id, topic.name))) {
-        let topic = topics_of.asked(topic, &refused_names);
+        let mut topic = topics_of.asked(topic, &refused_names);
+        if !may_create {
+            report_damage(shard, &mut topic);
+        }
         pace.worked(1 + topic.partitions.len()).await;
         topics.push(topic);
     }
     let reply = Reply::encode(context, &topics_of.response(topics))?;
     Ok(reply.keeping(memory.into_iter().collect()))
+}
+
+/// Replace the error of partitions whose only replica is damaged by one that admin clients do not retry.
+///
+/// Those clients never allow the creation of topics. Producers do, and some of them avoid a partition only for the usual error.
+fn report_damage<E: Effects>(shard: &ShardServices<E>, topic: &mut MetadataResponseTopic) {
+    for partition in topic.partitions.iter_mut().filter(|it| it.error_code != 0) {
+        if is_beyond_repair(shard, topic.topic_id, PartitionId(partition.partition_index)) {
+            partition.error_code = ErrorCode::CorruptMessage.code();
+        }
+    }
 }
 
 /// Wait for memory for the partitions of the topics, which may have very many, in addition to what was `granted`.
