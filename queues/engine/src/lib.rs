@@ -12,6 +12,7 @@ mod loader;
 mod log;
 mod mutant;
 pub mod pipe;
+pub mod salvage;
 mod state;
 mod store;
 #[cfg(test)]

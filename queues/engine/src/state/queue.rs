@@ -150,7 +150,7 @@ pub(crate) struct Queue {
     #[serde(serialize_with = "without_empty")]
     pub(crate) fifos: Vec<Fifo>,
     /// How many ids were given out. A new FIFO counts from here, so no id is used twice.
-    pushed: u64,
+    pub(crate) pushed: u64,
     pub(crate) ready: Totals,
     pub(crate) ready_dead_letters: u64,
     pub(crate) open: BTreeMap<u64, Open>,

@@ -77,7 +77,7 @@ pub(crate) struct Outbound {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Transfers {
     /// How many there have been. A new `Outbound` counts from here, so no destination gets a number twice.
-    pub(super) total: u64,
+    pub(crate) total: u64,
     pub(crate) to: BTreeMap<Destination, Outbound>,
     /// The transfers of each queue that has any, including the messages in its backlogs.
     pub(crate) by_source: BTreeMap<QueueId, u64>,

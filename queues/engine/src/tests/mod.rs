@@ -8,6 +8,7 @@ mod lost_records;
 mod mqtt;
 mod node;
 mod oracle;
+mod salvage;
 mod scale;
 mod single;
 mod sources;
