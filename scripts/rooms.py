@@ -25,7 +25,7 @@ ROOMS = {
         {"log"},
         {"shard"},
         {"commit"},
-        {"recovery"},
+        {"recovery", "salvage"},
         {"upkeep"},
         {"manager", "dump_log"},
         {"managers", "repair"},

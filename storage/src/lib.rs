@@ -20,6 +20,7 @@ mod producer;
 mod records;
 mod recovery;
 mod repair;
+pub mod salvage;
 mod segment;
 mod shard;
 mod stats;

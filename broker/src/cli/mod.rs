@@ -12,6 +12,7 @@ mod place_checks;
 pub(crate) mod preflight;
 mod queue_flags;
 mod remote;
+mod repair;
 mod security_init;
 mod serve_args;
 pub mod start_plan;
@@ -35,6 +36,7 @@ pub use remote::quota::QuotaArgs;
 pub use remote::support_bundle::SupportBundleArgs;
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
 pub use remote::{acl::AclArgs, queue::ExchangeArgs, queue::MqttArgs, queue::QueueArgs, user::UserArgs};
+pub use repair::RepairArgs;
 pub use security_init::SecurityArgs;
 pub use serve_args::ServeArgs;
 
@@ -182,6 +184,8 @@ mod cli_test;
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum MoreCommands {
+    /// Salvage the damaged data directories of a stopped broker, and report what is lost.
+    Repair(RepairArgs),
     /// Set up TLS, logins and ACLs for a new cluster.
     Security(SecurityArgs),
     /// List, create and delete the users that log in with SCRAM.
@@ -207,6 +211,7 @@ impl MoreCommands {
     /// It has failed.
     pub fn run(&self) -> anyhow::Result<ExitCode> {
         let result = match self {
+            Self::Repair(args) => return args.run(),
             Self::Security(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => return args.run(),

@@ -430,7 +430,9 @@ impl<E: Effects> Partition<E> {
     #[must_use]
     pub fn recovery_report(&self) -> Option<RecoveryReport> {
         let state = self.state.borrow();
-        state.replica().recovery_report().filter(|_| self.is_usable())
+        let report = state.replica().recovery_report().filter(|_| self.is_usable())?;
+        let log_end = self.log.salvaged_from().map_or(report.log_end, |from| from.min(report.log_end));
+        Some(RecoveryReport { log_end, ..report })
     }
 
     /// What the log has, for a comparison with another.

@@ -347,6 +347,9 @@ impl<E: Effects> ReplicaManager<E> {
     }
 
     pub(super) fn tell(&self, partition: &Rc<Partition<E>>, transition: Transition) {
+        if matches!(transition, Transition::Elected) {
+            partition.log.forget_salvage();
+        }
         let Some(subscriber) = self.subscriber.borrow().clone() else { return };
         match transition {
             Transition::Elected => partition.tell_elected(subscriber),

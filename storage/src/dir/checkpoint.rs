@@ -23,6 +23,8 @@ pub(crate) const CLEANER_FILE: &str = "cleaner-offset-checkpoint";
 pub(crate) const VIEW_FILE: &str = "leader-epoch-view-checkpoint";
 /// The name of the checkpoint of where logs ended at a quick stop. Kafka has none.
 pub(crate) const FLUSHED_FILE: &str = "flushed-offset-checkpoint";
+/// The name of the checkpoint of replicas that `millrace repair` has salvaged: the first offset that each has lost. Kafka has none.
+pub(crate) const SALVAGED_FILE: &str = "salvaged-offset-checkpoint";
 /// The name of a log's epochs.
 pub(crate) const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
 /// The name of a partition's identity.

@@ -25,19 +25,21 @@ use runtime::{Clock, Disk, Effects};
 
 use crate::dir::checkpoint::{
     CLEANER_FILE, FLUSHED_FILE, HIGH_WATERMARK_FILE, LOG_START_FILE, Offsets, PARTITION_METADATA_FILE,
-    RECOVERY_POINT_FILE, VIEW_FILE, copy_of, format_offsets, parse_partition_metadata,
+    RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, format_offsets, parse_partition_metadata,
 };
 use crate::dir::files::remove_if_there;
 use crate::dir::meta_properties::MetaProperties;
 use crate::{LogDirOptions, StorageError};
 
-const LOCK_FILE: &str = ".lock";
+pub(crate) const LOCK_FILE: &str = ".lock";
+/// A directory that exists while `millrace repair` has made only some of its changes.
+pub(crate) const REPAIR_PENDING: &str = "repair-pending";
 
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(2);
-const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
+pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 /// Takes the place of that marker after a quick stop. Kafka and older versions do not know it, and so recover the logs.
-const QUICK_STOP_FILE: &str = ".millrace_quickstop";
-const META_PROPERTIES_FILE: &str = "meta.properties";
+pub(crate) const QUICK_STOP_FILE: &str = ".millrace_quickstop";
+pub(crate) const META_PROPERTIES_FILE: &str = "meta.properties";
 /// Entries of a checkpoint that are taken at a time, while nobody else can change any.
 const FORMATTED_MAX: usize = 256;
 const METADATA_FILE_BYTES_MAX: u64 = 64 << 10;
@@ -117,13 +119,22 @@ pub(crate) enum Checkpoint {
     View = 4,
     /// Below this, a log's data is durable in its segments, although it may lie above the recovery point.
     Flushed = 5,
+    /// A replica that `millrace repair` has salvaged is complete only below this.
+    Salvaged = 6,
 }
 
 /// What a shard's journal is called, before its number.
 pub(crate) const JOURNAL_NAME_START: &str = "journal-";
 
-const CHECKPOINT_FILES: [&str; 6] =
-    [RECOVERY_POINT_FILE, LOG_START_FILE, HIGH_WATERMARK_FILE, CLEANER_FILE, VIEW_FILE, FLUSHED_FILE];
+const CHECKPOINT_FILES: [&str; 7] = [
+    RECOVERY_POINT_FILE,
+    LOG_START_FILE,
+    HIGH_WATERMARK_FILE,
+    CLEANER_FILE,
+    VIEW_FILE,
+    FLUSHED_FILE,
+    SALVAGED_FILE,
+];
 
 impl LogDir {
     /// Create the directory if it is not there, and lock it; nothing in it is changed apart from its identity, if it has none.

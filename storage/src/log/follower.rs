@@ -8,13 +8,29 @@ use runtime::Effects;
 
 use crate::commit::journal;
 use crate::compaction::filter::rest_of_gap;
+use crate::dir::Checkpoint;
 use crate::log::origin::AppendOrigin;
 use crate::log::{Log, LogState};
 use crate::mutant::{Mutant, planted};
 use crate::records::invalid;
 use crate::{AppendError, LogConfig};
 
+/// In the checkpoint of salvaged replicas: this one is complete.
+const COMPLETE: Offset = Offset(i64::MAX);
+
 impl<E: Effects> Log<E> {
+    /// The first offset that `millrace repair` has given up in this replica, while other replicas may still have it.
+    pub fn salvaged_from(&self) -> Option<Offset> {
+        self.shard.dir.checkpoint(Checkpoint::Salvaged, &self.tp).filter(|from| *from != COMPLETE)
+    }
+
+    /// This replica leads, so what it lacks is lost for all. That is stored with its next view.
+    pub fn forget_salvage(&self) {
+        if self.salvaged_from().is_some() {
+            self.shard.dir.set_checkpoint(Checkpoint::Salvaged, &self.tp, COMPLETE);
+        }
+    }
+
     /// Append whole batches of the leader of `leader_epoch`, in memory, and wake the commit loop; for a follower, with what
     /// its leader sends. Where the log is or was compacted offsets may be missing, as in a copy from another directory. Yield where the log ends then: that is before the
     /// end of `batches` if there was memory for some of them only.

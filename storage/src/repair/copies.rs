@@ -39,6 +39,8 @@ impl<E: Effects> Log<E> {
     pub async fn copy(self: &Rc<Self>, from: Offset) -> Copied {
         let (start, end) = (self.state.borrow().segments[0].base, self.log_end_offset());
         match self.offline() {
+            // Its empty batches would pass for the result of a compaction.
+            _ if self.salvaged_from().is_some() => Copied::Lacking,
             // Its first segment is missing, not deleted.
             Some(StorageError::Missing { .. }) if from < start => Copied::Lacking,
             _ if from < start => Copied::Deleted { start },

@@ -68,6 +68,8 @@ impl<'a, E: Effects, R: Replicas> Donors<'a, E, R> {
         match unneeded_to {
             Some(end) => Ok(self.log.empty_batch(wanted.start..end, -1)),
             None if self.is_silent.contains(&true) => Err(RepairError::Unreachable),
+            // One damaged batch disables all queues of a store, even if its messages have been consumed.
+            None if self.is_swept() => self.log.corrected(wanted).await?.ok_or(RepairError::Lost),
             None => Err(RepairError::Lost),
         }
     }

@@ -4,6 +4,7 @@
 //! damage or the repair.
 
 mod copies;
+mod correct;
 mod donors;
 mod restore;
 mod side_files;

@@ -221,7 +221,7 @@ impl<'a, E: Effects> Walk<'a, E> {
     }
 
     /// Exactly these bytes of the file.
-    async fn bytes(&mut self, position: u64, length: u64) -> Result<Bytes, StorageError> {
+    pub(super) async fn bytes(&mut self, position: u64, length: u64) -> Result<Bytes, StorageError> {
         self.check_within(position, length)?;
         let wanted = usize::try_from(length).map_err(|_| StorageError::OverBudget)?;
         if self.buffered(position, wanted).is_none() {

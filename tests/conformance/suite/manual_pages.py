@@ -25,6 +25,11 @@ producer.init_transactions()
 producer.begin_transaction()
 producer.produce("orders", "order 1")
 os._exit(producer.flush())'"""
+DAMAGED_TOPIC = """millrace serve --data-dir /var/lib/millrace &
+until millrace topic create events; do sleep 0.1; done
+for value in first second third; do echo $value | millrace topic produce events; done
+kill $!; wait $!
+LC_ALL=C sed -i s/second/broken/ /var/lib/millrace/events-0/*.log"""
 
 SPECIAL = {
     "README.md": Page({
@@ -91,7 +96,18 @@ SPECIAL = {
         "--delete": Step(stop=True, wait="millrace group list | grep -i empty", then="! millrace topic list | grep changelog"),
     }),
     "docs/guide/transactions.md": Page({"abort-transaction": Step(given=OPEN_TRANSACTION, prints=("...checkout-1...",))}),
+    "docs/operations/full-disk.md": Page({
+        "retention.ms=1d": Step(given="for topic in events old-events; do millrace topic create $topic; done\n"
+                                      "for queue in logs reports; do millrace queue declare $queue; done\n"
+                                      "millrace config set --broker 1 millrace.disk.reserve.bytes=1000000GiB"),
+        "reserve.bytes=16MiB": Step(then="echo one | millrace topic produce events"),
+        "millrace cluster": Step(repeat=True),
+    }),
     "docs/operations/quotas.md": Page(),
+    "docs/operations/salvage.md": Page({
+        "--dry-run": Step(given=DAMAGED_TOPIC),
+        "millrace serve": Step(keeps_running=True, then="millrace topic consume events | tr -d '\\n' | grep -x firstthird"),
+    }, starts_broker=True),
     NEW_CLUSTER: Page({
         "millrace serve": ready(keeps_running=True),
         "bootstrap.servers": Step(given="echo PASSWORD | millrace user set shop --password-stdin", append_to="shop.properties"),

@@ -11,9 +11,8 @@ use runtime::{Disk, Effects, File, OpenOptions};
 use crate::StorageError;
 use crate::at_once::at_once;
 use crate::commit::journal::entry::{Content, Entry, parse};
-use crate::dir::JOURNAL_NAME_START;
 use crate::dir::files::remove_if_there;
-use crate::dir::topic_id_in;
+use crate::dir::{JOURNAL_NAME_START, REPAIR_PENDING, topic_id_in};
 use crate::mutant::{Mutant, planted};
 use crate::segment::tail::to_u64;
 use crate::segment::{file_name, parse_file_name};
@@ -29,7 +28,8 @@ const RUN_BYTES_MAX: usize = 256 << 10;
 /// Segments that are written at the same time: each waits for the disk.
 const SEGMENTS_MAX: usize = 16;
 
-const WHAT_TO_DO: &str = "acknowledged records may be missing. To start anyway, move this file away";
+const WHAT_TO_DO: &str =
+    "acknowledged records may be missing. To start anyway, run `millrace repair`, or move this file away";
 
 /// Bring the segments up to the journals and remove those; after a clean stop they have nothing to say. After another one all
 /// that the last broker has written is on stable storage when this returns: a killed process may have left it in the page cache
@@ -40,6 +40,10 @@ const WHAT_TO_DO: &str = "acknowledged records may be missing. To start anyway, 
 pub(crate) async fn take_over<E: Effects>(effects: &E, dir: &Path, clean: bool) -> Result<(), StorageError> {
     let disk = effects.disk();
     let entries = disk.list_dir(dir).await.map_err(|error| StorageError::io("list", dir, &error))?;
+    if entries.iter().any(|entry| entry.name == REPAIR_PENDING) {
+        let message = "`millrace repair` was interrupted; run it again".to_owned();
+        return Err(StorageError::Mismatch { path: dir.join(REPAIR_PENDING), message });
+    }
     let is_journal =
         |name: &str| name.strip_prefix(JOURNAL_NAME_START).is_some_and(|rest| rest.parse::<u32>().is_ok());
     let paths: Vec<_> = entries
@@ -122,7 +126,7 @@ fn entries_of_half(start: usize, half: &[u8]) -> Result<Vec<Entry<'_>>, String> 
 }
 
 /// What stands in a half, of whatever use, each with its place in the file.
-fn whole_entries(start: usize, half: &[u8]) -> Vec<(usize, Entry<'_>)> {
+pub(crate) fn whole_entries(start: usize, half: &[u8]) -> Vec<(usize, Entry<'_>)> {
     let mut found = Vec::new();
     let mut at = 0;
     while at < half.len() {
@@ -140,14 +144,14 @@ fn damaged(number: u64, good: usize) -> String {
 
 /// What the journal has for one place of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Part<'a> {
-    topic_id: TopicId,
-    position: u64,
-    bytes: &'a [u8],
+pub(crate) struct Part<'a> {
+    pub(crate) topic_id: TopicId,
+    pub(crate) position: u64,
+    pub(crate) bytes: &'a [u8],
 }
 
 /// What counts of the entries, by directory and base of the segment, oldest first.
-fn parts_by_segment<'a>(entries: &[Entry<'a>]) -> BTreeMap<(&'a str, Offset), Vec<Part<'a>>> {
+pub(crate) fn parts_by_segment<'a>(entries: &[Entry<'a>]) -> BTreeMap<(&'a str, Offset), Vec<Part<'a>>> {
     let mut by_segment: BTreeMap<(&str, Offset), Vec<Part<'_>>> = BTreeMap::new();
     for piece in entries.iter().flat_map(|entry| &entry.pieces) {
         let (topic_id, dir_name) = (piece.topic_id, piece.dir_name);
