@@ -15,6 +15,7 @@ use runtime::{Clock, Effects};
 use crate::coordination::runner::{
     CoordinatorLog, CoordinatorMachine, CoordinatorRunner, LoadError, Refusal,
 };
+use crate::health::{Kind, Raised};
 use crate::replicas::offline_partitions::{OfflinePartition, OfflinePartitions};
 
 /// How long a request waits for a coordinator that is not there yet.
@@ -31,6 +32,8 @@ pub struct ElectedCoordinators<E: Effects, L: CoordinatorLog, M: CoordinatorMach
     offline: Arc<OfflinePartitions>,
     may_lead: MayLead,
     runners: RefCell<Runners<E, L, M>>,
+    /// The health problems of those that have failed to load.
+    failures: RefCell<BTreeMap<(TopicId, PartitionId), Raised>>,
     /// One came, loaded or went.
     changed: Notify,
     stopped: Cell<bool>,
@@ -55,6 +58,7 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
             offline,
             may_lead,
             runners: RefCell::default(),
+            failures: RefCell::default(),
             changed: Notify::new(),
             stopped: Cell::new(false),
         })
@@ -81,8 +85,11 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
         }
         let (all, name) = (Rc::clone(self), log.name().clone());
         let load_ended = move |loaded: Result<(), LoadError>| {
+            all.failures.borrow_mut().remove(&partition);
             if let Err(error) = loaded {
                 let what = M::COORDINATES;
+                let problem = all.offline.problems().raise_scoped(Kind::CoordinatorUnavailable, &name, &error);
+                all.failures.borrow_mut().insert(partition, problem);
                 tracing::error!(partition = %name, %error, "failed to load the {what} of this partition; they have no coordinator");
                 let reason = format!("its {what} cannot be loaded: {error}");
                 all.offline.note(partition.0, OfflinePartition { name, is_readable: true, reason });
@@ -100,6 +107,7 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
 
     /// This shard does not lead a partition any more.
     pub fn resign(&self, partition: (TopicId, PartitionId)) {
+        self.failures.borrow_mut().remove(&partition);
         let runner = self.runners.borrow_mut().remove(&partition);
         if let Some(runner) = runner {
             runner.resign();
