@@ -66,7 +66,8 @@ pub(super) fn read(log_dirs: &[PathBuf], image: &MetadataImage) -> anyhow::Resul
         let files = LogFiles::list(&dir.with_context(|| format!("{name} is in none of log.dirs"))?)?;
         files.read(Offset::ZERO, &mut |batch| {
             Ok(storage::each_record(batch, |record| {
-                let decoded = ShareRecord::decode(record.key.unwrap_or_default(), record.value);
+                let (value, _) = record.value_and_headers().map_err(io::Error::other)?;
+                let decoded = ShareRecord::decode(record.key.unwrap_or_default(), value);
                 states.apply(decoded.map_err(io::Error::other)?);
                 Ok(())
             })?)
