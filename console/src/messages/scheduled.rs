@@ -153,14 +153,17 @@ pub(super) fn cancel(call: &Call<'_>) -> Result<Reply> {
         _ => return Err(Error::bad_request("send a partition and an offset, or \"all\": true")),
     };
     call.change(command, || {
-        let (brokers, mut cancelled) = (&mut call.brokers_for(&[topic])?, 0);
+        let (brokers, mut cancelled, mut sending) = (&mut call.brokers_for(&[topic])?, 0, 0);
         for partition in brokers.chosen(topic, partition)? {
             cancelled +=
                 scheduled::cancel(brokers, topic, partition, offset.as_ref().map(std::slice::from_ref))?;
+            if all {
+                sending += scheduled::page(brokers, topic, partition, 0, 0).map_or(0, |page| page.sending);
+            }
         }
         if cancelled == 0 && !all {
             return Err(Error::conflict("the record is not waiting: it was delivered or cancelled already"));
         }
-        Ok(json!({"cancelled": cancelled}))
+        Ok(json!({"cancelled": cancelled, "sending": sending}))
     })
 }

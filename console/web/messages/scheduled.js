@@ -10,8 +10,9 @@ import { Details, keyCell, placeOf, valueCell } from "./message.js";
 
 const NO_CONTENT = "The content is not available in this topic. The broker has a copy, and will deliver it.";
 
-/** @param {{cancelled: number}} reply */
-const done = ({ cancelled }) => `${format.plural(cancelled, "message")} cancelled`;
+/** @param {{cancelled: number, sending: number}} reply */
+const done = ({ cancelled, sending }) =>
+  `${format.plural(cancelled, "message")} cancelled${sending ? `; ${format.count(sending)} already being delivered cannot be cancelled` : ""}`;
 
 /** @param {string} url @returns {import("../ui/index.js").Column<Item>[]} */
 const columns = (url) => [

@@ -23,4 +23,4 @@ pub use loader::Loader;
 pub use log::format::{Anchors, anchors};
 pub use log::live::Live;
 pub use mutant::*;
-pub use store::{MqttStats, Store};
+pub use store::{Holding, HoldingOwner, MqttStats, Store};

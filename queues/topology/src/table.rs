@@ -225,6 +225,10 @@ impl Catalog for RoutingTable {
         self.queues.get(&id).map(|queue| self.queue_info(queue)).or_else(|| self.mqtt.group_info(id))
     }
 
+    fn is_durable(&self, id: QueueId) -> bool {
+        self.queues.get(&id).is_some_and(|queue| queue.spec.durable)
+    }
+
     fn removed_since(&self, since: TableVersion) -> Option<Vec<QueueId>> {
         let removed = self.removed.iter().filter(|(last, _)| *last >= since).map(|(_, id)| *id);
         (since >= self.removed_from).then(|| removed.collect())

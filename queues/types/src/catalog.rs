@@ -14,6 +14,11 @@ pub trait Catalog {
     /// A recorded queue. If there is none and `id` is below the version, it has been deleted.
     fn queue(&self, id: QueueId) -> Option<QueueInfo>;
 
+    /// Whether a recorded queue was declared as durable.
+    fn is_durable(&self, _id: QueueId) -> bool {
+        false
+    }
+
     /// The queues deleted since `version`. `None` if that is not known, or if the settings of queues may have changed.
     fn removed_since(&self, _version: TableVersion) -> Option<Vec<QueueId>> {
         None

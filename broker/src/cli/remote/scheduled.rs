@@ -199,6 +199,14 @@ impl ScheduledArgs {
             table
                 .rows
                 .push(vec![json!(partition), json!(self.delete(brokers, partition, offsets.as_deref())?)]);
+            let sending =
+                scheduled::page(brokers, &self.topic, partition, 0, 0).map_or(0, |page| page.sending);
+            if sending > 0 {
+                note(format_args!(
+                    "warning: {sending} due records of partition {partition} are already being sent, and cannot be cancelled. If their target is missing, create it to receive them, or delete {} to drop them",
+                    self.topic
+                ));
+            }
         }
         Ok(table)
     }

@@ -15,6 +15,10 @@ impl Catalog for GuardedCatalog<'_> {
         self.0.queue(id)
     }
 
+    fn is_durable(&self, id: QueueId) -> bool {
+        self.0.is_durable(id)
+    }
+
     fn removed_since(&self, version: TableVersion) -> Option<Vec<QueueId>> {
         self.0.removed_since(version)
     }

@@ -254,6 +254,11 @@ impl Mqtt {
         same("the online sessions", indexes.online, online as u64)?;
         same("the memory of sessions", indexes.session_memory, sessions.map(|it| it.memory()).sum())?;
 
+        let wills = self.sessions.values().filter_map(|it| Some(it.will?.body.stored()));
+        same("the wills", (indexes.wills, indexes.will_bytes), (wills.clone().count() as u64, wills.sum()))?;
+        let retained_bytes = self.retained.values().map(|it| it.body.stored()).sum();
+        same("the bytes of retained messages", indexes.retained_bytes, retained_bytes)?;
+
         let expiring = self.retained.values().filter(|it| it.expiry.get() != NEVER).count();
         same("the expiries of retained messages", indexes.expiries.len(), expiring)?;
         for (at, topic) in &indexes.expiries {

@@ -115,6 +115,10 @@ pub(crate) struct Indexes {
     pub(crate) online: u64,
     pub(crate) session_memory: usize,
     pub(crate) retained_memory: usize,
+    pub(crate) wills: u64,
+    /// The bytes that wills and retained messages take in the log.
+    pub(crate) will_bytes: u64,
+    pub(crate) retained_bytes: u64,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -147,12 +151,16 @@ impl Mqtt {
             indexes.deadlines.remove(&(old.deadline(), id));
             indexes.online -= u64::from(old.owner().is_some());
             indexes.session_memory -= old.memory();
+            indexes.wills -= u64::from(old.will.is_some());
+            indexes.will_bytes -= old.will.map_or(0, |will| will.body.stored());
         }
         if let Some(new) = new {
             indexes.by_client.insert(Arc::clone(&new.client_id), id);
             indexes.deadlines.extend((new.deadline() != NEVER).then(|| (new.deadline(), id)));
             indexes.online += u64::from(new.owner().is_some());
             indexes.session_memory += new.memory();
+            indexes.wills += u64::from(new.will.is_some());
+            indexes.will_bytes += new.will.map_or(0, |will| will.body.stored());
             self.sessions.insert(id, new);
         }
     }
@@ -177,12 +185,14 @@ impl Mqtt {
         if let Some((topic, old)) = self.retained.remove_entry(&topic) {
             indexes.expiries.remove(&(old.expiry.get(), topic));
             indexes.retained_memory -= memory;
+            indexes.retained_bytes -= old.body.stored();
         }
         if let Some(new) = new {
             if new.expiry.get() != NEVER {
                 indexes.expiries.insert((new.expiry.get(), Arc::clone(&topic)));
             }
             indexes.retained_memory += memory;
+            indexes.retained_bytes += new.body.stored();
             self.retained.insert(topic, new);
         }
     }

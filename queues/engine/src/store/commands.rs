@@ -11,7 +11,7 @@ use super::dispatch::CAPPED_PREFETCH;
 use super::enqueue::Arrival;
 use super::visit::Visit;
 use crate::state::consumers::ConsumerKey;
-use crate::state::entry::Entry;
+use crate::state::entry::{Entry, FifoId};
 use crate::state::pipes::Note;
 use crate::state::queue::{Change, Redrive};
 
@@ -230,21 +230,24 @@ impl Visit<'_> {
     }
 
     fn purge(&mut self) -> Outcome {
-        let count = self.ready_count() + self.queue.delayed.count;
+        let count = self.ready_count() + self.queue.delayed.count + self.queue.length(FifoId::UNROUTED);
         self.change(&Change::Purge(self.cx.common.timers.next_number));
         Outcome::Removed(count)
     }
 
     fn delete(&mut self, if_unused: bool, if_empty: bool) -> Outcome {
         let count = self.ready_count() + self.queue.stats().delayed;
-        if if_empty && count > 0 {
+        let unrouted = self.queue.length(FifoId::UNROUTED);
+        // RabbitMQ keeps dead letters without a target only under `at-least-once`, so its clients expect other queues to be empty.
+        let must_keep = self.settings().dead_letter.as_ref().is_some_and(|it| it.at_least_once);
+        if if_empty && (count > 0 || (must_keep && unrouted > 0)) {
             return Outcome::NotEmpty;
         }
         if if_unused && self.queue.consumers.count() > 0 {
             return Outcome::InUse;
         }
         self.close();
-        Outcome::Removed(count)
+        Outcome::Removed(count + unrouted)
     }
 
     fn redrive(&mut self, limit: u64) -> Outcome {

@@ -93,7 +93,9 @@ impl Store {
                 TopicOutcome::Count(status.waiting - visit.feed().waiting.count())
             }
             FeedCommand::CancelAll => {
-                self.create_source(key, status.cursor);
+                // The feed keeps its id, which its transfers name. Without a source they would be dropped if their topic is missing.
+                let id = visit.id;
+                self.replace_source(key, id, status.cursor);
                 TopicOutcome::Count(status.waiting)
             }
             FeedCommand::Remove => {

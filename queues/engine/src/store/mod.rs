@@ -9,6 +9,7 @@ mod enqueue;
 mod expiry;
 mod feed;
 mod frames;
+mod holdings;
 #[cfg(any(test, feature = "mutants"))]
 mod invariants;
 mod mark;
@@ -30,6 +31,7 @@ use queue_types::{
 };
 
 use self::context::Context;
+pub use self::holdings::{Holding, HoldingOwner};
 pub use self::mqtt::MqttStats;
 use crate::clock::{NEVER, Stamp};
 use crate::log::Log;

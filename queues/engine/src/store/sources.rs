@@ -91,6 +91,11 @@ impl Store {
         // The transfers of a dropped queue still name its id.
         let named = self.cx.common.transfers.by_source.range(..QueueId(first + SOURCE_IDS)).next_back();
         let id = QueueId(first.max(highest).max(named.map_or(0, |(id, _)| id.0)) + 1);
+        self.replace_source(key, id, cursor);
+    }
+
+    /// The same with a given id, which is unused or the source's own.
+    pub(super) fn replace_source(&mut self, key: &SourceKey, id: QueueId, cursor: u64) {
         self.drop_source(key);
         let mut queue = self.cx.create_queue(id, DEFINITION.clone());
         let create = Change::Source(SourceChange::Create(Box::new(key.clone()), cursor));

@@ -100,7 +100,7 @@ impl<'a> Visit<'a> {
             visit.refresh_definition(catalog);
         }
         if visit.queue.volatile.pipe_epoch != visit.cx.pipe_epoch {
-            visit.refresh_consumers();
+            visit.refresh_consumers(catalog);
         }
         visit
     }
@@ -137,7 +137,9 @@ impl<'a> Visit<'a> {
     }
 
     /// Remove the consumers of closed pipes, and give the others a turn.
-    fn refresh_consumers(&mut self) {
+    ///
+    /// These consumers were lost with their broker and did not choose to leave. So a durable auto-delete queue waits for the next one.
+    fn refresh_consumers(&mut self, catalog: &dyn Catalog) {
         self.queue.volatile.pipe_epoch = self.cx.pipe_epoch;
         self.queue.volatile.orphans_from = self.queue.open.keys().next().copied();
         self.cx.work += self.queue.consumers.count() as usize / 16;
@@ -145,7 +147,7 @@ impl<'a> Visit<'a> {
         pipes.dedup();
         pipes.retain(|pipe| !self.cx.common.pipes.open.contains_key(pipe));
         for pipe in pipes {
-            self.remove_consumers(&Change::DetachAll(pipe));
+            self.remove_consumers(&Change::DetachAll(pipe), !catalog.is_durable(self.id));
         }
         self.queue.consumers.wake_all();
     }
@@ -196,14 +198,14 @@ impl<'a> Visit<'a> {
         if self.queue.consumers.contains(key) {
             let window_bytes = self.cx.config.window_bytes;
             self.cx.session(key.0).windows.remove(key.1, window_bytes);
-            self.remove_consumers(&Change::Detach(key));
+            self.remove_consumers(&Change::Detach(key), true);
         }
     }
 
-    fn remove_consumers(&mut self, change: &Change) {
+    fn remove_consumers(&mut self, change: &Change, may_auto_delete: bool) {
         self.change(change);
         self.touch();
-        if self.settings().auto_delete && self.queue.consumers.is_abandoned() {
+        if may_auto_delete && self.settings().auto_delete && self.queue.consumers.is_abandoned() {
             self.close();
         }
     }

@@ -9,6 +9,7 @@ use queue_types::*;
 pub(super) struct Topology {
     version: u64,
     pub(super) queues: BTreeMap<QueueId, (u16, QueueInfo)>,
+    pub(super) durable: Vec<QueueId>,
     exchanges: BTreeMap<Vec<u8>, Vec<Target>>,
 }
 
@@ -60,6 +61,10 @@ impl Catalog for Topology {
         let bound = self.exchanges.get(due_at.map_or(message.parts().0.exchange, str::as_bytes));
         targets.extend(bound.into_iter().flatten().cloned());
         bound.is_some()
+    }
+
+    fn is_durable(&self, id: QueueId) -> bool {
+        self.durable.contains(&id)
     }
 
     fn find(&self, _: &str, queue: &str) -> Option<Target> {

@@ -7,6 +7,7 @@ mod fixtures;
 mod lost_records;
 mod mqtt;
 mod node;
+mod operator;
 mod oracle;
 mod salvage;
 mod scale;

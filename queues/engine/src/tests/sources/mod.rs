@@ -1,5 +1,6 @@
 //! Tests of share-partitions and feeds.
 
+mod cancellation;
 mod feed_walk;
 mod feeds;
 mod rig;
