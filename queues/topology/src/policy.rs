@@ -98,6 +98,14 @@ impl Pattern {
 }
 
 impl Policy {
+    /// Validate a policy, as its creation would.
+    ///
+    /// # Errors
+    /// Its name, scope, pattern or a setting is invalid.
+    pub fn check(kind: PolicyKind, name: &str, spec: &PolicySpec) -> Result<(), Error> {
+        Self::new(kind, name.into(), spec.clone()).map(drop)
+    }
+
     pub(crate) fn new(kind: PolicyKind, name: Name, spec: PolicySpec) -> Result<Self, Error> {
         let invalid = |problem: String| Error::precondition(format!("Validation failed\n\n{problem}\n"));
         check_name("policy", &name)?;

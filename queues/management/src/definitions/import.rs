@@ -1,20 +1,23 @@
 //! Adds a file's objects to the topology, and reports those that it could not take over.
 //!
-//! A malformed file changes nothing. After that each object stands alone, and repeating an import is harmless.
+//! A file changes nothing if it is malformed or has an invalid policy. After that each object stands alone, and repeating an import
+//! is harmless.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin::http::{StatusCode, header};
 use security::acl::revocation;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use topology::{Change, Destination, Name, PolicyKind};
+use topology::{Change, Destination, Name, Policy, PolicyKind, PolicySpec, RoutingTable};
 
 use super::permissions::acl_commands;
-use super::{OPERATOR_POLICY, is_reserved};
+use super::report::{Note, Report};
+use super::{OPERATOR_POLICY, UnknownFields, is_reserved, policies};
 use crate::call::Call;
 use crate::input::{self, short};
-use crate::json::merge;
+use crate::json::{merge, table};
 use crate::permissions::patterns::Patterns;
 use crate::reply::{self, Reply};
 use crate::resources::bindings::BindingInput;
@@ -26,8 +29,7 @@ use crate::{AccessRules, Error, Need, Result};
 
 /// Changes in flight, which share commits.
 const CHANGES_AT_ONCE: usize = 256;
-/// Further skipped or failed objects are only counted.
-const NOTES_MAX: usize = 1000;
+const QUEUE_TYPE: &str = "x-queue-type";
 
 #[derive(Deserialize)]
 struct Definitions {
@@ -35,12 +37,16 @@ struct Definitions {
     policies: Section<PolicyInput>,
     parameters: Section<Parameter>,
     exchanges: Section<ExchangeInput>,
-    queues: Section<QueueInput>,
+    queues: Section<TypedQueue>,
     bindings: Section<Link>,
     users: Section<()>,
     permissions: Section<Patterns>,
     topic_permissions: Section<()>,
     global_parameters: Section<()>,
+    /// The export of one virtual host has its properties here.
+    metadata: Option<VhostInput>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
 }
 
 type Section<T> = Option<Vec<Item<T>>>;
@@ -52,6 +58,28 @@ struct Item<T> {
     name: String,
     #[serde(flatten)]
     fields: T,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+#[derive(Deserialize)]
+struct TypedQueue {
+    /// Only `rabbitmqctl` exports it. Old queues have no `x-queue-type`, and must not get the default type of their virtual host.
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    #[serde(flatten)]
+    queue: QueueInput,
+}
+
+impl TypedQueue {
+    fn into_change(mut self, vhost: Name, name: &str) -> Result<Change> {
+        self.queue.durable.0.get_or_insert(true);
+        if let Some(kind) = self.kind.filter(|_| self.queue.arguments.0.get(QUEUE_TYPE).is_none()) {
+            let short_name = kind.strip_prefix("rabbit_").and_then(|it| it.strip_suffix("_queue"));
+            self.queue.arguments.0.insert(QUEUE_TYPE, short_name.unwrap_or(&kind));
+        }
+        self.queue.into_change(vhost, name)
+    }
 }
 
 #[derive(Deserialize)]
@@ -92,16 +120,6 @@ impl From<Json> for ParameterValue {
     }
 }
 
-#[derive(Default, Serialize)]
-struct Note {
-    kind: &'static str,
-    vhost: Option<String>,
-    name: String,
-    reason: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    commands: Vec<String>,
-}
-
 impl<T> Item<T> {
     fn note(&self, kind: &'static str, reason: &str) -> Note {
         Note {
@@ -114,37 +132,54 @@ impl<T> Item<T> {
     }
 }
 
-#[derive(Default, Serialize)]
-struct Report {
-    changed: usize,
-    unchanged: usize,
-    skipped_count: usize,
-    failed_count: usize,
-    skipped: Vec<Note>,
-    failed: Vec<Note>,
+impl Definitions {
+    /// Whether its objects belong to more than one virtual host.
+    fn has_several_vhosts(&self) -> bool {
+        fn vhosts<T>(section: &Section<T>) -> impl Iterator<Item = &String> {
+            section.iter().flatten().filter_map(|item| item.vhost.as_ref())
+        }
+        let mut all = (vhosts(&self.policies).chain(vhosts(&self.parameters)))
+            .chain(vhosts(&self.exchanges))
+            .chain(vhosts(&self.queues))
+            .chain(vhosts(&self.bindings));
+        all.next().is_some_and(|first| all.any(|other| other != first))
+    }
 }
 
-impl Report {
-    fn skip(&mut self, note: Note) {
-        self.skipped_count += 1;
-        self.skipped.extend((self.skipped_count <= NOTES_MAX).then_some(note));
-    }
+/// A valid policy that has yet to be applied.
+#[derive(Clone)]
+struct ReadyPolicy {
+    note: Note,
+    vhost: Name,
+    kind: PolicyKind,
+    spec: PolicySpec,
+}
 
-    fn record(&mut self, note: Note, outcome: Result<bool>) -> Result<()> {
-        match outcome {
-            Ok(true) => self.changed += 1,
-            Ok(false) => self.unchanged += 1,
-            Err(error) if error.status.is_server_error() => return Err(error),
-            // As in RabbitMQ, an existing object stays as it is and does not fail the import.
-            Err(Error { reason, .. }) if reason.starts_with("inequivalent arg") => {
-                self.skip(Note { reason, ..note })
-            }
-            Err(Error { reason, .. }) => {
-                self.failed_count += 1;
-                self.failed.extend((self.failed_count <= NOTES_MAX).then_some(Note { reason, ..note }));
-            }
+/// Why a declaration leaves an existing object as it is although the file has other arguments, which a redeclaration does not compare.
+fn other_arguments(routing: &RoutingTable, change: &Change) -> Option<String> {
+    let (wanted, current) = match change {
+        Change::DeclareQueue { vhost, name, spec, .. } => {
+            (&spec.arguments, &routing.vhost(vhost)?.queue(name)?.spec.arguments)
         }
-        Ok(())
+        Change::DeclareExchange { vhost, name, spec } => {
+            (&spec.arguments, &routing.vhost(vhost)?.exchange(name)?.spec.arguments)
+        }
+        _ => return None,
+    };
+    let mut names = wanted.iter().chain(current.iter()).map(|(name, _)| name);
+    let (wanted, current) = (table(wanted), table(current));
+    let name = names.find(|name| *name != QUEUE_TYPE && wanted[name] != current[name])?;
+    Some(format!("it exists with another value of the argument {name}"))
+}
+
+/// RabbitMQ exports the queues of its MQTT sessions. No client would ever consume them here.
+fn reason_to_skip_queue(name: &str) -> Option<&'static str> {
+    let is_mqtt = name.starts_with("mqtt-will-")
+        || (name.starts_with("mqtt-subscription-") && (name.ends_with("qos0") || name.ends_with("qos1")));
+    match name {
+        _ if is_reserved(name) => Some("the name is reserved"),
+        _ if is_mqtt => Some("it belongs to an MQTT session, which its client has to start again"),
+        _ => None,
     }
 }
 
@@ -156,23 +191,36 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
+    fn vhost_of(&self, named: Option<&str>) -> Result<Name> {
+        let no_vhost = || Error::bad_request("it has no vhost; name the virtual host to import into");
+        short("the virtual host name", self.target.as_deref().or(named).ok_or_else(no_vhost)?)
+    }
+
+    fn skip_fields(&mut self, of: &Note, names: &[String]) {
+        for name in names {
+            self.report
+                .skip(Note { reason: format!("{name} is left out: it is not supported"), ..of.clone() });
+        }
+    }
+
     fn apply<T>(
         &mut self,
         kind: &'static str,
         items: Vec<Item<T>>,
-        to_change: fn(T, Name, &str) -> Result<Change>,
+        to_change: &dyn Fn(T, Name, &str) -> Result<Change>,
     ) -> Result<()> {
-        let no_vhost = || Error::bad_request("it has no vhost; name the virtual host to import into");
         let mut items = items.into_iter();
         while items.len() > 0 {
             let mut batch = Vec::new();
             for item in items.by_ref().take(CHANGES_AT_ONCE) {
                 let note = item.note(kind, "");
-                let vhost = self.target.as_deref().or(item.vhost.as_deref()).ok_or_else(no_vhost);
-                match vhost.and_then(|vhost| {
-                    to_change(item.fields, short("the virtual host name", vhost)?, &item.name)
-                }) {
-                    Ok(change) => batch.push((note, change)),
+                self.skip_fields(&note, &item.unknown.0);
+                let vhost = self.vhost_of(item.vhost.as_deref());
+                match vhost.and_then(|vhost| to_change(item.fields, vhost, &item.name)) {
+                    Ok(change) => {
+                        let reason = other_arguments(&self.call.context().table, &change).unwrap_or_default();
+                        batch.push((Note { reason, ..note }, change));
+                    }
                     Err(error) => self.report.record(note, Err(error))?,
                 }
             }
@@ -198,45 +246,112 @@ impl Import<'_> {
         items
     }
 
-    /// Remove the policy keys for mirroring and federation, which would make the whole policy invalid.
-    fn trim(&mut self, mut item: Item<PolicyInput>) -> Option<Item<PolicyInput>> {
-        let keys = item.fields.definition.0.iter().map(|(key, _)| key.to_owned());
-        let removed: Vec<_> =
-            keys.filter(|key| key.starts_with("ha-") || key.starts_with("federation-")).collect();
-        for key in &removed {
-            item.fields.definition.0.remove(key);
-            let cause = if key.starts_with("ha-") {
-                "queues are always replicated"
-            } else {
-                "federation is not supported"
-            };
-            self.report.skip(item.note("policy key", &format!("{key} is left out: {cause}")));
-        }
-        (removed.is_empty() || !item.fields.definition.0.is_empty()).then_some(item)
+    fn fail_policy(&mut self, note: Note, problem: &str) {
+        let problem = Vec::from_iter(problem.split_whitespace()).join(" ");
+        let reason =
+            format!("{problem}; nothing was imported, because another policy could apply in its place");
+        self.report.fail(Note { reason, ..note });
     }
 
-    fn policies(&mut self, policies: Section<PolicyInput>, parameters: Section<Parameter>) -> Result<()> {
-        let policies = policies.into_iter().flatten().filter_map(|item| self.trim(item)).collect();
-        self.apply("policy", policies, |policy, vhost, name| {
-            policy.into_change(vhost, PolicyKind::User, name)
-        })?;
-        let mut operator_policies = Vec::new();
+    fn check_policy(&mut self, kind: PolicyKind, item: Item<PolicyInput>) -> Option<ReadyPolicy> {
+        let note = item.note(if kind == PolicyKind::User { "policy" } else { "operator policy" }, "");
+        self.skip_fields(&note, &item.unknown.0);
+        let mut spec = item.fields.into_spec();
+        let mut report = |reason: &str| {
+            self.report.skip(Note { kind: "policy key", reason: reason.into(), ..note.clone() })
+        };
+        if !policies::adapt(kind, &mut spec, &mut report) {
+            return None;
+        }
+        let checked = Policy::check(kind, &item.name, &spec).map_err(Error::from);
+        match checked.and_then(|()| self.vhost_of(item.vhost.as_deref())) {
+            Ok(vhost) => Some(ReadyPolicy { note, vhost, kind, spec }),
+            Err(error) => {
+                self.fail_policy(note, &error.reason);
+                None
+            }
+        }
+    }
+
+    fn check_policies(
+        &mut self,
+        policies: Section<PolicyInput>,
+        parameters: Section<Parameter>,
+    ) -> Vec<ReadyPolicy> {
+        let policies = policies.into_iter().flatten();
+        let mut ready: Vec<_> =
+            policies.filter_map(|item| self.check_policy(PolicyKind::User, item)).collect();
         for mut item in parameters.into_iter().flatten() {
             match (&*item.fields.component, item.fields.value.0.take()) {
                 (OPERATOR_POLICY, Some(fields)) => {
-                    operator_policies.extend(self.trim(Item { vhost: item.vhost, name: item.name, fields }))
+                    let policy = Item { vhost: item.vhost, name: item.name, fields, unknown: item.unknown };
+                    ready.extend(self.check_policy(PolicyKind::Operator, policy));
                 }
-                (OPERATOR_POLICY, None) => self.report.record(
-                    item.note("parameter", ""),
-                    Err(Error::bad_request("its value is not a policy")),
-                )?,
+                (OPERATOR_POLICY, None) => {
+                    self.fail_policy(item.note("parameter", ""), "its value is not a policy")
+                }
                 (component, _) => {
                     self.report.skip(item.note("parameter", &format!("{component} is not supported")))
                 }
             }
         }
-        self.apply("operator policy", operator_policies, |policy, vhost, name| {
-            policy.into_change(vhost, PolicyKind::Operator, name)
+        ready
+    }
+
+    /// No policy may take effect without those that override it, even for a moment: its TTL or length limit would drop messages.
+    fn apply_policies(&mut self, mut policies: Vec<ReadyPolicy>) -> Result<()> {
+        let rank = |it: &ReadyPolicy| (it.kind, Reverse(it.spec.priority));
+        policies.sort_by(|left, right| (rank(left), &left.note.name).cmp(&(rank(right), &right.note.name)));
+        // Policies of different virtual hosts do not affect each other, so a batch has the next one of each.
+        let (mut batches, mut counts) = (BTreeMap::<usize, Vec<_>>::new(), BTreeMap::<Name, usize>::new());
+        for policy in policies {
+            let count = counts.entry(policy.vhost.clone()).or_default();
+            batches.entry(*count).or_default().push(policy);
+            *count += 1;
+        }
+        let mut incomplete = BTreeSet::new();
+        for policies in batches.values().flat_map(|policies| policies.chunks(CHANGES_AT_ONCE)) {
+            let mut batch = Vec::new();
+            for ReadyPolicy { note, vhost, kind, spec } in policies.iter().cloned() {
+                if incomplete.contains(&vhost) {
+                    let reason = "it could apply in place of a policy that has failed".to_owned();
+                    self.report.fail(Note { reason, ..note });
+                    continue;
+                }
+                let change =
+                    Change::PutPolicy { vhost: vhost.clone(), kind, name: note.name.as_str().into(), spec };
+                batch.push(((note, vhost), change));
+            }
+            let (notes, changes): (Vec<_>, _) = batch.into_iter().unzip();
+            for ((note, vhost), outcome) in notes.into_iter().zip(self.call.session.change(changes)?) {
+                incomplete.extend(outcome.is_err().then_some(vhost));
+                self.report.record(note, outcome)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn vhosts(&mut self, section: Section<VhostInput>, metadata: Option<VhostInput>) -> Result<()> {
+        let (routing, has_target) = (&self.call.context().table, self.target.is_some());
+        if let Some(metadata) = metadata {
+            let current = self.target.as_ref().and_then(|name| routing.vhost(name)).map(|it| &*it.spec);
+            let name = self.target.as_deref().unwrap_or_default().to_owned();
+            let note = Note { kind: "vhost", name, ..Note::default() };
+            self.skip_fields(&note, &metadata.unknown_fields());
+            if metadata.into_spec(current).ok().as_ref() != current {
+                let reason = "it keeps its own description, tags and default queue type".to_owned();
+                self.report.skip(Note { reason, ..note });
+            }
+        }
+        let mut vhosts =
+            self.sift("vhost", section, |_| has_target.then_some("the import is into one virtual host"));
+        for item in &mut vhosts {
+            item.vhost = Some(item.name.clone());
+            item.unknown.0 = item.fields.unknown_fields();
+        }
+        self.apply("vhost", vhosts, &|input, vhost, _| {
+            let spec = input.into_spec(routing.vhost(&vhost).map(|it| &*it.spec))?;
+            Ok(Change::PutVhost { vhost, spec })
         })
     }
 
@@ -261,23 +376,32 @@ impl Import<'_> {
     }
 
     fn run(&mut self, file: Definitions) -> Result<()> {
-        let has_target = self.target.is_some();
-        let mut vhosts =
-            self.sift("vhost", file.vhosts, |_| has_target.then_some("the import is into one virtual host"));
-        vhosts.iter_mut().for_each(|item| item.vhost = Some(item.name.clone()));
-        self.apply("vhost", vhosts, |vhost, _, name| vhost.into_change(name))?;
-        self.policies(file.policies, file.parameters)?;
-        let reserved = |name: &str| is_reserved(name).then_some("the name is reserved");
-        let exchanges = self.sift("exchange", file.exchanges, |item| reserved(&item.name));
-        self.apply("exchange", exchanges, ExchangeInput::into_change)?;
-        let queues = self.sift("queue", file.queues, |item| reserved(&item.name));
-        self.apply("queue", queues, QueueInput::into_change)?;
+        if self.target.is_some() && file.has_several_vhosts() {
+            return Err(Error::bad_request(
+                "the file has several virtual hosts, whose queues and policies would be mixed in one; import it without naming a virtual host",
+            ));
+        }
+        let policies = self.check_policies(file.policies, file.parameters);
+        if self.report.failed_count > 0 {
+            return Ok(());
+        }
+        self.skip_fields(&Note { kind: "section", ..Note::default() }, &file.unknown.0);
+        self.vhosts(file.vhosts, file.metadata)?;
+        let exchanges = self.sift("exchange", file.exchanges, |item| {
+            is_reserved(&item.name).then_some("the name is reserved")
+        });
+        self.apply("exchange", exchanges, &|mut exchange, vhost, name| {
+            exchange.durable.0.get_or_insert(true);
+            exchange.into_change(vhost, name)
+        })?;
+        let queues = self.sift("queue", file.queues, |item| reason_to_skip_queue(&item.name));
+        self.apply("queue", queues, &TypedQueue::into_change)?;
         let bindings = self.sift("binding", file.bindings, |item| match item.fields.destination_type {
             _ if item.fields.source.is_empty() => Some("bindings of the default exchange are implicit"),
-            DestinationType::Queue => reserved(&item.name),
+            DestinationType::Queue => reason_to_skip_queue(&item.name),
             DestinationType::Exchange => None,
         });
-        self.apply("binding", bindings, |link, vhost, name| {
+        self.apply("binding", bindings, &|link, vhost, name| {
             let destination = match link.destination_type {
                 DestinationType::Queue => Destination::Queue,
                 DestinationType::Exchange => Destination::Exchange,
@@ -289,8 +413,10 @@ impl Import<'_> {
                 by: None,
             })
         })?;
+        // A policy may dead-letter the messages of an existing queue at once, so its exchange needs its bindings first.
+        self.apply_policies(policies)?;
         self.sift("user", file.users, |_| {
-            Some("passwords and tags are not imported; use `millrace user set`")
+            Some("passwords, tags and limits are not imported; use `millrace user set`")
         });
         let rules = self.call.session.access_rules()?;
         file.permissions.iter().flatten().for_each(|item| self.permission(item, &rules));

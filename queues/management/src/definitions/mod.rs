@@ -3,9 +3,13 @@
 mod export;
 mod import;
 mod permissions;
+mod policies;
+mod report;
+mod unknown_fields;
 
 pub(crate) use export::export;
 pub(crate) use import::import;
+pub(crate) use unknown_fields::UnknownFields;
 
 /// The runtime parameter that holds an operator policy.
 const OPERATOR_POLICY: &str = "operator_policy";

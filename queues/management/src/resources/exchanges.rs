@@ -15,7 +15,7 @@ use crate::{Error, Need, Result};
 pub(crate) struct ExchangeInput {
     #[serde(rename = "type")]
     kind: Option<String>,
-    durable: Loose<bool>,
+    pub(crate) durable: Loose<bool>,
     auto_delete: Loose<bool>,
     internal: Loose<bool>,
     arguments: Fields,
@@ -68,11 +68,17 @@ pub(crate) fn show(call: &Call<'_>) -> Result<Reply> {
     call.require_sight(Need::Exchange(vhost.name.clone(), name.clone()))?;
     let exchange = vhost.exchange(&name).ok_or_else(Error::not_found)?;
     let mut json = merge(render(vhost, exchange), json!({"incoming": [], "outgoing": []}));
-    if let Some(queue) = exchange.delay_queue {
-        let stats = call.session.queue_states(vec![Target::Queue(queue)])?.remove(0).stats;
-        json["messages_delayed"] = json!(stats.map(|stats| stats.delayed + stats.ready + stats.outbox));
+    if exchange.delay_queue.is_some() {
+        json["messages_delayed"] = json!(delayed_count(call, exchange)?);
     }
     call.respond(json)
+}
+
+/// `None` if the exchange is not a delayed one, or if its leader did not respond.
+fn delayed_count(call: &Call<'_>, exchange: &Exchange) -> Result<Option<u64>> {
+    let Some(queue) = exchange.delay_queue else { return Ok(None) };
+    let stats = call.session.queue_states(vec![Target::Queue(queue)])?.remove(0).stats;
+    Ok(stats.map(|stats| stats.delayed + stats.ready + stats.outbox))
 }
 
 pub(crate) fn put(call: &Call<'_>) -> Result<Reply> {
@@ -81,9 +87,13 @@ pub(crate) fn put(call: &Call<'_>) -> Result<Reply> {
 }
 
 pub(crate) fn delete(call: &Call<'_>) -> Result<Reply> {
-    call.delete(Change::DeleteExchange {
-        vhost: call.vhost()?.name.clone(),
-        name: call.name("EXCHANGE"),
+    let (vhost, name, wants_report) = (call.vhost()?, call.name("EXCHANGE"), call.flag("report")?);
+    let exchange = vhost.exchange(&name).filter(|_| wants_report);
+    let delayed = exchange.map(|exchange| delayed_count(call, exchange)).transpose()?.flatten();
+    let deleted = call.delete(Change::DeleteExchange {
+        vhost: vhost.name.clone(),
+        name,
         if_unused: call.flag("if-unused")?,
-    })
+    })?;
+    if wants_report { call.respond(json!({"messages_delayed": delayed})) } else { Ok(deleted) }
 }

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use topology::{Change, Name, Policy, PolicyKind, PolicySpec, Vhost};
+use topology::{Change, Policy, PolicyKind, PolicySpec, Vhost};
 
 use crate::call::Call;
 use crate::input::{self, Fields, Loose};
@@ -16,18 +16,17 @@ pub(crate) struct PolicyInput {
     #[serde(rename = "apply-to")]
     apply_to: Option<String>,
     priority: Loose<i64>,
-    pub(crate) definition: Fields,
+    definition: Fields,
 }
 
 impl PolicyInput {
-    pub(crate) fn into_change(self, vhost: Name, kind: PolicyKind, name: &str) -> Result<Change> {
-        let spec = PolicySpec {
+    pub(crate) fn into_spec(self) -> PolicySpec {
+        PolicySpec {
             pattern: self.pattern,
             apply_to: self.apply_to.unwrap_or_else(|| "all".to_owned()),
             priority: self.priority.0.unwrap_or(0),
             definition: self.definition.into_settings(),
-        };
-        Ok(Change::PutPolicy { vhost, kind, name: input::short("the policy name", name)?, spec })
+        }
     }
 }
 
@@ -65,7 +64,9 @@ pub(crate) fn show(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
 
 pub(crate) fn put(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
     let (vhost, name) = (call.vhost()?, call.name("NAME"));
-    call.change(input::object::<PolicyInput>(call.body)?.into_change(vhost.name.clone(), kind, &name)?)?;
+    let spec = input::object::<PolicyInput>(call.body)?.into_spec();
+    let name = input::short("the policy name", &name)?;
+    call.change(Change::PutPolicy { vhost: vhost.name.clone(), kind, name: name.clone(), spec })?;
     Ok(reply::created(vhost.policy(kind, &name).is_none()))
 }
 

@@ -19,10 +19,10 @@ use crate::{Error, Need, QueueState, Removal, Result};
 
 #[derive(Deserialize)]
 pub(crate) struct QueueInput {
-    durable: Loose<bool>,
+    pub(crate) durable: Loose<bool>,
     auto_delete: Loose<bool>,
     exclusive: Loose<bool>,
-    arguments: Fields,
+    pub(crate) arguments: Fields,
 }
 
 impl QueueInput {
@@ -153,8 +153,14 @@ pub(crate) fn put(call: &Call<'_>) -> Result<Reply> {
 }
 
 fn remove(call: &Call<'_>, removal: Removal) -> Result<Reply> {
-    let wants_report = call.flag("report")?;
-    let count = call.session.remove(call.queue()?, removal)?;
+    let (wants_report, queue) = (call.flag("report")?, call.queue()?);
+    // A store counts what AMQP's `queue.delete` reports, which leaves out the deliveries that it drops.
+    let mut unacknowledged = 0;
+    if wants_report && removal != Removal::Purge && queue.kind != QueueKind::Stream {
+        let stats = call.session.queue_states(vec![queue.target.clone()])?.remove(0).stats;
+        unacknowledged = stats.map_or(0, |stats| stats.unacked);
+    }
+    let count = call.session.remove(queue, removal)? + unacknowledged;
     if wants_report { call.respond(json!({"message_count": count})) } else { Ok(reply::no_content()) }
 }
 

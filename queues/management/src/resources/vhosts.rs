@@ -6,6 +6,7 @@ use topology::{Change, Vhost, VhostSpec};
 
 use super::queues;
 use crate::call::Call;
+use crate::definitions::UnknownFields;
 use crate::json::merge;
 use crate::reply::{self, Reply};
 use crate::{Result, input};
@@ -18,6 +19,8 @@ pub(crate) struct VhostInput {
     default_queue_type: Option<String>,
     /// Definitions files have the same fields in here.
     metadata: Option<Box<Self>>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
 }
 
 #[derive(Deserialize)]
@@ -28,10 +31,17 @@ enum Tags {
 }
 
 impl VhostInput {
-    pub(crate) fn into_change(self, name: &str) -> Result<Change> {
-        let metadata = self.metadata.unwrap_or_default();
+    /// The fields that have no effect, such as `limits`.
+    pub(crate) fn unknown_fields(&self) -> Vec<String> {
+        let inner = self.metadata.iter().flat_map(|metadata| &metadata.unknown.0);
+        self.unknown.0.iter().chain(inner).cloned().collect()
+    }
+
+    /// A property that the input lacks keeps its `current` value.
+    pub(crate) fn into_spec(self, current: Option<&VhostSpec>) -> Result<VhostSpec> {
+        let (metadata, current) = (self.metadata.unwrap_or_default(), current.cloned().unwrap_or_default());
         let tags = match self.tags.or(metadata.tags) {
-            None => Vec::new(),
+            None => current.tags,
             Some(Tags::List(tags)) => tags,
             Some(Tags::Commas(text)) => {
                 let text = input::short("the list of tags", &text)?;
@@ -39,16 +49,14 @@ impl VhostInput {
             }
         };
         // Classic is the default, and an export names it even if it was never set.
-        let default_queue_type = [self.default_queue_type, metadata.default_queue_type]
-            .into_iter()
-            .flatten()
-            .find(|kind| !matches!(&**kind, "" | "undefined"))
-            .filter(|kind| kind != "classic");
-        let description = self.description.or(metadata.description).unwrap_or_default();
-        Ok(Change::PutVhost {
-            vhost: input::short("the virtual host name", name)?,
-            spec: VhostSpec { description, tags, default_queue_type },
-        })
+        let default_queue_type =
+            [self.default_queue_type, metadata.default_queue_type, current.default_queue_type]
+                .into_iter()
+                .flatten()
+                .find(|kind| !matches!(&**kind, "" | "undefined"))
+                .filter(|kind| kind != "classic");
+        let description = self.description.or(metadata.description).unwrap_or(current.description);
+        Ok(VhostSpec { description, tags, default_queue_type })
     }
 }
 
@@ -76,7 +84,8 @@ pub(crate) fn show(call: &Call<'_>) -> Result<Reply> {
 
 pub(crate) fn put(call: &Call<'_>) -> Result<Reply> {
     let name = call.name("VHOST");
-    call.change(input::object::<VhostInput>(call.body)?.into_change(&name)?)?;
+    let spec = input::object::<VhostInput>(call.body)?.into_spec(None)?;
+    call.change(Change::PutVhost { vhost: input::short("the virtual host name", &name)?, spec })?;
     Ok(reply::created(call.context().table.vhost(&name).is_none()))
 }
 

@@ -172,6 +172,14 @@ fn delete(api: &Api, name: &str, if_unused: bool, yes: bool) -> anyhow::Result<V
         Ok((is_delayed || is_bound)
             .then(|| format!("exchange {name} with its bindings and any delayed messages")))
     })?;
-    api.on((Exchange, name), Method::DELETE, &format!("?if-unused={if_unused}"), &Value::Null)?;
+    let (_, report) = api.on(
+        (Exchange, name),
+        Method::DELETE,
+        &format!("?report=true&if-unused={if_unused}"),
+        &Value::Null,
+    )?;
+    if let Some(count @ 1..) = report["messages_delayed"].as_u64() {
+        crate::cli::remote::note(format_args!("warning: exchange {name} had {count} delayed messages"));
+    }
     Ok(vec![json!(name)])
 }

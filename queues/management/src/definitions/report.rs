@@ -1,0 +1,56 @@
+//! What an import has done with each object.
+
+use serde::Serialize;
+
+use crate::{Error, Result};
+
+/// Further skipped or failed objects are only counted.
+const NOTES_MAX: usize = 1000;
+
+#[derive(Clone, Default, Serialize)]
+pub(super) struct Note {
+    pub(super) kind: &'static str,
+    pub(super) vhost: Option<String>,
+    pub(super) name: String,
+    pub(super) reason: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) commands: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    changed: usize,
+    pub(super) unchanged: usize,
+    pub(super) skipped_count: usize,
+    pub(super) failed_count: usize,
+    pub(super) skipped: Vec<Note>,
+    pub(super) failed: Vec<Note>,
+}
+
+impl Report {
+    pub(super) fn skip(&mut self, note: Note) {
+        self.skipped_count += 1;
+        self.skipped.extend((self.skipped_count <= NOTES_MAX).then_some(note));
+    }
+
+    pub(super) fn fail(&mut self, note: Note) {
+        self.failed_count += 1;
+        self.failed.extend((self.failed_count <= NOTES_MAX).then_some(note));
+    }
+
+    /// A `note` that has a reason says how an object that already exists differs from the file.
+    pub(super) fn record(&mut self, note: Note, outcome: Result<bool>) -> Result<()> {
+        match outcome {
+            Ok(true) => self.changed += 1,
+            Ok(false) if note.reason.is_empty() => self.unchanged += 1,
+            Ok(false) => self.skip(note),
+            Err(error) if error.status.is_server_error() => return Err(error),
+            // As in RabbitMQ, an existing object stays as it is and does not fail the import.
+            Err(Error { reason, .. }) if reason.starts_with("inequivalent arg") => {
+                self.skip(Note { reason, ..note })
+            }
+            Err(Error { reason, .. }) => self.fail(Note { reason, ..note }),
+        }
+        Ok(())
+    }
+}
