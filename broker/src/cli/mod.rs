@@ -32,6 +32,7 @@ pub use check::{Checked, check};
 pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
+pub use remote::queue::StorageArgs;
 pub use remote::quota::QuotaArgs;
 pub use remote::support_bundle::SupportBundleArgs;
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
@@ -196,12 +197,14 @@ pub enum MoreCommands {
     Exchange(ExchangeArgs),
     /// List, change and explain ACLs.
     Acl(AclArgs),
-    /// List and delete MQTT sessions and retained messages.
+    /// List and delete MQTT sessions, retained messages and delayed messages.
     Mqtt(MqttArgs),
     /// List, set and remove client quotas.
     Quota(QuotaArgs),
     /// Collect the cluster's settings, health, metrics and recent logs, without secrets.
     SupportBundle(SupportBundleArgs),
+    /// Show what takes the disk space of each broker, and how to free it.
+    Storage(StorageArgs),
 }
 
 impl MoreCommands {
@@ -220,6 +223,7 @@ impl MoreCommands {
             Self::Mqtt(args) => args.run(),
             Self::Quota(args) => args.run(),
             Self::SupportBundle(args) => args.run(),
+            Self::Storage(args) => args.run(),
         };
         result.map(|()| ExitCode::SUCCESS).map_err(remote::one_line)
     }

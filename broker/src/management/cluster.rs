@@ -17,15 +17,18 @@ use crate::metadata::{MetadataImage, PartitionImage, QUEUE_TOPIC, TOPOLOGY_TOPIC
 use crate::queues::pipes::{self, Place, Service};
 use crate::queues::streams;
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-async fn ask<E: Effects, T: DeserializeOwned>(shard: &Shard<E>, place: Place, query: &Query) -> Option<T> {
-    let answer = pipes::call(shard, place, Service::Management, encode(query), QUERY_TIMEOUT).await.ok()?;
+pub(super) async fn ask<E: Effects, T: DeserializeOwned>(
+    shard: &Shard<E>,
+    place: Place,
+    query: &Query,
+) -> Option<T> {
+    let answer = pipes::call(shard, place, Service::Management, encode(query), query.timeout()).await.ok()?;
     postcard::from_bytes(&answer).ok()
 }
 
-async fn ask_store<E: Effects, T: DeserializeOwned>(
+pub(super) async fn ask_store<E: Effects, T: DeserializeOwned>(
     shard: &Shard<E>,
     store: StoreId,
     query: &Query,
@@ -46,7 +49,7 @@ async fn ask_store<E: Effects, T: DeserializeOwned>(
 }
 
 /// The answers of the unfenced brokers, or only of this one.
-async fn ask_brokers<E: Effects, T: DeserializeOwned>(
+pub(super) async fn ask_brokers<E: Effects, T: DeserializeOwned>(
     shard: &Shard<E>,
     query: &Query,
     only_local: bool,

@@ -3,9 +3,11 @@
 mod acls;
 mod actions;
 mod cluster;
+mod files;
 mod mqtt;
 mod queries;
 mod session;
+mod storage;
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,16 +1,17 @@
 //! What one broker asks another on behalf of the API, and how it is answered.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ::management::{ConnectionFilter, MqttClient, NodeState};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use model::NodeId;
-use queue_types::{Peeked, QueueRef};
+use queue_types::{Peeked, QueueRef, StoreId};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 use serde::{Deserialize, Serialize};
 
-use super::Shard;
+use super::{Shard, files, mqtt, storage};
 use crate::config::QueueProtocol;
 use crate::listeners::listener::QueueAddresses;
 use crate::metrics::{AmqpCounters, MqttCounters};
@@ -45,6 +46,25 @@ pub(super) enum Query {
     PeekDelayed(QueueRef, usize),
     /// The answer is a `Vec<MqttClient>` of those with these client ids.
     MqttClients(BTreeSet<String>),
+    /// For a store. The answer is a `DelayedMqtt` with up to this many items.
+    DelayedMqtt(StoreId, usize),
+    /// For a store. The answer is an `Inventory`.
+    Holdings(StoreId),
+    /// The answer is an `Inventory` of the log directories, and a `Vec<String>` with what it lacks.
+    Files,
+    /// The answer is a `Result<u64, NotRemoved>`.
+    RemoveDirectory(String),
+}
+
+impl Query {
+    pub(super) const fn timeout(&self) -> Duration {
+        Duration::from_secs(match self {
+            // Their time grows with the number of partitions, queues or files.
+            Self::Files | Self::RemoveDirectory(_) => 30,
+            Self::Holdings(_) | Self::DelayedMqtt(..) => 10,
+            _ => 3,
+        })
+    }
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Bytes {
@@ -74,6 +94,10 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: &[u8]) -> Option<Bytes> {
         Query::MqttClients(ids) => {
             encode(&shard.call_all(move |shard| mqtt_clients(shard, ids)).await.concat())
         }
+        Query::DelayedMqtt(store, count) => encode(&mqtt::delayed_in(shard, store, count).await?),
+        Query::Holdings(store) => encode(&storage::holdings(shard, store).await?),
+        Query::Files => encode(&files::inventory(shard).await),
+        Query::RemoveDirectory(name) => encode(&files::remove(shard, &name).await),
         Query::Node => encode(&node_state(shard).await),
         Query::Connections(filter) => {
             let lists = shard.call_all(move |shard| describe(shard, filter)).await;

@@ -7,8 +7,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ::management::{
-    AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, Error, Holder, MqttClient, Need,
-    NodeState, QueueState, Removal, Result, Session,
+    AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, DelayedMqtt, Error, Holder,
+    MqttClient, Need, NodeState, QueueState, Removal, Result, Session, StorageUsage,
 };
 use ::topology::{Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -186,5 +186,22 @@ impl<E: Effects> Session for ShardSession<E> {
 
     fn close_connections(&self, filter: ConnectionFilter, reason: String) -> Result<usize> {
         self.run(async move |actor| actor.close_connections(filter, reason).await)
+    }
+
+    fn delayed_mqtt(&self, count: usize) -> Result<DelayedMqtt> {
+        self.run(async move |actor| actor.delayed_mqtt(count).await)
+    }
+
+    fn cancel_delayed_mqtt(&self) -> Result<u64> {
+        self.run(async move |actor| actor.cancel_delayed_mqtt().await)
+    }
+
+    fn storage_usage(&self) -> Result<StorageUsage> {
+        self.run(async move |actor| actor.storage_usage().await)
+    }
+
+    fn remove_directory(&self, broker: i32, name: &str) -> Result<u64> {
+        let name = name.to_owned();
+        self.run(async move |actor| actor.remove_directory(broker, name).await)
     }
 }

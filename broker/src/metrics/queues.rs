@@ -43,6 +43,7 @@ pub(crate) struct MqttCounters {
     pub(crate) delivered: Cell<u64>,
     pub(crate) delivered_bytes: Cell<u64>,
     pub(crate) skipped: Cell<u64>,
+    pub(crate) stream_dropped: Cell<u64>,
 }
 
 /// The feeders of a shard, and the feeds in its stores.
@@ -70,6 +71,8 @@ pub(crate) struct QueueMetrics {
     pub(crate) mqtt: MqttCounters,
     pub(crate) mqtt_stores: queue_engine::MqttStats,
     pub(crate) mqtt_live_dropped: u64,
+    pub(crate) mqtt_delayed: u64,
+    pub(crate) mqtt_delayed_bytes: u64,
     pub(crate) stores_serving: u64,
     pub(crate) stores_loading: u64,
     pub(crate) stores_blocked: u64,
@@ -130,6 +133,9 @@ const OF_SHARDS: &[Metric<QueueMetrics>] = &[
     ("millrace_mqtt_delivered_bytes_total", Counter, "Payload bytes sent to MQTT clients.", |it| it.mqtt.delivered_bytes.get()),
     ("millrace_mqtt_skipped_total", Counter, "Messages not sent to an MQTT client because of its ACLs, its Maximum Packet Size or their expiry.", |it| it.mqtt.skipped.get()),
     ("millrace_mqtt_qos0_dropped_total", Counter, "QoS 0 messages that were dropped because a subscriber or a broker was too slow.", |it| it.mqtt_live_dropped),
+    ("millrace_mqtt_stream_dropped_total", Counter, "Messages from MQTT clients that a bound stream did not get because its topic does not exist.", |it| it.mqtt.stream_dropped.get()),
+    ("millrace_mqtt_delayed_messages", Gauge, "Delayed MQTT messages that wait in this broker's stores.", |it| it.mqtt_delayed),
+    ("millrace_mqtt_delayed_bytes", Gauge, "Disk space that those messages take on each replica.", |it| it.mqtt_delayed_bytes),
     ("millrace_mqtt_sessions", Gauge, "MQTT sessions in this broker's stores.", |it| it.mqtt_stores.sessions),
     ("millrace_mqtt_retained_messages", Gauge, "Retained messages in this broker's stores.", |it| it.mqtt_stores.retained),
     ("millrace_mqtt_memory_bytes", Gauge, "Memory that those sessions and the names of those messages take.", |it| it.mqtt_stores.memory_bytes),

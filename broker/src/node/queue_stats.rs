@@ -39,6 +39,8 @@ impl QueuePublisher {
             mqtt: mqtt.as_deref().cloned().unwrap_or_default(),
             mqtt_stores: stores.mqtt,
             mqtt_live_dropped: gateway::live_dropped(shard),
+            mqtt_delayed: stores.mqtt_delayed,
+            mqtt_delayed_bytes: stores.mqtt_delayed_bytes,
             stores_serving: stores.serving,
             stores_loading: stores.loading,
             stores_blocked: stores.blocked,

@@ -8,6 +8,7 @@ mod exchanges;
 mod messages;
 mod mqtt;
 mod routing;
+mod storage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,10 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::get("mqtt/retained", mqtt::retained),
     Route::delete("mqtt/retained", mqtt::delete_retained),
     Route::query("mqtt/retained/read", mqtt::read_retained),
+    Route::get("mqtt/delayed", mqtt::delayed),
+    Route::delete("mqtt/delayed", mqtt::cancel_delayed),
+    Route::get("storage", storage::list),
+    Route::delete("storage", storage::remove),
 ];
 
 const DEFAULT_VHOST: &str = "/";

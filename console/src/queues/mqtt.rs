@@ -134,3 +134,13 @@ pub(super) fn delete_session(call: &Call<'_>) -> Result<Reply> {
 pub(super) fn delete_retained(call: &Call<'_>) -> Result<Reply> {
     delete(call, "mqtt delete-retained", "retained")
 }
+
+pub(super) fn delayed(call: &Call<'_>) -> Result<Reply> {
+    Reply::json(&View::of(call)?.manage("GET", &["mqtt", "delayed"], "", &Json::Null)?)
+}
+
+pub(super) fn cancel_delayed(call: &Call<'_>) -> Result<Reply> {
+    call.change(call.queue_command("mqtt delayed").flag("--cancel-all"), || {
+        View::of(call)?.manage("DELETE", &["mqtt", "delayed"], "", &Json::Null)
+    })
+}

@@ -5,6 +5,7 @@ import { Brokers } from "./brokers.js";
 import { PartitionMap } from "./map.js";
 import { Moves } from "./moves.js";
 import { Partitions } from "./partitions.js";
+import { Storage } from "./storage.js";
 import { Transactions } from "./transactions.js";
 
 export const routes = {
@@ -16,4 +17,5 @@ export const routes = {
   "/cluster/moves": Moves,
   "/cluster/balancer": Balancer,
   "/cluster/transactions": Transactions,
+  "/cluster/storage": Storage,
 };

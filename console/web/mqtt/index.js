@@ -1,4 +1,4 @@
-// MQTT clients, their subscriptions, and retained messages.
+// MQTT clients, their subscriptions, and retained and delayed messages.
 import { MessageDetails } from "../queues/peek.js";
 import {
   Action, address, Badge, Button, Empty, Facts, format, html, Loaded, Name, Page, PagedTable, request, Search, Table, Tabs, Time,
@@ -15,7 +15,12 @@ import {
  * @typedef {{topic: string, payload_bytes: number, expires_in_ms: number | null}} Retained
  */
 
-const TABS = [{ label: "Clients", href: "/mqtt" }, { label: "Subscriptions", href: "/mqtt/subscriptions" }, { label: "Retained messages", href: "/mqtt/retained" }];
+const TABS = [
+  { label: "Clients", href: "/mqtt" },
+  { label: "Subscriptions", href: "/mqtt/subscriptions" },
+  { label: "Retained messages", href: "/mqtt/retained" },
+  { label: "Delayed messages", href: "/mqtt/delayed" },
+];
 const BY_CLIENT = { url: "mqtt/clients", search: "Client id starts with", noun: "clients" };
 
 /** @param {{title: string, tool: string, options: string, children: Content}} props */
@@ -139,4 +144,29 @@ const RetainedList = () => html`<${CursorList} url="mqtt/retained" search="Topic
     rowKey=${(/** @type {Retained} */ row) => row.topic} expand=${(/** @type {Retained} */ row) => html`<${RetainedMessage} topic=${row.topic} />`} />`}
 <//>`;
 
-export const routes = { "/mqtt": Clients, "/mqtt/subscriptions": Subscriptions, "/mqtt/retained": RetainedList };
+/** @type {Column<{payload_bytes: number, due_in_ms: number}>[]} */
+const DELAYED_COLUMNS = [
+  { key: "topic", label: "Topic" },
+  { key: "qos", label: "QoS", num: true, wide: true },
+  { key: "size", label: "Size", num: true, render: (row) => format.bytes(row.payload_bytes) },
+  { key: "due", label: "Due in", num: true, render: (row) => format.duration(row.due_in_ms) },
+];
+
+/** @param {{messages: number, size_bytes: number, items: unknown[]}} delayed */
+const delayedList = ({ messages, size_bytes, items }) => (messages === 0
+  ? html`<${Empty} title="No delayed messages">To delay a message, publish it to <code>$delayed/SECONDS/TOPIC</code>.<//>`
+  : html`<div class="spread">
+      <p><b>${format.plural(messages, "message")}</b><span class="muted">, ${format.bytes(size_bytes)} on each replica</span></p>
+      <${Action} label="Cancel all" title="Cancel all delayed messages" submit="Do not publish" confirm="cancel all"
+        danger="The delayed messages of all clients will never be published." request=${() => ({ method: "DELETE", url: "mqtt/delayed" })}
+        done=${(/** @type {{cancelled: number}} */ { cancelled }) => `${format.plural(cancelled, "message")} cancelled`} />
+    </div>
+    <${Table} label="The next delayed messages" columns=${DELAYED_COLUMNS} rows=${items} />`);
+
+function DelayedList() {
+  // Each request makes the stores read messages from disk.
+  const result = useApi("mqtt/delayed", {}, { every: 15_000 });
+  return html`<${Page} title="MQTT"><${Tabs} tabs=${TABS} /><${Loaded} result=${result}>${delayedList}<//><//>`;
+}
+
+export const routes = { "/mqtt": Clients, "/mqtt/subscriptions": Subscriptions, "/mqtt/retained": RetainedList, "/mqtt/delayed": DelayedList };

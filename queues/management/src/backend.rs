@@ -14,7 +14,7 @@ use security::sasl::ScramUsers;
 use serde::{Deserialize, Serialize};
 use topology::{Change, Name, Queue, RoutingTable};
 
-use crate::{ConnectionInfo, MqttClient, Result};
+use crate::{ConnectionInfo, DelayedMqtt, Error, MqttClient, Result, StorageUsage};
 
 /// The broker behind one listener.
 pub trait Backend: Send + Sync + 'static {
@@ -89,6 +89,26 @@ pub trait Session: Send {
 
     /// Close the matching connections, and return their number.
     fn close_connections(&self, filter: ConnectionFilter, reason: String) -> Result<usize>;
+
+    /// The totals of the delayed MQTT messages, and up to `count` of the first that are due. Only for monitors.
+    fn delayed_mqtt(&self, _count: usize) -> Result<DelayedMqtt> {
+        Err(Error::not_found())
+    }
+
+    /// Drop all delayed MQTT messages, and return their number. Only for administrators.
+    fn cancel_delayed_mqtt(&self) -> Result<u64> {
+        Err(Error::not_found())
+    }
+
+    /// What takes the disk space of all brokers. Only for monitors.
+    fn storage_usage(&self) -> Result<StorageUsage> {
+        Err(Error::not_found())
+    }
+
+    /// Delete a directory whose kind [is removable](crate::UsageKind::is_removable), and return its size. Only for administrators.
+    fn remove_directory(&self, _broker: i32, _name: &str) -> Result<u64> {
+        Err(Error::not_found())
+    }
 }
 
 /// What holds for the whole of a request.

@@ -47,6 +47,13 @@ impl<'a> Call<'a> {
         parsed.map_err(|_| Error::bad_request(format!("{name} must be true or false")))
     }
 
+    /// The option `count`.
+    pub(crate) fn count(&self, default: usize, max: usize) -> Result<usize> {
+        let count = self.option("count").map_or(Some(default), |text| text.parse().ok());
+        (count.filter(|count| (1..=max).contains(count)))
+            .ok_or_else(|| Error::bad_request(format!("count must be a number from 1 to {max}")))
+    }
+
     /// Fail unless the user may see an object.
     pub(crate) fn require_sight(&self, need: Need) -> Result<()> {
         if self.context().is_monitor { Ok(()) } else { self.session.require(need) }

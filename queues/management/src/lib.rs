@@ -18,6 +18,7 @@ mod reply;
 mod resources;
 mod routes;
 mod service;
+mod storage;
 mod url;
 
 pub use backend::{
@@ -28,4 +29,5 @@ pub use browser::BrowserGuard;
 pub use clients::{ChannelInfo, ConnectionInfo, ConsumerInfo, MqttClient};
 pub use reply::{Error, Result};
 pub use service::Management;
+pub use storage::{DelayedMessage, DelayedMqtt, Inventory, StorageUsage, UsageKind};
 pub use url::escape;

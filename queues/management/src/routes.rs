@@ -5,7 +5,8 @@ use crate::call::Call;
 use crate::definitions::{export, import};
 use crate::reply::Reply;
 use crate::resources::{
-    bindings, cluster, connections, exchanges, health, messages, mqtt, policies, queues, users, vhosts,
+    bindings, cluster, connections, exchanges, health, messages, mqtt, policies, queues, storage, users,
+    vhosts,
 };
 use topology::PolicyKind::{Operator, User};
 
@@ -102,6 +103,10 @@ const ROUTES: &[Route] = &[
     ("DELETE", "mqtt/sessions/CLIENT", mqtt::end_session),
     ("GET", "mqtt/retained", mqtt::retained),
     ("DELETE", "mqtt/retained/TOPIC", mqtt::delete_retained),
+    ("GET", "mqtt/delayed", mqtt::delayed),
+    ("DELETE", "mqtt/delayed", mqtt::cancel_delayed),
+    ("GET", "storage", storage::list),
+    ("DELETE", "storage/BROKER/NAME", storage::remove),
     ("GET", "definitions", export),
     ("POST", "definitions", import),
     ("GET", "definitions/VHOST", export),

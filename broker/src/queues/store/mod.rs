@@ -27,7 +27,9 @@ use runtime::{Clock, Effects};
 pub(crate) use self::creation::{count, ensure, ensure_for_share_groups, is_ensured, leader, owner};
 use self::handle::Handle;
 pub(crate) use self::outage::{OUTAGE_INTERVAL, store_outage, topology_outage};
-pub(crate) use self::statistics::{all_queue_stats, peek, queue_stats, shares, stats, visit_feeds};
+pub(crate) use self::statistics::{
+    all_queue_stats, delayed_mqtt, peek, queue_stats, shares, stats, visit_feeds, visit_holdings,
+};
 use crate::queues::pipes::{self, Service};
 use crate::queues::wall_clock;
 use crate::shard::services::ShardServices;

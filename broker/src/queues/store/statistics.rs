@@ -3,10 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use queue_engine::{MqttStats, Store};
+use queue_engine::{Holding, MqttStats, Store};
 use queue_types::mqtt::is_mqtt;
 use queue_types::{
-    FeedKey, FeedStatus, Peeked, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId,
+    Catalog, FeedKey, FeedStatus, Peeked, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId,
 };
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, yield_now};
@@ -38,6 +38,8 @@ pub(crate) struct StoreStats {
     pub(crate) feed_routed: u64,
     pub(crate) feed_dropped: u64,
     pub(crate) mqtt: MqttStats,
+    pub(crate) mqtt_delayed: u64,
+    pub(crate) mqtt_delayed_bytes: u64,
     /// The sum over the queues that exist now, about a second old.
     pub(crate) totals: QueueStats,
 }
@@ -56,6 +58,9 @@ pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> StoreStats {
             continue;
         };
         add_mqtt(&mut sum.mqtt, &handle.inspect(Store::mqtt_stats).unwrap_or_default());
+        let (delayed, delayed_bytes) = handle.inspect(Store::delayed_mqtt).unwrap_or_default();
+        sum.mqtt_delayed += delayed;
+        sum.mqtt_delayed_bytes += delayed_bytes;
         sum.serving += 1;
         sum.blocked += u64::from(stats.blocked.is_some());
         sum.transfers += stats.transfers;
@@ -71,6 +76,29 @@ pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> StoreStats {
 pub(crate) fn queue_stats<E: Effects>(shard: &ShardServices<E>, queue: QueueRef) -> Option<QueueStats> {
     let handle = shard.existing_extension::<Stores>()?.get(queue.store)?;
     handle.inspect(|machine| machine.queue_stats(queue.id).unwrap_or_default())
+}
+
+/// The number and size of a store's delayed MQTT messages, if it is serving on this shard.
+pub(crate) fn delayed_mqtt<E: Effects>(shard: &ShardServices<E>, store: StoreId) -> Option<(u64, u64)> {
+    shard.existing_extension::<Stores>()?.get(store)?.inspect(Store::delayed_mqtt)
+}
+
+/// Visit everything that a store keeps on disk.
+pub(crate) async fn visit_holdings<E: Effects>(
+    shard: &ShardServices<E>,
+    store: StoreId,
+    catalog: &dyn Catalog,
+    visit: &mut dyn FnMut(Holding),
+) -> Result<(), NotLed> {
+    let handle = shard.extension(Stores::default).get(store).ok_or(NotLed)?;
+    let (mut next, mut holdings) = (Some(QueueId(0)), Vec::new());
+    while let Some(from) = next {
+        next =
+            handle.inspect(|it| it.holdings(from, QUEUES_AT_ONCE, catalog, &mut holdings)).ok_or(NotLed)?;
+        holdings.drain(..).for_each(&mut *visit);
+        yield_now().await;
+    }
+    Ok(())
 }
 
 /// The next share-partitions of a store. There are none unless it is serving on this shard.

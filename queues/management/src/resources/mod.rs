@@ -9,5 +9,6 @@ pub(crate) mod messages;
 pub(crate) mod mqtt;
 pub(crate) mod policies;
 pub(crate) mod queues;
+pub(crate) mod storage;
 pub(crate) mod users;
 pub(crate) mod vhosts;

@@ -1,4 +1,4 @@
-//! MQTT sessions and retained messages. Each response has one page of all stores, in the order of the names.
+//! MQTT sessions, retained messages and delayed messages. A list of the first two has one page of all stores, in the order of the names.
 
 use std::sync::Arc;
 
@@ -14,6 +14,9 @@ use crate::{Error, Result};
 const SUBSCRIPTIONS_MAX: usize = 100;
 /// The most items in a response.
 const ITEMS_MAX: usize = 2000;
+/// Each store reads this many delayed messages from its log.
+const DELAYED_DEFAULT: usize = 20;
+const DELAYED_MAX: usize = 1000;
 
 pub(crate) fn sessions(call: &Call<'_>) -> Result<Reply> {
     let outcomes = call.session.mqtt(MqttCommand::ListSessions { from: from(call) })?;
@@ -63,6 +66,14 @@ pub(crate) fn delete_retained(call: &Call<'_>) -> Result<Reply> {
     let empty = Message::from_mqtt(&MqttEnvelope { topic: topic.as_bytes(), ..MqttEnvelope::default() }, &[]);
     call.session.mqtt(MqttCommand::Retain(empty))?;
     Ok(reply::no_content())
+}
+
+pub(crate) fn delayed(call: &Call<'_>) -> Result<Reply> {
+    call.respond(json!(call.session.delayed_mqtt(call.count(DELAYED_DEFAULT, DELAYED_MAX)?)?))
+}
+
+pub(crate) fn cancel_delayed(call: &Call<'_>) -> Result<Reply> {
+    call.respond(json!({"cancelled": call.session.cancel_delayed_mqtt()?}))
 }
 
 fn from(call: &Call<'_>) -> Arc<str> {

@@ -6,6 +6,7 @@ mod definitions;
 mod exchange;
 mod mqtt;
 mod publish;
+mod storage;
 
 use std::path::PathBuf;
 
@@ -19,6 +20,7 @@ use self::common::{BindArgs, Field, field, milliseconds};
 pub use self::exchange::ExchangeArgs;
 pub use self::mqtt::MqttArgs;
 use self::publish::MessageArgs;
+pub use self::storage::StorageArgs;
 use super::print_json;
 use super::table::{SIZE, Table};
 

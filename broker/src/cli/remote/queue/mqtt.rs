@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::api::{Api, ApiArgs, cells, is_not_found, items};
-use super::common::confirm;
+use super::common::{confirm, print_details};
 use crate::cli::remote::note;
 use crate::cli::remote::table::{SIZE, Table};
 
@@ -47,6 +47,8 @@ enum Verb {
         #[command(flatten)]
         range: RangeArgs,
     },
+    /// Show how many delayed messages wait, how much disk space they take, and the first that are due.
+    Delayed(DelayedArgs),
     /// Delete a session with its subscriptions and messages. Its client is disconnected, and its will is published.
     DeleteSession {
         /// The client id.
@@ -62,6 +64,36 @@ enum Verb {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         topic: String,
     },
+}
+
+#[derive(Debug, Args)]
+struct DelayedArgs {
+    /// Show at most this many.
+    #[arg(long, short = 'n', default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    count: u16,
+    /// Drop all delayed messages of all clients, and free their disk space.
+    #[arg(long, conflicts_with = "count")]
+    cancel_all: bool,
+    /// Do not ask for confirmation on a terminal.
+    #[arg(long, short, requires = "cancel_all")]
+    yes: bool,
+}
+
+impl DelayedArgs {
+    fn run(&self, api: &Api) -> anyhow::Result<()> {
+        if self.cancel_all {
+            confirm(self.yes, || Ok(Some("the delayed messages of all MQTT clients".to_owned())))?;
+            let (_, report) = api.send(Method::DELETE, "mqtt/delayed", Vec::new())?;
+            return api.print(&Table::list(&["cancelled"], [cells(&report, "cancelled")]));
+        }
+        let delayed = api.get(&format!("mqtt/delayed?count={}", self.count))?;
+        let rows = items(&delayed["items"]).map(|it| cells(it, "topic,qos,retain,payload_bytes,due_in_ms"));
+        print_details(
+            api,
+            Table::list(&["messages", SIZE], [cells(&delayed, "messages,size_bytes")]),
+            &[("items", Table::list(&["topic", "qos", "retain", SIZE, "due_in_ms"], rows))],
+        )
+    }
 }
 
 #[derive(Debug, Args)]
@@ -107,6 +139,7 @@ impl MqttArgs {
                 let rows = range.rows(api, &path, "topic,qos,payload_bytes,expires_in_ms")?;
                 Table::list(&["topic", "qos", SIZE, "expires_in_ms"], rows)
             }
+            Verb::Delayed(args) => return args.run(api),
             Verb::DeleteSession { client_id, yes } => {
                 confirm(*yes, || Ok(Some(format!("the subscriptions and messages of client {client_id}"))))?;
                 match delete(api, "sessions", client_id) {
