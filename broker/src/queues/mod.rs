@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod acquire;
 pub(crate) mod connection;
+pub(crate) mod dependencies;
 pub(crate) mod feeds;
 pub(crate) mod gateway;
 pub(crate) mod losses;

@@ -55,9 +55,14 @@ pub(super) fn grow(call: &Call<'_>) -> Result<Reply> {
 
 pub(super) fn delete(call: &Call<'_>) -> Result<Reply> {
     let name = call.text("TOPIC")?;
-    call.change(call.command("topic delete").arg(name), || {
-        topics::delete(&mut call.client()?, name)?;
-        Ok(json!({}))
+    let (command, client) = (call.command("topic delete").arg(name), &mut call.client()?);
+    let dependents = topics::dependents::list(client, name)?;
+    if call.is_preview() {
+        return Reply::json(&json!({"command": command, "preview": true, "dependents": dependents}));
+    }
+    call.change(command, || {
+        topics::delete(client, name)?;
+        Ok(json!({"dependents": dependents}))
     })
 }
 

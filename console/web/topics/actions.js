@@ -1,5 +1,5 @@
 // The dialogs that create, grow, purge and delete a topic.
-import { Action, Field, format, html, navigate, path } from "../ui/index.js";
+import { Action, Field, format, html, navigate, Notice, path, visible } from "../ui/index.js";
 import { optionalNumber, position, withoutUnit } from "./values.js";
 
 /** @import { Values } from "../ui/index.js" */
@@ -57,7 +57,12 @@ export function Purge({ topic }) {
   <//>`;
 }
 
+/** @param {{dependents: string[]}} reply */
+const inUse = ({ dependents }) => dependents.length > 0 && html`<${Notice} tone="warn" title="This topic is in use">
+  <ul>${dependents.map((text) => html`<li>${visible(text)}</li>`)}</ul>
+<//>`;
+
 /** @param {Props} props */
-export const DeleteTopic = ({ topic }) => html`<${Action} label="Delete" title=${`Delete ${topic.name}`} submit="Delete topic" confirm=${topic.name}
+export const DeleteTopic = ({ topic }) => html`<${Action} label="Delete" title=${`Delete ${topic.name}`} submit="Delete topic" confirm=${topic.name} preview=${inUse}
   danger=${warning(topic, `The topic is deleted with its settings and all its messages (${format.bytes(topic.bytes)}).`)}
   request=${() => ({ method: "DELETE", url: path`topics/${topic.name}` })} done="Topic deleted" onDone=${() => navigate("/topics")} />`;

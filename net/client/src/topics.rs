@@ -1,5 +1,6 @@
 //! Topics: creating, growing and deleting them, and the offsets and sizes of their partitions.
 
+pub mod dependents;
 pub mod purge;
 pub mod scheduled;
 

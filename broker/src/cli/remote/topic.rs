@@ -68,14 +68,14 @@ enum Verb {
         #[arg(long, visible_alias = "replication-factor", value_parser = clap::value_parser!(u16).range(1..))]
         replicas: Option<u16>,
     },
-    /// Delete a topic with all its records
+    /// Delete a topic with all its records, and name the streams, bridges, schedules and share groups that depend on it
     Delete {
         /// The topic's name
         topic: String,
         /// Succeed if the topic does not exist
         #[arg(long)]
         if_exists: bool,
-        /// Do not ask before deleting an internal topic
+        /// Do not ask before deleting an internal topic, or one that others depend on
         #[arg(long, short)]
         yes: bool,
     },
@@ -250,6 +250,9 @@ fn alter(client: &mut Client, shape: &Shape, unset: &[String]) -> anyhow::Result
 
 fn delete(brokers: &mut Brokers<'_>, topic: &str, if_exists: bool, yes: bool) -> anyhow::Result<Table> {
     confirm(brokers, "Delete", topic, yes)?;
+    if brokers.topic(topic).is_ok() {
+        confirm_dependents(&mut brokers.any, topic, yes)?;
+    }
     // The controller decides whether the topic exists; this broker's metadata may lag.
     let deleted = match topics::delete(&mut brokers.any, topic) {
         Err(error) if error.is(ErrorCode::UnknownTopicOrPartition) && if_exists => None,
@@ -264,6 +267,19 @@ fn delete(brokers: &mut Brokers<'_>, topic: &str, if_exists: bool, yes: bool) ->
     Ok(Table::list(&["deleted"], deleted))
 }
 
+/// Name what depends on a topic, and on a terminal ask whether to go on. Scripts are not asked.
+fn confirm_dependents(client: &mut Client, topic: &str, yes: bool) -> anyhow::Result<()> {
+    let dependents = topics::dependents::list(client, topic).unwrap_or_else(|error| {
+        note(format_args!("warning: cannot list what depends on topic {topic}: {error}"));
+        Vec::new()
+    });
+    dependents.iter().for_each(|dependent| note(format_args!("warning: {dependent}")));
+    if yes || dependents.is_empty() || !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    ask(topic, &format!("topic {topic} is in use. Delete it?"))
+}
+
 /// On a terminal, ask before destroying the records of an internal topic. Scripts are not asked.
 fn confirm(brokers: &Brokers<'_>, verb: &str, topic: &str, yes: bool) -> anyhow::Result<()> {
     let is_internal = brokers.topic(topic).is_ok_and(|it| it.is_internal || topic.starts_with("__"));
@@ -275,7 +291,11 @@ fn confirm(brokers: &Brokers<'_>, verb: &str, topic: &str, yes: bool) -> anyhow:
         crate::metadata::TRANSACTION_TOPIC => "the state of all transactions",
         _ => "state that the cluster relies on",
     };
-    note(format_args!("{topic} is an internal topic that holds {content}. {verb} it? [y/N]"));
+    ask(topic, &format!("{topic} is an internal topic that holds {content}. {verb} it?"))
+}
+
+fn ask(topic: &str, question: &str) -> anyhow::Result<()> {
+    note(format_args!("{question} [y/N]"));
     let mut reply = String::new();
     io::stdin().read_line(&mut reply).context("cannot read the reply")?;
     ensure!(matches!(&*reply.trim().to_lowercase(), "y" | "yes"), "cancelled: topic {topic} was not changed");

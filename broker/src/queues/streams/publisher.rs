@@ -9,22 +9,26 @@ use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
 use model::{Offset, RecordBatch, RecordBatchBuilder};
-use queue_types::Message;
+use queue_types::{Message, QueueId};
 use replication::lane::PartitionKey;
 use runtime::{Clock, Effects};
 
 use super::records::push_record;
 use super::topics;
 use crate::metadata::TopicImage;
+use crate::metrics::MqttCounters;
 use crate::partitions::{Appender, append};
+use crate::queues::topology;
 use crate::shard::services::ShardServices;
 
 /// What is appended to a topic at a time, unless one message is larger. No segment is smaller.
 const ROUND_BYTES_MAX: usize = 1 << 20;
 /// Messages are refused when their partition takes no writes for this long.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long messages wait for a topic that is already known to be deleted, in case it has just been created again.
+const RECREATION_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Gets the tokens of a batch, and whether it is stored.
+/// Gets the tokens of a batch, and whether to confirm it.
 type Done<T> = Rc<dyn Fn(Vec<T>, bool)>;
 
 /// A shard's producer for all streams. Its user bounds the messages that are not done yet.
@@ -42,6 +46,8 @@ struct Writer<T> {
     waiting: RefCell<VecDeque<(Message, T)>>,
     is_running: Cell<bool>,
     appenders: RefCell<BTreeMap<PartitionKey, Appender>>,
+    /// The stream whose topic was missing in the last round.
+    orphan: Cell<Option<QueueId>>,
 }
 
 impl<E: Effects, T: 'static> Publisher<E, T> {
@@ -77,6 +83,7 @@ impl<E: Effects, T: 'static> Publisher<E, T> {
             waiting: RefCell::default(),
             is_running: Cell::new(false),
             appenders: RefCell::default(),
+            orphan: Cell::new(None),
         };
         Rc::clone(writers.entry(Arc::clone(topic)).or_insert(Rc::new(writer)))
     }
@@ -85,8 +92,14 @@ impl<E: Effects, T: 'static> Publisher<E, T> {
 impl<T> Writer<T> {
     async fn run<E: Effects>(self: Rc<Self>, shard: Rc<ShardServices<E>>, name: Arc<str>) {
         while !self.waiting.borrow().is_empty() {
-            let Some(topic) = topics::wait_for(&shard, &name).await else {
-                (self.done)(self.waiting.take().into_iter().map(|(_, token)| token).collect(), false);
+            let stream = || topology::view(&shard).newest().stream_of(&name).map(|it| it.id);
+            let is_orphan = self.orphan.take().is_some_and(|id| stream() == Some(id));
+            let timeout = if is_orphan { RECREATION_TIMEOUT } else { topics::METADATA_TIMEOUT };
+            // Messages that arrive meanwhile get a wait of their own.
+            let count = self.waiting.borrow().len();
+            let Some(topic) = topics::find_within(&shard, &name, timeout).await else {
+                self.orphan.set(stream().filter(|_| shard.replicas.has_lease()));
+                self.finish_without_topic(&shard, &name, count);
                 continue;
             };
             self.appenders.borrow_mut().retain(|key, _| key.topic == topic.id);
@@ -99,6 +112,33 @@ impl<T> Writer<T> {
         }
         self.waiting.take();
         self.is_running.set(false);
+    }
+
+    /// Refuse the first `count` messages, whose topic is missing. Those of MQTT clients skip the stream instead, as they do when a store
+    /// routes them. Before MQTT 5 a refusal closes the connection, so the client would send the message again without end.
+    fn finish_without_topic<E: Effects>(&self, shard: &ShardServices<E>, topic: &str, count: usize) {
+        // A broker without a lease may not know of the topic.
+        let is_deleted = shard.replicas.has_lease();
+        let (mut skipped, mut refused) = (Vec::new(), Vec::new());
+        for (message, token) in self.waiting.borrow_mut().drain(..count) {
+            let tokens = if is_deleted && message.mqtt().is_some() { &mut skipped } else { &mut refused };
+            tokens.push(token);
+        }
+        if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
+            tracing::warn!(
+                topic,
+                refused = refused.len(),
+                dropped_mqtt = skipped.len(),
+                left_out,
+                "the topic of a stream queue does not exist; declare the stream again, or delete it"
+            );
+        }
+        if !skipped.is_empty() {
+            let counters = shard.extension(MqttCounters::default);
+            counters.stream_dropped.update(|total| total + skipped.len() as u64);
+            (self.done)(skipped, true);
+        }
+        (self.done)(refused, false);
     }
 
     /// A message that may be too large for the topic is taken alone, so that no other is refused with it.

@@ -25,7 +25,7 @@ use crate::shard::controller_requests::delete_elsewhere;
 use crate::shard::services::ShardServices;
 
 /// A broker can learn of a stream before it learns of its topic.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 const DELETE_TIMEOUT_MS: i32 = 30_000;
 /// What a record may have besides the largest body.
@@ -154,8 +154,17 @@ fn find<'a>(image: &'a MetadataImage, topic: &str) -> Option<&'a Arc<TopicImage>
 
 /// The topic of a stream, unless it stays unknown for a while.
 pub(super) async fn wait_for<E: Effects>(shard: &ShardServices<E>, topic: &str) -> Option<Arc<TopicImage>> {
+    find_within(shard, topic, METADATA_TIMEOUT).await
+}
+
+/// The same with another timeout.
+pub(super) async fn find_within<E: Effects>(
+    shard: &ShardServices<E>,
+    topic: &str,
+    timeout: Duration,
+) -> Option<Arc<TopicImage>> {
     let clock = shard.effects.clock();
-    let deadline = clock.now() + METADATA_TIMEOUT;
+    let deadline = clock.now() + timeout;
     loop {
         if let Some(found) = find(&shard.image(), topic) {
             return Some(Arc::clone(found));

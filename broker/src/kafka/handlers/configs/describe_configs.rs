@@ -16,6 +16,7 @@ use runtime::Effects;
 
 use super::balancer::{self, TYPE_BALANCER};
 use super::config_resources::{Resource, authorize, resource};
+use super::dependents::{self, TYPE_DEPENDENTS};
 use super::health::{self, TYPE_HEALTH};
 use super::last_rebalance::{self, TYPE_LAST_REBALANCE};
 use super::loggers;
@@ -62,6 +63,8 @@ pub async fn handle<E: Effects>(
             answer.fetched(Box::pin(scrub::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_LAST_REBALANCE {
             answer.fetched(Box::pin(last_rebalance::describe(shard, context, asked.resource_name))).await
+        } else if asked.resource_type == TYPE_DEPENDENTS {
+            answer.fetched(Box::pin(dependents::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_BALANCER {
             answer.fetched(Box::pin(balancer::describe(shard, context))).await
         } else if asked.resource_type == TYPE_HEALTH {

@@ -5,6 +5,7 @@ pub mod alter_configs;
 mod balancer;
 pub(crate) mod config_changes;
 pub(crate) mod config_resources;
+mod dependents;
 pub mod describe_client_quotas;
 pub mod describe_configs;
 mod health;

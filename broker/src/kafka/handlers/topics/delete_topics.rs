@@ -1,5 +1,6 @@
 //! DeleteTopics: removes topics and their logs, by name or id.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
@@ -16,6 +17,7 @@ use crate::kafka::request::RequestContext;
 use crate::kafka::throttle::mutate;
 use crate::metadata::decide::DeleteTopics;
 use crate::metadata::{ControllerError, TopicImage};
+use crate::queues::{dependencies, topology};
 use crate::shard::controller_requests::authoritative_image;
 use crate::shard::services::ShardServices;
 
@@ -27,6 +29,9 @@ const VERSION_TOPIC_IDS: i16 = 6;
 
 /// From this version on a topic beyond the client's quota is not deleted (KIP-599).
 const VERSION_STRICT_QUOTA: i16 = 5;
+
+/// A request logs at most this many of the objects that depend on its topics.
+const LOGGED_DEPENDENTS_MAX: usize = 100;
 
 /// Answer one request.
 pub async fn handle<E: Effects>(
@@ -128,12 +133,30 @@ async fn delete<E: Effects>(
     if ids.is_empty() {
         return;
     }
+    let names = BTreeSet::from_iter(results.iter().filter_map(|result| result.name.as_deref()));
+    let dependents = dependencies::dependents(
+        &shard.image(),
+        &topology::view(shard).newest(),
+        &|topic| names.contains(topic),
+        LOGGED_DEPENDENTS_MAX,
+    );
     let outcome = shard
         .call_controller_within(timeout_ms, move |shard, controller, deadline| async move {
             controller.change(&shard, DeleteTopics { ids }, false, Some(deadline)).await
         })
         .await;
     let outcome = outcome.unwrap_or_else(|| Err(ControllerError::timed_out()));
+    // A deletion that has timed out goes on.
+    if outcome.as_ref().err().is_none_or(|error| error.code == ErrorCode::RequestTimedOut) {
+        for it in dependents {
+            tracing::warn!(
+                topic = it.topic,
+                dependent = it.object,
+                effect = it.effect,
+                "deleting a topic that is in use"
+            );
+        }
+    }
     for result in results {
         if let Err(error) = &outcome {
             (result.error_code, result.error_message) = (error.code.code(), error.clone().into_message());
