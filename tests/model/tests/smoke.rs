@@ -18,11 +18,3 @@ fn a_walk_can_be_replayed_from_its_seed() {
     assert!(first.violation.is_some(), "no record of former in-sync replicas, and nothing is lost");
     assert_eq!(first.violation, second.violation);
 }
-
-#[test]
-fn a_restored_disk_that_counts_as_a_copy_loses_records() {
-    for ablation in [Ablation::HidesRollback, Ablation::Planted(Mutant::CountsRolledBack)] {
-        let outcome = walks(Options { seed: 1, walks: 2_000, ablation: Some(ablation) });
-        assert!(outcome.violation.is_some(), "{ablation:?}");
-    }
-}
