@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
-use model::{NodeId, Offset, PartitionId, RecordBatchBuilder};
+use model::{NodeId, Offset, PartitionId, RecordBatch, RecordBatchBuilder};
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
 use runtime::Clock;
 use runtime::sim::SimWorld;
@@ -14,7 +14,7 @@ use runtime::sim::SimWorld;
 use crate::elections::set;
 use crate::harness::{Broker, Client, in_world};
 use crate::quorum::{NAMES, pause};
-use crate::records::{create_topic, fetch, produced, send_produce, values};
+use crate::records::{create_topic, produced, send_produce};
 
 const DIRS: [&str; 2] = ["/data", "/meta"];
 const METADATA_LOG: &str = "/meta/__cluster_metadata-0";
@@ -138,10 +138,17 @@ impl Cluster {
         }
         pause(&self.world, 500).await;
         for node in 0..3 {
-            let response =
-                fetch(&mut self.client(node).await, "t", &[(0, 0)], 1, Duration::ZERO).await.unwrap();
-            let read: Vec<String> =
-                values(&response).remove(0).1.into_iter().map(|(_, value)| value).collect();
+            let shard = &self.broker(node).shard;
+            let replica =
+                shard.replicas.hosted(shard.image().topic("t").unwrap().id, PartitionId(0)).unwrap();
+            let mut read = Vec::new();
+            let add = |batch: RecordBatch<'_>| {
+                read.extend(
+                    batch.iter().map(|it| String::from_utf8_lossy(it.unwrap().value.unwrap()).into_owned()),
+                );
+            };
+            replica.log.replay(Offset::ZERO, add).await.unwrap();
+            assert_eq!(replica.high_watermark(), replica.log.log_end_offset(), "on node {node}");
             assert_eq!(read, self.acknowledged, "on node {node}");
         }
     }
