@@ -1,4 +1,4 @@
-//! What needs a topic or an exchange that it does not own. The deletion of a topic and the health checks use the same list.
+//! What depends on a topic, and what the deletion of that topic does to it.
 
 use std::fmt::{self, Display};
 
@@ -13,7 +13,7 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// An object that stops working if the topic or exchange that it names is missing. It is displayed as that object.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Dependency<'a> {
+enum Dependency<'a> {
     /// A stream queue, and the topic with its messages.
     Stream { queue: &'a Queue, topic: &'a str },
     /// A queue that receives the records of a topic.
@@ -39,10 +39,7 @@ pub(crate) struct Dependent {
 }
 
 /// All dependencies. It takes time in proportion to the number of topics once a topic has had a target.
-pub(crate) fn all<'a>(
-    image: &'a MetadataImage,
-    table: &'a RoutingTable,
-) -> impl Iterator<Item = Dependency<'a>> {
+fn all<'a>(image: &'a MetadataImage, table: &'a RoutingTable) -> impl Iterator<Item = Dependency<'a>> {
     let streams = table
         .stream_topics()
         .filter_map(|topic| Some(Dependency::Stream { queue: table.stream_of(topic)?, topic }));
@@ -63,22 +60,6 @@ pub(crate) fn all<'a>(
         Some(Dependency::ShareGroup { group, topic })
     });
     streams.chain(fed).chain(deliveries).chain(groups)
-}
-
-#[allow(dead_code, reason = "for the health checks")]
-impl Dependency<'_> {
-    /// Whether the topic or exchange that it names does not exist.
-    pub(crate) fn is_broken(&self, image: &MetadataImage, table: &RoutingTable) -> bool {
-        match *self {
-            Self::Bridge { vhost, exchange, .. } => {
-                table.vhost(vhost).and_then(|it| it.exchange(exchange)).is_none()
-            }
-            Self::Stream { topic, .. }
-            | Self::FedQueue { topic, .. }
-            | Self::Schedule { target: topic, .. }
-            | Self::ShareGroup { topic, .. } => image.topic(topic).is_none(),
-        }
-    }
 }
 
 impl Display for Dependency<'_> {
