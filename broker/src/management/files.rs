@@ -31,11 +31,13 @@ fn kind_of_name(name: &str, is_dir: bool) -> UsageKind {
         || name.starts_with("millrace-")
         || name.contains("checkpoint")
         || name.ends_with(".moving")
-        || ["meta.properties", "joining"].contains(&name);
+        || ["meta.properties", "joining", "generation", "lost-writes"]
+            .contains(&name.trim_end_matches(".tmp"));
     match is_dir {
         true if name.starts_with("__queue_scratch-") => UsageKind::ExclusiveQueues,
         true if name.ends_with("-delete") => UsageKind::Deleted,
         true if name.ends_with("-stray") => UsageKind::SetAside,
+        false if name.ends_with(".damaged") => UsageKind::SetAside,
         false if name.starts_with("journal-") => UsageKind::Journal,
         false if is_bookkeeping => UsageKind::Bookkeeping,
         _ => UsageKind::Other,
@@ -200,6 +202,9 @@ async fn remove_unowned<E: Effects>(
         return Ok(None);
     }
     let bytes = size_of(shard, dir.path(), entry).await;
+    if !entry.is_dir {
+        return disk.remove_file(&dir.path().join(&entry.name)).await.map(|()| Some(bytes)).map_err(failed);
+    }
     // After a crash, the next start finishes the removal of a directory with this ending.
     let doomed = dir.path().join(format!("removed-0.{:032x}-delete", shard.effects.random()));
     disk.rename(&dir.path().join(&entry.name), &doomed).await.map_err(failed)?;
