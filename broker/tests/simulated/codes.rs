@@ -7,7 +7,6 @@ pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = ErrorCode::UnknownTopicOrPart
 pub(crate) const LEADER_NOT_AVAILABLE: i16 = ErrorCode::LeaderNotAvailable.code();
 pub(crate) const NOT_LEADER_OR_FOLLOWER: i16 = ErrorCode::NotLeaderOrFollower.code();
 pub(crate) const COORDINATOR_LOAD_IN_PROGRESS: i16 = ErrorCode::CoordinatorLoadInProgress.code();
-pub(crate) const COORDINATOR_NOT_AVAILABLE: i16 = ErrorCode::CoordinatorNotAvailable.code();
 pub(crate) const NOT_COORDINATOR: i16 = ErrorCode::NotCoordinator.code();
 pub(crate) const INVALID_TOPIC_EXCEPTION: i16 = ErrorCode::InvalidTopicException.code();
 pub(crate) const REBALANCE_IN_PROGRESS: i16 = ErrorCode::RebalanceInProgress.code();
