@@ -119,8 +119,10 @@ fn broadcasts_and_a_mass_reconnect_stay_near_the_budget() {
 fn transfers_to_a_stalled_store_name_a_bounded_number_of_sessions() {
     let mut it = Script::new(Config::new);
     (1..=2000).for_each(|epoch| it.table.subscribe(session_id(0, epoch)));
+    // The stores agree on their numbers with the first message.
+    broadcast(&mut it, 1, 0..1, None);
     it.loses_transfers = true;
-    broadcast(&mut it, 1, 0..50, None);
+    broadcast(&mut it, 1, 1..50, None);
     assert_eq!(it.nodes[1].store.transfers_in_memory(), 33);
     it.loses_transfers = false;
     it.wait(10_000);
