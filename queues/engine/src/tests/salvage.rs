@@ -25,7 +25,8 @@ fn used_store(checkpoint_bytes: u64) -> (Single, [QueueId; 2]) {
     (0..10).for_each(|round| it.fill(work, 3 * round..3 * round + 3));
     it.send(sample_commands(0));
     for how in [Settlement::Ack, Settlement::Ack, Settlement::Reject, Settlement::Requeue] {
-        it.send([attach(work, 1, 3, 0), Command::Detach { queue: work, consumer: ConsumerId(1) }]);
+        it.send([attach(work, 1, 3, 0)]);
+        it.send([Command::Detach { queue: work, consumer: ConsumerId(1) }]);
         assert_eq!(it.settle_all(work, how).len(), 3);
     }
     for number in 30..PUBLISHED {
