@@ -107,6 +107,17 @@ fn a_held_feature_level_leaves_a_broker_healthy() {
     });
 }
 
+/// An MQTT packet of less than 128 bytes.
+async fn receive_packet(stream: &impl Stream) -> Vec<u8> {
+    let mut packet = Vec::new();
+    while packet.len() < 2 || packet.len() < 2 + usize::from(packet[1]) {
+        let (received, bytes) = stream.recv(BytesMut::with_capacity(256)).await;
+        assert!(received.unwrap() > 0, "the connection has ended after {packet:?}");
+        packet.extend_from_slice(&bytes);
+    }
+    packet
+}
+
 /// Connect MQTT 5 clients. The list gets the reason code of each one's DISCONNECT.
 async fn connect_devices(world: &SimWorld, broker: &Broker, count: u8) -> Rc<RefCell<Vec<u8>>> {
     let (effects, reasons) = (world.node("devices"), Rc::<RefCell<Vec<u8>>>::default());
@@ -114,11 +125,11 @@ async fn connect_devices(world: &SimWorld, broker: &Broker, count: u8) -> Rc<Ref
         let stream = effects.net().connect(SocketAddr::new(broker.address.ip(), 1883)).await.unwrap();
         let connect = [b"\x10\x0e\0\x04MQTT\x05\x02\0\0\0\0\x01", &[b'a' + id][..]].concat();
         stream.send(vec![connect.into()]).await.unwrap();
-        let (_, connack) = stream.recv(BytesMut::with_capacity(256)).await;
+        let connack = receive_packet(&stream).await;
         assert_eq!((connack[0], connack[3]), (0x20, 0), "{connack:?}");
         let reasons = Rc::clone(&reasons);
         effects.spawn(async move {
-            let (_, packet) = stream.recv(BytesMut::with_capacity(256)).await;
+            let packet = receive_packet(&stream).await;
             assert_eq!(packet[0], 0xe0, "{packet:?}");
             reasons.borrow_mut().push(packet[2]);
         });
