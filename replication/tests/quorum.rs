@@ -120,6 +120,7 @@ fn put(disk: &mut Recovered, write: Write) {
 struct World {
     rng: fastrand::Rng,
     nodes: BTreeMap<VoterId, Node>,
+    founders: Membership,
     wire: Vec<Message>,
     cuts: BTreeSet<(VoterId, VoterId)>,
     /// One message in so many is lost.
@@ -160,6 +161,7 @@ impl World {
         };
         Self {
             nodes: ids.iter().map(node).collect(),
+            founders,
             wire: Vec::new(),
             cuts: BTreeSet::new(),
             loss: rng.u32(3..100),
@@ -222,6 +224,7 @@ impl World {
         let has_checkpoint = message.checkpoint().is_some();
         if let Some(quorum) = receiver {
             quorum.step(message).unwrap();
+            assert!(!quorum.has_lost_entries(), "{to} has lost entries that it acknowledged");
             self.act(to);
         }
         if has_checkpoint && let Some(quorum) = &mut self.nodes.get_mut(&from).unwrap().quorum {
@@ -259,6 +262,7 @@ impl World {
 
     /// Do what a node asks for, and judge it.
     fn act(&mut self, id: VoterId) {
+        let mut fresh = Vec::new();
         let node = self.nodes.get_mut(&id).unwrap();
         while let Some(effects) = node.quorum.as_mut().and_then(Quorum::effects) {
             for entry in effects.write.iter().flat_map(|write| &write.entries) {
@@ -275,7 +279,10 @@ impl World {
             for Entry { index, term, .. } in effects.committed {
                 assert_eq!(index, node.applied + 1, "{id} misses an entry, or gets it twice");
                 node.applied = index;
-                let committed = *self.committed.entry(index).or_insert(term);
+                let committed = *self.committed.entry(index).or_insert_with(|| {
+                    fresh.push((index, term));
+                    term
+                });
                 assert_eq!(committed, term, "{id} has another entry {index} than was committed");
             }
             if let Some(standing) = effects.standing
@@ -285,6 +292,20 @@ impl World {
                 assert_eq!(leader, id, "two leaders in term {}", standing.term);
             }
         }
+        for (index, term) in fresh {
+            assert!(self.is_on_a_majority(index, term), "entry {index} is committed before it is durable");
+        }
+    }
+
+    /// Whether the disks of a majority of the voters have this entry, by any membership so far.
+    fn is_on_a_majority(&self, index: u64, term: u64) -> bool {
+        let has_it = |id: &&VoterId| {
+            let disk = &self.nodes[*id].disk;
+            disk.checkpoint.index >= index
+                || disk.entries.iter().any(|it| (it.index, it.term) == (index, term))
+        };
+        let later = self.made.values().filter_map(|(_, members)| members.as_ref());
+        later.chain([&self.founders]).any(|it| it.voters.iter().filter(has_it).count() > it.voters.len() / 2)
     }
 
     fn fault(&mut self) {
