@@ -59,7 +59,7 @@ pub(crate) enum NoAnswer {
     Unknown,
     #[error("does not respond")]
     Unreachable,
-    #[error("runs a release that does not have this")]
+    #[error("runs an older release, which has no support data")]
     OlderRelease,
 }
 

@@ -5,16 +5,13 @@ use std::sync::{Arc, Weak};
 
 use ::topology::RoutingTable;
 use queue_types::TableVersion;
-use runtime::{Effects, yield_now};
+use runtime::Effects;
 
-use crate::config::delivery::DeliverTo;
 use crate::health::{Kind, Subject};
-use crate::metadata::{MetadataImage, TopicImage};
+use crate::metadata::MetadataImage;
+use crate::queues::dependencies::{self, Dependency};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
-
-/// Topics and queues that are visited between two yields.
-const VISITED_AT_ONCE: usize = 1_000;
 
 const KINDS: [Kind; 2] = [Kind::StreamTopicMissing, Kind::TargetMissing];
 
@@ -26,8 +23,6 @@ type Missing = [BTreeMap<Subject, String>; 2];
 pub(crate) struct MissingTargets {
     image: Weak<MetadataImage>,
     table: Option<TableVersion>,
-    /// The topics in that image that deliver their records elsewhere.
-    sources: Vec<Arc<TopicImage>>,
     missing: Missing,
     /// The list of problems has all of `missing`.
     is_reported: bool,
@@ -39,22 +34,16 @@ impl MissingTargets {
         let (image, view) = (shard.image(), topology::view(shard));
         // An old table may lack an exchange that exists.
         let table = view.is_current(shard).then(|| view.newest());
-        let version = table.as_ref().map(|it| it.version());
-        let is_new_image = !self.image.ptr_eq(&Arc::downgrade(&image));
-        if !is_new_image && self.table == version && self.is_reported {
+        let (seen, version) = (Arc::downgrade(&image), table.as_ref().map(|it| it.version()));
+        if self.image.ptr_eq(&seen) && self.table == version && self.is_reported {
             return;
         }
-        if is_new_image {
-            self.sources.clear();
-            for (visited, topic) in (1..).zip(image.topics()) {
-                self.sources.extend(DeliverTo::of(&topic.configs).map(|_| Arc::clone(topic)));
-                pace(visited).await;
-            }
-        }
-        let missing = match &table {
-            Some(table) => self.find(&image, table).await,
-            None => Missing::default(),
+        let missing = match table.map(|table| RoutingTable::clone(&table)) {
+            // It visits every topic, which would stall the shard.
+            Some(table) => shard.effects.compute(move || find(&image, &table)).await.ok(),
+            None => Some(Missing::default()),
         };
+        let Some(missing) = missing else { return };
         self.is_reported = true;
         for ((kind, now), before) in KINDS.into_iter().zip(&missing).zip(&self.missing) {
             let mut lasting = now.clone();
@@ -62,54 +51,34 @@ impl MissingTargets {
             self.is_reported &= lasting.len() == now.len();
             shard.replicas.problems().replace(kind, lasting);
         }
-        (self.image, self.table, self.missing) = (Arc::downgrade(&image), version, missing);
-    }
-
-    async fn find(&self, image: &MetadataImage, table: &RoutingTable) -> Missing {
-        let [mut streams, mut targets] = Missing::default();
-        for (visited, topic) in (1..).zip(table.stream_topics()) {
-            if image.topic(topic).is_none()
-                && let Some(stream) = table.stream_of(topic)
-            {
-                let cause = format!(
-                    "the topic of stream '{}' in vhost '{}' does not exist",
-                    stream.name, stream.vhost
-                );
-                streams.insert(Subject::Topic(Arc::from(&**topic)), cause);
-            }
-            pace(visited).await;
-        }
-        for (visited, queue) in (1..).zip(table.topic_queues()) {
-            if let Some(topic) = queue.source_topic().filter(|topic| image.topic(topic).is_none()) {
-                let cause = format!(
-                    "queue '{}' in vhost '{}' reads this topic, which does not exist",
-                    queue.name, queue.vhost
-                );
-                targets.insert(Subject::Topic(topic.into()), cause);
-            }
-            pace(visited).await;
-        }
-        for (visited, source) in (1..).zip(&self.sources) {
-            let target = match DeliverTo::of(&source.configs) {
-                Some(DeliverTo::Topic(name)) => {
-                    image.topic(name).is_none().then(|| format!("topic '{name}'"))
-                }
-                Some(DeliverTo::Exchange { vhost, name }) => {
-                    let exchange = table.vhost(vhost).and_then(|it| it.exchange(name));
-                    exchange.is_none().then(|| format!("exchange '{name}' in vhost '{vhost}'"))
-                }
-                None => None,
-            };
-            let cause = target.map(|target| format!("it delivers to {target}, which does not exist"));
-            targets.extend(cause.map(|cause| (Subject::Topic(Arc::clone(&source.name)), cause)));
-            pace(visited).await;
-        }
-        [streams, targets]
+        (self.image, self.table, self.missing) = (seen, version, missing);
     }
 }
 
-async fn pace(visited: usize) {
-    if visited.is_multiple_of(VISITED_AT_ONCE) {
-        yield_now().await;
+fn find(image: &MetadataImage, table: &RoutingTable) -> Missing {
+    let [mut streams, mut targets] = Missing::default();
+    let lacks = |topic: &str| image.topic(topic).is_none();
+    for dependency in dependencies::all(image, table) {
+        let (found, topic, cause) = match dependency {
+            Dependency::Stream { topic, .. } if lacks(topic) => {
+                (&mut streams, topic, format!("the topic of {dependency} does not exist"))
+            }
+            Dependency::FedQueue { topic, .. } if lacks(topic) => {
+                (&mut targets, topic, format!("{dependency} reads this topic, which does not exist"))
+            }
+            Dependency::Schedule { source, target } if lacks(target) => {
+                (&mut targets, source, format!("it delivers to topic '{target}', which does not exist"))
+            }
+            Dependency::Bridge { source, vhost, exchange }
+                if table.vhost(vhost).and_then(|it| it.exchange(exchange)).is_none() =>
+            {
+                let cause =
+                    format!("it delivers to exchange '{exchange}' in vhost '{vhost}', which does not exist");
+                (&mut targets, source, cause)
+            }
+            _ => continue,
+        };
+        found.insert(Subject::Topic(topic.into()), cause);
     }
+    [streams, targets]
 }

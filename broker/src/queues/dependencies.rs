@@ -13,7 +13,7 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// An object that stops working if the topic or exchange that it names is missing. It is displayed as that object.
 #[derive(Debug, Clone, Copy)]
-enum Dependency<'a> {
+pub(crate) enum Dependency<'a> {
     /// A stream queue, and the topic with its messages.
     Stream { queue: &'a Queue, topic: &'a str },
     /// A queue that receives the records of a topic.
@@ -39,7 +39,10 @@ pub(crate) struct Dependent {
 }
 
 /// All dependencies. It takes time in proportion to the number of topics once a topic has had a target.
-fn all<'a>(image: &'a MetadataImage, table: &'a RoutingTable) -> impl Iterator<Item = Dependency<'a>> {
+pub(crate) fn all<'a>(
+    image: &'a MetadataImage,
+    table: &'a RoutingTable,
+) -> impl Iterator<Item = Dependency<'a>> {
     let streams = table
         .stream_topics()
         .filter_map(|topic| Some(Dependency::Stream { queue: table.stream_of(topic)?, topic }));

@@ -56,7 +56,7 @@ impl SupportBundleArgs {
                     Ok(None) => format!("{} is Kafka or runs an older release", client.address()),
                     Err(error) => error.to_string(),
                 };
-                missing.push(format!("node {node}: {reason}"));
+                missing.push(format!("cannot collect from node {node}: {reason}"));
                 break;
             }
         }
