@@ -11,7 +11,7 @@ use super::disk_watch::{self, Stalls};
 use crate::config::NodeRole;
 use crate::diagnosis::MissingTargets;
 use crate::health::{Kind, Problems, Subject};
-use crate::metadata::{CLUSTER_METADATA, GROUP_TOPIC, TOPOLOGY_TOPIC, TRANSACTION_TOPIC};
+use crate::metadata::{CLUSTER_METADATA, TOPOLOGY_TOPIC};
 use crate::mutant::{Mutant, planted};
 use crate::queues::{store, topology};
 use crate::shard::services::ShardServices;
@@ -55,7 +55,6 @@ impl HealthWatch {
         self.review_disks(shard, &Vec::from_iter(parts.iter().flat_map(|it| it.0.iter().copied())));
         self.review_loads(shard, parts.iter().any(|it| it.1));
         self.review_reads(shard.replicas.problems(), parts.iter().map(|it| it.2).sum());
-        review_coordinators(shard);
         review_thresholds(shard).await;
         self.targets.review(shard).await;
     }
@@ -110,18 +109,6 @@ impl HealthWatch {
 
 /// The subject of a load that does not end.
 const LOADING: &str = "still loading";
-
-/// A coordinator that cannot load leaves its partition offline.
-fn review_coordinators<E: Effects>(shard: &ShardServices<E>) {
-    let (image, mut found) = (shard.image(), BTreeMap::new());
-    for topic in [GROUP_TOPIC, TRANSACTION_TOPIC].into_iter().filter_map(|name| image.topic(name)) {
-        let is_led = |id: &_| topic.partition(*id).is_some_and(|it| it.leader == shard.identity.node_id);
-        let led = topic.partition_ids().filter(is_led);
-        let offline = led.filter_map(|id| shard.replicas.offline().find(topic.id, id));
-        found.extend(offline.map(|it| (Subject::Partition(it.name), it.reason)));
-    }
-    shard.replicas.problems().replace(Kind::CoordinatorUnavailable, found);
-}
 
 async fn review_thresholds<E: Effects>(shard: &Rc<ShardServices<E>>) {
     let status = crate::console::node_status(shard).await;
