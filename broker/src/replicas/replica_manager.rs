@@ -36,6 +36,7 @@ use super::replica_tasks::ReplicaTasks;
 use super::throttles::Throttles;
 use super::unrouted_batches::UnroutedBatches;
 use crate::config::{BrokerConfig, TopicConfig};
+use crate::health::Kind;
 use crate::metadata::{MetadataDelta, MetadataImage, PartitionImage, TRANSACTION_TOPIC, TopicImage};
 
 /// Hears which leaderships begin and end on a shard, while the image that says so is taken over.
@@ -447,12 +448,22 @@ impl<E: Effects> ReplicaManager<E> {
         if let Some(Hosted::Online(partition)) = &hosted {
             self.tasks.census.add(partition);
         }
+        let stays_offline = matches!(hosted, Some(Hosted::Offline(..)));
         let mut all = self.hosted.borrow_mut();
         let before = match hosted {
             Some(hosted) => all.insert((topic_id, id), hosted),
             None => all.remove(&(topic_id, id)),
         };
         drop(all);
+        // The damage was in the log that has gone. Its repair would notice that only after a pause.
+        if let Some(gone) = before.as_ref().filter(|_| !stays_offline) {
+            let name = match gone {
+                Hosted::Online(partition) => &partition.name,
+                Hosted::Offline(name, _) => name,
+            };
+            self.problems().clear(Kind::DamageUnderRepair, name);
+            self.problems().clear(Kind::DamageWithoutCopy, name);
+        }
         self.unopened.wake();
         before
     }
