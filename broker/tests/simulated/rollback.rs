@@ -63,9 +63,8 @@ impl Cluster {
     /// Have one more record acknowledged by whichever broker leads.
     async fn write(&mut self) {
         let value = self.acknowledged.len().to_string();
-        let batch =
-            RecordBatchBuilder::new(Offset(0)).record(1, Some(value.as_bytes()), Some(value.as_bytes()));
-        let batch = batch.build();
+        let (now_ms, bytes) = (self.world.clock().unix_ms(), Some(value.as_bytes()));
+        let batch = RecordBatchBuilder::new(Offset(0)).record(now_ms, bytes, bytes).build();
         for node in (0..3).cycle().take(300).filter(|node| self.brokers[*node].is_some()) {
             let mut client = self.client(node).await;
             send_produce(&mut client, "t", &[0], -1, &batch).await;
