@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use model::{NodeId, Offset, PartitionId, RecordBatch, RecordBatchBuilder};
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
-use runtime::Clock;
 use runtime::sim::SimWorld;
+use runtime::{Clock, Effects};
 
 use crate::elections::set;
 use crate::harness::{Broker, Client, in_world};
@@ -63,7 +63,7 @@ impl Cluster {
     /// Have one more record acknowledged by whichever broker leads.
     async fn write(&mut self) {
         let value = self.acknowledged.len().to_string();
-        let (now_ms, bytes) = (self.world.clock().unix_ms(), Some(value.as_bytes()));
+        let (now_ms, bytes) = (self.world.node("client").clock().unix_ms(), Some(value.as_bytes()));
         let batch = RecordBatchBuilder::new(Offset(0)).record(now_ms, bytes, bytes).build();
         for node in (0..3).cycle().take(300).filter(|node| self.brokers[*node].is_some()) {
             let mut client = self.client(node).await;
