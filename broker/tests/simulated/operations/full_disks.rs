@@ -81,7 +81,7 @@ fn every_way_to_free_space_brings_the_replica_back() {
             }
             pause(&world, 8_000).await;
             assert_eq!(record(&brokers[1]).isr.len(), 3, "{way}");
-            assert_eq!(extent(&brokers[0]).await.1, 12, "{way}");
+            assert_eq!(extent(&brokers[0]).await.1, extent(&brokers[2]).await.1, "{way}");
         });
     }
 }
