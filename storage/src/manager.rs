@@ -307,6 +307,13 @@ impl<E: Effects> LogManager<E> {
         }
     }
 
+    /// Whether the disk is full or nearly full once this many more bytes are appended. Nearly full means that the free space above the
+    /// reserve is at most a sixteenth of the disk, and at most 256 MiB.
+    pub fn is_short_after(&self, bytes: u64) -> bool {
+        let space = self.spare_space();
+        crate::upkeep::space::is_little(space.available.saturating_sub(bytes), space.total)
+    }
+
     /// Count bytes that were written to the disk outside the logs, so that its free space is checked in time.
     pub fn note_space_used(&self, bytes: u64) {
         self.shard.spend_space(bytes);

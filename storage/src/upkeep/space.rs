@@ -6,7 +6,7 @@ use std::time::Duration;
 use runtime::{Clock, Disk, Effects};
 
 use crate::shard::{SPACE_CREDIT_MIN, StorageShard};
-use crate::{Log, LogManager, StorageError};
+use crate::{Log, StorageError};
 
 /// How often free space is looked at.
 const SPACE_CHECK: Duration = Duration::from_secs(1);
@@ -110,17 +110,8 @@ pub(crate) fn is_short<E: Effects>(shard: &StorageShard<E>) -> bool {
     shard.disk_full.get().is_some() || is_little(spare, stats.disk_total_bytes)
 }
 
-fn is_little(spare: u64, total: u64) -> bool {
+pub(crate) fn is_little(spare: u64, total: u64) -> bool {
     spare <= (total / SHORT_SHARE).min(SHORT_BYTES_MAX)
-}
-
-impl<E: Effects> LogManager<E> {
-    /// Whether the disk is full or nearly full once this many more bytes are appended. Nearly full means that the free space above the
-    /// reserve is at most a sixteenth of the disk, and at most 256 MiB.
-    pub fn is_short_after(&self, bytes: u64) -> bool {
-        let space = self.spare_space();
-        is_little(space.available.saturating_sub(bytes), space.total)
-    }
 }
 
 impl<E: Effects> Log<E> {
