@@ -310,8 +310,8 @@ impl<E: Effects> LogManager<E> {
     /// Whether the disk is full or nearly full once this many more bytes are appended. Nearly full means that the free space above the
     /// reserve is at most a sixteenth of the disk, and at most 256 MiB.
     pub fn is_short_after(&self, bytes: u64) -> bool {
-        let space = self.spare_space();
-        crate::upkeep::space::is_little(space.available.saturating_sub(bytes), space.total)
+        let spare = self.spare_space();
+        space::is_little(spare.available.saturating_sub(bytes), spare.total)
     }
 
     /// Count bytes that were written to the disk outside the logs, so that its free space is checked in time.
