@@ -186,9 +186,7 @@ fn a_restored_compacted_log_is_copied_again_while_the_cluster_runs() {
         let mut cluster = Cluster::new(&world).await;
         set(&mut cluster.client(0).await, Some("t"), "cleanup.policy", "compact").await;
         pause(&world, 200).await;
-        for name in ["a", "b", "c"] {
-            create_topic(&mut cluster.client(0).await, name, 1).await;
-        }
+        create_topic(&mut cluster.client(0).await, "unreplicated", 6).await;
         let mut copy = cluster.copy(1, false).await;
         copy[0].push(("/data/t-0/from-the-copy".into(), Vec::new()));
         set(&mut cluster.client(0).await, Some("t"), "retention.ms", "-1").await;
@@ -272,6 +270,8 @@ fn an_intact_follower_replaces_a_leader_that_went_back_unnoticed() {
 fn without_the_newest_copy_a_cluster_starts_once_the_generations_are_removed() {
     in_world(4504, async |world| {
         let mut cluster = Cluster::new(&world).await;
+        // With a minimum of 1, the missing broker may have acknowledged records alone, and the partition waits for it.
+        set(&mut cluster.client(0).await, Some("t"), "min.insync.replicas", "2").await;
         let copy = cluster.copy(0, true).await;
         cluster.cut_power(&[0, 1, 2]);
         cluster.restore(0, &copy);
