@@ -40,9 +40,9 @@ use crate::segment::{
 use crate::shard::StorageShard;
 use crate::{CommitMode, LogConfig, StorageError};
 
-/// The files of a segment.
+/// The files of a segment, in the order of their removal. The index goes first, so that one without its log shows a lost file.
 pub(crate) const ENDINGS: [&str; 7] =
-    ["log", "index", "timeindex", txn_index::WITNESS_ENDING, "txnindex", "snapshot", BATCHES_ENDING];
+    ["index", "log", "timeindex", txn_index::WITNESS_ENDING, "txnindex", "snapshot", BATCHES_ENDING];
 
 /// More offsets than a power cut takes.
 const LOST_MAX: i64 = 1 << 30;

@@ -70,14 +70,14 @@ pub(crate) async fn open<E: Effects>(
     Ok(log)
 }
 
-/// The recorded start of a log whose first segment file has gone without its index. Retention would have left it as `.deleted`.
+/// The recorded start of a log whose first segment file has gone without its index. Kafka and 0.2.0 rename the log to `.deleted` first.
 fn lost_start<E: Effects>(
     shard: &StorageShard<E>,
     tp: &TopicPartition,
     entries: &[DirEntry],
 ) -> Option<Offset> {
-    let (first, start) =
-        (segment_files(entries).first()?.base, shard.dir.checkpoint(Checkpoint::LogStart, tp)?);
+    let first = segment_files(entries).first()?.base;
+    let start = shard.dir.checkpoint(Checkpoint::LogStart, tp).unwrap_or(Offset::ZERO);
     let orphan = with_ending(entries, "index").into_iter().rfind(|base| (start..first).contains(base))?;
     if with_ending(entries, "log.deleted").contains(&orphan) {
         return None;
