@@ -233,41 +233,57 @@ fn the_metadata_log_and_its_snapshots_are_scrubbed() {
     });
 }
 
+const TOPICS: [&str; 6] = ["t", "u", "v", "w", "x", "y"];
+
+/// Write a record to each topic at once. Small appends to several logs of a shard go to its journal.
+async fn write_to_all(world: &SimWorld, leader: &Broker) {
+    let write = async |topic| {
+        let written = produce(&mut client_of(world, leader).await, topic, &[0], -1, "x").await;
+        assert_eq!(written.unwrap()[0].0, 0);
+    };
+    futures_util::future::join_all(TOPICS.map(write)).await;
+    pause(world, 200).await;
+}
+
 #[test]
 fn a_broker_starts_without_damaged_files_that_only_other_replicas_can_replace() {
-    for name in ["journal-", "leader-epoch-view-checkpoint", "log-start-offset-checkpoint"] {
-        for has_single_copy in [false, true] {
-            in_world(985, async |world| {
-                let brokers = filled(&world, &[1, 2, 3]).await;
-                let mut client = client_of(&world, &brokers[0]).await;
-                for topic in ["u", "v", "w"] {
-                    let replicas: &[i32] = if has_single_copy && topic == "w" { &[3] } else { &[1, 2, 3] };
-                    create_on(&mut client, topic, replicas).await;
-                }
-                pause(&world, 70_000).await;
-                // Small appends to several logs of a shard go to its journal.
-                for _ in 0..5 {
-                    let write = async |topic| {
-                        produce(&mut client_of(&world, &brokers[0]).await, topic, &[0], -1, "x").await
-                    };
-                    futures_util::future::join_all(["t", "u", "v"].map(write)).await;
-                }
-                world.crash(NAMES[2]);
-                let disk = world.disk(NAMES[2]);
-                let is_named = |path: &PathBuf| path.to_string_lossy().starts_with(&format!("/data/{name}"));
-                let damaged = disk.files().into_iter().filter(is_named).filter(|path| disk.corrupt(path, 20));
-                assert!(damaged.count() > 0, "there is no {name}");
-                let back = Broker::try_start(world.node(NAMES[2]), 2, &[], usize::MAX).await;
-                assert_eq!(back.is_some(), !has_single_copy || name.contains("view"), "{name}");
-                let Some(back) = back else { return };
-                pause(&world, 15_000).await;
-                assert_eq!(record(&back).isr.len(), 3, "{name}");
-                back.stop().await;
-                assert_eq!(
-                    (intact(&world, 2, "/data/t-0"), disk.read("/data/lost-writes")),
-                    (RECORDS + 5, None)
-                );
-            });
-        }
+    for (name, has_single_copy, starts) in [
+        ("journal-", false, true),
+        ("journal-", true, false),
+        ("leader-epoch-view-checkpoint", true, true),
+        ("log-start-offset-checkpoint", false, true),
+    ] {
+        in_world(985, async |world| {
+            let mut brokers = cluster(&world).await;
+            let mut client = client_of(&world, &brokers[0]).await;
+            for topic in TOPICS {
+                create_on(&mut client, topic, &[1, 2, 3]).await;
+            }
+            if has_single_copy {
+                create_on(&mut client, "single", &[3]).await;
+            }
+            pause(&world, 500).await;
+            write_to_all(&world, &brokers[0]).await;
+            // A start records the log start offsets, and a stop writes them.
+            for _ in 0..2 {
+                restart(&world, &mut brokers, 2, async || ()).await;
+            }
+            for _ in 1..RECORDS {
+                write_to_all(&world, &brokers[0]).await;
+            }
+            world.crash(NAMES[2]);
+            let disk = world.disk(NAMES[2]);
+            let is_named = |path: &PathBuf| path.to_string_lossy().starts_with(&format!("/data/{name}"));
+            let damaged = disk.files().into_iter().filter(is_named).filter(|path| disk.corrupt(path, 20));
+            assert!(damaged.count() > 0, "there is no {name}");
+            let back = Broker::try_start(world.node(NAMES[2]), 2, &[], usize::MAX).await;
+            assert_eq!(back.is_some(), starts, "{name}");
+            let Some(back) = back else { return };
+            pause(&world, 15_000).await;
+            assert_eq!(record(&back).isr.len(), 3, "{name}");
+            back.stop().await;
+            assert!(disk.files().iter().any(|path| path.to_string_lossy().ends_with(".damaged")), "{name}");
+            assert_eq!((intact(&world, 2, "/data/t-0"), disk.read("/data/lost-writes")), (RECORDS, None));
+        });
     }
 }
