@@ -72,6 +72,8 @@ struct Replica {
     durable_end: Offset,
     high_watermark: Offset,
     view: LeaderEpoch,
+    /// Its log may have been replaced since, by one that the watcher has yet to find.
+    is_distrusted: bool,
 }
 
 impl Replica {
@@ -83,6 +85,7 @@ impl Replica {
             durable_end: replica.durable_end(),
             high_watermark: replica.high_watermark(),
             view: replica.view(),
+            is_distrusted: replica.is_distrusted(),
         }
     }
 
@@ -312,7 +315,9 @@ impl Rule {
                 continue;
             }
             let may_lead = record.isr.union(&record.elr).any(|node| *node == replica.life.0);
-            if (may_lead || replica.leads_in >= Some(epoch)) && !replica.has(it) {
+            let successor = replica.is_distrusted.then(|| self.look_up(key, *directory)).flatten();
+            if (may_lead || replica.leads_in >= Some(epoch)) && !successor.as_ref().unwrap_or(replica).has(it)
+            {
                 return broken("is not with everybody who may lead");
             }
         }
@@ -325,7 +330,7 @@ impl Rule {
         // One that was opened just now has not been looked at yet.
         let copies = record.durable.among.iter().filter(|directory| {
             seen.replicas.get(directory).is_none_or(|replica| {
-                let is_outdated = self.lives[&replica.life.0] != replica.life.1;
+                let is_outdated = replica.is_distrusted || self.lives[&replica.life.0] != replica.life.1;
                 is_copy(replica)
                     || (is_outdated && self.look_up(key, **directory).as_ref().is_some_and(is_copy))
             })
