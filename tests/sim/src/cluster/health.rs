@@ -36,7 +36,8 @@ const OUTAGE: Duration = Duration::from_secs(34);
 const REPORT_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long problems may outlast the clients of a healed cluster.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
-const RUNS_PER_OUTAGE: u8 = 8;
+/// On a single broker. A cluster has half as many outages, because each costs far more.
+const RUNS_PER_OUTAGE: u8 = 16;
 
 #[derive(Debug, Clone, Copy)]
 enum Outage {
@@ -78,7 +79,8 @@ enum Probe {
 pub(super) async fn run(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Result<(), Broken> {
     let mut rng = fastrand::Rng::with_seed(plan.seed.rotate_left(24) ^ 0x6865_616c);
     require_healthy(stage, brokers).await?;
-    if rng.u8(0..RUNS_PER_OUTAGE) > 0 {
+    let runs_per_outage = if brokers.len() == 1 { RUNS_PER_OUTAGE } else { 2 * RUNS_PER_OUTAGE };
+    if rng.u8(0..runs_per_outage) > 0 {
         return Ok(());
     }
     let outage = OUTAGES[rng.usize(0..if brokers.len() == 1 { 2 } else { OUTAGES.len() })];
