@@ -4,7 +4,7 @@
 //! |---|---|
 //! | has `min.insync.replicas` without it | All. Below that, it leaves the ISR. |
 //! | needs it, and is a user's | Seven eighths, so that records in flight and transaction markers commit. |
-//! | needs it, and is internal | A sixteenth, because draining a queue takes replicated writes. |
+//! | needs it, and is internal | A sixteenth, or 64 MiB if that is less, because draining a queue takes replicated writes. |
 
 use runtime::Effects;
 
@@ -14,6 +14,9 @@ use crate::replicas::Partition;
 
 /// Left for the metadata log, however small the reserve is.
 const FREE_BYTES_MIN: u64 = 1 << 20;
+
+/// Enough for the metadata log, however large the reserve is.
+const FREE_BYTES_AMPLE: u64 = 64 << 20;
 
 /// Whether this replica's disk can take the leader's records.
 #[inline]
@@ -31,7 +34,7 @@ pub(super) fn has_space<E: Effects>(partition: &Partition<E>) -> bool {
 }
 
 fn may_use_reserve((free, reserve): (u64, u64), is_internal: bool) -> bool {
-    let floor = if is_internal { reserve / 16 } else { reserve - reserve / 8 };
+    let floor = if is_internal { (reserve / 16).min(FREE_BYTES_AMPLE) } else { reserve - reserve / 8 };
     free > floor.max(FREE_BYTES_MIN)
 }
 
@@ -46,6 +49,7 @@ mod tests {
             (56, 64, false, true),
             (5, 64, false, true),
             (4, 64, false, false),
+            (65, 1 << 30, false, true),
             (1, 0, false, false),
         ] {
             let may = |is_internal| may_use_reserve((free_mib << 20, reserve_mib << 20), is_internal);
