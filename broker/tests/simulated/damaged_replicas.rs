@@ -258,6 +258,7 @@ fn a_broker_starts_without_damaged_files_that_only_other_replicas_can_replace() 
             let mut client = client_of(&world, &brokers[0]).await;
             for topic in TOPICS {
                 create_on(&mut client, topic, &[1, 2, 3]).await;
+                set(&mut client, Some(topic), "retention.ms", "-1").await;
             }
             if has_single_copy {
                 create_on(&mut client, "single", &[3]).await;
