@@ -72,6 +72,12 @@ pub(super) async fn lose_records(
     for queue in queues.iter().filter(|_| topic == TOPOLOGY_TOPIC) {
         check_declaration(client, witness.id, queue).await;
     }
+    // The bridge workload expects all queues to end up empty.
+    for queue in &queues {
+        while delete(client, witness.id, queue).await.is_none() {
+            wait(client, 200).await;
+        }
+    }
     // The old leader has to be a whole replica again, although it may have freed records that only the lost ones made obsolete.
     let first = [old.id].into_iter().chain(replicas.into_iter().filter(|it| *it != old.id));
     victim.place(client, "2", &Vec::from_iter(first)).await;
@@ -135,6 +141,11 @@ impl Victim {
         }
         client.stage.oracle.tell(|| format!("{}-{} is now {:?}", self.topic, self.index, self.state(client)));
     }
+}
+
+async fn delete(client: &Client, broker: NodeId, queue: &str) -> Option<()> {
+    let mut channel = Channel::open_at(client, broker).await?;
+    channel.delete(queue).await
 }
 
 /// A consumer that acknowledges nothing.
