@@ -88,7 +88,8 @@ impl<E: Effects, L: CoordinatorLog, M: CoordinatorMachine> ElectedCoordinators<E
             all.failures.borrow_mut().remove(&partition);
             if let Err(error) = loaded {
                 let what = M::COORDINATES;
-                let problem = all.offline.problems().raise_scoped(Kind::CoordinatorUnavailable, &name, &error);
+                let problem =
+                    all.offline.problems().raise_scoped(Kind::CoordinatorUnavailable, &name, &error);
                 all.failures.borrow_mut().insert(partition, problem);
                 tracing::error!(partition = %name, %error, "failed to load the {what} of this partition; they have no coordinator");
                 let reason = format!("its {what} cannot be loaded: {error}");

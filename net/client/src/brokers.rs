@@ -282,7 +282,10 @@ impl<'a> Brokers<'a> {
                 let found = self.any.call(3, &FindCoordinatorRequest { key, ..Default::default() })?;
                 if found.error_code == ErrorCode::KafkaStorageError.code() {
                     // Its only replica is damaged. This error is not retried.
-                    return Err(target.unavailable(Error::Refused { code: found.error_code, message: found.error_message }));
+                    return Err(target.unavailable(Error::Refused {
+                        code: found.error_code,
+                        message: found.error_message,
+                    }));
                 }
                 check(found.error_code, None)?;
                 if !self.is_running(found.node_id) {
