@@ -4,7 +4,6 @@
 //! but must not stay in a queue.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use amqp::Method;
 use broker::metadata::PartitionImage;
