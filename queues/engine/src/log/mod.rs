@@ -56,6 +56,11 @@ impl Log {
         self.base + self.records.len() as u64 + u64::from(self.open_bytes() > 0)
     }
 
+    /// The same including the next effect, which may be the first content of a batch.
+    pub(crate) fn end_after_effect(&self) -> u64 {
+        self.base + self.records.len() as u64 + 1
+    }
+
     pub(crate) fn open_bytes(&self) -> usize {
         self.record_bytes + self.effects.len()
     }

@@ -258,8 +258,8 @@ impl Context {
         queues: SmallVec<[QueueId; 2]>,
         delay_ms: u64,
     ) {
-        let transfer =
-            Transfer { source, body, queues, delay_ms, logged_by: self.log.end(), was_refused: false };
+        let logged_by = self.log.end_after_effect();
+        let transfer = Transfer { source, body, queues, delay_ms, logged_by, was_refused: false };
         self.change_transfers(&TransferChange::Add(to, transfer));
     }
 }

@@ -84,6 +84,21 @@ fn new_transfers_are_not_taken_for_lost_ones() {
 }
 
 #[test]
+fn a_transfer_from_a_backlog_waits_for_its_commit() {
+    let mut it = Pair::new();
+    it.sender.fill(it.queue, 0..3);
+    // The receiver's answer releases the backlog, so the first transfer opens a batch.
+    assert!(it.exchange());
+    let Single { node, now, topology, .. } = &mut it.sender;
+    node.poll(*now, topology);
+    assert_eq!(node.store.transfers_in_memory(), 3);
+    assert!(node.out.to_stores.is_empty());
+    node.commit(usize::MAX);
+    while it.exchange() {}
+    assert!(it.has(0..3));
+}
+
+#[test]
 fn failovers_at_any_point_after_the_loss_lose_no_new_transfer() {
     for exchanges in 0..4 {
         let mut it = Pair::new();
