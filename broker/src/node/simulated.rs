@@ -80,6 +80,16 @@ pub async fn problems<E: Effects>(shard: &Rc<ShardServices<E>>) -> Vec<(String, 
     serious.map(|it| (it.kind.clone(), format!("{} {:?}", it.summary, it.cause_lines()))).collect()
 }
 
+/// Whether this node believes that its metadata log or a directory went back in time. Only shard 0 knows.
+#[must_use]
+pub fn suspects_rollback<E: Effects>(shard: &ShardServices<E>) -> bool {
+    let generations = shard.controller.as_ref().and_then(|controller| controller.generations());
+    generations.is_some_and(|it| {
+        let check = it.check();
+        check.has_lost_metadata() || check.rolled_back().next().is_some()
+    })
+}
+
 /// Memory of each shard that keeps what was read from disk.
 pub const READ_CACHE_BYTES: usize = 1 << 20;
 

@@ -245,8 +245,7 @@ impl<E: Effects> Recovery<'_, E> {
         }
         let path = segment.path("log");
         let handle = self.shard.open_to_write(&path).await?;
-        let length = file.length;
-        let scan = Scan::patient(&self.shard.effects, &handle, &path, length).with_gaps(self.gaps);
+        let scan = Scan::patient(&self.shard.effects, &handle, &path, file.length).with_gaps(self.gaps);
         if uses_index && !self.epochs_lost {
             self.load_side_files(&segment, &scan).await?;
         }
@@ -282,7 +281,7 @@ impl<E: Effects> Recovery<'_, E> {
         {
             let mut state = segment.state.borrow_mut();
             state.durable_size = state.size;
-            state.physical_size = length;
+            state.physical_size = file.length;
         }
         if problem.is_none() {
             let is_full = file.next_base.is_some() && !self.ends_early(&segment, file);

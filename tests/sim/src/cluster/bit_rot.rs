@@ -22,7 +22,6 @@ use runtime::{Clock, Effects};
 
 use super::clients::AdminStep;
 use super::conductor::OFFICE;
-use super::faults::Trouble;
 use super::nodes::Node;
 use super::oracle::Broken;
 use super::plan::{EXPIRING, Item, Plan};
@@ -66,17 +65,19 @@ type Target = (String, Range<usize>);
 
 fn rng_of(plan: &Plan) -> Option<Rng> {
     let mut rng = Rng::with_seed(plan.seed.rotate_left(28) ^ 0x0072_6f74);
-    let has = |is_it: fn(&Trouble) -> bool| {
-        plan.items.values().any(|item| matches!(item, Item::Trouble { what, .. } if is_it(what)))
-    };
-    let keeps_copies = plan.has_good_disks() && !has(|it| *it == Trouble::Wipe) && !rollback::is_drawn(plan);
-    (plan.brokers == 3 && has(|_| true) && keeps_copies && rng.u8(0..RUNS_PER_ROT) == 0).then_some(rng)
+    let is_possible = plan.brokers == 3 && plan.has_troubles() && plan.keeps_copies();
+    (is_possible && !rollback::is_drawn(plan) && rng.u8(0..RUNS_PER_ROT) == 0).then_some(rng)
+}
+
+/// Whether this run has bit rot.
+pub(super) fn is_drawn(plan: &Plan) -> bool {
+    rng_of(plan).is_some()
 }
 
 /// The settings of the plan's brokers.
 pub(super) fn settings(plan: &Plan) -> BTreeMap<String, String> {
     let mut settings = plan.settings.clone();
-    if rng_of(plan).is_some() {
+    if is_drawn(plan) {
         settings.insert("millrace.scrub.period.ms".into(), SCRUB_PERIOD.as_millis().to_string());
         // What sendfile sends is verified only by the client.
         settings.insert("millrace.fetch.sealed".into(), "direct".into());

@@ -12,6 +12,7 @@ use model::{NodeId, Offset, RecordBatchBuilder};
 use net::protocol::ErrorCode;
 use net::protocol::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 use net::protocol::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use runtime::sim::{Fault, FaultKind, OpKind};
 use runtime::{Clock, Disk, DiskSpace, Effects};
 
 use super::clients::Client;
@@ -53,12 +54,14 @@ pub(super) async fn run(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) ->
     if rng.bool() {
         order.sort_by_key(|broker| !broker.controls());
     }
+    // Replication fills the disk, or another program takes half of the reserve, or all of it.
+    let free_bytes = [RESERVE_BYTES + (256 << 10), RESERVE_BYTES / 2, 0][rng.usize(0..3)];
     let scene = Scene {
         client: Client::new(stage, OFFICE, plan.seed),
         brokers: order,
-        // Replication fills the disk, or another program takes half of the reserve, or all of it.
-        free_bytes: [RESERVE_BYTES + (256 << 10), RESERVE_BYTES / 2, 0][rng.usize(0..3)],
+        free_bytes,
         restart_at: rng.usize(0..2 * ROUNDS),
+        copies_on_write: free_bytes == 0 && rng.bool(),
         has_queues: plan.workload == Workload::Queues,
     };
     let (at_work, oracle_of) = (AtWork::default(), Rc::clone(stage));
@@ -78,6 +81,8 @@ struct Scene {
     free_bytes: u64,
     /// The round in which that broker restarts, if there is such a round.
     restart_at: usize,
+    /// The file system needs space even to overwrite, so every write fails. No broker can start on it.
+    copies_on_write: bool,
     has_queues: bool,
 }
 
@@ -92,9 +97,12 @@ impl Scene {
         stage.disturb();
         let space = self.space().await;
         disk.set_capacity(Some(space.total - space.available + self.free_bytes));
+        if self.copies_on_write {
+            disk.inject(Fault::new(OpKind::Write, FaultKind::NoSpace));
+        }
         clock.sleep(SPACE_CHECK).await;
         for round in 0..ROUNDS {
-            if round == self.restart_at {
+            if round == self.restart_at && !self.copies_on_write {
                 if self.client.rng.bool() {
                     full.kill()
                 } else {
@@ -111,6 +119,7 @@ impl Scene {
             return Err(format!("{} has only {free} of {} free bytes left", full.name, self.free_bytes));
         }
         disk.set_capacity(None);
+        disk.clear_faults();
         let is_whole = || {
             let image = stage.rule.borrow().image();
             image.partitions_on(full.id).all(|(.., it)| it.isr.len() == it.replicas.len()).then_some(())

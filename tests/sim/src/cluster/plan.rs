@@ -196,6 +196,17 @@ impl Plan {
         !self.items.values().any(|item| matches!(item, Item::Trouble { what, .. } if what.harms_disk()))
     }
 
+    /// Whether there are any faults.
+    pub(crate) fn has_troubles(&self) -> bool {
+        self.items.values().any(|item| matches!(item, Item::Trouble { .. }))
+    }
+
+    /// Whether no fault of the plan harms or wipes a disk.
+    pub(crate) fn keeps_copies(&self) -> bool {
+        let is_wipe = |item: &Item| matches!(item, Item::Trouble { what: Trouble::Wipe, .. });
+        self.has_good_disks() && !self.items.values().any(is_wipe)
+    }
+
     /// Whether a log is damaged.
     pub(crate) fn has_rot(&self) -> bool {
         let is_rot = |item: &Item| matches!(item, Item::Trouble { what: Trouble::Rot { .. }, .. });

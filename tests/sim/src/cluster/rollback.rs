@@ -12,9 +12,8 @@ use replication::rollback::RollbackCheck;
 use runtime::{Clock, Effects};
 
 use super::conductor::OFFICE;
-use super::faults::Trouble;
 use super::nodes::Node;
-use super::plan::{Item, Plan};
+use super::plan::Plan;
 use super::progress::AtWork;
 use super::stage::Stage;
 
@@ -51,13 +50,7 @@ pub(super) fn is_drawn(plan: &Plan) -> bool {
 /// Begin a rollback in a third of the runs that have faults but good disks.
 pub(super) fn start(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running: &AtWork) {
     let mut rng = rng_of(plan);
-    let has = |is_it: fn(&Trouble) -> bool| {
-        plan.items.values().any(|item| matches!(item, Item::Trouble { what, .. } if is_it(what)))
-    };
-    if brokers.len() != 3 || !stage.has_good_disks || !has(|_| true) || has(|it| *it == Trouble::Wipe) {
-        return;
-    }
-    if rng.u8(0..3) > 0 {
+    if brokers.len() != 3 || !plan.has_troubles() || !plan.keeps_copies() || rng.u8(0..3) > 0 {
         return;
     }
     let mut brokers = brokers.to_vec();

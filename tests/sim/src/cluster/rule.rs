@@ -5,7 +5,8 @@
 //! - what was acknowledged is in the log of every later leader, and of whoever may be elected;
 //! - it is durable, under a view of its epoch or a later one, in as many of the directories on record as the record says; none of them is
 //!   deleted, and those of the ISR are among them;
-//! - all brokers have the same image at the same offset, and in these the registrations of a broker rise.
+//! - all brokers have the same image at the same offset, and in these the registrations of a broker rise;
+//! - no crash makes a directory look as if it had been rolled back.
 //!
 //! Source: docs/internals/replication.md.
 
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::metadata::MetadataImage;
+use broker::node::simulated;
 use broker::replicas::{Changes, Partition};
 use broker::shard::services::ShardServices;
 use futures_util::future::select;
@@ -113,6 +115,9 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
         |checked: Result<(), String>| checked.unwrap_or_else(|what| stage.oracle.broke("rule", what));
     loop {
         report(stage.rule.borrow_mut().see_metadata(&shard));
+        if stage.has_intact_directories && simulated::suspects_rollback(&shard) {
+            report(Err(format!("{} has lost what it acknowledged, or believes so", shard.identity.node_id)));
+        }
         for (key, (it, directory)) in known.extract_if(.., |key, (it, _)| {
             // One that moves is not hosted for a moment, and has its log all the same.
             let is_open = shard

@@ -45,6 +45,8 @@ pub(crate) struct Stage {
     pub(crate) reassigned: RefCell<BTreeSet<(&'static str, i32)>>,
     /// No disk is told to fail.
     pub(crate) has_good_disks: bool,
+    /// No directory is damaged, wiped or restored from a copy.
+    pub(crate) has_intact_directories: bool,
     /// Logs are damaged for a while, so that nobody knows where they end.
     pub(crate) loses_ends: bool,
     /// A request that has been failing for so long that health must report a problem.
@@ -70,6 +72,9 @@ impl Stage {
             moved: RefCell::default(),
             reassigned: RefCell::default(),
             has_good_disks: plan.has_good_disks(),
+            has_intact_directories: plan.keeps_copies()
+                && !super::rollback::is_drawn(plan)
+                && !super::bit_rot::is_drawn(plan),
             loses_ends: plan.has_rot(),
             stuck: RefCell::default(),
             healed_at: Cell::new(None),
