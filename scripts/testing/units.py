@@ -1,4 +1,4 @@
-"""Runs the Rust tests of one area from the programs that the step build-unit has compiled: units.py AREA [--ignored] [TEXT...].
+"""Runs the Rust tests of one area from the programs that build-unit and build-sim have compiled: units.py AREA [--ignored] [TEXT...].
 
 `cargo test` can select tests only by package, and it compiles shared crates again for each selection.
 """
@@ -17,7 +17,8 @@ from table import Table
 
 def programs() -> Iterator[tuple[pathlib.Path, str]]:
     """Yields the manifest and the executable of each test program."""
-    for line in (TARGET / "unit-tests.json").read_text().splitlines():
+    builds = (TARGET / name for name in ("unit-tests.json", "simulated-tests.json"))
+    for line in (line for build in builds if build.exists() for line in build.read_text().splitlines()):
         message = json.loads(line)
         if message["reason"] == "compiler-artifact" and message["profile"]["test"]:
             yield pathlib.Path(message["manifest_path"]), message["executable"]

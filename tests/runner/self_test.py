@@ -58,7 +58,7 @@ class TheTable(unittest.TestCase):
 
     def test_every_crate_has_an_area_that_runs_its_tests(self):
         table = Table.read()
-        for member in set(tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]) - {"tests/sim"}:
+        for member in tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]:
             area = table.area_of_test(tomllib.loads((ROOT / member / "Cargo.toml").read_text())["package"]["name"], "test")
             self.assertIn(area, table.units)
         for area in table.units:

@@ -24,7 +24,7 @@ fn lay_out(world: &SimWorld) {
 
 /// Without the files that end so.
 fn lay_out_but(world: &SimWorld, ending: Option<&str>) {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kafka-4");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../broker/tests/fixtures/kafka-4");
     let mut dirs = vec![fixture.clone()];
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir).expect("the fixture is there") {

@@ -1,5 +1,8 @@
 //! The whole broker in the simulator: what clients see, on any number of shards, across restarts, power cuts and faults.
 
+// Naming the simulator's crate makes its compiled instances of the generic broker available. They are most of a build.
+use sim_tests as _;
+
 mod ack_timeouts;
 mod admin_rules;
 mod any_node;
@@ -72,6 +75,7 @@ mod request_limits;
 mod rollback;
 mod scale;
 mod share_groups;
+mod storage_scenarios;
 mod stored_shapes;
 mod subscriptions;
 mod telemetry;
