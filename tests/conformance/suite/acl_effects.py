@@ -7,11 +7,14 @@ import time
 import uuid
 
 from . import wire
-from .acl_matrix import OWN, TOPIC, errors, logged_in, member, rule
+from .acl_matrix import CLUSTER, OWN, TOPIC, errors, logged_in, member, rule
 from .balancing import plan_obeys_acls
 from .cluster import until
 from .report import check_equal
 from .schemas import call, frame, receive
+
+# Millrace's own resource types in the config APIs.
+SCRUB, HEALTH, DEPENDENTS = 113, 114, 115
 
 
 def new_name():
@@ -152,6 +155,55 @@ def no_reason_of_a_client(node, client_id):
     return shown == [True, False]
 
 
+def describe(node, user, kind, name, client_id):
+    with logged_in(node.users, user) as connection:
+        return call(connection, "DescribeConfigs", 1, client_id=client_id, Resources=[{"ResourceType": kind, "ResourceName": name}])
+
+
+def no_problems(node, client_id):
+    return errors(describe(node, "wildcard", HEALTH, "problems/", client_id)) == [31]
+
+
+def no_support_data(node, client_id):
+    return all(errors(describe(node, f"only{CLUSTER}Describe", HEALTH, f"{part}/1", client_id)) == [31] for part in ("settings", "metrics", "log"))
+
+
+def no_scrub(node, client_id):
+    resources = [{"ResourceType": SCRUB, "ResourceName": "1", "Configs": [{"Name": "start", "Value": "now"}]}]
+    with logged_in(node.users, f"only{CLUSTER}AlterConfigs") as connection:
+        return errors(call(connection, "IncrementalAlterConfigs", 1, client_id=client_id, Resources=resources, ValidateOnly=True)) == [31]
+
+
+@contextlib.contextmanager
+def hidden_schedule(node):
+    """Yields a schedule topic that "owner" may not describe, and its target."""
+    source, target = f"hidden-{uuid.uuid4()}", new_name()
+    for name, configs in [(target, []), (source, [{"Name": "millrace.deliver.to", "Value": target}])]:
+        as_admin(node, "CreateTopics", 7, Topics=[{"Name": name, "NumPartitions": 1, "ReplicationFactor": 1, "Configs": configs}], timeoutMs=60_000)
+    yield source, target
+    as_admin(node, "DeleteTopics", 5, TopicNames=[source], TimeoutMs=60_000)
+
+
+def problems_hide_topics(node, client_id):
+    resources = [{"ResourceType": HEALTH, "ResourceName": "problems/"}]
+    with hidden_schedule(node) as (source, target):
+        as_admin(node, "DeleteTopics", 5, TopicNames=[target], TimeoutMs=60_000)
+        until("the problem", lambda: source in str(as_admin(node, "DescribeConfigs", 1, Resources=resources)), 60)
+        shown = str(describe(node, "owner", HEALTH, "problems/", client_id))
+    return "target_missing" in shown and source not in shown
+
+
+def no_dependents(node, client_id):
+    return errors(describe(node, "owner", DEPENDENTS, "hidden", client_id)) == [29]
+
+
+def no_names_of_dependents(node, client_id):
+    """Only a user who may describe the cluster sees them."""
+    with hidden_schedule(node) as (source, target):
+        shown = [source in str(describe(node, user, DEPENDENTS, target, client_id)) for user in ("owner", f"only{TOPIC}Describe")]
+    return shown == [True, False]
+
+
 def balancer_plan(node, client_id):
     """A plan needs several brokers, so this starts a cluster of its own."""
     return plan_obeys_acls(node.prefix, client_id)
@@ -159,4 +211,5 @@ def balancer_plan(node, client_id):
 
 ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic, balancer_plan]
 AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch,
-                no_hidden_target, no_scheduled_records, no_redrive, no_last_rebalance, no_reason_of_a_client]
+                no_hidden_target, no_scheduled_records, no_redrive, no_last_rebalance, no_reason_of_a_client, no_problems, no_support_data, no_scrub,
+                problems_hide_topics, no_dependents, no_names_of_dependents]
