@@ -7,6 +7,7 @@ use model::{Offset, RecordBatch};
 use runtime::{Effects, IoClass};
 
 use super::walk::{WINDOW, Walk};
+use crate::compaction::filter::is_gap;
 use crate::log::Log;
 use crate::segment::tail::to_u64;
 use crate::{StorageError, fill_gaps};
@@ -24,7 +25,7 @@ pub enum Copied {
     },
     /// It has deleted them.
     Deleted {
-        /// The first offset of its oldest segment.
+        /// The offset from which it has records.
         start: Offset,
     },
     /// Its log ends earlier, or is damaged there too.
@@ -89,7 +90,12 @@ impl<E: Effects> Log<E> {
             }
             next = walk.end.offset;
         }
-        let base = RecordBatch::parse(&batches).map_or(from, |first| first.base_offset());
+        let first = RecordBatch::parse(&batches).ok();
+        let (base, start) = (first.as_ref().map_or(from, RecordBatch::base_offset), self.log_start_offset());
+        // Trimming leaves empty batches below the log start. They are no copy of records that the other replica keeps.
+        if from < start && (base > from || first.as_ref().is_some_and(is_gap)) {
+            return Ok(Copied::Deleted { start });
+        }
         Ok(Copied::Batches { bytes: fill_gaps(&batches, base.min(from)).into(), cleaned_to })
     }
 }

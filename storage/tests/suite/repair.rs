@@ -308,6 +308,20 @@ async fn compacted(world: &SimWorld) -> SimLog {
 }
 
 #[test]
+fn an_empty_batch_below_the_log_start_is_no_copy() {
+    in_world(None, async |world| {
+        let (other, (_c, intact)) = (compacted(world).await, filled(world, "c", false).await);
+        other.advance_log_start(Offset(7)).await.unwrap();
+        assert_eq!(other.copy(Offset(6)).await, Copied::Deleted { start: Offset(7) });
+        let (_a, log) = filled(world, "a", false).await;
+        flip(world, "a", 6);
+        assert_eq!(scrub(&log).await.0, 1);
+        log.repair(&Others(&[Some(&other), Some(&intact)])).await.unwrap();
+        assert!(stored(world, "a") == stored(world, "c"));
+    });
+}
+
+#[test]
 fn a_replica_that_was_compacted_further_repairs_across_a_power_cut() {
     // Offset 5 is written in place. Offset 6 is gone from the other replica, so the segment is rewritten.
     for offset in [5, 6] {
