@@ -78,8 +78,9 @@ fn lost_start<E: Effects>(
 ) -> Option<Offset> {
     let first = segment_files(entries).first()?.base;
     let start = shard.dir.checkpoint(Checkpoint::LogStart, tp).unwrap_or(Offset::ZERO);
-    let orphan = with_ending(entries, "index").into_iter().rfind(|base| (start..first).contains(base))?;
-    if with_ending(entries, "log.deleted").contains(&orphan) {
+    // The start may lie inside the missing segment.
+    let orphan = with_ending(entries, "index").into_iter().rfind(|base| *base < first)?;
+    if start >= first || with_ending(entries, "log.deleted").contains(&orphan) {
         return None;
     }
     tracing::error!(partition = %tp, %start, %first, "the segment file with the oldest records is missing");

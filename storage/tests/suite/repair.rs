@@ -300,6 +300,20 @@ fn a_missing_segment_file_is_restored_or_the_log_is_copied_again() {
     }
 }
 
+#[test]
+fn a_missing_first_segment_is_noticed_if_the_log_starts_inside_it() {
+    use runtime::{Disk, Effects};
+    in_world(None, async |world| {
+        let (a, log) = filled(world, "a", false).await;
+        log.advance_log_start(Offset(1)).await.unwrap();
+        a.effects.disk().remove_file(segment(0).as_ref()).await.unwrap();
+        a.stop().await;
+        world.kill("a");
+        let (_a, log) = open(world, "a", false).await;
+        assert!(matches!(log.offline(), Some(StorageError::Missing { .. })));
+    });
+}
+
 /// A replica of which compaction has removed the even offsets below 10.
 async fn compacted(world: &SimWorld) -> SimLog {
     let (_, log) = filled(world, "b", true).await;
