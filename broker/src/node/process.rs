@@ -151,12 +151,12 @@ fn pass_on(signals: &Signals, stop: &Injector<Signal>) {
     }
 }
 
-/// What somebody, or the machine, has set otherwise than the table of settings.
+/// Log the settings that differ from their defaults, without the credentials in URLs.
 fn tell_settings(config: &BrokerConfig) {
     let settings: Vec<String> = effective_settings(config, &StaticSettings::default())
         .into_iter()
         .filter(|setting| !setting.is_default)
-        .map(|setting| format!("{}={}", setting.name, setting.value))
+        .map(|setting| format!("{}={}", setting.name, logging::without_secrets(&setting.value)))
         .collect();
     tracing::info!(settings = settings.join(" "), "settings that are not defaults");
 }
