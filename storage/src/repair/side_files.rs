@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use model::Offset;
+use model::{Offset, RecordBatch};
 use runtime::{Effects, File, IoClass, OpenOptions};
 
 use super::Verified;
-use super::walk::WINDOW;
+use super::walk::{WINDOW, Walk};
 use crate::dir::checkpoint::{
     LEADER_EPOCH_FILE, PARTITION_METADATA_FILE, format_partition_metadata, parse_epochs,
     parse_partition_metadata,
@@ -18,6 +18,7 @@ use crate::log::damage::is_damage;
 use crate::producer::snapshot::BATCHES_ENDING;
 use crate::recovery::opening::list;
 use crate::recovery::side_files::SIDE_FILE_BYTES_MAX;
+use crate::segment::offset_index::OffsetIndex;
 use crate::segment::scan::Scan;
 use crate::segment::tail::to_u64;
 use crate::segment::time_index::TimeIndex;
@@ -136,12 +137,16 @@ impl<E: Effects> Log<E> {
             let indexes = state.whole_indexes();
             [("index", indexes.offsets.encode(0)), ("timeindex", indexes.times.encode(0))]
         };
-        let mut damaged = 0;
+        let (mut damaged, mut has_other_spacing) = (0, false);
         for (ending, content) in files {
             let path = segment.path(ending);
-            let stored = read_direct(&self.shard, &path, SIDE_FILE_BYTES_MAX).await?.unwrap_or_default();
+            let stored = read_direct(&self.shard, &path, SIDE_FILE_BYTES_MAX).await?;
+            let (exists, stored) = (stored.is_some(), stored.unwrap_or_default());
             if stored == content {
                 continue;
+            }
+            if ending == "index" && exists {
+                has_other_spacing = self.is_spaced_differently(segment, &stored, &content).await?;
             }
             // A log that was idle has additional time entries. Nothing confirms them, so they go, but they are no damage.
             let mut entries = stored.chunks(TimeIndex::ENTRY_SIZE);
@@ -151,11 +156,41 @@ impl<E: Effects> Log<E> {
             self.check_holds(segment)?;
             self.shard.write_whole(&path, content).await?;
             segment.release();
-            if ending == "index" || !has_all {
+            if !has_other_spacing && (ending == "index" || !has_all) {
                 damaged += report(&path);
             }
         }
         Ok(damaged)
+    }
+
+    /// Whether an offset index differs from `expected` because it was written with another `index.interval.bytes`. Its first differing
+    /// entry then leads to its batch, which a damaged entry does not.
+    async fn is_spaced_differently(
+        &self,
+        segment: &Rc<LogSegment<E>>,
+        stored: &[u8],
+        expected: &[u8],
+    ) -> Result<bool, StorageError> {
+        const ENTRY: usize = OffsetIndex::ENTRY_SIZE;
+        let parse =
+            |bytes: &[u8]| OffsetIndex::parse(segment.base, bytes, segment.next_offset(), segment.size());
+        if parse(stored).len() * ENTRY != stored.len() {
+            return Ok(false);
+        }
+        let same = stored.chunks(ENTRY).zip(expected.chunks(ENTRY)).take_while(|(a, b)| a == b).count();
+        let Some((last, position)) =
+            parse(&stored[same * ENTRY..stored.len().min((same + 1) * ENTRY)]).last()
+        else {
+            return Ok(true);
+        };
+        let mut walk = Walk::open(self, segment, IoClass::Scrub).await?;
+        match walk.bytes(position, to_u64(RecordBatch::HEADER_SIZE)).await {
+            Ok(bytes) => {
+                Ok(bytes.first_chunk().is_some_and(|it| RecordBatch::peek_offsets(it).1 == last.plus(1)))
+            }
+            Err(error) if is_damage(&error) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -440,3 +440,20 @@ fn damaged_side_files_are_written_again() {
         }
     });
 }
+
+#[test]
+fn another_index_interval_is_no_damage() {
+    in_world(None, async |world| {
+        let (_broker, log) = filled(world, "a", false).await;
+        for index_interval_bytes in [10, 1_000, 100] {
+            log.set_config(LogConfig { index_interval_bytes, ..config(false) });
+            assert_eq!(scrub(&log).await, (0, 0), "{index_interval_bytes}");
+        }
+        let path = segment(4).replace(".log", ".index");
+        let mut index = world.disk("a").read(&path).unwrap();
+        // The position in the first entry.
+        index[7] ^= 1;
+        world.disk("a").set_content(&path, index);
+        assert_eq!(scrub(&log).await, (0, 1));
+    });
+}
