@@ -7,6 +7,7 @@
 
 use std::rc::Rc;
 
+use client::cluster::{Diagnosis, Kind};
 use model::NodeId;
 use net::protocol::ErrorCode;
 use net::protocol::describe_configs::DescribeConfigsResourceResult;
@@ -42,6 +43,7 @@ pub(super) async fn describe<E: Effects>(
             let is_visible = |topic: &str| access.may(Operation::Describe, (ResourceType::Topic, topic));
             for problem in &mut health.problems {
                 problem.causes.retain(|cause| cause.topic.as_deref().is_none_or(is_visible));
+                remove_example(problem);
             }
             serde_json::to_string(&health).expect("problems are plain data")
         }
@@ -60,6 +62,16 @@ pub(super) async fn describe<E: Effects>(
     Ok(pieces(&document))
 }
 
+/// The advice for these kinds names one of the topics, which the user may not be allowed to describe. A client finds an example in its own
+/// Metadata response.
+fn remove_example(problem: &mut Diagnosis) {
+    match problem.known_kind() {
+        Some(Kind::NoLeader) => Kind::NoLeader.cure().clone_into(&mut problem.cure),
+        Some(Kind::SingleCopy) => problem.command.clear(),
+        _ => {}
+    }
+}
+
 fn pieces(mut rest: &str) -> Vec<DescribeConfigsResourceResult> {
     let mut pieces = Vec::new();
     while !rest.is_empty() {
@@ -69,4 +81,23 @@ fn pieces(mut rest: &str) -> Vec<DescribeConfigsResourceResult> {
         rest = &rest[end..];
     }
     pieces
+}
+
+#[cfg(test)]
+mod tests {
+    use client::cluster::{Outline, PartitionOutline};
+
+    use super::*;
+
+    #[test]
+    fn the_problems_of_the_metadata_name_no_topic() {
+        let mut outline = Outline::new(3, vec![3], vec![2]);
+        outline.add("hidden", 0, PartitionOutline::Leaderless, [3].into_iter());
+        outline.add("hidden", 1, PartitionOutline::InSync, [1].into_iter());
+        outline.add("hidden", 2, PartitionOutline::LacksReplica, [1, 3].into_iter());
+        let mut problems = outline.diagnoses();
+        assert!(format!("{problems:?}").contains("hidden"));
+        problems.iter_mut().for_each(remove_example);
+        assert!(!format!("{problems:?}").contains("hidden"), "{problems:?}");
+    }
 }
