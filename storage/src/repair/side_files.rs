@@ -54,6 +54,8 @@ impl<E: Effects> Log<E> {
     /// # Errors
     /// [`StorageError`] if the log is offline, or a file cannot be opened or written.
     pub async fn verify_side_files(self: &Rc<Self>) -> Result<Verified, StorageError> {
+        // A pass over a growing log ends in the middle of a segment. Its cursor may hold a copy of that segment's indexes.
+        self.damage.cursor.set(None);
         let entries = list(&self.shard, &self.dir).await?.unwrap_or_default();
         let listed =
             entries.iter().map(|entry| entry.name.as_str()).filter(|it| *it != PARTITION_METADATA_FILE);

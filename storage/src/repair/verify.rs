@@ -56,7 +56,9 @@ impl<E: Effects> Log<E> {
             }
             None => {
                 walk.seek(self.position_near(&segment, from).await).await?;
-                (walk.place.position == 0).then(|| LogSegment::new(Rc::clone(&self.dir), segment.base, 0))
+                // Only the indexes of a sealed segment are compared.
+                (walk.place.position == 0 && segment.is_sealed())
+                    .then(|| LogSegment::new(Rc::clone(&self.dir), segment.base, 0))
             }
         };
         let (interval, mut verified) = (self.config().index_interval_bytes, Verified::default());
