@@ -176,11 +176,15 @@ pub struct Health {
 }
 
 impl Health {
-    /// Replace the problems of the metadata with those that the client has found, so that they agree with the figures that it shows.
+    /// Add the problems that the client has found. For a kind in the metadata, the client's entry wins, because it agrees with the figures
+    /// that the client shows. A serious one that only the broker reports is kept: the client's metadata may be older, or lack hidden topics.
     #[must_use]
     pub fn combined_with(&self, own: Vec<Diagnosis>) -> Vec<Diagnosis> {
-        let reported = self.problems.iter().filter(|it| it.scope() != Scope::Metadata);
-        Diagnosis::merged(own.into_iter().chain(reported.cloned()))
+        let is_missed =
+            |it: &Diagnosis| it.severity != Severity::Notice && own.iter().all(|known| known.kind != it.kind);
+        let reported = self.problems.iter().filter(|it| it.scope() != Scope::Metadata || is_missed(it));
+        let reported = Vec::from_iter(reported.cloned());
+        Diagnosis::merged(own.into_iter().chain(reported))
     }
 }
 
@@ -237,10 +241,18 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_a_newer_release_is_kept_and_stale_metadata_is_not() {
+    fn a_kind_of_a_newer_release_is_kept() {
         let newer = Diagnosis::from(Problem::new("newer", Severity::Warning, "something", "Fix it."));
-        let problems = vec![Diagnosis::new(Kind::BrokerDown, 1), newer.clone()];
+        let problems = vec![newer.clone()];
         let json = serde_json::to_string(&Health { problems, nodes: vec![1] }).unwrap();
         assert_eq!(serde_json::from_str::<Health>(&json).unwrap().combined_with(Vec::new()), [newer]);
+    }
+
+    #[test]
+    fn a_serious_problem_that_the_client_has_missed_is_kept() {
+        let down = |count| Diagnosis::new(Kind::BrokerDown, 1).with_count(count);
+        let health = Health { problems: vec![down(2), Diagnosis::new(Kind::SingleCopy, 1)], nodes: vec![1] };
+        assert_eq!(health.combined_with(Vec::new()), [down(2)]);
+        assert_eq!(health.combined_with(vec![down(1)]), [down(1)]);
     }
 }
