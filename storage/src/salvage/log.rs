@@ -103,7 +103,9 @@ impl Examined {
     /// Examine the next segment. Returns `false` if the log ends with it, whatever follows.
     pub(super) fn add_segment(&mut self, source: Source, bounds: Bounds) -> Result<bool, StorageError> {
         let (base, reader) = (bounds.base, source.open()?);
-        self.segments.push(Segment { base, source: source.clone(), pieces: Vec::new(), is_changed: false });
+        // The journals go when the repair ends, so records that only they have need a new file.
+        let is_changed = !source.parts.is_empty() && !source.path.exists();
+        self.segments.push(Segment { base, source: source.clone(), pieces: Vec::new(), is_changed });
         self.offsets.end = base;
         Examiner { reader, bounds, position: 0, due: base }.run(|found| match found {
             Found::Intact(batch, position) => self.add_batch(&batch, Some(position)),

@@ -182,6 +182,25 @@ fn a_damaged_journal_gives_its_other_entries() {
 }
 
 #[test]
+fn a_missing_segment_is_written_again_from_the_journal() {
+    let (it, mut journal, bytes) = (Fixture::new("journaled"), vec![0; 16 * 4096], batches(12..18));
+    fs::remove_file(it.0.join(".kafka_cleanshutdown")).unwrap();
+    fs::remove_file(it.0.join(segment(12))).unwrap();
+    for (page, sequence) in journal.chunks_mut(4096).zip(0..2_u64) {
+        let mut builder = EntryBuilder::default();
+        builder.begin();
+        if sequence > 0 {
+            builder.add((TOPIC, &name()), (Offset(12), 0), bytes.len(), [&bytes].into_iter());
+        }
+        let entry = builder.finish(EntryId { generation: 9, sequence }, 0);
+        page[..entry.len()].copy_from_slice(entry);
+    }
+    it.write("journal-0", &journal);
+    it.repair();
+    assert!(it.examine() == (vec![], batches(0..18)));
+}
+
+#[test]
 fn an_interrupted_repair_is_finished_by_the_next_one() {
     for steps in 0..3 {
         let it = Fixture::new("interrupted");
