@@ -148,7 +148,10 @@ impl Problems {
         let state = self.lock();
         let raised = state.kinds.iter().filter(|(_, entries)| !entries.is_empty()).map(|(kind, entries)| {
             let found = Diagnosis::new(*kind, node).with_count(entries.len() as u64);
-            entries.iter().take(Diagnosis::CAUSES_MAX).fold(found, describe)
+            // Among many subjects, only those that were raised first have a cause.
+            let explained = entries.iter().filter(|(_, entry)| !entry.cause.is_empty());
+            let others = entries.iter().filter(|(_, entry)| entry.cause.is_empty());
+            explained.chain(others).take(Diagnosis::CAUSES_MAX).fold(found, describe)
         });
         raised.collect()
     }
@@ -265,11 +268,13 @@ mod tests {
     #[test]
     fn many_subjects_are_counted_but_keep_few_causes() {
         let (problems, cause) = (Problems::default(), "ü".repeat(TEXT_BYTES_MAX));
-        for index in 0..1_000 {
+        for index in (0..1_000).rev() {
             problems.raise(Kind::RolledBack, &TopicPartition::new("t", PartitionId(index)), &cause);
         }
         let raised = problems.of_kind(Kind::RolledBack);
         assert_eq!(raised.len(), 1_000);
         assert_eq!(raised.iter().map(|(_, cause)| cause.len()).sum::<usize>(), CAUSES_MAX * TEXT_BYTES_MAX);
+        let listed = problems.diagnoses(1).remove(0).causes;
+        assert_eq!(listed.iter().filter(|it| !it.cause.is_empty()).count(), Diagnosis::CAUSES_MAX);
     }
 }
