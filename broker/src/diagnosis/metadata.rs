@@ -84,14 +84,15 @@ pub(super) fn is_level_held_back<E: Effects>(shard: &ShardServices<E>) -> bool {
 /// The cluster's figures for the metrics; `None` on shards without a controller.
 pub(crate) async fn cluster_stats<E: Effects>(shard: &ShardServices<E>) -> Option<ClusterStats> {
     let controller = shard.controller.as_ref()?;
-    let outline = outline(shard).await;
+    // Only the active controller reports this figure, which takes a pass over all partitions after each change.
+    let leaderless = if controller.leads() { outline(shard).await.leaderless() } else { 0 };
     let (progress, image, is_controller) =
         (controller.current_log_progress(), shard.image(), controller.leads());
     let is_broker = shard.config().quorum().role != NodeRole::Controller;
     let count = |value: i64| u64::try_from(value).unwrap_or(0);
     Some(ClusterStats {
         is_controller,
-        has_controller: outline.has_controller,
+        has_controller: is_controller || controller.is_alone() || progress.leader.is_some(),
         is_fenced: is_broker
             && !controller.is_alone()
             && image.broker(shard.identity.node_id).is_none_or(|broker| broker.is_fenced),
@@ -100,6 +101,6 @@ pub(crate) async fn cluster_stats<E: Effects>(shard: &ShardServices<E>) -> Optio
         log_end: count(progress.log_end.0),
         brokers: image.brokers().count() as u64,
         fenced_brokers: image.brokers().filter(|broker| broker.is_fenced).count() as u64,
-        unserved_partitions: if is_controller { outline.leaderless() as u64 } else { 0 },
+        unserved_partitions: if is_controller { leaderless as u64 } else { 0 },
     })
 }
