@@ -239,12 +239,17 @@ impl Directory {
         let durable = of(&self.recovery_points).max(acknowledged).unwrap_or(Offset::ZERO);
         let (mut segments, superseded) = self.segments(name, &files)?;
         let start = of(&self.log_starts);
-        // After a crash, retention may have removed segments since the checkpoint.
-        if segments
-            .first()
-            .is_none_or(|(first, _)| self.was_flushed && start.is_some_and(|start| start < *first))
-        {
-            let base = start.unwrap_or(Offset::ZERO);
+        let missing = match segments.first() {
+            None => Some(start.unwrap_or(Offset::ZERO)),
+            Some((first, _)) if self.was_flushed && start.is_some() => start.filter(|start| start < first),
+            // After a crash, retention may have removed segments since the checkpoint. It leaves no index without its log.
+            Some((first, _)) => {
+                let deleted = bases(&files, "log.deleted");
+                let orphan = bases(&files, "index").into_iter().find(|base| !deleted.contains(base));
+                orphan.map(|base| base.max(start.unwrap_or(Offset::ZERO))).filter(|base| base < first)
+            }
+        };
+        if let Some(base) = missing {
             segments.insert(0, (base, dir.join(file_name(base, "log"))));
         }
         let epochs = read(&dir.join(LEADER_EPOCH_FILE))?.and_then(|it| parse_epochs(&it)).unwrap_or_default();

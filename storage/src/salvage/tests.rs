@@ -134,6 +134,18 @@ fn a_missing_file_keeps_its_offsets() {
 }
 
 #[test]
+fn after_a_crash_its_index_shows_that_the_first_segment_is_missing() {
+    let it = Fixture::new("first");
+    fs::remove_file(it.0.join(".kafka_cleanshutdown")).unwrap();
+    fs::rename(it.0.join(segment(0)), it.0.join(format!("{}.deleted", segment(0)))).unwrap();
+    it.write(&segment(0).replace(".log", ".index"), b"");
+    assert!(it.examine().0.is_empty());
+    fs::remove_file(it.0.join(format!("{}.deleted", segment(0)))).unwrap();
+    assert_eq!(it.examine().0, [(0, 6)]);
+    it.repair();
+}
+
+#[test]
 fn a_batch_inside_a_value_is_not_taken_for_the_next_one() {
     let (it, mut outer) = (Fixture::new("inside"), batch(6, &batches(6..10)));
     outer[..20].fill(0);
