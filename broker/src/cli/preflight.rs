@@ -259,11 +259,19 @@ fn check_audit_log(config: &BrokerConfig) -> anyhow::Result<()> {
     let Some(path) = value.as_deref().map(str::trim).filter(|path| !path.is_empty()).map(Path::new) else {
         return Ok(());
     };
-    let opened = match fs::symlink_metadata(path) {
+    let opened = match fs::metadata(path) {
         // Opening a pipe would wait for its reader, and closing it would end that reader's input.
         Ok(found) if !found.is_file() && !found.is_dir() => Ok(()),
         Ok(_) => File::options().append(true).open(path).map(drop),
-        Err(_) => File::create_new(path).and_then(|_| fs::remove_file(path)),
+        Err(_) => {
+            // A start creates the target of a symbolic link.
+            let target = fs::read_link(path).map_or_else(|_| path.to_owned(), |it| path.with_file_name(it));
+            match File::create_new(&target) {
+                // The target is another link, or another process has just created it.
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+                created => created.and_then(|_| fs::remove_file(&target)),
+            }
+        }
     };
     opened.with_context(|| format!("cannot open {KEY}"))
 }
