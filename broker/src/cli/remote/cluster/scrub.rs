@@ -23,6 +23,8 @@ const POLL: Duration = Duration::from_millis(250);
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a broker may fail to respond; it may only be restarting.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long to wait for repairs after the passes, unless one of them ends. A repair may be waiting for disk space or for another replica.
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The arguments of `scrub`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -83,6 +85,23 @@ impl Report {
     }
 }
 
+/// The fewest pending repairs since the passes ended, and when that number was reached.
+#[derive(Default)]
+struct RepairWait(Option<(u64, Instant)>);
+
+impl RepairWait {
+    fn is_over(&mut self, is_scrubbing: bool, repairing: u64, now: Instant) -> bool {
+        match self.0 {
+            _ if is_scrubbing => self.0 = None,
+            Some((fewest, since)) if fewest <= repairing => {
+                return now.duration_since(since) >= REPAIR_WAIT_MAX;
+            }
+            _ => self.0 = Some((repairing, now)),
+        }
+        false
+    }
+}
+
 /// A row for each broker, and whether all of them have responded and have no damage left.
 pub(super) fn run(remote: &Remote, seen: &Seen, args: &ScrubArgs) -> anyhow::Result<(Table, bool)> {
     let mut ids: BTreeSet<i32> = seen.cluster.brokers.iter().map(|it| it.broker_id).collect();
@@ -120,6 +139,7 @@ fn wait(brokers: &Brokers<'_>, reports: &mut Reports) {
         ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear)
     });
     let (mut shown_at, mut silent_since) = (Instant::now(), BTreeMap::new());
+    let mut repairs = RepairWait::default();
     loop {
         let known = || reports.iter().filter_map(|(id, report)| Some((*id, report.as_ref().ok()?)));
         let busy: BTreeSet<i32> = known().filter(|(_, it)| it.is_busy()).map(|(id, _)| id).collect();
@@ -127,6 +147,10 @@ fn wait(brokers: &Brokers<'_>, reports: &mut Reports) {
             return;
         }
         let sum = |value: fn(&Report) -> u64| known().map(|(_, it)| value(it)).sum::<u64>();
+        if repairs.is_over(known().any(|(_, it)| it.is_running), sum(|it| it.repairing), Instant::now()) {
+            note!("some repairs have not ended; the brokers keep trying, and `millrace cluster` shows why");
+            return;
+        }
         let (done, total) = (sum(|it| it.verified_bytes), sum(|it| it.total_bytes));
         let findings = format!("{} damaged, {} being repaired", sum(|it| it.damaged), sum(|it| it.repairing));
         if let Some(bar) = &bar {
@@ -178,4 +202,19 @@ fn row(id: i32, report: &Result<Report, Error>) -> Vec<Value> {
         json!(report.repairing + report.unrepairable),
         json!(report.skipped),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_repairs_ends_when_none_completes() {
+        let (mut wait, start) = (RepairWait::default(), Instant::now());
+        let steps =
+            [(true, 2, false), (true, 2, false), (false, 2, false), (false, 1, false), (false, 1, true)];
+        for (number, (is_scrubbing, repairing, is_over)) in (0_u32..).zip(steps) {
+            assert_eq!(wait.is_over(is_scrubbing, repairing, start + REPAIR_WAIT_MAX * number), is_over);
+        }
+    }
 }
