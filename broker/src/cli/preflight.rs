@@ -15,10 +15,10 @@ use super::kafka_directory::{self, Takeover};
 use super::start_plan::{StartPlan, has_metadata_log};
 use crate::config::{BrokerConfig, Listener, NodeRole, describe_broker};
 
-/// How long a start waits for a port that a killed broker is still about to give back.
+/// How long a start waits for a port that a killed broker has not released yet.
 pub(crate) const PORT_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Descriptors of the process itself, and of each shard: below that, logs could not all be opened, nor connections served.
+/// The fewest file descriptors that the process and each shard need to open their logs and serve connections.
 const DESCRIPTORS_MIN: usize = 64;
 const DESCRIPTORS_PER_SHARD_MIN: usize = 64;
 
@@ -36,17 +36,17 @@ pub(crate) struct Preflight {
     pub(crate) warnings: Vec<String>,
     /// `None` if the checks did not get that far.
     pub(crate) prepared: Option<Prepared>,
-    /// A broker runs in the data directory, and has the ports for good reason.
+    /// A broker is running in the data directory, so its ports are expected to be in use.
     is_running: bool,
 }
 
-/// What a start goes on with.
+/// What a start needs from the checks.
 pub(crate) struct Prepared {
     pub(crate) plan: StartPlan,
     pub(crate) takeover: Takeover,
     /// The addresses of the opened listeners.
     pub(crate) listen: Vec<SocketAddr>,
-    /// How many the process may have.
+    /// The open file limit.
     pub(crate) descriptors: usize,
 }
 
@@ -58,7 +58,7 @@ impl Preflight {
         preflight
     }
 
-    /// What the start goes on with, or why it is refused.
+    /// Return what the start needs, or the reasons to refuse it.
     pub(crate) fn accept(self) -> anyhow::Result<Prepared> {
         let failures = self.findings.iter().filter(|finding| finding.status == Status::Fail);
         match (Vec::from_iter(failures.map(|finding| &*finding.detail)).join("\n"), self.prepared) {
@@ -150,7 +150,7 @@ impl Preflight {
         listen
     }
 
-    /// Check that an address is free. The start goes on without a port that `is_optional`.
+    /// Check that an address is free. The start continues without a port that `is_optional`.
     fn port(
         &mut self,
         address: anyhow::Result<SocketAddr>,
@@ -160,9 +160,9 @@ impl Preflight {
     ) -> Option<SocketAddr> {
         const NAME: &str = "port";
         let has_failed = self.findings.iter().any(|finding| finding.status == Status::Fail);
-        let patience =
+        let timeout =
             if is_optional || has_failed || self.is_running { Duration::ZERO } else { PORT_PATIENCE };
-        let (detail, fix) = match address.map(|address| (address, wait_for_port(address, patience))) {
+        let (detail, fix) = match address.map(|address| (address, wait_for_port(address, timeout))) {
             Ok((address, Ok(()))) => {
                 self.findings.push(Finding::ok(NAME, format!("{address} is free")));
                 return Some(address);
@@ -195,7 +195,7 @@ impl Prepared {
         let options = |core: &usize| ShardOptions {
             core: cores.is_pinned.then_some(*core),
             ring_entries: RING_ENTRIES,
-            // The rest is for requests on their way in.
+            // The rest is for incoming requests.
             buffer_budget_bytes: (config.memory_per_shard_bytes() / 4 * 3).saturating_add(read_cache_bytes),
             spin: config.spin(),
             stall_threshold: config.stall_threshold(),
@@ -276,7 +276,7 @@ fn check_audit_log(config: &BrokerConfig) -> anyhow::Result<()> {
     opened.with_context(|| format!("cannot open {KEY}"))
 }
 
-/// Refuse a start that would run out of descriptors in its midst.
+/// Refuse a start that would run out of file descriptors.
 fn enough_descriptors(descriptors: usize, shards: usize) -> Result<(), String> {
     let needed = DESCRIPTORS_MIN + shards * DESCRIPTORS_PER_SHARD_MIN;
     if descriptors >= needed {
