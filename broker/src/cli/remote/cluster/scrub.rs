@@ -26,6 +26,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for repairs after the passes, unless one of them ends. A repair may be waiting for disk space or for another replica.
 const REPAIR_WAIT_MAX: Duration = Duration::from_secs(120);
 
+const CONTROLLERS_SKIPPED: &str = "this command does not reach dedicated controllers. They scrub within each millrace.scrub.period.ms, and `millrace cluster` reports damage that they cannot repair";
+
 /// The arguments of `scrub`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ScrubArgs {
@@ -105,10 +107,17 @@ impl RepairWait {
 /// A row for each broker, and whether all of them have responded and have no damage left.
 pub(super) fn run(remote: &Remote, seen: &Seen, args: &ScrubArgs) -> anyhow::Result<(Table, bool)> {
     let mut ids: BTreeSet<i32> = seen.cluster.brokers.iter().map(|it| it.broker_id).collect();
+    let controllers: BTreeSet<i32> =
+        seen.quorum_members().map(|it| it.node).filter(|id| !ids.contains(id)).collect();
     for id in &args.brokers {
+        ensure!(!controllers.contains(id), "node {id} is not a broker; {CONTROLLERS_SKIPPED}");
         ensure!(ids.contains(id), "there is no broker {id}; `millrace cluster brokers` lists them");
     }
     ids.retain(|id| args.brokers.is_empty() || args.brokers.contains(id));
+    if args.brokers.is_empty() && !controllers.is_empty() {
+        let nodes: Vec<String> = controllers.iter().map(ToString::to_string).collect();
+        note!("not included: nodes {}; {CONTROLLERS_SKIPPED}", nodes.join(", "));
+    }
     let brokers = Brokers::connect_for(remote, &[])?;
     let mut reports = brokers.survey(&ids, |id, client| {
         if !args.status {
