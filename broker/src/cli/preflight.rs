@@ -16,7 +16,7 @@ use super::start_plan::{StartPlan, has_metadata_log};
 use crate::config::{BrokerConfig, Listener, NodeRole, describe_broker};
 
 /// How long a start waits for a port that a killed broker has not released yet.
-pub(crate) const PORT_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The fewest file descriptors that the process and each shard need to open their logs and serve connections.
 const DESCRIPTORS_MIN: usize = 64;
@@ -114,7 +114,7 @@ impl Preflight {
         self.warnings.extend(config.warnings());
         let quorum = config.quorum();
         let is_optional = quorum.role == NodeRole::Combined && has_metadata_log(&config) && !self.is_running;
-        let is_free = |listener| anyhow::Ok(wait_for_port(resolve(listener)?, PORT_PATIENCE)?);
+        let is_free = |listener| anyhow::Ok(wait_for_port(resolve(listener)?, PORT_TIMEOUT)?);
         let Some(Err(error)) = quorum.listener.as_ref().filter(|_| is_optional).map(is_free) else {
             return Ok(config);
         };
@@ -161,7 +161,7 @@ impl Preflight {
         const NAME: &str = "port";
         let has_failed = self.findings.iter().any(|finding| finding.status == Status::Fail);
         let timeout =
-            if is_optional || has_failed || self.is_running { Duration::ZERO } else { PORT_PATIENCE };
+            if is_optional || has_failed || self.is_running { Duration::ZERO } else { PORT_TIMEOUT };
         let (detail, fix) = match address.map(|address| (address, wait_for_port(address, timeout))) {
             Ok((address, Ok(()))) => {
                 self.findings.push(Finding::ok(NAME, format!("{address} is free")));

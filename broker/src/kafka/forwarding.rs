@@ -121,11 +121,12 @@ pub(crate) async fn answer<E: Effects>(
     (id, request): (u64, LeaderRequest),
     body: Bytes,
 ) -> (Vec<Bytes>, Vec<ExternalPart<E>>) {
+    let framed =
+        |reply, parts: Vec<Bytes>| (std::iter::once(encode(&(id, reply))).chain(parts).collect(), Vec::new());
+    let responds = LeaderReply::Response { metadata_end: model::Offset::ZERO };
     let (reply, response) = match request {
         LeaderRequest::Client { api_key: RECORDS_API_KEY, api_version: RECORDS_API_VERSION, .. } => {
-            let mut frame = vec![encode(&(id, LeaderReply::Response { metadata_end: model::Offset::ZERO }))];
-            frame.extend(Box::pin(answer_broker(shard, body)).await);
-            return (frame, Vec::new());
+            return framed(responds, Box::pin(answer_broker(shard, body)).await);
         }
         LeaderRequest::Client {
             api_key: key @ (GENERATIONS_API_KEY | SNAPSHOT_API_KEY),
@@ -136,22 +137,20 @@ pub(crate) async fn answer<E: Effects>(
                 controller.serve_generations(&shard, key, body).await
             });
             let (reply, response) = served.await;
-            return ([vec![encode(&(id, reply))], response].concat(), Vec::new());
+            return framed(reply, response);
         }
         LeaderRequest::Client { api_key: key @ (COPY_API_KEY | VERIFY_API_KEY), api_version: 0, .. } => {
-            let mut frame = vec![encode(&(id, LeaderReply::Response { metadata_end: model::Offset::ZERO }))];
-            frame.extend(Box::pin(peers::answer(shard, key, body)).await);
-            return (frame, Vec::new());
+            return framed(responds, Box::pin(peers::answer(shard, key, body)).await);
         }
         LeaderRequest::Client { api_key: crate::diagnosis::HEALTH_API_KEY, api_version: 0, .. } => {
             let (reply, response) = Box::pin(crate::diagnosis::answer_node(shard, body)).await;
-            return (vec![encode(&(id, reply)), response], Vec::new());
+            return framed(reply, vec![response]);
         }
         LeaderRequest::Client { api_key: BALANCER_API_KEY, api_version: 0, .. } => {
             let (reply, response) = shard
                 .call_controller(|shard, controller| async move { controller.serve_balancer(&shard, body) })
                 .await;
-            return (vec![encode(&(id, reply)), response], Vec::new());
+            return framed(reply, vec![response]);
         }
         LeaderRequest::Client { api_key, api_version, correlation_id, client_id, is_of_broker } => {
             let client_id = client_id.map(Into::into);
@@ -175,10 +174,7 @@ pub(crate) async fn answer<E: Effects>(
                 .call_controller(move |_, controller| async move { controller.relay(directory, index).await })
                 .await;
             let reply = if relayed.is_some() { LeaderReply::Relayed } else { LeaderReply::NotController };
-            return (
-                std::iter::once(encode(&(id, reply))).chain(relayed.into_iter().flatten()).collect(),
-                Vec::new(),
-            );
+            return framed(reply, relayed.into_iter().flatten().collect());
         }
         request => {
             let answered = shard

@@ -1,5 +1,8 @@
 //! A node's list of problems on the admin port: the body of /health/ready, and the metrics.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use client::cluster::{Diagnosis, Kind, Scope, Severity};
 
 use super::cluster_stats::ReplicationStats;
@@ -11,6 +14,9 @@ use crate::logging::Escaped;
 /// The answer while the broker is not ready; its log has the reason.
 const NOT_READY: &str = "starting or stopping, opening logs, waiting to join a cluster, refused by the cluster, or waiting for a stalled disk; see the log\n";
 
+/// A list is renewed every second, unless a shard hangs.
+const AGE_MAX: Duration = Duration::from_secs(20);
+
 /// The health of one node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Assessment {
@@ -18,6 +24,7 @@ pub(crate) struct Assessment {
     pub(crate) problems: Vec<Diagnosis>,
     /// It moves its AMQP and MQTT clients to other brokers.
     pub(crate) is_shedding: bool,
+    node: i32,
     cannot_write: bool,
     has_several_dirs: bool,
 }
@@ -57,9 +64,21 @@ impl Assessment {
         Self {
             problems: Diagnosis::merged(problems),
             is_shedding: false,
+            node,
             cannot_write: shards.iter().any(|stats| stats.storage.failed),
             has_several_dirs: shards.iter().any(|stats| stats.log_dirs.len() > 1),
         }
+    }
+
+    /// The list as it is to be shown this long after it was made.
+    pub(super) fn aged(self: Arc<Self>, age: Duration) -> Arc<Self> {
+        if age < AGE_MAX {
+            return self;
+        }
+        let cause = format!("for {} s", age.as_secs());
+        let stalled = Diagnosis::new(Kind::ShardStalled, self.node).with_cause("", None, &cause);
+        let problems = Diagnosis::merged(self.problems.iter().cloned().chain([stalled]));
+        Arc::new(Self { problems, ..*self })
     }
 
     /// The status and body of /health/ready. After `ready` comes a line for each problem that a rolling restart has to wait for.
@@ -194,6 +213,12 @@ mod tests {
         let (status, body) = Assessment { problems: vec![old], ..Assessment::default() }.ready(true);
         let lines = "ready\ndegraded: data that went back in time: 1\nrolled_back: broker 1: t-0: a b\\x1b\n";
         assert_eq!((status, &*body), (200, lines));
+    }
+
+    #[test]
+    fn a_list_that_is_not_renewed_is_a_problem() {
+        let is_healthy = |age| Arc::new(Assessment::default()).aged(age).is_healthy(true);
+        assert_eq!([AGE_MAX / 2, AGE_MAX].map(is_healthy), [true, false]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
+use std::time::Instant;
 
 use super::health::Assessment;
 use super::queues::QueueMetrics;
@@ -17,7 +18,7 @@ pub struct StatsBoard {
     queues: Vec<Mutex<Option<QueueMetrics>>>,
     balancer: Mutex<Option<Arc<balancer::Status>>>,
     /// Locked only to copy the pointer.
-    assessment: Mutex<Option<Arc<Assessment>>>,
+    assessment: Mutex<Option<(Arc<Assessment>, Instant)>>,
     scrapes: AtomicU64,
     /// Locked only to copy a few pointers.
     access: Mutex<KnownAccess>,
@@ -92,11 +93,13 @@ impl StatsBoard {
 
     /// Replace the node's list of problems.
     pub(crate) fn publish_assessment(&self, assessment: Assessment) {
-        *self.assessment.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(assessment));
+        *self.assessment.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((Arc::new(assessment), Instant::now()));
     }
 
     pub(super) fn assessment(&self) -> Option<Arc<Assessment>> {
-        self.assessment.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        let (assessment, made) = self.assessment.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        Some(assessment.aged(made.elapsed()))
     }
 
     pub(super) fn note_scrape(&self) {

@@ -96,12 +96,7 @@ pub(super) async fn find_origin<E: Effects>(
     if let Some(known) = &known
         && Generations::is_of_cluster(effects, dir, known).await
     {
-        // A log that is missing is fetched again like a damaged one: joining would forget its votes.
-        let log = dir.join(format!("{CLUSTER_METADATA}-0"));
-        if effects.disk().list_dir(&log).await.is_err() {
-            let created = effects.disk().create_dir_all(&log).await;
-            created.with_context(|| format!("{} cannot be created", log.display()))?;
-        }
+        create_missing_log(effects, dir).await?;
         return Ok(alone);
     }
     if !is_checked {
@@ -146,6 +141,15 @@ pub(super) async fn find_origin<E: Effects>(
         DirIdentity { cluster_id, node_id, directory }.write(effects, dir).await?;
     }
     Ok(Origin { node_id, admitted: Some(admitted), is_restart: false, new_cluster_id: None })
+}
+
+/// A metadata log that is missing is fetched again like a damaged one, because joining would forget its votes.
+async fn create_missing_log<E: Effects>(effects: &E, dir: &Path) -> anyhow::Result<()> {
+    let log = dir.join(format!("{CLUSTER_METADATA}-0"));
+    if effects.disk().list_dir(&log).await.is_ok() {
+        return Ok(());
+    }
+    effects.disk().create_dir_all(&log).await.with_context(|| format!("{} cannot be created", log.display()))
 }
 
 /// Warn if existing metadata keeps a node from following its settings for the cluster.

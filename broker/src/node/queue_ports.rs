@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use runtime::{Effects, reserve_descriptors, wait_for_port};
 
-use crate::cli::preflight::{PORT_PATIENCE, resolve};
+use crate::cli::preflight::{PORT_TIMEOUT, resolve};
 use crate::config::{BrokerConfig, ListenerKind, QueueListener, QueueProtocol};
 use crate::console;
 use crate::listeners::listener::QueueAddresses;
@@ -83,7 +83,7 @@ fn reserve_one(
     descriptors: usize,
 ) -> anyhow::Result<Port> {
     let address = resolve(listener)?;
-    wait_for_port(address, if *is_optional { OPTIONAL_PORT_TIMEOUT } else { PORT_PATIENCE })?;
+    wait_for_port(address, if *is_optional { OPTIONAL_PORT_TIMEOUT } else { PORT_TIMEOUT })?;
     let reservation = match kind.protocol {
         QueueProtocol::Amqp | QueueProtocol::Mqtt => Reservation::Shards { _lock: lock(address)? },
         QueueProtocol::Management => Reservation::Management {

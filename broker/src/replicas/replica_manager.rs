@@ -350,6 +350,7 @@ impl<E: Effects> ReplicaManager<E> {
     pub(super) fn tell(&self, partition: &Rc<Partition<E>>, transition: Transition) {
         if matches!(transition, Transition::Elected) {
             partition.log.forget_salvage();
+            self.report_unclean_election(partition);
         }
         let Some(subscriber) = self.subscriber.borrow().clone() else { return };
         match transition {

@@ -41,6 +41,19 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
+    /// List a possible loss if this replica has become the leader by an unclean election, and has taken no records since.
+    pub(super) fn report_unclean_election(&self, partition: &Partition<E>) {
+        let epoch = partition.look_at_replica(|it| it.record().unclean_epoch);
+        if epoch <= LeaderEpoch(0) || epoch != partition.leader_epoch() {
+            return;
+        }
+        let end = partition.log.log_end_offset();
+        if partition.log.epochs().iter().all(|(other, start)| *other < epoch || *start >= end) {
+            let cause = format_args!("it continues at offset {end}; any later records are lost");
+            self.problems().raise(Kind::MessagesLost, &partition.name, cause);
+        }
+    }
+
     /// Whether records are dropped from a log because of later ones.
     fn is_compacted(&self, partition: &Partition<E>) -> bool {
         let image = self.image();
@@ -83,7 +96,7 @@ impl<E: Effects> ReplicaManager<E> {
         match kept {
             Ok(()) => {
                 tracing::error!(partition = %partition.name, "{cause}");
-                self.problems().raise(Kind::MessagesLost, &*partition.name.dir_name(), cause);
+                self.problems().raise(Kind::MessagesLost, &partition.name, cause);
                 self.replace_log(key);
             }
             Err(error) => {

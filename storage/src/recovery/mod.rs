@@ -84,6 +84,8 @@ struct Recovery<'a, E: Effects> {
     epochs: LeaderEpochCache,
     /// Their file says nothing: they are looked for in all batches.
     epochs_lost: bool,
+    /// The file has no epochs, so all come from the batches.
+    had_no_epochs: bool,
     /// The file does not have all of them.
     epochs_dirty: bool,
     /// Bytes of the batches above the recovery point.
@@ -140,6 +142,7 @@ pub(crate) async fn recover<E: Effects>(
     let in_file_count = in_file.len();
     let epochs = LeaderEpochCache::new(in_file, recovery_point);
     // One whose batches a power cut has taken must not count when the log has grown past its start.
+    let had_no_epochs = epochs.latest().is_none();
     let epochs_dirty = epochs_lost || epochs.entries().len() < in_file_count;
     // Else it would not be open yet.
     let is_being_cut = shard.logs.borrow().contains_key(tp);
@@ -161,6 +164,7 @@ pub(crate) async fn recover<E: Effects>(
         now_ms: shard.effects.clock().unix_ms(),
         epochs,
         epochs_lost,
+        had_no_epochs,
         epochs_dirty,
         new_bytes: 0,
         to_seal: VecDeque::new(),
@@ -252,8 +256,7 @@ impl<E: Effects> Recovery<'_, E> {
         let from = segment.state.borrow().size;
         let expected = segment.state.borrow().next_offset;
         let interval = self.config.index_interval_bytes;
-        let (snapshot, now_ms, epochs_lost) =
-            (self.snapshot, self.now_ms, self.epochs_lost || self.epochs.latest().is_none());
+        let (snapshot, now_ms, had_no_epochs) = (self.snapshot, self.now_ms, self.had_no_epochs);
         let (producers, epochs) = (&mut self.producers, &mut self.epochs);
         let (epochs_dirty, new_bytes, known) =
             (&mut self.epochs_dirty, &mut self.new_bytes, self.recovery_point);
@@ -267,7 +270,7 @@ impl<E: Effects> Recovery<'_, E> {
                 }
                 *new_bytes += if batch.base_offset() >= known { to_u64(batch.size()) } else { 0 };
                 // Below the recovery point the file decides, because it has a checksum and a batch's epoch has none.
-                if epochs_lost || batch.base_offset() >= known {
+                if had_no_epochs || batch.base_offset() >= known {
                     *epochs_dirty |= epochs.note_batch(batch.leader_epoch(), batch.base_offset());
                 }
             })

@@ -275,8 +275,10 @@ fn settings_of(name: &str, id: TopicId) -> Vec<(String, Option<String>)> {
     }
 }
 
+type Numbered<T> = (SnapshotId, T);
+
 /// All snapshots in a directory, oldest first, and the newest one that can be read.
-fn read_snapshots(dir: &Path) -> (Vec<(SnapshotId, SnapshotFile)>, Option<(SnapshotId, Snapshot)>) {
+fn read_snapshots(dir: &Path) -> (Vec<Numbered<SnapshotFile>>, Option<Numbered<Snapshot>>) {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut ids: Vec<_> =
         entries.filter_map(|entry| SnapshotId::of_file_name(entry.file_name().to_str()?)).collect();

@@ -76,6 +76,9 @@ kinds! {
     /// Pending writes do not complete. The subject is the directory.
     DiskStalled = "disk_stalled", Critical, Degraded, "a stalled disk",
         "Writes do not complete. Check the device and `dmesg`. The broker recovers when the disk responds.";
+    /// A shard does not respond, so the node's list of problems is out of date.
+    ShardStalled = "shard_stalled", Critical, Degraded, "a shard that does not respond",
+        "Its clients wait, and other problems go unreported. Check the load of the machine and the broker's log. If this lasts, restart the broker.";
     /// A follower has stopped copying because its disk is full. The subject is the partition or the directory.
     ReplicaOutOfSpace = "replica_out_of_space", Warning, Degraded, "replicas that stopped copying for lack of space",
         "The partitions have one copy less. Add space, lower the retention of the largest topics, or move partitions away. Copying resumes by itself.";

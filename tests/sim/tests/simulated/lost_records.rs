@@ -49,6 +49,8 @@ pub(crate) async fn lose(
     pause(world, 2_000).await;
     let partition = second.shard.image().topic(topic).unwrap().partitions[0].clone();
     assert_eq!((partition.leader, partition.unclean_epoch), (NodeId(2), partition.leader_epoch));
+    let found = broker::node::simulated::problems(&second.shard).await;
+    assert!(found.iter().any(|(code, text)| code == "messages_lost" && text.contains(topic)), "{found:?}");
     second
 }
 

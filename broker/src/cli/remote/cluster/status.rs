@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use client::Client;
-use client::cluster::{Diagnosis, Moves, Scope, Seen, Severity};
+use client::cluster::{Diagnosis, Kind, Moves, Scope, Seen, Severity};
 use serde_json::{Value, json};
 
 use super::{PartitionsArgs, balancer, tables};
@@ -73,8 +73,11 @@ pub(super) fn run(remote: &Remote, client: &mut Client, seen: &Seen) -> anyhow::
         }
     }
     // A rolling restart that replaces a certificate or a disk must not wait for the warning about it to end.
-    let is_healthy =
-        problems.iter().all(|it| it.severity == Severity::Notice || it.scope() == Scope::Threshold);
+    let is_early = |it: &Diagnosis| it.severity == Severity::Notice || it.scope() == Scope::Threshold;
+    // Nor may a script wait for a third voter in a cluster of two nodes.
+    let has_two_nodes = seen.cluster.brokers.len().max(seen.quorum_members().count()) <= 2;
+    let is_by_design = |it: &Diagnosis| has_two_nodes && it.known_kind() == Some(Kind::NoFailureTolerance);
+    let is_healthy = problems.iter().all(|it| is_early(it) || is_by_design(it));
     // Scripts wait for their own reassignments by this exit status.
     let is_settled = moves.is_empty()
         || matches!(client.balancer_status(), Ok(Some(status)) if status.running_moves >= moves.len());

@@ -67,6 +67,12 @@ pub async fn handle<E: Effects>(
             answer.fetched(Box::pin(dependents::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_BALANCER {
             answer.fetched(Box::pin(balancer::describe(shard, context))).await
+        } else if asked.resource_type == TYPE_HEALTH && request.resources.len() > 1 {
+            // Each one may take seconds.
+            Err(ControllerError::new(
+                ErrorCode::InvalidRequest,
+                "Health must be the only resource of a request.",
+            ))
         } else if asked.resource_type == TYPE_HEALTH {
             answer.fetched(Box::pin(health::describe(shard, context, asked.resource_name))).await
         } else {
