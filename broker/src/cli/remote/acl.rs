@@ -8,8 +8,9 @@ use clap::{Args, Subcommand};
 use client::{Client, acls};
 use net::protocol::describe_cluster::DescribeClusterRequest;
 use security::acl::{
-    Acl, AclFilter, Acls, Action, Authorizer, Kind, NameMatch, Operation, PatternType, Permission,
-    QueueResource, Resource, ResourceType, Rule, parse_operation as operation, parse_user as principal,
+    Acl, AclFilter, Acls, Action, AddressRange, Authorizer, Kind, NameMatch, Operation, PatternType,
+    Permission, QueueResource, Resource, ResourceType, Rule, parse_operation as operation,
+    parse_user as principal,
 };
 use serde_json::json;
 
@@ -71,9 +72,9 @@ struct RuleArgs {
     /// The rule is for every resource whose name begins with the given one.
     #[arg(long, conflicts_with_all = ["cluster", "mqtt_topic"])]
     prefix: bool,
-    /// The rule is only for clients at this address.
-    #[arg(long, value_name = "IP")]
-    host: Option<IpAddr>,
+    /// The rule is only for clients at this address, or in a range such as 10.0.0.0/8.
+    #[arg(long, value_name = "IP[/BITS]", value_parser = address_or_range)]
+    host: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -82,7 +83,7 @@ struct ExactArgs {
     permission: Permission,
     /// Such as User:shop.
     principal: String,
-    /// An address, or *.
+    /// An address, a range, or *.
     host: String,
     /// Such as Read.
     operation: Operation,
@@ -168,8 +169,25 @@ impl RuleArgs {
             operations: self.operations.clone(),
             resource: self.resource.resource()?,
             is_prefix: self.prefix,
-            host: self.host,
+            host: None,
         })
+    }
+
+    /// Limit the ACLs of [`Self::rule`] to `--host`. A [`Rule`] cannot hold a range.
+    fn with_host(&self, mut acls: Vec<Acl>) -> Vec<Acl> {
+        if let Some(host) = &self.host {
+            acls.iter_mut().for_each(|acl| acl.host.clone_from(host));
+        }
+        acls
+    }
+}
+
+/// A range stays as it was typed, because `remove` must match the text that another tool has stored.
+fn address_or_range(text: &str) -> Result<String, String> {
+    match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) if AddressRange::parse(text).is_some() => Ok(text.to_owned()),
+        Err(_) => Err("expected an IP address, or a range such as 10.0.0.0/8".to_owned()),
     }
 }
 
@@ -201,7 +219,8 @@ impl AclArgs {
             Verb::Deny(rule) => create(client, rule, Permission::Deny)?,
             Verb::Remove(args) => {
                 let rule = args.rule()?;
-                remove(client, [rule.acls(Permission::Allow)?, rule.acls(Permission::Deny)?].concat())?
+                let both = [rule.acls(Permission::Allow)?, rule.acls(Permission::Deny)?].concat();
+                remove(client, args.with_host(both))?
             }
             Verb::RemoveExact(args) => remove(client, vec![args.acl()])?,
             Verb::Explain { user, operation, resource, host } => {
@@ -252,7 +271,7 @@ fn all(client: &mut Client) -> anyhow::Result<Vec<Acl>> {
 }
 
 fn create(client: &mut Client, args: &RuleArgs, permission: Permission) -> anyhow::Result<Vec<Acl>> {
-    let created = args.rule()?.creations(permission)?;
+    let created = args.with_host(args.rule()?.creations(permission)?);
     acls::create(client, &created).context("cannot add the ACLs")?;
     Ok(created)
 }
@@ -278,4 +297,36 @@ fn explain(client: &mut Client, action: Action<'_>) -> anyhow::Result<(bool, Str
         Authorizer::new(setting("super.users"), setting("allow.everyone.if.no.acl.found") == "true")?
             .decide(&acls, action);
     Ok((verdict.is_allowed(), action.explain(verdict)))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Allow {
+        #[command(flatten)]
+        args: RuleArgs,
+    }
+
+    /// The hosts of the ACL for a queue and of the one for its virtual host.
+    fn hosts(options: &[&str]) -> Option<Vec<String>> {
+        let words = ["allow", "ann", "read", "--queue", "q"].iter().chain(options);
+        let args = Allow::try_parse_from(words).ok()?.args;
+        let acls = args.with_host(args.rule().unwrap().creations(Permission::Allow).unwrap());
+        Some(acls.into_iter().map(|acl| acl.host).collect())
+    }
+
+    #[test]
+    fn a_host_is_an_address_or_a_range() {
+        assert_eq!(hosts(&[]).unwrap(), ["*"; 2]);
+        for (host, stored) in [("10.0.0.1", "10.0.0.1"), ("0:0::1", "::1"), ("10.0.0.0/8", "10.0.0.0/8")] {
+            assert_eq!(hosts(&["--host", host]).unwrap(), [stored; 2]);
+        }
+        for host in ["localhost", "10.0.0.0/33", ""] {
+            assert_eq!(hosts(&["--host", host]), None, "{host}");
+        }
+    }
 }
