@@ -57,7 +57,7 @@ pub(crate) const BRIDGES_LEVEL: i16 = 3;
 pub(crate) const MIXED_GROUPS_LEVEL: i16 = 4;
 
 /// The level of [`MILLRACE_VERSION`] for what release 0.2.0 cannot read, such as ACLs for address ranges. Like the others, it is raised at its first use or by the
-/// operator, never by a start or by the creation of a cluster.
+/// operator. The start of a single broker counts as a use if Kafka has left such an ACL.
 pub(crate) const RECOVERY_LEVEL: i16 = 5;
 
 /// The setting that holds [`MILLRACE_VERSION`]. A broker that has it also lists this name among the features of its registration, which

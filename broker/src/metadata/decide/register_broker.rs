@@ -14,8 +14,9 @@ use super::super::records::MetadataRecord;
 use super::broker_roles::{ChangeRoles, RoleChange};
 use super::draining::DRAINING;
 use super::partition_changes::PartitionChanges;
+use super::update_features::require_level;
 use super::{Command, Decision, Facts};
-use crate::metadata::all_features;
+use crate::metadata::{RECOVERY_LEVEL, all_features};
 
 /// A registration lists each directory that was rolled back as a feature with this prefix, which an older controller ignores.
 const ROLLED_BACK_FEATURE_PREFIX: &str = "millrace.rolledback.";
@@ -185,6 +186,8 @@ impl Command for ServeAlone {
         if let Some(own) = image.broker(id).filter(|own| own.incarnation == broker.incarnation) {
             // The running broker may have reported them since the start.
             broker.cordoned.clone_from(&own.cordoned);
+            // Only once the broker runs, because a start on a full disk must not have to write.
+            records.extend(level_for_inherited_acls(image, facts));
         }
         let register = RegisterBroker { broker, clean_stop, is_heard: false };
         let registered = register.decide(&image.with(&records), facts)?;
@@ -195,6 +198,13 @@ impl Command for ServeAlone {
         records.extend(served.records);
         Ok(Decision { records, outcome: served.outcome })
     }
+}
+
+/// The records that raise the feature level if Kafka has left an ACL for an address range. A broker that would ignore the range then cannot
+/// join. There are none while the level cannot rise, and the next start tries again.
+fn level_for_inherited_acls(image: &MetadataImage, facts: &Facts) -> Vec<MetadataRecord> {
+    let has_range = image.access().acls.iter().any(|(_, acl)| acl.host.contains('/'));
+    if has_range { require_level(image, facts, RECOVERY_LEVEL).unwrap_or_default() } else { Vec::new() }
 }
 
 /// Takes a broker out of the cluster that has no replicas left.

@@ -107,12 +107,15 @@ mod tests {
     use std::sync::Arc;
 
     use model::Uuid;
+    use security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
-    use super::super::test_image::{applied, broker, counted, facts};
-    use super::super::{AlterNamedConfigs, AlterTopicConfigs, ConfigChange, TopicCreation};
+    use super::super::test_image::{applied, broker, counted, facts, with_brokers};
+    use super::super::{AlterNamedConfigs, AlterTopicConfigs, ConfigChange, ServeAlone, TopicCreation};
     use super::*;
     use crate::config::{AlterOp, Alteration, BrokerConfig, Scope};
-    use crate::metadata::{BrokerImage, SupportedFeature, VERSION_HOLD, new_queue_topics};
+    use crate::metadata::{
+        AccessChange, BrokerImage, RECOVERY_LEVEL, SupportedFeature, VERSION_HOLD, new_queue_topics,
+    };
 
     fn set(name: &str, value: &str) -> ConfigChange {
         let (name, value) = (name.to_owned(), Some(value.to_owned()));
@@ -129,6 +132,31 @@ mod tests {
             schedule.decide(image, facts).err(),
             AlterNamedConfigs { resource: (Scope::Group, "g".into()), change }.decide(image, facts).err(),
         ]
+    }
+
+    #[test]
+    fn an_inherited_range_raises_the_level_unless_it_is_held() {
+        for (host, hold, is_raised) in
+            [("10.0.0.0/8", "false", true), ("10.0.0.0/8", "true", false), ("10.0.0.1", "false", false)]
+        {
+            let acl = Acl {
+                resource_type: ResourceType::Topic,
+                pattern_type: PatternType::Literal,
+                name: "t".into(),
+                principal: "User:ann".into(),
+                host: host.into(),
+                operation: Operation::All,
+                permission: Permission::Deny,
+            };
+            let image = with_brokers(&MetadataImage::default(), 1);
+            let (image, _) = image.with_access(vec![AccessChange::AddAcl([1; 16], acl)]).expect("it fits");
+            let config =
+                BrokerConfig::from_static([(VERSION_HOLD.into(), hold.into())].into()).expect("valid");
+            let facts = Facts { config: Arc::new(config), ..facts() };
+            let served = ServeAlone { broker: broker(1), was_clean: true }.decide(&image, &facts);
+            let image = image.with(&served.expect("the broker serves").records);
+            assert_eq!(image.has_level(RECOVERY_LEVEL), is_raised, "{host}, hold={hold}");
+        }
     }
 
     #[test]
