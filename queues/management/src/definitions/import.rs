@@ -133,6 +133,11 @@ impl<T> Item<T> {
 }
 
 impl Definitions {
+    fn has_policies(&self) -> bool {
+        self.policies.iter().flatten().next().is_some()
+            || self.parameters.iter().flatten().any(|item| item.fields.component == OPERATOR_POLICY)
+    }
+
     /// Whether its objects belong to more than one virtual host.
     fn has_several_vhosts(&self) -> bool {
         fn vhosts<T>(section: &Section<T>) -> impl Iterator<Item = &String> {
@@ -376,7 +381,8 @@ impl Import<'_> {
     }
 
     fn run(&mut self, file: Definitions) -> Result<()> {
-        if self.target.is_some() && file.has_several_vhosts() {
+        // A policy of one virtual host would apply to the queues of the others, and could delete their messages.
+        if self.target.is_some() && file.has_policies() && file.has_several_vhosts() {
             return Err(Error::bad_request(
                 "the file has several virtual hosts, whose queues and policies would be mixed in one; import it without naming a virtual host",
             ));
