@@ -84,7 +84,7 @@ impl Replay {
         }
     }
 
-    /// Later batches can still show who wrote last, so an error does not end the replay.
+    /// Later batches can still identify the last writer, so an error does not end the replay.
     fn apply(&mut self, batch: &RecordBatch<'_>) {
         let applied = if batch.is_control() { self.apply_control(batch) } else { self.apply_records(batch) };
         if let Err(error) = applied {

@@ -46,7 +46,7 @@ pub(crate) struct Takeover {
     dir: PathBuf,
 }
 
-/// The settings with which a start goes on, and what it takes over. `config` must be as it was given, without later adjustments.
+/// Return the settings that the start uses, and what it takes over. `config` must be as it was given, without later adjustments.
 ///
 /// # Errors
 /// Every reason to refuse the start, with its cure.

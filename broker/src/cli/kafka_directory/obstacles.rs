@@ -23,10 +23,10 @@ pub(super) struct Findings {
     pub(super) warnings: Vec<String>,
 }
 
-/// Check that the metadata is complete, and that the node had no others beside it.
+/// Check that the metadata is complete, and that the node was the only one in its cluster.
 pub(super) fn check_single_node(kafka: &KafkaMetadata, dir: &Path) -> Result<(), String> {
     let KafkaMetadata { node, image, voters, unreadable } = kafka;
-    // A broker that was shut down for good stays registered until somebody unregisters it.
+    // A broker that was shut down for good stays registered until an operator unregisters it.
     let mut brokers = image.brokers().filter(|it| {
         it.id != *node
             && (!it.is_fenced || image.broker(*node).is_none() || image.partitions_on(it.id).next().is_some())
