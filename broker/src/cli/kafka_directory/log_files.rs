@@ -35,12 +35,16 @@ impl LogFiles {
     /// Visit every batch that ends after `from`. An incomplete write at the end of a segment is skipped.
     ///
     /// # Errors
-    /// A segment is damaged or cannot be read, or `visit` fails.
+    /// A segment is damaged or cannot be read, or `visit` fails. The later batches are still visited, as far as they can be found, and the
+    /// first error is returned.
     pub(super) fn read(&self, from: Offset, visit: &mut Visit<'_>) -> anyhow::Result<()> {
         let first = self.0.partition_point(|(base, _)| *base <= from).saturating_sub(1);
-        self.0[first..].iter().try_for_each(|(_, path)| {
-            read_segment(path, from, visit).with_context(|| path.display().to_string())
-        })
+        let mut outcome = Ok(());
+        for (_, path) in &self.0[first..] {
+            let read = read_segment(path, from, visit).with_context(|| path.display().to_string());
+            outcome = outcome.and(read);
+        }
+        outcome
     }
 }
 
@@ -48,6 +52,7 @@ fn read_segment(path: &Path, from: Offset, visit: &mut Visit<'_>) -> anyhow::Res
     let file = File::open(path)?;
     let mut left = usize::try_from(file.metadata()?.len())?;
     let (mut file, mut header, mut bytes) = (BufReader::new(file), [0; RecordBatch::HEADER_SIZE], Vec::new());
+    let mut outcome = Ok(());
     while left >= header.len() {
         file.read_exact(&mut header)?;
         // The padding of a preallocated segment.
@@ -71,7 +76,35 @@ fn read_segment(path: &Path, from: Offset, visit: &mut Visit<'_>) -> anyhow::Res
             Err(error) => Err(error.into()),
             Ok(()) => visit(&batch),
         };
-        visited.with_context(|| format!("offset {}", batch.base_offset()))?;
+        outcome = outcome.and(visited.with_context(|| format!("offset {}", batch.base_offset())));
     }
-    Ok(())
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use model::RecordBatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn the_batches_after_a_damaged_one_are_visited() {
+        let batch = |base| {
+            RecordBatchBuilder::new(Offset(base)).record(0, None, Some(&b"value"[..])).build().to_vec()
+        };
+        let dir = std::env::temp_dir().join(format!("millrace-log-files-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let mut damaged = batch(0);
+        *damaged.last_mut().unwrap() ^= 1;
+        fs::write(dir.join("0.log"), [damaged, batch(1)].concat()).unwrap();
+        fs::write(dir.join("2.log"), batch(2)).unwrap();
+        let mut visited = Vec::new();
+        let read = LogFiles::list(&dir).unwrap().read(Offset::ZERO, &mut |batch| {
+            visited.push(batch.base_offset());
+            Ok(())
+        });
+        fs::remove_dir_all(&dir).unwrap();
+        assert!(read.is_err());
+        assert_eq!(visited, [Offset(1), Offset(2)]);
+    }
 }

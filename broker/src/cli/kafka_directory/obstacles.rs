@@ -36,7 +36,8 @@ pub(super) fn check_single_node(kafka: &KafkaMetadata, dir: &Path) -> Result<(),
         (None, Some(broker), _) => format!("node {} is a broker", broker.id),
         (None, None, Some(error)) => {
             return Err(format!(
-                "Kafka's metadata log in {} cannot be read: {error}. {RECOVER}",
+                "Kafka's metadata log in {} cannot be read: {error}. If Millrace has already run in this directory, run `millrace repair`. \
+                 If not, Kafka must recover it. {RECOVER}",
                 dir.display()
             ));
         }
