@@ -43,7 +43,9 @@ impl<E: Effects> Actor<E> {
         for (number, inventory) in stores {
             match inventory {
                 Some(inventory) => usage.stores.merge(inventory),
-                None => usage.gaps.push(format!("the leader of queue store {number} did not respond")),
+                None => usage.gaps.push(format!(
+                    "the leader of queue store {number} did not respond, or runs an earlier release"
+                )),
             }
         }
         Ok(usage)

@@ -190,6 +190,16 @@ impl Api {
         bail!(Refused { status, body, reason })
     }
 
+    /// Call a route that has no object in its path, and that release 0.2.0 lacks.
+    pub(super) fn call_new_route(&self, method: Method, path: &str) -> anyhow::Result<Value> {
+        match self.send(method, path, Vec::new()) {
+            Err(error) if is_not_found(&error) => {
+                bail!("the broker at {} runs an earlier release, which lacks this command", self.url)
+            }
+            response => Ok(response?.1),
+        }
+    }
+
     pub(super) fn get(&self, path: &str) -> anyhow::Result<Value> {
         Ok(self.send(Method::GET, path, Vec::new()).map_err(|error| self.explain(error, None))?.1)
     }

@@ -83,10 +83,10 @@ impl DelayedArgs {
     fn run(&self, api: &Api) -> anyhow::Result<()> {
         if self.cancel_all {
             confirm(self.yes, || Ok(Some("the delayed messages of all MQTT clients".to_owned())))?;
-            let (_, report) = api.send(Method::DELETE, "mqtt/delayed", Vec::new())?;
+            let report = api.call_new_route(Method::DELETE, "mqtt/delayed")?;
             return api.print(&Table::list(&["cancelled"], [cells(&report, "cancelled")]));
         }
-        let delayed = api.get(&format!("mqtt/delayed?count={}", self.count))?;
+        let delayed = api.call_new_route(Method::GET, &format!("mqtt/delayed?count={}", self.count))?;
         let rows = items(&delayed["items"]).map(|it| cells(it, "topic,qos,retain,payload_bytes,due_in_ms"));
         print_details(
             api,

@@ -63,7 +63,7 @@ impl StorageArgs {
 }
 
 fn list(api: &Api, count: u16) -> anyhow::Result<()> {
-    let usage = api.get(&format!("storage?count={count}"))?;
+    let usage = api.call_new_route(Method::GET, &format!("storage?count={count}"))?;
     for gap in items(&usage["gaps"]).filter_map(Value::as_str) {
         note(format_args!("warning: the lists are incomplete: {gap}"));
     }
