@@ -121,7 +121,7 @@ impl States {
 
 impl State {
     fn into_window(mut self) -> (i64, String) {
-        // Where batches overlap, Kafka prefers the higher delivery count, and then by the higher state.
+        // Where batches overlap, Kafka prefers the higher delivery count, and then the higher state.
         self.batches.sort_by_key(|batch| (batch.count, batch.state));
         let mut window = Vec::new();
         for batch in &self.batches {
