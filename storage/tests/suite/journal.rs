@@ -100,6 +100,22 @@ fn a_journaled_log_needs_no_zeros_and_its_segment_is_written_alone() {
 }
 
 #[test]
+fn an_entry_waits_while_a_full_disk_cannot_overwrite() {
+    let world = SimWorld::new(45);
+    world.block_on(async {
+        let broker = start(world.node("a"), options(1 << 20)).await.unwrap();
+        let (logs, mut sent) = warm_up(&broker).await;
+        world.disk("a").inject(Fault::new(OpKind::Write, FaultKind::NoSpace).on("journal-").after(0, 5));
+        let began = broker.effects.clock().now();
+        append_together(&logs, &mut sent, 1).await;
+        assert!(broker.effects.clock().now().since(began) >= Duration::from_millis(500));
+        assert!(!broker.manager.stats().failed);
+        verify(&broker, &sent).await;
+    });
+    world.end();
+}
+
+#[test]
 fn an_entry_is_written_beside_another_only_if_it_has_as_many_logs() {
     for (second, is_beside) in [(1, false), (2, true)] {
         let world = SimWorld::new(41);

@@ -66,6 +66,9 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 2;
 /// How long a piece that ends a log waits for a place in the journal.
 const END_PAUSE: Duration = Duration::from_millis(1);
 
+/// The pause before an entry is written again to a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(100);
+
 /// Bytes of zeros written at a time while the file is made.
 const PREPARE_STEP: u64 = 1 << 20;
 
@@ -310,12 +313,21 @@ fn note_entered<E: Effects>(journal: &Journal<E>, members: Vec<Member<E>>, now: 
 /// Write an entry that has been given its place, and acknowledge what is whole then.
 async fn write<E: Effects>(shard: Rc<StorageShard<E>>, place: Place<E>) {
     let Place { slice, file, position, path, id } = place;
-    let (started, bytes) = (shard.effects.clock().now(), to_u64(slice.write_len()));
-    let written = file.write_at(vec![slice], position, WriteMode::Durable).await;
-    shard.note_commit_write(started);
-    shard.stats.borrow_mut().record_write(bytes, shard.effects.clock().now().since(started));
-    if let Err(error) = written {
-        shard.fail(&StorageError::io("write", &path, &error));
+    let (clock, bytes) = (shard.effects.clock(), to_u64(slice.write_len()));
+    loop {
+        let started = clock.now();
+        let written = file.write_at(vec![slice.clone()], position, WriteMode::Durable).await;
+        shard.note_commit_write(started);
+        shard.stats.borrow_mut().record_write(bytes, clock.now().since(started));
+        match written.map_err(|error| StorageError::io("write", &path, &error)) {
+            // A file system that copies on write needs space even for blocks that the file has.
+            Err(error) if error.is_disk_full() && !shard.is_stopping.get() && !shard.dir.is_failed() => {
+                shard.note_disk_full();
+                clock.sleep(FULL_DISK_PAUSE).await;
+            }
+            Err(error) => break shard.fail(&error),
+            Ok(()) => break,
+        }
     }
     for flight in shard.journal.in_flight.borrow_mut().iter_mut().filter(|flight| flight.id == id) {
         flight.written = true;
