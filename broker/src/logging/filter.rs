@@ -184,7 +184,8 @@ mod tests {
         let mut found = BTreeMap::new();
         for member in members.split('"').skip(1).step_by(2) {
             let manifest = fs::read_to_string(root.join(member).join("Cargo.toml")).unwrap();
-            let logs = manifest.lines().any(|line| line.split(['.', ' ']).next() == Some("tracing"));
+            let mut lines = manifest.lines().take_while(|line| *line != "[dev-dependencies]");
+            let logs = lines.any(|line| line.split(['.', ' ']).next() == Some("tracing"));
             if let Some((_, library)) = manifest.split_once("[lib]").filter(|_| logs) {
                 found.insert(library.split('"').nth(1).unwrap().to_owned(), root.join(member));
             }

@@ -50,7 +50,8 @@ fn config(compact: bool) -> LogConfig {
         compact,
         compaction: CompactionConfig {
             dirty_ratio_min_ppm: 0,
-            delete_retention_ms: 1_000,
+            // Longer than the time since 1970, so no tombstone has expired.
+            delete_retention_ms: 1 << 43,
             ..Default::default()
         },
         ..LogConfig::default()
@@ -388,6 +389,9 @@ fn a_deleted_key_does_not_come_back() {
         in_world(mutant, async |world| {
             let ((_a, log), (b, other)) = (open(world, "a", true).await, open(world, "b", true).await);
             for log in [&log, &other] {
+                let mut config = config(true);
+                config.compaction.delete_retention_ms = 1_000;
+                log.set_config(config);
                 write(log, 0..4).await;
                 follow(log, 0, "01", None).await;
                 write(log, 5..RECORDS).await;

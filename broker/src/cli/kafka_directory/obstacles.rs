@@ -190,6 +190,7 @@ mod tests {
         ] {
             let partition = PartitionRecord {
                 topic_id: TOPIC,
+                partition_id: 0,
                 replicas: vec![replica],
                 isr: vec![replica],
                 ..Default::default()

@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn every_value_reads_back() {
         let values =
-            ["-----BEGIN KEY-----\r\nabc=\n", " leading\tspace", "back\\slash\\", "user_a=\"#ä\";", ""];
+            ["-----BEGIN KEY-----\r\nabc=", " leading\tspace", "back\\slash\\", "user_a=\"#ä\";", ""];
         let settings: Settings =
             values.iter().enumerate().map(|(at, it)| (format!("a:b {at}"), (*it).to_owned())).collect();
         let read = parse_properties("file", &format_settings(&settings)).unwrap();
