@@ -1,5 +1,5 @@
 //! Measures, on demand, what processor time the simulator takes to run whole brokers; prints, never asserts on it.
-//! `cargo test --release -p millrace-test-sim --test simulated scale -- --ignored --nocapture --test-threads 1`
+//! `cargo test --release -p millrace-test-scripted scale -- --ignored --nocapture --test-threads 1`
 
 use std::time::Duration;
 

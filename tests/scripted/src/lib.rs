@@ -1,7 +1,8 @@
 //! The whole broker in the simulator: what clients see, on any number of shards, across restarts, power cuts and faults.
-
-// Naming the simulator's crate makes its compiled instances of the generic broker available. They are most of a build.
-use sim_tests as _;
+//!
+//! The profile `quick` compiles these tests without optimization, and links them to the optimized broker in the simulator's library.
+#![cfg(test)]
+#![forbid(unsafe_code)]
 
 mod ack_timeouts;
 mod admin_rules;

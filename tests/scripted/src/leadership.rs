@@ -503,7 +503,7 @@ fn a_coordinator_goes_when_its_log_tells_what_cannot_be() {
         let partition = broker.shard.replicas.hosted(topic_id, PartitionId(0)).expect("hosted");
         partition.notify(LogEvent::DurableEndAdvanced(Offset(1_000)));
         assert_eq!(heartbeat(&mut client).await, ErrorCode::NotCoordinator.code());
-        assert_eq!(coordinator(&mut client).await.0, ErrorCode::CoordinatorNotAvailable.code());
+        assert_eq!(coordinator(&mut client).await.0, ErrorCode::KafkaStorageError.code(), "the only copy");
         broker.stop().await;
     });
 }
