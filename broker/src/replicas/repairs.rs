@@ -42,13 +42,13 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
-    /// Go on after a repair. A log that was offline is opened again, and a coordinator that could not load starts again.
+    /// Continue after a repair. A log that was offline is opened again, and a coordinator that could not load starts again.
     pub(crate) fn resume_repaired(self: &Rc<Self>, partition: &Rc<Partition<E>>) {
         let (topic, id) = (partition.topic_id, partition.name.partition);
         if self.hosted(topic, id).is_none_or(|hosted| !Rc::ptr_eq(&hosted, partition)) {
             return;
         }
-        if matches!(partition.log.offline(), Some(StorageError::Closed)) && !partition.log.was_released() {
+        if partition.log.was_closed_by_repair() {
             self.close(partition);
             self.log_changes.intact_sources.borrow_mut().remove(&partition.key());
             self.set_hosted(topic, id, Some(Hosted::Offline(partition.name.clone(), StorageError::Closed)));

@@ -34,6 +34,8 @@ pub(crate) struct Damage<E: Effects> {
     pub(crate) lost_start: Cell<Option<Offset>>,
     /// Ranges and bytes restored since they were last taken.
     pub(crate) repaired: Cell<(u64, u64)>,
+    /// A repair has closed the log, and kept its files.
+    pub(crate) must_reopen: Cell<bool>,
     /// Where the last verification stopped.
     pub(crate) cursor: Cell<Option<Box<Cursor<E>>>>,
 }
@@ -70,6 +72,7 @@ impl<E: Effects> Default for Damage<E> {
             is_lenient: Cell::new(false),
             lost_start: Cell::new(None),
             repaired: Cell::new((0, 0)),
+            must_reopen: Cell::new(false),
             cursor: Cell::new(None),
         }
     }

@@ -188,9 +188,15 @@ impl<E: Effects> Log<E> {
         }
         let _maintenance = self.maintenance.acquire(1).await;
         self.check_holds(&segment)?;
+        self.damage.must_reopen.set(true);
         self.leave_shard();
         self.free_segments();
         Ok(())
+    }
+
+    /// Whether [`Log::repair`] has closed this log so that it can be opened again.
+    pub fn was_closed_by_repair(&self) -> bool {
+        self.damage.must_reopen.get()
     }
 
     /// Fail if what was read of a segment says nothing, because the log has changed or is being closed.

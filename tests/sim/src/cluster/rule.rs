@@ -130,6 +130,7 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
                 .map_or(!is_open && !shard.stopping(), |now| !Rc::ptr_eq(it, &now))
         }) {
             if !it.log.was_released()
+                && !it.log.was_closed_by_repair()
                 && shard
                     .replicas
                     .hosted(key.topic, key.partition)
