@@ -92,6 +92,10 @@ impl StatsBoard {
     }
 
     /// Replace the node's list of problems.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the admin port's threads read the age, and have no shard's clock"
+    )]
     pub(crate) fn publish_assessment(&self, assessment: Assessment) {
         *self.assessment.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((Arc::new(assessment), Instant::now()));
