@@ -242,10 +242,7 @@ impl BitRot {
     }
 
     fn has_three_voters(&self) -> bool {
-        self.brokers.iter().all(|node| {
-            let controller = node.running().and_then(|shard| shard.services.controller.clone());
-            controller.is_some_and(|it| it.log_progress().voters.len() == 3)
-        })
+        self.brokers.iter().all(|node| node.knows_three_voters())
     }
 
     /// Whether everything on this broker has another copy, and keeps it.

@@ -147,6 +147,12 @@ impl Node {
         }
     }
 
+    /// Whether it runs, and its quorum has three voters or more.
+    pub(crate) fn knows_three_voters(&self) -> bool {
+        let controller = self.running().and_then(|shard| shard.services.controller.clone());
+        controller.is_some_and(|it| it.log_progress().voters.len() >= 3)
+    }
+
     /// Whether it is the active controller.
     pub(crate) fn controls(&self) -> bool {
         let shard = self.running();

@@ -124,11 +124,7 @@ impl Rollback {
     /// The directories of a broker once it runs and knows three voters; that of the metadata log comes first.
     async fn directories(&self, node: &Node) -> Option<Vec<(DirectoryId, PathBuf)>> {
         loop {
-            let knows_voters =
-                |it: &Rc<broker::controller::Controller<_>>| it.log_progress().voters.len() == 3;
-            if let Some(shard) =
-                node.running().filter(|it| it.services.controller.as_ref().is_some_and(knows_voters))
-            {
+            if let Some(shard) = node.running().filter(|_| node.knows_three_voters()) {
                 let dirs = shard.services.logs.dirs().all().iter();
                 return Some(dirs.map(|dir| (dir.directory_id(), dir.path().to_owned())).collect());
             }

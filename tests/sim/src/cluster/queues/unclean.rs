@@ -43,6 +43,10 @@ pub(super) async fn lose_records(
     let mut shuffled = brokers.to_vec();
     client.rng.shuffle(&mut shuffled);
     let [old, new, witness, ..] = &shuffled[..] else { return None };
+    // A new cluster has one voter at first.
+    while !witness.knows_three_voters() {
+        wait(client, 50).await;
+    }
     let replicas = victim.state(client).replicas;
     victim.place(client, "1", &[old.id, new.id]).await;
     let queues = if topic == QUEUE_TOPIC { 2 * count } else { usize::from(topic == TOPOLOGY_TOPIC) };
