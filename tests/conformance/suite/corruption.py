@@ -47,7 +47,7 @@ def harm_a_file(node):
 
 
 def corrupt(cluster, nodes, meanwhile):
-    """The broker runs, or has been stopped or killed. Afterwards a scrub must find nothing on any broker."""
+    """The broker runs, or has been stopped or killed. A scrub must then leave no damage on it."""
     [node], state = nodes, random.choice(["running", "running", "stopped", "killed"])
     if state == "stopped":
         check_equal(node.stop(), 0, "status")
@@ -59,6 +59,10 @@ def corrupt(cluster, nodes, meanwhile):
     meanwhile()
     cluster.until_whole()
     [found] = cluster.ask("scrub", "--broker", node.id)
+    check(found["state"] in ("clean", "repaired"), found)
     cluster.until_whole()
+
+
+def nothing_is_left(cluster):
     rows = cluster.ask("scrub")
-    check(all(row["state"] == "clean" for row in rows), f"after {found}, the next scrub shows {rows}")
+    check(all(row["state"] == "clean" for row in rows), rows)
