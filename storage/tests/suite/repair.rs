@@ -372,14 +372,14 @@ fn a_replica_that_was_compacted_further_repairs_across_a_power_cut() {
 #[test]
 fn batches_of_another_size_are_not_written_in_place() {
     for mutant in [None, Some(Mutant::PatchesAnySize)] {
-        let repairs = in_world(mutant, async |world| {
+        let damaged = in_world(mutant, async |world| {
             let (other, (_a, log)) = (compacted(world).await, filled(world, "a", true).await);
             flip(world, "a", 6);
             scrub(&log).await;
             log.repair(&Others(&[Some(&other)])).await.unwrap();
-            log.take_repaired().0
+            scrub(&log).await.0
         });
-        assert_eq!(repairs == 1, mutant.is_none(), "{repairs} repairs");
+        assert_eq!(damaged == 0, mutant.is_none(), "{damaged} damaged ranges are left");
     }
 }
 

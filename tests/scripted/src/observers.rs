@@ -57,9 +57,9 @@ fn observers_have_nothing_that_is_not_committed() {
     let has_uncommitted = || {
         in_world(981, async |world| {
             let brokers = eighteen(&world).await;
-            // An observer whose first request has failed returns to its own relay after 10 s.
-            pause(&world, 11_000).await;
-            ["2", "3"].iter().for_each(|voter| world.partition("1", voter));
+            let voters = brokers[0].shard.controller.as_ref().unwrap().log_progress().voters;
+            let others = voters.iter().map(|(voter, _)| voter.node_id.to_string()).filter(|it| it != "1");
+            others.for_each(|voter| world.partition("1", &voter));
             let topics = [CreatableTopic {
                 name: "t",
                 num_partitions: 1,
