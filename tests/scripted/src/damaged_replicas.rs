@@ -156,15 +156,15 @@ fn damage_in_all_replicas_is_reported_and_costs_no_other_record() {
     in_world(981, async |world| {
         let brokers = filled(&world, &[1, 2]).await;
         (0..2).for_each(|node| flip(&world, node, 4));
-        for node in 0..2 {
-            assert_eq!(scrub(&world, &brokers[node]).await, [1, 1]);
+        for (node, broker) in brokers.iter().enumerate().take(2) {
+            assert_eq!(scrub(&world, broker).await, [1, 1]);
             assert_eq!(intact(&world, node, "/data/t-0"), RECORDS - 1);
         }
         assert_eq!(record(&brokers[0]).isr.len(), 2);
         flip(&world, 1, 4);
         pause(&world, 10_000).await;
-        for node in 0..2 {
-            assert_eq!(status(&world, &brokers[node]).await["unrepairable"], "0");
+        for (node, broker) in brokers.iter().enumerate().take(2) {
+            assert_eq!(status(&world, broker).await["unrepairable"], "0");
             assert_eq!(intact(&world, node, "/data/t-0"), RECORDS);
         }
     });

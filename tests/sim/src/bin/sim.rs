@@ -118,7 +118,15 @@ fn run_many(options: &Options) -> bool {
     failures == 0
 }
 
-/// Run seeds with each planted bug until one notices it, and print how many that took. Seeds with a scene for the bug go first.
+/// The seed in `known_seeds.txt` that has noticed a planted bug with these options.
+fn known_seed(options: &Options, mutant: Mutant) -> Option<u64> {
+    let start = format!("{:?} {} {mutant} ", options.workload, options.brokers);
+    let mut lines = include_str!("../../known_seeds.txt").lines();
+    lines.find_map(|line| line.strip_prefix(&start)?.parse().ok()).filter(|it| options.seeds.contains(it))
+}
+
+/// Run seeds with each planted bug until one notices it, and print how many that took. A known seed goes first, then those with a scene for
+/// the bug.
 fn run_mutants(options: &Options) -> bool {
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
@@ -129,23 +137,23 @@ fn run_mutants(options: &Options) -> bool {
                     .clone()
                     .filter(move |seed| mutant.has_scene_in(options.workload, *seed) == aimed)
             };
-            let noticed = seeds(true).chain(seeds(false)).zip(1..).find_map(|(seed, tried)| {
+            let seeds = known_seed(options, *mutant).into_iter().chain(seeds(true)).chain(seeds(false));
+            let noticed = seeds.zip(1..).find_map(|(seed, tried)| {
                 let broken = mutant.run(&options.plan(seed), false).broken?;
-                Some((tried, broken.invariant))
+                Some((tried, format!("{tried} | {seed} | {}", broken.invariant)))
             });
-            let (seeds, invariant) = noticed.unwrap_or((u64::MAX, "nobody"));
-            rows.lock().expect("nobody panics with it").push((seeds, mutant.to_string(), invariant));
+            let (tried, cells) = noticed.unwrap_or_else(|| (u64::MAX, "all | | nobody".to_owned()));
+            rows.lock().expect("nobody panics with it").push((tried, mutant.to_string(), cells));
         }
     };
     std::thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
     let mut rows = rows.into_inner().expect("nobody panics with it");
     rows.sort();
-    println!("| planted bug | seeds | noticed by |\n|---|---|---|");
-    for (seeds, mutant, invariant) in &rows {
-        let seeds = if *seeds == u64::MAX { "all".to_owned() } else { seeds.to_string() };
-        println!("| {mutant} | {seeds} | {invariant} |");
+    println!("| planted bug | seeds tried | last seed | noticed by |\n|---|---|---|---|");
+    for (_, mutant, cells) in &rows {
+        println!("| {mutant} | {cells} |");
     }
-    rows.iter().all(|(seeds, ..)| *seeds < u64::MAX)
+    rows.iter().all(|(tried, ..)| *tried < u64::MAX)
 }
 
 fn report(plan: &Plan, outcome: &Outcome, shrink_runs: usize) {
