@@ -126,6 +126,10 @@ impl<E: Effects> Log<E> {
                     self.damage.is_lenient.set(true);
                 }
                 Err(failure) => {
+                    // Its file may be gone, so later records go to a new one.
+                    if matches!(failure, RepairError::Lost) && Rc::ptr_eq(segment, &self.active()) {
+                        self.seal_for_repair(segment).await?;
+                    }
                     let (is_lost, segment) = (matches!(failure, RepairError::Lost), Rc::downgrade(segment));
                     remaining
                         .push((start.position, Suspect { segment, end: start.position + 1, error, is_lost }));

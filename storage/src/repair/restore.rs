@@ -92,7 +92,7 @@ impl<E: Effects> Log<E> {
         match written.await {
             Ok(false) => Ok(false),
             Ok(true) => {
-                tracing::warn!(path = %path.display(), position, bytes, "repaired damaged records from another replica");
+                tracing::warn!(path = %path.display(), position, bytes, "repaired damaged records");
                 self.note_repaired(bytes);
                 Ok(true)
             }

@@ -302,6 +302,20 @@ fn a_missing_segment_file_is_restored_or_the_log_is_copied_again() {
 }
 
 #[test]
+fn nothing_is_appended_to_a_file_that_is_known_to_be_missing() {
+    use runtime::{Disk, Effects};
+    in_world(None, async |world| {
+        let (a, log) = filled(world, "a", false).await;
+        a.effects.disk().remove_file(segment(12).as_ref()).await.unwrap();
+        assert_eq!(scrub(&log).await.0, 1);
+        assert!(matches!(log.repair(&Others(&[])).await, Err(RepairError::Lost)));
+        write(&log, RECORDS..RECORDS + 1).await;
+        let file = world.disk("a").read_stable(segment(RECORDS)).unwrap();
+        assert_eq!(model::batches(&file).next().unwrap().unwrap().base_offset(), Offset(RECORDS));
+    });
+}
+
+#[test]
 fn a_missing_first_segment_is_noticed_if_the_log_starts_inside_it() {
     use runtime::{Disk, Effects};
     in_world(None, async |world| {
