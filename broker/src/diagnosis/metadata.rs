@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
-use client::cluster::{Outline, PartitionOutline};
+use client::cluster::{Diagnosis, Kind, Outline, PartitionOutline};
 use model::NodeId;
 use runtime::{Effects, yield_now};
 
-use crate::config::NodeRole;
+use crate::config::{BrokerConfig, NodeRole, Settings, TopicConfig};
 use crate::metadata::decide::is_draining;
 use crate::metadata::{FEATURES, MetadataImage, PartitionImage};
 use crate::metrics::ClusterStats;
@@ -18,7 +18,7 @@ const VISITED_AT_ONCE: usize = 1_000;
 
 /// The outline of the latest image, so that the partitions are visited only after a change.
 #[derive(Default)]
-struct Latest(RefCell<(Weak<MetadataImage>, Outline)>);
+struct Latest(RefCell<(Weak<MetadataImage>, Outline, Option<Diagnosis>)>);
 
 /// What the rules for a cluster need.
 pub(super) async fn outline<E: Effects>(shard: &ShardServices<E>) -> Outline {
@@ -26,7 +26,8 @@ pub(super) async fn outline<E: Effects>(shard: &ShardServices<E>) -> Outline {
     let (image, here, latest) = (shard.image(), shard.identity.node_id, shard.extension(Latest::default));
     if !latest.0.borrow().0.ptr_eq(&Arc::downgrade(&image)) {
         let outline = of_image(&image, controller.is_alone().then_some(here)).await;
-        latest.0.replace((Arc::downgrade(&image), outline));
+        let without_spare = find_without_spare(&image, &shard.config(), here).await;
+        latest.0.replace((Arc::downgrade(&image), outline, without_spare));
     }
     let (mut outline, progress) = (latest.0.borrow().1.clone(), controller.current_log_progress());
     outline.has_controller = controller.leads() || controller.is_alone() || progress.leader.is_some();
@@ -38,6 +39,33 @@ pub(super) async fn outline<E: Effects>(shard: &ShardServices<E>) -> Outline {
         outline.silent_controllers = dedicated.map(|node| node.0).collect();
     }
     outline
+}
+
+/// The partitions that need all their replicas, as of the last [`outline`].
+pub(super) fn without_spare<E: Effects>(shard: &ShardServices<E>) -> Option<Diagnosis> {
+    shard.extension(Latest::default).0.borrow().2.clone()
+}
+
+async fn find_without_spare(image: &MetadataImage, config: &BrokerConfig, here: NodeId) -> Option<Diagnosis> {
+    image.brokers().nth(2)?;
+    let default = TopicConfig::resolve(config, &Settings::new()).min_insync_replicas as usize;
+    let (mut found, mut count, mut visited) = (Diagnosis::new(Kind::NoSpareReplica, here.0), 0, 0);
+    for topic in image.topics() {
+        let own = topic.configs.get("min.insync.replicas").and_then(|it| it.trim().parse().ok());
+        let needed = own.unwrap_or(default);
+        let partitions =
+            topic.partitions.iter().filter(|it| (2..=needed).contains(&it.replicas.len())).count();
+        if partitions > 0 && found.causes.len() < Diagnosis::CAUSES_MAX {
+            found =
+                found.with_cause(&topic.name, Some(&topic.name), &format!("min.insync.replicas is {needed}"));
+        }
+        (count, visited) = (count + partitions as u64, visited + topic.partitions.len());
+        if visited >= VISITED_AT_ONCE {
+            visited = 0;
+            yield_now().await;
+        }
+    }
+    (count > 0).then(|| found.with_count(count))
 }
 
 /// A broker that is `alone` serves before its registration is committed.

@@ -59,6 +59,7 @@ pub(crate) async fn assess<E: Effects>(shard: &Rc<ShardServices<E>>, census: Cen
         (Kind::PublishersBlocked, stores.iter().map(|[_, blocked]| blocked).sum()),
     ];
     let mut problems = outline.diagnoses();
+    problems.extend(metadata::without_spare(shard));
     problems.extend(shard.replicas.problems().diagnoses(node));
     problems.append(&mut assessment.problems);
     problems.extend(

@@ -25,6 +25,15 @@ async fn codes(broker: &Broker) -> Vec<String> {
     problems(&broker.shard).await.into_iter().map(|(code, _)| code).collect()
 }
 
+/// All problems, including notices.
+async fn problems_json(world: &SimWorld, broker: &Broker) -> String {
+    let resources =
+        [DescribeConfigsResource { resource_type: 114, resource_name: "problems", configuration_keys: None }];
+    let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
+    let response = client_of(world, broker).await.call(4, &request).await.unwrap();
+    response.results[0].configs[0].value.clone().unwrap()
+}
+
 #[test]
 fn a_single_broker_is_healthy_until_its_disk_stalls() {
     in_world(2380, async |world| {
@@ -70,6 +79,24 @@ fn a_cluster_with_two_voters_left_is_not_healthy() {
 }
 
 #[test]
+fn a_partition_that_needs_all_its_replicas_is_named() {
+    in_world(2386, async |world| {
+        let brokers = cluster_with(&world, &[1, 2]).await;
+        let client = &mut client_of(&world, &brokers[0]).await;
+        for (needed, is_named) in [("2", true), ("1", false)] {
+            set(client, Some("t"), "min.insync.replicas", needed).await;
+            pause(&world, 2_000).await;
+            let json = problems_json(&world, &brokers[0]).await;
+            assert_eq!(
+                json.contains("no_spare_replica") && json.contains(r#""topic":"t""#),
+                is_named,
+                "{json}"
+            );
+        }
+    });
+}
+
+#[test]
 fn a_schedule_is_reported_until_its_target_exists() {
     in_world(2383, async |world| {
         let broker = Broker::start(world.node("broker"), 1, &[]).await;
@@ -94,15 +121,7 @@ fn a_held_feature_level_leaves_a_broker_healthy() {
     in_world(2385, async |world| {
         let broker = Broker::start(world.node("broker"), 1, &[("millrace.version.hold", "true")]).await;
         assert_eq!(codes(&broker).await, [""; 0]);
-        let key = DescribeConfigsResource {
-            resource_type: 114,
-            resource_name: "problems",
-            configuration_keys: None,
-        };
-        let resources = [key];
-        let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
-        let response = client_of(&world, &broker).await.call(4, &request).await.unwrap();
-        let json = response.results[0].configs[0].value.clone().unwrap();
+        let json = problems_json(&world, &broker).await;
         assert!(json.contains(r#""kind":"feature_level_held","severity":"notice""#), "{json}");
     });
 }
