@@ -68,7 +68,7 @@ fn metadata_log() -> TopicPartition {
     TopicPartition::new(CLUSTER_METADATA, PartitionId(0))
 }
 
-/// Verify the checksums of the metadata log and its snapshots. No broker may be writing to them.
+/// Verify the metadata log and its snapshots. No broker may be writing to them.
 pub(super) fn metadata(config: &BrokerConfig, joins: bool) -> Option<Finding> {
     const NAME: &str = "metadata log";
     let dir = config.metadata_log_dir();
@@ -80,14 +80,15 @@ pub(super) fn metadata(config: &BrokerConfig, joins: bool) -> Option<Finding> {
     let read =
         dump_log::run(&files, dump_log::Options { quiet: true, ..Default::default() }, &mut io::sink());
     let damage =
-        read.map_or_else(|error| Some(error.to_string()), |summary| summary.problems.into_iter().next())?;
+        read.map_or_else(|error| Some(error.to_string()), |summary| summary.problems.into_iter().next());
+    let damage = damage.or_else(|| super::repair::missing_metadata(dir))?;
     Some(if joins || config.quorum().names_other_nodes() {
         Finding::warn(NAME, damage, "start the other nodes, from which this one fetches the log again")
     } else if dir.join(".kafka_cleanshutdown").exists() {
         Finding::fail(
             NAME,
             damage,
-            "restore the directory from a backup; a member of a cluster needs only the other nodes",
+            "restore the directory from a backup, or run `millrace repair`; a member of a cluster needs only the other nodes",
         )
     } else {
         Finding::warn(

@@ -99,7 +99,7 @@ impl<E: Effects> Snapshots<E> {
             match content.map_err(anyhow::Error::from).and_then(|content| Snapshot::decode(&content)) {
                 Ok(snapshot) if file.id.end > log_end && !self.is_of_others(&snapshot)? => {
                     anyhow::bail!(
-                        "the metadata log ends at {log_end}, but {} covers later offsets: records are missing. Restore {} from a backup",
+                        "the metadata log ends at {log_end}, but {} covers later offsets: records are missing. Restore {} from a backup, or run `millrace repair`",
                         path.display(),
                         self.dir().display()
                     );
@@ -125,7 +125,7 @@ impl<E: Effects> Snapshots<E> {
         let missing = damaged
             .map_or_else(|| "it is missing".to_owned(), |path| format!("{} is damaged", path.display()));
         anyhow::bail!(
-            "the metadata log begins at {log_start} and needs a snapshot of the earlier records, but {missing}. Restore {} from a backup",
+            "the metadata log begins at {log_start} and needs a snapshot of the earlier records, but {missing}. Restore {} from a backup, or run `millrace repair`",
             dir.display()
         )
     }

@@ -107,7 +107,7 @@ impl<E: Effects> MetadataStart<'_, E> {
         let log = opened.context("the metadata log")?;
         match log.offline() {
             Some(error) if generations.has_peers() => return Err(error.into()),
-            Some(error) => return Err(error).context("the metadata log is damaged, so this node must not vote; restore the directory from a backup or, if the cluster has other nodes, start with an empty directory"),
+            Some(error) => return Err(error).context("the metadata log is damaged, so this node must not vote; run `millrace repair`, restore the directory from a backup or, if the cluster has other nodes, start with an empty directory"),
             None => {}
         }
         let (effects, me, dialer) =

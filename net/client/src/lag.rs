@@ -148,7 +148,7 @@ impl Leaders {
             let (start, unfinished) = progress.get(&key).copied().unzip();
             let committed = start.or(committed);
             let measured = match self.measure_one(brokers, &key, committed) {
-                Err(error) if error.needs_operator() || matches!(error, Error::NoLeader { .. }) => {
+                Err(error) if is_unavailable(&error) => {
                     self.known.insert(key.clone(), None);
                     None
                 }
@@ -192,6 +192,14 @@ impl Leaders {
         };
         Ok(Some((known.end, seconds)))
     }
+}
+
+/// Whether a partition has no leader, or is damaged. The others are measured all the same.
+fn is_unavailable(error: &Error) -> bool {
+    use net::protocol::ErrorCode::{CorruptMessage, KafkaStorageError, UnknownServerError};
+    error.needs_operator()
+        || matches!(error, Error::NoLeader { .. })
+        || [CorruptMessage, KafkaStorageError, UnknownServerError].into_iter().any(|code| error.is(code))
 }
 
 /// The age of the first batch from an offset on that has anything for a consumer; 0 if there is none.

@@ -33,11 +33,11 @@ impl MetaProperties {
         };
         match value("version") {
             Some("1") => {}
-            other => {
-                return Err(format!(
-                    "version {} is not supported, only version 1",
-                    other.unwrap_or("(none)")
-                ));
+            Some(other) => return Err(format!("version {other} is not supported, only version 1")),
+            None => {
+                return Err(
+                    "damaged or empty. Restore it from a backup, or remove it: the next start then says what it must contain".to_owned(),
+                );
             }
         }
         let cluster_id = value("cluster.id").ok_or("cluster.id is missing")?.to_owned();

@@ -82,6 +82,13 @@ impl Replay {
     }
 }
 
+/// The first records that the metadata log in `dir` has had and now lacks. It changes nothing.
+pub(in crate::cli) fn missing_metadata(dir: &Path) -> Option<String> {
+    let name = TopicPartition::new(CLUSTER_METADATA, PartitionId(0));
+    let log = Directory::open(dir, true).ok()?.examine(&name, TOPIC_ID, false).ok()?;
+    log.lost.first().map(|lost| format!("records are missing from offset {} on", lost.offsets.start))
+}
+
 impl Metadata {
     pub(super) fn read(dirs: &[Directory], dir: usize) -> anyhow::Result<Self> {
         let name = TopicPartition::new(CLUSTER_METADATA, PartitionId(0));

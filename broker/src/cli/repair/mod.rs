@@ -14,6 +14,7 @@ use model::{Offset, TopicId, TopicPartition};
 use storage::salvage::{Directory, Examined, FileDamage};
 
 use self::metadata::Metadata;
+pub(super) use self::metadata::missing_metadata;
 use self::queues::Queues;
 use self::report::{Finding, Outcome, Report};
 use super::ServeArgs;

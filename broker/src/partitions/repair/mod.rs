@@ -196,7 +196,10 @@ impl<E: Effects> Repair<E> {
     }
 
     async fn react(&mut self, damaged: Damaged<E>, failure: Failure, cause: &RepairError) {
-        let next = self.situation(&damaged, failure).map_or(Next::Wait, decide);
+        // Whatever else stands in the way, nothing can replace the only replica.
+        let is_sole = self.shard.image().partition(self.key).is_some_and(|it| it.replicas.len() == 1);
+        let failure = if is_sole && failure == Failure::Unfit { Failure::Lost } else { failure };
+        let next = self.situation(&damaged, failure).filter(|_| !is_sole).map_or(Next::Wait, decide);
         let source = if next == Next::CopyAgain { self.intact_leader(&damaged).await } else { None };
         let has_no_copy = source.is_none()
             && next != Next::StepDown

@@ -48,7 +48,7 @@ kinds! {
         "Leaders, topics and settings cannot change, and these figures may be out of date. Start the missing voters.";
     /// No running broker leads a partition.
     NoLeader = "no_leader", Critical, Metadata, "partitions without a leader",
-        "Start the brokers or repair their disks. If the data is gone for good, use `millrace cluster elect --unclean` or `millrace cluster reset-partition`, which lose records.";
+        "Start the brokers or repair their disks. If the only copy is damaged, stop its broker and run `millrace repair`. If the data is gone for good, use `millrace cluster elect --unclean` or `millrace cluster reset-partition`, which lose records.";
     /// A broker is not fenced, but does not respond.
     BrokerUnresponsive = "broker_unresponsive", Warning, Cluster, "brokers that do not respond",
         "Check that the broker is running and that the other brokers can reach it. Its own problems and its load are missing here.";
@@ -93,7 +93,7 @@ kinds! {
         "Start any other broker that has a replica. If there is none, stop the broker, and restore a backup or salvage what is readable with `millrace repair`.";
     /// A log cannot be opened or written. The subject is the partition.
     OfflineReplicas = "offline_replicas", Critical, Degraded, "damaged or missing partitions",
-        "The broker's log names the files. Restore them with the broker stopped, or move the partitions to other brokers.";
+        "The broker's log names the files. With the broker stopped, restore them or run `millrace repair`. A partition with other replicas is repaired from those.";
     /// A partition of `__queues` cannot be loaded. The subject is the partition.
     StoreUnavailable = "store_unavailable", Critical, Degraded, "a queue store that cannot load",
         "Its queues, MQTT sessions and share groups are unavailable. Start the brokers that have its other replicas. If its only copy is damaged, stop the broker and run `millrace repair`.";
@@ -163,6 +163,9 @@ kinds! {
     /// A partition has one replica, although there are several brokers.
     SingleCopy = "single_copy", Notice, Metadata, "partitions with a single copy",
         "A partition with a single copy is lost with its disk. Add copies.";
+    /// A partition needs all of its replicas for `acks=all`, although there are three brokers or more. The subject is the topic.
+    NoSpareReplica = "no_spare_replica", Notice, Cluster, "partitions that need all their replicas",
+        "Producers with `acks=all` stop when one of these brokers stops. Add a replica with `millrace topic alter --replicas`, or lower `min.insync.replicas`.";
     /// The operator holds the feature level below what the brokers support.
     FeatureLevelHeld = "feature_level_held", Notice, Cluster, "a held feature level",
         "The cluster can still be downgraded, and newer features are off. Run `millrace cluster version finalize` once you are sure of the upgrade.";
