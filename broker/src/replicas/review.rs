@@ -62,7 +62,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
     }
 
-    /// Have the others do without a replica that cannot be used; once they can, have it copied anew if its repair asks for that. Say whether there is
+    /// Have the others do without a replica that cannot be used; once they can, have it copied again if its repair asks for that. Say whether there is
     /// nothing to do until its record changes.
     fn withdraw(
         self: &Rc<Self>,

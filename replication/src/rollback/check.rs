@@ -189,7 +189,7 @@ impl RollbackCheck {
         self.schedule(directory, Due::Now);
     }
 
-    /// Note that the replacement of a damaged metadata log begins or has ended. The caller stores that before it goes on.
+    /// Note that the replacement of a damaged metadata log begins or has ended. The caller stores that before it continues.
     pub fn set_refetching(&mut self, is_refetching: bool) {
         self.ledger.is_refetching = is_refetching;
         self.note_lost_metadata();

@@ -8,7 +8,7 @@ use crate::{Ablation, World};
 
 /// Steps of a walk.
 const STEPS: usize = 140;
-/// One walk in this many goes on for [`ROLLBACK_STEPS`], in which disks are restored from snapshots.
+/// One walk in this many continues for [`ROLLBACK_STEPS`], in which disks are restored from snapshots.
 const ROLLBACK_EVERY: u64 = 4;
 const ROLLBACK_STEPS: usize = 100;
 /// Draws for one step before the walk ends for want of a possible one.

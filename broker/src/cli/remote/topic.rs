@@ -267,7 +267,7 @@ fn delete(brokers: &mut Brokers<'_>, topic: &str, if_exists: bool, yes: bool) ->
     Ok(Table::list(&["deleted"], deleted))
 }
 
-/// Name what depends on a topic, and on a terminal ask whether to go on. Scripts are not asked.
+/// Name what depends on a topic, and on a terminal ask whether to continue. Scripts are not asked.
 fn confirm_dependents(client: &mut Client, topic: &str, yes: bool) -> anyhow::Result<()> {
     let dependents = topics::dependents::list(client, topic).unwrap_or_else(|error| {
         note(format_args!("warning: cannot list what depends on topic {topic}: {error}"));

@@ -3,7 +3,7 @@
 //! | API key | Request | Response |
 //! |---|---|---|
 //! | -12, copy | The partition and an offset | A [`Copied`] as a tag and an offset, followed by its batches |
-//! | -13, verify | The same | Whether a few megabytes from there on are intact, and where to go on; nothing if that is unknown |
+//! | -13, verify | The same | Whether a few megabytes from there on are intact, and where to continue; nothing if that is unknown |
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -119,7 +119,7 @@ pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     }
 }
 
-/// Start a pass over everything now, without the pace of the period. A requested pass that is running goes on.
+/// Start a pass over everything now, without the pace of the period. A requested pass that is running continues.
 pub(crate) async fn request<E: Effects>(shard: &Rc<ShardServices<E>>) {
     let request = |shard: Rc<ShardServices<E>>| async move {
         for progress in shard.existing_extension::<Scrubbers>().iter().flat_map(|it| &it.0) {

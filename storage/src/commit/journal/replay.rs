@@ -184,7 +184,7 @@ fn below(batches: &[u8], from: Offset) -> &[u8] {
 
 async fn replay<E: Effects>(effects: &E, dir: &Path, entries: &[Entry<'_>]) -> Result<(), StorageError> {
     let segments = parts_by_segment(entries).into_iter().filter(|(_, parts)| !parts.is_empty());
-    // The start may go on after a damaged segment, so no write to another one may be left in flight.
+    // The start may continue after a damaged segment, so no write to another one may be left in flight.
     let damage = &std::cell::Cell::new(None);
     let replays = segments.map(|(segment, parts)| async move {
         match replay_segment(effects, dir, segment, parts).await {

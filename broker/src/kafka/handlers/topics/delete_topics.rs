@@ -146,7 +146,7 @@ async fn delete<E: Effects>(
         })
         .await;
     let outcome = outcome.unwrap_or_else(|| Err(ControllerError::timed_out()));
-    // A deletion that has timed out goes on.
+    // A deletion that has timed out continues.
     if outcome.as_ref().err().is_none_or(|error| error.code == ErrorCode::RequestTimedOut) {
         for it in dependents {
             tracing::warn!(
