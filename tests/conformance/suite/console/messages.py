@@ -315,7 +315,7 @@ def scheduled_messages_are_listed_and_cancelled(ui):
     expect(ui.page.locator(".message-key")).to_have_text([f"order-{n}" for n in range(50, 54)])
     ui.see("in 2 h", ui.row("order-50"))
     ui.look("messages-scheduled")
-    ui.site.shell(ui.act("Cancel", within=ui.row("order-51")).replace("1:21", "1:22"))
+    ui.site.shell(ui.act("Cancel", within=ui.row("order-51")).replace("--cancel 1:21", "--cancel 1:22"))
     expect(ui.page.locator(".message-key")).to_have_text(["order-50", "order-53"])
     check_equal(ui.site.api("POST", "topics/m.later/scheduled/cancel", {"partition": 1, "offset": 21})[0], 409, "a second cancellation")
     post(ui.site, "topics/m.later/purge", {})
