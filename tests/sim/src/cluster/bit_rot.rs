@@ -20,16 +20,18 @@ use replication::lane::PartitionKey;
 use runtime::sim::DiskView;
 use runtime::{Clock, Effects};
 
-use super::clients::AdminStep;
 use super::conductor::OFFICE;
+use super::disk_scenes::DiskScene;
 use super::nodes::Node;
 use super::oracle::Broken;
-use super::plan::{EXPIRING, Item, Plan};
+use super::plan::{EXPIRING, Plan};
+use super::replicas;
 use super::stage::Stage;
-use super::{replicas, rollback};
 
-/// One in this many of the runs that can have bit rot has it.
-const RUNS_PER_ROT: u8 = 3;
+/// Bytes that change when the clients have finished, and logs are long enough for most kinds of damage.
+const LATE_FLIPS: usize = 6;
+/// Where a batch has its leader epoch.
+const EPOCH_BYTES: Range<usize> = 12..16;
 const SCRUB_PERIOD: Duration = Duration::from_secs(10);
 
 /// Damage is gone this long after the other checks, and a broker is back.
@@ -45,8 +47,6 @@ pub(super) struct BitRot {
     rng: RefCell<Rng>,
     /// The broker that has damage outside the segments of partitions, and none in them. Damage to both could hide where a log ended.
     with_other_files: Option<usize>,
-    /// Topics that may come down to one replica.
-    reassigned: BTreeSet<&'static str>,
     /// Each batch and each pair of a file and its copy is damaged only once.
     taken: RefCell<BTreeSet<String>>,
     flips: RefCell<Vec<Flip>>,
@@ -63,21 +63,10 @@ struct Flip {
 /// Bytes of a file that may be damaged, and their name in [`BitRot::taken`].
 type Target = (String, Range<usize>);
 
-fn rng_of(plan: &Plan) -> Option<Rng> {
-    let mut rng = Rng::with_seed(plan.seed.rotate_left(28) ^ 0x0072_6f74);
-    let is_possible = plan.brokers == 3 && plan.has_troubles() && plan.keeps_copies();
-    (is_possible && !rollback::is_drawn(plan) && rng.u8(0..RUNS_PER_ROT) == 0).then_some(rng)
-}
-
-/// Whether this run has bit rot.
-pub(super) fn is_drawn(plan: &Plan) -> bool {
-    rng_of(plan).is_some()
-}
-
 /// The settings of the plan's brokers.
 pub(super) fn settings(plan: &Plan) -> BTreeMap<String, String> {
     let mut settings = plan.settings.clone();
-    if is_drawn(plan) {
+    if DiskScene::BitRot.is_in(plan) {
         settings.insert("millrace.scrub.period.ms".into(), SCRUB_PERIOD.as_millis().to_string());
         // What sendfile sends is verified only by the client.
         settings.insert("millrace.fetch.sealed".into(), "direct".into());
@@ -88,18 +77,14 @@ pub(super) fn settings(plan: &Plan) -> BTreeMap<String, String> {
 impl BitRot {
     /// Begin to change bytes, if this run has bit rot.
     pub(super) fn start(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Option<Rc<Self>> {
-        let mut rng = rng_of(plan)?;
-        let reassigned = plan.items.values().filter_map(|item| match item {
-            Item::Admin { step: AdminStep::Reassign(topic, ..), .. } => Some(*topic),
-            _ => None,
-        });
+        DiskScene::BitRot.is_in(plan).then_some(())?;
+        let mut rng = Rng::with_seed(plan.seed.rotate_left(28) ^ 0x0072_6f74);
         let times_ms: Vec<u64> = (0..rng.u8(4..24)).map(|_| rng.u64(0..plan.trouble_ms + 400)).collect();
         let rot = Rc::new(Self {
             stage: Rc::clone(stage),
             brokers: brokers.to_vec(),
             with_other_files: rng.bool().then(|| rng.usize(0..brokers.len())),
             rng: RefCell::new(rng),
-            reassigned: reassigned.collect(),
             taken: RefCell::default(),
             flips: RefCell::default(),
         });
@@ -115,8 +100,9 @@ impl BitRot {
         Some(rot)
     }
 
-    /// Wait until no damage is left. Then damage a journal during a power cut, and wait for that broker.
+    /// Add damage, and wait until none is left. Then damage a journal during a power cut, and wait for that broker.
     pub(super) async fn check(&self) -> Result<(), Broken> {
+        (0..LATE_FLIPS).for_each(|_| self.flip());
         self.until(|| {
             let flips = self.flips.borrow();
             let is_there = |it: &&Flip| context(&self.disk(it.broker), &it.path, it.position) == it.context;
@@ -128,6 +114,7 @@ impl BitRot {
             ))
         })
         .await?;
+        self.stage.heal();
         let broker = self.rng.borrow_mut().usize(0..self.brokers.len());
         let (node, disk) = (&self.brokers[broker], self.disk(broker));
         if self.is_dispensable(node) && self.rng.borrow_mut().bool() {
@@ -168,14 +155,17 @@ impl BitRot {
         let broker = rng.usize(0..self.brokers.len());
         let mut files = self.disk(broker).files();
         rng.shuffle(&mut files);
+        // Most files are indexes and checkpoints.
+        if rng.bool() {
+            files.sort_by_key(|path| ending_of(path) != "log");
+        }
         for path in files {
             let mut targets = self.targets(broker, &path).unwrap_or_default();
             targets.retain(|(name, bytes)| !bytes.is_empty() && !self.taken.borrow().contains(name));
             let Some((name, bytes)) = rng.choice(targets) else { continue };
             // The headers have the fields that no checksum covers.
-            let end =
-                if rng.bool() { bytes.end.min(bytes.start + RecordBatch::CRC_START) } else { bytes.end };
-            let position = rng.usize(bytes.start..end);
+            let part = [0..RecordBatch::CRC_START, EPOCH_BYTES, 0..bytes.len()][rng.usize(0..3)].clone();
+            let position = bytes.start + rng.usize(part) % bytes.len();
             self.stage.disturb();
             self.change(broker, &path, position);
             self.taken.borrow_mut().insert(name);
@@ -236,7 +226,7 @@ impl BitRot {
         let image = rule.image();
         let topic = image.topic(&tp.topic)?;
         // Each replica applies retention at its own time, so the others may have deleted what this one still serves.
-        let is_kept = !self.reassigned.contains(&*tp.topic) && &*tp.topic != EXPIRING;
+        let is_kept = &*tp.topic != EXPIRING;
         let key = PartitionKey { topic: topic.id, partition: tp.partition };
         (is_kept && topic.partition(tp.partition)?.isr.len() == 3).then(|| rule.acknowledged(key))
     }
@@ -249,7 +239,7 @@ impl BitRot {
     fn is_dispensable(&self, node: &Node) -> bool {
         let image = self.stage.rule.borrow().image();
         let has_copies = image.partitions_on(node.id).all(|(.., it)| it.record().durable.copies > 1);
-        has_copies && self.reassigned.is_empty() && self.has_three_voters()
+        has_copies && self.has_three_voters()
     }
 
     fn disk(&self, broker: usize) -> DiskView {

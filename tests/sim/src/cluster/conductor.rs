@@ -278,6 +278,8 @@ fn start_admin(stage: &Stage, plan: &Plan, mut admin: Admin, at_work: &AtWork) {
 
 async fn run_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) {
     let (clock, running) = (stage.world.clock(), AtWork::default());
+    let (rollback, rollback_end) = (AtWork::default(), clock.now() + ROLLBACK_TIME_MAX);
+    super::rollback::start(stage, plan, brokers, &rollback);
     start_troubles(stage, plan, brokers, &running);
     // What began late lasts a little longer.
     let end = clock.now() + Duration::from_millis(plan.trouble_ms + TROUBLE_LASTS_MS);
@@ -287,10 +289,10 @@ async fn run_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) {
     } else {
         clock.sleep_until(end).await;
     }
+    clock.finish_by(rollback_end, pin!(rollback.ended(stage, brokers))).await;
 }
 
 fn start_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running: &AtWork) {
-    super::rollback::start(stage, plan, brokers, running);
     for (number, item) in &plan.items {
         let Item::Trouble { at_ms, aim, what } = item else { continue };
         let (stage, brokers, aim, what) = (Rc::clone(stage), brokers.to_vec(), *aim, what.clone());
@@ -308,5 +310,7 @@ fn start_troubles(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running:
 const PORT: u16 = 9092;
 /// How long a short run waits for a fault that needs a disk operation or an append.
 const ARMED_FAULT_MS: u64 = 500;
+/// Faults and clients continue until a rollback is over, for at most this long.
+const ROLLBACK_TIME_MAX: Duration = Duration::from_secs(15);
 /// The longest of what does not end by itself at its time.
 const TROUBLE_LASTS_MS: u64 = 3_100;

@@ -17,6 +17,7 @@ use runtime::{Clock, Disk, DiskSpace, Effects};
 
 use super::clients::Client;
 use super::conductor::OFFICE;
+use super::mutants::Mutant;
 use super::nodes::Node;
 use super::oracle::Broken;
 use super::plan::{Plan, Workload};
@@ -44,11 +45,24 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a broker takes to notice the free space of its disk.
 const SPACE_CHECK: Duration = Duration::from_secs(2);
 
+fn rng_of(seed: u64) -> Option<fastrand::Rng> {
+    let mut rng = fastrand::Rng::with_seed(seed.rotate_left(40) ^ 0x6675_6c6c);
+    (rng.u8(0..RUNS_PER_FULL_DISK) == 0).then_some(rng)
+}
+
+/// Whether this seed ends with a full disk on three or more brokers.
+pub(super) fn is_drawn(seed: u64) -> bool {
+    rng_of(seed).is_some()
+}
+
+/// Whether a planted bug has no effect without this scene.
+pub(super) const fn is_needed_by(mutant: Mutant) -> bool {
+    use broker::Mutant::{BlocksForOneFullDisk, ReplicatesIntoReserve, StaysWithoutMetadata};
+    matches!(mutant, Mutant::Broker(BlocksForOneFullDisk | ReplicatesIntoReserve | StaysWithoutMetadata))
+}
+
 pub(super) async fn run(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>]) -> Result<(), Broken> {
-    let mut rng = fastrand::Rng::with_seed(plan.seed.rotate_left(40) ^ 0x6675_6c6c);
-    if brokers.len() < 3 || rng.u8(0..RUNS_PER_FULL_DISK) > 0 {
-        return Ok(());
-    }
+    let Some(mut rng) = rng_of(plan.seed).filter(|_| brokers.len() >= 3) else { return Ok(()) };
     let mut order = brokers.to_vec();
     rng.shuffle(&mut order);
     if rng.bool() {

@@ -10,6 +10,7 @@
 mod bit_rot;
 mod clients;
 mod conductor;
+mod disk_scenes;
 mod faults;
 mod full_disk;
 mod group_scenes;

@@ -12,6 +12,7 @@ use replication::rollback::RollbackCheck;
 use runtime::{Clock, Effects};
 
 use super::conductor::OFFICE;
+use super::disk_scenes::DiskScene;
 use super::nodes::Node;
 use super::plan::Plan;
 use super::progress::AtWork;
@@ -27,7 +28,7 @@ struct Rollback {
     is_stopped: bool,
     /// Which of two directories is restored; both if `None`.
     only: Option<usize>,
-    /// Another broker goes down this long before the restore, and the third one, which has everything, returns last.
+    /// Another broker goes down and leaves the ISRs this long before the restore. The third one, which has everything, returns last.
     lag_ms: Option<u64>,
 }
 
@@ -38,21 +39,12 @@ struct Copied {
     files: Vec<(PathBuf, Vec<u8>)>,
 }
 
-fn rng_of(plan: &Plan) -> fastrand::Rng {
-    fastrand::Rng::with_seed(plan.seed.rotate_left(24) ^ 0x726f_6c6c)
-}
-
-/// Whether this run has a rollback, if its faults allow one.
-pub(super) fn is_drawn(plan: &Plan) -> bool {
-    rng_of(plan).u8(0..3) == 0
-}
-
-/// Begin a rollback in a third of the runs that have faults but good disks.
+/// Begin the rollback, if this run has one.
 pub(super) fn start(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], running: &AtWork) {
-    let mut rng = rng_of(plan);
-    if brokers.len() != 3 || !plan.has_troubles() || !plan.keeps_copies() || rng.u8(0..3) > 0 {
+    if !DiskScene::Rollback.is_in(plan) {
         return;
     }
+    let mut rng = fastrand::Rng::with_seed(plan.seed.rotate_left(24) ^ 0x726f_6c6c);
     let mut brokers = brokers.to_vec();
     rng.shuffle(&mut brokers);
     let rollback = Rollback {
@@ -71,7 +63,12 @@ pub(super) fn start(stage: &Rc<Stage>, plan: &Plan, brokers: &[Rc<Node>], runnin
 impl Rollback {
     async fn run(&self, at_ms: u64) -> Option<()> {
         self.pause(at_ms).await?;
-        let node = self.brokers.iter().find(|node| self.is_dispensable(node))?;
+        let node = loop {
+            match self.brokers.iter().find(|node| self.is_dispensable(node)) {
+                Some(node) => break node,
+                None => self.pause(100).await?,
+            }
+        };
         let others: Vec<&Rc<Node>> = self.brokers.iter().filter(|other| other.id != node.id).collect();
         let mut homes = Vec::new();
         for other in &others {
@@ -85,6 +82,9 @@ impl Rollback {
         if let Some(lag_ms) = self.lag_ms {
             others[0].is_held_down.set(true);
             others[0].kill();
+            while self.stage.rule.borrow().image().broker(others[0].id).is_some_and(|it| it.is_active()) {
+                self.pause(20).await?;
+            }
             self.pause(lag_ms).await?;
             others[0].is_held_down.set(false);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::clients::{AdminStep, LEDGER};
+use super::disk_scenes::DiskScene;
 use super::faults::Trouble;
 use super::plan::{COMPACTED, Draft, EXPIRING, LASTING, TOPICS, VOLATILE};
 
@@ -21,13 +22,15 @@ pub(crate) enum Aim {
 pub(super) struct Several {
     rng: fastrand::Rng,
     brokers: usize,
-    /// A disk is lost: no topic but one has a single copy of anything.
-    wipes: bool,
+    /// A disk is lost, damaged or rolled back: no topic but one has a single copy of anything.
+    needs_copies: bool,
+    scene: Option<DiskScene>,
 }
 
 impl Several {
     pub(super) fn new(seed: u64, brokers: usize) -> Self {
-        Self { rng: fastrand::Rng::with_seed(seed.rotate_left(32) ^ brokers as u64), brokers, wipes: false }
+        let rng = fastrand::Rng::with_seed(seed.rotate_left(32) ^ brokers as u64);
+        Self { rng, brokers, needs_copies: false, scene: DiskScene::of_seed(seed, brokers) }
     }
 
     /// How many replicas each topic has. A single broker decides that itself.
@@ -36,7 +39,7 @@ impl Several {
             _ if self.brokers == 1 => -1,
             // What it loses with a power cut one broker loses.
             VOLATILE => 1,
-            _ if self.wipes => 3,
+            _ if self.needs_copies => 3,
             _ => [3, 3, 3, 3, 3, 3, 2, 1][self.rng.usize(0..8)],
         };
         TOPICS.into_iter().map(|(topic, _)| topic).chain([LEDGER]).map(|topic| (topic, draw(topic))).collect()
@@ -69,8 +72,11 @@ impl Several {
             let trouble = self.trouble();
             draft.troubles.push((at_ms, trouble));
         }
-        self.wipes = self.rng.u8(0..3) == 0 && !draft.troubles.iter().any(|(_, it)| it.harms_disk());
-        if self.wipes {
+        self.needs_copies = self.rng.u8(0..3) == 0 && !draft.troubles.iter().any(|(_, it)| it.harms_disk());
+        if self.scene.is_some() {
+            self.needs_copies = true;
+            draft.troubles.retain(|(_, it)| !it.harms_disk());
+        } else if self.needs_copies {
             draft.troubles.push((self.rng.u64(0..draft.trouble_ms), Trouble::Wipe));
         }
         for _ in 0..self.rng.usize(0..8) {
@@ -82,10 +88,12 @@ impl Several {
         let rng = &mut self.rng;
         let (topic, partition) =
             ([LASTING, LASTING, EXPIRING, COMPACTED, LEDGER][rng.usize(0..5)], rng.i32(0..2));
-        let least = 1 + usize::from(self.wipes);
+        let least = 1 + usize::from(self.needs_copies);
         let mut replicas: Vec<i32> = (1..).take(self.brokers).collect();
         rng.shuffle(&mut replicas);
-        replicas.truncate(rng.usize(least..=4).min(3));
+        // A replica that is removed may be the one with the intact copy.
+        let fewest = if self.scene == Some(DiskScene::BitRot) { 3 } else { least };
+        replicas.truncate(rng.usize(fewest..=4).min(3));
         match rng.u8(0..8) {
             0..4 => AdminStep::Reassign(topic, partition, Some(replicas)),
             4 => AdminStep::Reassign(topic, partition, None),

@@ -16,6 +16,7 @@ use runtime::Clock;
 use runtime::sim::{SimEffects, SimWorld};
 use runtime::sync::Notify;
 
+use super::disk_scenes::DiskScene;
 use super::nodes::name_of;
 use super::oracle::{Oracle, PartitionKey, TopicsAsked};
 use super::plan::Plan;
@@ -73,8 +74,8 @@ impl Stage {
             reassigned: RefCell::default(),
             has_good_disks: plan.has_good_disks(),
             has_intact_directories: plan.keeps_copies()
-                && !super::rollback::is_drawn(plan)
-                && !super::bit_rot::is_drawn(plan),
+                && !DiskScene::Rollback.is_in(plan)
+                && !DiskScene::BitRot.is_in(plan),
             loses_ends: plan.has_rot(),
             stuck: RefCell::default(),
             healed_at: Cell::new(None),

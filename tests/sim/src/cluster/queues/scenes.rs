@@ -19,7 +19,9 @@ use super::plan::{Load, pick};
 use super::publisher::Publisher;
 use super::{Drill, Limits, QUEUE_TOPIC, Role, StoreFault, TOPOLOGY_TOPIC};
 use crate::cluster::Mutant::{self, Broker, Engine, Topology};
+use crate::cluster::disk_scenes::DiskScene;
 use crate::cluster::faults::Trouble;
+use crate::cluster::full_disk;
 use crate::cluster::plan::{Item, Plan, Workload};
 use crate::cluster::several::Aim;
 
@@ -65,7 +67,11 @@ impl Mutant {
     /// Whether this seed of the workload has the scene for the bug.
     #[must_use]
     pub fn has_scene_in(self, workload: Workload, seed: u64) -> bool {
-        if workload == Workload::Bridges {
+        if let Some(scene) = DiskScene::needed_by(self) {
+            DiskScene::of_seed(seed, 3) == Some(scene)
+        } else if full_disk::is_needed_by(self) {
+            full_disk::is_drawn(seed)
+        } else if workload == Workload::Bridges {
             super::bridges::has_scene_for(self, seed)
         } else {
             scene_of(seed).1.contains(&self)
