@@ -14,7 +14,7 @@ use super::repairs::is_damage;
 use super::replica_manager::{Hosted, ReplicaManager};
 use super::replica_state::Transition;
 use crate::config::TopicConfig;
-use crate::metadata::TopicImage;
+use crate::metadata::{TopicImage, is_queue_topic};
 
 impl<E: Effects> ReplicaManager<E> {
     /// Open the log of a partition and take the role that the image has for it by then.
@@ -46,6 +46,7 @@ impl<E: Effects> ReplicaManager<E> {
         let config = self.topic_config(topic);
         log.set_config(self.log_config(&config));
         log.set_has_replicas(image.replicas.len() > 1);
+        log.set_may_be_of_kafka(self.image().is_of_kafka() && !is_queue_topic(&topic.name, topic.id));
         let config = config.of_replicas(image.factor());
         let (effects, offline, tasks) =
             (self.effects.clone(), Arc::clone(&self.offline), Rc::clone(&self.tasks));

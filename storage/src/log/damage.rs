@@ -30,6 +30,8 @@ pub(crate) struct Damage<E: Effects> {
     has_replicas: Cell<bool>,
     /// A stricter check has failed and no replica had anything better, so the log was written that way.
     pub(crate) is_lenient: Cell<bool>,
+    /// Kafka may have compacted the log, so a segment may end before the next one begins.
+    pub(crate) may_be_of_kafka: Cell<bool>,
     /// Where the log began before its first segment file went missing.
     pub(crate) lost_start: Cell<Option<Offset>>,
     /// Ranges and bytes restored since they were last taken.
@@ -70,6 +72,7 @@ impl<E: Effects> Default for Damage<E> {
             suspects: RefCell::default(),
             has_replicas: Cell::new(false),
             is_lenient: Cell::new(false),
+            may_be_of_kafka: Cell::new(true),
             lost_start: Cell::new(None),
             repaired: Cell::new((0, 0)),
             must_reopen: Cell::new(false),
@@ -90,6 +93,12 @@ impl<E: Effects> Log<E> {
             let path = self.dir.join(crate::segment::file_name(start, "log"));
             state.offline = Some(StorageError::Missing { path, below: state.segments[0].base });
         }
+    }
+
+    /// Say whether Kafka may have written this log, which is assumed until this call. If not, a gap between two segments is damage
+    /// even in a compacted log.
+    pub fn set_may_be_of_kafka(&self, may_be_of_kafka: bool) {
+        self.damage.may_be_of_kafka.set(may_be_of_kafka);
     }
 
     /// The first damage that has been found since the log was opened, and is still there.
@@ -183,7 +192,8 @@ impl<E: Effects> Log<E> {
     /// file is missing or too short.
     pub(crate) fn may_end_early(&self, segment: &LogSegment<E>) -> bool {
         let next = segment.next_offset();
-        self.has_gaps() && (!self.is_strict() || reach(segment.base, next) < next)
+        let may_be_kafkas_gap = self.damage.may_be_of_kafka.get() && !self.is_strict();
+        self.has_gaps() && (may_be_kafkas_gap || reach(segment.base, next) < next)
     }
 }
 

@@ -169,7 +169,7 @@ impl<'a, E: Effects> Walk<'a, E> {
             return Ok(None);
         }
         if position >= self.end.position {
-            self.is_doubtful = self.log.has_gaps();
+            self.is_doubtful = self.log.has_gaps() && self.log.damage.may_be_of_kafka.get();
             let error = || self.damaged(&format!("the records up to offset {} are missing", self.end.offset));
             return if self.log.may_end_early(self.segment) { Ok(None) } else { Err(error()) };
         }

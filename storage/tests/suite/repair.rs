@@ -302,6 +302,26 @@ fn a_missing_segment_file_is_restored_or_the_log_is_copied_again() {
 }
 
 #[test]
+fn a_gap_between_compacted_segments_is_a_loss_unless_kafka_may_have_left_it() {
+    use runtime::{Disk, Effects};
+    for (may_be_of_kafka, has_replicas) in [(false, false), (false, true), (true, false), (true, true)] {
+        in_world(None, async |world| {
+            let (a, _) = filled(world, "a", true).await;
+            a.effects.disk().remove_file(segment(4).as_ref()).await.unwrap();
+            a.stop().await;
+            world.kill("a");
+            let (_a, log) = open(world, "a", true).await;
+            log.set_has_replicas(has_replicas);
+            log.set_may_be_of_kafka(may_be_of_kafka);
+            scrub(&log).await;
+            let is_lost = matches!(log.repair(&Others(&[])).await, Err(RepairError::Lost));
+            let found = [is_lost, log.damage().is_some(), table(&log).await.is_err()];
+            assert_eq!(found, [!may_be_of_kafka; 3], "replicas: {has_replicas}");
+        });
+    }
+}
+
+#[test]
 fn nothing_is_appended_to_a_file_that_is_known_to_be_missing() {
     use runtime::{Disk, Effects};
     in_world(None, async |world| {

@@ -171,6 +171,25 @@ fn damage_in_all_replicas_is_reported_and_costs_no_other_record() {
 }
 
 #[test]
+fn a_missing_segment_of_a_compacted_only_copy_is_reported() {
+    in_world(989, async |world| {
+        let mut brokers = filled(&world, &[2]).await;
+        let mut client = client_of(&world, &brokers[0]).await;
+        set(&mut client, Some("t"), "min.cleanable.dirty.ratio", "1").await;
+        set(&mut client, Some("t"), "cleanup.policy", "compact").await;
+        pause(&world, 500).await;
+        let lose_second_segment = async || {
+            let second = files(&world, 1, "/data/t-0", "log").remove(1);
+            let disk = world.node(NAMES[1]).disk().clone();
+            disk.remove_file(&second).await.unwrap();
+            world.kill(NAMES[1]);
+        };
+        restart(&world, &mut brokers, 1, lose_second_segment).await;
+        assert_eq!(scrub(&world, &brokers[1]).await, [1, 1]);
+    });
+}
+
+#[test]
 fn a_replica_is_copied_again_only_after_the_leader_has_taken_what_it_needs() {
     for mutant in [None, Some(Mutant::DiscardsUnverified)] {
         plant(mutant);
