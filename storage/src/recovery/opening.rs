@@ -14,7 +14,7 @@ use crate::log::unsynced::{UNSYNCED_FILE, Unsynced};
 use crate::log::{Log, LogState};
 use crate::producer::budget::ChargedProducers;
 use crate::recovery::side_files::SideFiles;
-use crate::recovery::{recover, segment_files, swap, with_ending};
+use crate::recovery::{recover, segment_files, snapshots, swap, with_ending};
 use crate::segment::{LogSegment, file_name};
 use crate::shard::StorageShard;
 use crate::{LogConfig, StorageError};
@@ -55,7 +55,7 @@ pub(crate) async fn open<E: Effects>(
     let compacted = is_marked(&found.entries);
     let is_new = known.is_none() && files.iter().all(|file| file.base == Offset::ZERO);
     let state = if is_new || files.is_empty() {
-        fresh_state(shard, &dir, &tp, known.is_none())?
+        fresh_state(shard, &dir, &tp, &found.entries, known.is_none())?
     } else {
         recover(shard, &tp, &dir, &config, found).await?
     };
@@ -136,10 +136,13 @@ fn fresh_state<E: Effects>(
     shard: &StorageShard<E>,
     dir: &Rc<Path>,
     tp: &TopicPartition,
+    entries: &[DirEntry],
     created: bool,
 ) -> Result<LogState<E>, StorageError> {
     let start = shard.dir.checkpoint(Checkpoint::LogStart, tp).unwrap_or(Offset::ZERO);
-    let below = shard.dir.flushed_to(tp).unwrap_or(start);
+    // If the checkpoints are lost too, a producer snapshot still shows how far the log went.
+    let snapshot = snapshots(entries).pop().filter(|_| !created);
+    let below = shard.dir.flushed_to(tp).or(snapshot).unwrap_or(start);
     if below > start {
         return Err(StorageError::Missing { path: dir.join(file_name(start, "log")), below });
     }

@@ -236,8 +236,10 @@ impl Directory {
         } else {
             of(&self.flushed).min(of(&self.high_watermarks))
         };
-        let durable = of(&self.recovery_points).max(acknowledged).unwrap_or(Offset::ZERO);
         let (mut segments, superseded) = self.segments(name, &files)?;
+        // Without segments and checkpoints, a start takes the end of the log from its newest producer snapshot.
+        let snapshot = bases(&files, "snapshot").pop_last().filter(|_| segments.is_empty());
+        let durable = of(&self.recovery_points).or(snapshot).max(acknowledged).unwrap_or(Offset::ZERO);
         let start = of(&self.log_starts);
         let missing = match segments.first() {
             None => Some(start.unwrap_or(Offset::ZERO)),

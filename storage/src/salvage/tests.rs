@@ -134,6 +134,18 @@ fn a_missing_file_keeps_its_offsets() {
 }
 
 #[test]
+fn without_segments_and_checkpoints_a_snapshot_keeps_the_offsets() {
+    let it = Fixture::new("snapshot");
+    let checkpoints = ["recovery-point-offset-checkpoint", "log-start-offset-checkpoint"].map(str::to_owned);
+    for file in [0, 6, 12].map(segment).into_iter().chain(checkpoints) {
+        fs::remove_file(it.0.join(file)).unwrap();
+    }
+    it.write(&segment(18).replace(".log", ".snapshot"), b"");
+    assert_eq!(it.examine().0, [(0, 18)]);
+    it.repair();
+}
+
+#[test]
 fn after_a_crash_its_index_shows_that_the_first_segment_is_missing() {
     let it = Fixture::new("first");
     fs::remove_file(it.0.join(".kafka_cleanshutdown")).unwrap();

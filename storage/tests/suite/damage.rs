@@ -142,6 +142,20 @@ fn lost_files_with_durable_data_take_the_log_offline() {
 }
 
 #[test]
+fn a_log_without_segments_and_checkpoints_does_not_start_again_at_zero() {
+    for clean in [false, true] {
+        let world = SimWorld::new(1);
+        stopped_log(&world, clean);
+        remove(&world, |name| name.ends_with(".log") || name.contains("checkpoint"));
+        for _ in 0..2 {
+            let said = refusal(&world);
+            assert!(said.contains("00000000000000000000.log is missing"), "{said:?}");
+        }
+        world.end();
+    }
+}
+
+#[test]
 fn a_lost_directory_or_identity_takes_the_log_offline() {
     for whole in [false, true] {
         let world = SimWorld::new(2);
