@@ -147,12 +147,19 @@ impl Directory {
                 Condition::LacksEntries => self.damage.push(FileDamage::JournalEntries(name.clone())),
             }
         }
+        let mut outdated_logs = BTreeSet::new();
         for ((name, base), mut parts) in std::mem::take(&mut self.parts) {
             let (dir, segment) = (self.path.join(&name), Path::new(&name).join(file_name(base, "log")));
             // They may be of a deleted topic, or of a segment that retention has removed.
             let topic_id = topic_id_in(&dir).or(parts.last().map(|part| part.topic_id));
             parts.retain(|part| Some(part.topic_id) == topic_id);
             let length = fs::metadata(self.path.join(&segment)).ok().map(|it| it.len());
+            // A segment gets all its journaled bytes before it is truncated or rewritten. A truncation also removes the later segments.
+            let was_removed = length.is_none() && outdated_logs.contains(&name);
+            if was_removed || journal::has_outdated(&self.path.join(&segment), &parts)? {
+                parts.retain(|part| !part.may_be_outdated);
+                outdated_logs.insert(name.clone());
+            }
             let has_later = || Ok::<_, StorageError>(bases(&list(&dir)?, "log").last() > Some(&base));
             if parts.is_empty() || !dir.exists() || (length.is_none() && has_later()?) {
                 continue;

@@ -14,7 +14,7 @@ use crate::segment::tail::to_u64;
 const HEADER: usize = RecordBatch::HEADER_SIZE;
 
 /// A length field above this is damaged.
-const BATCH_BYTES_MAX: usize = 256 << 20;
+pub(super) const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Bytes that are searched at a time, and that are read of a damaged range for its keys.
 const SEARCH_BYTES: usize = 1 << 20;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use model::{NodeId, Offset, PartitionId, RecordBatchBuilder, TopicId, TopicPartition, Uuid};
 
 use super::*;
-use crate::commit::journal::entry::{EntryBuilder, EntryId};
+use crate::commit::journal::entry::{EntryBuilder, EntryId, LogEnd};
 use crate::dir::checkpoint::format_partition_metadata;
 use crate::dir::meta_properties::MetaProperties;
 use crate::segment::file_name;
@@ -202,6 +202,33 @@ fn a_damaged_journal_gives_its_other_entries() {
         assert_eq!(it.examine().0, lost);
         assert!(it.examine().1.ends_with(&batch(22, b"value")));
         assert!(it.repair().join("old/journal-0").exists());
+    }
+}
+
+#[test]
+fn entries_before_a_lost_truncation_do_not_replace_newer_records() {
+    let (old, new, position) = (batches(18..22), batch(18, b"newer"), to_u64(batches(12..18).len()));
+    for is_journaled in [false, true] {
+        let (it, mut journal) = (Fixture::new("truncated"), vec![0; 16 * 4096]);
+        fs::remove_file(it.0.join(".kafka_cleanshutdown")).unwrap();
+        let written = if is_journaled { Vec::new() } else { new.clone() };
+        it.write(&segment(12), &[batches(12..18), written].concat());
+        for (page, sequence) in journal.chunks_mut(4096).zip(0..4_u64) {
+            let (mut builder, place) = (EntryBuilder::default(), (Offset(12), position));
+            builder.begin();
+            match sequence {
+                1 => builder.add((TOPIC, &name()), place, old.len(), [&old].into_iter()),
+                2 => builder.add_end((TOPIC, &name()), LogEnd::From(Offset(18))),
+                3 if is_journaled => builder.add((TOPIC, &name()), place, new.len(), [&new].into_iter()),
+                _ => {}
+            }
+            let entry = builder.finish(EntryId { generation: 9, sequence }, 0);
+            page[..entry.len()].copy_from_slice(entry);
+        }
+        journal[2 * 4096..3 * 4096].fill(0);
+        it.write("journal-0", &journal);
+        assert!(it.examine() == (vec![], [batches(0..18), new.clone()].concat()), "{is_journaled}");
+        it.repair();
     }
 }
 
