@@ -156,6 +156,8 @@ impl<E: Effects> Log<E> {
         if let Some(error) = self.offline() {
             return Err(error);
         }
+        // A start uses no snapshot above the recovery point on disk, so that must pass these first.
+        self.shard.dir.write_checkpoints(&self.shard.effects).await?;
         let entries = list(&self.shard, &self.dir).await?.unwrap_or_default();
         let snapshots = entries.iter().filter_map(|entry| parse_file_name(&entry.name, "snapshot"));
         for offset in snapshots.filter(|offset| *offset < start) {

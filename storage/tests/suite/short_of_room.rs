@@ -1,13 +1,14 @@
 //! Proves that retention runs when it is needed: room is short, its settings have changed, records were deleted.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use model::Offset;
-use runtime::sim::{SimEffects, SimWorld};
+use runtime::sim::{OpKind, SimEffects, SimWorld};
 use runtime::{Clock, Effects};
-use storage::{Log, LogConfig, LogManagerOptions};
+use storage::{AppendError, Log, LogConfig, LogManagerOptions};
 
-use crate::support::{Broker, append, append_durably, batch, pause, start};
+use crate::support::{Broker, append, append_durably, batch, idempotent, pause, start};
 
 const SEGMENTS: usize = 6;
 
@@ -184,6 +185,59 @@ fn the_start_of_the_only_segment_is_freed_and_the_rest_survives_a_power_cut() {
             assert_eq!(offsets, Vec::from_iter(first.0..=20), "{way}");
         });
         world.end();
+    }
+}
+
+#[test]
+fn a_power_cut_while_the_start_of_a_segment_is_freed_loses_no_producer() {
+    // No background checkpoint moves the recovery point.
+    let options = || LogManagerOptions {
+        idle_ms: 3_600_000,
+        checkpoint_ms: 3_600_000,
+        producer_id_expiration_ms: u64::MAX,
+        ..options()
+    };
+    let config = LogConfig { retention_ms: None, ..LogConfig::default() };
+    for at in 1.. {
+        let world = SimWorld::new(at);
+        let (node, disk) = (world.node("a"), world.disk("a"));
+        let running = world.block_on(async {
+            let broker = start(node.clone(), options()).await.unwrap();
+            let log = broker.log(0, &config).await;
+            // Once its batch is deleted, only the snapshot at offset 1 has this producer.
+            append_durably(&log, &idempotent(1, 0, 1)).await;
+            log.set_config(LogConfig { retention_bytes: Some(0), ..config.clone() });
+            log.apply_retention().await.unwrap();
+            log.set_config(config.clone());
+            pause(&node, 1_000).await;
+            assert_eq!(log.log_start_offset(), Offset(1));
+            for number in 0..20 {
+                append_durably(&log, &batch(number, 1, 100_000, 1_000)).await;
+            }
+            disk.set_capacity(Some(used(&world) + 1_000_000));
+            pause(&node, 2_000).await;
+            log.advance_log_start(Offset(18)).await.unwrap();
+            (broker, log)
+        });
+        disk.crash_at(OpKind::Any, at);
+        world.run_for(Duration::from_secs(3));
+        let is_whole = world.is_up("a");
+        if is_whole {
+            assert!(disk.read("/data/topic-0/00000000000000000001.snapshot").is_none(), "nothing was freed");
+            world.crash("a");
+        }
+        drop(running);
+        disk.set_capacity(None);
+        world.block_on(async {
+            let broker = start(world.node("a"), options()).await.unwrap();
+            let log = broker.log(0, &config).await;
+            let gap = append(&log, &idempotent(1, 5, 1));
+            assert!(matches!(gap, Err(AppendError::OutOfOrderSequence { .. })), "cut at {at}: {gap:?}");
+        });
+        world.end();
+        if is_whole {
+            break;
+        }
     }
 }
 
