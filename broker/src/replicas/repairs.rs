@@ -50,7 +50,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
         if partition.log.was_closed_by_repair() {
             self.close(partition);
-            self.log_changes.intact_sources.borrow_mut().remove(&partition.key());
+            self.forget_intact_source(partition.key());
             self.set_hosted(topic, id, Some(Hosted::Offline(partition.name.clone(), StorageError::Closed)));
             drop(self.add_log_changes(vec![(topic, id)]));
         } else if partition.is_usable() && self.offline.find(topic, id).is_some() {
@@ -66,6 +66,11 @@ impl<E: Effects> ReplicaManager<E> {
         }
         self.log_changes.intact_sources.borrow_mut().insert(key, source);
         self.tasks.restless.borrow_mut().insert(key);
+    }
+
+    /// Keep a damaged replica until the next [`Self::copy_again`].
+    pub(crate) fn forget_intact_source(&self, key: PartitionKey) {
+        self.log_changes.intact_sources.borrow_mut().remove(&key);
     }
 }
 

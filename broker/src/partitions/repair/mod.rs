@@ -11,14 +11,14 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use model::{NodeId, Offset, PartitionId, TopicPartition, Uuid};
+use model::{NodeId, PartitionId, TopicPartition, Uuid};
 use replication::lane::PartitionKey;
 use runtime::sync::{Notify, Semaphore};
 use runtime::{Clock, Effects, Monotonic};
 use storage::{Log, RepairError, StorageError};
 
 use self::peers::{Peers, Silence};
-use self::plan::{Failure, Next, Situation, decide};
+use self::plan::{Failure, Next, Situation, Verification, decide};
 use crate::health::{Kind, Raised};
 use crate::metadata::{CLUSTER_METADATA, PartitionImage, QUEUE_TOPIC, is_queue_topic};
 use crate::metrics::RepairStats;
@@ -64,8 +64,7 @@ struct Repair<E: Effects> {
     key: PartitionKey,
     found_at: Monotonic,
     problem: Option<(Kind, Raised)>,
-    /// A leader whose log is intact up to this offset, or as a whole.
-    verified: Option<(NodeId, Option<Offset>)>,
+    verified: Option<Verification>,
 }
 
 fn repairs<E: Effects>(shard: &ShardServices<E>) -> Rc<Repairs> {
@@ -201,6 +200,9 @@ impl<E: Effects> Repair<E> {
         let failure = if is_sole && failure == Failure::Unfit { Failure::Lost } else { failure };
         let next = self.situation(&damaged, failure).filter(|_| !is_sole).map_or(Next::Wait, decide);
         let source = if next == Next::CopyAgain { self.intact_leader(&damaged).await } else { None };
+        if source.is_none() {
+            self.shard.replicas.forget_intact_source(self.key);
+        }
         let has_no_copy = source.is_none()
             && next != Next::StepDown
             && (matches!(failure, Failure::Lost | Failure::Unreachable { .. }) || next == Next::CopyAgain);
@@ -229,7 +231,7 @@ impl<E: Effects> Repair<E> {
         let is_uncommitted = |high_watermark| matches!(damaged.error, StorageError::Corrupt { offset, .. } if offset >= high_watermark);
         Some(Situation {
             failure,
-            age: self.shard.effects.clock().now().since(self.found_at),
+            age: self.age(),
             leads: partition.is_some_and(|it| it.leads()),
             is_usable: partition.is_some_and(|it| it.is_usable()),
             is_committed: !partition.is_some_and(|it| is_uncommitted(it.high_watermark())),
@@ -240,13 +242,18 @@ impl<E: Effects> Repair<E> {
         })
     }
 
+    /// The time since the damage was found.
+    fn age(&self) -> Duration {
+        self.shard.effects.clock().now().since(self.found_at)
+    }
+
     /// The leader, if all of its log is intact. This replica may have the last copy of a range that is not.
     async fn intact_leader(&mut self, damaged: &Damaged<E>) -> Option<NodeId> {
         let leader = self.shard.image().partition(self.key)?.leader;
-        let known = self.verified.filter(|(node, _)| *node == leader);
-        let mut next = known.map_or(Some(Offset::ZERO), |(_, next)| next);
-        while let Some(from) = next.filter(|_| !planted(Mutant::DiscardsUnverified)) {
-            next = match peers::verify(&self.shard, leader, (self.key, from)).await {
+        let mut verified = Verification::resume(self.verified, leader, self.age());
+        while let Some(from) = verified.next.filter(|_| !planted(Mutant::DiscardsUnverified)) {
+            self.shard.replicas.forget_intact_source(self.key);
+            let next = match peers::verify(&self.shard, leader, (self.key, from)).await {
                 Ok((true, next)) if !self.shard.stopping() => next,
                 // A broker of 0.2.0 cannot tell, and a replica that is offline has no other way back.
                 Err(Silence::Unsupported) if damaged.partition.as_ref().is_none_or(|it| !it.is_usable()) => {
@@ -254,7 +261,8 @@ impl<E: Effects> Repair<E> {
                 }
                 _ => return None,
             };
-            self.verified = Some((leader, next));
+            verified = verified.advance(next, self.age());
+            self.verified = Some(verified);
         }
         Some(leader)
     }

@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
+use model::{NodeId, Offset};
+
 /// An in-sync replica that stays silent for this long is alive, or it would have been fenced. It may only be unable to give copies.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// A verification of the leader's log counts for this long after its last step. The log may have been damaged since.
+const VERIFICATION_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Why the damaged range was not restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +50,34 @@ pub(super) enum Next {
     CopyAgain,
 }
 
+/// How far a leader's log has been found intact. Times are measured from when this replica's damage was found.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Verification {
+    leader: NodeId,
+    /// Where the next step begins; `None` if all of the log is intact.
+    pub(super) next: Option<Offset>,
+    advanced_at: Duration,
+}
+
+impl Verification {
+    /// Continue `known`, unless it is of another leader or ended too long ago.
+    pub(super) fn resume(known: Option<Self>, leader: NodeId, now: Duration) -> Self {
+        let known = known.filter(|it| it.leader == leader && (it.next.is_some() || !it.is_old(now)));
+        known.unwrap_or(Self { leader, next: Some(Offset::ZERO), advanced_at: now })
+    }
+
+    /// Note a step that found no damage. After a long interruption, start over. Waiting for such a step avoids reading the log again and
+    /// again while it stays damaged.
+    pub(super) fn advance(self, next: Option<Offset>, now: Duration) -> Self {
+        let starts_over = self.is_old(now) && self.next != Some(Offset::ZERO);
+        Self { next: if starts_over { Some(Offset::ZERO) } else { next }, advanced_at: now, ..self }
+    }
+
+    fn is_old(self, now: Duration) -> bool {
+        now >= self.advanced_at + VERIFICATION_AGE_MAX
+    }
+}
+
 pub(super) fn decide(now: Situation) -> Next {
     let is_old = now.age >= SILENCE_MAX;
     let another_can_serve = match now.failure {
@@ -69,6 +102,19 @@ pub(super) fn decide(now: Situation) -> Next {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_old_verification_of_the_leader_is_repeated() {
+        let (leader, soon, late) = (NodeId(1), Duration::from_secs(1), VERIFICATION_AGE_MAX);
+        let (start, middle) = (Some(Offset::ZERO), Some(Offset(7)));
+        let half = Verification::resume(None, leader, Duration::ZERO).advance(middle, Duration::ZERO);
+        let whole = half.advance(None, Duration::ZERO);
+        assert_eq!(Verification::resume(Some(whole), leader, soon).next, None);
+        assert_eq!(Verification::resume(Some(whole), leader, late).next, start);
+        assert_eq!(Verification::resume(Some(whole), NodeId(2), soon).next, start);
+        assert_eq!(Verification::resume(Some(half), leader, late).next, middle);
+        assert_eq!(half.advance(None, late).next, start);
+    }
 
     #[test]
     fn a_replica_gives_way_only_where_that_helps() {
