@@ -250,6 +250,8 @@ impl<E: Effects> Recovery<'_, E> {
         let path = segment.path("log");
         let handle = self.shard.open_to_write(&path).await?;
         let scan = Scan::patient(&self.shard.effects, &handle, &path, file.length).with_gaps(self.gaps);
+        let known_end = self.recovery_point.max(self.flushed_to);
+        let scan = if file.next_base.is_none() { scan.with_known_end(known_end) } else { scan };
         if uses_index && !self.epochs_lost {
             self.load_side_files(&segment, &scan).await?;
         }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use model::{LeaderEpoch, Offset, RecordBatch};
 use runtime::{Effects, IoClass};
 
-use super::walk::Walk;
+use super::walk::{Walk, intact};
 use crate::StorageError;
 use crate::log::Log;
 use crate::log::damage::{Boundary, is_damage};
@@ -53,9 +53,7 @@ impl<E: Effects> Log<E> {
             }
         }
         let position = walk.place.position;
-        let header = walk.bytes(position, to_u64(RecordBatch::HEADER_SIZE)).await?;
-        let Ok(size @ ..=CORRECTED_BYTES_MAX) = RecordBatch::peek_size(&header) else { return Ok(None) };
-        let mut batch = walk.bytes(position, to_u64(size)).await?.to_vec();
+        let mut batch = intact(walk.batch(position).await)?.unwrap_or_default().to_vec();
         let fits = |it: RecordBatch<'_>| it.base_offset() == wanted.start && it.next_offset() <= wanted.end;
         if let Some(epoch) =
             RecordBatch::parse(&batch).ok().filter(|it| fits(*it)).and_then(|it| self.listed_epoch(&it))
@@ -64,6 +62,9 @@ impl<E: Effects> Log<E> {
             tracing::warn!(partition = %self.tp, offset = %wanted.start, "corrected the leader epoch of a batch from the log's list of epochs");
             return Ok(Some(batch));
         }
+        let header = walk.bytes(position, to_u64(RecordBatch::HEADER_SIZE)).await?;
+        let Ok(size @ ..=CORRECTED_BYTES_MAX) = RecordBatch::peek_size(&header) else { return Ok(None) };
+        let mut batch = walk.bytes(position, to_u64(size)).await?.to_vec();
         if !corrects_bits || !correct_batch(&mut batch) || !RecordBatch::parse(&batch).is_ok_and(fits) {
             return Ok(None);
         }
@@ -78,8 +79,7 @@ impl<E: Effects> Log<E> {
 
     /// The right epoch of a batch that is intact, but has an epoch that the log has never reached.
     fn listed_epoch(&self, batch: &RecordBatch<'_>) -> Option<LeaderEpoch> {
-        let is_wrong =
-            self.knows_all_epochs() && self.check_epoch(batch).is_err() && batch.verify_crc().is_ok();
+        let is_wrong = self.knows_all_epochs() && self.check_epoch(batch).is_err();
         let epochs = &self.state.borrow().epochs;
         let is_impossible = batch.leader_epoch().0 < 0 || Some(batch.leader_epoch()) > epochs.latest();
         epochs.epoch_at(batch.base_offset()).filter(|_| is_wrong && is_impossible)

@@ -23,12 +23,14 @@ pub(super) struct Donors<'a, E: Effects, R> {
     pub(super) preferred: usize,
     /// All batches so far come from replicas that were compacted at least up to here.
     pub(super) cleaned_to: Offset,
+    /// The offset at which a fetch has last failed with [`RepairError::Lost`].
+    pub(super) lost_at: Option<Offset>,
 }
 
 impl<'a, E: Effects, R: Replicas> Donors<'a, E, R> {
     pub(super) fn new(log: &'a Log<E>, replicas: &'a R) -> Self {
         let unavailable_from = vec![None; replicas.count()];
-        Self { log, replicas, unavailable_from, preferred: 0, cleaned_to: Offset(i64::MAX) }
+        Self { log, replicas, unavailable_from, preferred: 0, cleaned_to: Offset(i64::MAX), lost_at: None }
     }
 
     pub(super) const fn count(&self) -> usize {
@@ -70,7 +72,10 @@ impl<'a, E: Effects, R: Replicas> Donors<'a, E, R> {
             Some(end) => Ok(self.log.empty_batch(wanted.start..end, -1)),
             None if self.unavailable_from.iter().any(is_unavailable) => Err(RepairError::Unreachable),
             // One damaged batch disables all queues of a store, even if its messages have been consumed.
-            None => self.log.corrected(wanted, self.is_swept()).await?.ok_or(RepairError::Lost),
+            None => self.log.corrected(wanted.clone(), self.is_swept()).await?.ok_or_else(|| {
+                self.lost_at = Some(wanted.start);
+                RepairError::Lost
+            }),
         }
     }
 

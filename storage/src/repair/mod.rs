@@ -121,7 +121,8 @@ impl<E: Effects> Log<E> {
                     walk = Walk::open(self, segment, IoClass::CatchUp).await?;
                     walk.place = start;
                 }
-                Err(RepairError::Lost) if is_doubtful => {
+                // A rewrite also fails for other damage in the segment, which says nothing about this place.
+                Err(RepairError::Lost) if is_doubtful && donors.lost_at == Some(start.offset) => {
                     tracing::warn!(%error, "no other replica has other records there; accepting the log as it is");
                     self.damage.is_lenient.set(true);
                 }

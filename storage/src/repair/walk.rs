@@ -126,7 +126,8 @@ impl<'a, E: Effects> Walk<'a, E> {
         Ok(found.filter(|it| it.offset > offset && it.offset < self.end.offset).unwrap_or(self.end))
     }
 
-    /// Whether an intact batch starts at `place` that can follow one of `epoch`.
+    /// Whether an intact batch starts at `place` that can follow one of `epoch`. Any can follow [`LeaderEpoch::NONE`], even one whose own
+    /// epoch is damaged.
     pub(super) async fn continues_at(
         &mut self,
         place: Boundary,
@@ -137,7 +138,8 @@ impl<'a, E: Effects> Walk<'a, E> {
             return Ok(false);
         }
         let bytes = intact(self.batch(place.position).await)?.unwrap_or_default();
-        Ok(RecordBatch::parse(&bytes).is_ok_and(|it| it.leader_epoch() >= epoch || it.record_count() == 0))
+        let follows = |it: RecordBatch<'_>| it.leader_epoch() >= epoch || it.record_count() == 0;
+        Ok(RecordBatch::parse(&bytes).is_ok_and(|it| epoch == LeaderEpoch::NONE || follows(it)))
     }
 
     /// The nearest of some index entries before or after `position` that leads to its batch.
@@ -195,7 +197,7 @@ impl<'a, E: Effects> Walk<'a, E> {
     }
 
     /// The batch at `position`, if its checksum is right.
-    async fn batch(&mut self, position: u64) -> Result<Bytes, StorageError> {
+    pub(super) async fn batch(&mut self, position: u64) -> Result<Bytes, StorageError> {
         let header = self.header(position).await?;
         let size = to_u64(RecordBatch::peek_size(&header).map_err(|error| self.damaged(&error))?);
         self.check_within(position, size)?;
@@ -264,7 +266,7 @@ impl<'a, E: Effects> Walk<'a, E> {
 }
 
 /// `None` in place of an error that shows damage.
-fn intact<T>(read: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+pub(super) fn intact<T>(read: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match read {
         Err(error) if is_damage(&error) => Ok(None),
         read => read.map(Some),

@@ -9,6 +9,7 @@ use super::source::Reader;
 use crate::StorageError;
 use crate::records::bits::correct_batch;
 use crate::segment::TORN_WRITE_MAX;
+use crate::segment::scan::is_raised;
 use crate::segment::tail::to_u64;
 
 const HEADER: usize = RecordBatch::HEADER_SIZE;
@@ -134,7 +135,9 @@ impl Examiner<'_> {
         let (base, next) = offsets(&bytes);
         let (count, end) = (count(&bytes), position + to_u64(bytes.len()));
         let following = self.base_at(end)?;
-        let is_gap = self.bounds.may_have_gaps && following.is_none_or(|it| it >= next);
+        let is_last = self.bounds.next.is_none() && self.bounds.tail != Tail::Holes;
+        let is_damaged = || is_last && is_raised(base..next, due, self.bounds.durable);
+        let is_gap = self.bounds.may_have_gaps && following.map_or_else(|| !is_damaged(), |it| it >= next);
         if base > due && next <= limit && (is_gap || following == Some(next)) {
             if !is_gap {
                 visit(Found::Lost(due..base, BTreeSet::new()));

@@ -1,6 +1,7 @@
 //! Walking over the batches of a segment file, every checksum verified; and telling a torn write from
 //! damage to data that was durable.
 
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -67,21 +68,29 @@ pub(crate) struct Scan<'a, E: Effects> {
     patient: bool,
     /// Whether offsets may be missing, as they are behind compaction.
     gaps: bool,
+    /// Up to where a checkpoint confirms the offsets of the file's last batch.
+    known_end: Offset,
 }
 
 impl<'a, E: Effects> Scan<'a, E> {
     pub(crate) const fn new(effects: &'a E, file: &'a FileOf<E>, path: &'a Path, length: u64) -> Self {
-        Self { effects, file, path, length, patient: false, gaps: true }
+        Self { effects, file, path, length, patient: false, gaps: true, known_end: Offset(i64::MAX) }
     }
 
     /// A scan whose reads wait for memory. Only for who holds none meanwhile: others may wait for that.
     pub(crate) const fn patient(effects: &'a E, file: &'a FileOf<E>, path: &'a Path, length: u64) -> Self {
-        Self { effects, file, path, length, patient: true, gaps: true }
+        Self { effects, file, path, length, patient: true, gaps: true, known_end: Offset(i64::MAX) }
     }
 
     /// The same scan of a log whose offsets have no gaps, unless `gaps`.
     pub(crate) const fn with_gaps(mut self, gaps: bool) -> Self {
         self.gaps = gaps;
+        self
+    }
+
+    /// The same scan of a log's last segment, which is known to reach `end`.
+    pub(crate) const fn with_known_end(mut self, end: Offset) -> Self {
+        self.known_end = end;
         self
     }
 
@@ -112,6 +121,15 @@ impl<'a, E: Effects> Scan<'a, E> {
                         let end = (is_known || is_last(batch.size())).then_some(Offset(i64::MAX));
                         if let Err(error) = check_gap(&batch, next_offset, &rest[batch.size()..], end) {
                             (problem, misplaced) = (Some(error), true);
+                            continue;
+                        }
+                        let following = rest[batch.size()..].first_chunk().map(|it| i64::from_be_bytes(*it));
+                        let offsets = batch.base_offset()..batch.next_offset();
+                        if !is_known
+                            && following.is_none_or(|it| it < offsets.end.0)
+                            && is_raised(offsets, next_offset, self.known_end)
+                        {
+                            (problem, misplaced) = (Some(BatchError::Inconsistent(MISPLACED)), true);
                             continue;
                         }
                         visit(&batch);
@@ -367,6 +385,15 @@ pub(crate) fn check_gap(
         return Err(BatchError::Inconsistent(MISPLACED));
     }
     Ok(())
+}
+
+/// Whether damage explains a gap before the last batch of a log better than compaction does, which never reaches that batch. The log is
+/// known to reach `known_end`. At its `due` offset the batch would end just there, or differ by one bit.
+pub(crate) fn is_raised(offsets: Range<Offset>, due: Offset, known_end: Offset) -> bool {
+    let Range { start, end } = offsets;
+    start > due
+        && end > known_end
+        && (due.plus(end.0 - start.0) == known_end || (start.0 ^ due.0).count_ones() == 1)
 }
 
 /// Whether a device's sector begins in what a batch at `position` has outside its checksum. If the sector before it was not

@@ -248,6 +248,48 @@ fn an_impossible_epoch_of_an_only_copy_is_corrected_unless_the_log_is_of_kafka()
     }
 }
 
+#[test]
+fn negative_epochs_of_adjacent_batches_are_all_corrected() {
+    for copied in 8..12 {
+        in_world(None, async |world| {
+            let ((_a, log), (_b, other)) = (filled(world, "a", false).await, open(world, "b", false).await);
+            write(&other, 0..copied).await;
+            log.set_may_be_of_kafka(false);
+            let intact = stored(world, "a");
+            let mut file = world.disk("a").read(segment(8)).unwrap();
+            (1..4).for_each(|batch| file[batch * BATCH_BYTES + 12] = 0x80);
+            world.disk("a").set_content(segment(8), file);
+            assert_ne!(scrub(&log).await.0, 0);
+            log.repair(&Others(&[Some(&other)])).await.unwrap();
+            assert_eq!(stored(world, "a"), intact, "the other replica ends at {copied}");
+            assert!(world.disk("a").corrupt(segment(0), 12));
+            assert_eq!(scrub(&log).await.0, 1, "epochs are still checked");
+        });
+    }
+}
+
+#[test]
+fn a_raised_offset_of_the_last_batch_is_no_gap_after_a_crash() {
+    for (is_checkpointed, change) in [(false, 0x10), (true, 0x10), (true, 0x31)] {
+        in_world(None, async |world| {
+            let (a, log) = filled(world, "a", true).await;
+            write(&log, RECORDS..RECORDS + 1).await;
+            if is_checkpointed {
+                // Until the recovery point is in its file.
+                pause(&world.node("a"), 60_000).await;
+            }
+            drop((a, log));
+            world.kill("a");
+            let mut file = world.disk("a").read(segment(12)).unwrap();
+            file[2 * BATCH_BYTES + 7] ^= change;
+            world.disk("a").set_content(segment(12), file);
+            let (_a, log) = open(world, "a", true).await;
+            assert!(matches!(log.offline(), Some(StorageError::Corrupt { position: 160, .. })), "{change}");
+            assert_eq!(log.log_end_offset(), Offset(RECORDS));
+        });
+    }
+}
+
 /// Open the log of "a" and repair it as a broker does.
 async fn recover(world: &SimWorld, other: &SimLog, compact: bool) -> Result<SimLog, RepairError> {
     let (broker, mut log) = open(world, "a", compact).await;
