@@ -15,12 +15,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
-use model::ErrorCode;
+use model::{ErrorCode, LeaderEpoch};
 use queue_types::{
     Command, FeedCommand, FeedKey, Outcome, QueueRef, StoreId, TopicCommand, TopicOutcome, TopicPartition,
 };
 use replication::lane::PartitionKey;
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, Monotonic};
 
 pub(crate) use self::statistics::metrics;
 pub(crate) use self::supervisor::start;
@@ -45,6 +45,15 @@ struct FeedClient<E: Effects> {
     client: Client<E>,
     store: StoreId,
     key: FeedKey,
+}
+
+/// How a feed differs from its partition.
+#[derive(Default)]
+struct Lag {
+    /// Committed offsets that the store does not have yet.
+    unread: u64,
+    /// The partition may have lost records, and the store may still know their copies by offsets that other records have now.
+    has_lost_offsets: bool,
 }
 
 fn store_of(image: &MetadataImage, key: PartitionKey) -> Option<StoreId> {
@@ -90,6 +99,38 @@ impl<E: Effects> FeedClient<E> {
         let TopicOutcome::Feed(status) = self.call(command).await? else { return Ok(None) };
         Ok(Some(status.cursor.cast_signed()))
     }
+
+    /// Wait until the store has the records that are committed now, or until `deadline`.
+    async fn catch_up(
+        &self,
+        shard: &Rc<ShardServices<E>>,
+        key: PartitionKey,
+        deadline: Monotonic,
+    ) -> Result<Lag, QueueError> {
+        let clock = shard.effects.clock();
+        let mut committed = streams::committed_range(shard, key, None, deadline).await;
+        loop {
+            let unclean = shard.image().partition(key).map(|it| it.unclean_epoch);
+            let is_unchecked = match unclean.filter(|it| *it > LeaderEpoch(0)) {
+                Some(unclean) => self.epoch().await?.is_some_and(|it| it < unclean),
+                None => false,
+            };
+            let mut lag = Lag { unread: 0, has_lost_offsets: is_unchecked };
+            if let Some(range) = committed.clone() {
+                let cursor = self.cursor_after(PROBE).await?.unwrap_or(0).max(range.start.0);
+                lag.unread = u64::try_from(range.end.0 - cursor).unwrap_or(0);
+                if cursor > range.end.0 {
+                    // Either more records have been committed meanwhile, or the log has gone back.
+                    committed = streams::committed_range(shard, key, None, deadline).await.or(committed);
+                    lag.has_lost_offsets |= committed.as_ref().is_some_and(|it| cursor > it.end.0);
+                }
+            }
+            if (lag.unread == 0 && !lag.has_lost_offsets) || clock.now() >= deadline {
+                return Ok(lag);
+            }
+            clock.sleep(CATCH_UP_PAUSE).await;
+        }
+    }
 }
 
 /// List or cancel waiting records for an operator. Also returns the number of committed offsets that the store does not have yet.
@@ -104,19 +145,14 @@ pub(crate) async fn request<E: Effects>(
         return Ok((TopicOutcome::Unknown, 0));
     }
     let asking = pin!(async {
-        let (feed, mut unread) = (FeedClient::connect(shard, key, None).await?, 0);
+        let feed = FeedClient::connect(shard, key, None).await?;
         let deadline = clock.now() + CATCH_UP_TIMEOUT;
-        if is_fed && let Some(committed) = streams::committed_range(shard, key, None, deadline).await {
-            loop {
-                let cursor = feed.cursor_after(PROBE).await?.unwrap_or(0).max(committed.start.0);
-                unread = u64::try_from(committed.end.0 - cursor).unwrap_or(0);
-                if unread == 0 || clock.now() >= deadline {
-                    break;
-                }
-                clock.sleep(CATCH_UP_PAUSE).await;
-            }
-        }
-        anyhow::Ok((feed.call(command).await?, unread))
+        let lag = if is_fed { feed.catch_up(shard, key, deadline).await? } else { Lag::default() };
+        anyhow::ensure!(
+            !lag.has_lost_offsets || !matches!(command, FeedCommand::Cancel(_)),
+            "it is checking which records the partition has lost; try again in a few seconds"
+        );
+        anyhow::Ok((feed.call(command).await?, lag.unread))
     });
     let problem = match clock.finish_by(clock.now() + REQUEST_TIMEOUT, asking).await {
         Some(Ok(answer)) => return Ok(answer),

@@ -365,7 +365,7 @@ fn rewound(old: &mut Queue, timers_from: u64) -> Option<(Box<Queue>, Loss)> {
             (share.start(), change, Loss::Share(share.key.clone(), share.start()))
         }
         Source::Feed(feed) => {
-            let start = feed.waiting.first().unwrap_or(feed.cursor);
+            let start = feed.waiting.first().map_or(feed.cursor, |key| key.min(feed.cursor));
             (
                 start,
                 SourceChange::Feed(FeedChange::Targets(feed.targets.clone())),

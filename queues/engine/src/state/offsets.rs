@@ -61,6 +61,13 @@ impl OffsetSet {
         self.count_change();
     }
 
+    /// Add `distance` to the offsets in this range.
+    pub(super) fn shift(&mut self, range: Range<u64>, distance: u64) {
+        let runs = joined(self.starting_at(range.start).take_while(|it| *it < range.end).map(|it| (it, 1)));
+        self.remove(range);
+        runs.into_iter().for_each(|(first, count)| self.insert(first + distance, count));
+    }
+
     fn count_change(&mut self) {
         self.until_compression = self.until_compression.checked_sub(1).unwrap_or_else(|| {
             self.offsets.optimize();
@@ -78,6 +85,10 @@ impl OffsetSet {
 
     pub(crate) fn first(&self) -> Option<u64> {
         self.offsets.min()
+    }
+
+    pub(super) fn last(&self) -> Option<u64> {
+        self.offsets.max()
     }
 
     pub(crate) fn starting_at(&self, from: u64) -> impl Iterator<Item = u64> {

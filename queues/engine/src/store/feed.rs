@@ -12,7 +12,7 @@ use super::sources::OFFSETS_MAX;
 use super::visit::Visit;
 use crate::mutant::{Mutant, planted};
 use crate::state::entry::{Body, Entry, FifoId};
-use crate::state::feed::{Feed, FeedChange};
+use crate::state::feed::{FIRST_LOST, Feed, FeedChange};
 use crate::state::offsets::{joined, span};
 use crate::state::queue::{Change, Queue};
 use crate::state::source::{Source, SourceChange, SourceKey};
@@ -67,8 +67,7 @@ impl Store {
         {
             self.create_source(key, batch.from);
         }
-        let is_target_full =
-            matches!(command, FeedCommand::Append(batch) if self.is_target_full(&batch.target));
+        let is_target_full = matches!(command, FeedCommand::Append(batch) if batch.from < batch.to && self.is_target_full(&batch.target));
         let mut visit = self.use_source(key, catalog)?;
         let mut status = visit.feed_status();
         Some(match *command {
@@ -80,13 +79,13 @@ impl Store {
             }
             FeedCommand::List { from, limit } => {
                 let offsets = visit.feed().waiting.starting_at(from).take(OFFSETS_MAX.min(limit as usize));
-                let runs = joined(offsets.map(|offset| (offset, 1)));
+                let runs = joined(offsets.take_while(|key| *key < FIRST_LOST).map(|offset| (offset, 1)));
                 status.listed = runs.into_iter().map(|(first, count)| span(first, count)).collect();
                 TopicOutcome::Feed(status)
             }
             FeedCommand::Cancel(ref offsets) => {
                 for &offset in offsets.iter().take(OFFSETS_MAX) {
-                    if visit.feed().waiting.contains(offset) {
+                    if offset < FIRST_LOST && visit.feed().waiting.contains(offset) {
                         visit.change_feed(FeedChange::Cancel(offset));
                     }
                 }
@@ -118,6 +117,10 @@ impl Feed {
         due
     }
 
+    fn key(&self, entry: &Entry, message: &Message) -> Option<u64> {
+        Some(self.key_of(source_offset(message)?, entry.priority))
+    }
+
     pub(super) fn route(
         &self,
         entry: &Entry,
@@ -128,7 +131,7 @@ impl Feed {
         // The TTL must not start again after a wait in the feed.
         let aged = message.with_remaining_ttl(now);
         let has_expired = aged.as_ref().is_some_and(|it| it.parts().0.ttl_ms == Some(0));
-        let is_cancelled = source_offset(message).is_some_and(|offset| self.cancelled.contains(offset))
+        let is_cancelled = self.key(entry, message).is_some_and(|key| self.cancelled.contains(key))
             && !planted(Mutant::DeliversCancelled);
         let mut targets = Vec::new();
         match self.targets.get(entry.failures as usize).filter(|_| !is_cancelled && !has_expired) {
@@ -173,15 +176,20 @@ impl Visit<'_> {
         // Even a refused batch adds its target. The outbox then sets aside what waits for an earlier one.
         let target = self.target_index(&batch.target, due + unrouted + self.queue.delayed.count == 0);
         let is_for_exchange = matches!(batch.target, FeedTarget::Exchange(_));
-        if due + if is_for_exchange { unrouted } else { 0 } >= BACKLOG_BYTES {
+        if due + if is_for_exchange { unrouted } else { 0 } >= BACKLOG_BYTES && batch.from < batch.to {
             return;
         }
         let offsets = batch.records.iter().filter_map(|(message, _)| Some((source_offset(message)?, 1)));
+        if batch.to < batch.from
+            && let Some(loss) = self.feed().lose(batch.to)
+        {
+            self.change_feed(loss);
+        }
         self.change_feed(FeedChange::Fed(batch.to, joined(offsets)));
-        let now = self.cx.now.time;
+        let (now, losses) = (self.cx.now.time, self.feed().losses());
         for &(ref message, delay_ms) in &batch.records {
             let Body { offset, bytes } = self.cx.log.add_body(message);
-            let entry = Entry { offset, bytes, failures: target, ..Entry::default() };
+            let entry = Entry { offset, bytes, failures: target, priority: losses, ..Entry::default() };
             if delay_ms == 0 && self.queue.delayed.count == 0 {
                 self.push(FifoId::OUTBOX, entry);
                 continue;
@@ -211,11 +219,11 @@ impl Visit<'_> {
     }
 
     /// Note that a message has left the outbox, if this is a feed.
-    pub(super) fn note_routed(&mut self, message: &Message, has_target: bool) {
-        if self.queue.source.is_some()
-            && let Some(offset) = source_offset(message)
+    pub(super) fn note_routed(&mut self, entry: &Entry, message: &Message, has_target: bool) {
+        if let Some(Source::Feed(feed)) = self.queue.source.as_deref()
+            && let Some(key) = feed.key(entry, message)
         {
-            self.change_feed(FeedChange::Routed(offset));
+            self.change_feed(FeedChange::Routed(key));
             self.cx.feed_routed += u64::from(has_target);
             self.cx.feed_dropped += u64::from(!has_target);
         }

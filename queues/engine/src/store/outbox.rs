@@ -217,7 +217,7 @@ impl Store {
         }
         cx.copied_bytes += if needs_space { entry.body().stored() } else { 0 };
         visit.remove_outgoing(entry);
-        visit.note_routed(&message, !routed.is_empty());
+        visit.note_routed(&entry, &message, !routed.is_empty());
         let counters = &mut visit.queue.volatile.counters;
         counters.dropped += u64::from(routed.is_empty());
         counters.dead_lettered += u64::from(!routed.is_empty() && entry.death.is_some());

@@ -60,21 +60,51 @@ fn records_without_a_delay_keep_their_order_among_many_due_times() {
     assert_eq!(it.appended_numbers(), [0, 1, 42]);
 }
 
+fn rewind(it: &mut Rig, from: u64, to: u64) {
+    it.feed(FeedCommand::Append(FeedBatch { from, to, target: topic(), unix_ms: 0, records: Vec::new() }));
+}
+
 #[test]
 fn a_cancellation_does_not_apply_to_a_new_record_with_the_same_offset() {
     let mut it = Rig::new(config());
     it.feed_copies(0, &[9000], topic());
     it.feed(FeedCommand::Cancel(vec![0]));
-    it.feed(FeedCommand::Append(FeedBatch {
-        from: 1,
-        to: 0,
-        target: topic(),
-        unix_ms: 0,
-        records: Vec::new(),
-    }));
+    rewind(&mut it, 1, 0);
     it.feed_copies(0, &[0], topic());
     it.wait(10);
     assert_eq!(it.appended_numbers(), [0]);
+    it.wait(10_000);
+    assert_eq!(it.appended_numbers(), [0], "the lost record stays cancelled");
+}
+
+#[test]
+fn an_offset_names_the_present_record_while_copies_of_lost_ones_wait() {
+    for (delay, fails_over) in [(500, false), (500, true), (5000, false), (5000, true)] {
+        let mut it = Rig::new(config());
+        it.feed_copies(0, &[9000, 1000, 1000], topic());
+        rewind(&mut it, 3, 1);
+        assert_eq!(it.feed(FeedCommand::Cancel(vec![1])), TopicOutcome::Count(0));
+        it.feed_copies(1, &[2000], topic());
+        rewind(&mut it, 2, 1);
+        it.feed_copies(1, &[delay, delay], topic());
+        if fails_over {
+            it.fail_over();
+        }
+        let TopicOutcome::Feed(status) = it.feed(FeedCommand::List { from: 0, limit: 9 }) else { panic!() };
+        assert_eq!((status.waiting, Vec::from_iter(status.listed.into_iter().flatten())), (6, vec![0, 1, 2]));
+        assert_eq!(it.feed(FeedCommand::Cancel(vec![1])), TopicOutcome::Count(1));
+        it.wait(3000);
+        let is_early = delay == 500;
+        assert_eq!(it.appended_numbers(), [2, 1, 2, 1][usize::from(!is_early)..]);
+        assert_eq!(
+            it.feed(FeedCommand::Cancel(vec![0, 2])),
+            TopicOutcome::Count(if is_early { 1 } else { 2 })
+        );
+        it.wait(10_000);
+        assert_eq!(it.appended_numbers().len(), 3 + usize::from(is_early));
+        let empty = FeedStatus { cursor: 3, ..FeedStatus::default() };
+        assert_eq!(it.feed(FeedCommand::List { from: 0, limit: 9 }), TopicOutcome::Feed(empty));
+    }
 }
 
 #[test]
