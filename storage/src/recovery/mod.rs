@@ -250,8 +250,7 @@ impl<E: Effects> Recovery<'_, E> {
         let path = segment.path("log");
         let handle = self.shard.open_to_write(&path).await?;
         let scan = Scan::patient(&self.shard.effects, &handle, &path, file.length).with_gaps(self.gaps);
-        let known_end = self.recovery_point.max(self.flushed_to);
-        let scan = if file.next_base.is_none() { scan.with_known_end(known_end) } else { scan };
+        let scan = scan.with_known_end(self.known_end(file));
         if uses_index && !self.epochs_lost {
             self.load_side_files(&segment, &scan).await?;
         }
@@ -297,6 +296,11 @@ impl<E: Effects> Recovery<'_, E> {
             self.make_good(&segment, is_full, (handle, &end)).await?;
         }
         Ok((segment, problem))
+    }
+
+    /// Up to where the offsets in a file need no further proof. The next file's name is checked separately.
+    fn known_end(&self, file: &SegmentFile) -> Offset {
+        file.next_base.map_or(self.recovery_point.max(self.flushed_to), |_| Offset(i64::MAX))
     }
 
     /// Note the epochs in a segment that is trusted otherwise. What is damaged in it is for its readers to meet.

@@ -116,7 +116,7 @@ impl<E: Effects> FeedClient<E> {
                 None => false,
             };
             let mut lag = Lag { unread: 0, has_lost_offsets: is_unchecked };
-            if let Some(range) = committed.clone() {
+            if let Some(range) = committed {
                 let cursor = self.cursor_after(PROBE).await?.unwrap_or(0).max(range.start.0);
                 lag.unread = u64::try_from(range.end.0 - cursor).unwrap_or(0);
                 if cursor > range.end.0 {
