@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::ResolvedSchema;
 use apache_avro::types::Value;
-use apache_avro::{BigDecimal, Schema, util};
+use apache_avro::{AvroResult, BigDecimal, Schema, util, validator};
 use serde_json::json;
 
 use crate::json::{self, ARRAY, Json, OBJECT};
@@ -24,6 +24,7 @@ impl Avro {
     pub(crate) fn parse(sources: &[Source]) -> Result<Self> {
         util::max_allocation_bytes(VALUE_BYTES_MAX);
         util::max_decode_recursion_depth(DEPTH_MAX);
+        AnyName::install();
         let mut fields = Vec::new();
         for (index, source) in sources.iter().enumerate() {
             let mut schema = serde_json::from_str(&source.text)?;
@@ -39,13 +40,55 @@ impl Avro {
         let schema = &all.fields.last().ok_or("the schema is empty")?.schema;
         let names = ResolvedSchema::new(&self.0)?;
         let reader = GenericDatumReader::builder(schema).resolved_writer_schemata(names.clone()).build()?;
-        let value = reader.read_value(&mut bytes)?;
+        let value = match schema {
+            // Confluent's serializers write such a value without its length.
+            Schema::Bytes => Value::Bytes(std::mem::take(&mut bytes).to_vec()),
+            _ => reader.read_value(&mut bytes)?,
+        };
         if !bytes.is_empty() {
             return Err(format!("{} bytes follow the value", bytes.len()).into());
         }
         let mut out = Json::default();
         write(&mut out, &value, schema, &names)?;
         out.finish()
+    }
+}
+
+/// A registry stores names that the specification forbids, such as Debezium's with a hyphen.
+struct AnyName;
+
+impl AnyName {
+    /// Only the first call in a process has an effect.
+    fn install() {
+        drop(validator::set_schema_name_validator(Box::new(Self)));
+        drop(validator::set_schema_namespace_validator(Box::new(Self)));
+        drop(validator::set_enum_symbol_name_validator(Box::new(Self)));
+        drop(validator::set_record_field_name_validator(Box::new(Self)));
+    }
+}
+
+impl validator::SchemaNameValidator for AnyName {
+    /// Returns where the name starts after its namespace.
+    fn validate(&self, name: &str) -> AvroResult<usize> {
+        Ok(name.rfind('.').map_or(0, |dot| dot + 1))
+    }
+}
+
+impl validator::SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod avro;
+mod built_in;
 mod json;
 mod process;
 mod protobuf;

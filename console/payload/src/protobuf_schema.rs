@@ -6,31 +6,7 @@ use prost_reflect::prost_types::{
 };
 use prost_reflect::{DescriptorPool, FileDescriptor, Kind, MessageDescriptor};
 
-use crate::{Result, Source, check_name_length};
-
-/// Common files that Confluent's registry has built in, and so does not list as references.
-const BUILT_IN: &[(&str, &str)] = &[
-    (
-        "confluent/type/decimal.proto",
-        "package confluent.type; message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
-    ),
-    (
-        "google/type/date.proto",
-        "package google.type; message Date { int32 year = 1; int32 month = 2; int32 day = 3; }",
-    ),
-    (
-        "google/type/latlng.proto",
-        "package google.type; message LatLng { double latitude = 1; double longitude = 2; }",
-    ),
-    (
-        "google/type/money.proto",
-        "package google.type; message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }",
-    ),
-    (
-        "google/type/timeofday.proto",
-        "package google.type; message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
-    ),
-];
+use crate::{Result, Source, built_in, check_name_length};
 
 /// Each source may import those before it. Returns the last.
 pub(crate) fn compile(sources: &[Source]) -> Result<FileDescriptor> {
@@ -50,8 +26,8 @@ fn add(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<()> {
     check_name_length(name.len())?;
     let mut file = protox_parse::parse(name, text)?;
     simplify(&mut file)?;
-    for (import, text) in BUILT_IN.iter().filter(|it| file.dependency.iter().any(|name| name == it.0)) {
-        add(pool, import, &format!("syntax = \"proto3\"; {text}"))?;
+    for import in &file.dependency {
+        built_in::text_of(import).map_or(Ok(()), |text| add(pool, import, &text))?;
     }
     // Every file imports all earlier ones. The library can take exponential time to follow public imports, and an
     // import that only defines options may be missing.
@@ -97,6 +73,8 @@ fn simplify_types(
             (field.options, field.default_value) = (None, None);
             field.json_name.clone_from(&field.name);
         }
+        // A serializer's index counts only the types that the text declares, so those that the parser adds for maps go last.
+        it.nested_type.sort_by_key(|nested| nested.options.as_ref().is_some_and(MessageOptions::map_entry));
         let prefix_bytes = prefix_bytes + it.name().len();
         simplify_types(&mut it.nested_type, &mut it.enum_type, prefix_bytes)?;
     }

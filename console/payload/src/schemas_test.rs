@@ -156,6 +156,16 @@ fn spelled_out_maps_and_built_in_imports_work() {
 }
 
 #[test]
+fn the_conventions_of_confluents_serializers_are_followed() {
+    let order = r#"{"schemaType": "PROTOBUF", "schema": "syntax = \"proto3\"; message Order { map<string, string> tags = 1; message Item { string sku = 1; } }"}"#;
+    let nested = decode(|_| serde_json::from_str(order).unwrap(), b"\x04\0\0\x0a\x01s");
+    assert_eq!(nested.as_deref(), Ok(r#"{"sku":"s"}"#));
+    assert_eq!(avro(&json!("bytes"), b"hello").as_deref(), Ok(r#""aGVsbG8=""#));
+    let named = json!({"type": "record", "name": "v-1", "namespace": "db-1.shop", "fields": [{"name": "a-b", "type": "int"}]});
+    assert_eq!(avro(&named, b"\x02").as_deref(), Ok(r#"{"a-b":1}"#));
+}
+
+#[test]
 fn a_dense_graph_of_public_imports_compiles() {
     let registry = |path: &str| {
         let index = path.split('/').nth(2).unwrap().parse().unwrap_or(40);
