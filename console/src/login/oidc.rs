@@ -123,10 +123,17 @@ impl Oidc {
             ("redirect_uri", &callback(origin)),
             ("code_verifier", &self.derive("verifier", flow)),
         ];
-        let token = provider.redeem(&self.settings, &grant).map_err(provider_failed)?;
+        let (token, access_token) = provider.redeem(&self.settings, &grant).map_err(provider_failed)?;
         let claims = ::security::sasl::signed_claims(&provider.keys().map_err(provider_failed)?, &token);
-        let user =
-            claims.and_then(|claims| self.user(&claims, &provider.issuer, &self.derive("nonce", flow)));
+        let (mut claims, name) = (claims.map_err(Failure::Token)?, &self.settings.user_claim);
+        let is_incomplete =
+            claims.get(name).is_none() || (name == "email" && verification(&claims).is_none());
+        if let Some(access_token) = access_token.filter(|_| is_incomplete)
+            && let Some(info) = provider.user_info(&access_token).map_err(provider_failed)?
+        {
+            complete(&mut claims, &info, name);
+        }
+        let user = self.user(&claims, &provider.issuer, &self.derive("nonce", flow));
         Ok((user.map_err(Failure::Token)?, next))
     }
 
@@ -138,7 +145,7 @@ impl Oidc {
         let is_for_us = audiences.iter().any(|it| it == client_id)
             && claims.get("azp").map_or(audiences.len() == 1, |party| party == client_id);
         let has_begun = |start: &Value| start.as_f64().is_some_and(|start| start <= now_s + CLOCK_SKEW_S);
-        let is_verified = claims.get("email_verified").is_some_and(|it| it == true || it == "true");
+        let is_verified = verification(claims) == Some(true);
         let name = claims[user_claim].as_str().unwrap_or_default();
         let user = Principal::user(&format!("{user_prefix}{name}"));
         let checks = [
@@ -160,6 +167,23 @@ impl Oidc {
             ),
         ];
         checks.into_iter().find(|(holds, _)| !holds).map_or(Ok(user), |(_, cause)| Err(cause))
+    }
+}
+
+/// Whether the provider has verified the email address, if it says. Entra ID has a claim of its own for that.
+fn verification(claims: &Value) -> Option<bool> {
+    let stated = claims.get("email_verified").or_else(|| claims.get("xms_edov"))?;
+    Some(stated == true || stated == "true" || stated == "1")
+}
+
+/// Take the user's name, and whether it is verified, from the userinfo of the same subject.
+fn complete(claims: &mut Value, info: &Value, name: &str) {
+    let is_same = claims["sub"].is_string()
+        && claims["sub"] == info["sub"]
+        && claims.get(name).is_none_or(|it| *it == info[name]);
+    if let Some(claims) = claims.as_object_mut().filter(|_| is_same) {
+        claims.insert(name.to_owned(), info[name].clone());
+        claims.insert("email_verified".to_owned(), (verification(info) == Some(true)).into());
     }
 }
 
@@ -200,5 +224,22 @@ mod tests {
         {
             assert_eq!(after(next, Duration::ZERO).unwrap(), "/");
         }
+    }
+
+    #[test]
+    fn userinfo_verifies_only_the_same_address_of_the_same_subject() {
+        use serde_json::json;
+        let info = json!({"sub": "1", "email": "a@x", "email_verified": true});
+        for (mut claims, is_verified) in [
+            (json!({"sub": "1"}), true),
+            (json!({"sub": "1", "email": "a@x"}), true),
+            (json!({"sub": "1", "email": "b@x"}), false),
+            (json!({"sub": "2"}), false),
+        ] {
+            complete(&mut claims, &info, "email");
+            assert_eq!(verification(&claims) == Some(true), is_verified, "{claims}");
+        }
+        assert_eq!(verification(&json!({"xms_edov": true})), Some(true));
+        assert_eq!(verification(&json!({"xms_edov": true, "email_verified": false})), Some(false));
     }
 }

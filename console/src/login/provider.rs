@@ -21,6 +21,7 @@ pub(super) struct Provider {
     pub(super) authorization_endpoint: String,
     token_endpoint: String,
     jwks_uri: String,
+    userinfo_endpoint: Option<String>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
@@ -36,14 +37,19 @@ impl Provider {
         let is_usable =
             |url: &str| is_protected_url(url) && (url.starts_with("https:") || issuer.starts_with("http:"));
         let endpoints = [&provider.authorization_endpoint, &provider.token_endpoint, &provider.jwks_uri];
-        match endpoints.iter().find(|endpoint| !is_usable(endpoint)) {
+        let unusable = endpoints.into_iter().chain(&provider.userinfo_endpoint).find(|it| !is_usable(it));
+        match unusable {
             Some(endpoint) => Err(format!("the endpoint {endpoint} must use https")),
             None => Ok(provider),
         }
     }
 
-    /// Exchange an authorization code for an ID token.
-    pub(super) fn redeem(&self, client: &OidcSettings, grant: &[(&str, &str)]) -> Result<String, String> {
+    /// Exchange an authorization code for an ID token, and an access token if there is one.
+    pub(super) fn redeem(
+        &self,
+        client: &OidcSettings,
+        grant: &[(&str, &str)],
+    ) -> Result<(String, Option<String>), String> {
         let mut request =
             Request::post(&self.token_endpoint).header("content-type", "application/x-www-form-urlencoded");
         let (mut fields, id) = (grant.to_vec(), client.client_id.as_str());
@@ -57,7 +63,16 @@ impl Provider {
             None => fields.push(("client_id", id)),
         }
         let response = send(request, url::form(&fields))?;
-        field(&response, "id_token").ok_or_else(|| format!("{} returned no ID token", self.token_endpoint))
+        let id_token = field(&response, "id_token")
+            .ok_or_else(|| format!("{} returned no ID token", self.token_endpoint))?;
+        Ok((id_token, field(&response, "access_token")))
+    }
+
+    /// The claims that the provider leaves out of its ID tokens. `None` if it has no endpoint for them.
+    pub(super) fn user_info(&self, access_token: &str) -> Result<Option<Value>, String> {
+        let Some(url) = &self.userinfo_endpoint else { return Ok(None) };
+        let body = send(Request::get(url).header("authorization", format!("Bearer {access_token}")), ())?;
+        serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))
     }
 
     /// The signing keys. Logins are rare, so each one fetches them, and key rotation takes effect at once.
