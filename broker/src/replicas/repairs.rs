@@ -50,13 +50,24 @@ impl<E: Effects> ReplicaManager<E> {
         }
         if partition.log.was_closed_by_repair() {
             self.close(partition);
-            self.forget_intact_source(partition.key());
-            self.set_hosted(topic, id, Some(Hosted::Offline(partition.name.clone(), StorageError::Closed)));
-            drop(self.add_log_changes(vec![(topic, id)]));
+            self.open_closed(partition.key(), &partition.name);
         } else if partition.is_usable() && self.offline.find(topic, id).is_some() {
             self.note_availability(partition);
             self.tell(partition, if partition.leads() { Transition::Elected } else { Transition::None });
         }
+    }
+
+    /// Open a log that could not be opened before its repair, unless its replica has changed meanwhile.
+    pub(crate) fn open_corrected(self: &Rc<Self>, key: PartitionKey, name: &TopicPartition) {
+        if self.damage_of(key).is_some_and(|it| it.partition.is_none()) {
+            self.open_closed(key, name);
+        }
+    }
+
+    fn open_closed(self: &Rc<Self>, key: PartitionKey, name: &TopicPartition) {
+        self.forget_intact_source(key);
+        self.set_hosted(key.topic, key.partition, Some(Hosted::Offline(name.clone(), StorageError::Closed)));
+        drop(self.add_log_changes(vec![(key.topic, key.partition)]));
     }
 
     /// Have a damaged replica deleted and copied again, as soon as nothing depends on it and for as long as `source` leads.

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use model::{Offset, RecordBatch};
-use runtime::{Effects, File, IoClass, OpenOptions};
+use model::{Offset, RecordBatch, TopicId, TopicPartition};
+use runtime::{Disk, Effects, File, IoClass, OpenOptions};
 
 use super::Verified;
 use super::walk::{WINDOW, Walk};
@@ -30,6 +30,29 @@ use crate::{LogManager, StorageError};
 const UNREADABLE: &[u8] = b"#unreadable";
 
 impl<E: Effects> LogManager<E> {
+    /// Write the `partition.metadata` of a log that is not open again, if it differs from that of `topic_id` in one or two bytes. The file of
+    /// another topic differs in its id and its checksum. Returns whether it was written.
+    ///
+    /// # Errors
+    /// [`StorageError`] if it cannot be written.
+    pub async fn correct_identity(
+        &self,
+        tp: &TopicPartition,
+        topic_id: TopicId,
+    ) -> Result<bool, StorageError> {
+        let path = self.dir().path().join(tp.dir_name()).join(PARTITION_METADATA_FILE);
+        let expected = format_partition_metadata(topic_id);
+        let found =
+            self.shard.effects.disk().read_file(&path, to_u64(expected.len())).await.unwrap_or_default();
+        let wrong_bytes = found.iter().zip(&expected).filter(|(found, expected)| found != expected).count();
+        if found.len() != expected.len() || !(1..=2).contains(&wrong_bytes) {
+            return Ok(false);
+        }
+        self.shard.write_whole(&path, expected).await?;
+        tracing::warn!(path = %path.display(), "corrected a damaged file");
+        Ok(true)
+    }
+
     /// Verify the identity and the checkpoint files of the directory, and write those again that are damaged.
     ///
     /// # Errors

@@ -82,6 +82,22 @@ fn a_topic_whose_creation_waits_for_room_can_be_deleted_and_created_again() {
 }
 
 #[test]
+fn a_flipped_bit_in_the_identity_of_an_only_copy_is_corrected() {
+    in_world(43, async |world| {
+        let (broker, mut client) = connect(&world).await;
+        create_topic(&mut client, "t", 1).await;
+        assert_eq!(error_of_produce(&mut client).await, 0);
+        broker.stop().await;
+        world.kill("broker");
+        assert!(world.disk("broker").corrupt("/data/t-0/partition.metadata", 25));
+        let (broker, mut client) = connect(&world).await;
+        crate::quorum::pause(&world, 1_000).await;
+        assert_eq!(found(&mut client).await, [(0, "value".to_owned())]);
+        broker.stop().await;
+    });
+}
+
+#[test]
 fn a_directory_with_an_id_that_nobody_has_is_neither_used_nor_set_aside() {
     in_world(43, async |world| {
         let (broker, mut client) = connect(&world).await;

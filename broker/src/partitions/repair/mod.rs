@@ -164,6 +164,15 @@ impl<E: Effects> Repair<E> {
         if !is_sole && self.problem.is_none() {
             self.raise(Kind::DamageUnderRepair, damaged, None);
         }
+        // Copying the log again needs a leader, and an election may be waiting for this very replica.
+        if damaged.partition.is_none() && matches!(damaged.error, StorageError::Mismatch { .. }) {
+            for manager in shard.logs.all() {
+                if manager.correct_identity(&damaged.name, self.key.topic).await.unwrap_or(false) {
+                    shard.replicas.open_corrected(self.key, &damaged.name);
+                    return Ok(());
+                }
+            }
+        }
         // A replica that has been given up while its log is open waits for its replacement.
         let partition = damaged.partition.as_ref().filter(|it| it.is_usable() || it.log.offline().is_some());
         let Some(partition) = partition else {
