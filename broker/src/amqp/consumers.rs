@@ -19,6 +19,7 @@ const STREAM_WINDOW_BYTES: usize = 256 << 10;
 
 /// A reader of a stream. Acknowledgements only give it credit.
 pub(super) struct StreamConsumer {
+    queue: Arc<Queue>,
     reader: streams::Subscription,
     pub(super) prefetch: u16,
     pub(super) unacked: u16,
@@ -44,7 +45,7 @@ impl<E: Effects> Services<E> {
         let (queue, settings) = self.readable_queue(name).await?;
         let origin = match &queue.target {
             Target::Subscribers(_) => unreachable!("no queue has this target"),
-            Target::Topic(topic) => self.consume_stream(topic, &subscription).await?,
+            Target::Topic(topic) => self.consume_stream(&queue, topic, &subscription).await?,
             Target::Queue(queue) | Target::Delayed(queue, _) => {
                 self.consume_queue(*queue, &subscription).await?
             }
@@ -75,7 +76,12 @@ impl<E: Effects> Services<E> {
         }
     }
 
-    async fn consume_stream(&self, topic: &str, subscription: &Subscription) -> Result<Origin, Exception> {
+    async fn consume_stream(
+        &self,
+        stream: &Arc<Queue>,
+        topic: &str,
+        subscription: &Subscription,
+    ) -> Result<Origin, Exception> {
         let (queue, prefetch) = (self.describe_queue(&subscription.queue), subscription.prefetch);
         if subscription.no_ack {
             return Err(Code::NotImplemented
@@ -86,8 +92,13 @@ impl<E: Effects> Services<E> {
                 .because(format!("consumer prefetch count is not set for stream {queue}")));
         }
         let reader = streams::subscribe(&self.shard, topic, &subscription.queue, &subscription.arguments);
-        let consumer =
-            StreamConsumer { reader: reader.await.map_err(refused)?, prefetch, unacked: 0, waiting_bytes: 0 };
+        let consumer = StreamConsumer {
+            queue: Arc::clone(stream),
+            reader: reader.await.map_err(refused)?,
+            prefetch,
+            unacked: 0,
+            waiting_bytes: 0,
+        };
         let id = self.next_stream.replace(self.next_stream.get() + 1);
         self.streams.borrow_mut().insert(id, consumer);
         Ok(Origin::Stream(id))
@@ -100,6 +111,10 @@ impl<E: Effects> Services<E> {
             while (stream.has_credit() || stream.reader.has_ended(context))
                 && let Poll::Ready(message) = stream.reader.poll_next(context)
             {
+                // Access to the topic may have been removed since the consumer started.
+                let message = message.filter(|_| {
+                    self.user().is_ok_and(|it| it.check_read(&self.shard, &stream.queue).is_ok())
+                });
                 let bytes = message.as_ref().map(|message| message.as_bytes().len());
                 ready.push((*id, message));
                 let Some(bytes) = bytes else { return false };

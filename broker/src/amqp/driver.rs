@@ -50,6 +50,7 @@ impl<E: Effects> Drive<E> for Driver<E> {
     fn sent(&mut self, is_ok: bool) {
         self.is_sending = false;
         self.services.handle.protocol.borrow_mut().sent(&mut self.host, is_ok);
+        self.host.release_withheld();
     }
 
     fn turn(&mut self, context: &mut Context<'_>) -> Next {
@@ -67,9 +68,10 @@ impl<E: Effects> Drive<E> for Driver<E> {
         self.process(context, protocol);
         self.supervise(context, protocol, now);
         let was_output_full = protocol.is_output_full();
-        let send = (!self.is_sending)
-            .then(|| protocol.take_output(&mut self.host))
-            .filter(|parts| !parts.is_empty());
+        let send = (!self.is_sending
+            || status.spooling().is_some_and(|it| it.wants(protocol.waiting_bytes().0)))
+        .then(|| protocol.take_output(&mut self.host))
+        .filter(|parts| !parts.is_empty());
         self.is_sending |= send.is_some();
         if self.host.has_new_work() || (was_output_full && send.is_some()) {
             context.waker().wake_by_ref();
@@ -95,6 +97,10 @@ impl<E: Effects> Drive<E> for Driver<E> {
         self.input.discard();
         self.services.client.abandon();
         self.input.has_ended()
+    }
+
+    fn lingers(&self) -> bool {
+        self.services.handle.protocol.borrow().was_closed_by_client()
     }
 }
 
@@ -167,6 +173,7 @@ impl<E: Effects> Driver<E> {
     fn account(&mut self, protocol: &Connection, now: Monotonic) {
         let Services { shard, handle, counters, unsent, .. } = &*self.services;
         unsent.set(&handle.status, protocol.unsent_bytes());
+        handle.status.reply_bytes.set(protocol.waiting_bytes().1.try_into().unwrap_or(u32::MAX));
         let Some(user) = handle.user.get() else { return };
         let (published, delivered) =
             (take(&mut self.host.published_bytes), take(&mut self.host.delivered_bytes));

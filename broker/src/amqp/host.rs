@@ -1,6 +1,6 @@
 //! Passes the calls of the state machine to the gateway, and the gateway's events back.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -32,6 +32,8 @@ pub(super) struct BrokerHost<E: Effects> {
     cancels: Vec<Cancel>,
     events: VecDeque<Event>,
     has_new_work: bool,
+    /// The bytes of each consumer that are in a send that uses files.
+    withheld: BTreeMap<Origin, usize>,
     /// Not yet charged to the user's quotas.
     pub(super) published_bytes: usize,
     pub(super) delivered_bytes: usize,
@@ -49,6 +51,7 @@ impl<E: Effects> BrokerHost<E> {
             cancels: Vec::new(),
             events: VecDeque::new(),
             has_new_work: false,
+            withheld: BTreeMap::new(),
             published_bytes: 0,
             delivered_bytes: 0,
         }
@@ -108,9 +111,7 @@ impl<E: Effects> BrokerHost<E> {
             Event::Deliver { consumer, delivery } => {
                 self.deliver(protocol, Origin::Consumer(consumer.id, consumer.queue), delivery);
             }
-            Event::Reply { address, message } => {
-                self.deliver(protocol, Origin::Replies(address), unqueued(message))
-            }
+            Event::Reply { address, message } => self.deliver_reply(protocol, address, message),
             Event::Cancelled { consumer } => {
                 protocol.cancelled(self, Origin::Consumer(consumer.id, consumer.queue))
             }
@@ -130,6 +131,32 @@ impl<E: Effects> BrokerHost<E> {
     fn deliver(&mut self, protocol: &mut Connection, origin: Origin, delivery: Delivery) {
         self.services.counters.delivered.update(|count| count + 1);
         protocol.deliver(self, origin, delivery);
+    }
+
+    fn deliver_reply(&mut self, protocol: &mut Connection, address: u64, message: Message) {
+        let Services { shard, handle, counters, unsent, .. } = &*self.services;
+        unsent.set(&handle.status, protocol.unsent_bytes());
+        if unsent.takes_reply(shard, protocol.waiting_bytes().1) {
+            return self.deliver(protocol, Origin::Replies(address), unqueued(message));
+        }
+        counters.replies_dropped.update(|count| count + 1);
+        if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
+            let peer = handle.session.peer_addr;
+            tracing::warn!(%peer, left_out, "dropping a direct reply: its client does not read, and no memory or disk space is left for it");
+        }
+    }
+
+    /// Let the consumers have more messages, after a send that has used files.
+    pub(super) fn release_withheld(&mut self) {
+        take(&mut self.withheld).into_iter().for_each(|(origin, bytes)| self.open_window(origin, bytes));
+    }
+
+    fn open_window(&mut self, origin: Origin, bytes: usize) {
+        match origin {
+            Origin::Consumer(id, queue) => self.services.client.sent(Consumer { id, queue }, bytes as u64),
+            Origin::Stream(id) => self.update_stream(id, |stream| stream.waiting_bytes -= bytes),
+            Origin::Get(_) | Origin::Replies(_) => {}
+        }
     }
 
     fn update_stream(&mut self, id: u64, update: impl FnOnce(&mut StreamConsumer)) {
@@ -209,10 +236,9 @@ impl<E: Effects> Host for BrokerHost<E> {
 
     fn release_window(&mut self, origin: Origin, bytes: usize) {
         self.delivered_bytes += bytes;
-        match origin {
-            Origin::Consumer(id, queue) => self.services.client.sent(Consumer { id, queue }, bytes as u64),
-            Origin::Stream(id) => self.update_stream(id, |stream| stream.waiting_bytes -= bytes),
-            Origin::Get(_) | Origin::Replies(_) => {}
+        match self.services.handle.status.spooling() {
+            Some(_) => *self.withheld.entry(origin).or_default() += bytes,
+            None => self.open_window(origin, bytes),
         }
     }
 

@@ -206,16 +206,6 @@ impl<E: Effects> Served<E> for Services<E> {
         let text = format!("no memory for {bytes} bytes of incomplete or uncommitted messages");
         self.handle.close_with(Code::ResourceError.because(text));
     }
-
-    fn report_stall(&self) {
-        self.counters.connection_errors.update(|count| count + 1);
-        if let Some(left_out) = self.connections.closing_lines.next(self.shard.effects.clock().now()) {
-            let (peer, unsent_bytes) = (self.handle.session.peer_addr, self.status().unsent_bytes.get());
-            let reason =
-                "memory for deliveries is short and the client does not read; lower its prefetch count";
-            tracing::warn!(%peer, unsent_bytes, reason, left_out, "closing AMQP connection");
-        }
-    }
 }
 
 impl From<Denied> for Exception {

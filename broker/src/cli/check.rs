@@ -81,7 +81,12 @@ pub fn check(args: &CheckArgs) -> Checked {
     let _ = writeln!(text, "cores    {}", plan.cores);
     let _ = writeln!(text, "memory   {}", plan.memory);
     list_settings(&mut text, &plan.config, &settings, args.all);
-    Checked { text, is_good: true }
+    let has_peers = !args.serve.join.is_empty() || plan.config.quorum().names_other_nodes();
+    let refused = Vec::from_iter(plan.config.security().refused_certificates(has_peers));
+    for (listener, cause) in &refused {
+        let _ = writeln!(text, "error    {}", logging::Escaped(format!("listener {listener}: {cause}")));
+    }
+    Checked { text, is_good: refused.is_empty() }
 }
 
 fn list_settings(text: &mut String, config: &BrokerConfig, places: &StaticSettings, all: bool) {

@@ -94,6 +94,7 @@ typed_settings! {
     leader_bytes_per_s: u64 = "leader.replication.throttled.rate" by u64;
     login_timeout: Duration = "millrace.login.timeout.ms" by milliseconds;
     max_connections: usize = "max.connections" by usize;
+    mqtt_allows_unknown_users: bool = "millrace.mqtt.allow.unknown.users" by boolean;
     mqtt_backlog_bytes: u64 = "millrace.mqtt.session.backlog.bytes" by u64;
     mqtt_backlog_messages: u64 = "millrace.mqtt.session.backlog.messages" by u64;
     mqtt_session_expiry_max_s: u64 = "millrace.mqtt.session.expiry.max.seconds" by u64;
@@ -208,6 +209,7 @@ impl BrokerConfig {
         config.layers.security = Arc::new(Security::load(&config)?);
         config.check_console().map_err(|mistake| vec![mistake])?;
         config.check_queue_ports().map_err(|mistake| vec![mistake])?;
+        config.check_proxies().map_err(|mistake| vec![mistake])?;
         Ok(config)
     }
 

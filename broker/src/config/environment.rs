@@ -102,7 +102,7 @@ fn meaning(prefix: &str, name: &str, value: &str) -> Meaning {
     {
         return Meaning::Unrelated;
     }
-    if FLAG_VARIABLES.contains(&name) {
+    if FLAG_VARIABLES.contains(&name) || super::images::reads(name) {
         return Meaning::Unrelated;
     }
     if prefix == "MILLRACE_" && is_known(&own) {
@@ -110,6 +110,12 @@ fn meaning(prefix: &str, name: &str, value: &str) -> Meaning {
     }
     if matches!(key.as_str(), "cluster.id" | "kraft.cluster.id") {
         return Meaning::Setting(CLUSTER_ID.to_owned());
+    }
+    // Bitnami's image restores the underscore in these two listener names.
+    let joined = key.replacen("listener.name.sasl.ssl.", "listener.name.sasl_ssl.", 1);
+    let joined = joined.replacen("listener.name.sasl.plaintext.", "listener.name.sasl_plaintext.", 1);
+    if !is_known(&key) && is_known(&joined) {
+        return Meaning::Setting(joined);
     }
     if is_known(&key)
         || key.starts_with("config.providers.")

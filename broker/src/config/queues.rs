@@ -117,6 +117,12 @@ impl BrokerConfig {
         chosen.and_then(|it| it.parse().ok()).unwrap_or_else(|| self.security().is_open())
     }
 
+    /// Whether MQTT clients can log in with a certificate.
+    pub(crate) fn mqtt_takes_certificates(&self) -> bool {
+        let tls = self.security().listeners.get("mqtt_tls").and_then(|it| it.server.tls.as_ref());
+        tls.is_some_and(security::tls::TlsServer::asks_for_certificates)
+    }
+
     /// `millrace.mqtt.allowed.origins`.
     pub(crate) fn mqtt_allowed_origins(&self) -> Vec<String> {
         Reader { layers: &self.layers }.list("millrace.mqtt.allowed.origins")

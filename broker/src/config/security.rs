@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use security::acl::Authorizer;
 use security::sasl::delegation::TokenIssuer;
 use security::sasl::{Mechanism, SaslServer};
+use security::tls::{TlsClient, TlsServer};
 use security::{AuditLog, ClientSecurity, ConfiguredUser, Properties, SecurityProtocol, ServerSecurity};
 
 use super::broker_config::BrokerConfig;
@@ -25,7 +26,7 @@ use super::read::Reader;
 use super::security_definitions::of_listener;
 
 /// The largest frame before a login. It needs no memory grant, and leaves room for a large token.
-const LOGIN_FRAME_BYTES_MAX: usize = 32 << 10;
+const LOGIN_FRAME_BYTES_MAX: usize = 60 << 10;
 
 /// A century is as good as longer, and cannot overflow a deadline.
 const INTERVAL_MAX: Duration = Duration::from_hours(876_000);
@@ -184,12 +185,24 @@ impl Security {
         !self.listeners.is_empty() || self.dialing.values().flatten().flatten().any(|it| it.tls.is_some())
     }
 
+    /// Each listener whose new stores were refused, or whose certificate other nodes would refuse if it `has_peers`, with the cause.
+    pub(crate) fn refused_certificates(&self, has_peers: bool) -> impl Iterator<Item = (&str, String)> {
+        self.listeners.iter().filter_map(move |(name, listener)| {
+            let tls = listener.server.tls.as_ref()?;
+            let kept = tls.refused_reload().map(|error| format!("the previous stores stay in use: {error}"));
+            Some((&**name, kept.or_else(|| Some(tls.refusal_by_nodes().filter(|_| has_peers)?.to_string()))?))
+        })
+    }
+
     /// Read the stores whose files have changed, and log the outcome. It blocks.
     pub(crate) fn reload(&self) {
         for (listener, dialing) in &self.dialing {
-            let server =
-                self.listeners.get(listener).and_then(|it| it.server.tls.as_ref()).map(|tls| tls.reload());
-            let client = dialing.iter().flatten().find_map(|it| it.tls.as_ref()).map(|tls| tls.reload());
+            let tls = self.listeners.get(listener).and_then(|it| it.server.tls.as_ref());
+            let server = tls.map(TlsServer::reload);
+            // Both roles use the same files, so they keep the old ones together.
+            let client = dialing.iter().flatten().find_map(|it| it.tls.as_ref());
+            let client =
+                client.filter(|_| tls.is_none_or(|it| it.refused_reload().is_none())).map(TlsClient::reload);
             match server.or(client) {
                 Some(Ok(true)) => tracing::info!(listener, "reloaded the TLS stores"),
                 Some(Err(error)) => {

@@ -11,6 +11,7 @@ use super::definitions::{Definitions, is_secret, is_security};
 use super::effective::HIDDEN;
 use super::environment::{CLUSTER_ID, Environment, Meaning};
 use super::error::{ConfigError, ConfigErrorKind};
+use super::images::{self, Implied};
 use super::layers::Settings;
 use super::properties::parse_properties;
 use super::{decode_properties, listener, typed_value, units, value};
@@ -91,6 +92,14 @@ impl StaticSettings {
         }
         self.add_all(entries);
         self.listen_where_advertised();
+        let implied = images::implied(&self.environment, &|key| self.settings.get(key).map(String::as_str));
+        for Implied { key, value, variable } in implied {
+            let place = format!("variable {variable}");
+            match value {
+                Ok(text) => self.add(&key, &text, &place),
+                Err(problem) => self.mistake(ConfigError::invalid_value(&key, HIDDEN, problem).at(place)),
+            }
+        }
     }
 
     /// Without `listeners`, the Apache and Confluent images listen on all interfaces at the advertised ports.

@@ -51,7 +51,7 @@ pub(crate) async fn start<E: Effects>(
             let listener = Listener { name: kind.name, has_tls: kind.has_tls, requires_login };
             let management = management::Listener::new(&tasks, &config, kind.name).into_api(address);
             let service = Service::new(Arc::clone(&console), listener, Box::new(management));
-            Server::with_api(socket, Arc::new(service), connections_max)
+            Server::with_proxied_api(socket, Arc::new(service), connections_max, config.proxies_of(kind.name))
         });
         servers.collect()
     };

@@ -15,7 +15,7 @@ use runtime::Effects;
 pub(crate) use self::metadata::cluster_stats;
 pub(crate) use self::nodes::{HEALTH_API_KEY, Question, answer_node, ask, of_cluster};
 pub(crate) use self::support::MetricsSource;
-pub(crate) use self::targets::MissingTargets;
+pub(crate) use self::targets::{MissingTargets, kept_dead_letters};
 use crate::health::Kind;
 use crate::listeners::shedding::is_shedding;
 use crate::metrics::{Assessment, OfflineStats, ReplicationStats, ShardStats};

@@ -1,6 +1,7 @@
-//! Finds streams, bridges and schedules that name a topic or an exchange that does not exist.
+//! Finds streams, bridges, schedules and queues that name a topic or an exchange that does not exist.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 use ::topology::RoutingTable;
@@ -10,7 +11,7 @@ use runtime::Effects;
 use crate::health::{Kind, Subject};
 use crate::metadata::MetadataImage;
 use crate::queues::dependencies::{self, Dependency};
-use crate::queues::topology;
+use crate::queues::{store, topology};
 use crate::shard::services::ShardServices;
 
 const KINDS: [Kind; 2] = [Kind::StreamTopicMissing, Kind::TargetMissing];
@@ -53,6 +54,26 @@ impl MissingTargets {
         }
         (self.image, self.table, self.missing) = (seen, version, missing);
     }
+}
+
+/// Some queues of this shard that keep dead letters for a missing exchange, each with the cause.
+pub(crate) async fn kept_dead_letters<E: Effects>(shard: &Rc<ShardServices<E>>) -> Vec<(String, String)> {
+    const LISTED_MAX: usize = 100;
+    let view = topology::view(shard);
+    if store::stats(shard).totals.outbox == 0 || !view.is_current(shard) {
+        return Vec::new();
+    }
+    let (all, table) = (store::all_queue_stats(shard).await, view.newest());
+    let kept = all.into_iter().filter(|(_, stats)| stats.outbox > 0).filter_map(|(queue, stats)| {
+        let queue = table.queue_by_id(queue.id)?;
+        let exchange = table.queue_info(queue).settings.dead_letter.as_ref()?.exchange.clone();
+        table.vhost(&queue.vhost)?.exchange(&exchange).is_none().then(|| {
+            let cause =
+                format!("{} dead letters wait for exchange '{exchange}', which does not exist", stats.outbox);
+            (format!("queue '{}' in vhost '{}'", queue.name, queue.vhost), cause)
+        })
+    });
+    kept.take(LISTED_MAX).collect()
 }
 
 fn find(image: &MetadataImage, table: &RoutingTable) -> Missing {

@@ -493,6 +493,13 @@ impl<E: Effects, T: Transport<E>> OpenConnection for Connection<E, T> {
         self.drain();
     }
 
+    /// Replication continues while the brokers' own user is replaced.
+    fn has_lost_user(&self, access: &crate::metadata::AccessImage) -> bool {
+        let login = self.session.login.borrow();
+        !self.session.is_greeted.get()
+            && login.stored.is_some_and(|it| access.has_deleted(login.principal.name(), it))
+    }
+
     fn is_drained(&self) -> bool {
         self.closed.get()
     }

@@ -11,6 +11,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::pending;
 use std::marker::PhantomData;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,12 +20,14 @@ use std::time::Duration;
 use futures_util::future::{Either, poll_immediate, select};
 use runtime::sync::{Semaphore, oneshot};
 use runtime::{Clock, Effects, Net, Stream};
+use security::proxy::Proxies;
 
 use crate::config::SecuredListener;
 use crate::listeners::connections::Connections;
 use crate::listeners::first_bytes::{self, FirstBytes};
 use crate::listeners::login::Login;
 use crate::listeners::protocol::Protocol;
+use crate::listeners::proxy_header;
 use crate::listeners::rates::{pace_connection, refuse_connection};
 use crate::listeners::slots::{Kind, Slot};
 use crate::shard::services::ShardServices;
@@ -40,6 +43,7 @@ pub(crate) struct Admission<P, E: Effects> {
     listener: Arc<str>,
     serves: Serves,
     secured: Option<Arc<SecuredListener>>,
+    proxies: Proxies,
     /// Clients of a shared listener take turns to wait for the connection rate.
     rate_turn: Semaphore,
     /// The connections over a limit that are being identified, oldest first. Dropping a sender closes its connection.
@@ -75,6 +79,7 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
         let (rate_turn, held) = (Semaphore::new(1), Semaphore::new(HELD_MAX));
         Rc::new(Self {
             protocol: PhantomData,
+            proxies: config.proxies_of(&listener),
             shard,
             connections,
             listener,
@@ -88,16 +93,24 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
 
     /// Serve or refuse a new connection. Completes when the listener may accept the next one.
     pub(crate) async fn admit(self: &Rc<Self>, socket: Socket<E>) {
-        let (shard, address) = (&self.shard, socket.peer_addr().ip());
+        let (shard, peer) = (&self.shard, socket.peer_addr());
+        let address = peer.ip();
         match self.serves {
+            _ if self.proxies.contains(address) => {
+                pace_connection(shard).await;
+                match self.connections.slot(shard, Kind::Client) {
+                    Some(slot) => shard.effects.spawn(Rc::clone(self).admit_from_proxy(socket, slot)),
+                    None => shard.stats.refused_connection(),
+                }
+            }
             Serves::Brokers => match self.connections.slot(shard, Kind::InterBroker) {
-                Some(slot) => self.serve(socket, slot, &[]),
+                Some(slot) => self.serve(socket, peer, slot, &[]),
                 None => shard.stats.refused_connection(),
             },
             Serves::Clients => {
                 pace_connection(shard).await;
                 match self.connections.client_slot(shard, address) {
-                    Some(slot) => self.serve_client(socket, slot, &[]),
+                    Some(slot) => self.serve_client(socket, peer, slot, &[]),
                     None => shard.stats.refused_connection(),
                 }
             }
@@ -108,9 +121,35 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
         }
     }
 
+    /// Serve the client that a proxy names, within the limits for that client's address.
+    async fn admit_from_proxy(self: Rc<Self>, socket: Socket<E>, slot: Slot) {
+        let (shard, connections, proxy) = (&self.shard, &self.connections, socket.peer_addr());
+        let reading = connections.logins(shard, &self.listener).supervise(
+            shard,
+            connections.next_id(),
+            proxy_header::read(&socket),
+        );
+        let header = reading.await.map_err(str::to_owned).flatten();
+        drop(slot);
+        match header {
+            Ok(Some(peer)) => match connections.client_slot(shard, peer.ip()) {
+                Some(slot) => self.serve_client(socket, peer, slot, &[]),
+                None => shard.stats.refused_connection(),
+            },
+            // Health checks connect and leave.
+            Ok(None) => {}
+            Err(reason) => {
+                shard.stats.refused_connection();
+                if let Some(left_out) = connections.closing_lines.next(shard.effects.clock().now()) {
+                    tracing::warn!(%proxy, listener = &*self.listener, reason, left_out, "closing a connection from a proxy that sent no valid PROXY header");
+                }
+            }
+        }
+    }
+
     /// Apply the connection rates on a shared listener, which must go on accepting: a broker may be next in its backlog.
     async fn admit_at_rate(self: Rc<Self>, socket: Socket<E>, slot: Slot) {
-        let (shard, clock) = (&self.shard, self.shard.effects.clock());
+        let (shard, clock, peer) = (&self.shard, self.shard.effects.clock(), socket.peer_addr());
         let first = {
             let mut paced = pin!(async {
                 let turn =
@@ -121,8 +160,8 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
                 turn.is_some()
             });
             if poll_immediate(paced.as_mut()).await.is_some() {
-                let Some(hold) = refuse_connection(shard, socket.peer_addr().ip()) else {
-                    return self.serve(socket, slot, &[]);
+                let Some(hold) = refuse_connection(shard, peer.ip()) else {
+                    return self.serve(socket, peer, slot, &[]);
                 };
                 drop(slot);
                 return shard.effects.spawn(Rc::clone(&self).admit_if_broker(socket, hold));
@@ -141,8 +180,8 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
             }
         };
         match first {
-            Some(FirstBytes { bytes, is_broker: true }) => self.serve(socket, slot, &bytes),
-            Some(FirstBytes { bytes, is_broker: false }) => self.serve_client(socket, slot, &bytes),
+            Some(FirstBytes { bytes, is_broker: true }) => self.serve(socket, peer, slot, &bytes),
+            Some(FirstBytes { bytes, is_broker: false }) => self.serve_client(socket, peer, slot, &bytes),
             None => {}
         }
     }
@@ -150,7 +189,7 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
     /// Serve a connection that is over a limit only if it is a broker's. Otherwise close it, no sooner than `hold` from now.
     async fn admit_if_broker(self: Rc<Self>, socket: Socket<E>, hold: Duration) {
         let (shard, clock) = (&self.shard, self.shard.effects.clock());
-        let began = clock.now();
+        let (began, peer) = (clock.now(), socket.peer_addr());
         if let Some((mut slot, evicted)) = self.unidentified_slot() {
             let first = {
                 let reading = pin!(first_bytes::read(&socket, &shard.identity));
@@ -160,7 +199,7 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
                 }
             };
             if let Some(first) = first.filter(|first| first.is_broker && slot.identify_as_broker()) {
-                return self.serve(socket, slot, &first.bytes);
+                return self.serve(socket, peer, slot, &first.bytes);
             }
         }
         self.refuse(socket, (began + hold).since(clock.now()));
@@ -199,19 +238,19 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
     }
 
     /// Serve a client, unless its address is over its `connection_creation_rate` quota.
-    fn serve_client(&self, socket: Socket<E>, slot: Slot, received: &[u8]) {
-        match refuse_connection(&self.shard, socket.peer_addr().ip()) {
+    fn serve_client(&self, socket: Socket<E>, peer: SocketAddr, slot: Slot, received: &[u8]) {
+        match refuse_connection(&self.shard, peer.ip()) {
             Some(hold) => self.refuse(socket, hold),
-            None => self.serve(socket, slot, received),
+            None => self.serve(socket, peer, slot, received),
         }
     }
 
-    fn serve(&self, socket: Socket<E>, slot: Slot, received: &[u8]) {
+    fn serve(&self, socket: Socket<E>, peer: SocketAddr, slot: Slot, received: &[u8]) {
         if self.shard.stopping() {
             return;
         }
         let (shard, connections, listener) = (&self.shard, &self.connections, &self.listener);
-        let addresses = [socket.local_addr(), socket.peer_addr()];
+        let addresses = [socket.local_addr(), peer];
         let Some(secured) = self.secured.clone().filter(|it| it.server.tls.is_some()) else {
             let plain = (Channel::new(shard.effects.clone(), socket), Login::default());
             return connections.add_admitted::<P, E, _>(shard, plain, listener, addresses, slot, received);
@@ -221,7 +260,7 @@ impl<P: Protocol, E: Effects> Admission<P, E> {
             if let Some(tls) = &secured.server.tls
                 && let Some(accepted) = connections
                     .logins(&shard, &listener)
-                    .accept_tls(&shard, (&listener, tls), connections.next_id(), socket)
+                    .accept_tls(&shard, (&listener, tls), connections.next_id(), (socket, peer))
                     .await
                 && !shard.stopping()
             {

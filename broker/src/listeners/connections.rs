@@ -19,6 +19,7 @@ use crate::listeners::protocol::{Admitted, Protocol};
 use crate::listeners::session::Session;
 use crate::listeners::slots::{Full, Kind, Limits, Slot, Slots};
 use crate::logging::LineLimit;
+use crate::metadata::AccessImage;
 use crate::mutant::{Mutant, planted};
 use crate::shard::services::ShardServices;
 use crate::transport::Transport;
@@ -43,6 +44,10 @@ pub(crate) trait OpenConnection {
     fn is_drained(&self) -> bool;
     /// End the connection at once.
     fn abort(&self);
+    /// Whether the user of a Kafka client has been deleted. `queues::connection` watches the logins of other clients.
+    fn has_lost_user(&self, _access: &AccessImage) -> bool {
+        false
+    }
 }
 
 /// The connections of one shard.
@@ -308,6 +313,9 @@ impl Drop for Place {
 
 /// End connections without traffic, and those that a draining broker sheds, until the broker stops.
 pub async fn close_idle<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc<Connections>) {
+    if shard.config().security().is_restricted() {
+        shard.effects.spawn(close_revoked(Rc::clone(&shard), Rc::clone(&connections)));
+    }
     while !shard.stopping() {
         let now = shard.effects.clock().now();
         if let Some(idle_max) = shard.config().connection_idle_max() {
@@ -320,6 +328,29 @@ pub async fn close_idle<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc
         shard.effects.clock().sleep_until(now + IDLE_CHECK).await;
     }
 }
+
+/// End the connections of deleted users, until the broker stops.
+async fn close_revoked<E: Effects>(shard: Rc<ShardServices<E>>, connections: Rc<Connections>) {
+    let (clock, mut checked) = (shard.effects.clock(), Arc::default());
+    while !shard.stopping() {
+        clock.sleep(REVOCATION_CHECK).await;
+        let image = shard.image();
+        // Old metadata may lack a user that exists.
+        if shard.replicas.may_lag() || Arc::ptr_eq(&checked, &image.access().users) {
+            continue;
+        }
+        checked = Arc::clone(&image.access().users);
+        for connection in connections.all().into_iter().filter(|it| it.has_lost_user(image.access())) {
+            if let Some(left_out) = connections.closing_lines.next(clock.now()) {
+                let (peer, client) = connection.client();
+                tracing::info!(%peer, %client, reason = "the user was deleted", left_out, "closing connection");
+            }
+            connection.abort();
+        }
+    }
+}
+
+const REVOCATION_CHECK: Duration = Duration::from_secs(1);
 
 /// Lines about connections that are closed.
 const CLOSING_LINES_MAX: u32 = 500;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use runtime::{Clock, Effects, ListenOptions, Listener, Net};
+use runtime::{Clock, Effects, ListenOptions, Listener, Monotonic, Net};
 
 use crate::listeners::admission::Admission;
 use crate::listeners::connections::Connections;
@@ -15,6 +15,9 @@ use crate::shard::services::ShardServices;
 
 /// The addresses that the listeners for queues are bound to. It is an extension of shard 0.
 pub(crate) struct QueueAddresses(pub(crate) Vec<(&'static crate::config::ListenerKind, SocketAddr)>);
+
+/// When a shard opened its first listener. It is an extension.
+pub(crate) struct Started(pub(crate) Monotonic);
 
 /// Open this shard's socket of the listener `name`, which serves the protocol `P`.
 ///
@@ -31,6 +34,7 @@ pub(crate) fn listen_for<P: Protocol, E: Effects>(
     let options = ListenOptions { reuse_port: true, backlog, v6_only };
     let socket = shard.effects.net().listen(address, options).map_err(|error| error.to_string())?;
     let bound = socket.local_addr();
+    shard.extension(|| Started(shard.effects.clock().now()));
     shard.effects.spawn(accept::<P, E>(Rc::clone(shard), Rc::clone(connections), socket, name));
     Ok(bound)
 }

@@ -4,18 +4,20 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use runtime::sync::{Semaphore, oneshot};
-use runtime::{Clock, Effects, Monotonic, Net, Stream};
+use runtime::{Clock, Effects, Monotonic, Net};
 use security::Principal;
 use security::sasl::{Mechanism, ScramCredential, ServerLogin};
 use security::tls::TlsServer;
 
 use crate::access::Client;
+use crate::metadata::StoredUser;
 use crate::shard::services::ShardServices;
 use crate::transport::Channel;
 
@@ -41,6 +43,8 @@ pub(crate) struct Login {
     pub(crate) saw_old_users: bool,
     /// The stored credential at the time of a SCRAM login, until the broker has caught up and found it unchanged.
     pub(crate) unconfirmed: Option<Box<ScramCredential>>,
+    /// The stored user whose password it has used.
+    pub(crate) stored: Option<StoredUser>,
 }
 
 impl fmt::Debug for Login {
@@ -117,9 +121,9 @@ impl PendingLogins {
         shard: &Rc<ShardServices<E>>,
         (listener, tls): (&str, &TlsServer),
         id: u64,
-        socket: <E::Net as Net>::Stream,
+        (socket, address): (<E::Net as Net>::Stream, SocketAddr),
     ) -> Option<(Channel<E>, Login)> {
-        let (guard, clock, address) = (&shard.current.guard, shard.effects.clock(), socket.peer_addr());
+        let (guard, clock) = (&shard.current.guard, shard.effects.clock());
         let has_sasl = guard.security.listeners.get(listener).is_some_and(|it| it.server.sasl.is_some());
         let handshake = async {
             let channel = Channel::accept(shard.effects.clone(), socket, tls, &self.handshake_turns).await?;

@@ -9,6 +9,7 @@ pub mod listener;
 pub(crate) mod login;
 pub(crate) mod moving;
 pub(crate) mod protocol;
+mod proxy_header;
 pub mod rates;
 pub mod session;
 pub(crate) mod share_session;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use ::management::{Backend, BrowserGuard, Error, Login, Management, Result, Session};
 use admin::Caller;
-use runtime::{Clock, Effects, Injector, injector};
+use runtime::{Effects, Injector, injector};
 use security::Principal;
 use security::tls::TlsServer;
 
@@ -36,7 +36,6 @@ pub(crate) type Tasks<E> = Injector<Task<E>>;
 /// Run the tasks that the servers' threads send to this shard.
 pub(crate) fn start<E: Effects>(shard: &Shard<E>) -> Tasks<E> {
     let (tasks, port) = injector::<Task<E>>(TASKS_MAX);
-    shard.extension(|| queries::Started(shard.effects.clock().now()));
     let weak = Rc::downgrade(shard);
     shard.effects.spawn(async move {
         while let (Some(task), Some(shard)) = (port.recv().await, weak.upgrade()) {

@@ -8,12 +8,13 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use model::NodeId;
 use queue_types::{Peeked, QueueRef, StoreId};
-use runtime::{Clock, Effects, Monotonic, yield_now};
+use runtime::{Clock, Effects, yield_now};
 use serde::{Deserialize, Serialize};
 
 use super::{Shard, files, mqtt, storage};
 use crate::config::QueueProtocol;
 use crate::listeners::listener::QueueAddresses;
+use crate::listeners::listener::Started;
 use crate::metrics::{AmqpCounters, MqttCounters};
 use crate::queues::registry::{self, Client, ConnectionInfo};
 use crate::queues::store;
@@ -24,9 +25,6 @@ pub(super) const MESSAGES_BYTES_MAX: usize = 8 << 20;
 const CONNECTIONS_BYTES_MAX: usize = 32 << 20;
 /// Connections that are described between two yields.
 const CONNECTIONS_AT_ONCE: usize = 64;
-
-/// When this broker's API started.
-pub(super) struct Started(pub(super) Monotonic);
 
 /// A variant's index is the version of the query and of its answer, so a change to either needs a new variant at the end.
 /// An empty answer means that the query is unknown, or that its store is not serving.

@@ -20,6 +20,32 @@ pub(crate) struct AccessImage {
     pub(crate) acls: Arc<Acls>,
     pub(crate) users: Arc<ScramUsers>,
     pub(crate) tokens: Arc<Tokens>,
+    creations: Creations,
+}
+
+/// For each user, the fingerprint of the first credential that this image has seen. It tells a user that was deleted and created again
+/// from one whose password has changed. A snapshot does not keep it, so it is no part of an image's identity.
+#[derive(Debug, Clone, Default)]
+struct Creations(rpds::RedBlackTreeMapSync<String, u32>);
+
+impl PartialEq for Creations {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Creations {}
+
+/// A stored user at the time of a login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StoredUser {
+    creation: u32,
+    credentials: u32,
+}
+
+fn fingerprint(users: &ScramUsers, name: &str) -> u32 {
+    let credentials = ScramHash::VALUES.into_iter().filter_map(|hash| users.get(name, hash));
+    credentials.fold(0, |sum, it| crc32c::crc32c_append(sum, &it.stored_key))
 }
 
 /// One change of an [`AccessImage`].
@@ -42,9 +68,28 @@ impl AccessImage {
             AccessChange::Token(token) => Arc::make_mut(&mut self.tokens).insert(token),
             AccessChange::RemoveToken(id) => Arc::make_mut(&mut self.tokens).remove(&id),
             AccessChange::Credential(user, hash, credential) => {
-                Arc::make_mut(&mut self.users).set(&user, hash, credential)
+                let existed = self.users.contains(&user);
+                Arc::make_mut(&mut self.users).set(&user, hash, credential);
+                if !self.users.contains(&user) {
+                    self.creations.0.remove_mut(&user);
+                } else if !existed {
+                    self.creations.0.insert_mut(user.clone(), fingerprint(&self.users, &user));
+                }
             }
         }
+    }
+
+    pub(crate) fn stored_user(&self, name: &str) -> Option<StoredUser> {
+        Some(StoredUser {
+            creation: *self.creations.0.get(name)?,
+            credentials: fingerprint(&self.users, name),
+        })
+    }
+
+    /// Whether this user has been deleted since, even if the name is in use again.
+    pub(crate) fn has_deleted(&self, name: &str, user: StoredUser) -> bool {
+        self.stored_user(name)
+            .is_none_or(|now| now.creation != user.creation && now.credentials != user.credentials)
     }
 }
 

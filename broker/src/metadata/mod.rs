@@ -22,7 +22,7 @@ mod replica_counts;
 mod snapshot;
 mod topic_name;
 
-pub(crate) use access::{AccessChange, AccessImage};
+pub(crate) use access::{AccessChange, AccessImage, StoredUser};
 pub use broker::{BrokerImage, Endpoint, SupportedFeature};
 pub use control::{QuorumMember, VoterRecords};
 pub(crate) use control::{is_term_start, leader_change};

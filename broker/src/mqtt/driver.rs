@@ -93,8 +93,9 @@ impl<E: Effects> Drive<E> for Driver<E> {
         host.deliver_live(context, protocol);
         self.supervise(context, protocol, &mut host, now);
         let (was_output_full, accepted_live) = (protocol.is_output_full(), protocol.accepts_live());
-        let send =
-            (!self.is_sending).then(|| protocol.take_output(&mut host)).filter(|parts| !parts.is_empty());
+        let may_send =
+            !self.is_sending || status.spooling().is_some_and(|it| it.wants(protocol.waiting_bytes()));
+        let send = may_send.then(|| protocol.take_output(&mut host)).filter(|parts| !parts.is_empty());
         self.is_sending |= send.is_some();
         if host.has_new_work
             || (was_output_full && send.is_some())

@@ -135,12 +135,6 @@ impl<E: Effects> Served<E> for Handle<E> {
     fn close_for_memory(&self, bytes: usize) {
         self.close_with(Reason::SERVER_BUSY.because(format!("no memory for {bytes} bytes of input")));
     }
-
-    fn report_stall(&self) {
-        self.report_close(
-            &Reason::QUOTA_EXCEEDED.because("memory for deliveries is short and the client does not read"),
-        );
-    }
 }
 
 impl<E: Effects> OpenConnection for Handle<E> {

@@ -16,7 +16,7 @@ use queue_types::{EntryId, Message, QueueRef, Settlement, StoreId, Target};
 use runtime::{Clock, Effects};
 
 use super::handle::Handle;
-use super::{origin, refused};
+use super::{origin, refused, sys};
 use crate::queues::connection::{Charge, PublishRun};
 use crate::queues::gateway::{Confirm, Consumer, Event};
 use crate::queues::{streams, topology};
@@ -32,12 +32,19 @@ pub(super) struct Waits {
     table: Option<LocalBoxFuture<'static, ()>>,
     pub(super) login: Option<LocalBoxFuture<'static, ()>>,
     pub(super) memory: Charge,
+    statistics: Option<Box<sys::Watch>>,
+    /// The bytes of each consumer that are in a send that uses files.
+    withheld: Vec<(Consumer, usize)>,
 }
 
 impl Waits {
     /// Keep them for the next turn. An idle connection has none, and needs no memory for them.
     pub(super) fn keep_in(self, place: &mut Option<Box<Self>>) {
-        if self.request.is_none() && self.table.is_none() && self.login.is_none() && self.memory.is_empty() {
+        let is_waiting = self.request.is_some()
+            || self.table.is_some()
+            || self.login.is_some()
+            || self.statistics.is_some();
+        if !is_waiting && self.memory.is_empty() && self.withheld.is_empty() {
             *place = None;
         } else {
             **place.get_or_insert_default() = self;
@@ -84,6 +91,9 @@ impl<'a, E: Effects> BrokerHost<'a, E> {
             self.waits.request = None;
             protocol.complete(self, response);
         }
+        if self.handle.status.spooling().is_none() {
+            self.waits.withheld.drain(..).for_each(|(consumer, bytes)| client.sent(consumer, bytes as u64));
+        }
         while client.poll_events(context).is_ready() {
             let mut events = VecDeque::new();
             client.take_events(&mut events);
@@ -92,8 +102,16 @@ impl<'a, E: Effects> BrokerHost<'a, E> {
     }
 
     /// Give the state machine the messages that use no queue, as far as it takes them.
-    pub(super) fn deliver_live(&mut self, context: &Context<'_>, protocol: &mut Connection) {
+    pub(super) fn deliver_live(&mut self, context: &mut Context<'_>, protocol: &mut Connection) {
         let client = &self.handle.client;
+        if self.handle.status.spooling().is_some() {
+            return;
+        }
+        if protocol.accepts_live() {
+            for (message, grant) in sys::poll(&mut self.waits.statistics, self.handle, context) {
+                protocol.deliver_live(self, &message, grant.retain_as_published, &grant.ids);
+            }
+        }
         while protocol.accepts_live() && client.poll_live(context).is_ready() {
             client.take_live(|message, grant| {
                 protocol.deliver_live(self, message, grant.retain_as_published, &grant.ids);
@@ -264,7 +282,11 @@ impl<E: Effects> Host for BrokerHost<'_, E> {
     }
 
     fn release_window(&mut self, Origin { consumer, queue }: Origin, bytes: usize) {
-        self.handle.client.sent(Consumer { id: consumer, queue }, bytes as u64);
+        let consumer = Consumer { id: consumer, queue };
+        match self.handle.status.spooling() {
+            Some(_) => self.waits.withheld.push((consumer, bytes)),
+            None => self.handle.client.sent(consumer, bytes as u64),
+        }
     }
 
     fn report(&mut self, event: Report<'_>) {

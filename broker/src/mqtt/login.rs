@@ -69,9 +69,13 @@ impl<E: Effects> Handle<E> {
         let (security, allows_anonymous) =
             (&self.shard.current.guard.security, self.shard.config().mqtt_allows_anonymous());
         let is_guest = password == b"guest" && security.guest() == Some(&user);
-        // An open broker ignores names that it does not know, as Mosquitto does without a password file.
+        // An open broker without users ignores names, as Mosquitto does without a password file.
         let is_checked = if allows_anonymous && security.is_open() {
-            is_guest || self.shard.image().access().users.contains(&user)
+            let users = Arc::clone(&self.shard.image().access().users);
+            let checks_unknown = users.names().next().is_some()
+                && self.certified == Principal::ANONYMOUS
+                && !self.shard.config().mqtt_allows_unknown_users();
+            is_guest || users.contains(&user) || (checks_unknown && !user.is_empty())
         } else {
             !user.is_empty() || !password.is_empty()
         };

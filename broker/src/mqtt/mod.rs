@@ -10,6 +10,7 @@ mod login;
 mod origin;
 mod pacing;
 mod session;
+mod sys;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;

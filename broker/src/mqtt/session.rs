@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use ::mqtt::server::{Grant, Login, Origin, Request, Response};
 use ::mqtt::topic::split_share;
-use ::mqtt::{Error, Reason};
+use ::mqtt::{Error, Reason, RetainHandling};
 use ::topology::mqtt::Options;
 use futures_util::future::{LocalBoxFuture, join_all};
-use queue_types::mqtt::{Claim, Connect, Connected, MqttOutcome, store_of};
-use queue_types::{ConsumerId, EntryId, Message, QueueRef, Settlement};
+use queue_types::mqtt::{Claim, Connect, Connected, MqttCommand, MqttOutcome, store_of};
+use queue_types::{ConsumerId, EntryId, Message, QueueRef, Settlement, StoreId};
 use runtime::{Clock, Effects};
 
 use super::handle::Handle;
-use super::refused;
+use super::{refused, sys};
 use crate::partitions::features::ensure_bridges;
+use crate::queues::access::may_log_in;
 use crate::queues::gateway::{self, Answer, ConsumeOptions, Consumer, QueueError, Subscribed};
 use crate::queues::store;
 
@@ -41,6 +42,7 @@ pub(super) struct Consumers {
     has_will: bool,
     pub(super) has_published: bool,
     shares: BTreeMap<QueueRef, (ConsumerId, Options)>,
+    pub(super) sys: Option<Box<sys::Subscribed>>,
 }
 
 impl Consumers {
@@ -125,6 +127,7 @@ impl<E: Effects> Handle<E> {
             match answer.await? {
                 MqttOutcome::Connected(session) => return Ok(session),
                 MqttOutcome::Retry => {}
+                MqttOutcome::OtherUser if Box::pin(self.end_abandoned(home, &login.client_id)).await? => {}
                 MqttOutcome::OtherUser => {
                     return Err(
                         Reason::NOT_AUTHORIZED.because("another user has a session with this client id")
@@ -139,8 +142,31 @@ impl<E: Effects> Handle<E> {
         Err(client_left())
     }
 
+    /// End another user's session with this client id, if that user was anonymous or has been deleted. Returns whether to try again.
+    async fn end_abandoned(&self, home: StoreId, client_id: &Arc<str>) -> Result<bool, Error> {
+        let list = MqttCommand::ListSessions { from: Arc::clone(client_id) };
+        let Some(queue_types::Outcome::Mqtt(MqttOutcome::Sessions(page))) =
+            self.client.call(home, list.into()).await?
+        else {
+            return Ok(false);
+        };
+        let Some(session) = page.items.iter().find(|it| it.client_id == *client_id) else { return Ok(true) };
+        if *session.user == *self.user()?.name() {
+            return Ok(true);
+        }
+        if may_log_in(&self.shard, &session.user) {
+            return Ok(false);
+        }
+        self.user()?.audit(&self.shard, "mqtt.session.delete", "", client_id);
+        self.client.call(home, MqttCommand::EndSession { client_id: Arc::clone(client_id) }.into()).await?;
+        Ok(true)
+    }
+
     async fn resume(&self) -> Result<(), Error> {
         let mut subscriptions = self.client.resume_subscriptions().await.map_err(refused)?;
+        subscriptions
+            .iter()
+            .for_each(|it| sys::note(&mut self.consumers.borrow_mut().sys, &it.filter, false));
         subscriptions.retain(|it| it.share.is_some() && self.authorize_subscribe(&it.filter).is_ok());
         self.join_shares(&subscriptions).await
     }
@@ -150,11 +176,12 @@ impl<E: Effects> Handle<E> {
     }
 
     async fn subscribe(&self, filters: Vec<(Arc<str>, ::mqtt::Options)>, id: u32) -> Outcome {
-        let (mut results, mut allowed) = (Vec::new(), Vec::new());
-        for (filter, ::mqtt::Options { qos, no_local, retain_as_published, .. }) in filters {
+        let (mut results, mut allowed, mut handlings) = (Vec::new(), Vec::new(), Vec::new());
+        for (filter, ::mqtt::Options { qos, no_local, retain_as_published, retain_handling }) in filters {
             results.push(self.authorize_subscribe(&filter).map(|()| false));
             if let Some(Ok(_)) = results.last() {
                 allowed.push((filter, Options { qos, no_local, retain_as_published, id }));
+                handlings.push(retain_handling);
             }
             if results.len().is_multiple_of(FILTERS_PER_TURN) {
                 runtime::yield_now().await;
@@ -173,8 +200,12 @@ impl<E: Effects> Handle<E> {
         }
         let subscribed = self.client.subscribe(allowed).await.map_err(refused)?;
         self.join_shares(&subscribed).await?;
-        for (existed, subscription) in results.iter_mut().flatten().zip(subscribed) {
+        for ((existed, subscription), handling) in results.iter_mut().flatten().zip(subscribed).zip(handlings)
+        {
             *existed = subscription.existed;
+            let wants_retained =
+                handling == RetainHandling::Always || (handling == RetainHandling::IfNew && !*existed);
+            sys::note(&mut self.consumers.borrow_mut().sys, &subscription.filter, wants_retained);
         }
         Ok(Response::Filters(results))
     }

@@ -9,7 +9,7 @@ use runtime::{Clock, Effects};
 
 use super::disk_watch::{self, Stalls};
 use crate::config::NodeRole;
-use crate::diagnosis::MissingTargets;
+use crate::diagnosis::{MissingTargets, kept_dead_letters};
 use crate::health::{Kind, Problems, Subject};
 use crate::metadata::{CLUSTER_METADATA, TOPOLOGY_TOPIC};
 use crate::mutant::{Mutant, planted};
@@ -30,6 +30,7 @@ const THRESHOLDS: [Kind; 4] =
 /// Counts rounds instead of reading a clock, so that a pause of the whole process raises nothing.
 #[derive(Default)]
 pub(super) struct HealthWatch {
+    rounds: u32,
     stalls: Stalls,
     targets: MissingTargets,
     rounds_loading_stores: u32,
@@ -57,6 +58,14 @@ impl HealthWatch {
         self.review_reads(shard.replicas.problems(), parts.iter().map(|it| it.2).sum());
         review_thresholds(shard).await;
         self.targets.review(shard).await;
+        super::exposure::review(shard);
+        review_certificates(shard);
+        self.rounds = self.rounds.wrapping_add(1);
+        if self.rounds.is_multiple_of(ROUNDS_MAX) {
+            let kept = shard.call_all(|shard| async move { kept_dead_letters(&shard).await }).await;
+            let found = kept.iter().flatten().map(|(queue, cause)| (Subject::from(&**queue), cause.clone()));
+            shard.replicas.problems().replace(Kind::DeadLettersKept, found.collect());
+        }
     }
 
     /// Unlike `disk_watch`, this also covers a broker that has no other to hand over to.
@@ -113,6 +122,14 @@ impl HealthWatch {
 
 /// The subject of a load that does not end.
 const LOADING: &str = "still loading";
+
+fn review_certificates<E: Effects>(shard: &ShardServices<E>) {
+    let config = shard.config();
+    let has_peers = config.quorum().names_other_nodes() || shard.image().brokers().nth(1).is_some();
+    let refused = config.security().refused_certificates(has_peers);
+    let found = refused.map(|(listener, cause)| (Subject::from(&*format!("listener {listener}")), cause));
+    shard.replicas.problems().replace(Kind::CertificateRefused, found.collect());
+}
 
 async fn review_thresholds<E: Effects>(shard: &Rc<ShardServices<E>>) {
     let status = crate::console::node_status(shard).await;

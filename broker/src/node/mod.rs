@@ -7,6 +7,7 @@ mod contacts;
 mod cordon;
 mod dedicated_controller;
 mod disk_watch;
+mod exposure;
 mod formatted;
 mod founding;
 mod health_watch;

@@ -17,6 +17,7 @@ use crate::cli::{Banner, DataPlace, IoMode, QueueBanner};
 use crate::config::{BrokerConfig, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
 use crate::metrics::{AdminServer, Readiness, StatsBoard};
+use crate::node::exposure::Exposed;
 use crate::node::join::Interrupted;
 use crate::node::queue_ports::{self, Port, Served};
 use crate::node::shard::Shard;
@@ -237,9 +238,20 @@ async fn open_listeners<E: Effects>(shard: &Rc<Shard<E>>, start: &Start) -> anyh
         is_mqtt_open: start.options.config.mqtt_allows_anonymous(),
         has_oidc: start.options.config.has_console_oidc(),
     };
+    let exposed = shard.services.extension(|| Exposed::new(&start.options.config, &bound, &served.addresses));
+    let open = exposed
+        .open(&shard.services)
+        .into_iter()
+        .map(|(listener, what)| format!("{listener} {what}, and other machines can reach it"));
     match start.log_format {
-        LogFormat::Text => logging::say(&format!("{banner}{queues}")),
-        LogFormat::Json => banner.log_with(&queues),
+        LogFormat::Text => {
+            let warnings = open.fold(String::new(), |all, line| format!("{all}  warning    {line}\n"));
+            logging::say(&format!("{banner}{queues}{warnings}"));
+        }
+        LogFormat::Json => {
+            banner.log_with(&queues);
+            open.for_each(|line| tracing::warn!("{line}"));
+        }
     }
     Ok(served)
 }

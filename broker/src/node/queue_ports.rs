@@ -62,16 +62,6 @@ pub(super) fn reserve(config: &BrokerConfig, descriptors: usize) -> anyhow::Resu
             Err(error) => return Err(error.context(*key)),
         }
     }
-    for port in ports.iter().filter(|it| !it.address.ip().is_loopback()) {
-        if port.kind.protocol == QueueProtocol::Mqtt
-            && config.mqtt_allows_anonymous()
-            && config.security().authorizer.is_none()
-        {
-            tracing::warn!(listening = %port.address, "other machines can use MQTT without a login; see millrace.mqtt.allow.anonymous");
-        } else if let Some(user) = config.security().guest() {
-            tracing::warn!(listening = %port.address, user, "other machines can log in with the password guest; set millrace.amqp.default.password");
-        }
-    }
     if ports.iter().any(|it| it.kind.protocol == QueueProtocol::Mqtt) {
         reserve_descriptors(descriptors.min(MQTT_DESCRIPTORS));
     }

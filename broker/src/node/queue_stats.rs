@@ -8,7 +8,8 @@ use queue_types::StoreId;
 use runtime::Effects;
 
 use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard};
-use crate::queues::{feeds, gateway, losses, store, topology, wall_clock};
+use crate::queues::connection::Unsent;
+use crate::queues::{feeds, gateway, losses, pipes, store, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// A shard with more queues than this looks at them only once after each scrape.
@@ -39,6 +40,8 @@ impl QueuePublisher {
             mqtt: mqtt.as_deref().cloned().unwrap_or_default(),
             mqtt_stores: stores.mqtt,
             mqtt_live_dropped: gateway::live_dropped(shard),
+            replies_not_forwarded: pipes::dropped_replies(shard),
+            unsent_file_bytes: shard.existing_extension::<Unsent>().map_or(0, |it| it.file_bytes() as u64),
             mqtt_delayed: stores.mqtt_delayed,
             mqtt_delayed_bytes: stores.mqtt_delayed_bytes,
             stores_serving: stores.serving,

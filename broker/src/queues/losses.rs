@@ -100,6 +100,9 @@ pub(super) fn report_notice<E: Effects>(
         Notice::Unbound { queue: Some((vhost, name)), messages } => {
             return tracing::warn!(?vhost, queue = ?name, messages, "dropping dead letters that waited for their exchange: it has had no matching binding for 5 minutes");
         }
+        Notice::ExcessDeadLetters { queue: (vhost, name), dropped } => {
+            return tracing::warn!(?vhost, queue = ?name, dropped, "dropping dead letters: their exchange does not exist, and the queue keeps no more than its length limit");
+        }
         Notice::Unbound { queue: None, messages } => {
             return tracing::warn!(
                 messages,

@@ -22,7 +22,12 @@ const BUFFER_BYTES: usize = 4 << 10;
 
 /// Read what still arrives, to no purpose, until the peer has closed its side or has used up its time or its bytes.
 pub(crate) async fn discard<E: Effects>(clock: &E::Clock, transport: &impl Transport<E>) {
-    let deadline = clock.now() + DISCARD_TIME_MAX;
+    discard_for(clock, transport, DISCARD_TIME_MAX).await;
+}
+
+/// The same with another time limit.
+pub(crate) async fn discard_for<E: Effects>(clock: &E::Clock, transport: &impl Transport<E>, time: Duration) {
+    let deadline = clock.now() + time;
     let mut buffer = BytesMut::with_capacity(BUFFER_BYTES);
     let mut discarded = 0;
     while discarded < DISCARD_BYTES_MAX {

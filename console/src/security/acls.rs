@@ -111,7 +111,9 @@ pub(super) fn create(call: &Call<'_>) -> Result<Reply> {
     }
     let verb = if permission == Permission::Allow { "acl allow" } else { "acl deny" };
     call.change(command(call, verb, &rule).option_if("--host", host), || {
-        client::acls::create(&mut call.client()?, &acls)?;
+        let client = &mut call.client()?;
+        let acls = client::acls::without_implied_lockout(client, acls.clone())?;
+        client::acls::create(client, &acls)?;
         Ok(json!({"created": Vec::from_iter(acls.iter().map(row))}))
     })
 }

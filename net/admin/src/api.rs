@@ -25,7 +25,7 @@ const BODIES_BYTES_MAX: usize = 2 * BODY_BYTES_MAX as usize;
 /// Requests handled at the same time.
 const HANDLERS_MAX: usize = 16;
 /// The limit for the body of a caller that is not authenticated yet.
-const LOGIN_BODY_BYTES_MAX: usize = 32 << 10;
+const LOGIN_BODY_BYTES_MAX: usize = 64 << 10;
 pub(crate) const WORKERS_MAX: usize = 3 * TURNS + HANDLERS_MAX;
 /// A longer response counts as a running handler until it is sent, which bounds the memory that slow readers hold.
 const SMALL_RESPONSE_BYTES: usize = 1 << 20;

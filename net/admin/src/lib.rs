@@ -8,6 +8,7 @@ mod api;
 mod client;
 mod gate;
 mod page;
+mod proxy;
 mod server;
 pub mod url;
 

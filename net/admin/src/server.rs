@@ -21,6 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use security::proxy::Proxies;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -95,7 +96,7 @@ const WORKERS_MAX: usize = 4;
 /// A longer request head gets status 431.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// The same for an API. Browsers send it the cookies of all applications on its host.
-const API_HEAD_BYTES_MAX: usize = 32 * 1024;
+const API_HEAD_BYTES_MAX: usize = 64 * 1024;
 /// A connection that is kept alive is closed after this time without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// An older connection is closed after its next response.
@@ -128,7 +129,12 @@ impl Server {
     /// As [`Server::start`].
     pub fn with_gate(listen: &str, site: Arc<dyn Site>, gate: Option<Arc<dyn Gate>>) -> io::Result<Self> {
         let pages = Arc::new(Pages { site, entrance: gate.map(Entrance::new) });
-        Self::spawn(std::net::TcpListener::bind(listen)?, Service::Pages(pages), CONNECTIONS_MAX)
+        Self::spawn(
+            std::net::TcpListener::bind(listen)?,
+            Service::Pages(pages),
+            CONNECTIONS_MAX,
+            Proxies::default(),
+        )
     }
 
     /// Serve `api` on up to `connections` at a time, until dropped.
@@ -141,10 +147,28 @@ impl Server {
         api: Arc<dyn Api>,
         connections: usize,
     ) -> io::Result<Self> {
-        Self::spawn(listener, Service::Api(LimitedApi::new(api)), connections)
+        Self::with_proxied_api(listener, api, connections, Proxies::default())
     }
 
-    fn spawn(listener: std::net::TcpListener, service: Service, connections: usize) -> io::Result<Self> {
+    /// As [`Self::with_api`]. The connections of these proxies begin with a PROXY protocol header.
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn with_proxied_api(
+        listener: std::net::TcpListener,
+        api: Arc<dyn Api>,
+        connections: usize,
+        proxies: Proxies,
+    ) -> io::Result<Self> {
+        Self::spawn(listener, Service::Api(LimitedApi::new(api)), connections, proxies)
+    }
+
+    fn spawn(
+        listener: std::net::TcpListener,
+        service: Service,
+        connections: usize,
+        proxies: Proxies,
+    ) -> io::Result<Self> {
         let is_api = matches!(service, Service::Api(_));
         let (name, workers) = if is_api { ("api", crate::api::WORKERS_MAX) } else { ("admin", WORKERS_MAX) };
         listener.set_nonblocking(true)?;
@@ -160,7 +184,7 @@ impl Server {
         };
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            runtime.spawn(accept(listener, Arc::new(service), connections));
+            runtime.spawn(accept(listener, Arc::new(service), connections, proxies));
             let _sender_dropped = runtime.block_on(stopped);
             if is_api {
                 runtime.shutdown_background();
@@ -185,14 +209,15 @@ impl Drop for Server {
     }
 }
 
-async fn accept(listener: TcpListener, service: Arc<Service>, capacity: usize) {
+async fn accept(listener: TcpListener, service: Arc<Service>, capacity: usize, proxies: Proxies) {
     let places = Arc::new(Semaphore::new(capacity));
     while let Ok(permit) = Arc::clone(&places).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, address)) => {
                 let _only_slower = stream.set_nodelay(true);
                 let place = Place::new(permit, capacity);
-                let connection = open(stream, address, Arc::clone(&service), Arc::clone(&place));
+                let is_proxy = proxies.contains(address.ip());
+                let connection = open(stream, (address, is_proxy), Arc::clone(&service), Arc::clone(&place));
                 tokio::spawn(unless_crowded_out(connection, place));
             }
             Err(error) => {
@@ -220,7 +245,18 @@ async fn unless_crowded_out(connection: impl Future<Output = ()>, place: Arc<Pla
 }
 
 /// Serve a connection, after a TLS handshake if the gate requires one.
-async fn open(stream: TcpStream, address: SocketAddr, service: Arc<Service>, place: Arc<Place>) {
+async fn open(
+    mut stream: TcpStream,
+    (mut address, is_proxy): (SocketAddr, bool),
+    service: Arc<Service>,
+    place: Arc<Place>,
+) {
+    if is_proxy {
+        match crate::proxy::client_address(&mut stream, address).await {
+            Some(client) => address = client,
+            None => return,
+        }
+    }
     let caller = Caller { address, certificates: None, authorization: None, authenticated: None };
     let Some(tls) = service.tls() else {
         return serve(stream, caller, service, place).await;

@@ -3,12 +3,17 @@
 use net::protocol::create_acls::{AclCreation, CreateAclsRequest};
 use net::protocol::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use net::protocol::describe_acls::DescribeAclsRequest;
-use security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use net::protocol::describe_cluster::DescribeClusterRequest;
+use security::Principal;
+use security::acl::{
+    Acl, Acls, Action, Authorizer, Operation, PatternType, Permission, QueueResource, ResourceType, Verdict,
+};
 
 use crate::{Client, Result, check};
 
 /// In a filter on the wire.
 const ANY: i8 = 1;
+const BROKER_RESOURCE: i8 = 4;
 
 /// All ACLs, sorted.
 ///
@@ -41,6 +46,54 @@ pub fn list(client: &mut Client) -> Result<Vec<Acl>> {
     });
     let mut acls: Vec<Acl> = acls.collect();
     acls.sort();
+    Ok(acls)
+}
+
+/// The settings that decide together with the ACLs.
+///
+/// # Errors
+/// The user may not describe a broker's settings.
+pub fn authorizer(client: &mut Client) -> Result<Option<Authorizer>> {
+    // Each broker names itself as the controller, and describes only its own settings.
+    let broker = client.call(0, &DescribeClusterRequest::default())?.controller_id.to_string();
+    let settings = client.describe_configs(BROKER_RESOURCE, &broker)?;
+    let setting = |name| {
+        settings.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref()).unwrap_or_default()
+    };
+    Ok(Authorizer::new(
+        setting("super.users"),
+        setting("allow.everyone.if.no.acl.found").eq_ignore_ascii_case("true"),
+    )
+    .ok())
+}
+
+/// Leave out the access to a virtual host that a rule for one of its resources implies, if that host is open to all because it has no ACL.
+/// Its first ACL would lock the other users out.
+///
+/// # Errors
+/// The ACLs cannot be listed.
+pub fn without_implied_lockout(client: &mut Client, mut acls: Vec<Acl>) -> Result<Vec<Acl>> {
+    let is_vhost = |acl: &Acl| {
+        acl.resource_type == ResourceType::Cluster
+            && QueueResource::of(&acl.name) == Some(QueueResource::Vhost)
+    };
+    let is_implied = acls.iter().any(is_vhost) && !acls.iter().all(is_vhost);
+    if is_implied && let Ok(Some(authorizer)) = authorizer(client) {
+        let mut existing = Acls::default();
+        (0_u128..).zip(list(client)?).for_each(|(id, acl)| existing.insert(id.to_be_bytes(), acl));
+        let is_open = |acl: &Acl| {
+            let Acl { operation, resource_type, ref name, .. } = *acl;
+            let action = Action {
+                principal: &Principal::user(""),
+                address: [0; 4].into(),
+                operation,
+                resource_type,
+                name,
+            };
+            authorizer.decide(&existing, action) == Verdict::NoAcls
+        };
+        acls.retain(|acl| !is_vhost(acl) || !is_open(acl));
+    }
     Ok(acls)
 }
 

@@ -66,7 +66,8 @@ impl ServerSecurity {
         protocol: SecurityProtocol,
         properties: &Properties,
     ) -> Result<Self, Error> {
-        let tls = protocol.has_tls().then(|| TlsServer::load(properties)).transpose()?;
+        let load_tls = if is_for_nodes { TlsServer::load_for_nodes } else { TlsServer::load };
+        let tls = protocol.has_tls().then(|| load_tls(properties)).transpose()?;
         let sasl =
             protocol.has_sasl().then(|| SaslServer::load(name, is_for_nodes, properties)).transpose()?;
         Ok(Self { protocol, tls, sasl })

@@ -13,6 +13,7 @@ mod principal;
 mod profile;
 mod properties;
 pub mod properties_file;
+pub mod proxy;
 pub mod sasl;
 pub mod tls;
 
@@ -24,6 +25,13 @@ pub use one_step::{ConfiguredUser, Proof};
 pub use principal::Principal;
 pub use profile::Profile;
 pub use properties::{Error, Properties};
+
+/// The value that `-DNAME=VALUE` gives a system property, among the options of a Java program.
+#[must_use]
+pub fn java_property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
+    let mut words = options.split_whitespace().rev().map(|word| word.trim_matches(['"', '\'']));
+    words.find_map(|word| word.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
+}
 
 /// Bytes from the operating system's random number generator.
 ///

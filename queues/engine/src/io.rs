@@ -128,6 +128,13 @@ pub enum Notice {
         /// How many messages it had.
         messages: u64,
     },
+    /// Dead letters are dropped, because their exchange is missing and the kept ones have reached their queue's length limit.
+    ExcessDeadLetters {
+        /// The virtual host and the name of their queue.
+        queue: (Arc<str>, Arc<str>),
+        /// How many messages that queue has dropped under this leader.
+        dropped: u64,
+    },
     /// Messages that had waited for their exchange are dropped, because it has got no matching binding in time.
     Unbound {
         /// The virtual host and the name of their queue. `None` for the records of a feed.

@@ -85,15 +85,8 @@ impl History {
             self.pruned = Some(now);
         }
         let &QueueStats { ready, unacked, published, delivered, redelivered, acked, .. } = stats;
-        let values = [
-            ready + unacked + stats.delayed + stats.outbox,
-            ready,
-            unacked,
-            published,
-            delivered,
-            redelivered,
-            acked,
-        ];
+        let values =
+            [ready + unacked + stats.delayed, ready, unacked, published, delivered, redelivered, acked];
         let (sample, mut figures) = (Sample { time: now, values }, Figures { values, ..Figures::default() });
         // Counters restart when a store gets a new leader.
         let continues = |earlier: &Sample| (GAUGES.len()..FIGURES).all(|at| earlier.values[at] <= values[at]);

@@ -37,9 +37,6 @@ class MqttBroker(QueueBroker):
         until_listening(self.mqtt_address)
         return elapsed_ms
 
-    def metric(self, name):
-        return sum(float(line.split()[1]) for line in self.admin("/metrics")[1].splitlines() if line.startswith(f"{name} "))
-
 
 class Client:
     """Reads only while a method waits. Methods return reason codes, and `code` is that of CONNACK. An `origin` selects WebSocket."""

@@ -85,6 +85,9 @@ class QueueBroker(QueueListeners, Broker):
         Broker.__init__(self, *arguments, **options)
         Endpoint.__init__(self, free_address(), free_address())
 
+    def metric(self, name):
+        return sum(float(line.split()[1]) for line in self.admin("/metrics")[1].splitlines() if line.startswith(f"{name} "))
+
 
 class QueueNode(QueueListeners, Node):
     """A member of a `Cluster` with a network namespace, and optionally a disk, of its own."""

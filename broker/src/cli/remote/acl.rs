@@ -6,17 +6,14 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use client::{Client, acls};
-use net::protocol::describe_cluster::DescribeClusterRequest;
 use security::acl::{
-    Acl, AclFilter, Acls, Action, AddressRange, Authorizer, Kind, NameMatch, Operation, PatternType,
-    Permission, QueueResource, Resource, ResourceType, Rule, parse_operation as operation,
-    parse_user as principal,
+    Acl, AclFilter, Acls, Action, AddressRange, Kind, NameMatch, Operation, PatternType, Permission,
+    QueueResource, Resource, ResourceType, Rule, parse_operation as operation, parse_user as principal,
 };
 use serde_json::json;
 
 use super::table::Table;
 use super::{Remote, one_line};
-use crate::config::Scope;
 
 /// `millrace acl`.
 #[derive(Debug, Args)]
@@ -272,6 +269,7 @@ fn all(client: &mut Client) -> anyhow::Result<Vec<Acl>> {
 
 fn create(client: &mut Client, args: &RuleArgs, permission: Permission) -> anyhow::Result<Vec<Acl>> {
     let created = args.with_host(args.rule()?.creations(permission)?);
+    let created = acls::without_implied_lockout(client, created).context("cannot list the ACLs")?;
     acls::create(client, &created).context("cannot add the ACLs")?;
     Ok(created)
 }
@@ -286,16 +284,8 @@ fn remove(client: &mut Client, chosen: Vec<Acl>) -> anyhow::Result<Vec<Acl>> {
 fn explain(client: &mut Client, action: Action<'_>) -> anyhow::Result<(bool, String)> {
     let mut acls = Acls::default();
     (0_u128..).zip(all(client)?).for_each(|(id, acl)| acls.insert(id.to_be_bytes(), acl));
-    // Each broker names itself as the controller, and describes only its own settings.
-    let broker = client.call(0, &DescribeClusterRequest::default())?.controller_id.to_string();
-    let settings =
-        client.describe_configs(Scope::Broker as i8, &broker).context("cannot read super.users")?;
-    let setting = |name| {
-        settings.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref()).unwrap_or_default()
-    };
-    let verdict =
-        Authorizer::new(setting("super.users"), setting("allow.everyone.if.no.acl.found") == "true")?
-            .decide(&acls, action);
+    let authorizer = acls::authorizer(client).context("cannot read super.users")?;
+    let verdict = authorizer.context("the broker's super.users is invalid")?.decide(&acls, action);
     Ok((verdict.is_allowed(), action.explain(verdict)))
 }
 

@@ -292,6 +292,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let is_stale = matches!(mechanism, Mechanism::Scram(_)) && shard.replicas.may_lag() && !is_exempt;
         let limits = [is_stale.then_some(Duration::ZERO), listener.session_lifetime(mechanism), valid_for];
         let lifetime = limits.into_iter().flatten().min();
+        let has_password = matches!(mechanism, Mechanism::Scram(_)) && login.token_id().is_none();
+        session.login.borrow_mut().stored =
+            shard.image().access().stored_user(principal.name()).filter(|_| has_password);
         session.log_in(principal, login, lifetime.map(|lifetime| (lifetime, clock.now() + lifetime)));
         let unconfirmed = self.stored_credential().filter(|_| shard.replicas.may_lag());
         session.login.borrow_mut().unconfirmed = unconfirmed;

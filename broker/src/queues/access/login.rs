@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use runtime::sync::Semaphore;
 use runtime::{Clock, Effects, Monotonic};
-use security::sasl::{ScramCredential, ScramHash, ScramUsers};
+use security::sasl::{Mechanism, SaslServer, ScramCredential, ScramHash, ScramUsers};
 use security::{ConfiguredUser, Principal, Proof};
 
 use super::{Role, User};
 use crate::access::Client;
+use crate::metadata::StoredUser;
 use crate::shard::services::ShardServices;
 
 /// The password checks of a shard that are on worker threads at once, so that other work there is not queued behind them.
@@ -80,7 +81,7 @@ pub(crate) enum LoginError {
 /// What ends a login.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Validity {
-    is_stored_user: bool,
+    stored: Option<StoredUser>,
     expires: Option<Monotonic>,
 }
 
@@ -122,7 +123,8 @@ async fn verify<E: Effects>(
     shard: &ShardServices<E>,
     credentials: Credentials,
 ) -> Result<(Principal, Validity), Failure> {
-    let (security, users) = (Arc::clone(&shard.current.guard.security), shard.image().access().users.clone());
+    let (security, access) = (Arc::clone(&shard.current.guard.security), shard.image().access().clone());
+    let users = Arc::clone(&access.users);
     let (user, secret) = match credentials {
         Credentials::Certificate(principal) if principal == Principal::ANONYMOUS => {
             return Err((None, "no client certificate"));
@@ -147,7 +149,7 @@ async fn verify<E: Effects>(
     let checks =
         shard.extension(|| Checks { turns: Semaphore::new(CHECKS_MAX), remembered: RefCell::default() });
     if let Some(name) = user.as_deref().filter(|name| checks.remembers(&users, name, &secret)) {
-        return Ok((Principal::user(name), Validity { is_stored_user: true, expires: None }));
+        return Ok((Principal::user(name), Validity { stored: access.stored_user(name), expires: None }));
     }
     let _turn = checks.turns.acquire(1).await;
     let (claimed, stored) = (user.as_deref().map(|name| ConfiguredUser::new(name, &secret)), users.clone());
@@ -161,7 +163,21 @@ async fn verify<E: Effects>(
         checks.remember(&users, user);
     }
     let expires = proof.lifetime.map(|lifetime| shard.effects.clock().now() + lifetime);
-    Ok((proof.principal, Validity { is_stored_user: proof.is_stored_user, expires }))
+    let stored = access.stored_user(proof.principal.name()).filter(|_| proof.is_stored_user);
+    Ok((proof.principal, Validity { stored, expires }))
+}
+
+/// Whether a client can still log in with this name. Certificates and tokens can name any user.
+pub(crate) fn may_log_in<E: Effects>(shard: &ShardServices<E>, name: &str) -> bool {
+    let security = &shard.current.guard.security;
+    let knows = |server: &&SaslServer| {
+        server.mechanisms().contains(&Mechanism::OAuthBearer) || server.plain_users().any(|it| it == name)
+    };
+    name != Principal::ANONYMOUS.name()
+        && (shard.image().access().users.contains(name)
+            || security.default_user.as_ref().is_some_and(|it| it.name() == name)
+            || security.client_logins().iter().any(knows)
+            || shard.config().mqtt_takes_certificates())
 }
 
 impl User {
@@ -172,10 +188,10 @@ impl User {
 
     /// Why the client's connection to `vhost` has to be closed, if it has.
     pub(crate) fn revoked<E: Effects>(&self, shard: &ShardServices<E>, vhost: &str) -> Option<&'static str> {
-        let Validity { is_stored_user, expires } = self.validity.get();
+        let Validity { stored, expires } = self.validity.get();
         if expires.is_some_and(|end| end <= shard.effects.clock().now()) {
             Some("credential expired")
-        } else if is_stored_user && !shard.image().access().users.contains(self.name()) {
+        } else if stored.is_some_and(|it| shard.image().access().has_deleted(self.name(), it)) {
             Some("the user was deleted")
         } else {
             (!self.has_role(shard, Role::Member(vhost))).then_some("access to the vhost was revoked")

@@ -17,7 +17,7 @@ use security::acl::{Acl, CLUSTER, Operation, QueueResource, ResourceType, revoca
 use serde_json::json;
 
 use self::login::Validity;
-pub(crate) use self::login::{Credentials, LoginError, log_in};
+pub(crate) use self::login::{Credentials, LoginError, log_in, may_log_in};
 use self::needs::{Need, Request};
 use crate::access::{Client, Decisions, Guard, Resource};
 use crate::quotas::ClientLimits;

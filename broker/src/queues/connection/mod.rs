@@ -4,11 +4,13 @@ mod input;
 mod memory;
 mod publish_run;
 mod socket;
+mod spool;
 mod timer;
 mod unsent;
 mod watch;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use futures_util::task::AtomicWaker;
 use runtime::{Clock, Effects, Monotonic};
@@ -17,6 +19,7 @@ pub(crate) use self::input::Input;
 pub(crate) use self::memory::{Charge, Holding};
 pub(crate) use self::publish_run::PublishRun;
 pub(crate) use self::socket::{Drive, Next, serve};
+use self::spool::Spooling;
 pub(crate) use self::timer::Deadlines;
 pub(crate) use self::unsent::Unsent;
 pub(crate) use self::watch::Watched;
@@ -31,8 +34,6 @@ pub(crate) trait Served<E: Effects>: 'static {
     fn status(&self) -> &Status;
     /// Close the connection, because the shard has had no memory for `bytes` of its input for a long time.
     fn close_for_memory(&self, bytes: usize);
-    /// Count and log that the connection is aborted because its client does not read.
-    fn report_stall(&self);
 }
 
 /// What other tasks of the shard can see of a connection.
@@ -47,7 +48,10 @@ pub(crate) struct Status {
     pub(crate) is_drained: Cell<bool>,
     pub(crate) received_bytes: Cell<u64>,
     pub(crate) sent_bytes: Cell<u64>,
-    pub(crate) unsent_bytes: Cell<usize>,
+    /// Its unsent output in memory, and the part of that in direct replies.
+    unsent_bytes: Cell<usize>,
+    pub(crate) reply_bytes: Cell<u32>,
+    spooling: RefCell<Option<Rc<Spooling>>>,
     /// Since when it has held request memory, less the time that it waited for more, and how much it holds.
     arriving: Cell<Option<(Monotonic, usize)>>,
 }
@@ -55,6 +59,11 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) fn new(id: u64, clock: &impl Clock) -> Self {
         Self { id, connected_at_ms: clock.unix_ms().try_into().unwrap_or(0), ..Self::default() }
+    }
+
+    /// The send in progress, if it uses files.
+    pub(crate) fn spooling(&self) -> Option<Rc<Spooling>> {
+        self.spooling.borrow().clone()
     }
 
     pub(crate) fn abort(&self) {

@@ -5,17 +5,20 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use futures_util::future::{Fuse, FusedFuture, join};
+use futures_util::future::{Fuse, FusedFuture, join, select};
 use runtime::Effects;
 
-use super::Served;
-use super::unsent::watch_stalled_send;
+use super::{Served, spool};
 use crate::listeners::slots::Slot;
 use crate::transport::Transport;
-use crate::transport::connection_end::discard;
+use crate::transport::connection_end::{discard, discard_for};
+
+/// How long a client that ends the protocol has to close the socket first.
+const LINGER: Duration = Duration::from_secs(3);
 
 /// A protocol's side of a connection.
 pub(crate) trait Drive<E: Effects> {
@@ -31,10 +34,15 @@ pub(crate) trait Drive<E: Effects> {
     fn turn(&mut self, context: &mut Context<'_>) -> Next;
     /// The last send has ended. Turns go on until the connection is drained. Returns whether the client had closed its side.
     fn leave_socket(&mut self) -> bool;
+    /// Whether the client expects to close the socket, and may take the end of the stream for an error.
+    fn lingers(&self) -> bool {
+        false
+    }
 }
 
 /// What to do with the socket after a turn.
 pub(crate) struct Next {
+    /// During a send, only if that [wants](spool::Spooling::wants) more.
     pub(crate) send: Option<Vec<Bytes>>,
     pub(crate) receive: Option<BytesMut>,
     pub(crate) has_ended: bool,
@@ -49,8 +57,13 @@ pub(crate) async fn serve<E: Effects>(mut parts: Box<(impl Drive<E>, impl Transp
 
 async fn close<E: Effects>(driver: &mut impl Drive<E>, transport: impl Transport<E>) {
     let (served, has_input_ended) = (Rc::clone(driver.served()), driver.leave_socket());
-    let served = &*served;
+    let (served, lingers) = (&*served, driver.lingers());
     let closing = async move {
+        if lingers && !has_input_ended {
+            let is_over = || served.status().is_aborted.get() || served.shard().stopping();
+            let over = poll_fn(|_| if is_over() { Poll::Ready(()) } else { Poll::Pending });
+            select(Box::pin(discard_for(served.shard().effects.clock(), &transport, LINGER)), over).await;
+        }
         if served.status().is_aborted.get() {
             return transport.abort();
         }
@@ -73,10 +86,14 @@ async fn exchange<E: Effects, D: Drive<E>>(driver: &mut D, transport: &impl Tran
         poll_receive(driver, receiving.as_mut(), context);
         let (next, mut has_completed) = (driver.turn(context), false);
         if let Some(parts) = next.send {
-            let served = Rc::clone(driver.served());
-            let send = transport.send_while(parts, move || watch_stalled_send(Rc::clone(&served))).fuse();
-            sending.get_or_insert_with(|| Box::pin(Fuse::terminated())).set(send);
-            has_completed |= poll_send(driver, &mut sending, context);
+            if let Some(spooling) = driver.served().status().spooling() {
+                spooling.add(parts);
+                has_completed = true;
+            } else {
+                let send = spool::send(Rc::clone(driver.served()), transport, parts).fuse();
+                sending.get_or_insert_with(|| Box::pin(Fuse::terminated())).set(send);
+                has_completed |= poll_send(driver, &mut sending, context);
+            }
         }
         if let Some(buffer) = next.receive {
             receiving.set(transport.recv(buffer).fuse());

@@ -113,9 +113,10 @@ impl Gateway {
     }
 
     async fn tick<E: Effects>(self: Rc<Self>, shard: Rc<ShardServices<E>>) {
-        let mut isolated = Duration::ZERO;
+        let (mut isolated, mut reported) = (Duration::ZERO, [0; 3]);
         while !shard.stopping() {
             shard.effects.clock().sleep(TICK).await;
+            self.report_drops(&shard, &mut reported);
             isolated = if shard.replicas.has_lease() { Duration::ZERO } else { isolated + TICK };
             if isolated >= ISOLATION_MAX {
                 self.close_pipes();
@@ -130,6 +131,27 @@ impl Gateway {
             if fan_out.bytes() > 0 {
                 fan_out
                     .evict(clients.values().filter_map(|inbox| Some(&*inbox.claimed.as_ref()?.subscriber)));
+            }
+        }
+    }
+
+    /// Log what has been dropped beyond the `reported` counts.
+    fn report_drops<E: Effects>(&self, shard: &ShardServices<E>, reported: &mut [u64; 3]) {
+        let state = self.state.borrow();
+        let kinds = [
+            (state.fan_out.dropped(), "QoS 0 messages: their subscribers read too slowly"),
+            (
+                state.outlets.dropped,
+                "QoS 0 messages: the broker of their subscribers is too slow or unreachable",
+            ),
+            (
+                pipes::dropped_replies(shard),
+                "direct replies: the broker of their client is too slow or unreachable",
+            ),
+        ];
+        for ((total, what), reported) in kinds.into_iter().zip(reported) {
+            if total > *reported && shard.failure_lines.next(shard.effects.clock().now()).is_some() {
+                tracing::warn!(count = total - mem::replace(reported, total), "dropped {what}");
             }
         }
     }

@@ -5,14 +5,11 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use queue_types::{BlockReason, ConsumerId, GatewayId, Message, StoreId};
+use queue_types::{BlockReason, ConsumerId, GatewayId, StoreId};
 
 use super::claims::Claimed;
 use super::state::Token;
 use super::{Confirm, Event};
-
-/// Direct replies are dropped while the inbox holds this many bytes of them.
-const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// What can hold back a publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +36,6 @@ pub(super) struct Inbox {
 /// The part of an inbox that many MQTT clients never change. The first mutable access allocates it.
 #[derive(Default)]
 pub(super) struct Activity {
-    reply_bytes: usize,
     obstacles: BTreeMap<Obstacle, Option<BlockReason>>,
     /// The number of pipes in which its publishes wait for credit, and how often that has fallen to zero.
     waiting_pipes: usize,
@@ -59,7 +55,6 @@ impl Deref for Inbox {
 
     fn deref(&self) -> &Activity {
         const NONE: &Activity = &Activity {
-            reply_bytes: 0,
             obstacles: BTreeMap::new(),
             waiting_pipes: 0,
             ended_waits: 0,
@@ -97,13 +92,6 @@ impl Inbox {
         }
     }
 
-    pub(super) fn reply(&mut self, address: u64, message: Message) {
-        if self.reply_bytes < REPLY_BYTES_MAX {
-            self.reply_bytes += size_of::<Event>() + message.as_bytes().len();
-            self.push(Event::Reply { address, message });
-        }
-    }
-
     pub(super) fn lose(&mut self) {
         if !std::mem::replace(&mut self.is_lost, true) {
             self.push(Event::Lost);
@@ -119,9 +107,6 @@ impl Inbox {
     }
 
     pub(super) fn take(&mut self, into: &mut VecDeque<Event>) {
-        if self.reply_bytes > 0 {
-            self.reply_bytes = 0;
-        }
         if into.is_empty() {
             std::mem::swap(into, &mut self.events);
         } else {

@@ -9,8 +9,8 @@ use model::NodeId;
 use queue_types::{Message, QueueId, QueueRef, StoreId};
 use runtime::Effects;
 
-use super::Client;
 use super::driver::Gateway;
+use super::{Client, Event};
 use crate::queues::pipes::{self, Place, Service};
 use crate::shard::services::ShardServices;
 
@@ -56,7 +56,10 @@ impl Drop for ReplyAddress {
 /// Hand a reply to its client, if that is still there.
 pub(crate) fn receive_reply<E: Effects>(shard: &ShardServices<E>, to: QueueRef, message: Message) {
     if let Some((gateway, client)) = find(shard, to) {
-        gateway.state.borrow_mut().with_inbox(client, |inbox| inbox.reply(to.id.0, message));
+        gateway
+            .state
+            .borrow_mut()
+            .with_inbox(client, |inbox| inbox.push(Event::Reply { address: to.id.0, message }));
     }
 }
 

@@ -118,6 +118,11 @@ pub(crate) fn send_reply<E: Effects>(shard: &Rc<ShardServices<E>>, to: QueueRef,
     }
 }
 
+/// How many direct replies this shard has dropped because they could not be passed on.
+pub(crate) fn dropped_replies<E: Effects>(shard: &ShardServices<E>) -> u64 {
+    shard.existing_extension::<super::hub::Hub>().map_or(0, |hub| hub.dropped_replies.get())
+}
+
 pub(super) fn serve<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     origin: Origin,

@@ -11,7 +11,7 @@ use runtime::sync::{Notify, oneshot};
 use super::packet::{Addressee, Packet, Request, Response};
 
 /// Direct replies beyond this many bytes in one outbox are dropped.
-const DROPPABLE_BYTES_MAX: usize = 16 << 20;
+const DROPPABLE_BYTES_MAX: usize = 64 << 20;
 
 /// Where a request came from, and so where its responses go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +72,7 @@ pub(super) struct Hub {
     connections: RefCell<BTreeMap<u64, Rc<Outbox<Packet>>>>,
     listeners: RefCell<BTreeMap<u64, Listener>>,
     last_id: Cell<u64>,
+    pub(super) dropped_replies: Cell<u64>,
 }
 
 /// Receives the responses for one link or call until it is dropped.
@@ -85,10 +86,11 @@ impl<T> Outbox<T> {
         Rc::new(Self { items: RefCell::default(), droppable_bytes: Cell::new(0), filled: Notify::new() })
     }
 
+    const fn is_full_for(&self, droppable_bytes: usize) -> bool {
+        droppable_bytes > 0 && self.droppable_bytes.get() >= DROPPABLE_BYTES_MAX
+    }
+
     pub(super) fn push(&self, item: T, droppable_bytes: usize) {
-        if droppable_bytes > 0 && self.droppable_bytes.get() >= DROPPABLE_BYTES_MAX {
-            return;
-        }
         self.droppable_bytes.update(|bytes| bytes + droppable_bytes);
         let mut items = self.items.borrow_mut();
         items.push(item);
@@ -119,6 +121,7 @@ impl Hub {
             connections: RefCell::default(),
             listeners: RefCell::default(),
             last_id: Cell::new(0),
+            dropped_replies: Cell::new(0),
         }
     }
 
@@ -155,9 +158,16 @@ impl Hub {
     pub(super) fn forward(&self, origin: Origin, shard: Option<usize>, request: Request) {
         if let Some(outbox) = shard.and_then(|shard| self.mail.get(shard)) {
             let droppable_bytes = request.droppable_bytes();
-            outbox.push(Mail::Request(origin, request), droppable_bytes);
+            self.push_or_drop(outbox, Mail::Request(origin, request), droppable_bytes);
         } else if let Some(id) = request.id() {
             self.respond(origin, id, Response::Broken);
+        }
+    }
+
+    fn push_or_drop<T>(&self, outbox: &Outbox<T>, item: T, droppable_bytes: usize) {
+        match outbox.is_full_for(droppable_bytes) {
+            true => self.dropped_replies.update(|count| count + 1),
+            false => outbox.push(item, droppable_bytes),
         }
     }
 
@@ -172,7 +182,7 @@ impl Hub {
                 Packet::Request(_, request) => request.droppable_bytes(),
                 Packet::Response(..) => 0,
             };
-            outbox.push(packet, droppable_bytes);
+            self.push_or_drop(outbox, packet, droppable_bytes);
         }
     }
 

@@ -17,7 +17,7 @@ mod packet;
 mod peers;
 mod routing;
 
-pub(crate) use calls::{CallError, Place, Service, call, register, send_reply};
+pub(crate) use calls::{CallError, Place, Service, call, dropped_replies, register, send_reply};
 pub(crate) use link::{Link, LinkEvent};
 pub(crate) use live::{LiveBatch, LiveMessage, Receipt, send_live};
 pub(crate) use packet::PREFACE;

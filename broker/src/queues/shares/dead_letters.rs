@@ -65,6 +65,15 @@ impl Template {
         Message::from_kafka(&record, headers.iter().map(|(name, value)| (*name, Some(value.as_bytes()))))
     }
 
+    /// Whether the dead-letter topic takes a batch with only this letter.
+    fn fits(&self, letter: &Message) -> bool {
+        letter.record_bytes_max() + model::RecordBatch::HEADER_SIZE <= self.batch_bytes_max || {
+            let mut alone = model::RecordBatchBuilder::new(model::Offset::ZERO);
+            crate::queues::streams::push_record(&mut alone, "", letter, 0);
+            alone.size() <= self.batch_bytes_max
+        }
+    }
+
     /// The letters for the first of these ascending records below `until`. One that is not in `batches`, or is too large, has only headers.
     pub(super) fn letters(&self, dead: &[Dead], batches: &[Bytes], mut until: u64) -> Vec<(u64, Message)> {
         let wanted = Vec::from_iter(dead.iter().map(|it| it.0.clone()));
@@ -76,7 +85,7 @@ impl Template {
             }
             let of = &dead[wanted.partition_point(|it| it.offsets.end <= offset)];
             let letter = self.letter(offset, of, read_record(batch, raw)?.0);
-            if letter.record_bytes_max() + model::RecordBatch::HEADER_SIZE <= self.batch_bytes_max {
+            if self.fits(&letter) {
                 bytes += letter.as_bytes().len();
                 copies.insert(offset, letter);
             }
@@ -203,5 +212,24 @@ impl<E: Effects> Owner<E> {
             topic.configs.get(TOPIC_ENABLE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
         ensure!(is_enabled, "topic {name:?} needs the setting {TOPIC_ENABLE}=true");
         Ok(TopicConfig::resolve(&config, &topic.configs).max_message_bytes.min(config.queue_publish_bytes()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_letter_fits_up_to_the_last_byte_of_the_limit() {
+        let value = vec![7; 1_000_000];
+        let letter = Message::from_kafka(
+            &KafkaRecord { value: Some(&value), ..KafkaRecord::default() },
+            std::iter::empty(),
+        );
+        let size = model::RecordBatchBuilder::new(model::Offset::ZERO).record(0, None, Some(&value)).size();
+        let key = ShareKey { group: "g".into(), partition: queue_types::TopicPartition::default() };
+        let fits =
+            |batch_bytes_max| Template { key: key.clone(), topic: "t".into(), batch_bytes_max }.fits(&letter);
+        assert_eq!([size - 1, size].map(fits), [false, true]);
     }
 }

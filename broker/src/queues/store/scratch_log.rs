@@ -4,16 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use queue_engine::{Batch, Live};
-use runtime::{Clock, Disk, Effects, Monotonic, OpenOptions};
-use storage::LogManager;
+use runtime::{Clock, Effects, Monotonic};
 
 use super::READ_BYTES_MAX;
+use crate::queues::scratch::Scratch;
 use crate::shard::services::ShardServices;
 
 /// A file is written, read and deleted as a whole. It has about this size, unless one batch is larger.
@@ -29,10 +27,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct ScratchLog<E: Effects> {
     effects: E,
-    manager: Rc<LogManager<E>>,
-    /// Named like a deleted partition, so that the next start removes it.
-    directory: PathBuf,
-    has_directory: Cell<bool>,
+    scratch: Scratch<E>,
     /// The offsets of each file, ascending. All are below those in memory.
     files: RefCell<Vec<Range<u64>>>,
     batches: RefCell<VecDeque<Batch>>,
@@ -45,14 +40,9 @@ pub(super) struct ScratchLog<E: Effects> {
 
 impl<E: Effects> ScratchLog<E> {
     pub(super) fn new(shard: &ShardServices<E>) -> Option<Self> {
-        let working = shard.logs.all().iter().filter(|manager| !manager.stats().failed);
-        let manager = Rc::clone(working.max_by_key(|manager| manager.stats().disk_available_bytes)?);
-        let name = format!("__queue_scratch-{}.{:032x}-delete", shard.index, shard.effects.random());
         Some(Self {
             effects: shard.effects.clone(),
-            directory: manager.dir().path().join(name),
-            manager,
-            has_directory: Cell::new(false),
+            scratch: Scratch::new(shard)?,
             files: RefCell::default(),
             batches: RefCell::default(),
             bytes: Cell::new(0),
@@ -75,9 +65,9 @@ impl<E: Effects> ScratchLog<E> {
             self.batches.borrow_mut().push_back(batch);
         }
         let clock = self.effects.clock();
-        while self.is_full() && !self.manager.is_short_after(0) && clock.now() >= self.retry_at.get() {
+        while self.is_full() && self.scratch.has_space_for(0) && clock.now() >= self.retry_at.get() {
             if let Err(error) = Box::pin(self.write_file()).await {
-                tracing::warn!(path = %self.directory.display(), %error, "cannot write the messages of exclusive queues to disk; their publishers are blocked");
+                tracing::warn!(path = %self.scratch.directory().display(), %error, "cannot write the messages of exclusive queues to disk; their publishers are blocked");
                 self.retry_at.set(clock.now() + RETRY_PAUSE);
             }
         }
@@ -93,25 +83,11 @@ impl<E: Effects> ScratchLog<E> {
             }
             batches[0].base..batches[count - 1].end
         };
-        let (disk, path) = (self.effects.disk(), self.path(&offsets));
-        if !self.has_directory.get() {
-            disk.create_dir(&self.directory).await?;
-            self.has_directory.set(true);
-        }
-        drop(disk.open(&path, OpenOptions { write: true, create: true, direct: false }).await?);
-        self.manager.note_space_used(content.len() as u64);
-        if let Err(error) = disk.write_within(&path, 0, content).await {
-            let _removed_at_the_next_start = disk.remove_file(&path).await;
-            return Err(error);
-        }
+        self.scratch.write(offsets.start, content).await?;
         self.files.borrow_mut().push(offsets);
         let freed: usize = self.batches.borrow_mut().drain(..count).map(|batch| memory_of(&batch)).sum();
         self.bytes.update(|bytes| bytes - freed);
         Ok(())
-    }
-
-    fn path(&self, offsets: &Range<u64>) -> PathBuf {
-        self.directory.join(format!("{:020}.scratch", offsets.start))
     }
 
     /// The batches that hold the first of these offsets.
@@ -137,7 +113,7 @@ impl<E: Effects> ScratchLog<E> {
             let batch = batches.get(batches.partition_point(|batch| batch.end <= offset));
             return Ok(batch.map(|batch| (batch.bytes.clone(), batch.end)));
         };
-        let content = self.effects.disk().read_file(&self.path(&file), u32::MAX.into()).await?;
+        let content = self.scratch.read(file.start).await?;
         model::batches(&content).try_for_each(|batch| batch?.verify_crc())?;
         Ok(Some((content.into(), file.end)))
     }
@@ -148,27 +124,13 @@ impl<E: Effects> ScratchLog<E> {
         let is_dead = |it: Range<u64>| it.end <= start || (it.end <= below && live.count_in(it) == 0);
         self.batches.borrow_mut().retain(|batch| !is_dead(batch.base..batch.end));
         self.bytes.set(self.batches.borrow().iter().map(memory_of).sum());
-        let dead: Vec<_> = self
-            .files
-            .borrow_mut()
-            .extract_if(.., |it| is_dead(it.clone()))
-            .map(|it| self.path(&it))
-            .collect();
-        if !dead.is_empty() {
-            let disk = self.effects.disk().clone();
-            self.effects.spawn(async move {
-                for path in dead {
-                    let _removed_at_the_next_start = disk.remove_file(&path).await;
-                }
-            });
-        }
+        self.scratch
+            .discard(self.files.borrow_mut().extract_if(.., |it| is_dead(it.clone())).map(|it| it.start));
     }
 
     /// Delete all files.
     pub(super) async fn remove(&self) {
-        if self.has_directory.get() {
-            let _removed_at_the_next_start = self.effects.disk().remove_dir_all(&self.directory).await;
-        }
+        self.scratch.remove().await;
     }
 }
 

@@ -115,6 +115,9 @@ kinds! {
     /// The target of a schedule or a bridge does not exist, or the topic that a queue reads. The subject is the source topic.
     TargetMissing = "target_missing", Warning, Cluster, "bridges or schedules whose target or source is missing",
         "Records wait until it exists. Create it, or remove the setting or the queue that names it.";
+    /// A queue keeps dead letters because their exchange does not exist. The subject is the queue.
+    DeadLettersKept = "dead_letters_kept", Warning, Threshold, "dead letters whose exchange is missing",
+        "They take disk space until they are delivered. Declare and bind the exchange, or purge the queue to drop them.";
     /// A transaction is open for longer than any coordinator allows. The subject is the partition.
     HangingTransaction = "hanging_transaction", Warning, Node, "a hanging transaction",
         "read_committed consumers cannot pass it. Find it with `kafka-transactions.sh describe-producers`, and end it with `kafka-transactions.sh abort`.";
@@ -124,6 +127,9 @@ kinds! {
     /// A listener's certificate has expired.
     CertificateExpired = "certificate_expired", Critical, Node, "an expired certificate",
         "New TLS connections fail. Replace the certificate file; the broker loads it without a restart.";
+    /// A listener's new stores cannot be used, or other nodes would refuse its certificate. The subject is the listener.
+    CertificateRefused = "certificate_refused", Warning, Node, "a certificate that is refused",
+        "Correct the certificate or the trust store before the broker restarts. `millrace check` tries the files.";
     /// It expires within 14 days.
     CertificateExpiring = "certificate_expiring", Warning, Threshold, "a certificate that expires within 14 days",
         "Replace the certificate file; the broker loads it without a restart.";
@@ -157,6 +163,9 @@ kinds! {
     /// A broker is in maintenance or being decommissioned.
     Draining = "draining", Notice, Metadata, "draining brokers",
         "A draining broker hands over its leaderships and its AMQP and MQTT clients, and gets no new replicas. Undrain it when the maintenance is over.";
+    /// A listener beyond loopback needs no login, or accepts the password `guest`. The subject is the listener.
+    OpenListener = "open_listener", Notice, Node, "a listener that any machine can use",
+        "Bind it to loopback, or require logins: set up SASL or client certificates, `millrace.amqp.default.password` and `millrace.mqtt.allow.anonymous=false`.";
     /// Several brokers depend on one voter.
     SingleVoter = "single_voter", Notice, Metadata, "a single voter",
         "The cluster stops whenever that node stops. Run three nodes that have the controller role.";

@@ -54,16 +54,49 @@ fn find(
         return Ok(Some(only.options));
     }
     let Some((place, content)) = properties.file(FILE)? else { return Ok(None) };
-    let modules = parse(&String::from_utf8_lossy(&content)).map_err(|cause| Error::at(place, cause))?;
+    let modules = parse(&String::from_utf8_lossy(&content)).map_err(|cause| Error::at(&place, cause))?;
     let section = sections.iter().find(|name| modules.iter().any(|module| module.section == **name));
     let class = match mechanism {
         Mechanism::Plain => ".PlainLoginModule",
         Mechanism::Scram(_) => ".ScramLoginModule",
         Mechanism::OAuthBearer => ".OAuthBearerLoginModule",
     };
-    let module =
-        modules.into_iter().find(|module| Some(&module.section) == section && module.class.ends_with(class));
-    Ok(module.map(|module| module.options))
+    let chosen = modules
+        .into_iter()
+        .filter(|module| Some(&module.section) == section && module.class.ends_with(class));
+    // An option counts in the first module that has it.
+    let Some(mut options) =
+        chosen.map(|module| module.options).reduce(|first, next| next.into_iter().chain(first).collect())
+    else {
+        return Ok(None);
+    };
+    let java_options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    for (name, value) in &mut options {
+        *value = expand(value, &java_options).ok_or_else(|| {
+            Error::at(
+                &place,
+                format!("the value of {name} has a ${{property}} that no -D option in KAFKA_OPTS defines"),
+            )
+        })?;
+    }
+    Ok(Some(options))
+}
+
+/// Replace each `${property}`, as Java does in a login file. `None` if one is not defined.
+fn expand(mut text: &str, java_options: &str) -> Option<String> {
+    let mut expanded = String::new();
+    while let Some((before, after)) = text.split_once("${")
+        && let Some((name, rest)) = after.split_once('}')
+    {
+        match name {
+            "/" => expanded.extend([before, "/"]),
+            // Java leaves `${{...}}` alone.
+            _ if name.starts_with('{') => expanded.push_str(&text[..text.len() - rest.len()]),
+            _ => expanded.extend([before, crate::java_property(java_options, name)?]),
+        }
+        text = rest;
+    }
+    Some(expanded + text)
 }
 
 fn parse(text: &str) -> Result<Vec<Module>, &'static str> {
@@ -137,5 +170,15 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
             },
             other => other,
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_property_is_replaced_or_refused() {
+        let expand = |text| super::expand(text, "-Dpw=first -Dpw=a=b -Xmx1G");
+        assert_eq!(expand("x${pw}${/}${{y}}${z").as_deref(), Some("xa=b/${{y}}${z"));
+        assert_eq!(expand("${other}"), None);
     }
 }

@@ -24,8 +24,8 @@ pub struct SaslServer {
     mechanisms: Vec<Mechanism>,
     /// Hashes, so that comparing them takes the same time for any length.
     plain_passwords: BTreeMap<String, Digest>,
-    /// The broker's own SCRAM login, which other nodes need while its stored users are missing or out of date.
-    brokers: ScramUsers,
+    /// The SCRAM users of the login configuration. One is the broker's own, which other nodes need while its stored users are missing or out of date.
+    configured: ScramUsers,
     tokens: Option<TokenValidator>,
 }
 
@@ -108,20 +108,34 @@ impl SaslServer {
                 );
             }
         }
-        let mut brokers = ScramUsers::default();
+        let mut configured = ScramUsers::default();
+        let mut add = |user: &str, hash: ScramHash, password: &str| {
+            let (salt, iterations) = (crate::random_bytes::<24>(), *ITERATIONS.start());
+            let salted = hash.salted_password(password, &salt, iterations);
+            configured.set(user, hash, Some(ScramCredential::new(hash, &salted, &salt, iterations)));
+        };
+        for hash in ScramHash::VALUES.into_iter().filter(|hash| mechanisms.contains(&Mechanism::Scram(*hash)))
+        {
+            // SCRAM needs no login configuration, so one that cannot be read names no users.
+            for (name, password) in jaas::of_broker(listener, Mechanism::Scram(hash), properties)
+                .ok()
+                .flatten()
+                .unwrap_or_default()
+            {
+                name.strip_prefix("millrace_user_").into_iter().for_each(|user| add(user, hash, &password));
+            }
+        }
         if is_for_nodes
             && let Ok(SaslClient { mechanism: Mechanism::Scram(hash), user, password, .. }) =
                 SaslClient::of_broker(listener, properties)
         {
-            let (salt, iterations) = (crate::random_bytes::<24>(), *ITERATIONS.start());
-            let salted = hash.salted_password(&password, &salt, iterations);
-            brokers.set(&user, hash, Some(ScramCredential::new(hash, &salted, &salt, iterations)));
+            add(&user, hash, &password);
         }
         let tokens = mechanisms
             .contains(&Mechanism::OAuthBearer)
             .then(|| TokenValidator::load(listener, properties))
             .transpose()?;
-        Ok(Self { mechanisms, plain_passwords, brokers, tokens })
+        Ok(Self { mechanisms, plain_passwords, configured, tokens })
     }
 
     /// Fetch the signing keys of the OAuth issuer, if there is one and that is due. It blocks.
@@ -156,7 +170,7 @@ impl SaslServer {
         user: &str,
         hash: ScramHash,
     ) -> Option<&'a ScramCredential> {
-        self.brokers.get(user, hash).or_else(|| users.get(user, hash))
+        self.configured.get(user, hash).or_else(|| users.get(user, hash))
     }
 
     fn check_plain(&self, message: &str) -> Result<Step, LoginFailure> {

@@ -1,6 +1,8 @@
 //! TLS settings for rustls, made from Kafka's key stores and trust stores, and reloaded when their files change.
 
 mod certificate;
+mod ec_key;
+mod java_pattern;
 mod jks;
 mod mapping;
 mod pem;
@@ -8,6 +10,7 @@ mod reloading;
 mod stores;
 #[cfg(test)]
 mod tls_test;
+mod trial;
 mod verify;
 
 use std::sync::Arc;
@@ -33,7 +36,7 @@ use crate::{Error, Principal, Properties};
 pub struct TlsServer {
     current: Reloading<Served>,
     rules: MappingRules,
-    requires_certificates: bool,
+    client_auth: Option<bool>,
 }
 
 #[derive(Clone)]
@@ -42,14 +45,28 @@ struct Served {
     without_p384: Arc<ServerConfig>,
     expires_unix_s: i64,
     certificates: Arc<[CertificateInfo]>,
+    /// Why other nodes would refuse it, if the listener is for nodes.
+    refusal_by_nodes: Option<Error>,
 }
 
 impl TlsServer {
     pub(crate) fn load(properties: &Properties) -> Result<Self, Error> {
+        Self::load_with(properties, |it| served(it, true))
+    }
+
+    /// For a listener that other nodes connect to.
+    pub(crate) fn load_for_nodes(properties: &Properties) -> Result<Self, Error> {
+        Self::load_with(properties, served_to_nodes)
+    }
+
+    fn load_with(
+        properties: &Properties,
+        build: fn(&Properties) -> Result<Served, Error>,
+    ) -> Result<Self, Error> {
         Ok(Self {
-            current: Reloading::new(properties, |it| served(it, true))?,
+            current: Reloading::new(properties, build)?,
             rules: MappingRules::parse(properties.get(mapping::KEY).unwrap_or("DEFAULT"))?,
-            requires_certificates: client_auth(properties)? == Some(true),
+            client_auth: client_auth(properties)?,
         })
     }
 
@@ -103,9 +120,21 @@ impl TlsServer {
     /// Read the stores again if their files have changed, and say whether they had. Existing connections are not affected.
     ///
     /// # Errors
-    /// The new files cannot be used, so the old stores stay. It is reported once for each change.
+    /// The new files cannot be used, or peers would refuse them, so the old stores stay. It is reported once for each change.
     pub fn reload(&self) -> Result<bool, Error> {
-        self.current.reload()
+        self.current.reload(check_renewal)
+    }
+
+    /// Why the stores in use are not those in the files.
+    #[must_use]
+    pub fn refused_reload(&self) -> Option<Error> {
+        self.current.refusal()
+    }
+
+    /// Why a node with the same trust store would refuse the certificate in use. `None` unless the listener is for nodes.
+    #[must_use]
+    pub fn refusal_by_nodes(&self) -> Option<Error> {
+        self.current.get().refusal_by_nodes
     }
 
     /// When the listener's certificate expires, in seconds since 1970.
@@ -123,7 +152,13 @@ impl TlsServer {
     /// Whether `ssl.client.auth` is `required`.
     #[must_use]
     pub const fn requires_certificates(&self) -> bool {
-        self.requires_certificates
+        matches!(self.client_auth, Some(true))
+    }
+
+    /// Whether `ssl.client.auth` is `required` or `requested`.
+    #[must_use]
+    pub const fn asks_for_certificates(&self) -> bool {
+        self.client_auth.is_some()
     }
 }
 
@@ -180,7 +215,24 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
         without_p384: build(Arc::new(narrowed))?,
         expires_unix_s,
         certificates,
+        refusal_by_nodes: None,
     })
+}
+
+fn served_to_nodes(properties: &Properties) -> Result<Served, Error> {
+    let served = served(properties, true)?;
+    let handshake = client_config_with(properties, false)
+        .and_then(|client| trial::handshake(client, Arc::clone(&served.config)));
+    Ok(Served { refusal_by_nodes: handshake.err(), ..served })
+}
+
+/// Check that the peers of the old stores accept the new ones. If the old ones fail the trial too, the other nodes trust other certificates.
+fn check_renewal(old: &Served, new: &Served) -> Result<(), Error> {
+    old.certificates
+        .first()
+        .zip(new.certificates.first())
+        .map_or(Ok(()), |(old, new)| trial::check_hosts(old, new))?;
+    new.refusal_by_nodes.clone().filter(|_| old.refusal_by_nodes.is_none()).map_or(Ok(()), Err)
 }
 
 /// The client's first choice among our key exchange groups, if `received` has its whole hello.
@@ -221,7 +273,7 @@ impl TlsClient {
     /// # Errors
     /// The new files cannot be used.
     pub fn reload(&self) -> Result<bool, Error> {
-        self.0.reload()
+        self.0.reload(|_, _| Ok(()))
     }
 }
 
@@ -229,9 +281,13 @@ fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, Error> {
     const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
     let skips_name = properties.is_set_to_empty(NAME_CHECK)
         || properties.get(NAME_CHECK).is_some_and(|it| it.eq_ignore_ascii_case("none"));
+    client_config_with(properties, !skips_name)
+}
+
+fn client_config_with(properties: &Properties, checks_name: bool) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider(properties)?;
     let trusted = stores::trusted(properties)?.map_or_else(trusted_by_system, Ok)?;
-    let verifier = ServerVerifier::new(trusted, !skips_name, &provider);
+    let verifier = ServerVerifier::new(trusted, checks_name, &provider);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(properties)?)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));

@@ -13,6 +13,8 @@ pub(super) struct Reloading<T> {
     current: Mutex<T>,
     /// The fingerprint of the files at the last attempt, and whether it succeeded.
     last: Mutex<(Vec<u8>, bool)>,
+    /// It has a lock of its own, because a shard reads it and must not wait for a reload.
+    refusal: Mutex<Option<Error>>,
 }
 
 impl<T: Clone> Reloading<T> {
@@ -21,14 +23,26 @@ impl<T: Clone> Reloading<T> {
         build: fn(&Properties) -> Result<T, Error>,
     ) -> Result<Self, Error> {
         let last = Mutex::new((fingerprint(properties), true));
-        Ok(Self { current: Mutex::new(build(properties)?), properties: properties.clone(), build, last })
+        Ok(Self {
+            current: Mutex::new(build(properties)?),
+            properties: properties.clone(),
+            build,
+            last,
+            refusal: Mutex::default(),
+        })
     }
 
     pub(super) fn get(&self) -> T {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn reload(&self) -> Result<bool, Error> {
+    /// Why the value is not that of the present files.
+    pub(super) fn refusal(&self) -> Option<Error> {
+        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// `check` gets the old value and the new one.
+    pub(super) fn reload(&self, check: fn(&T, &T) -> Result<(), Error>) -> Result<bool, Error> {
         let (now, mut last) =
             (fingerprint(&self.properties), self.last.lock().unwrap_or_else(PoisonError::into_inner));
         // Files that have failed are tried again, because a certificate may have become valid since.
@@ -36,7 +50,8 @@ impl<T: Clone> Reloading<T> {
         if is_same && last.1 {
             return Ok(false);
         }
-        let built = (self.build)(&self.properties);
+        let built = (self.build)(&self.properties).and_then(|new| check(&self.get(), &new).map(|()| new));
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = built.as_ref().err().cloned();
         *last = (now, built.is_ok());
         match built {
             Ok(built) => *self.current.lock().unwrap_or_else(PoisonError::into_inner) = built,

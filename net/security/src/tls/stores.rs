@@ -54,7 +54,10 @@ pub(super) fn own_key(
     let parsed = parsed.collect::<Result<Vec<_>, _>>().map_err(|error| fail(&error))?;
     let mut problem = "the private key belongs to none of the certificates".to_owned();
     for key in store.keys {
-        let Ok(key) = provider.key_provider.load_private_key(key) else {
+        let load = |key| provider.key_provider.load_private_key(key).ok();
+        let publics = parsed.iter().map(|it| &it.public_key().subject_public_key.data);
+        let mut completed = publics.filter_map(|public| super::ec_key::with_public(&key, public));
+        let Some(key) = load(key.clone_key()).or_else(|| completed.find_map(load)) else {
             problem = "unsupported private key; use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519".to_owned();
             continue;
         };

@@ -145,6 +145,34 @@ fn a_bad_replacement_is_reported_once_and_keeps_the_old_certificate() {
 }
 
 #[test]
+fn a_renewal_that_peers_would_refuse_keeps_the_old_certificate() {
+    let (authority, stranger) = (Authority::new("ca", 9).unwrap(), Authority::new("other", 9).unwrap());
+    let path = std::env::temp_dir().join(format!("store-{}", crate::random_text()));
+    let write = |by: &Authority, hosts: &[&str]| {
+        let issued = by.issue("b", hosts, 1).unwrap();
+        std::fs::write(&path, issued.key + &issued.certificate).unwrap();
+    };
+    write(&authority, &["a.example", "10.0.0.1"]);
+    let trusted = authority.own.certificate.clone();
+    let stores =
+        [("ssl.keystore.location", path.to_str().unwrap()), ("ssl.truststore.certificates", &trusted)];
+    let server = TlsServer::load_for_nodes(&settings(&stores)).unwrap();
+    assert_eq!(server.refusal_by_nodes(), None);
+    for (by, hosts, cause) in [
+        (&authority, &["a.example"][..], "not valid for 10.0.0.1"),
+        (&stranger, &["a.example", "10.0.0.1"], "as a server certificate"),
+    ] {
+        write(by, hosts);
+        assert!(server.reload().unwrap_err().to_string().contains(cause));
+        assert!(server.refused_reload().is_some());
+    }
+    assert!(TlsServer::load_for_nodes(&settings(&stores)).unwrap().refusal_by_nodes().is_some());
+    write(&authority, &["*.example", "10.0.0.1"]);
+    assert_eq!((server.reload(), server.refused_reload()), (Ok(true), None));
+    std::fs::remove_file(&path).unwrap();
+}
+
+#[test]
 fn mapping_rules_apply_in_order() {
     let rules = MappingRules::parse(r"RULE:^CN=(.*?),OU=(a\/b|c)$/$1_$2$7/U , RULE:CN=x/y/,DEFAULT").unwrap();
     for (subject, name) in [("CN=ann,OU=a/b", "ANN_A/B$7"), ("CN=x", "y"), ("CN=xx", "CN=xx")] {
@@ -153,6 +181,22 @@ fn mapping_rules_apply_in_order() {
     assert!(MappingRules::parse("RULE:a/b/").unwrap().apply("c").is_err());
     for text in ["RULE:a/b", "RULE:a)|(b/c/", "DEFAULTS", "RULE:a/b/é", "rule:a/b/"] {
         assert!(MappingRules::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn mapping_rules_are_read_as_java_reads_them() {
+    for (rule, subject, name) in [
+        (r"^CN=(?!root)(?<user>\p{Alpha}++),.*$/${user}", "CN=ann,O=x", Some("ann")),
+        (r"^CN=(?!root)(?<user>\p{Alpha}++),.*$/${user}", "CN=root,O=x", None),
+        (r"^CN=([\w\-]+)$/$1", "CN=a-é", None),
+        (r"^\QCN=a.b\E\,O\=\<(\d)\>$/$10", "CN=a.b,O=<7>", Some("70")),
+        (r"^(.)(.)(.)(.)(.)(.)(.)(.)(.)(.)$/$10", "CN=abcdefg", Some("g")),
+        (".*/x", "CN=a", Some("xx")),
+        ("CN=(.*?)/$1", "CN=ann", Some("ann")),
+    ] {
+        let rules = MappingRules::parse(&format!("RULE:{rule}/")).unwrap();
+        assert_eq!(rules.apply(subject).ok().as_deref(), name, "{rule}");
     }
 }
 

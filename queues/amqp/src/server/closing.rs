@@ -60,6 +60,12 @@ impl Connection {
         self.phase == Phase::Closing(Closing::Ended)
     }
 
+    /// Whether it has ended with the server's `close-ok`. The client then closes the socket.
+    #[must_use]
+    pub const fn was_closed_by_client(&self) -> bool {
+        self.was_closed_by_client
+    }
+
     /// Whether the connection has given back all that it held in the broker.
     #[must_use]
     pub const fn is_released(&self) -> bool {
@@ -148,6 +154,7 @@ impl Connection {
             self.shared.request(host, 0, Request::Release);
         } else if closing == Closing::ByClient {
             self.shared.out.method(0, &Method::ConnectionCloseOk);
+            self.was_closed_by_client = true;
             self.end(host);
         }
     }

@@ -15,14 +15,12 @@ use crate::Method;
 const HEADERS_FLAG: u8 = 0x20;
 /// No delivery is added to an output of this size.
 const OUTPUT_BYTES: usize = 256 << 10;
-/// Direct replies have no flow control, so they are dropped when this many bytes of them wait.
-const WAITING_REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// The size of the deliveries that wait for all consumers of a connection.
 #[derive(Debug, Default)]
 pub(super) struct WaitingBytes {
     pub(super) total: usize,
-    replies: usize,
+    pub(super) replies: usize,
 }
 
 impl WaitingBytes {
@@ -46,6 +44,8 @@ impl WaitingBytes {
 
 impl Connection {
     /// Take a delivery for a consumer. It returns to its queue if the consumer is gone.
+    ///
+    /// Direct replies have no flow control, so the caller must limit their [`Connection::waiting_bytes`].
     pub fn deliver(&mut self, host: &mut dyn Host, origin: Origin, delivery: Delivery) {
         let may_send = self.waiting.is_empty() && self.takes_deliveries();
         let Some(consumer) = self.shared.consumers.get_mut(&origin) else {
@@ -56,11 +56,6 @@ impl Connection {
             && self.channels.get(&number).is_some_and(|it| it.has_credit(consumer.subscription.no_ack))
         {
             return self.send(host, number, origin, &delivery);
-        }
-        if matches!(origin, Origin::Replies(_))
-            && self.shared.waiting_bytes.replies >= WAITING_REPLY_BYTES_MAX
-        {
-            return give_back(host, origin, &delivery);
         }
         if consumer.waiting.is_empty() {
             self.waiting.push_back(origin);

@@ -9,7 +9,8 @@ use crate::{Code, Exception, LongString, Method, PROTOCOL_HEADER, TableBuf};
 const COMPATIBLE_VERSION: &str = "4.2.0";
 const PROTOCOL_HEADER_0_9: &[u8; 8] = b"AMQP\x01\x01\0\x09";
 const FRAME_MIN: u32 = 4096;
-const FRAME_MAX_BEFORE_TUNING: u32 = 8192;
+/// `connection.start-ok` may carry a token with many group claims.
+const FRAME_MAX_BEFORE_TUNING: u32 = 60 << 10;
 const TUNE: (u16, u16) = (10, 30);
 
 const CAPABILITIES: [&str; 9] = [

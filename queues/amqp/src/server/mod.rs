@@ -119,6 +119,7 @@ pub struct Connection {
     heartbeats: Heartbeats,
     close_by_ms: Option<u64>,
     is_releasing: bool,
+    was_closed_by_client: bool,
 }
 
 /// The part of a connection that its channels use.
@@ -202,6 +203,12 @@ impl Connection {
         self.shared.waiting_bytes.total + self.shared.out.bytes() + self.sending_bytes
     }
 
+    /// The bytes of deliveries that are not part of a send yet, and those of direct replies that are not in the output.
+    #[must_use]
+    pub const fn waiting_bytes(&self) -> (usize, usize) {
+        (self.shared.waiting_bytes.total + self.delivery_bytes, self.shared.waiting_bytes.replies)
+    }
+
     /// Finish the request of a channel. Call [`Connection::receive`] afterwards, for the frames that waited.
     pub fn complete(&mut self, host: &mut dyn Host, number: u16, result: Result<Response, Exception>) {
         self.shared.requests -= 1;
@@ -256,14 +263,19 @@ impl Connection {
         self.is_blocked = reason.is_some();
     }
 
-    /// The bytes to send next. Unless there are none, call [`Connection::sent`] before calling this again.
+    /// The bytes to send next. They join the send in progress, unless [`Connection::sent`] has been called.
     pub fn take_output(&mut self, host: &mut dyn Host) -> Vec<Bytes> {
         self.flush_confirms();
         self.deliver_waiting(host);
         if self.shared.out.bytes() > 0 {
             self.heartbeats.sent_ms = self.shared.now_ms;
-            self.sending = take(&mut self.shared.unsent);
-            (self.delivery_bytes, self.sending_bytes) = (0, self.shared.out.bytes());
+            if self.sending.is_empty() {
+                self.sending = take(&mut self.shared.unsent);
+            } else {
+                self.sending.append(&mut self.shared.unsent);
+            }
+            self.delivery_bytes = 0;
+            self.sending_bytes += self.shared.out.bytes();
         }
         self.shared.out.take()
     }

@@ -31,6 +31,8 @@ pub(super) enum Route {
     NoExchange,
     /// Its exchange has no matching binding. It is dropped, unless it has waited for that exchange.
     Unbound,
+    /// Its exchange is missing, and its queue keeps as many dead letters as its length limit allows. It is dropped.
+    Excess,
     /// It has no target and must not be dropped.
     Keep,
 }
@@ -123,6 +125,9 @@ impl Visit<'_> {
         let has_exchange = catalog.route(&info.vhost, &letter, None, &mut targets);
         if self.queue.closed.is_none() && targets.is_empty() {
             return match (has_exchange, to.at_least_once) {
+                (false, false) if FifoId::of(entry.id) == FifoId::OUTBOX && self.keeps_enough(entry) => {
+                    Route::Excess
+                }
                 (false, _) => Route::NoExchange,
                 (true, true) => Route::Keep,
                 (true, false) => Route::Unbound,
@@ -135,6 +140,23 @@ impl Visit<'_> {
             Target::Delayed(..) | Target::Topic(_) | Target::Subscribers(_) => true,
         });
         Route::To(targets, Some(letter))
+    }
+
+    /// Whether the unrouted entries and this one are over a length limit of the queue.
+    fn keeps_enough(&self, entry: &Entry) -> bool {
+        let (settings, kept) =
+            (self.settings(), self.queue.fifo(FifoId::UNROUTED).map(|it| it.totals).unwrap_or_default());
+        settings.max_length.is_some_and(|max| kept.count >= max)
+            || settings.max_bytes.is_some_and(|max| kept.payload + u64::from(entry.payload) > max)
+    }
+
+    /// Report the first dropped dead letter, and then ever fewer.
+    fn note_excess(&mut self) {
+        let (info, dropped) = (self.queue.volatile.info(), self.queue.volatile.counters.dropped + 1);
+        if dropped.is_power_of_two() && dropped.trailing_zeros().is_multiple_of(4) {
+            let queue = (info.vhost.clone(), info.name.clone());
+            self.cx.notify(Notice::ExcessDeadLetters { queue, dropped });
+        }
     }
 
     fn remove_outgoing(&mut self, entry: Entry) {
@@ -196,6 +218,10 @@ impl Store {
             Route::Unbound
                 if fifo != FifoId::UNROUTED || visit.queue.volatile.reroute.grace == Grace::Over =>
             {
+                (Vec::new(), None)
+            }
+            Route::Excess => {
+                visit.note_excess();
                 (Vec::new(), None)
             }
             route => {

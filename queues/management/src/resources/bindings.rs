@@ -90,7 +90,7 @@ fn candidates<'a>(
     all.filter(|binding| source.is_none_or(|source| *binding.source == *source)).collect()
 }
 
-/// The bindings that the path selects, if the user may see their destinations.
+/// The bindings that the path selects, if the user may see their sources and destinations.
 pub(crate) fn selected<'a>(call: &Call<'a>) -> Result<Vec<Row<'a>>> {
     let mut rows = Vec::new();
     for vhost in call.vhosts()? {
@@ -98,9 +98,14 @@ pub(crate) fn selected<'a>(call: &Call<'a>) -> Result<Vec<Row<'a>>> {
         bindings.sort_unstable_by(|left, right| (&left.source, left).cmp(&(&right.source, right)));
         rows.extend(bindings.into_iter().map(|binding| (vhost, binding)));
     }
-    call.visible(rows, |(vhost, binding)| match &binding.destination {
+    let rows = call.visible(rows, |(vhost, binding)| match &binding.destination {
         Destination::Queue(name) => Need::Queue(vhost.name.clone(), name.clone()),
         Destination::Exchange(name) => Need::Exchange(vhost.name.clone(), name.clone()),
+    })?;
+    // Every virtual host has the default exchange, so its name is no secret.
+    call.visible(rows, |(vhost, binding)| match &*binding.source {
+        "" => Need::Vhost(vhost.name.clone()),
+        _ => Need::Exchange(vhost.name.clone(), binding.source.clone()),
     })
 }
 

@@ -211,6 +211,12 @@ impl Connection {
         self.waiting.bytes + retained + self.out.bytes() + self.sending_bytes
     }
 
+    /// The bytes of output and of deliveries from queues that are not part of a send yet.
+    #[must_use]
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting.bytes + self.out.bytes()
+    }
+
     /// Finish the request. Call [`Connection::receive`] afterwards, for the packets that waited.
     pub fn complete(&mut self, host: &mut dyn Host, result: Result<Response, Error>) {
         let outcome = match self.pending.take() {
@@ -251,7 +257,7 @@ impl Connection {
         }
     }
 
-    /// The bytes to send next. Unless there are none, call [`Connection::sent`] before calling this again.
+    /// The bytes to send next. They join the send in progress, unless [`Connection::sent`] has been called.
     pub fn take_output(&mut self, host: &mut dyn Host) -> Vec<Bytes> {
         self.continue_retained(host);
         self.deliver_waiting(host);
@@ -260,7 +266,7 @@ impl Connection {
         if let Some(websocket) = &mut self.websocket {
             websocket.wrap(&mut parts, has_ended);
         }
-        self.sending_bytes = parts.iter().map(Bytes::len).sum();
+        self.sending_bytes += parts.iter().map(Bytes::len).sum::<usize>();
         parts
     }
 

@@ -19,6 +19,8 @@ mod changes;
 /// What may wait for one client while the gateway is within its budget, and above it.
 const BURST_BYTES_MAX: usize = 8 << 20;
 const WAITING_BYTES_MAX: usize = 256 << 10;
+/// As in Mosquitto, this many messages may wait whatever their size, up to twice the budget.
+const BURST_MESSAGES_MAX: usize = 1000;
 
 /// The memory of a waiting message besides its bytes, and of its place in one client's queue.
 const MESSAGE_BYTES: usize = 64;
@@ -202,6 +204,7 @@ impl FanOut {
         };
         self.messages += 1;
         let (number, bytes_max, held) = (self.messages, self.waiting_bytes_max(), self.hold(table, &message));
+        let count_max = if self.memory.get() < 2 * self.budget_bytes { BURST_MESSAGES_MAX } else { 0 };
         if envelope.qos > 0 {
             listeners().for_each(|listener| self.skip_if_queued(listener, &held));
         }
@@ -211,7 +214,7 @@ impl FanOut {
                 if mailbox.deliveries.back().is_some_and(|last| Rc::ptr_eq(&last.held, &held)) {
                     mailbox.push(&held, *options);
                 }
-            } else if mailbox.bytes < bytes_max {
+            } else if mailbox.bytes < bytes_max || mailbox.deliveries.len() < count_max {
                 mailbox.bytes += held.bytes();
                 mailbox.push(&held, *options);
             } else {

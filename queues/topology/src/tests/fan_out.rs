@@ -51,6 +51,16 @@ fn many_subscribers_share_one_converted_message() {
 }
 
 #[test]
+fn a_burst_of_large_messages_waits_while_there_is_memory() {
+    let (mut fan_out, reader) = (FanOut::new(32 << 20), Subscriber::new(0, 1));
+    fan_out.set(&reader, "a", Some(at(0)));
+    let message =
+        Message::from_mqtt(&MqttEnvelope { topic: b"a", ..MqttEnvelope::default() }, &vec![0; 500_000]);
+    (0..100).for_each(|_| _ = fan_out.deliver(TableVersion(1), &message));
+    assert_eq!((taken(&reader).len(), fan_out.dropped()), (100, 0));
+}
+
+#[test]
 fn clients_that_do_not_read_take_bounded_memory_and_lose_only_their_own_messages() {
     const BUDGET: usize = 1 << 20;
     let (mut fan_out, reader) = (FanOut::new(BUDGET), Subscriber::new(0, 1));

@@ -155,7 +155,7 @@ def oversized_packet(t):
     check_refusals(t, {"PUBLISH": (b"\x30\xff\xff\xff\x7f", 0x95)})
     check_refusals(t, {"CONNECT": (b"\x10\xff\xff\xff\x7f" + t.codec.connect("a")[2:], 0x95)}, connects=False)
     limit, subscriber = t.connect(version=5).connack["packet_max"], t.subscriber()
-    payload = "x" * (limit - len(t.codec.publish(t.topic, qos=1)) - 2)
+    payload = "x" * (limit - len(t.codec.publish(t.topic, qos=1)) - 3)
     t.connect().publish(t.topic, payload)
     subscriber.take(payload=payload)
     check_refusals(t, {"one byte more": (t.codec.publish(t.topic, payload + "x", 1)[:20], 0x95)})

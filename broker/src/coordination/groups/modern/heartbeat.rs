@@ -74,6 +74,7 @@ impl ModernGroup {
         self.restart_session(id, context);
         self.refresh(cause.map(|cause| Rebalance::new(cause, Some(id), context.now.wall_ms)), context);
         self.assign(context);
+        self.drop_unsubscribed(id, &context.config.image);
         Ok(())
     }
 

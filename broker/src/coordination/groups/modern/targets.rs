@@ -66,6 +66,27 @@ impl ModernGroup {
         self.unwritten.insert(Entry::AssignmentEpoch);
     }
 
+    /// Take the topics that a member has left out of its target, without waiting for the next assignment.
+    pub(super) fn drop_unsubscribed(&mut self, id: &str, image: &MetadataImage) {
+        let Some(member) = self.members.get(id).filter(|_| self.assignment_epoch != self.epoch) else {
+            return;
+        };
+        // A new pattern has no result yet.
+        if member.pattern().is_some() {
+            return;
+        }
+        let has_left = |key: &PartitionKey| {
+            image
+                .topic_by_id(key.topic)
+                .is_some_and(|topic| !self.subscriptions(member).any(|names| names.contains(&*topic.name)))
+        };
+        let target: Assignment = member.target.iter().filter(|key| !has_left(key)).copied().collect();
+        if let Some(member) = self.members.get_mut(id).filter(|member| member.target != target) {
+            member.target = target;
+            self.unwritten.insert(Entry::Target(id.to_owned()));
+        }
+    }
+
     /// The topics of these members; first those that fewest want.
     fn wanted<'a>(&'a self, members: impl Iterator<Item = &'a Member>, image: &MetadataImage) -> Vec<Wanted> {
         let mut wanted: BTreeMap<TopicId, Wanted> = BTreeMap::new();
