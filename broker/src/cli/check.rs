@@ -94,7 +94,8 @@ fn list_settings(text: &mut String, config: &BrokerConfig, places: &StaticSettin
     let _ = writeln!(text, "{what}:");
     for setting in effective_settings(config, places).into_iter().filter(|setting| all || !setting.is_default)
     {
-        let (value, origin) = (logging::Escaped(&setting.value), logging::Escaped(&setting.origin));
+        let [value, origin] =
+            [&setting.value, &setting.origin].map(|text| logging::Escaped(logging::without_secrets(text)));
         let _ = writeln!(text, "  {} = {value}   [{origin}]", setting.name);
     }
 }

@@ -53,7 +53,7 @@ pub fn effective_settings(config: &BrokerConfig, places: &StaticSettings) -> Vec
                 (Some(default), _) => default.listener.address(),
                 (None, Some(_)) if row.sensitive => HIDDEN.to_owned(),
                 (None, Some(found)) if found.factor != 1 => super::read::integer(found).to_string(),
-                (None, Some(found)) => crate::logging::without_secrets(found.text.trim()),
+                (None, Some(found)) => found.text.trim().to_owned(),
                 (None, None) => String::new(),
             };
             EffectiveSetting { name: row.name, value, origin, is_default }
