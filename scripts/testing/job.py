@@ -51,6 +51,17 @@ def private_mounts() -> list[str]:
     return prefix if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode == 0 else []
 
 
+def variables_of(process: pathlib.Path) -> list[bytes]:
+    """During execve a process shows neither arguments nor variables. Kernel threads and zombies have no `exe`."""
+    for _ in range(500):
+        if variables := (process / "environ").read_bytes():
+            return variables.split(b"\0")
+        if (process / "cmdline").read_bytes() or not (process / "exe").exists():
+            break
+        time.sleep(0.01)
+    return (process / "environ").read_bytes().split(b"\0")
+
+
 class Job:
     """Each slot of `slots` has its own range of ports."""
 
@@ -104,10 +115,10 @@ class Job:
 
     def _kill_strays(self) -> None:
         """Kills processes that left the step's group. They still have the variable that names the step."""
-        for path in pathlib.Path("/proc").glob("[0-9]*/environ"):
+        for process in pathlib.Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
-                if os.fsencode(f"MILLRACE_TEST_STEP={self.identity}") in path.read_bytes().split(b"\0"):
-                    os.kill(int(path.parent.name), signal.SIGKILL)
+                if os.fsencode(f"MILLRACE_TEST_STEP={self.identity}") in variables_of(process):
+                    os.kill(int(process.name), signal.SIGKILL)
 
     def _signal(self, number: int) -> bool:
         """Returns whether the step's process group still exists."""
