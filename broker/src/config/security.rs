@@ -185,12 +185,13 @@ impl Security {
         !self.listeners.is_empty() || self.dialing.values().flatten().flatten().any(|it| it.tls.is_some())
     }
 
-    /// Each listener whose new stores were refused, or whose certificate other nodes would refuse if it `has_peers`, with the cause.
+    /// Each listener whose new stores were refused, or whose certificate clients would refuse, or other nodes if it `has_peers`, with the cause.
     pub(crate) fn refused_certificates(&self, has_peers: bool) -> impl Iterator<Item = (&str, String)> {
         self.listeners.iter().filter_map(move |(name, listener)| {
             let tls = listener.server.tls.as_ref()?;
             let kept = tls.refused_reload().map(|error| format!("the previous stores stay in use: {error}"));
-            Some((&**name, kept.or_else(|| Some(tls.refusal_by_nodes().filter(|_| has_peers)?.to_string()))?))
+            let refusal = tls.refusal_by_nodes().filter(|_| has_peers).or_else(|| tls.refusal_by_clients());
+            Some((&**name, kept.or_else(|| Some(refusal?.to_string()))?))
         })
     }
 

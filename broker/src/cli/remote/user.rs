@@ -31,7 +31,7 @@ enum Verb {
         #[arg(long)]
         password_stdin: bool,
     },
-    /// Delete a user's passwords. Its ACLs and its open Kafka connections stay.
+    /// Delete a user's passwords and close its connections. Its ACLs stay.
     Delete {
         /// The name, without `User:`.
         name: String,
@@ -57,7 +57,11 @@ impl UserArgs {
             Verb::Set { name, password_stdin } => {
                 ensure!(!name.starts_with("User:"), "write the name without User:");
                 let password = if *password_stdin { read_password()? } else { security::random_text() };
+                let is_first = list(client).is_ok_and(|users| users.is_empty());
                 set(client, name, &password).with_context(|| format!("cannot set the password of {name}"))?;
+                if is_first {
+                    note("MQTT clients with an unknown user name are refused from now on, unless millrace.mqtt.allow.unknown.users is true");
+                }
                 if name == "admin" {
                     note("a password from `millrace security init` stays valid until you change user_admin in each broker's settings");
                 }
@@ -69,7 +73,7 @@ impl UserArgs {
             Verb::Delete { name } => {
                 let existed = delete(client, name).with_context(|| format!("cannot delete user {name}"))?;
                 ensure!(existed, "cannot delete user {name}: there is no such user; see `millrace user list`");
-                note("the user's ACLs, delegation tokens and open Kafka connections stay; see `millrace acl list`");
+                note("the user's ACLs and delegation tokens stay; see `millrace acl list`");
                 Table::list(&["deleted"], [vec![json!(name)]])
             }
         })

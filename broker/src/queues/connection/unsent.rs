@@ -12,7 +12,7 @@ use crate::shard::services::ShardServices;
 pub(super) const SPOOLED_BYTES_MIN: usize = 16 << 10;
 /// How many connections of a shard write a file at once. Each has a copy of its content meanwhile.
 const WRITES_MAX: usize = 4;
-/// Direct replies have no flow control. They are dropped while the files of a shard hold this much.
+/// Direct replies are dropped while the files of a shard hold this much.
 const REPLY_FILE_BYTES_MAX: usize = 4 << 30;
 
 pub(crate) struct Unsent {
@@ -51,6 +51,11 @@ impl Unsent {
         share >= SPOOLED_BYTES_MIN
             && share.saturating_mul(2 * self.holders.get()) >= total
             && total > limit(shard) / 2
+    }
+
+    /// Whether the publishers of direct replies should wait until output has been sent or moved to files.
+    pub(crate) fn is_full<E: Effects>(&self, shard: &ShardServices<E>) -> bool {
+        self.bytes.get() > limit(shard)
     }
 
     /// Whether a connection for which `waiting_bytes` of direct replies are in memory can take another.

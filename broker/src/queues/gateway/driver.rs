@@ -97,8 +97,11 @@ impl Gateway {
                     _ => shard.effects.spawn(Rc::clone(&self).send_batch(Rc::clone(&shard), to, messages)),
                 }
             }
-            for (to, message) in mem::take(&mut state.replies) {
+            for (to, message, waiting) in mem::take(&mut state.replies) {
                 pipes::send_reply(&shard, to, message);
+                if let Some(client) = waiting {
+                    shard.effects.spawn(Rc::clone(&self).wait_for_receiver(Rc::clone(&shard), to, client));
+                }
             }
         }
     }

@@ -17,6 +17,7 @@ pub(super) enum Obstacle {
     Store(StoreId),
     Topics,
     Subscribers(GatewayId),
+    Replies,
 }
 
 #[derive(Default)]
@@ -44,6 +45,8 @@ pub(super) struct Activity {
     /// Its unanswered publishes to topics, and the flushes that wait for them.
     pub(super) topic_bytes: usize,
     pub(super) topic_barriers: Vec<Token>,
+    /// Its direct replies since it last waited for a receiver.
+    pub(super) reply_bytes: usize,
     /// The local store that has its exclusive queues, once it has declared one.
     pub(super) own_store: Option<StoreId>,
     /// Why it was lost, if its store cannot load.
@@ -61,6 +64,7 @@ impl Deref for Inbox {
             consumers: BTreeSet::new(),
             topic_bytes: 0,
             topic_barriers: Vec::new(),
+            reply_bytes: 0,
             own_store: None,
             outage: None,
         };

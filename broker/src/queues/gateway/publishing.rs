@@ -19,6 +19,8 @@ use crate::queues::pipes::LiveMessage;
 const CLIENT_TOPIC_BYTES: usize = 4 << 20;
 /// Each new connection can add to that, so beyond this multiple of the credit a publisher is disconnected.
 const TOPIC_CREDITS_MAX: usize = 8;
+/// After this many bytes of direct replies, a client waits until the last one's receiver has memory for more.
+const CLIENT_REPLY_BYTES: usize = 2 << 20;
 /// What a message on its way costs besides its bytes.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -208,14 +210,26 @@ impl State {
                 token.into_iter().for_each(|token| self.complete(client, token, None));
             }
             Leg::Reply(to, message) => {
-                self.replies.push((to, message));
-                self.has_work.notify_one();
+                self.send_reply(client, to, message);
                 if let Some(token) = token {
                     self.complete(client, token, None);
                 }
             }
         }
         false
+    }
+
+    fn send_reply(&mut self, client: ClientId, to: QueueRef, message: Message) {
+        let mut waiting = None;
+        self.with_inbox(client, |inbox| {
+            inbox.reply_bytes += OVERHEAD_BYTES + message.as_bytes().len();
+            if inbox.reply_bytes >= CLIENT_REPLY_BYTES {
+                (inbox.reply_bytes, waiting) = (0, Some(client));
+                inbox.stall(Obstacle::Replies, None);
+            }
+        });
+        self.replies.push((to, message, waiting));
+        self.has_work.notify_one();
     }
 
     fn send_to_topic(&mut self, client: ClientId, topic: Arc<str>, message: Message, token: Option<Token>) {

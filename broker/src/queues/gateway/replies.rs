@@ -6,15 +6,23 @@ use std::time::Duration;
 use ::topology::names;
 use bytes::Bytes;
 use model::NodeId;
+use queue_engine::pipe::ClientId;
 use queue_types::{Message, QueueId, QueueRef, StoreId};
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
 use super::driver::Gateway;
+use super::inbox::Obstacle;
 use super::{Client, Event};
+use crate::queues::connection::Unsent;
 use crate::queues::pipes::{self, Place, Service};
 use crate::shard::services::ShardServices;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Follows the address in a lookup whose response waits for memory. Earlier releases ignore it.
+const AWAIT_MEMORY: &[u8] = &[1];
+/// If the replies cannot move to disk, their publisher still has to serve its other clients.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+const MEMORY_CHECK_PERIOD: Duration = Duration::from_millis(5);
 
 /// Where a client receives replies, until this is dropped.
 pub(crate) struct ReplyAddress {
@@ -35,16 +43,33 @@ impl<E: Effects> Client<E> {
 
     /// Whether the address `name` is still open, on any broker.
     pub(crate) async fn has_reply_consumer(&self, vhost: &str, name: &[u8]) -> bool {
-        let Some(queue @ QueueRef { store: StoreId::Local(gateway), .. }) = names::decode(vhost, name) else {
-            return false;
-        };
-        let (shard, place) = (&self.session().shard, Place::Shard(NodeId(gateway.node), gateway.shard));
-        let request = postcard::to_stdvec(&queue).expect("plain numbers").into();
-        pipes::is_alive(&shard.image(), gateway)
-            && pipes::call(shard, place, Service::Gateway, request, LOOKUP_TIMEOUT)
-                .await
-                .is_ok_and(|it| *it == [1])
+        let Some(address) = names::decode(vhost, name) else { return false };
+        look_up(&self.session().shard, address, &[]).await
     }
+}
+
+impl Gateway {
+    /// Let a client publish again once the shard of `address` has memory for more replies.
+    pub(super) async fn wait_for_receiver<E: Effects>(
+        self: Rc<Self>,
+        shard: Rc<ShardServices<E>>,
+        address: QueueRef,
+        client: ClientId,
+    ) {
+        look_up(&shard, address, AWAIT_MEMORY).await;
+        self.state.borrow_mut().with_inbox(client, |inbox| inbox.release(Obstacle::Replies));
+    }
+}
+
+/// Ask the gateway of an address whether that is open.
+async fn look_up<E: Effects>(shard: &Rc<ShardServices<E>>, address: QueueRef, suffix: &[u8]) -> bool {
+    let StoreId::Local(gateway) = address.store else { return false };
+    let place = Place::Shard(NodeId(gateway.node), gateway.shard);
+    let request = [&postcard::to_stdvec(&address).expect("plain numbers"), suffix].concat().into();
+    pipes::is_alive(&shard.image(), gateway)
+        && pipes::call(shard, place, Service::Gateway, request, LOOKUP_TIMEOUT)
+            .await
+            .is_ok_and(|it| *it == [1])
 }
 
 impl Drop for ReplyAddress {
@@ -63,10 +88,19 @@ pub(crate) fn receive_reply<E: Effects>(shard: &ShardServices<E>, to: QueueRef, 
     }
 }
 
-/// Respond to [`Client::has_reply_consumer`].
-pub(crate) fn serve<E: Effects>(shard: &ShardServices<E>, request: &[u8]) -> Bytes {
-    let is_open = postcard::from_bytes(request).is_ok_and(|address| find(shard, address).is_some());
-    vec![u8::from(is_open)].into()
+/// Respond to [`look_up`].
+pub(crate) async fn serve<E: Effects>(shard: Rc<ShardServices<E>>, request: Bytes) -> Bytes {
+    let Ok((address, suffix)) = postcard::take_from_bytes::<QueueRef>(&request) else {
+        return vec![0].into();
+    };
+    let (clock, is_open) = (shard.effects.clock(), || find(&shard, address).is_some());
+    if suffix == AWAIT_MEMORY {
+        let (unsent, deadline) = (shard.extension(Unsent::default), clock.now() + MEMORY_WAIT_MAX);
+        while is_open() && unsent.is_full(&shard) && clock.now() < deadline {
+            clock.sleep(MEMORY_CHECK_PERIOD).await;
+        }
+    }
+    vec![u8::from(is_open())].into()
 }
 
 fn find<E: Effects>(shard: &ShardServices<E>, address: QueueRef) -> Option<(Rc<Gateway>, u64)> {

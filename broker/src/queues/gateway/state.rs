@@ -77,7 +77,8 @@ pub(super) struct State {
     pub(super) reply_addresses: BTreeMap<QueueId, (StoreId, ClientId)>,
     pub(super) to_topics: Vec<(Arc<str>, Message, TopicToken)>,
     pub(super) topic_bytes: usize,
-    pub(super) replies: Vec<(QueueRef, Message)>,
+    /// Each has its publisher, if that waits until the receiver has memory for more.
+    pub(super) replies: Vec<(QueueRef, Message, Option<ClientId>)>,
     pub(super) fan_out: FanOut,
     pub(super) outlets: Outlets,
     pub(super) announcements: Announcements,

@@ -70,7 +70,7 @@ fn handlers<E: Effects>(shard: &ShardServices<E>) -> Rc<Handlers<E>> {
     shard.extension(|| {
         let built_in: [(Service, Handler<E>); 2] = [
             (Service::Topology, |shard, from, request| Box::pin(topology::serve(shard, from, request))),
-            (Service::Gateway, |shard, _, request| Box::pin(async move { gateway::serve(&shard, &request) })),
+            (Service::Gateway, |shard, _, request| Box::pin(gateway::serve(shard, request))),
         ];
         Handlers(RefCell::new(built_in.map(|(service, handler)| (service, Rc::new(handler))).into()))
     })

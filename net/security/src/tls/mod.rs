@@ -47,6 +47,7 @@ struct Served {
     certificates: Arc<[CertificateInfo]>,
     /// Why other nodes would refuse it, if the listener is for nodes.
     refusal_by_nodes: Option<Error>,
+    refusal_by_clients: Option<Error>,
 }
 
 impl TlsServer {
@@ -137,6 +138,12 @@ impl TlsServer {
         self.current.get().refusal_by_nodes
     }
 
+    /// Why every client that verifies the certificate in use would refuse it.
+    #[must_use]
+    pub fn refusal_by_clients(&self) -> Option<Error> {
+        self.current.get().refusal_by_clients
+    }
+
     /// When the listener's certificate expires, in seconds since 1970.
     #[must_use]
     pub fn expires_unix_s(&self) -> i64 {
@@ -196,6 +203,7 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
         }
         None => Arc::new(NoClientAuth),
     };
+    let refusal_by_clients = key.cert.first().and_then(|der| trial::check_purpose(der).err());
     let key = Arc::new(SingleCertAndKey::from(key));
     let build = |provider| -> Result<_, Error> {
         let builder =
@@ -216,6 +224,7 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
         expires_unix_s,
         certificates,
         refusal_by_nodes: None,
+        refusal_by_clients,
     })
 }
 
@@ -232,7 +241,9 @@ fn check_renewal(old: &Served, new: &Served) -> Result<(), Error> {
         .first()
         .zip(new.certificates.first())
         .map_or(Ok(()), |(old, new)| trial::check_hosts(old, new))?;
-    new.refusal_by_nodes.clone().filter(|_| old.refusal_by_nodes.is_none()).map_or(Ok(()), Err)
+    let by_clients = new.refusal_by_clients.clone().filter(|_| old.refusal_by_clients.is_none());
+    let by_nodes = new.refusal_by_nodes.clone().filter(|_| old.refusal_by_nodes.is_none());
+    by_clients.or(by_nodes).map_or(Ok(()), Err)
 }
 
 /// The client's first choice among our key exchange groups, if `received` has its whole hello.

@@ -173,6 +173,27 @@ fn a_renewal_that_peers_would_refuse_keeps_the_old_certificate() {
 }
 
 #[test]
+fn a_renewal_without_the_server_purpose_keeps_the_old_certificate() {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    let path = std::env::temp_dir().join(format!("store-{}", crate::random_text()));
+    let write = |purposes: Vec<_>| {
+        let (mut params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate().unwrap());
+        params.extended_key_usages = purposes;
+        std::fs::write(&path, key.serialize_pem() + &params.self_signed(&key).unwrap().pem()).unwrap();
+    };
+    let load = || TlsServer::load(&settings(&[("ssl.keystore.location", path.to_str().unwrap())])).unwrap();
+    write(vec![ServerAuth]);
+    let server = load();
+    assert_eq!(server.refusal_by_clients(), None);
+    write(vec![ClientAuth]);
+    assert!(server.reload().unwrap_err().to_string().contains("lacks serverAuth"));
+    assert!(load().refusal_by_clients().is_some());
+    write(vec![]);
+    assert_eq!(server.reload(), Ok(true));
+    std::fs::remove_file(&path).unwrap();
+}
+
+#[test]
 fn mapping_rules_apply_in_order() {
     let rules = MappingRules::parse(r"RULE:^CN=(.*?),OU=(a\/b|c)$/$1_$2$7/U , RULE:CN=x/y/,DEFAULT").unwrap();
     for (subject, name) in [("CN=ann,OU=a/b", "ANN_A/B$7"), ("CN=x", "y"), ("CN=xx", "CN=xx")] {

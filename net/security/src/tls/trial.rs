@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-use super::CertificateInfo;
+use super::{CertificateInfo, certificate};
 use crate::Error;
 
 /// Do a handshake in memory between two nodes that have the same stores. The client must not check the host name.
@@ -30,6 +30,18 @@ pub(super) fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) ->
         }
     }
     Ok(())
+}
+
+/// Check that a certificate may be used by a server.
+pub(super) fn check_purpose(der: &[u8]) -> Result<(), Error> {
+    let parsed = certificate::parse(der)?;
+    match parsed.extended_key_usage() {
+        Ok(Some(usage)) if !usage.value.server_auth && !usage.value.any => Err(Error(format!(
+            "clients refuse the certificate {}, because its extended key usage lacks serverAuth",
+            certificate::subject(&parsed)
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Check that a new certificate is valid for each host of the old one.

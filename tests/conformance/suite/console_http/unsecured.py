@@ -75,7 +75,7 @@ def bad_requests_get_an_error(node):
     check_equal(visitor.send("PATCH", "topics", status=405).headers["Allow"], "GET, POST", "the methods")
     visitor.send("POST", "topics", 1, status=400)
     visitor.send("POST", "topics", "x" * (8 << 20), status=413)
-    visitor.log_in("guest", "x" * 40_000, 413)
+    visitor.log_in("guest", "x" * 70_000, 413)
     visitor.get("topics", {"Cookie": "other=\xff" + "x" * 16_000})
 
 
