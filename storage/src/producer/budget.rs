@@ -43,7 +43,7 @@ impl ProducerBudget {
 
 /// The producers of a log, charged to the budget of its shard.
 ///
-/// Invariant: `charged` is the number of producers in `state`, outside of the methods; `transactions` has those that are open
+/// Invariant: `charged` is the number of producers in `state`, unless the charge was released; `transactions` has those that are open
 /// in `state`, whose producers are never forgotten.
 #[derive(Debug)]
 pub(crate) struct ChargedProducers {
@@ -149,6 +149,11 @@ impl ChargedProducers {
         self.state.clone()
     }
 
+    /// Stop counting these producers against the budget, because they are about to be replaced.
+    pub(crate) fn release_charge(&mut self) {
+        self.budget.used.set(self.budget.used.get() - std::mem::take(&mut self.charged));
+    }
+
     pub(crate) fn check_invariants(&self) {
         let first = self.state.open_transactions().min();
         assert_eq!(self.transactions.first_open(), first, "the first open transaction");
@@ -176,7 +181,7 @@ impl ChargedProducers {
 
 impl Drop for ChargedProducers {
     fn drop(&mut self) {
-        self.budget.used.set(self.budget.used.get() - self.charged);
+        self.release_charge();
     }
 }
 

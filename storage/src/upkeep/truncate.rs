@@ -29,7 +29,6 @@ use crate::dir::Checkpoint;
 use crate::log::cuts::Cut;
 use crate::log::{Log, LogState};
 use crate::mutant::{Mutant, planted};
-use crate::producer::budget::ChargedProducers;
 use crate::producer::snapshot::BATCHES_ENDING;
 use crate::recovery::opening::list;
 use crate::recovery::side_files::SideFiles;
@@ -280,8 +279,8 @@ impl<E: Effects> Log<E> {
         if let Some(start) = cut.reset {
             self.reset_file(cut.base, start).await?;
         }
-        // Its producers have their places in the shard's budget while others are counted.
-        self.state.borrow_mut().producers = ChargedProducers::new(&self.shard.producers);
+        // The old producers stay visible, because the replica may become leader meanwhile. The recovered ones need their budget.
+        self.state.borrow_mut().producers.release_charge();
         let found = SideFiles::list(&self.shard, &self.tp, &self.dir).await?;
         if segment_files(&found.entries).is_empty() {
             let path = self.dir.join(file_name(cut.base, "log"));

@@ -528,6 +528,26 @@ fn producers_go_on_from_what_is_left() {
 }
 
 #[test]
+fn producers_stay_known_during_a_truncation() {
+    let world = SimWorld::new(2);
+    let node = world.node("a");
+    world.block_on(async {
+        let broker = start(node.clone(), options()).await.unwrap();
+        let log = open(&broker, 0).await;
+        for sequence in 0..40 {
+            append_durably(&log, &idempotent(7, sequence, 1)).await;
+        }
+        let mut cut = std::pin::pin!(log.truncate_to(Offset(18), CutCommitted::Allow));
+        let watched = std::future::poll_fn(|context| {
+            assert!(log.knows_producer(model::ProducerId(7)));
+            cut.as_mut().poll(context)
+        });
+        assert_eq!(watched.await.unwrap(), Offset(18));
+    });
+    world.end();
+}
+
+#[test]
 fn who_waits_for_what_is_cut_off_hears_that_it_will_not_be() {
     with_log(async |node, broker, log| {
         let cut = log.truncate_to(Offset(20), CutCommitted::Allow);
