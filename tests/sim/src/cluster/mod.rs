@@ -38,6 +38,8 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use tracing_subscriber::filter::LevelFilter;
+
 pub use mutants::{Mutant, mutants, queue_mutants};
 pub use oracle::Broken;
 pub use plan::{Plan, Workload};
@@ -93,7 +95,8 @@ thread_local! {
 /// Have runs that tell what happens tell what brokers log, too.
 pub fn tell_log_lines() {
     let lines = tracing_subscriber::fmt().with_ansi(false).without_time().with_target(false);
-    lines.with_writer(|| LogLines).init();
+    let level = std::env::var("SIM_LOG").ok().and_then(|it| it.parse().ok()).unwrap_or(LevelFilter::INFO);
+    lines.with_max_level(level).with_writer(|| LogLines).init();
 }
 
 /// Adds lines to the story of this thread's run.
