@@ -28,11 +28,16 @@ class Served:
                                         **options)
 
     def __enter__(self):
+        self.wait_for(self.address)
+        return self
+
+    def wait_for(self, address):
+        """Listeners open one after another."""
         deadline = time.monotonic() + START_TIMEOUT_S
         while True:
             try:
-                self.answers()
-                return self
+                self.answers(address)
+                return
             except OSError:
                 check(self.process.poll() is None, f"ended with status {self.process.returncode}")
                 check(time.monotonic() < deadline, "no Metadata reply")
@@ -43,8 +48,8 @@ class Served:
             self.process.kill()
             self.process.wait()
 
-    def answers(self):
-        with wire.Connection(self.address) as connection:
+    def answers(self, address=None):
+        with wire.Connection(address or self.address) as connection:
             connection.metadata([])
 
     def provoke_lines(self, count):

@@ -61,6 +61,7 @@ class Surroundings:
                          "--advertise", "OUT://broker.example:19092") as served:
             for address, expected in ((served.address, ("127.0.0.1", int(served.address.rsplit(":", 1)[1]))),
                                       (f"127.0.0.1:{port}", ("broker.example", 19092)), (f"::1:{port}", ("::1", port))):
+                served.wait_for(address)
                 with wire.Connection(address) as connection:
                     reader = connection.request(FIND_COORDINATOR, 1, wire.string("g") + b"\0")
                     reader.unpack("ih")
@@ -75,6 +76,7 @@ class Surroundings:
         port = int(free_address().rsplit(":", 1)[1])
         with self._serve("exposed", "--listen", f"OUT://:{port}") as served:
             for address in (f"127.0.0.1:{port}", f"::1:{port}"):
+                served.wait_for(address)
                 with wire.Connection(address) as connection:
                     connection.metadata([])
             check_equal(served.stop(), 0, "exit status")
