@@ -216,17 +216,18 @@ fn timers_survive_clock_steps_and_downtime_but_not_a_purge() {
 fn dead_letters_wait_for_an_exchange_a_binding_and_space() {
     let (mut it, mut settings) =
         (Single::cold(), QueueSettings { max_length: Some(0), ..with_dead_letters() });
-    let lossy = it.declare(settings.clone());
+    let lossy = it.declare(QueueSettings { max_length: Some(2), ..settings.clone() });
     settings.dead_letter.as_mut().unwrap().at_least_once = true;
     let queue = it.declare(settings);
-    it.fill(lossy, 10..12);
+    it.fill(lossy, 10..17);
     it.fill(queue, 0..5);
     assert_eq!((it.stats(lossy).outbox, it.stats(queue).outbox), (2, 5));
+    assert_eq!(it.stats(lossy).dropped, 3, "kept dead letters count against the length limit");
     it.topology.bind("dead", &[], None);
     it.run();
     it.pipe.keep_open(true);
     it.wait(301_000);
-    assert_eq!((it.stats(lossy).dropped, it.stats(queue).outbox), (2, 5));
+    assert_eq!((it.stats(lossy).dropped, it.stats(queue).outbox), (5, 5));
     let dead =
         it.declare(QueueSettings { max_length: Some(1), overflow: Overflow::RejectPublish, ..plain() });
     it.topology.bind("dead", &[dead], None);

@@ -77,7 +77,7 @@ fn purge_and_delete_count_the_dead_letters_that_they_drop() {
 
     for (at_least_once, outcome) in [(true, Outcome::NotEmpty), (false, Outcome::Removed(1))] {
         let dead_letter = with_dead_letters().dead_letter.map(|to| DeadLetter { at_least_once, ..to });
-        let queue = it.declare(QueueSettings { dead_letter, max_length: Some(0), ..plain() });
+        let queue = it.declare(QueueSettings { dead_letter, message_ttl_ms: Some(0), ..plain() });
         it.fill(queue, 0..1);
         assert_eq!(it.call(delete(queue, true)), Some(outcome));
     }

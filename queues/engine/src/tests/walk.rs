@@ -37,7 +37,12 @@ struct Walk {
 }
 
 fn topology() -> Topology {
-    let limited = |max, overflow| QueueSettings { max_length: Some(max), overflow, ..with_dead_letters() };
+    // The oracle allows no loss, and other limited queues drop dead letters while their exchange is missing.
+    let limited = |max, overflow| {
+        let mut settings = QueueSettings { max_length: Some(max), overflow, ..with_dead_letters() };
+        settings.dead_letter.as_mut().unwrap().at_least_once = true;
+        settings
+    };
     let retry = Some(Retry { on_failed: true, on_returned: false, min_ms: 100, max_ms: 150 });
     let quorum = QueueSettings { kind: QueueKind::Quorum, max_priority: 31, ..with_dead_letters() };
     let mut topology = Topology::default();
