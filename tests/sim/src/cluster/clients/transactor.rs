@@ -86,6 +86,8 @@ impl Transactor {
             let attempt = self.work().await?;
             match self.client.rng.u8(0..12) {
                 0 => break,
+                // No later life ends this transaction, so only its timeout can.
+                2..7 if self.client.stage.is_healed() => break,
                 1 => return self.abort_beside_write(attempt).await,
                 fate => self.end(attempt, fate > 4).await?,
             }
