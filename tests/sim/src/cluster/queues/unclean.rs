@@ -4,6 +4,7 @@
 //! but must not stay in a queue.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use amqp::Method;
 use broker::metadata::PartitionImage;
@@ -11,6 +12,7 @@ use futures_util::future::join_all;
 use model::{NodeId, PartitionId};
 use net::protocol::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use queue_types::Table;
+use runtime::Clock;
 
 use super::channel::Channel;
 use super::drills::{DELIVERY_TIME_MAX, confirming, wait};
@@ -122,11 +124,20 @@ impl Victim {
     async fn place(&self, client: &mut Client, min_isr: &'static str, replicas: &[NodeId]) {
         let (mut admin, ids) = (admin(client), replicas.iter().map(|it| it.0).collect());
         admin.carry_out(&AdminStep::Set(self.topic, MIN_ISR, min_isr)).await;
-        admin.carry_out(&AdminStep::Reassign(self.topic, self.index, Some(ids))).await;
-        self.until(client, |it| {
+        let reassign = AdminStep::Reassign(self.topic, self.index, Some(ids));
+        let is_placed = |it: &PartitionImage| {
             it.replicas == replicas && it.isr.len() == replicas.len() && it.moves.is_none()
-        })
-        .await;
+        };
+        // The controller gives an internal topic its replicas back, which may happen between two looks.
+        let clock = client.stage.world.clock();
+        loop {
+            admin.carry_out(&reassign).await;
+            let again = clock.now() + Duration::from_secs(10);
+            self.until(client, |it| is_placed(it) || (it.moves.is_none() && clock.now() > again)).await;
+            if is_placed(&self.state(client)) {
+                return;
+            }
+        }
     }
 
     async fn elect(&self, client: &mut Client, leader: NodeId) {
