@@ -217,7 +217,7 @@ static SUMMED: &[PerShard] = &[
     counter("millrace_cleanings_total", "Completed compactions of a partition.", |s| s.storage.cleanings),
     counter("millrace_cleaner_read_bytes_total", "Bytes read by both passes of compaction.", |s| s.storage.cleaner_read_bytes),
     counter("millrace_cleaner_written_bytes_total", "Bytes written by compaction.", |s| s.storage.cleaner_written_bytes),
-    gauge("millrace_uncleanable_logs", "Logs that failed to compact and are skipped until the next start.", |s| s.storage.logs_uncleanable),
+    gauge("millrace_uncleanable_logs", "Logs that failed to compact and are skipped until their damage is gone.", |s| s.storage.logs_uncleanable),
     gauge("millrace_led_partitions", "Partitions that this broker leads.", |s| s.replication.led),
     gauge("millrace_under_replicated_partitions", "Partitions led by this broker that have replicas out of sync.", |s| s.replication.under_replicated),
     gauge("millrace_under_min_isr_partitions", "Partitions led by this broker that refuse acks=all because fewer than min.insync.replicas are in sync.", |s| s.replication.under_min_isr),

@@ -28,8 +28,10 @@ pub(crate) struct Compacted {
     has_empty_batches: Cell<bool>,
     /// Segments were replaced so often since the log was opened.
     replacements: Cell<u64>,
-    /// It could not be cleaned, and is not tried again before a repair or the next start.
+    /// It could not be cleaned, and is not tried again while the damage is there.
     uncleanable: Cell<bool>,
+    /// How often cleaning was tried again without a repair, since it last succeeded.
+    pub(crate) retries: Cell<u8>,
     /// Retention waits for that, as in Kafka: else a cleaning that takes longer than a segment lives would never end.
     pub(crate) is_being_cleaned: Cell<bool>,
     /// [`Log::sweep`] is running.
@@ -79,7 +81,7 @@ impl Compacted {
         self.uncleanable.set(true);
     }
 
-    /// Let compaction try again after a repair; return whether it had given up.
+    /// Let compaction try again; return whether it had given up.
     pub(crate) fn clear_uncleanable(&self) -> bool {
         self.uncleanable.take()
     }

@@ -92,6 +92,7 @@ impl<E: Effects> Log<E> {
                 outcome = worse(outcome, repaired);
             }
         }
+        self.resume_compaction_if_intact();
         outcome
     }
 

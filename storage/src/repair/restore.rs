@@ -244,7 +244,6 @@ impl<E: Effects> Log<E> {
 
     fn note_repaired(&self, bytes: u64) {
         self.damage.repaired.update(|(ranges, total)| (ranges + 1, total + bytes));
-        let was_uncleanable = self.compacted.clear_uncleanable();
-        self.shard.stats.borrow_mut().logs_uncleanable -= u64::from(was_uncleanable && !self.is_closed());
+        self.resume_compaction();
     }
 }

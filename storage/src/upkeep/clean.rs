@@ -31,6 +31,9 @@ use crate::upkeep::clean_pieces::damaged;
 use crate::upkeep::{every, space};
 use crate::{LogConfig, ReadError, ReadLimits, StorageError};
 
+/// A cleaning that keeps failing on a log that verification finds intact is given up after this many more attempts.
+const RETRIES_MAX: u8 = 5;
+
 /// Bytes read at a time of what follows the segments that are cleaned.
 const AHEAD_BYTES: usize = 256 << 10;
 
@@ -76,6 +79,7 @@ impl<E: Effects> Log<E> {
     /// # Errors
     /// [`StorageError`]; the log is as it was, or some of its segments are compacted.
     pub async fn compact(self: &Rc<Self>) -> Result<bool, StorageError> {
+        self.resume_compaction_if_intact();
         if !self.config().compact || self.compacted.is_uncleanable() || self.offline().is_some() {
             return Ok(false);
         }
@@ -92,6 +96,22 @@ impl<E: Effects> Log<E> {
         // Retention has waited for this.
         self.shard.retention_due.add(&self.tp);
         cleaned
+    }
+
+    pub(crate) fn resume_compaction(&self) {
+        let was_uncleanable = self.compacted.clear_uncleanable();
+        self.shard.stats.borrow_mut().logs_uncleanable -= u64::from(was_uncleanable && !self.is_closed());
+    }
+
+    /// Damage also ends without a repair: a second read finds the bytes intact, or their segment is deleted.
+    pub(crate) fn resume_compaction_if_intact(&self) {
+        if self.compacted.is_uncleanable()
+            && self.compacted.retries.get() < RETRIES_MAX
+            && self.damage().is_none()
+        {
+            self.compacted.retries.update(|it| it + 1);
+            self.resume_compaction();
+        }
     }
 
     async fn clean(self: &Rc<Self>, cleanable: Cleanable<E>) -> Result<bool, StorageError> {
@@ -114,6 +134,7 @@ impl<E: Effects> Log<E> {
         self.shard.dir.set_checkpoint(Checkpoint::Cleaner, &self.tp, cleaned_to);
         self.shard.stats.borrow_mut().cleanings += 1;
         self.compacted.lacked_room.set(None);
+        self.compacted.retries.set(0);
         self.shard.dir.write_checkpoints(&self.shard.effects).await?;
         Ok(true)
     }

@@ -629,3 +629,19 @@ fn another_index_interval_is_no_damage() {
         assert_eq!(scrub(&log).await, (0, 1));
     });
 }
+
+#[test]
+fn compaction_resumes_when_a_second_read_finds_no_damage() {
+    in_world(None, async |world| {
+        filled(world, "a", true).await.0.stop().await;
+        let (broker, log) = open(world, "a", true).await;
+        flip(world, "a", 5);
+        assert!(log.compact().await.is_err());
+        assert!(!log.compact().await.unwrap(), "the damage is still there");
+        assert_eq!(broker.manager.stats().logs_uncleanable, 1);
+        flip(world, "a", 5);
+        log.repair(&Others(&[])).await.unwrap();
+        assert_eq!((log.take_repaired().0, broker.manager.stats().logs_uncleanable), (0, 0));
+        assert!(log.compact().await.unwrap());
+    });
+}
