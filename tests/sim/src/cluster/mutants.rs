@@ -52,6 +52,7 @@ pub const fn queue_mutants() -> &'static [Mutant] {
         Mutant::Engine(queue_engine::Mutant::TimersOnWallClock),
         Mutant::Engine(queue_engine::Mutant::AckWaitsForCredit),
         Mutant::Engine(queue_engine::Mutant::ReusesTransferNumbers),
+        Mutant::Engine(queue_engine::Mutant::ReusesProducerId),
         Mutant::Engine(queue_engine::Mutant::KeepsLostPipes),
         Mutant::Topology(topology::mutant::Mutant::SettlesAtFirstBroker),
     ]

@@ -6,7 +6,7 @@ use broker::Mutant::{
 use fastrand::Rng;
 use queue_engine::Mutant::{
     AckWaitsForCredit, DeliversBeforeCommit, DropsByStaleTable, ForgetsRefusal, KeepsLostPipes,
-    MarksInSlices, NoDedup, PagesNotMarked, ReopensClosedPipe, ReusesTransferNumbers,
+    MarksInSlices, NoDedup, PagesNotMarked, ReopensClosedPipe, ReusesProducerId, ReusesTransferNumbers,
     SeesUnansweredTransfers, SplitsStep, TimersNotMarked, TimersOnWallClock, TransfersBeforeCommit,
 };
 use topology::mutant::Mutant::SettlesAtFirstBroker;
@@ -51,7 +51,7 @@ const SCENES: [(Scene, &[Mutant]); 12] = [
     (clock_step, &[Engine(TimersOnWallClock)]),
     (uncommitted_mark, &[Broker(SweepsUncommitted)]),
     (waiting_transfers, &[Engine(SeesUnansweredTransfers), Engine(TransfersBeforeCommit)]),
-    (unclean_election, &[Engine(ReusesTransferNumbers), Engine(KeepsLostPipes)]),
+    (unclean_election, &[Engine(ReusesTransferNumbers), Engine(KeepsLostPipes), Engine(ReusesProducerId)]),
     (chores, &[]),
 ];
 

@@ -25,8 +25,11 @@ const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: i8 = 1;
 /// How often the clients are woken before the loss, and again after it.
 const BURSTS: usize = 4;
-/// The body of the messages that the drill sends before the loss.
+/// The body of the messages that the drill sends before the loss, and after it.
 const EARLIER: &str = "earlier";
+const LATER: &str = "later";
+/// The stream that gets the dead letters of the drill.
+const STREAM: &str = "unclean";
 
 /// The partition that loses records.
 struct Victim {
@@ -56,10 +59,15 @@ pub(super) async fn lose_records(
     // The queues of a store are declared while it is whole. Those of the topology are to be lost.
     let kept = queues.iter().filter(|_| topic == QUEUE_TOPIC);
     let consumers = join_all(kept.map(|queue| subscribe(client, witness.id, queue))).await;
+    let dying =
+        Vec::from_iter(queues.iter().filter(|_| topic == QUEUE_TOPIC).map(|it| format!("{it}.dying")));
+    let dying = if declare_dying(client, witness.id, &dying).await.is_some() { dying } else { Vec::new() };
+    send_singly(client, witness.id, &dying, EARLIER).await;
 
     hold_down(new);
     victim.until(client, |it| it.isr == [old.id] && it.leader == old.id).await;
     join_all(queues.iter().map(|queue| send(client, witness.id, queue, EARLIER))).await;
+    send_singly(client, witness.id, &dying, EARLIER).await;
     wake_clients(client).await;
     hold_down(old);
     client.stage.ledger.borrow_mut().excuse_all();
@@ -74,6 +82,7 @@ pub(super) async fn lose_records(
     for (queue, consumer) in queues.iter().zip(consumers) {
         check_consumer(client, witness.id, queue, consumer).await;
     }
+    check_stream(client, witness.id, send_singly(client, witness.id, &dying, LATER).await).await;
     for queue in queues.iter().filter(|_| topic == TOPOLOGY_TOPIC) {
         check_declaration(client, witness.id, queue).await;
     }
@@ -176,6 +185,57 @@ async fn send(client: &Client, broker: NodeId, queue: &str, body: &str) -> Optio
     channel.declare(queue, false, &Table::new()).await?;
     channel.publish_mandatory(queue, body.as_bytes());
     Some(matches!(channel.reply("a publish").await?.method(), Method::BasicAck { .. }))
+}
+
+/// Declare queues whose messages become dead letters in [`STREAM`] at once.
+async fn declare_dying(client: &Client, broker: NodeId, queues: &[String]) -> Option<()> {
+    queues.first()?;
+    let mut channel = Channel::open_at(client, broker).await?;
+    channel.declare(STREAM, false, &Table::new().with("x-queue-type", "stream")).await?;
+    let arguments = Table::new()
+        .with("x-message-ttl", 0)
+        .with("x-dead-letter-exchange", "")
+        .with("x-dead-letter-routing-key", STREAM);
+    for queue in queues {
+        channel.declare(queue, false, &arguments).await?;
+    }
+    Some(())
+}
+
+/// Publish to each queue, with pauses, and return how many were confirmed. Each dead letter is then a batch of its own, so one after the
+/// loss would have the sequence numbers of a lost one.
+async fn send_singly(client: &Client, broker: NodeId, queues: &[String], body: &str) -> usize {
+    let mut confirmed = 0;
+    for queue in queues {
+        let sent = async {
+            let mut channel = confirming(client, broker).await?;
+            channel.publish_mandatory(queue, body.as_bytes());
+            Some(matches!(channel.reply("a publish").await?.method(), Method::BasicAck { .. }))
+        };
+        confirmed += usize::from(sent.await == Some(true));
+        wait(client, 50).await;
+    }
+    confirmed
+}
+
+/// The dead letters from after the loss reach their stream.
+async fn check_stream(client: &Client, broker: NodeId, mut missing: usize) -> Option<()> {
+    if missing == 0 {
+        return None;
+    }
+    let mut channel = Channel::open_at(client, broker).await?;
+    channel.consume_with(STREAM, 1_000, false, &Table::new().with("x-stream-offset", "first")).await?;
+    while missing > 0 {
+        let Some(received) = channel.receive(DELIVERY_TIME_MAX).await? else {
+            client
+                .stage
+                .oracle
+                .broke("nothing is lost", format!("{missing} dead letters are not in the stream"));
+            return None;
+        };
+        missing -= usize::from(received.body == LATER.as_bytes());
+    }
+    Some(())
 }
 
 /// A consumer from before the loss gets a new message, unless it is disconnected.

@@ -63,8 +63,7 @@ const SCENES: [(Scene, &[Mutant]); 12] = [
 ];
 
 /// The planted bugs that need lost records, each with a topic of the scene that shows it.
-const AFTER_LOSS: [(&str, Mutant); 2] =
-    [(DUE, Engine(store::ReusesProducerId)), (SCHEDULE, Broker(broker::Mutant::FeedsPastLoss))];
+const AFTER_LOSS: [(&str, Mutant); 1] = [(SCHEDULE, Broker(broker::Mutant::FeedsPastLoss))];
 
 /// A broker whose clock is behind the producer's delays records by that much more, and the run has to wait for them.
 const LONGEST_STEP_BACK_MS: i64 = -2_000;
