@@ -59,6 +59,8 @@ pub(super) struct Receipts {
     exchanges: BTreeMap<u16, Exchange>,
     /// Exchanges of earlier connections do not count toward Receive Maximum.
     resumed: usize,
+    /// An invalid packet, which closes the connection once the messages before it are acknowledged.
+    failure: Option<Error>,
 }
 
 impl Empty for Receipts {
@@ -69,6 +71,7 @@ impl Empty for Receipts {
         unrouted_bytes: 0,
         exchanges: BTreeMap::new(),
         resumed: 0,
+        failure: None,
     };
 }
 
@@ -106,6 +109,10 @@ impl Receipts {
 
     pub(super) fn is_unused(&self) -> bool {
         self.queue.is_empty() && self.exchanges.is_empty()
+    }
+
+    pub(super) const fn has_failure(&self) -> bool {
+        self.failure.is_some()
     }
 
     const fn number_at(&self, index: usize) -> u64 {
@@ -226,6 +233,26 @@ impl Connection {
             Ok(false) if qos == 1 => Step::Done(Reason::NO_MATCHING_SUBSCRIBERS),
             Ok(_) => Step::Done(Reason::SUCCESS),
             Err(error) => Step::Refused(error),
+        }
+    }
+
+    /// Close the connection because of an invalid packet. The messages before it are acknowledged first, or the client
+    /// would send them again.
+    pub(super) fn fail(&mut self, host: &mut dyn Host, error: Error) {
+        if self.receipts.is_empty() || host.is_store_blocked() {
+            self.close(host, &error);
+        } else {
+            self.receipts.failure = Some(error);
+            self.is_stalled = true;
+        }
+    }
+
+    pub(super) fn continue_failure(&mut self, host: &mut dyn Host) {
+        if self.receipts.has_failure()
+            && let Some(error) = self.receipts.failure.take()
+            && !self.has_ended()
+        {
+            self.fail(host, error);
         }
     }
 

@@ -17,6 +17,7 @@ impl Connection {
     /// Continue the work that waited, and process the packets of `input`. Returns how many bytes of it were used.
     pub fn receive(&mut self, host: &mut dyn Host, input: &[u8]) -> usize {
         self.continue_publishes(host);
+        self.continue_failure(host);
         self.continue_retained(host);
         // An HTTP request starts with GET, and no CONNECT starts with that letter.
         if self.phase == Phase::Starting && input.first() == Some(&b'G') {
@@ -74,14 +75,14 @@ impl Connection {
 
     fn receive_packets(&mut self, host: &mut dyn Host, input: &mut &[u8]) {
         let (bytes, mut arena) = (input.len(), Arena::default());
-        self.is_stalled = false;
-        while !input.is_empty() && !self.has_ended() {
+        self.is_stalled = self.receipts.has_failure();
+        while !input.is_empty() && self.wants_input() {
             let mut after = *input;
             arena.input_bytes = input.len();
             match self.receive_packet(host, &mut after, &mut arena) {
                 Ok(true) => *input = after,
                 Ok(false) => break,
-                Err(error) => self.close(host, &error),
+                Err(error) => self.fail(host, error),
             }
         }
         // Part of a packet counts too, because a slow link may need longer than the Keep Alive for all of it.

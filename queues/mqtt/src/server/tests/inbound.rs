@@ -16,6 +16,18 @@ pub(super) fn acknowledgements_follow_commits_in_order() {
 }
 
 #[test]
+fn an_invalid_packet_closes_after_the_messages_before_it_are_acknowledged() {
+    let mut it = connected(Version::V5, &[]);
+    for packet in [publish("a", 1, 7), publish("#", 0, 0), publish("b", 1, 8)] {
+        it.send(&packet);
+    }
+    it.expect(&[]);
+    it.confirm(1, true);
+    it.expect(&["PUBACK 7 0", "DISCONNECT 81!"]);
+    assert_eq!(it.host.published.len(), 1);
+}
+
+#[test]
 fn unstored_message_is_never_acknowledged() {
     for (version, expected) in [(Version::V5, &["PUBACK 1 97!"][..]), (Version::V311, &[])] {
         let mut it = connected(version, &[]);
