@@ -110,7 +110,7 @@ impl<E: Effects> Backend for Listener<E> {
     }
 
     fn handshake_failed(&self, address: SocketAddr, error: &io::Error) {
-        let (listener, cause) = (self.name, error.to_string());
+        let (listener, cause) = (self.name, security::tls::describe(error));
         let _overloaded = self.tasks.try_send(Box::new(move |shard| {
             let client = Client { principal: &Principal::ANONYMOUS, address };
             shard.current.guard.note_failed_login(shard.effects.clock(), client, listener, "TLS", &cause);

@@ -91,7 +91,10 @@ impl Encryption {
             let is_foreign =
                 matches!(error, rustls::Error::InvalidMessage(_)) && self.session.is_handshaking();
             let hint = if is_foreign { "; the other side may not be using TLS" } else { "" };
-            io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {error}{hint}"))
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("TLS: {}{hint}", security::tls::describe(&error)),
+            )
         })
     }
 

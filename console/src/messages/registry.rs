@@ -4,7 +4,6 @@ use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
 
 use payload::{Decoder, LookupError, SCHEMA_BYTES_MAX, Schemas};
-use ureq::tls::{PemItem, TlsConfig, parse_pem};
 
 use crate::{Background, Call, RegistrySettings, Reply};
 
@@ -55,26 +54,11 @@ impl payload::Registry for Registry<'_> {
 
 /// It follows no redirects, so that only the configured host is contacted.
 fn agent(settings: &RegistrySettings) -> Result<ureq::Agent, LookupError> {
-    let unreadable =
-        || LookupError::Registry("cannot read the CA certificates for the schema registry".to_owned());
-    let trusts_system = settings.url.starts_with("https:") && settings.ca_file.is_none();
-    let standard = ::security::sasl::http_agent(trusts_system, TIMEOUT).map_err(|_| unreadable())?;
-    let mut tls = standard.config().tls_config().clone();
-    if let Some((file, provider)) =
-        settings.ca_file.as_ref().zip(tls.unversioned_rustls_crypto_provider().clone())
-    {
-        let pem = std::fs::read(file).map_err(|_| unreadable())?;
-        let roots = parse_pem(&pem).map_while(Result::ok).filter_map(|item| match item {
-            PemItem::Certificate(certificate) => Some(certificate),
-            _ => None,
-        });
-        tls = TlsConfig::builder()
-            .root_certs(roots.into())
-            .unversioned_rustls_crypto_provider(provider)
-            .build();
-    }
-    let config = ureq::Agent::config_builder().tls_config(tls).proxy(None).max_redirects(0);
-    Ok(config.timeout_global(Some(TIMEOUT)).build().new_agent())
+    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).timeout_global(Some(TIMEOUT));
+    let ca_file = settings.ca_file.as_ref().map(|file| file.to_string_lossy());
+    ::security::tls::https_agent(config.build(), ca_file.as_deref()).map_err(|_| {
+        LookupError::Registry("cannot read the CA certificates for the schema registry".to_owned())
+    })
 }
 
 fn explain(error: ureq::Error) -> LookupError {

@@ -68,14 +68,20 @@ fn explained(error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::InvalidData {
         return error;
     }
-    let advice = match error.to_string() {
-        text if text.contains("UnknownIssuer") => "; set ssl.truststore.location to the CA that signed it",
+    let text = security::tls::describe(&error);
+    let advice = match &text {
+        text if text.contains("a CA in the trust store") => {
+            "; set ssl.truststore.location to the CA that signed it"
+        }
         text if text.contains("CertificateRequired") => {
             "; set ssl.keystore.location to your key and certificate"
         }
+        text if text.contains("CertificateUnknown") => {
+            "; the broker refuses your certificate, and its log says why"
+        }
         _ => "",
     };
-    io::Error::new(error.kind(), format!("could not be used over TLS: {error}{advice}"))
+    io::Error::new(error.kind(), format!("could not be used over TLS: {text}{advice}"))
 }
 
 impl Client {

@@ -1,12 +1,14 @@
-//! Verifies a signed JSON Web Token (RFC 7519) against a key set (RFC 7517). Pure.
+//! Chooses the key for a JSON Web Token (RFC 7519) from a key set (RFC 7517). The crate `jsonwebtoken` verifies the token.
 
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
-use ring::signature::{self as ring_signature, RsaPublicKeyComponents, UnparsedPublicKey};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation};
 use serde_json::Value;
 
 pub(super) const UNKNOWN_KEY: &str = "the token's key is not in the issuer's key set";
 const MALFORMED: &str = "the token is not a signed JWT";
+const WRONG_SIGNATURE: &str = "the token's signature is wrong, or its algorithm is not supported";
+const EXPIRED: &str = "the token has expired";
+const RSA_BYTES_MIN: usize = 2_048 / 8;
 
 /// The public keys of an issuer, as JSON objects.
 #[derive(Default)]
@@ -18,7 +20,7 @@ pub(super) struct Expectations {
     /// It must name one of them. If there are none, it must name no audience, as in Kafka.
     pub(super) audiences: Vec<String>,
     pub(super) subject_claim: String,
-    pub(super) clock_skew_s: f64,
+    pub(super) clock_skew_s: u32,
 }
 
 impl KeySet {
@@ -36,98 +38,96 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// The claims of a token that one of the keys has signed.
-    pub(super) fn verify(&self, token: &str) -> Result<Value, &'static str> {
-        let [header, claims, signature] = token.splitn(4, '.').collect::<Vec<_>>()[..] else {
-            return Err(MALFORMED);
-        };
-        let (signed, signature) = (
-            &token.as_bytes()[..header.len() + 1 + claims.len()],
-            BASE64.decode(signature).map_err(|_| MALFORMED)?,
-        );
-        let json = |part: &str| {
-            serde_json::from_slice::<Value>(&BASE64.decode(part).map_err(|_| MALFORMED)?)
-                .map_err(|_| MALFORMED)
-        };
-        let header = json(header)?;
-        let algorithm = header["alg"].as_str().filter(|_| header["crit"].is_null()).ok_or(MALFORMED)?;
-        let mut fitting = self
-            .0
-            .iter()
-            .filter(|key| (header["kid"].is_null() || key["kid"] == header["kid"]) && fits(key, algorithm));
+    /// The claims of a token that one of the keys has signed. Without `expected`, the caller must check them.
+    pub(super) fn verify(&self, token: &str, expected: Option<&Expectations>) -> Result<Value, &'static str> {
+        let header =
+            jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(MALFORMED)?;
+        let is_named = |key: &Value| header.kid.as_ref().is_none_or(|id| key["kid"] == *id);
+        let mut fitting = self.0.iter().filter(|key| is_named(key) && fits(key, header.alg));
         // Without a key id there must be no choice, so that a token costs one verification.
-        let key = fitting.next().filter(|_| !header["kid"].is_null() || fitting.next().is_none());
-        let key = key.ok_or(UNKNOWN_KEY)?;
-        check_signature(key, algorithm, signed, &signature)
-            .ok_or("the token's signature is wrong, or its algorithm is not supported")?;
-        json(claims)
+        let key = fitting.next().filter(|_| header.kid.is_some() || fitting.next().is_none());
+        let key = decoding_key(key.ok_or(UNKNOWN_KEY)?).ok_or(WRONG_SIGNATURE)?;
+        let mut validation = Validation::new(header.alg);
+        match expected {
+            Some(expected) => expected.apply_to(&mut validation),
+            None => {
+                (validation.validate_exp, validation.validate_aud) = (false, false);
+                validation.required_spec_claims.clear();
+            }
+        }
+        jsonwebtoken::decode(token, &key, &validation)
+            .map(|it| it.claims)
+            .map_err(|error| cause(error.kind()))
     }
 }
 
-/// Whether a key is of the kind that an algorithm uses.
-fn fits(key: &Value, algorithm: &str) -> bool {
+/// Whether a key is of the kind that an algorithm uses. No key fits an HMAC.
+fn fits(key: &Value, algorithm: Algorithm) -> bool {
     let is_of_kind = match algorithm {
-        "ES256" => key["crv"] == "P-256",
-        "ES384" => key["crv"] == "P-384",
-        "EdDSA" => key["kty"] == "OKP",
-        _ => key["kty"] == "RSA",
+        Algorithm::ES256 => key["crv"] == "P-256",
+        Algorithm::ES384 => key["crv"] == "P-384",
+        Algorithm::EdDSA => key["kty"] == "OKP",
+        other => other.family() == AlgorithmFamily::Rsa && key["kty"] == "RSA",
     };
-    is_of_kind && (key["alg"].is_null() || key["alg"] == algorithm)
+    is_of_kind
+        && key["alg"].as_str().is_none_or(|name| name.parse::<Algorithm>().is_ok_and(|it| it == algorithm))
 }
 
-/// Only algorithms with public keys are known, so `none` and the HMACs fail.
-fn check_signature(key: &Value, algorithm: &str, signed: &[u8], signature: &[u8]) -> Option<()> {
-    let field = |name: &str| BASE64.decode(key[name].as_str()?.trim_end_matches('=')).ok();
-    let rsa = |parameters| {
-        let n: Vec<u8> = field("n")?.into_iter().skip_while(|byte| *byte == 0).collect();
-        RsaPublicKeyComponents { n, e: field("e")? }.verify(parameters, signed, signature).ok()
-    };
-    let ecdsa = |curve| {
-        UnparsedPublicKey::new(curve, [vec![4], field("x")?, field("y")?].concat())
-            .verify(signed, signature)
-            .ok()
-    };
-    match (key["kty"].as_str()?, algorithm) {
-        ("RSA", "RS256") => rsa(&ring_signature::RSA_PKCS1_2048_8192_SHA256),
-        ("RSA", "RS384") => rsa(&ring_signature::RSA_PKCS1_2048_8192_SHA384),
-        ("RSA", "RS512") => rsa(&ring_signature::RSA_PKCS1_2048_8192_SHA512),
-        ("RSA", "PS256") => rsa(&ring_signature::RSA_PSS_2048_8192_SHA256),
-        ("RSA", "PS384") => rsa(&ring_signature::RSA_PSS_2048_8192_SHA384),
-        ("RSA", "PS512") => rsa(&ring_signature::RSA_PSS_2048_8192_SHA512),
-        ("EC", "ES256") => ecdsa(&ring_signature::ECDSA_P256_SHA256_FIXED),
-        ("EC", "ES384") => ecdsa(&ring_signature::ECDSA_P384_SHA384_FIXED),
-        ("OKP", "EdDSA") => {
-            UnparsedPublicKey::new(&ring_signature::ED25519, field("x")?).verify(signed, signature).ok()
+fn decoding_key(key: &Value) -> Option<DecodingKey> {
+    // Some issuers pad their numbers, although RFC 7518 forbids it.
+    let field = |name: &str| Some(key[name].as_str()?.trim_end_matches('='));
+    let decoded = match key["kty"].as_str()? {
+        "RSA" => DecodingKey::from_rsa_components(field("n")?, field("e")?),
+        "EC" => DecodingKey::from_ec_components(field("x")?, field("y")?),
+        "OKP" => DecodingKey::from_ed_components(field("x")?),
+        _ => return None,
+    }
+    .ok()?;
+    let DecodingKeyKind::RsaModulusExponent { n, e } = decoded.kind() else { return Some(decoded) };
+    let modulus = &n[n.iter().position(|byte| *byte != 0)?..];
+    (modulus.len() >= RSA_BYTES_MIN).then(|| DecodingKey::from_rsa_raw_components(modulus, e))
+}
+
+fn cause(error: &ErrorKind) -> &'static str {
+    let claim = match error {
+        ErrorKind::ExpiredSignature => return EXPIRED,
+        ErrorKind::ImmatureSignature => "nbf",
+        ErrorKind::InvalidIssuer => "iss",
+        ErrorKind::InvalidAudience => "aud",
+        ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => claim,
+        ErrorKind::InvalidToken | ErrorKind::Base64(_) | ErrorKind::Json(_) | ErrorKind::Utf8(_) => {
+            return MALFORMED;
         }
-        _ => None,
+        _ => return WRONG_SIGNATURE,
+    };
+    match claim {
+        "exp" => "the token has no expiry",
+        "nbf" => "the token is not valid yet",
+        "iss" => "the token's issuer is not sasl.oauthbearer.expected.issuer",
+        "aud" => "the token's audience is not in sasl.oauthbearer.expected.audience",
+        _ => MALFORMED,
     }
 }
 
 impl Expectations {
-    /// The user that verified claims name, and for how many more seconds they are valid.
-    pub(super) fn check<'a>(&self, claims: &'a Value, now_s: f64) -> Result<(&'a str, f64), &'static str> {
-        let left_s = claims["exp"].as_f64().ok_or("the token has no expiry")? + self.clock_skew_s - now_s;
-        let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
-        let has_audience = match &self.audiences[..] {
-            [] => claims["aud"].is_null(),
-            expected => audiences.iter().any(|named| expected.iter().any(|it| named == it)),
-        };
-        let faults = [
-            (left_s <= 0.0, "the token has expired"),
-            (
-                !claims["nbf"].is_null()
-                    && claims["nbf"].as_f64().is_none_or(|start| start > now_s + self.clock_skew_s),
-                "the token is not valid yet",
-            ),
-            (
-                self.issuer.as_ref().is_some_and(|issuer| claims["iss"] != *issuer),
-                "the token's issuer is not sasl.oauthbearer.expected.issuer",
-            ),
-            (!has_audience, "the token's audience is not in sasl.oauthbearer.expected.audience"),
-        ];
-        if let Some((_, cause)) = faults.into_iter().find(|(is_there, _)| *is_there) {
-            return Err(cause);
+    fn apply_to(&self, validation: &mut Validation) {
+        // The library subtracts it from the time since 1970.
+        validation.leeway = u64::from(self.clock_skew_s).min(jsonwebtoken::get_current_timestamp());
+        validation.validate_nbf = true;
+        if let Some(issuer) = &self.issuer {
+            validation.set_issuer(&[issuer]);
+            validation.required_spec_claims.insert("iss".to_owned());
         }
+        if !self.audiences.is_empty() {
+            validation.set_audience(&self.audiences);
+            validation.required_spec_claims.insert("aud".to_owned());
+        }
+    }
+
+    /// The user that verified claims name, and for how many more seconds they are valid.
+    pub(super) fn session<'a>(&self, claims: &'a Value, now_s: f64) -> Result<(&'a str, f64), &'static str> {
+        let left_s = claims["exp"].as_f64().map(|end| end + f64::from(self.clock_skew_s) - now_s);
+        let left_s = left_s.filter(|left_s| *left_s > 0.0).ok_or(EXPIRED)?;
         let user = claims[&self.subject_claim].as_str().map(str::trim).filter(|user| !user.is_empty());
         Ok((user.ok_or("the token lacks the claim sasl.oauthbearer.sub.claim.name")?, left_s))
     }
@@ -135,6 +135,8 @@ impl Expectations {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine;
+    use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
     use ring::signature::{Ed25519KeyPair, KeyPair};
     use serde_json::json;
 
@@ -156,9 +158,9 @@ mod tests {
         assert!(set(json!([{"kty": "OKP", "x": x, "key_ops": ["encrypt"]}, {"use": "enc"}])).is_empty());
         let (header, claims) = (json!({"alg": "EdDSA", "kid": "a"}), json!({"sub": "ann"}));
         let good = token(1, &header, &claims);
-        assert_eq!(keys.verify(&good), Ok(claims.clone()));
-        assert!(keys.verify(&token(1, &json!({"alg": "EdDSA"}), &claims)).is_ok());
-        assert!(keys.verify(&token(2, &header, &claims)).is_err());
+        assert_eq!(keys.verify(&good, None), Ok(claims.clone()));
+        assert!(keys.verify(&token(1, &json!({"alg": "EdDSA"}), &claims), None).is_ok());
+        assert!(keys.verify(&token(2, &header, &claims), None).is_err());
         for other in [
             json!({"alg": "none"}),
             json!({"alg": "HS256"}),
@@ -166,12 +168,12 @@ mod tests {
             json!({"alg": "EdDSA", "crit": ["x"]}),
             json!([]),
         ] {
-            assert!(keys.verify(&token(1, &other, &claims)).is_err(), "{other}");
+            assert!(keys.verify(&token(1, &other, &claims), None).is_err(), "{other}");
         }
         for at in 0..good.len() {
             for replacement in ["", ".", "é", "AA"] {
                 let damaged = format!("{}{replacement}{}", &good[..at], &good[at + 1..]);
-                assert!(damaged == good || keys.verify(&damaged).is_err(), "{damaged}");
+                assert!(damaged == good || keys.verify(&damaged, None).is_err(), "{damaged}");
             }
         }
     }
@@ -182,22 +184,29 @@ mod tests {
             issuer: Some("i".into()),
             audiences: vec!["a".into()],
             subject_claim: "sub".into(),
-            clock_skew_s: 30.0,
+            clock_skew_s: 30,
         };
-        let good = json!({"sub": "ann", "iss": "i", "aud": ["b", "a"], "exp": 990, "nbf": 1_020});
-        assert_eq!(expected.check(&good, 1_000.0), Ok(("ann", 20.0)));
-        let wrong = json!({"sub": " ", "iss": "j", "aud": "b", "exp": 970, "nbf": 1_031});
+        let x = BASE64.encode(Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap().public_key());
+        let (keys, now) =
+            (KeySet(vec![json!({"kty": "OKP", "x": x})]), jsonwebtoken::get_current_timestamp());
+        let check = |expected: &Expectations, claims: &Value| {
+            let claims = keys.verify(&token(1, &json!({"alg": "EdDSA"}), claims), Some(expected))?;
+            expected.session(&claims, now as f64).map(|(user, left_s)| (user.to_owned(), left_s))
+        };
+        let good = json!({"sub": "ann", "iss": "i", "aud": ["b", "a"], "exp": now - 10, "nbf": now + 20});
+        assert_eq!(check(&expected, &good), Ok(("ann".to_owned(), 20.0)));
+        let wrong = json!({"sub": " ", "iss": "j", "aud": "b", "exp": now - 30, "nbf": now + 60});
         for (claim, value) in wrong.as_object().unwrap() {
             for value in [value, &Value::Null].into_iter().take(if claim == "nbf" { 1 } else { 2 }) {
                 let mut claims = good.clone();
                 claims[claim] = value.clone();
-                assert!(expected.check(&claims, 1_000.0).is_err(), "{claims}");
+                assert!(check(&expected, &claims).is_err(), "{claims}");
             }
         }
         let mut claims = good.clone();
         claims["nbf"] = json!("soon");
-        assert!(expected.check(&claims, 1_000.0).is_err());
+        assert!(check(&expected, &claims).is_err());
         expected.audiences.clear();
-        assert!(expected.check(&good, 1_000.0).is_err());
+        assert!(check(&expected, &good).is_err());
     }
 }

@@ -4,8 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use ureq::tls::{Certificate, TlsConfig};
-
 use super::jwt::{Expectations, KeySet, UNKNOWN_KEY};
 use super::{Mechanism, jaas};
 use crate::{Error, Principal, Properties, tls};
@@ -49,7 +47,7 @@ impl TokenValidator {
             issuer: get("expected.issuer").map(str::to_owned),
             audiences: properties.list(&key("expected.audience")).map(str::to_owned).collect(),
             subject_claim: get("sub.claim.name").unwrap_or("sub").to_owned(),
-            clock_skew_s: number("clock.skew.seconds", 30).into(),
+            clock_skew_s: number("clock.skew.seconds", 30),
         };
         if url.split('/').nth(2).is_some_and(|host| host.contains('@') && !url.starts_with("file:")) {
             return Err(Error::at(
@@ -99,11 +97,11 @@ impl TokenValidator {
         let (_, token) =
             credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer")).ok_or(MALFORMED)?;
         let keys = Arc::clone(&self.keys.lock().unwrap_or_else(PoisonError::into_inner));
-        let claims = keys.verify(token.trim()).inspect_err(|cause| {
+        let claims = keys.verify(token.trim(), Some(&self.expectations)).inspect_err(|cause| {
             self.is_refresh_wanted.fetch_or(*cause == UNKNOWN_KEY, Ordering::Relaxed);
         })?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let (user, left_s) = self.expectations.check(&claims, now.as_secs_f64())?;
+        let (user, left_s) = self.expectations.session(&claims, now.as_secs_f64())?;
         if !acts_as.is_empty() && acts_as.strip_prefix("a=") != Some(user) {
             return Err("the authorization id is not the token's user");
         }
@@ -114,15 +112,10 @@ impl TokenValidator {
 /// An HTTP client for requests to an issuer. With `is_https`, it trusts the system's CAs and refuses plain HTTP.
 ///
 /// # Errors
-/// The CA certificates cannot be read.
+/// None in practice: CA certificates that cannot be read make the requests fail.
 pub fn http_agent(is_https: bool, timeout: Duration) -> Result<ureq::Agent, Error> {
-    let trusted = if is_https { tls::trusted_by_system()? } else { Vec::new() };
-    let roots = trusted.iter().map(|der| Certificate::from_der(der).to_owned());
-    let tls = TlsConfig::builder()
-        .root_certs(roots.into())
-        .unversioned_rustls_crypto_provider(tls::provider(&Properties::default())?);
-    let config = ureq::Agent::config_builder().tls_config(tls.build()).https_only(is_https).proxy(None);
-    Ok(config.timeout_global(Some(timeout)).build().new_agent())
+    let config = ureq::Agent::config_builder().https_only(is_https).proxy(None);
+    tls::https_agent(config.timeout_global(Some(timeout)).build(), None)
 }
 
 /// The claims of a JSON Web Token, which the caller must still check.
@@ -130,7 +123,7 @@ pub fn http_agent(is_https: bool, timeout: Duration) -> Result<ureq::Agent, Erro
 /// # Errors
 /// No key in the JSON `key_set` has signed the token.
 pub fn signed_claims(key_set: &[u8], token: &str) -> Result<serde_json::Value, &'static str> {
-    KeySet::parse(key_set)?.verify(token)
+    KeySet::parse(key_set)?.verify(token, None)
 }
 
 fn fetch(url: &str) -> Result<KeySet, Error> {

@@ -27,6 +27,15 @@ pub struct CertificateInfo {
     pub fingerprint: String,
 }
 
+impl CertificateInfo {
+    /// The first certificate in a PEM file, even if it has expired.
+    #[must_use]
+    pub fn first_in(pem: &str) -> Option<Self> {
+        let passwords = super::stores::Passwords { store: None, key: None, reads_keys: false };
+        info(super::stores::decode(pem.as_bytes(), passwords).ok()?.certificates.first()?, "server")
+    }
+}
+
 pub(super) fn info(der: &[u8], role: &'static str) -> Option<CertificateInfo> {
     let parsed = parse(der).ok()?;
     let names = parsed.subject_alternative_name().ok().flatten();
@@ -132,4 +141,11 @@ pub(super) fn der(tag: u8, content: &[u8]) -> Vec<u8> {
         _ => [&[0x80 | digits.len().to_le_bytes()[0]][..], &digits].concat(),
     };
     [&[tag][..], &length, content].concat()
+}
+
+/// Whether a name in a certificate, which may start with `*.`, stands for `host`.
+pub(super) fn covers(name: &str, host: &str) -> bool {
+    let is_below =
+        |domain: &str| host.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(domain));
+    name.eq_ignore_ascii_case(host) || name.strip_prefix("*.").is_some_and(is_below)
 }

@@ -2,15 +2,19 @@
 
 mod certificate;
 mod ec_key;
+mod https;
 mod java_pattern;
 mod jks;
 mod mapping;
+mod p521_key;
 mod pem;
 mod reloading;
+mod signatures;
 mod stores;
 #[cfg(test)]
 mod tls_test;
 mod trial;
+mod trust;
 mod verify;
 
 use std::sync::Arc;
@@ -26,9 +30,11 @@ use rustls::{
 };
 
 pub use self::certificate::CertificateInfo;
+pub use self::https::https_agent;
 use self::mapping::MappingRules;
 use self::reloading::Reloading;
-pub(crate) use self::stores::trusted_by_system;
+use self::stores::trusted_by_system;
+pub use self::verify::describe;
 use self::verify::{ClientVerifier, ServerVerifier};
 use crate::{Error, Principal, Properties};
 
@@ -199,7 +205,7 @@ fn served(properties: &Properties, enforces: bool) -> Result<Served, Error> {
                 )
             };
             let trusted = trusted?.ok_or_else(missing)?;
-            Arc::new(ClientVerifier::new(trusted, is_required && enforces, Arc::clone(&provider)))
+            Arc::new(ClientVerifier::new(trusted, is_required && enforces))
         }
         None => Arc::new(NoClientAuth),
     };
@@ -298,7 +304,7 @@ fn client_config(properties: &Properties) -> Result<Arc<ClientConfig>, Error> {
 fn client_config_with(properties: &Properties, checks_name: bool) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider(properties)?;
     let trusted = stores::trusted(properties)?.map_or_else(trusted_by_system, Ok)?;
-    let verifier = ServerVerifier::new(trusted, checks_name, &provider);
+    let verifier = ServerVerifier::new(trusted, checks_name);
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions(properties)?)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
@@ -311,7 +317,7 @@ fn client_config_with(properties: &Properties, checks_name: bool) -> Result<Arc<
 }
 
 /// The cipher suites of `ssl.cipher.suites` in its order, or else all, with AES-128 first.
-pub(crate) fn provider(properties: &Properties) -> Result<Arc<CryptoProvider>, Error> {
+fn provider(properties: &Properties) -> Result<Arc<CryptoProvider>, Error> {
     #[expect(
         deprecated,
         reason = "ring has no post-quantum key exchange, but the provider that has one takes minutes to build"
@@ -349,6 +355,6 @@ fn versions(properties: &Properties) -> Result<Vec<&'static SupportedProtocolVer
 
 impl From<rustls::Error> for Error {
     fn from(error: rustls::Error) -> Self {
-        Self::at("TLS", error)
+        Self::at("TLS", describe(&error))
     }
 }

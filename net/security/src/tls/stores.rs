@@ -57,8 +57,9 @@ pub(super) fn own_key(
         let load = |key| provider.key_provider.load_private_key(key).ok();
         let publics = parsed.iter().map(|it| &it.public_key().subject_public_key.data);
         let mut completed = publics.filter_map(|public| super::ec_key::with_public(&key, public));
-        let Some(key) = load(key.clone_key()).or_else(|| completed.find_map(load)) else {
-            problem = "unsupported private key; use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519".to_owned();
+        let loaded = load(key.clone_key()).or_else(|| completed.find_map(load));
+        let Some(key) = loaded.or_else(|| super::p521_key::load(&key)) else {
+            problem = "unsupported private key; use RSA with 2048 to 4096 bits, ECDSA with P-256, P-384 or P-521, or Ed25519".to_owned();
             continue;
         };
         let is_own =
@@ -98,7 +99,7 @@ pub(super) fn trusted(properties: &Properties) -> Result<Option<Vec<CertificateD
 }
 
 /// The certificates that the operating system trusts.
-pub(crate) fn trusted_by_system() -> Result<Vec<CertificateDer<'static>>, Error> {
+pub(super) fn trusted_by_system() -> Result<Vec<CertificateDer<'static>>, Error> {
     let usual =
         ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
     let read = |path: &str| trusted(&Properties::from_iter([(FILES[1], path)])).ok().flatten();

@@ -26,7 +26,7 @@ fn handshake(server: &TlsServer, client: &[(&str, &str)], host: &str) -> Result<
         let mut wire = &wire[..];
         while !wire.is_empty() {
             ends[1 - from].read_tls(&mut wire).unwrap();
-            ends[1 - from].process_new_packets().map_err(|error| error.to_string())?;
+            ends[1 - from].process_new_packets().map_err(|error| describe(&error))?;
         }
     }
     assert!(!ends[1].is_handshaking());
@@ -88,15 +88,23 @@ fn certificates_are_verified_in_both_versions() {
         assert_eq!(handshake(&server("none"), &as_user(&ann), "b1").as_deref(), Ok("ANONYMOUS"));
         assert_eq!(handshake(&server("requested"), &[trust], "b1").as_deref(), Ok("ANONYMOUS"));
         assert!(
-            handshake(&server("requested"), &as_user(&stranger), "b1").unwrap_err().contains("UnknownIssuer")
+            handshake(&server("requested"), &as_user(&stranger), "b1")
+                .unwrap_err()
+                .contains("does not lead to a CA")
         );
         assert!(handshake(&server("required"), &[trust], "b1").unwrap_err().contains("no certificates"));
-        assert!(handshake(&server("none"), &[trust], "common").unwrap_err().contains("not valid for name"));
+        assert!(
+            handshake(&server("none"), &[trust], "common")
+                .unwrap_err()
+                .contains("not valid for the host common")
+        );
         let unchecked = ("ssl.endpoint.identification.algorithm", "");
         assert!(handshake(&server("none"), &[trust, unchecked], "other").is_ok());
         let distrust = ("ssl.truststore.certificates", &*theirs.own.certificate);
         assert!(
-            handshake(&server("none"), &[distrust, unchecked], "b1").unwrap_err().contains("UnknownIssuer")
+            handshake(&server("none"), &[distrust, unchecked], "b1")
+                .unwrap_err()
+                .contains("does not lead to a CA")
         );
     }
 }
@@ -116,7 +124,7 @@ fn a_trusted_certificate_that_is_no_ca_cannot_vouch_for_others() {
     let with = |issued| [&inline(issued)[..], &[trust, ("ssl.client.auth", "required")]].concat();
     let server = TlsServer::load(&settings(&with(&pinned))).unwrap();
     assert!(handshake(&server, &with(&pinned), "b").is_ok());
-    assert!(handshake(&server, &with(&forged), "b").unwrap_err().contains("UnknownIssuer"));
+    assert!(handshake(&server, &with(&forged), "b").unwrap_err().contains("does not lead to a CA"));
 }
 
 #[test]

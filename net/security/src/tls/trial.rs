@@ -5,7 +5,8 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-use super::{CertificateInfo, certificate};
+use super::trust::{self, Role};
+use super::{CertificateInfo, certificate, describe};
 use crate::Error;
 
 /// Do a handshake in memory between two nodes that have the same stores. The client must not check the host name.
@@ -23,6 +24,7 @@ pub(super) fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) ->
             ends[1 - from].read_tls(&mut wire).map_err(broken)?;
             ends[1 - from].process_new_packets().map_err(|error| {
                 let role = if from == 0 { "client" } else { "server" };
+                let error = describe(&error);
                 Error(format!(
                     "a node with this trust store refuses this certificate as a {role} certificate: {error}"
                 ))
@@ -35,24 +37,14 @@ pub(super) fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) ->
 /// Check that a certificate may be used by a server.
 pub(super) fn check_purpose(der: &[u8]) -> Result<(), Error> {
     let parsed = certificate::parse(der)?;
-    match parsed.extended_key_usage() {
-        Ok(Some(usage)) if !usage.value.server_auth && !usage.value.any => Err(Error(format!(
-            "clients refuse the certificate {}, because its extended key usage lacks serverAuth",
-            certificate::subject(&parsed)
-        ))),
-        _ => Ok(()),
-    }
+    trust::check_purpose(&parsed, Role::Server).map_err(|cause| {
+        Error(format!("clients refuse the certificate {}, because it {cause}", certificate::subject(&parsed)))
+    })
 }
 
 /// Check that a new certificate is valid for each host of the old one.
 pub(super) fn check_hosts(old: &CertificateInfo, new: &CertificateInfo) -> Result<(), Error> {
-    let covers = |name: &String, host: &String| {
-        let is_below = |domain: &str| {
-            host.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(domain))
-        };
-        name.eq_ignore_ascii_case(host) || name.strip_prefix("*.").is_some_and(is_below)
-    };
-    match old.hosts.iter().find(|host| !new.hosts.iter().any(|name| covers(name, host))) {
+    match old.hosts.iter().find(|host| !new.hosts.iter().any(|name| certificate::covers(name, host))) {
         Some(host) => Err(Error(format!(
             "the new certificate {} is not valid for {host}; add that name, or restart the broker to drop it",
             new.subject

@@ -1,45 +1,60 @@
-//! Verifies the other side's certificate with webpki, plus two rules of Java's that Kafka deployments rely on:
-//!
-//! - A certificate that is itself in the trust store is trusted while it is valid, even if it is marked as a CA.
-//! - If a certificate has no DNS names, its common name is compared with the host name.
+//! Connects rustls to [`Trust`], and checks the peer's handshake signature and host name.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
-use x509_parser::prelude::{GeneralName, X509Certificate, X509Version};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, OtherError, SignatureScheme};
+use x509_parser::prelude::{GeneralName, X509Certificate};
 
 use super::certificate;
+use super::signatures::{IN_HANDSHAKES, KeyKind, Scheme};
+use super::trust::{Role, Trust};
+use crate::Error;
 
 type Der = CertificateDer<'static>;
 
-/// The certificates that may sign others. webpki would let any trusted one do so, and its owner could then take any name.
-fn roots(trusted: &[Der]) -> RootCertStore {
-    // Version 1 has no way to mark a CA.
-    let is_ca = |it: X509Certificate<'_>| {
-        it.is_ca() || (it.version() == X509Version::V1 && it.subject() == it.issuer())
+/// The text of an error. If it is the refusal of a certificate, the text names the certificate and the cause.
+#[must_use]
+pub fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+    match inner.map_or_else(|| error.downcast_ref(), |inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(cause)))) => {
+            cause.to_string()
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// The peer gets the alert `certificate_unknown`, as from Java.
+fn refusal(cause: Error) -> rustls::Error {
+    CertificateError::Other(OtherError(Arc::new(cause))).into()
+}
+
+/// Check that the peer has the key of its certificate.
+fn check_signature(
+    message: &[u8],
+    own: &[u8],
+    signed: &DigitallySignedStruct,
+    is_tls13: bool,
+) -> Result<HandshakeSignatureValid, rustls::Error> {
+    let own = certificate::parse(own).map_err(refusal)?;
+    let fits = |scheme: Scheme, kind: KeyKind| {
+        !is_tls13 || (KeyKind::of(own.public_key()) == Some(kind) && !matches!(scheme, Scheme::Pkcs1(_)))
     };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(
-        trusted.iter().filter(|der| certificate::parse(der).is_ok_and(is_ca)).cloned(),
-    );
-    roots
+    let offered =
+        IN_HANDSHAKES.iter().find(|(code, scheme, kind)| *code == signed.scheme && fits(*scheme, *kind));
+    if offered.is_some_and(|(_, scheme, _)| scheme.verifies(own.public_key(), message, signed.signature())) {
+        return Ok(HandshakeSignatureValid::assertion());
+    }
+    let subject = certificate::subject(&own);
+    Err(refusal(Error(format!("the handshake was not signed with the key of the certificate {subject}"))))
 }
 
-fn is_pinned(trusted: &[Der], own: &CertificateDer<'_>) -> bool {
-    trusted.iter().any(|known| **known == **own)
-        && certificate::parse(own).and_then(|it| certificate::check_dates(&it)).is_ok()
-}
-
-/// The methods that check whether the other side has the key of its certificate.
+/// The methods that both of rustls's traits have.
 macro_rules! signature_checks {
     () => {
         fn verify_tls12_signature(
@@ -48,7 +63,7 @@ macro_rules! signature_checks {
             own: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            verify_tls12_signature(message, own, signature, &self.algorithms)
+            check_signature(message, own, signature, false)
         }
 
         fn verify_tls13_signature(
@@ -57,42 +72,34 @@ macro_rules! signature_checks {
             own: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            verify_tls13_signature(message, own, signature, &self.algorithms)
+            check_signature(message, own, signature, true)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.algorithms.supported_schemes()
+            IN_HANDSHAKES.iter().map(|(code, ..)| *code).collect()
         }
     };
 }
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    trusted: Vec<Der>,
-    /// `None` if the store has no CA.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
+    trust: Trust,
     /// Clients choose their certificate by these.
     issuers: Vec<DistinguishedName>,
     is_required: bool,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientVerifier {
-    pub(super) fn new(trusted: Vec<Der>, is_required: bool, provider: Arc<CryptoProvider>) -> Self {
-        let algorithms = provider.signature_verification_algorithms;
-        let chains =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots(&trusted)), provider).build().ok();
+    pub(super) fn new(trusted: Vec<Der>, is_required: bool) -> Self {
         let parsed = trusted.iter().flat_map(|der| certificate::parse(der));
         let issuer = |it: X509Certificate<'_>| {
             if it.is_ca() { it.subject().as_raw().to_vec() } else { it.issuer().as_raw().to_vec() }
         };
         let issuers: BTreeSet<Vec<u8>> = parsed.map(issuer).collect();
         Self {
-            chains,
             issuers: issuers.into_iter().map(Into::into).collect(),
-            trusted,
+            trust: Trust::new(trusted),
             is_required,
-            algorithms,
         }
     }
 }
@@ -114,30 +121,20 @@ impl ClientCertVerifier for ClientVerifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        if is_pinned(&self.trusted, own) {
-            Ok(ClientCertVerified::assertion())
-        } else {
-            self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?.verify_client_cert(own, issuers, now)
-        }
+        self.trust.check(own, issuers, Role::Client, now).map_err(refusal)?;
+        Ok(ClientCertVerified::assertion())
     }
 }
 
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
-    trusted: Vec<Der>,
-    roots: RootCertStore,
+    trust: Trust,
     checks_name: bool,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerVerifier {
-    pub(super) fn new(trusted: Vec<Der>, checks_name: bool, provider: &CryptoProvider) -> Self {
-        Self {
-            roots: roots(&trusted),
-            trusted,
-            checks_name,
-            algorithms: provider.signature_verification_algorithms,
-        }
+    pub(super) fn new(trusted: Vec<Der>, checks_name: bool) -> Self {
+        Self { trust: Trust::new(trusted), checks_name }
     }
 }
 
@@ -152,28 +149,38 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let parsed = ParsedCertificate::try_from(own)?;
-        if !is_pinned(&self.trusted, own) {
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.roots,
-                issuers,
-                now,
-                self.algorithms.all,
-            )?;
-        }
-        if self.checks_name && !has_common_name(own, name) {
-            verify_server_name(&parsed, name)?;
+        self.trust.check(own, issuers, Role::Server, now).map_err(refusal)?;
+        let own = certificate::parse(own).map_err(refusal)?;
+        if self.checks_name && !has_name(&own, name) {
+            let (subject, host) = (certificate::subject(&own), name.to_str());
+            return Err(refusal(Error(format!(
+                "the certificate {subject} is not valid for the host {host}"
+            ))));
         }
         Ok(ServerCertVerified::assertion())
     }
 }
 
-fn has_common_name(own: &[u8], name: &ServerName<'_>) -> bool {
-    let (ServerName::DnsName(host), Ok(parsed)) = (name, certificate::parse(own)) else { return false };
-    let Ok(alternatives) = parsed.subject_alternative_name() else { return false };
-    let has_dns_names = alternatives
-        .is_some_and(|it| it.value.general_names.iter().any(|name| matches!(name, GeneralName::DNSName(_))));
-    let common = parsed.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
-    !has_dns_names && common.is_some_and(|common| common.eq_ignore_ascii_case(host.as_ref()))
+/// As in Java, the common name counts as a host name if there are no DNS names.
+fn has_name(own: &X509Certificate<'_>, name: &ServerName<'_>) -> bool {
+    let Ok(alternatives) = own.subject_alternative_name() else { return false };
+    let mut alternatives = alternatives.iter().flat_map(|it| &it.value.general_names);
+    if let ServerName::IpAddress(address) = name {
+        let octets = match IpAddr::from(*address) {
+            IpAddr::V4(address) => address.octets().to_vec(),
+            IpAddr::V6(address) => address.octets().to_vec(),
+        };
+        return alternatives.any(|it| *it == GeneralName::IPAddress(&octets));
+    }
+    let dns_name = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        _ => None,
+    };
+    let mut names: Vec<String> = alternatives.filter_map(dns_name).collect();
+    if names.is_empty() {
+        names.extend(
+            own.subject().iter_common_name().last().and_then(|it| Some(it.as_str().ok()?.to_owned())),
+        );
+    }
+    names.iter().any(|it| certificate::covers(it, name.to_str().trim_end_matches('.')))
 }
