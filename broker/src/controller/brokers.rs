@@ -34,6 +34,9 @@ const PROBE_PAUSES: [Duration; 3] =
 /// How long a broker has to be there before it leads again what it is the first replica of, and how often that is looked at then.
 const PREFERRED_AFTER: Duration = Duration::from_secs(10);
 
+/// Several heartbeats, and less than a client waits for metadata.
+const UNFENCING_WAIT: Duration = Duration::from_secs(3);
+
 /// How often the sessions are looked at.
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -299,6 +302,17 @@ impl<E: Effects> Controller<E> {
             self.use_settled(&host, &self.image()).await;
             host.effects().clock().sleep(LOOK * 5).await;
         }
+    }
+
+    /// Wait briefly while all brokers are fenced. A broker accepts clients before its first heartbeat has unfenced it, and clients do not
+    /// retry the error that creating a topic would get.
+    pub(super) async fn wait_for_active_broker(&self) {
+        let unfenced = pin!(async {
+            while self.leads() && !self.log.is_alone() && self.image().brokers().all(|it| it.is_fenced) {
+                self.applied.notified().await;
+            }
+        });
+        self.effects.clock().finish_by(self.effects.clock().now() + UNFENCING_WAIT, unfenced).await;
     }
 
     /// Complete when this node leads, and there are others; with `false` if it never will.

@@ -36,6 +36,7 @@ impl<E: Effects> Controller<E> {
         self.check_gone(host, node)?;
         // Its registration goes last: who asks again behind a failure finds it.
         for member in &seats {
+            self.replace_last_learner(host).await?;
             self.change_member(host, MemberChange::Remove, member).await?;
         }
         unregister(false).await

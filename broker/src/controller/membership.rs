@@ -56,10 +56,23 @@ impl<E: Effects> Controller<E> {
         admission: Admission,
         endpoint: (String, u16),
     ) -> Result<Admitted, ControllerError> {
+        self.admit_as(host, admission, endpoint, false).await
+    }
+
+    /// The same, but a node that `only_observes` does not become a learner, except as a [placeholder](super::observers).
+    pub(crate) async fn admit_as<H: ControllerHost<E>>(
+        self: &Rc<Self>,
+        host: &H,
+        admission: Admission,
+        endpoint: (String, u16),
+        only_observes: bool,
+    ) -> Result<Admitted, ControllerError> {
         let _admitting = self.admitting.lock().await;
         self.leading().await?;
         let (mut members, image) = (self.members()?, self.image());
-        let all: Vec<_> = members.iter().flatten().cloned().chain(self.observers()).collect();
+        let located =
+            |it: &QuorumMember| QuorumMember { endpoint: self.endpoint_of(it.node_id), ..it.clone() };
+        let all: Vec<_> = members.iter().flatten().map(located).chain(self.observers()).collect();
         let is_registered = |broker: &&Arc<BrokerImage>| broker.directories.contains(&admission.directory);
         let known =
             all.iter().find(|known| known.directory == admission.directory).map(|known| known.node_id);
@@ -80,9 +93,14 @@ impl<E: Effects> Controller<E> {
                     .await?;
             }
             let Admission { directory, endpoint, .. } = admission;
-            if has_place(&host.config(), &members.concat(), node_id) {
-                self.seat(host, QuorumMember { node_id, directory, endpoint: Some(endpoint) }).await?;
-            } else if image.broker(node_id).is_none() {
+            let was_member = members.iter().flatten().any(|it| it.node_id == node_id);
+            let is_seated = (was_member || !only_observes || members.concat().len() == 1)
+                && has_place(&host.config(), &members.concat(), node_id);
+            if is_seated {
+                let endpoint = (!only_observes).then(|| endpoint.clone());
+                self.seat(host, QuorumMember { node_id, directory, endpoint }).await?;
+            }
+            if (!is_seated || only_observes) && image.broker(node_id).is_none() {
                 // That keeps its id for it.
                 let endpoints = vec![Endpoint { host: endpoint.0, port: endpoint.1, ..Endpoint::default() }];
                 let broker = BrokerImage {
@@ -146,7 +164,7 @@ impl<E: Effects> Controller<E> {
     pub fn endpoint_of(&self, node: NodeId) -> Option<(String, u16)> {
         let member =
             self.members().unwrap_or_default().into_iter().flatten().find(|member| member.node_id == node);
-        member.or_else(|| self.image().broker(node).map(|broker| as_observer(broker)))?.endpoint
+        member.and_then(|it| it.endpoint).or_else(|| as_observer(self.image().broker(node)?).endpoint)
     }
 
     /// Where the members are that other brokers run.

@@ -131,6 +131,8 @@ pub struct Controller<E: Effects> {
     settled: RefCell<BTreeMap<NodeId, Monotonic>>,
     /// This broker is about to stop.
     is_leaving: Cell<bool>,
+    /// `process.roles` is `broker`, and this node does not vote.
+    is_broker_only: Cell<bool>,
     availability: availability::Availability,
     balancing: balancing::Balancing,
     /// Images up to there are on their way to all shards.
@@ -238,6 +240,7 @@ impl<E: Effects> Controller<E> {
             lost_leaderships: RefCell::default(),
             settled: RefCell::default(),
             is_leaving: Cell::new(false),
+            is_broker_only: Cell::new(false),
             availability: availability::Availability::default(),
             balancing: balancing::Balancing::default(),
             published: Cell::new(Offset::ZERO),
@@ -357,6 +360,7 @@ impl<E: Effects> Controller<E> {
         let count = topics.len();
         let refused = |error: ControllerError| vec![Err(error); count];
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        self.wait_for_active_broker().await;
         let turn = match self.turn(host, deadline, &names, false).await {
             Ok(turn) => turn,
             Err(error) => return refused(error),

@@ -1,5 +1,8 @@
 //! Brokers that are no members of the quorum. Each asks one that is nearer to it for what is committed
 //! ([`replication::quorum::relay_of`]), and keeps that as a learner does; so it can become one at any time.
+//!
+//! A quorum of one member takes itself for a single broker. So if there is no other member, one observer is recorded as a learner without
+//! an address. Nobody connects to that placeholder, and it continues to observe.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -9,11 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{DirectoryId, NodeId};
 use replication::link::{LeaderReply, LeaderRequest};
-use replication::quorum::{MEMBERS_MAX, VoterId, relay_of};
+use replication::quorum::{MEMBERS_MAX, MemberChange, VoterId, relay_of};
 use runtime::{Clock, Effects};
 
-use super::Controller;
-use crate::metadata::{BrokerImage, QuorumMember};
+use super::roles::only_observes;
+use super::{Controller, ControllerHost};
+use crate::metadata::{BrokerImage, ControllerError, QuorumMember};
 use crate::peers::RequestLine;
 
 /// How long a relay may be silent; it answers four times as often. Twice as long when all members have failed in a row, up to the second one: a snapshot takes its time.
@@ -38,12 +42,16 @@ impl<E: Effects> Controller<E> {
             }
             let (members, image) = (self.members().unwrap_or_default().concat(), self.image());
             let mut ids: Vec<NodeId> = members.iter().map(|member| member.node_id).collect();
+            ids.retain(|id| *id != self.me.node_id);
             ids.sort();
             let serving = image.brokers().filter(|broker| broker.is_active() && !ids.contains(&broker.id));
             let serving: Vec<NodeId> = serving.map(|broker| broker.id).collect();
             let Some(node_id) = relay_of(self.me.node_id, &ids, &serving, attempts) else { return };
 
-            if serving.iter().take(MEMBERS_MAX - ids.len()).any(|node| *node == self.me.node_id) {
+            let candidates = serving.iter().filter(|node| !only_observes(&image, **node));
+            if !self.is_broker_only.get()
+                && candidates.take(MEMBERS_MAX - ids.len()).any(|node| *node == self.me.node_id)
+            {
                 self.effects.spawn(Rc::clone(&self).ask_for_place());
             }
             let until = clock.now() + STAY;
@@ -88,11 +96,53 @@ impl<E: Effects> Controller<E> {
         self.log.quorum().relay(VoterId::of(directory)?, index, PATIENCE[0]).await
     }
 
-    /// Whether this broker is no member of the quorum, as far as it knows.
+    /// Make this node an observer unless it votes. A controller may lack the settings to connect to a broker's listener, as in Kafka.
+    pub(crate) fn set_broker_only(&self) {
+        let is_voter =
+            self.members().unwrap_or_default()[0].iter().any(|it| it.directory == self.me.directory);
+        self.is_broker_only.set(!is_voter);
+    }
+
+    /// Whether this broker is no member of the quorum, as far as it knows, or is one only on record.
     #[must_use]
     pub fn is_observer(&self) -> bool {
         let members = self.members().unwrap_or_default().concat();
-        !members.is_empty() && members.iter().all(|member| member.directory != self.me.directory)
+        let is_member = members.iter().any(|member| member.directory == self.me.directory);
+        !members.is_empty() && (!is_member || self.is_broker_only.get())
+    }
+
+    /// Take a learner that only observes out of the quorum, or make it the placeholder. Returns whether that was a change.
+    pub(super) async fn release_observer<H: ControllerHost<E>>(
+        &self,
+        host: &H,
+    ) -> Result<bool, ControllerError> {
+        let ([voters, mut learners], image) = (self.members()?, self.image());
+        let is_needed = voters.len() + learners.len() == 2;
+        // With another directory, the learner is a new node that has not registered yet.
+        let observes = |it: &&mut QuorumMember| {
+            let broker = image.broker(it.node_id).filter(|broker| broker.directories.contains(&it.directory));
+            broker.is_some_and(|broker| broker.is_active()) && only_observes(&image, it.node_id)
+        };
+        let Some(observer) = learners.iter_mut().find(observes) else { return Ok(false) };
+        if !is_needed {
+            self.change_member(host, MemberChange::Remove, observer).await?;
+        } else if observer.endpoint.take().is_some() {
+            self.committed(self.change_members(host, MemberChange::Keep, &voters, &learners)?).await?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Before a member leaves, give an observer its place if the quorum would otherwise be alone.
+    pub(super) async fn replace_last_learner<H: ControllerHost<E>>(
+        &self,
+        host: &H,
+    ) -> Result<(), ControllerError> {
+        let is_last = self.members()?.concat().len() == 2;
+        let Some(mut observer) = self.observers().into_iter().find(|_| is_last) else { return Ok(()) };
+        observer.endpoint.take_if(|_| only_observes(&self.image(), observer.node_id));
+        self.seat(host, observer).await
     }
 
     /// The registered brokers that are no members.

@@ -3,6 +3,7 @@
 //! | role | what the node sends | effect |
 //! |---|---|---|
 //! | broker | a marker among the features of its registration | it is never promoted to voter |
+//! | broker | a second marker there, and after its join request | it is an observer: it fetches the metadata, and no controller connects to it |
 //! | controller | no registration, and heartbeats without a broker epoch | it has a session, so it can be promoted |
 //!
 //! A broker gets its session only after its registration is committed, so it cannot be promoted before its marker is known.
@@ -21,19 +22,31 @@ use crate::metadata::{MetadataImage, QuorumMember};
 
 const BROKER_ONLY: &str = "millrace.broker.only";
 
+/// Older broker-only nodes lack it, because they expect to be learners.
+pub(crate) const ONLY_OBSERVES: &str = "millrace.only.observes";
+
 /// The epoch in the heartbeats of a controller-only node.
 pub(super) const NO_BROKER_EPOCH: BrokerEpoch = BrokerEpoch(-1);
 
-/// Add the marker to the registration of a broker-only node.
-pub(crate) fn with_role(mut registration: Registration, config: &BrokerConfig) -> Registration {
+/// Add the markers to the registration of a broker-only node. One that is still a voter is no observer.
+pub(crate) fn with_role(
+    mut registration: Registration,
+    config: &BrokerConfig,
+    is_observer: bool,
+) -> Registration {
     if config.quorum().role == NodeRole::Broker {
         registration.features.push((BROKER_ONLY.to_owned(), 0, 1));
+        registration.features.extend(is_observer.then(|| (ONLY_OBSERVES.to_owned(), 0, 1)));
     }
     registration
 }
 
 pub(super) fn is_broker_only(image: &MetadataImage, node: NodeId) -> bool {
     image.broker(node).is_some_and(|broker| broker.features.iter().any(|it| it.name == BROKER_ONLY))
+}
+
+pub(super) fn only_observes(image: &MetadataImage, node: NodeId) -> bool {
+    image.broker(node).is_some_and(|broker| broker.features.iter().any(|it| it.name == ONLY_OBSERVES))
 }
 
 /// Whether `node` can become a member of the quorum. A place is reserved for each node of `controller.quorum.voters`.

@@ -34,6 +34,9 @@ impl<E: Effects> Controller<E> {
     async fn change_one<H: ControllerHost<E>>(&self, host: &H) -> Result<(), ControllerError> {
         let _admitting = self.admitting.lock().await;
         let ([voters, learners], image) = (self.members()?, self.image());
+        if self.release_observer(host).await? {
+            return Ok(());
+        }
         let may_vote = |member: &&QuorumMember| may_vote(&image, member.node_id);
         let is_ready = |member: &&QuorumMember| {
             !is_broker_only(&image, member.node_id)
@@ -103,6 +106,10 @@ impl<E: Effects> Controller<E> {
     ) -> Result<(), ControllerError> {
         self.leading().await?;
         let _admitting = self.admitting.lock().await;
+        if is_broker_only(&self.image(), node) && self.members()?[0].iter().all(|it| it.node_id != node) {
+            let message = format!("Node {node} cannot vote: its process.roles does not include controller.");
+            return Err(ControllerError::new(ErrorCode::InvalidRequest, message));
+        }
         let member = self.member(node, directory)?;
         if self.members()?[0].contains(&member) {
             return Err(ControllerError::new(
@@ -115,10 +122,6 @@ impl<E: Effects> Controller<E> {
                 ErrorCode::InvalidRequest,
                 format!("Node {node} is not running: start it first."),
             ));
-        }
-        if is_broker_only(&self.image(), node) {
-            let message = format!("Node {node} cannot vote: its process.roles does not include controller.");
-            return Err(ControllerError::new(ErrorCode::InvalidRequest, message));
         }
         self.change(host, AllowVote(node, true), false, None).await?;
         self.change_member(host, MemberChange::Promote, &member).await

@@ -98,7 +98,8 @@ async fn let_in<E: Effects, T: Transport<E>>(
     let frame = clock.finish_by(clock.now() + JOIN_REQUEST_TIMEOUT, pin!(connection.recv())).await;
     let frame = frame
         .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "no join request followed the hello"))??;
-    let (request, _): (JoinRequest, _) = decode(frame).map_err(LinkError::from)?;
+    let (request, marker): (JoinRequest, _) = decode(frame).map_err(LinkError::from)?;
+    let only_observes = marker == crate::controller::roles::ONLY_OBSERVES.as_bytes();
     let JoinRequest { node_id, host, port, unix_ms } = request;
     let apart_s = unix_ms.abs_diff(shard.effects.clock().unix_ms()) / 1_000;
     if apart_s > CLOCKS_APART_S_MAX {
@@ -110,7 +111,7 @@ async fn let_in<E: Effects, T: Transport<E>>(
     let admission = Admission { node_id, directory: connection.peer().directory, endpoint: (host, port) };
     let here = reached_at(shard, session);
     let admitted = shard.call_controller(move |shard, controller| async move {
-        let admitted = controller.admit(&shard, admission, here).await;
+        let admitted = controller.admit_as(&shard, admission, here, only_observes).await;
         admitted.map_err(|error| (error, controller.leader().and_then(|leader| leader.endpoint)))
     });
     let parts = match admitted.await {

@@ -120,6 +120,7 @@ pub(super) async fn find_origin<E: Effects>(
         me: Identity::new_in(directory),
         dialer: Dialer::new(&options.config),
         node_id: fixed,
+        only_observes: options.config.quorum().role == crate::config::NodeRole::Broker,
         cluster_id,
         contacts,
     };
@@ -245,6 +246,7 @@ struct Newcomer<'a> {
     dialer: Dialer,
     /// The id that it must have.
     node_id: Option<NodeId>,
+    only_observes: bool,
     /// The only cluster that it may join.
     cluster_id: Option<&'a str>,
     contacts: Contacts<'a>,
@@ -375,9 +377,9 @@ async fn ask<E: Effects>(
         Some(advertised) => (advertised.host.clone(), advertised.port),
         None => (connection.local_addr().ip().to_canonical().to_string(), socket.port()),
     };
-    connection
-        .send(vec![encode(&JoinRequest { node_id, host, port, unix_ms: effects.clock().unix_ms() })])
-        .await?;
+    let request = encode(&JoinRequest { node_id, host, port, unix_ms: effects.clock().unix_ms() });
+    let marker = if newcomer.only_observes { crate::controller::roles::ONLY_OBSERVES } else { "" };
+    connection.send(vec![request, Bytes::from_static(marker.as_bytes())]).await?;
     let answer =
         effects.clock().finish_by(effects.clock().now() + ANSWER_PATIENCE, pin!(connection.recv())).await;
     let answer = answer.ok_or_else(|| std::io::Error::from(std::io::ErrorKind::TimedOut))?;

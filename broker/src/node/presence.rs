@@ -190,7 +190,7 @@ async fn register<E: Effects>(
             .collect(),
         clean_stop,
     };
-    let registration = crate::controller::roles::with_role(registration, &config);
+    let registration = crate::controller::roles::with_role(registration, &config, controller.is_observer());
     match controller.have_done(services, LeaderRequest::Register { registration }).await? {
         LeaderReply::Registered { epoch } => {
             controller.set_refused(false);

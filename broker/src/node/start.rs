@@ -302,6 +302,9 @@ pub async fn bring_up<E: Effects>(
         }
         bound.push(address);
     }
+    if options.config.quorum().role == NodeRole::Broker {
+        controller.set_broker_only();
+    }
     services.effects.spawn(Rc::clone(controller).run(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).tend_quorum(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).tend_brokers(Rc::clone(services)));

@@ -112,7 +112,11 @@ impl Outline {
         let cure = format!(
             "{name} has no leader, so clients cannot use it; {} its replicas. {}",
             named_brokers(replicas, "holds", "hold"),
-            Kind::NoLeader.cure()
+            if self.has_controller {
+                Kind::NoLeader.cure()
+            } else {
+                "Bring back the active controller first: no leader can be elected without one."
+            }
         );
         Some((problem(Kind::NoLeader, summary, cure).with_command(LIST_PARTITIONS), self.leaderless))
     }
