@@ -35,8 +35,8 @@ impl<E: Effects> Services<E> {
             Definition::Bind(binding) => Change::Bind { vhost, binding: convert(binding), by },
             Definition::Unbind(binding) => Change::Unbind { vhost, binding: convert(binding), by },
         };
-        self.user()?.check_change(&self.shard, &*self.table().await?, &change)?;
-        topology::change(&self.shard, change).await.map_err(refused)?;
+        let author = self.user()?.author_of(&self.shard, &*self.table().await?, &change)?;
+        topology::change_for(&self.shard, change, author).await.map_err(refused)?;
         Ok(Response::Done)
     }
 
@@ -70,8 +70,8 @@ impl<E: Effects> Services<E> {
         };
         let (vhost, by) = (self.vhost().into(), Some(self.client.owner()));
         let change = Change::DeclareQueue { vhost, name: Name::clone(&name), spec: spec.clone(), by, naming };
-        self.user()?.check_change(&self.shard, &*self.table().await?, &change)?;
-        declared(self.client.declare(self.vhost(), &name, spec, naming).await)
+        let author = self.user()?.author_of(&self.shard, &*self.table().await?, &change)?;
+        declared(self.client.declare(self.vhost(), &name, spec, naming, author).await)
     }
 
     async fn delete_queue(&self, name: &str, if_unused: bool, if_empty: bool) -> Outcome {

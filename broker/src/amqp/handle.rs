@@ -77,8 +77,24 @@ impl OpenConnection for Handle {
         self.status.arrival(now)
     }
 
+    fn is_blocked(&self) -> bool {
+        self.status.is_blocked.get()
+    }
+
     fn drain(&self) {
         registry::Client::close(self, "broker forced connection closure with reason 'shutdown'");
+    }
+
+    fn describe_client(&self) -> Option<client::connections::Connection> {
+        let (protocol, session) = (self.protocol.borrow(), &self.session);
+        let name =
+            protocol.peer().properties.get("connection_name").and_then(|it| it.as_str()).unwrap_or_default();
+        let (user, name) = (self.user.get().map_or("", User::name), &name[..name.floor_char_boundary(255)]);
+        Some(client::connections::Connection::new("amqp", &session.listener, session.peer_addr, user, name))
+    }
+
+    fn close_for(&self, reason: &str) {
+        registry::Client::close(self, reason);
     }
 
     fn is_drained(&self) -> bool {

@@ -16,6 +16,7 @@ use runtime::{Clock, Effects};
 
 use super::consumers::StreamConsumer;
 use super::requests::{Cancel, Outcome, Services, refused};
+use crate::metadata::RECOVERY_LEVEL;
 use crate::queues::connection::PublishRun;
 use crate::queues::gateway::{Confirm, Consumer, Event};
 use crate::queues::topology::{self, View};
@@ -204,8 +205,9 @@ impl<E: Effects> Host for BrokerHost<E> {
         let (shard, user, vhost) = (&services.shard, services.user()?, services.vhost());
         let table = self.table.as_ref().ok_or_else(|| Code::InternalError.because("no routing table"))?;
         user.check_publish(shard, vhost, envelope.exchange)?;
-        table.route_publish(vhost, envelope, headers, &mut route.targets).map_err(refused)?;
-        user.check_targets(shard, &route.targets)?;
+        user.route((shard, table), &mut route.targets, |rights, targets| {
+            table.route_publish_with(rights, vhost, envelope, headers, targets).map_err(refused)
+        })?;
         if let Some(headers) = headers {
             queue_types::delay_targets(headers, || shard.effects.clock().unix_ms(), &mut route.targets)
                 .map_err(|error| Code::PreconditionFailed.because(error.to_string()))?;
@@ -240,6 +242,15 @@ impl<E: Effects> Host for BrokerHost<E> {
             Some(_) => *self.withheld.entry(origin).or_default() += bytes,
             None => self.open_window(origin, bytes),
         }
+    }
+
+    fn pause(&mut self, origin: Origin) -> bool {
+        let Origin::Consumer(id, queue) = origin else { return false };
+        let is_understood = self.services.shard.image().supports_level(RECOVERY_LEVEL);
+        if is_understood {
+            self.services.client.set_prefetch(Consumer { id, queue }, queue_types::PREFETCH_PAUSED);
+        }
+        is_understood
     }
 
     fn set_prefetch(&mut self, origin: Origin, prefetch: u16) {

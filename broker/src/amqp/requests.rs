@@ -201,11 +201,6 @@ impl<E: Effects> Served<E> for Services<E> {
     fn status(&self) -> &Status {
         &self.handle.status
     }
-
-    fn close_for_memory(&self, bytes: usize) {
-        let text = format!("no memory for {bytes} bytes of incomplete or uncommitted messages");
-        self.handle.close_with(Code::ResourceError.because(text));
-    }
 }
 
 impl From<Denied> for Exception {

@@ -14,6 +14,7 @@ mod queue_flags;
 mod remote;
 mod repair;
 mod security_init;
+mod security_renewal;
 mod serve_args;
 pub mod start_plan;
 mod trial_start;
@@ -32,6 +33,7 @@ pub use check::{Checked, check};
 pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
+pub use remote::connection::ConnectionArgs;
 pub use remote::queue::StorageArgs;
 pub use remote::quota::QuotaArgs;
 pub use remote::support_bundle::SupportBundleArgs;
@@ -191,6 +193,8 @@ pub enum MoreCommands {
     Security(SecurityArgs),
     /// List, create and delete the users that log in with SCRAM.
     User(UserArgs),
+    /// List and close the connections of Kafka, AMQP and MQTT clients.
+    Connection(ConnectionArgs),
     /// List, declare, inspect and redrive queues, and import RabbitMQ's definitions.
     Queue(QueueArgs),
     /// List, declare and bind exchanges, and publish to them.
@@ -216,6 +220,7 @@ impl MoreCommands {
         let result = match self {
             Self::Repair(args) => return args.run(),
             Self::Security(args) => return args.run().map(|()| ExitCode::SUCCESS),
+            Self::Connection(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => return args.run(),
             Self::Queue(args) => args.run(),

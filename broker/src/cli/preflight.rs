@@ -92,6 +92,14 @@ impl Preflight {
         let plan = self.require("cores and memory", planned, "change the settings named above")?;
         self.findings.push(Finding::ok("processors", plan.cores.to_string()));
         self.findings.push(Finding::ok("memory", plan.memory.to_string()));
+        for (key, bytes) in plan.config.lowered_message_limits() {
+            let fix = "raise millrace.memory.per.shard.bytes to four times the size, and socket.request.max.bytes to the size";
+            self.findings.push(Finding::warn(
+                "message size",
+                format!("{key} is lowered to {bytes} bytes"),
+                fix,
+            ));
+        }
         self.require("open files", enough_descriptors(descriptors, plan.cores.list.len()), "");
         Some(Prepared { plan, takeover, listen, descriptors })
     }

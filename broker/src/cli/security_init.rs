@@ -10,8 +10,11 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use security::Authority;
 
+use super::security_renewal::{AddHostArgs, RenewArgs};
 use crate::config::AUTHORIZER;
 use crate::logging::{self, Escaped};
+
+pub(super) const CA_NAME: &str = "Millrace CA";
 
 /// The most nodes that the settings name as controllers.
 const VOTERS_MAX: usize = 5;
@@ -27,6 +30,10 @@ pub struct SecurityArgs {
 enum Verb {
     /// Write a certificate authority, a certificate and a settings file for each host, and the settings of an administrator.
     Init(InitArgs),
+    /// Replace the certificates that `init` has written. Running brokers load them without a restart.
+    Renew(RenewArgs),
+    /// Write a certificate and a settings file for one more broker, beside those that `init` has written.
+    AddHost(AddHostArgs),
 }
 
 #[derive(Debug, Args)]
@@ -63,32 +70,26 @@ impl SecurityArgs {
     /// # Errors
     /// A host is invalid, or a file cannot be written.
     pub fn run(&self) -> anyhow::Result<()> {
-        let Verb::Init(args) = &self.verb;
-        args.run().map_err(|error| anyhow::anyhow!("{}", Escaped(format_args!("{error:#}"))))
+        let done = match &self.verb {
+            Verb::Init(args) => args.run(),
+            Verb::Renew(args) => args.run(),
+            Verb::AddHost(args) => args.run(),
+        };
+        done.map_err(|error| anyhow::anyhow!("{}", Escaped(format_args!("{error:#}"))))
     }
 }
 
 impl InitArgs {
     fn run(&self) -> anyhow::Result<()> {
         for (at, host) in self.hosts.iter().enumerate() {
-            let is_label = |label: &str| {
-                !label.is_empty()
-                    && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-            };
-            let is_valid = host
-                .parse()
-                .map_or_else(|_| host.split('.').all(is_label), |ip: IpAddr| !ip.is_unspecified());
-            ensure!(
-                is_valid,
-                "{host} is not a host name or the IP address of a host; write it without a port"
-            );
+            check_host(host)?;
             ensure!(
                 !self.hosts[..at].iter().any(|other| other.eq_ignore_ascii_case(host)),
                 "{host} is named twice"
             );
         }
         let (out, password) = (std::path::absolute(&self.out)?, security::random_text());
-        let authority = Authority::new("Millrace CA", self.days)?;
+        let authority = Authority::new(CA_NAME, self.days)?;
         create_dir(&out)?;
         write(&out.join("ca.pem"), 0o644, &authority.own.certificate)?;
         write(&out.join("ca.key"), 0o600, &authority.own.key)?;
@@ -137,10 +138,9 @@ impl InitArgs {
                 .collect::<Vec<_>>()
                 .join(",")
         };
-        let file = |name| dir.join(name).display().to_string().replace('\\', "\\\\").replace('\n', "\\n");
+        let file = |name| path_value(&dir.join(name));
         let replicas = self.hosts.len().min(3);
-        // A name may resolve to an address that the machine does not have, as behind NAT.
-        let bound = if host.parse::<IpAddr>().is_ok() { host } else { "" };
+        let bound = bound_host(host);
         let for_queues =
             [("amqp", self.amqp_port), ("management", self.management_port), ("mqtt", self.mqtt_port)]
                 .into_iter();
@@ -179,10 +179,7 @@ impl InitArgs {
             format!("bootstrap.servers={}{}", servers.join(","), management.unwrap_or_default()),
             "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN".to_owned(),
             format!("sasl.jaas.config={PLAIN_MODULE} required username=\"admin\" password=\"{password}\";"),
-            format!(
-                "ssl.truststore.type=PEM\nssl.truststore.certificates={}\n",
-                certificate.trim_end().replace('\n', " \\\n  ")
-            ),
+            format!("ssl.truststore.type=PEM\nssl.truststore.certificates={}\n", as_value(certificate)),
         ]
         .join("\n")
     }
@@ -190,16 +187,40 @@ impl InitArgs {
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 
-fn address(host: &str, port: u16) -> String {
+pub(super) fn check_host(host: &str) -> anyhow::Result<()> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let is_valid =
+        host.parse().map_or_else(|_| host.split('.').all(is_label), |ip: IpAddr| !ip.is_unspecified());
+    ensure!(is_valid, "{host} is not a host name or the IP address of a host; write it without a port");
+    Ok(())
+}
+
+/// The host to listen on. A name may resolve to an address that the machine does not have, as behind NAT.
+pub(super) fn bound_host(host: &str) -> &str {
+    if host.parse::<IpAddr>().is_ok() { host } else { "" }
+}
+
+/// PEM as the value of a setting.
+pub(super) fn as_value(certificate: &str) -> String {
+    certificate.trim_end().replace('\n', " \\\n  ")
+}
+
+pub(super) fn path_value(path: &Path) -> String {
+    path.display().to_string().replace('\\', "\\\\").replace('\n', "\\n")
+}
+
+pub(super) fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn create_dir(path: &Path) -> anyhow::Result<()> {
+pub(super) fn create_dir(path: &Path) -> anyhow::Result<()> {
     anyhow::ensure!(!path.exists(), "{} exists already; name a new directory with --out", path.display());
     DirBuilder::new().mode(0o700).create(path).with_context(|| format!("cannot create {}", path.display()))
 }
 
-fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
+pub(super) fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
     let file = File::options().write(true).create_new(true).mode(mode).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
         .with_context(|| format!("cannot write {}", path.display()))

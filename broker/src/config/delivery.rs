@@ -5,6 +5,8 @@ use super::error::{ConfigError, ConfigErrorKind};
 
 pub(crate) const DELIVER_TO: &str = "millrace.deliver.to";
 pub(crate) const DELIVER_TO_EXCHANGE: &str = "millrace.deliver.to.exchange";
+/// Who has set the target. Only the broker writes it, and DescribeConfigs does not list it.
+pub(crate) const DELIVERY_OWNER: &str = "millrace.deliver.owner";
 pub(crate) const QUEUE_HEADERS: &str = "millrace.queue.headers";
 
 /// Where the broker delivers the records of a topic.

@@ -73,10 +73,13 @@ impl MemoryPlan {
         let shard_bytes = if config.is_set(PER_SHARD) {
             config.memory_per_shard_bytes() as u64
         } else {
-            // The table's default is the most that is taken unasked.
+            // The table's default is the most that is taken unasked, unless the largest message needs more.
             let part = if has_queues { SHARDS_PART_WITH_QUEUES } else { SHARDS_PART };
             let share = known.saturating_sub(SPARED_BYTES) / part / shards;
-            share.clamp(SHARD_BYTES_MIN, config.memory_per_shard_bytes() as u64)
+            share.clamp(
+                SHARD_BYTES_MIN,
+                config.memory_per_shard_bytes().max(4 * config.largest_message_bytes()) as u64,
+            )
         };
         let for_queues = if has_queues { queue_bytes(config, shards, shard_bytes) } else { 0 };
         let read_cache_bytes = match config.read_cache_bytes_per_shard() {
@@ -126,6 +129,10 @@ impl MemoryPlan {
         let is_short = self.shard_bytes < config.memory_per_shard_bytes() as u64;
         if is_short && !config.is_set(REQUEST_MAX) && request_max < config.socket_request_bytes_max() as u64 {
             settings.insert(REQUEST_MAX.to_owned(), request_max.to_string());
+        }
+        let largest = request_max.min(config.largest_message_bytes() as u64);
+        if !config.is_set(REQUEST_MAX) && largest > config.socket_request_bytes_max() as u64 {
+            settings.insert(REQUEST_MAX.to_owned(), largest.to_string());
         }
         settings
     }

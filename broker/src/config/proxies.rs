@@ -24,7 +24,8 @@ impl BrokerConfig {
         };
         Proxies::new(&sources).map_err(|error| invalid(SOURCES, &sources, error.to_string()))?;
         let exists = |name: &&String| {
-            ListenerKind::named(&name.to_ascii_lowercase()).is_some()
+            name.eq_ignore_ascii_case("admin")
+                || ListenerKind::named(&name.to_ascii_lowercase()).is_some()
                 || self.opened_listeners().any(|it| it.name.eq_ignore_ascii_case(name))
         };
         if let Some(name) = listeners.iter().find(|name| !exists(name)) {

@@ -142,6 +142,27 @@ impl BrokerConfig {
             .min(self.socket_request_bytes_max())
     }
 
+    /// The larger of the two settings for the size of a message.
+    pub(crate) fn largest_message_bytes(&self) -> usize {
+        self.chosen_message_bytes_max().max(self.chosen_packet_bytes_max())
+    }
+
+    /// Each setting for the size of a message that is set higher than what applies, with the size that does.
+    pub(crate) fn lowered_message_limits(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        let limits = [
+            (
+                "millrace.amqp.message.max.bytes",
+                self.chosen_message_bytes_max(),
+                self.amqp_message_bytes_max(),
+            ),
+            ("millrace.mqtt.packet.max.bytes", self.chosen_packet_bytes_max(), self.mqtt_packet_bytes_max()),
+        ];
+        limits
+            .into_iter()
+            .filter(|(key, chosen, used)| self.is_set(key) && used < chosen)
+            .map(|it| (it.0, it.2))
+    }
+
     /// The largest transaction, which is held in the same memory and is one batch too.
     pub(crate) fn amqp_transaction_bytes_max(&self) -> usize {
         self.chosen_transaction_bytes_max()

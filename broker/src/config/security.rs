@@ -150,6 +150,12 @@ impl Security {
         self.dialing.get(listener).cloned().flatten().transpose()
     }
 
+    /// Whether the settings have a user with this name, which cannot be deleted.
+    pub(crate) fn has_configured_user(&self, name: &str) -> bool {
+        self.default_user.as_ref().is_some_and(|it| it.name() == name)
+            || self.client_logins().iter().any(|server| server.plain_users().any(|it| it == name))
+    }
+
     /// A line about each secured listener.
     pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
         self.listeners.iter().map(|(name, listener)| {

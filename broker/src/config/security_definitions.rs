@@ -24,7 +24,7 @@ pub(super) static SECURITY: &[Definition] = &[
     Definition::broker("java.security.auth.login.config", String, "", "A JAAS file with a KafkaServer section, for mechanisms that have no sasl.jaas.config.").null().low(),
     Definition::broker("millrace.audit.log", String, "", "The file for the audit log, or empty for none."),
     Definition::broker("millrace.login.timeout.ms", Int, "10000", "How long a new connection has for the TLS handshake, and again for the SASL login or the AMQP handshake.").rule(AtLeast(1)).low(),
-    Definition::broker("millrace.proxy.listeners", List, "", "The listeners on which connections from millrace.proxy.sources must begin with a PROXY protocol header, version 1 or 2. Besides the names in listeners, there are amqp, mqtt and management, each also with _tls."),
+    Definition::broker("millrace.proxy.listeners", List, "", "The listeners on which connections from millrace.proxy.sources must begin with a PROXY protocol header, version 1 or 2. Besides the names in listeners, there are admin, and amqp, mqtt and management, each also with _tls."),
     Definition::broker("millrace.proxy.sources", List, "", "The IP addresses or ranges of the proxies, such as 10.0.0.0/24. Only they may name a client's address. Others connect without a header."),
     Definition::broker("principal.builder.class", String, PRINCIPAL_BUILDER, "Only Kafka's default is supported.").rule(OneOf(&[PRINCIPAL_BUILDER])).low(),
     Definition::broker("sasl.enabled.mechanisms", List, "", "The mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER.").high(),

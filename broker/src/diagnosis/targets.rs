@@ -1,4 +1,4 @@
-//! Finds streams, bridges, schedules and queues that name a topic or an exchange that does not exist.
+//! Finds streams, bridges, schedules and queues that name a topic or an exchange that does not exist, and routes that are paused.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,16 +8,18 @@ use ::topology::RoutingTable;
 use queue_types::TableVersion;
 use runtime::Effects;
 
+use crate::config::Security;
 use crate::health::{Kind, Subject};
 use crate::metadata::MetadataImage;
 use crate::queues::dependencies::{self, Dependency};
+use crate::queues::routes::{self, Judge};
 use crate::queues::{store, topology};
 use crate::shard::services::ShardServices;
 
-const KINDS: [Kind; 2] = [Kind::StreamTopicMissing, Kind::TargetMissing];
+const KINDS: [Kind; 3] = [Kind::StreamTopicMissing, Kind::TargetMissing, Kind::RoutePaused];
 
 /// The causes for each of [`KINDS`].
-type Missing = [BTreeMap<Subject, String>; 2];
+type Missing = [BTreeMap<Subject, String>; 3];
 
 /// What the last review has found.
 #[derive(Default)]
@@ -41,7 +43,10 @@ impl MissingTargets {
         }
         let missing = match table.map(|table| RoutingTable::clone(&table)) {
             // It visits every topic, which would stall the shard.
-            Some(table) => shard.effects.compute(move || find(&image, &table)).await.ok(),
+            Some(table) => {
+                let security = Arc::clone(&shard.current.guard.security);
+                shard.effects.compute(move || find(&security, &image, &table)).await.ok()
+            }
             None => Some(Missing::default()),
         };
         let Some(missing) = missing else { return };
@@ -76,8 +81,14 @@ pub(crate) async fn kept_dead_letters<E: Effects>(shard: &Rc<ShardServices<E>>) 
     kept.take(LISTED_MAX).collect()
 }
 
-fn find(image: &MetadataImage, table: &RoutingTable) -> Missing {
-    let [mut streams, mut targets] = Missing::default();
+fn find(security: &Security, image: &MetadataImage, table: &RoutingTable) -> Missing {
+    let [mut streams, mut targets, mut paused] = Missing::default();
+    for (topic, route, cause) in routes::paused(Judge { security, image }, table) {
+        match topic {
+            Some(topic) => paused.insert(Subject::Topic(topic.into()), format!("{route}: {cause}")),
+            None => paused.insert(Subject::Named(route), cause),
+        };
+    }
     let lacks = |topic: &str| image.topic(topic).is_none();
     for dependency in dependencies::all(image, table) {
         let (found, topic, cause) = match dependency {
@@ -101,5 +112,5 @@ fn find(image: &MetadataImage, table: &RoutingTable) -> Missing {
         };
         found.insert(Subject::Topic(topic.into()), cause);
     }
-    [streams, targets]
+    [streams, targets, paused]
 }

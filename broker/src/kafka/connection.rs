@@ -493,6 +493,10 @@ impl<E: Effects, T: Transport<E>> OpenConnection for Connection<E, T> {
         self.drain();
     }
 
+    fn describe_client(&self) -> Option<client::connections::Connection> {
+        (!self.session.is_greeted.get()).then(|| self.session.describe())
+    }
+
     /// Replication continues while the brokers' own user is replaced.
     fn has_lost_user(&self, access: &crate::metadata::AccessImage) -> bool {
         let login = self.session.login.borrow();

@@ -18,6 +18,7 @@ use super::dispatch::{Handled, dispatch_here};
 use crate::controller::balancing::BALANCER_API_KEY;
 use crate::controller::generations::{GENERATIONS_API_KEY, SNAPSHOT_API_KEY};
 use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
+use crate::kafka::handlers::configs::connections::TYPE_CONNECTIONS;
 use crate::kafka::handlers::configs::scheduled::TYPE_SCHEDULED;
 use crate::kafka::handlers::configs::scrub::TYPE_SCRUB;
 use crate::kafka::reply::{ExternalPart, Reply};
@@ -82,8 +83,9 @@ fn throttle_time(context: &RequestContext, frame: &[u8]) -> Option<Duration> {
 /// Whether only the active controller can answer a request.
 pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool {
     let version = context.api_version;
-    // The levels of its log each broker changes itself. Scheduled records and scrubs are not metadata either.
-    let is_shared = |kind: i8| ![TYPE_BROKER_LOGGER, TYPE_SCHEDULED, TYPE_SCRUB].contains(&kind);
+    // The levels of its log each broker changes itself. Scheduled records, scrubs and connections are not metadata either.
+    let is_shared =
+        |kind: i8| ![TYPE_BROKER_LOGGER, TYPE_SCHEDULED, TYPE_SCRUB, TYPE_CONNECTIONS].contains(&kind);
     match context.api_key {
         ApiKey::AddRaftVoter
         | ApiKey::AlterClientQuotas

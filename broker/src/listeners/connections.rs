@@ -38,12 +38,22 @@ pub(crate) trait OpenConnection {
     fn is_idle(&self, now: Monotonic) -> bool;
     /// The large request that holds memory while it arrives.
     fn arrival(&self, now: Monotonic) -> Option<Arrival>;
+    /// Whether that request has arrived, and waits at a store that blocks its publishers.
+    fn is_blocked(&self) -> bool {
+        false
+    }
     /// Take no more requests, answer those that were taken, then end the connection; what still arrives is discarded.
     fn drain(&self);
     /// Whether it sends no more.
     fn is_drained(&self) -> bool;
     /// End the connection at once.
     fn abort(&self);
+    /// `None` if the other end is a broker.
+    fn describe_client(&self) -> Option<client::connections::Connection>;
+    /// End the connection, and give the client this reason if its protocol can.
+    fn close_for(&self, _reason: &str) {
+        self.abort();
+    }
     /// Whether the user of a Kafka client has been deleted. `queues::connection` watches the logins of other clients.
     fn has_lost_user(&self, _access: &AccessImage) -> bool {
         false
@@ -168,6 +178,11 @@ impl Connections {
         self.open.borrow().values().map(Rc::clone).collect()
     }
 
+    /// All connections except the one with this id.
+    pub(super) fn others(&self, id: Option<u64>) -> Vec<Rc<dyn OpenConnection>> {
+        self.open.borrow().iter().filter(|it| Some(*it.0) != id).map(|it| Rc::clone(it.1)).collect()
+    }
+
     /// The pending logins among which those of a listener count.
     pub(crate) fn logins<E: Effects>(&self, shard: &ShardServices<E>, listener: &str) -> &PendingLogins {
         &self.logins[usize::from(shard.config().is_for_nodes(listener))]
@@ -186,8 +201,29 @@ impl Connections {
 
     /// End connections whose large request arrives too slowly, for the one that has been waiting for memory for `waited`.
     pub fn make_way(&self, waiting: u64, now: Monotonic, waited: Duration, wanted_bytes: usize) {
+        self.close_slow(|id, _| id != waiting, now, waited, wanted_bytes);
+    }
+
+    /// The same for an AMQP or MQTT publisher, which waits behind blocked ones instead of ending them.
+    pub(crate) fn make_way_for_publisher(
+        &self,
+        waiting: u64,
+        now: Monotonic,
+        waited: Duration,
+        wanted_bytes: usize,
+    ) {
+        self.close_slow(|id, it| id != waiting && !it.is_blocked(), now, waited, wanted_bytes);
+    }
+
+    fn close_slow(
+        &self,
+        may_close: impl Fn(u64, &dyn OpenConnection) -> bool,
+        now: Monotonic,
+        waited: Duration,
+        wanted_bytes: usize,
+    ) {
         let open = self.open.borrow();
-        let arrivals = open.iter().filter(|(id, _)| **id != waiting);
+        let arrivals = open.iter().filter(|(id, connection)| may_close(**id, &***connection));
         let arrivals = arrivals.filter_map(|(_, connection)| connection.arrival(now)).collect();
         for id in too_slow(arrivals, waited, wanted_bytes) {
             let connection = &open[&id];

@@ -3,6 +3,7 @@
 pub(crate) mod address_overrides;
 pub(crate) mod admission;
 mod affinity;
+pub(crate) mod clients;
 pub mod connections;
 pub(crate) mod first_bytes;
 pub mod listener;

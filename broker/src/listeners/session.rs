@@ -119,6 +119,13 @@ impl Session {
         Ref::map(self.login.borrow(), |login| &login.principal)
     }
 
+    /// The connection of a Kafka client, as operators see it.
+    pub(crate) fn describe(&self) -> client::connections::Connection {
+        let (user, id) = (self.user(), self.client_id.borrow());
+        let id = id.as_deref().unwrap_or_default();
+        client::connections::Connection::new("kafka", &self.listener, self.peer_addr, user.name(), id)
+    }
+
     /// Note a completed SASL login.
     pub(crate) fn log_in(
         &self,

@@ -84,7 +84,7 @@ impl<E: Effects> Actor<E> {
         Ok(self.user.check_role(&self.shard, Role::Member(vhost))?)
     }
 
-    pub(super) async fn change(&self, change: Change) -> Result<bool> {
+    pub(super) async fn change(&self, change: Change, is_import: bool) -> Result<bool> {
         if let Change::DeclareExchange { vhost, .. }
         | Change::DeleteExchange { vhost, .. }
         | Change::DeclareQueue { vhost, .. }
@@ -94,7 +94,11 @@ impl<E: Effects> Actor<E> {
             self.enter(vhost)?;
         }
         let table = topology::current(&self.shard).await?;
-        self.user.check_change(&self.shard, &table, &change)?;
+        let mut author = self.user.author_of(&self.shard, &table, &change)?;
+        // An import repeats everything, and must not undo a revocation.
+        if let Some(author) = author.as_mut().filter(|_| is_import) {
+            author.replaces = None;
+        }
         // The topics go first, so that repeating a failed request finds the remaining ones.
         if let Change::DeleteVhost { vhost } = &change
             && self.shard.config().delete_topic_enable()
@@ -109,9 +113,9 @@ impl<E: Effects> Actor<E> {
         drop(table);
         Ok(match change {
             Change::DeclareQueue { vhost, name, spec, naming, .. } => {
-                self.client().declare(&vhost, &name, spec, naming).await?.is_new
+                self.client().declare(&vhost, &name, spec, naming, author).await?.is_new
             }
-            other => topology::change(&self.shard, other).await?.changed,
+            other => topology::change_for(&self.shard, other, author).await?.changed,
         })
     }
 
@@ -168,8 +172,9 @@ impl<E: Effects> Actor<E> {
         }
         clock.sleep(self.user.published(shard, size).min(STEP_TIMEOUT)).await;
         let (table, mut targets) = (topology::current(shard).await?, Vec::new());
-        table.route_publish(vhost, &envelope, message.properties().headers, &mut targets)?;
-        self.user.check_targets(shard, &targets)?;
+        self.user.route::<E, Error>((shard, &table), &mut targets, |rights, targets| {
+            Ok(table.route_publish_with(rights, vhost, &envelope, message.properties().headers, targets)?)
+        })?;
         let headers = message.properties().headers.unwrap_or_default();
         queue_types::delay_targets(headers, || clock.unix_ms(), &mut targets).map_err(Error::bad_request)?;
         if targets.is_empty() {

@@ -116,9 +116,11 @@ impl<E: Effects> Session for ShardSession<E> {
     }
 
     fn change(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>> {
-        self.run(
-            async move |actor| Ok(join_all(changes.into_iter().map(|change| actor.change(change))).await),
-        )
+        self.run(async move |actor| Ok(join_all(changes.into_iter().map(|it| actor.change(it, false))).await))
+    }
+
+    fn import(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>> {
+        self.run(async move |actor| Ok(join_all(changes.into_iter().map(|it| actor.change(it, true))).await))
     }
 
     fn access_rules(&self) -> Result<AccessRules> {

@@ -118,7 +118,7 @@ impl Gate for AdminGate {
     }
 
     fn handshake_failed(&self, address: SocketAddr, error: &io::Error) {
-        self.note_failure(address, None, "TLS", &error.to_string());
+        self.note_failure(address, None, "TLS", &security::tls::describe(error));
     }
 
     fn is_public(&self, path: &str) -> bool {

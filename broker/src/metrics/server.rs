@@ -58,7 +58,7 @@ impl AdminServer {
             readiness,
             security: Arc::clone(config.security()),
         };
-        Server::with_gate(listen, Arc::new(pages), gate).map(Self)
+        Server::with_proxied_gate(listen, Arc::new(pages), gate, config.proxies_of("admin")).map(Self)
     }
 
     /// The address it listens on, with the port that the kernel chose if it was 0.

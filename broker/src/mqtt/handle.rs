@@ -131,10 +131,6 @@ impl<E: Effects> Served<E> for Handle<E> {
     fn status(&self) -> &Status {
         &self.status
     }
-
-    fn close_for_memory(&self, bytes: usize) {
-        self.close_with(Reason::SERVER_BUSY.because(format!("no memory for {bytes} bytes of input")));
-    }
 }
 
 impl<E: Effects> OpenConnection for Handle<E> {
@@ -160,8 +156,22 @@ impl<E: Effects> OpenConnection for Handle<E> {
         self.status.arrival(now)
     }
 
+    fn is_blocked(&self) -> bool {
+        self.status.is_blocked.get()
+    }
+
     fn drain(&self) {
         self.close_with(Reason::SHUTTING_DOWN.because("the broker is shutting down"));
+    }
+
+    fn describe_client(&self) -> Option<client::connections::Connection> {
+        let (user, id) = self.user.get().map_or(("", ""), |it| (it.name(), it.client_id()));
+        let id = &id[..id.floor_char_boundary(255)];
+        Some(client::connections::Connection::new("mqtt", &self.shared.listener, self.peer, user, id))
+    }
+
+    fn close_for(&self, reason: &str) {
+        registry::Client::close(self, reason);
     }
 
     fn is_drained(&self) -> bool {

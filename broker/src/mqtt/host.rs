@@ -132,7 +132,7 @@ impl<'a, E: Effects> BrokerHost<'a, E> {
         let Handle { shard, shared, .. } = &**self.handle;
         let mut targets = shared.targets.take();
         targets.clear();
-        let lacks_topic = shared.view.newest().route_mqtt(message, &mut targets).is_ok()
+        let lacks_topic = self.handle.route(&shared.view.newest(), message, &mut targets).is_ok()
             && targets
                 .iter()
                 .any(|it| matches!(it, Target::Topic(topic) if streams::is_missing(shard, topic)));
@@ -230,13 +230,12 @@ impl<E: Effects> Host for BrokerHost<'_, E> {
     }
 
     fn publish(&mut self, message: Message, delay_ms: u64, number: Option<u64>) -> Result<bool, Error> {
-        let Handle { shard, shared, client, consumers, .. } = &**self.handle;
+        let Handle { shared, client, consumers, .. } = &**self.handle;
         let table = self.table.as_ref().ok_or_else(|| Reason::UNSPECIFIED.because("no routing table"))?;
         let mut targets = shared.targets.take();
         targets.clear();
         if delay_ms == 0 {
-            table.route_mqtt(&message, &mut targets).map_err(refused)?;
-            self.handle.user()?.check_targets(shard, &targets)?;
+            self.handle.route(table, &message, &mut targets)?;
         } else {
             let store = home_of(consumers.borrow().claim.session);
             targets.push(Target::Delayed(QueueRef { store, id: DELAYED }, delay_ms));

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ::mqtt::server::Login;
 use ::mqtt::{Error, Reason};
-use queue_types::Message;
+use ::topology::RoutingTable;
+use queue_types::{Message, Target};
 use runtime::Effects;
 use security::Principal;
 
@@ -107,9 +108,20 @@ impl<E: Effects> Handle<E> {
         user.check_mqtt_publish(&self.shard, topic)?;
         let mut targets = self.shared.targets.take();
         targets.clear();
-        self.shared.view.newest().route_mqtt(message, &mut targets).map_err(refused)?;
-        user.check_targets(&self.shard, &targets)?;
+        self.route(&self.shared.view.newest(), message, &mut targets)?;
         self.shared.targets.set(targets);
         Ok(())
+    }
+
+    /// Find the targets of a message of this client.
+    pub(super) fn route(
+        &self,
+        table: &RoutingTable,
+        message: &Message,
+        targets: &mut Vec<Target>,
+    ) -> Result<(), Error> {
+        self.user()?.route((&self.shard, table), targets, |rights, targets| {
+            table.route_mqtt_with(rights, message, targets).map_err(refused)
+        })
     }
 }

@@ -19,6 +19,7 @@ pub(super) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     topology::start(shard);
     store::start(shard);
     crate::queues::shares::start(shard);
+    crate::queues::routes::start(shard);
     crate::queues::feeds::start(shard);
     pipes::register(shard, Service::Management, crate::management::answer_peer);
     pipes::register(shard, Service::Console, crate::console::answer_peer);

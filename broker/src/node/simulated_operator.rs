@@ -12,7 +12,7 @@ use crate::shard::services::ShardServices;
 
 /// Change the topology. Returns whether the change is known to be in effect.
 pub async fn change_topology<E: Effects>(shard: &Rc<ShardServices<E>>, change: Change) -> bool {
-    Box::pin(topology::change(shard, change)).await.is_ok()
+    Box::pin(topology::change_for(shard, change, None)).await.is_ok()
 }
 
 /// Redrive all dead letters in a queue of the virtual host `/`. Returns whether that is known to have begun.

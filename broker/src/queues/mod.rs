@@ -9,6 +9,7 @@ pub(crate) mod gateway;
 pub(crate) mod losses;
 pub(crate) mod pipes;
 pub(crate) mod registry;
+pub(crate) mod routes;
 mod scratch;
 pub(crate) mod sharer;
 pub(crate) mod shares;

@@ -7,6 +7,7 @@ mod certificates;
 mod denials;
 mod explain;
 mod quotas;
+mod routes;
 mod users;
 
 use ::security::acl::{CLUSTER, Kind, Operation, ResourceType};
@@ -28,6 +29,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::post("security/acls", acls::create),
     Route::delete("security/acls", acls::delete),
     Route::get("security/explain", explain::explain),
+    Route::get("security/routes", routes::list),
     Route::get("security/denials", denials::list),
     Route::get("security/certificates", certificates::list),
     Route::get("security/quotas", quotas::list),

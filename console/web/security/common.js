@@ -11,6 +11,7 @@ const TABS = [
   { label: "Users", href: "/security" },
   { label: "ACLs", href: "/security/acls" },
   { label: "Check access", href: "/security/explain" },
+  { label: "Routes", href: "/security/routes" },
   { label: "Certificates", href: "/security/certificates" },
   { label: "Quotas", href: "/security/quotas" },
   { label: "Audit log", href: "/security/audit" },

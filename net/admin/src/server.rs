@@ -128,13 +128,21 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub fn with_gate(listen: &str, site: Arc<dyn Site>, gate: Option<Arc<dyn Gate>>) -> io::Result<Self> {
+        Self::with_proxied_gate(listen, site, gate, Proxies::default())
+    }
+
+    /// As [`Self::with_gate`]. The connections of these proxies begin with a PROXY protocol header.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub fn with_proxied_gate(
+        listen: &str,
+        site: Arc<dyn Site>,
+        gate: Option<Arc<dyn Gate>>,
+        proxies: Proxies,
+    ) -> io::Result<Self> {
         let pages = Arc::new(Pages { site, entrance: gate.map(Entrance::new) });
-        Self::spawn(
-            std::net::TcpListener::bind(listen)?,
-            Service::Pages(pages),
-            CONNECTIONS_MAX,
-            Proxies::default(),
-        )
+        Self::spawn(std::net::TcpListener::bind(listen)?, Service::Pages(pages), CONNECTIONS_MAX, proxies)
     }
 
     /// Serve `api` on up to `connections` at a time, until dropped.

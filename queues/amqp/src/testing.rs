@@ -125,6 +125,11 @@ impl Host for FakeHost {
         self.prefetches.push(prefetch);
     }
 
+    fn pause(&mut self, _: Origin) -> bool {
+        self.prefetches.push(u16::MAX);
+        true
+    }
+
     fn cancel(&mut self, origin: Origin) {
         assert!(self.consumers.contains(&origin), "{origin:?} is cancelled twice");
         self.consumers.retain(|consumer| *consumer != origin);

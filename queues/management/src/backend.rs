@@ -51,6 +51,11 @@ pub trait Session: Send {
     /// Apply changes concurrently, and report for each whether it changed anything.
     fn change(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>>;
 
+    /// The same, but the user does not become an owner of the routes that exist already.
+    fn import(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>> {
+        self.change(changes)
+    }
+
     /// The rules with every change that any broker has confirmed. Only for administrators.
     fn access_rules(&self) -> Result<AccessRules>;
 

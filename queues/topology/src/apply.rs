@@ -10,8 +10,8 @@ use queue_types::{QueueId, QueueKind, QueueRef, StoreId, TableVersion, Target};
 
 use crate::routes::Route;
 use crate::{
-    Binding, Destination, Exchange, Key, Name, Policy, PolicyKind, Queue, QueueSpec, Record, RoutingTable,
-    Vhost, VhostSpec,
+    Binding, Destination, Exchange, Key, Name, OwnedRoute, Policy, PolicyKind, Queue, QueueSpec, Record,
+    RoutingTable, Vhost, VhostSpec,
 };
 
 /// The memory of an entry in all indexes, without its names and arguments.
@@ -49,6 +49,9 @@ fn policy_bytes(policy: &Policy) -> usize {
 impl RoutingTable {
     /// Apply one record.
     pub fn apply(&mut self, record: Record) {
+        if let Some(route) = OwnedRoute::of(&record) {
+            return self.set_maker(route);
+        }
         match record {
             Record::Version(version) => self.version = version,
             Record::Vhost { vhost, spec } => {
@@ -151,6 +154,7 @@ impl RoutingTable {
             self.unindex_queue(hidden.id);
         }
         self.bytes -= bytes;
+        self.remove_makers(|| Key::Exchange(vhost.clone(), name.clone()), vhost);
         self.abandoned.remove_mut(&(vhost.clone(), name.clone()));
         self.vhost_mut(vhost).exchanges.remove_mut(name.as_bytes());
     }
@@ -168,6 +172,7 @@ impl RoutingTable {
         let Some(id) = host.queue(name).map(|queue| queue.id) else { return };
         let bindings: Vec<_> = host.bindings_to(&Destination::Queue(name.clone())).cloned().collect();
         bindings.iter().for_each(|binding| self.remove_binding(vhost, binding));
+        self.remove_makers(|| Key::Queue(vhost.clone(), name.clone()), vhost);
         self.vhost_mut(vhost).queues.remove_mut(name.as_bytes());
         self.unindex_queue(id);
     }
@@ -252,6 +257,7 @@ impl RoutingTable {
         let Some(route) = self.vhost(vhost).and_then(|host| host.routes.get(binding)).cloned() else {
             return;
         };
+        self.remove_makers(|| Key::Binding(vhost.clone(), binding.clone()), vhost);
         self.vhost_mut(vhost).routes.remove_mut(binding);
         let nodes = self.change_exchange(vhost, &binding.source, |source| source.unbind(binding));
         self.bytes -= binding_bytes(&route.binding, nodes.unwrap_or(0));
@@ -270,6 +276,7 @@ impl RoutingTable {
     fn remove_policy(&mut self, vhost: &Name, kind: PolicyKind, name: &Name) {
         let Some(policy) = self.vhost(vhost).and_then(|host| host.policy(kind, name)) else { return };
         self.bytes -= policy_bytes(policy);
+        self.remove_makers(|| Key::Policy(vhost.clone(), kind, name.clone()), vhost);
         self.retention_changes += 1;
         Arc::make_mut(&mut self.vhost_mut(vhost).policies).retain(|it| it.kind != kind || it.name != *name);
         self.require_rescan_through(self.version);

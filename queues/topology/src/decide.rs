@@ -10,8 +10,8 @@ use crate::error::Resource;
 use crate::exchange::DELAYED;
 use crate::record::Slice;
 use crate::{
-    Applied, Binding, Change, Destination, Error, ErrorKind, ExchangeSpec, Key, Name, Naming, Owner, Policy,
-    PolicyKind, PolicySpec, Queue, QueueSpec, Record, RoutingTable, Vhost, VhostSpec, checks, names,
+    Applied, Author, Binding, Change, Destination, Error, ErrorKind, ExchangeSpec, Key, Name, Naming, Owner,
+    Policy, PolicyKind, PolicySpec, Queue, QueueSpec, Record, RoutingTable, Vhost, VhostSpec, checks, names,
     queue_arguments,
 };
 
@@ -45,8 +45,21 @@ pub struct Decision {
 /// # Errors
 /// The change is invalid, or the table would grow beyond its memory limit.
 pub fn decide(table: &RoutingTable, change: &Change, capacity: Capacity) -> Result<Decision, Error> {
+    decide_for(table, change, None, capacity)
+}
+
+/// The same, and record the `author` as the maker of the change's routes.
+pub(crate) fn decide_for(
+    table: &RoutingTable,
+    change: &Change,
+    author: Option<&Author>,
+    capacity: Capacity,
+) -> Result<Decision, Error> {
     let mut draft = Draft::new(table, Some(capacity));
     let applied = draft.run(change)?;
+    if let Some(author) = author.filter(|_| applied.is_some()) {
+        draft.record_author(change, author);
+    }
     let Draft { changed, slice: Slice { mut records, .. }, mut logged, ids_taken, .. } = draft;
     let Some(mut next) = changed else {
         return Ok(Decision { table: table.clone(), records, logged, applied });
@@ -136,12 +149,23 @@ impl<'a> Draft<'a> {
         if self.capacity.is_none() || self.slice.is_full() {
             return Err(Stop::Full);
         }
+        self.extend(records, is_logged);
+        Ok(())
+    }
+
+    /// Add records even if the slice is full.
+    pub(crate) fn extend(&mut self, records: impl IntoIterator<Item = Record>, is_logged: bool) {
         for record in records {
+            // Applying a record also removes these makers, so only the log needs their tombstones.
+            let obsolete = if is_logged { self.table().obsolete_makers(&record) } else { Vec::new() };
+            self.logged.extend(obsolete.into_iter().chain(is_logged.then(|| record.clone())));
             self.changed.get_or_insert_with(|| self.before.clone()).apply(record.clone());
-            self.logged.extend(is_logged.then(|| record.clone()));
             self.slice.push(record);
         }
-        Ok(())
+    }
+
+    pub(crate) const fn has_changes(&self) -> bool {
+        self.changed.is_some()
     }
 
     fn run(&mut self, change: &Change) -> Result<Option<Applied>, Error> {

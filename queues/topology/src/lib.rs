@@ -16,6 +16,7 @@ mod hashing;
 pub mod mqtt;
 pub mod mutant;
 pub mod names;
+mod ownership;
 mod policy;
 mod queue_arguments;
 mod record;
@@ -36,6 +37,7 @@ pub use definitions::{
 };
 pub use error::{Error, ErrorKind};
 pub use exchange::Exchange;
+pub use ownership::{Author, MAKERS_MAX, Maker, OwnedRoute, Rights, RouteId};
 pub use policy::Policy;
 pub use queue_arguments::max_age_ms;
 pub use record::{FormatError, Key, Record, decode, encode};

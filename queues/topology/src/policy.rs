@@ -109,6 +109,9 @@ impl Policy {
     pub(crate) fn new(kind: PolicyKind, name: Name, spec: PolicySpec) -> Result<Self, Error> {
         let invalid = |problem: String| Error::precondition(format!("Validation failed\n\n{problem}\n"));
         check_name("policy", &name)?;
+        if kind == PolicyKind::Operator && name.starts_with(crate::ownership::NAME_PREFIX) {
+            return Err(invalid("the name must not start with a zero byte".into()));
+        }
         check_size("policy", &spec)?;
         let mut queue_kinds = match &*spec.apply_to {
             "all" | "queues" => vec![Classic, Quorum, Stream],

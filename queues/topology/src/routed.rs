@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use queue_types::{Envelope, TableView, Value, ValueView};
 
-use crate::Error;
 use crate::mqtt::Published;
+use crate::{Error, Rights};
 
 /// The headers that hold further routing keys.
 const COPY_HEADERS: [&str; 2] = ["CC", "BCC"];
@@ -29,6 +29,8 @@ pub(crate) struct Routed<'a> {
     pub(crate) mqtt: Option<Published<'a>>,
     /// Whether it has reached an exchange that looks at more than its key.
     pub(crate) needs_properties: Cell<bool>,
+    /// `None` lets the message take every route.
+    pub(crate) rights: Option<&'a dyn Rights>,
     delay_ms: OnceCell<Option<u64>>,
     scanned_bytes: Cell<usize>,
     index: OnceCell<BTreeMap<&'a [u8], Value>>,
@@ -51,6 +53,7 @@ impl<'a> Routed<'a> {
             problem: None,
             mqtt: None,
             needs_properties: Cell::new(false),
+            rights: None,
             delay_ms: if is_due { OnceCell::from(None) } else { OnceCell::new() },
             scanned_bytes: Cell::new(0),
             index: OnceCell::new(),

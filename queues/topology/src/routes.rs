@@ -8,8 +8,8 @@ use std::sync::Arc;
 use queue_types::Target;
 use rpds::RedBlackTreeSetSync;
 
-use crate::Binding;
 use crate::hashing::stable_hash;
+use crate::{Binding, OwnedRoute};
 
 /// One binding, shared by all indexes. It compares like its binding.
 #[derive(Debug, Clone)]
@@ -23,13 +23,19 @@ pub(crate) struct Resolved {
     /// The hash of the destination's name, and the key as a number, for consistent hashing.
     pub(crate) seed: u64,
     pub(crate) weight: u32,
+    pub(crate) owned: Option<Arc<OwnedRoute>>,
 }
 
 impl Route {
     pub(crate) fn new(binding: Binding, target: Option<Target>) -> Self {
         let seed = stable_hash(binding.destination.name().as_bytes());
         let weight = binding.key.parse().unwrap_or(u32::MAX);
-        Self(Arc::new(Resolved { binding, target, seed, weight }))
+        Self(Arc::new(Resolved { binding, target, seed, weight, owned: None }))
+    }
+
+    pub(crate) fn owned_by(&self, route: Arc<OwnedRoute>) -> Self {
+        let (binding, target) = (self.binding.clone(), self.target.clone());
+        Self(Arc::new(Resolved { binding, target, owned: Some(route), ..*self.0 }))
     }
 }
 

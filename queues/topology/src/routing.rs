@@ -12,7 +12,7 @@ use crate::exchange::ALTERNATE;
 use crate::mqtt::{self, Published};
 use crate::names::DEFAULT_VHOST;
 use crate::routed::Routed;
-use crate::{Binding, Error, Exchange, RoutingTable, Vhost, names};
+use crate::{Binding, Error, Exchange, Rights, RouteId, RoutingTable, Vhost, names};
 
 /// The longest delay: one year.
 pub const DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
@@ -63,6 +63,21 @@ impl RoutingTable {
         headers: Option<TableView<'_>>,
         targets: &mut Vec<Target>,
     ) -> Result<(), Error> {
+        self.route_publish_with(None, vhost, envelope, headers, targets)
+    }
+
+    /// The same, but only along the routes that `rights` allows.
+    ///
+    /// # Errors
+    /// As [`Self::route_publish`].
+    pub fn route_publish_with(
+        &self,
+        rights: Option<&dyn Rights>,
+        vhost: &str,
+        envelope: &Envelope<'_>,
+        headers: Option<TableView<'_>>,
+        targets: &mut Vec<Target>,
+    ) -> Result<(), Error> {
         let (host, exchange) = self
             .find_exchange(vhost, envelope.exchange)
             .ok_or_else(|| Error::no_exchange(vhost, &String::from_utf8_lossy(envelope.exchange)))?;
@@ -71,6 +86,7 @@ impl RoutingTable {
             return Err(Error::refused(format!("cannot publish to internal {exchange}")));
         }
         let mut message = Routed::new(envelope, headers.unwrap_or_default(), false, STEPS_MAX);
+        message.rights = rights;
         if let Some(problem) = message.problem.take() {
             return Err(problem);
         }
@@ -121,8 +137,21 @@ impl RoutingTable {
     /// # Errors
     /// Routing takes too much work. Nothing is appended.
     pub fn route_mqtt(&self, message: &Message, targets: &mut Vec<Target>) -> Result<(), Error> {
+        self.route_mqtt_with(None, message, targets)
+    }
+
+    /// The same, but only along the routes that `rights` allows.
+    ///
+    /// # Errors
+    /// As [`Self::route_mqtt`].
+    pub fn route_mqtt_with(
+        &self,
+        rights: Option<&dyn Rights>,
+        message: &Message,
+        targets: &mut Vec<Target>,
+    ) -> Result<(), Error> {
         let start = targets.len();
-        if self.route_topic(message, STEPS_MAX, targets) {
+        if self.route_topic(rights, message, STEPS_MAX, targets) {
             return Ok(());
         }
         targets.truncate(start);
@@ -131,9 +160,11 @@ impl RoutingTable {
         )))
     }
 
-    /// See [`queue_types::Catalog::route`]. The message is confirmed already, so no limit may keep it from a queue.
-    pub(crate) fn route_stored(
+    /// As [`queue_types::Catalog::route`], but only along the routes that `rights` allows. The message is confirmed already, so no
+    /// limit may keep it from a queue.
+    pub fn route_stored(
         &self,
+        rights: Option<&dyn Rights>,
         vhost: &str,
         message: &Message,
         due_at: Option<&str>,
@@ -143,23 +174,20 @@ impl RoutingTable {
         let name = due_at.map_or(envelope.exchange, str::as_bytes);
         let is_at_mqtt = vhost == DEFAULT_VHOST && name == MQTT_EXCHANGE.as_bytes();
         if is_at_mqtt && message.form() == Form::Mqtt {
-            return self.route_topic(message, usize::MAX, targets);
+            return self.route_topic(rights, message, usize::MAX, targets);
         }
         let Some(first @ (host, exchange)) = self.find_exchange(vhost, name) else { return false };
         if message.form() == Form::Amqp {
             let headers = message.properties().headers.unwrap_or_default();
-            host.route(
-                exchange,
-                &Routed::new(&envelope, headers, due_at.is_some(), usize::MAX),
-                &self.mqtt,
-                targets,
-            );
+            let mut routed = Routed::new(&envelope, headers, due_at.is_some(), usize::MAX);
+            routed.rights = rights;
+            host.route(exchange, &routed, &self.mqtt, targets);
             if is_at_mqtt && due_at.is_some() {
                 // This copy has waited for the subscribers without a queue. The queues got theirs at the publish.
                 targets.extract_if(start.., |it| !matches!(it, Target::Subscribers(_))).for_each(drop);
             }
         } else {
-            self.route_foreign(first, message, due_at.is_some(), usize::MAX, targets);
+            self.route_foreign(rights, first, message, due_at.is_some(), usize::MAX, targets);
             let is_loop = |it: &mut Target| matches!(it, Target::Topic(topic) if message.has_visited(topic));
             targets.extract_if(start.., is_loop).for_each(drop);
         }
@@ -167,11 +195,17 @@ impl RoutingTable {
     }
 
     /// Route a message in the MQTT form. Subscriptions get it even without the default virtual host. Returns whether the steps sufficed.
-    fn route_topic(&self, message: &Message, steps_max: usize, targets: &mut Vec<Target>) -> bool {
+    fn route_topic(
+        &self,
+        rights: Option<&dyn Rights>,
+        message: &Message,
+        steps_max: usize,
+        targets: &mut Vec<Target>,
+    ) -> bool {
         if let Some(host) = self.vhost(DEFAULT_VHOST).filter(|host| !host.routes.is_empty())
             && let Some(exchange) = host.exchange(MQTT_EXCHANGE)
         {
-            return self.route_foreign((host, exchange), message, false, steps_max, targets);
+            return self.route_foreign(rights, (host, exchange), message, false, steps_max, targets);
         }
         let (start, steps) = (targets.len(), Cell::new(0));
         let spend = |more| steps.replace(steps.get() + more) < steps_max;
@@ -186,6 +220,7 @@ impl RoutingTable {
     /// sufficed.
     fn route_foreign(
         &self,
+        rights: Option<&dyn Rights>,
         (host, exchange): (&Vhost, &Exchange),
         message: &Message,
         is_due: bool,
@@ -200,6 +235,7 @@ impl RoutingTable {
             let envelope = Envelope { routing_key, properties, ..Envelope::default() };
             let mut routed = Routed::new(&envelope, headers.unwrap_or_default(), is_due, steps_max);
             (routed.mqtt, routed.copies) = (mqtt, Vec::new());
+            routed.rights = rights.map(|it| it as _);
             targets.truncate(start);
             host.route(exchange, &routed, &self.mqtt, targets);
             (!routed.is_exhausted(), routed.needs_properties.get())
@@ -246,6 +282,7 @@ impl Vhost {
                 // The default exchange has no bindings, so as an alternate exchange it routes nothing.
                 if next == 1 {
                     message.for_each_key(|key| targets.extend(self.target(key)));
+                    message.rights.inspect(|it| targets[start..].iter().for_each(|to| note_unowned(*it, to)));
                 }
                 continue;
             }
@@ -259,6 +296,11 @@ impl Vhost {
                 && (&*exchange.name, &*self.name) == (MQTT_EXCHANGE, DEFAULT_VHOST)
                 && append_subscribers(mqtt, message, targets);
             exchange.visit(message, |route| {
+                match (message.rights, &route.owned) {
+                    (Some(rights), Some(owned)) if !rights.allows(owned) => return,
+                    (Some(rights), None) => route.target.iter().for_each(|to| note_unowned(rights, to)),
+                    _ => {}
+                }
                 has_matched = true;
                 observe(Hop::Binding(&route.binding));
                 match &route.target {
@@ -267,10 +309,24 @@ impl Vhost {
                 }
             });
             if !has_matched {
-                reached.add(self.alternate_of(exchange).inspect(|to| observe(Hop::Alternate(exchange, to))));
+                let is_allowed =
+                    |_: &&Exchange| message.rights.is_none_or(|it| self.allows_alternate(exchange, it));
+                reached.add(
+                    self.alternate_of(exchange)
+                        .filter(is_allowed)
+                        .inspect(|to| observe(Hop::Alternate(exchange, to))),
+                );
             }
         }
         deduplicate(targets, start);
+    }
+
+    fn allows_alternate(&self, exchange: &Exchange, rights: &dyn Rights) -> bool {
+        let id = match exchange.spec.arguments.get(ALTERNATE) {
+            Some(_) => Some(RouteId::Alternate(exchange.name.clone())),
+            None => self.exchange_policy(&exchange.name).map(|policy| RouteId::Policy(policy.name.clone())),
+        };
+        id.and_then(|id| self.owned_route(&id)).is_none_or(|route| rights.allows(route))
     }
 
     /// Where the default exchange sends a message with this routing key.
@@ -285,6 +341,12 @@ impl Vhost {
     pub fn alternate_of(&self, exchange: &Exchange) -> Option<&Exchange> {
         let by_policy = || self.exchange_policy(&exchange.name)?.spec.definition.get(ALTERNATE);
         self.exchanges.get(exchange.spec.arguments.get(ALTERNATE).or_else(by_policy)?.as_bytes()?)
+    }
+}
+
+fn note_unowned(rights: &dyn Rights, target: &Target) {
+    if let Target::Topic(topic) = target {
+        rights.reaches_unowned(topic);
     }
 }
 

@@ -214,6 +214,7 @@ fn records_of(host: &Vhost) -> impl Iterator<Item = Record> {
         .chain(
             host.bindings().map(move |binding| Record::Binding { vhost: vhost(), binding: binding.clone() }),
         )
+        .chain(host.owned_routes().map(|route| route.record()))
 }
 
 impl Catalog for RoutingTable {
@@ -235,7 +236,7 @@ impl Catalog for RoutingTable {
     }
 
     fn route(&self, vhost: &str, message: &Message, due_at: Option<&str>, targets: &mut Vec<Target>) -> bool {
-        self.route_stored(vhost, message, due_at, targets)
+        self.route_stored(None, vhost, message, due_at, targets)
     }
 
     fn next_session(&self, from: QueueId) -> Option<QueueId> {

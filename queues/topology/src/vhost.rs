@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use rpds::RedBlackTreeSetSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::hashing::{Map, new_map};
 use crate::routes::Route;
-use crate::{Binding, Destination, Exchange, ExchangeSpec, Name, Owner, Policy, Queue, VhostSpec};
+use crate::{
+    Binding, Destination, Exchange, ExchangeSpec, Name, OwnedRoute, Owner, Policy, Queue, RouteId, VhostSpec,
+};
 
 /// The exchanges that every virtual host has without a record: name, type, and whether it is internal.
 const PREDECLARED: [(&str, &str, bool); 7] = [
@@ -32,6 +34,7 @@ pub struct Vhost {
     pub(crate) routes: RedBlackTreeSetSync<Route>,
     /// Highest priority first, then by name.
     pub(crate) policies: Arc<Vec<Arc<Policy>>>,
+    pub(crate) owned: RedBlackTreeMapSync<RouteId, Arc<OwnedRoute>>,
 }
 
 impl Vhost {
@@ -43,7 +46,8 @@ impl Vhost {
             exchanges.insert_mut(exchange.name.clone().into(), exchange);
         }
         let (queues, routes) = (new_map(), RedBlackTreeSetSync::new_sync());
-        Self { name, spec: Arc::new(spec), exchanges, queues, routes, policies: Arc::default() }
+        let (policies, owned) = (Arc::default(), RedBlackTreeMapSync::new_sync());
+        Self { name, spec: Arc::new(spec), exchanges, queues, routes, policies, owned }
     }
 
     /// The exchange with this name.

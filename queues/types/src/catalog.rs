@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Message, QueueId, QueueRef, TableVersion};
+use crate::{FeedKey, Message, QueueId, QueueRef, TableVersion};
 
 /// One version of the routing table, as a store sees it.
 pub trait Catalog {
@@ -28,6 +28,27 @@ pub trait Catalog {
     /// With `due_at`, its delay in that exchange has passed, and routing continues from there.
     /// Returns false if the exchange does not exist.
     fn route(&self, vhost: &str, message: &Message, due_at: Option<&str>, targets: &mut Vec<Target>) -> bool;
+
+    /// As [`Self::route`] for a dead letter of the queue `from`. Also returns false while its dead-letter route is paused.
+    fn route_dead_letter(
+        &self,
+        _from: QueueId,
+        vhost: &str,
+        letter: &Message,
+        targets: &mut Vec<Target>,
+    ) -> bool {
+        self.route(vhost, letter, None, targets)
+    }
+
+    /// Whether the user who made a feed has lost the rights for it, so that its records must wait.
+    fn is_feed_paused(&self, _feed: &FeedKey) -> bool {
+        false
+    }
+
+    /// Changes whenever a paused route may have resumed. It is 0 if routes never pause.
+    fn rights_version(&self) -> u64 {
+        0
+    }
 
     /// The first persistent MQTT session from this id on that the table knows.
     fn next_session(&self, _from: QueueId) -> Option<QueueId> {

@@ -32,7 +32,7 @@ pub enum Command {
     Settle { queue: QueueId, first: EntryId, last: EntryId, how: Settlement },
     /// Add a consumer. A `prefetch` of 0 means no limit. Its deliveries follow the answer.
     Attach { queue: QueueId, consumer: ConsumerId, prefetch: u32, priority: i32, exclusive: bool },
-    /// Change a consumer's prefetch.
+    /// Change a consumer's prefetch, or pause it with [`PREFETCH_PAUSED`].
     SetPrefetch { queue: QueueId, consumer: ConsumerId, prefetch: u32 },
     /// Remove a consumer. Its entries stay open until they are settled, and all its deliveries precede the answer.
     /// `Closed` if that auto-deleted the queue.
@@ -85,3 +85,6 @@ pub enum Settlement {
     /// No consumer saw it, so it returns as it was. It is flagged as redelivered unless it came from a get on a queue without consumers.
     Unseen,
 }
+
+/// The prefetch of a consumer that gets nothing at present. Release 0.2.0 takes it for no limit.
+pub const PREFETCH_PAUSED: u32 = u32::MAX;

@@ -133,7 +133,7 @@ SPECIAL = {
     "docs/operations/security/tls.md": Page({
         "s_client": Step(repeat=True, then="millrace topic list"),
         "listeners=SSL": Step(append_to="server.properties", given="export KEYSTORE_PASSWORD=s3cret\n"
-                              "openssl pkcs12 -export -in broker.pem -out etc/broker.p12 -passout env:KEYSTORE_PASSWORD"),
+                              "openssl pkcs12 -export -in etc/broker.pem -out etc/broker.p12 -passout env:KEYSTORE_PASSWORD"),
     }, continues=NEW_CLUSTER),
     "docs/reference/console-api/README.md": Page({"curl": Step(then="millrace topic describe orders")}),
     "docs/reference/management-api.md": Page({"curl": Step(then="millrace queue describe orders")}),

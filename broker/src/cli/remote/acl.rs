@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use client::{Client, acls};
+use client::{Client, acls, routes};
 use security::acl::{
     Acl, AclFilter, Acls, Action, AddressRange, Kind, NameMatch, Operation, PatternType, Permission,
     QueueResource, Resource, ResourceType, Rule, parse_operation as operation, parse_user as principal,
@@ -13,7 +13,7 @@ use security::acl::{
 use serde_json::json;
 
 use super::table::Table;
-use super::{Remote, one_line};
+use super::{Remote, note, one_line, print_json};
 
 /// `millrace acl`.
 #[derive(Debug, Args)]
@@ -41,7 +41,16 @@ enum Verb {
     Remove(RuleArgs),
     /// Remove one ACL, given as the seven columns that `list` prints for it.
     RemoveExact(ExactArgs),
+    /// List bindings, dead-letter targets, feeds, schedules and bridges, each with the users whose rights it has.
+    Routes {
+        /// Only the routes of this user.
+        user: Option<String>,
+        #[command(flatten)]
+        resource: ResourceArgs,
+    },
     /// Say whether a user may do something, and which rule decides or is missing. Exits with 1 if it may not.
+    ///
+    /// The routes that start or end at the resource are listed too.
     Explain {
         /// The user.
         user: String,
@@ -220,6 +229,11 @@ impl AclArgs {
                 remove(client, args.with_host(both))?
             }
             Verb::RemoveExact(args) => remove(client, vec![args.acl()])?,
+            Verb::Routes { user, resource } => {
+                let routes = routes_table(client, user.as_deref(), resource.resource().ok())?;
+                self.remote.print(&routes.context("this broker does not know the owners of routes")?)?;
+                return Ok(ExitCode::SUCCESS);
+            }
             Verb::Explain { user, operation, resource, host } => {
                 let ((resource_type, name), address) =
                     (resource.get()?, host.unwrap_or(IpAddr::from([0; 4])));
@@ -233,13 +247,14 @@ impl AclArgs {
                         name: &name,
                     },
                 )?;
-                self.remote.print(&Table {
-                    is_single: true,
-                    ..Table::list(&["allowed", "reason"], [vec![json!(is_allowed), json!(reason)]])
-                })?;
+                let routes = routes_table(client, None, resource.resource().ok())?;
+                self.print_verdict(is_allowed, &reason, routes.filter(|it| !it.rows.is_empty()))?;
                 return Ok(ExitCode::from(u8::from(!is_allowed)));
             }
         };
+        if matches!(self.verb, Verb::Deny(_) | Verb::Remove(_) | Verb::RemoveExact(_)) {
+            note_paused_routes(client);
+        }
         let rows = acls.into_iter().map(
             |Acl { resource_type, pattern_type, name, principal, host, operation, permission }| {
                 [
@@ -261,6 +276,61 @@ impl AclArgs {
         ))?;
         Ok(ExitCode::SUCCESS)
     }
+
+    fn print_verdict(&self, is_allowed: bool, reason: &str, routes: Option<Table>) -> anyhow::Result<()> {
+        let row = vec![json!(is_allowed), json!(reason)];
+        let verdict = Table { is_single: true, ..Table::list(&["allowed", "reason"], [row]) };
+        match routes {
+            None => self.remote.print(&verdict),
+            Some(routes) if self.remote.json => {
+                print_json(&json!({"allowed": is_allowed, "reason": reason, "routes": routes.to_json()}))
+            }
+            Some(routes) => Ok(crate::logging::print(&format!("{verdict}\n{routes}"))?),
+        }
+    }
+}
+
+/// Say how many routes are paused, after a change that may have paused some. The change has succeeded, so an error is ignored.
+pub(super) fn note_paused_routes(client: &mut Client) {
+    let Ok(Some(listed)) = routes::list(client, &routes::Filter::default()) else { return };
+    let paused = listed.routes.iter().filter(|it| it.paused.is_some()).count();
+    if paused > 0 {
+        note(format_args!(
+            "paused routes: {paused}. Publishes do not take a paused binding; see `millrace acl routes`"
+        ));
+    }
+}
+
+/// The routes of a user or at a resource. `None` if the broker does not know the request.
+fn routes_table(
+    client: &mut Client,
+    user: Option<&str>,
+    resource: Option<Resource>,
+) -> anyhow::Result<Option<Table>> {
+    let mut filter = routes::Filter::default();
+    filter.owner = user.map(|it| principal(it).name().to_owned());
+    filter.resource = resource.map(|it| routes::end_at(&it));
+    let Some(listed) = routes::list(client, &filter).context("cannot list the routes")? else {
+        return Ok(None);
+    };
+    if listed.total > listed.routes.len() {
+        note(format_args!("there are {} routes; name a user or a resource to see the rest", listed.total));
+    }
+    let row = |it: &routes::Route| {
+        vec![
+            json!(it.kind),
+            json!(it.vhost),
+            json!(it.from),
+            json!(it.to),
+            json!(it.key),
+            json!(it.owners),
+            json!(it.state()),
+        ]
+    };
+    Ok(Some(Table::list(
+        &["route", "vhost", "from", "to", "key", "owners", "state"],
+        listed.routes.iter().map(row),
+    )))
 }
 
 fn all(client: &mut Client) -> anyhow::Result<Vec<Acl>> {

@@ -5,6 +5,7 @@
 
 pub(super) mod acl;
 pub(super) mod cluster;
+pub(super) mod connection;
 mod consume;
 pub(super) mod group;
 mod lines;

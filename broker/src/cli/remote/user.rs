@@ -74,6 +74,7 @@ impl UserArgs {
                 let existed = delete(client, name).with_context(|| format!("cannot delete user {name}"))?;
                 ensure!(existed, "cannot delete user {name}: there is no such user; see `millrace user list`");
                 note("the user's ACLs and delegation tokens stay; see `millrace acl list`");
+                super::acl::note_paused_routes(client);
                 Table::list(&["deleted"], [vec![json!(name)]])
             }
         })

@@ -11,6 +11,7 @@ use super::super::records::MetadataRecord;
 use super::partition_changes::{COPIES_SETTINGS, PartitionChanges, has_own};
 use super::queue_topics::check_alteration;
 use super::{Command, Decision, Facts, required_topic};
+use crate::config::delivery::{DELIVERY_OWNER, DeliverTo};
 use crate::config::{
     Alteration, BrokerConfig, BrokerScope, ConfigError, GroupSettings, Scope, Settings, alter_broker,
     alter_named, alter_topic,
@@ -51,11 +52,18 @@ pub struct AlterTopicConfigs {
 impl Command for AlterTopicConfigs {
     type Outcome = ();
 
-    fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
+    fn decide(mut self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
         let topic = required_topic(image, &self.name)?;
+        let (ConfigChange::Incremental(changes) | ConfigChange::Replace(changes)) = &mut self.change;
+        let owner = changes.pop_if(|it| it.name == DELIVERY_OWNER).and_then(|it| it.value);
         let alter = |current: &Settings, changes: &[Alteration]| alter_topic(&facts.config, current, changes);
         let altered = self.change.apply(&topic.configs, alter);
-        let altered = altered.map_err(|error| ControllerError::of_config(Scope::Topic, &error))?;
+        let mut altered = altered.map_err(|error| ControllerError::of_config(Scope::Topic, &error))?;
+        if let Some(owner) = owner {
+            altered.insert(DELIVERY_OWNER.to_owned(), owner);
+        } else if DeliverTo::of(&altered) != DeliverTo::of(&topic.configs) {
+            altered.remove(DELIVERY_OWNER);
+        }
         difference(&topic.configs, &altered).try_for_each(|(key, _)| check_alteration(topic, &key))?;
         let record = |(key, value)| MetadataRecord::TopicConfig { topic: self.name.clone(), key, value };
         let mut records = super::deliveries::admit(image, facts, &self.name, &altered)?;

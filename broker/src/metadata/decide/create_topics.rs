@@ -13,6 +13,7 @@ use super::super::topic_name::{CLUSTER_METADATA, validate_topic_name};
 use super::placement::{DirectoryChoice, NewPartitions, Placer};
 use super::queue_topics::check_creation;
 use super::{Facts, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
+use crate::config::delivery::DELIVERY_OWNER;
 use crate::config::validate_topic_configs;
 
 /// How many partitions a new topic gets, and where.
@@ -239,7 +240,9 @@ fn own_configs(given: &[(String, Option<String>)]) -> Result<BTreeMap<String, St
         };
         configs.insert(key.clone(), value.clone());
     }
+    let owner = configs.remove_entry(DELIVERY_OWNER);
     validate_topic_configs(&configs).map_err(|error| refuse(error.to_string()))?;
+    configs.extend(owner);
     Ok(configs)
 }
 

@@ -170,13 +170,11 @@ async fn verify<E: Effects>(
 /// Whether a client can still log in with this name. Certificates and tokens can name any user.
 pub(crate) fn may_log_in<E: Effects>(shard: &ShardServices<E>, name: &str) -> bool {
     let security = &shard.current.guard.security;
-    let knows = |server: &&SaslServer| {
-        server.mechanisms().contains(&Mechanism::OAuthBearer) || server.plain_users().any(|it| it == name)
-    };
+    let takes_tokens = |server: &&SaslServer| server.mechanisms().contains(&Mechanism::OAuthBearer);
     name != Principal::ANONYMOUS.name()
         && (shard.image().access().users.contains(name)
-            || security.default_user.as_ref().is_some_and(|it| it.name() == name)
-            || security.client_logins().iter().any(knows)
+            || security.has_configured_user(name)
+            || security.client_logins().iter().any(takes_tokens)
             || shard.config().mqtt_takes_certificates())
 }
 

@@ -9,7 +9,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ::topology::{Change, Destination, Queue, RoutingTable};
+use ::topology::{Author, Change, Destination, Name, Queue, Rights, RoutingTable};
 use queue_types::Target;
 use runtime::Effects;
 use security::Principal;
@@ -20,6 +20,7 @@ use self::login::Validity;
 pub(crate) use self::login::{Credentials, LoginError, log_in, may_log_in};
 use self::needs::{Need, Request};
 use crate::access::{Client, Decisions, Guard, Resource};
+use crate::queues::routes::{self, Verdicts};
 use crate::quotas::ClientLimits;
 use crate::shard::services::ShardServices;
 
@@ -234,20 +235,24 @@ impl User {
         self.check(shard, Right::Write, Kind::Exchange, vhost, &String::from_utf8_lossy(exchange))
     }
 
-    /// Check a publish after it is routed, so that a stream does not bypass the ACLs of its topic.
+    /// Route a publish with `route`, along the routes whose owners have their rights. A stream that the message reaches on no owner's
+    /// authority takes it only if this user may write to its topic.
     #[inline]
-    pub(crate) fn check_targets<E: Effects>(
+    pub(crate) fn route<E: Effects, F: From<Denied>>(
         &self,
-        shard: &ShardServices<E>,
-        targets: &[Target],
-    ) -> Result<(), Denied> {
-        if self.is_unrestricted {
-            return Ok(());
-        }
-        targets.iter().try_for_each(|target| match target {
-            Target::Topic(topic) => self.check_topic(shard, Operation::Write, topic),
-            Target::Queue(_) | Target::Delayed(..) | Target::Subscribers(_) => Ok(()),
-        })
+        (shard, table): (&ShardServices<E>, &RoutingTable),
+        targets: &mut Vec<Target>,
+        route: impl FnOnce(Option<&dyn Rights>, &mut Vec<Target>) -> Result<(), F>,
+    ) -> Result<(), F> {
+        let Some(verdicts) = Verdicts::new(shard, table) else { return route(None, targets) };
+        route(Some(&verdicts), targets)?;
+        // Routing may have been repeated, with another result.
+        let is_reached = |topic: &&Name| targets.binary_search(&Target::Topic(Arc::clone(topic))).is_ok();
+        let topics = verdicts.into_unowned_topics();
+        Ok(topics
+            .iter()
+            .filter(is_reached)
+            .try_for_each(|topic| self.check_topic(shard, Operation::Write, topic))?)
     }
 
     /// Check a request that reads or removes the messages of a queue.
@@ -259,6 +264,21 @@ impl User {
         self.check(shard, Right::Read, Kind::Queue, &queue.vhost, &queue.name)?;
         let Target::Topic(topic) = &queue.target else { return Ok(()) };
         self.check_topic(shard, Operation::Read, topic)
+    }
+
+    /// As [`Self::check_change`]. With ACLs, this user is to own the change's routes, also those that it only repeats.
+    pub(crate) fn author_of<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        table: &RoutingTable,
+        change: &Change,
+    ) -> Result<Option<Author>, Denied> {
+        self.check_change(shard, table, change)?;
+        Ok(Verdicts::new(shard, table).map(|verdicts| {
+            let maker = routes::maker(&shard.image(), self.client());
+            let replaced = verdicts.replaced_by(&maker, change);
+            Author::new(maker, replaced)
+        }))
     }
 
     /// Check all that a change of the topology needs, and audit the request.

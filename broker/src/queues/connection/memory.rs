@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -12,9 +11,6 @@ use runtime::{Clock, Effects};
 use super::Served;
 use crate::transport::request_memory::{FREE_BYTES, RequestGrant};
 use crate::transport::slow_arrivals::PATIENCE;
-
-/// A connection that gets no memory for this long is closed.
-const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Why a connection holds memory for input.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,14 +53,16 @@ impl Charge {
         holding: impl Fn() -> Holding,
     ) -> Poll<()> {
         let (shard, arriving) = (served.shard(), &served.status().arriving);
+        served.status().is_blocked.set(false);
         // The last message still waits in the gateway. That is not the client's slowness, but a block can last too long
-        // to keep the memory from other clients.
+        // to keep the memory from Kafka clients, who may need it to end the block.
         if let Some(grant) = self.grant.as_mut().filter(|grant| bytes <= grant.bytes())
             && holding() != Holding::Arriving
         {
             grant.arrived();
             let since = || arriving.get().unwrap_or((shard.effects.clock().now(), grant.bytes()));
-            arriving.set((holding() == Holding::Blocked).then(since));
+            served.status().is_blocked.set(holding() == Holding::Blocked);
+            arriving.set(served.status().is_blocked.get().then(since));
             return Poll::Ready(());
         }
         if bytes <= FREE_BYTES {
@@ -90,7 +88,7 @@ impl Charge {
     }
 }
 
-/// Wait for memory, at the expense of connections that hold some and send too slowly.
+/// Wait for memory for as long as it takes, at the expense of connections that hold some and send too slowly.
 async fn grow<E: Effects>(
     served: Rc<impl Served<E>>,
     mut grant: Box<RequestGrant>,
@@ -106,9 +104,6 @@ async fn grow<E: Effects>(
         if granted.is_some() {
             return grant;
         }
-        if waited > WAIT_MAX {
-            served.close_for_memory(bytes);
-        }
-        served.connections().make_way(status.id, clock.now(), waited, missing_bytes);
+        served.connections().make_way_for_publisher(status.id, clock.now(), waited, missing_bytes);
     }
 }

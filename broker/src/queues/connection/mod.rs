@@ -32,8 +32,6 @@ pub(crate) trait Served<E: Effects>: 'static {
     fn shard(&self) -> &ShardServices<E>;
     fn connections(&self) -> &Connections;
     fn status(&self) -> &Status;
-    /// Close the connection, because the shard has had no memory for `bytes` of its input for a long time.
-    fn close_for_memory(&self, bytes: usize);
 }
 
 /// What other tasks of the shard can see of a connection.
@@ -54,6 +52,8 @@ pub(crate) struct Status {
     spooling: RefCell<Option<Rc<Spooling>>>,
     /// Since when it has held request memory, less the time that it waited for more, and how much it holds.
     arriving: Cell<Option<(Monotonic, usize)>>,
+    /// It holds that memory for a message that waits at a blocked store.
+    pub(crate) is_blocked: Cell<bool>,
 }
 
 impl Status {

@@ -177,10 +177,10 @@ impl<'a, E: Effects> Spool<'a, E> {
     /// Send the first file, or without one the parts, until the socket stalls or there is more to write.
     async fn send_next(&mut self, transport: &impl Transport<E>) -> io::Result<()> {
         let (clock, shared) = (self.shard.effects.clock(), Rc::clone(&self.shared));
-        let patience =
+        let timeout =
             || clock.sleep(if shared.more.borrow().is_empty() { STALL_MIN } else { Duration::ZERO });
         let (Some(file), Some(scratch)) = (self.files.front_mut(), &self.scratch) else {
-            let sent = transport.send_while(self.parts.iter().cloned().collect(), patience).await?;
+            let sent = transport.send_while(self.parts.iter().cloned().collect(), timeout).await?;
             self.sent_bytes += sent;
             self.free(sent);
             return Ok(());
@@ -194,7 +194,7 @@ impl<'a, E: Effects> Spool<'a, E> {
         let content = content.inspect_err(|error| {
             tracing::error!(path = %scratch.directory().display(), %error, "cannot read a client's unread messages back; closing its connection, which requeues them");
         })?;
-        let sent = transport.send_while(vec![content.slice(content.len() - file.rest..)], patience).await?;
+        let sent = transport.send_while(vec![content.slice(content.len() - file.rest..)], timeout).await?;
         file.rest -= sent;
         self.sent_bytes += sent;
         self.unsent.file_bytes.update(|bytes| bytes - sent);

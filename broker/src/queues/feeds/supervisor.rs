@@ -16,6 +16,7 @@ use super::copies::Destination;
 use super::{TOPICS_PER_TURN, feeder, retention};
 use crate::config::delivery::DeliverTo;
 use crate::metadata::{TopicImage, is_reserved};
+use crate::queues::routes::{Judge, Verdicts};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
 
@@ -55,7 +56,8 @@ async fn follow_topics<E: Effects>(shard: Rc<ShardServices<E>>) {
     while !shard.stopping() {
         let (image, mut wanted) = (shard.image(), Vec::new());
         for (topic, visited) in image.topics().zip(1..) {
-            if let Some(target) = DeliverTo::of(&topic.configs) {
+            let judge = Judge { security: &shard.current.guard.security, image: &image };
+            if let Some(target) = DeliverTo::of(&topic.configs).filter(|_| judge.delivery(topic).is_none()) {
                 add_led(&shard, topic, &Destination::of(target, &image), &mut wanted);
             }
             if visited % TOPICS_PER_TURN == 0 {
@@ -77,7 +79,8 @@ async fn follow_queues<E: Effects>(shard: Rc<ShardServices<E>>) {
         for queue in table.topic_queues() {
             let topic =
                 queue.source_topic().filter(|name| !is_reserved(name)).and_then(|name| image.topic(name));
-            if let (Some(topic), Target::Queue(queue)) = (topic, &queue.target) {
+            let is_paused = || Verdicts::new(&shard, &table).is_some_and(|it| it.is_queue_feed_paused(queue));
+            if let (Some(topic), Target::Queue(queue)) = (topic.filter(|_| !is_paused()), &queue.target) {
                 add_led(&shard, topic, &Destination::Queue(*queue), &mut wanted);
             }
             visited += 1;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use ::topology::{Applied, Change, Error, ErrorKind, Name, Naming, QueueSpec, names};
+use ::topology::{Applied, Author, Change, Error, ErrorKind, Name, Naming, QueueSpec, names};
 use queue_types::{Command, QueueKind, Target};
 use runtime::Effects;
 
@@ -34,10 +34,11 @@ impl<E: Effects> Client<E> {
         name: &str,
         spec: QueueSpec,
         naming: Naming,
+        author: Option<Author>,
     ) -> Result<Declared, Error> {
         let failed = |error: QueueError| error.for_queue(vhost, name);
         for _ in 0..DECLARE_ATTEMPTS {
-            let applied = match Box::pin(self.record(vhost, name, &spec, naming)).await {
+            let applied = match Box::pin(self.record(vhost, name, &spec, naming, author.clone())).await {
                 Ok(applied) => applied,
                 Err(error) if self.was_closed(vhost, name, &error).await => continue,
                 Err(error) => return Err(error),
@@ -129,6 +130,7 @@ impl<E: Effects> Client<E> {
         name: &str,
         spec: &QueueSpec,
         naming: Naming,
+        author: Option<Author>,
     ) -> Result<Applied, Error> {
         let (session, shard) = (self.session(), Rc::clone(&self.session().shard));
         let table = topology::current(&shard).await?;
@@ -152,14 +154,14 @@ impl<E: Effects> Client<E> {
             Box::pin(streams::create(&shard, &names::stream_topic(vhost, name), &spec.arguments)).await?;
         }
         if !spec.exclusive {
-            let applied = topology::change(&shard, change).await?;
+            let applied = topology::change_for(&shard, change, author).await?;
             if let (false, Some((_, Target::Topic(topic)))) = (is_stream, &applied.queue) {
                 // A Kafka client may have deleted the topic.
                 Box::pin(streams::create(&shard, topic, &spec.arguments)).await?;
             }
             return Ok(applied);
         }
-        session.declare_exclusive(owner, change).await.map_err(|error| error.for_queue(vhost, name))
+        session.declare_exclusive(owner, change, author).await.map_err(|error| error.for_queue(vhost, name))
     }
 
     /// Whether a declare failed because of a queue that was closed, and is removed now.

@@ -3,7 +3,7 @@
 use std::cell::{Cell, OnceCell, RefMut};
 use std::rc::Rc;
 
-use ::topology::{Applied, Change, Owner};
+use ::topology::{Applied, Author, Change, Owner};
 use queue_engine::pipe::ClientId;
 use queue_types::mqtt::is_session;
 use queue_types::{Outcome, StoreId};
@@ -99,6 +99,7 @@ impl<E: Effects> Session<E> {
         self: &Rc<Self>,
         owner: Owner,
         change: Change,
+        author: Option<Author>,
     ) -> Result<Applied, QueueError> {
         self.check()?;
         if !self.may_declare.get() {
@@ -108,7 +109,7 @@ impl<E: Effects> Session<E> {
         self.declaring.update(|count| count + 1);
         let this = Rc::clone(self);
         let declare = Box::pin(async move {
-            let applied = topology::change(&this.shard, change).await;
+            let applied = topology::change_for(&this.shard, change, author).await;
             this.declaring.update(|count| count - 1);
             Ok(applied?)
         });

@@ -3,7 +3,6 @@
 mod calls;
 mod creation;
 mod disk_space;
-mod guarded_catalog;
 mod handle;
 mod outage;
 mod runner;
@@ -120,6 +119,11 @@ pub(crate) fn receive<E: Effects>(
         handle.inbox.borrow_mut().push(from, frame, command_bytes_max);
     }
     handle.wake.notify_one();
+}
+
+/// Give each store of this shard a turn, because the routing table or the rights of its routes have changed.
+pub(crate) fn wake_all<E: Effects>(shard: &ShardServices<E>) {
+    shard.extension(Stores::default).handles.borrow().values().for_each(|handle| handle.wake.notify_one());
 }
 
 fn now<E: Effects>(effects: &E) -> Now {

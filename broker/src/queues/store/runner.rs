@@ -14,13 +14,13 @@ use queue_types::{BlockReason, Catalog, QueueId, Sender, StoreId, ToStore};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 
 use super::disk_space::{blocks_publishers, watch_followers};
-use super::guarded_catalog::GuardedCatalog;
 use super::handle::Handle;
 use super::scratch_log::ScratchLog;
 use super::shared_log::SharedLog;
 use super::{Stores, now, supervisor, topic_transfers, warn_limited};
 use crate::mutant::probe::probe;
 use crate::queues::pipes::{self, Link, LinkEvent};
+use crate::queues::routes::{GuardedCatalog, Verdicts};
 use crate::queues::{gateway, losses, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
@@ -167,7 +167,6 @@ impl<E: Effects> Runner<E> {
     async fn serve(&self) -> anyhow::Result<()> {
         Box::pin(self.load()).await?;
         let (view, mut out) = (topology::view(&self.shard), Output::default());
-        let has_acls = self.shard.current.guard.security.authorizer.is_some();
         while self.is_wanted() {
             // The machine routes dead letters and applies policies, which it must not do by a stale table.
             let Some(table) = view.routable(&self.shard) else {
@@ -176,7 +175,8 @@ impl<E: Effects> Runner<E> {
             };
             let ((now, wall), committed, blocked) =
                 (wall_clock::read(&self.shard), self.log.committed(), self.block_reason());
-            let catalog: &dyn Catalog = if has_acls { &GuardedCatalog(&*table) } else { &*table };
+            let guarded = Verdicts::new(&self.shard, &table).map(GuardedCatalog);
+            let catalog = guarded.as_ref().map_or(&*table as &dyn Catalog, |it| it);
             let (at, mut may_append) = ((self.shard.identity.node_id, self.handle.id), true);
             let deadline = self.handle.machine.borrow_mut().as_mut().and_then(|machine| {
                 if let Some(probe) = probe() {
@@ -192,6 +192,7 @@ impl<E: Effects> Runner<E> {
                 may_append = probe().is_none_or(|it| it.after_poll(at, machine, catalog, &mut out));
                 machine.deadline()
             });
+            drop(guarded);
             drop(table);
             self.dispatch(&mut out);
             match &self.log {

@@ -53,7 +53,7 @@ async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) 
         let view = topology::view(&shard);
         while !stores.has_stopped(&shard) {
             view.changed().await;
-            stores.handles.borrow().values().for_each(|handle| handle.wake.notify_one());
+            super::wake_all(&shard);
         }
     };
     // Logs open, disks fill and leases return without any new metadata.

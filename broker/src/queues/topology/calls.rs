@@ -4,12 +4,13 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ::topology::cluster::{Reply, Request};
+use ::topology::cluster::Reply;
 use ::topology::{decode, encode};
 use futures_util::future::{Either, select};
 use model::PartitionId;
 use replication::lane::PartitionKey;
 use runtime::Effects;
+use serde::Serialize;
 
 use crate::metadata::{MetadataImage, TOPOLOGY_TOPIC};
 use crate::queues::pipes::{self, Place, Service};
@@ -30,20 +31,20 @@ pub(super) fn retry(reason: &str) -> Reply {
     Reply::Retry(reason.to_owned())
 }
 
-/// Make one call. `None` if no reply arrived, in which case the request may still take effect.
+/// Make one call with a `Request`, which the author of a change may follow. `None` if no reply arrived, in which case the request may still take effect.
 pub(super) async fn call<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     to: Place,
-    request: &Request,
+    request: &impl Serialize,
 ) -> Option<Reply> {
     let reply = Box::pin(pipes::call(shard, to, Service::Topology, encode(request), CALL_TIMEOUT)).await;
     decode(&reply.ok()?).ok()
 }
 
 /// Call the leader once, with the request for its epoch.
-pub(super) async fn call_leader<E: Effects>(
+pub(super) async fn call_leader<E: Effects, R: Serialize>(
     shard: &Rc<ShardServices<E>>,
-    request: impl FnOnce(i32) -> Request,
+    request: impl FnOnce(i32) -> R,
 ) -> Reply {
     let find = |image: &MetadataImage| {
         log_key(image).and_then(|key| Some((key, image.partition(key)?.leader_epoch)))

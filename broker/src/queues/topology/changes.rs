@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ::topology::cluster::{Reply, Request};
-use ::topology::{Applied, Change, Error, ErrorKind, Owner, RoutingTable, precheck};
+use ::topology::{Applied, Author, Change, Error, ErrorKind, Owner, RoutingTable, precheck};
 use queue_types::{QueueId, TableVersion};
 use runtime::{Clock, Effects};
 
@@ -77,10 +77,20 @@ pub(crate) async fn change<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     change: Change,
 ) -> Result<Applied, Error> {
+    change_for(shard, change, None).await
+}
+
+/// The same for a user, who becomes the owner of the change's routes.
+pub(crate) async fn change_for<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    change: Change,
+    author: Option<Author>,
+) -> Result<Applied, Error> {
     let requests = shard.extension(Requests::default);
     let table = current(shard).await?;
     if let Some(applied) = precheck(&table, &change)?
         && table.version() <= requests.settled.get()
+        && author.as_ref().is_none_or(|it| it.replaces.is_none())
     {
         return Ok(applied);
     }
@@ -91,7 +101,7 @@ pub(crate) async fn change<E: Effects>(
     {
         requests.owners.borrow_mut().insert(*owner);
     }
-    Box::pin(submit(shard, &requests, &change)).await.map(|(applied, _)| applied)
+    Box::pin(submit(shard, &requests, &change, author.as_ref())).await.map(|(applied, _)| applied)
 }
 
 /// As [`change`], but never answered from this shard's table, so that it is ordered after all changes that the leader has decided.
@@ -100,7 +110,7 @@ pub(crate) async fn change_at_leader<E: Effects>(
     change: &Change,
 ) -> Result<Versions, Error> {
     current(shard).await?;
-    submit(shard, &shard.extension(Requests::default), change).await.map(|(_, versions)| versions)
+    submit(shard, &shard.extension(Requests::default), change, None).await.map(|(_, versions)| versions)
 }
 
 /// Create `__topology` and `__queues`, unless they exist.
@@ -116,6 +126,7 @@ async fn submit<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     requests: &Requests,
     change: &Change,
+    author: Option<&Author>,
 ) -> Result<(Applied, Versions), Error> {
     let (next, mut is_repeated) = (TableVersion(view(shard).newest().version().0 + 1), false);
     let clock = shard.effects.clock();
@@ -123,9 +134,9 @@ async fn submit<E: Effects>(
     loop {
         requests.last_number.update(|number| number + 1);
         let (gateway, number) = (pipes::gateway_id(shard), requests.last_number.get());
-        match call_leader(shard, |epoch| Request::Change { epoch, gateway, number, change: change.clone() })
-            .await
-        {
+        // An earlier release ignores what follows the request.
+        let request = |epoch| (Request::Change { epoch, gateway, number, change: change.clone() }, author);
+        match call_leader(shard, request).await {
             // The leader has not waited for this broker if it was fenced meanwhile.
             Reply::Decided(result, settled) if view(shard).newest().version() >= settled => {
                 requests.settled.update(|known| known.max(settled));
@@ -178,7 +189,7 @@ pub(crate) async fn end_sessions<E: Effects>(
 pub(crate) async fn release<E: Effects>(shard: &Rc<ShardServices<E>>, owner: Owner) {
     let requests = shard.extension(Requests::default);
     if requests.owners.borrow_mut().remove(&owner) {
-        while Box::pin(submit(shard, &requests, &Change::Release { owner })).await.is_err()
+        while Box::pin(submit(shard, &requests, &Change::Release { owner }, None)).await.is_err()
             && !shard.stopping()
         {
             shard.effects.clock().sleep(RETRY_PAUSE_MAX).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::topology::cluster::{Leader, Member, Next, Proposal, Push, Reply, Request, Term};
-use ::topology::{Capacity, Change, Record, RoutingTable};
+use ::topology::{Author, Capacity, Change, Record, RoutingTable};
 use futures_util::future::select;
 use model::{LeaderEpoch, NodeId};
 use queue_types::{GatewayId, TableVersion};
@@ -96,14 +96,20 @@ impl<E: Effects> Leadership<E> {
     }
 
     /// Serve a [`Request::Change`].
-    pub(super) async fn change(self: &Rc<Self>, gateway: GatewayId, number: u64, change: &Change) -> Reply {
+    pub(super) async fn change(
+        self: &Rc<Self>,
+        gateway: GatewayId,
+        number: u64,
+        change: &Change,
+        author: Option<&Author>,
+    ) -> Reply {
         if !self.leader.borrow_mut().admit(gateway, number) {
             return retry("a later request has overtaken this one");
         }
         if store::count(&self.shard.image()) == 0 {
             return retry("topic __queues does not exist");
         }
-        let result = match self.propose(change).await {
+        let result = match self.propose(change, author).await {
             Proposal::Decided(result) => result,
             Proposal::Unwritable => return retry("__topology has too few in-sync replicas or no disk space"),
             Proposal::Busy | Proposal::Partial => return self.delay_reason(),
@@ -147,13 +153,16 @@ impl<E: Effects> Leadership<E> {
     }
 
     /// Decide a change, one part in each turn of the shard.
-    async fn propose(self: &Rc<Self>, change: &Change) -> Proposal {
+    async fn propose(self: &Rc<Self>, change: &Change, author: Option<&Author>) -> Proposal {
         let stores = store::count(&self.shard.image());
         let capacity = Capacity { stores, bytes_max: self.shard.config().topology_memory_bytes() };
         // A gateway that is unfenced during a long clean-up may have new clients.
         let is_back = |gateway: &GatewayId| pipes::is_alive(&self.metadata.borrow(), *gateway);
         while self.is_active() && !matches!(change, Change::CleanUp { lost } if lost.iter().any(is_back)) {
-            let proposal = self.leader.borrow_mut().propose(change, capacity, |records| self.append(records));
+            let proposal = self
+                .leader
+                .borrow_mut()
+                .propose_for(change, author, capacity, |records| self.append(records));
             self.send_committed();
             if proposal != Proposal::Partial {
                 return proposal;
@@ -195,7 +204,7 @@ impl<E: Effects> Leadership<E> {
             self.refresh_members().await;
             let is_lost = |gateway: &GatewayId| !pipes::is_alive(&self.metadata.borrow(), *gateway);
             let lost = self.leader.borrow().decided().gateways().filter(is_lost).collect();
-            self.propose(&Change::CleanUp { lost }).await;
+            self.propose(&Change::CleanUp { lost }, None).await;
             if Arc::ptr_eq(&seen, &self.shard.image()) {
                 clock
                     .finish_by(clock.now() + CLEAN_UP_INTERVAL, pin!(self.shard.current.image_changed()))

@@ -12,13 +12,13 @@ mod view;
 use std::rc::Rc;
 
 use ::topology::cluster::{Reply, Request};
-use ::topology::{decode, encode};
+use ::topology::{Author, decode, encode};
 use bytes::Bytes;
 use model::NodeId;
 use runtime::Effects;
 
 pub(crate) use self::changes::{
-    change, change_at_leader, current, end_sessions, ensure_topics, release, remove_closed,
+    change_at_leader, change_for, current, end_sessions, ensure_topics, release, remove_closed,
 };
 use self::election::leadership;
 pub(crate) use self::view::{View, view};
@@ -33,8 +33,8 @@ pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
 
 /// Respond to a call from a shard of any broker.
 pub(crate) async fn serve<E: Effects>(shard: Rc<ShardServices<E>>, _from: NodeId, request: Bytes) -> Bytes {
-    let reply = match decode(&request) {
-        Ok(request) => respond(&shard, request).await,
+    let reply = match decode(&request).or_else(|_| decode(&request).map(|request| (request, None))) {
+        Ok((request, author)) => respond(&shard, request, author).await,
         Err(error) => Some(Reply::Retry(error.to_string())),
     };
     encode(
@@ -44,10 +44,14 @@ pub(crate) async fn serve<E: Effects>(shard: Rc<ShardServices<E>>, _from: NodeId
 }
 
 /// `None` if the request is for a leader that does not serve here.
-async fn respond<E: Effects>(shard: &Rc<ShardServices<E>>, request: Request) -> Option<Reply> {
+async fn respond<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    request: Request,
+    author: Option<Author>,
+) -> Option<Reply> {
     Some(match request {
         Request::Change { epoch, gateway, number, change } => {
-            leadership(shard, epoch)?.change(gateway, number, &change).await
+            leadership(shard, epoch)?.change(gateway, number, &change, author.as_ref()).await
         }
         Request::CatchUp { epoch, metadata_end } => leadership(shard, epoch)?.catch_up(metadata_end).await,
         Request::Collect { term, after } => following::report(shard, term, after.as_ref()),

@@ -248,9 +248,24 @@ impl Client {
         self.health_document(&format!("{part}/{node}"))
     }
 
-    /// A document arrives in pieces, whose names give their order.
     fn health_document(&mut self, name: &str) -> Result<Option<String>> {
-        match self.describe_configs(HEALTH_RESOURCE_TYPE, name) {
+        self.document(HEALTH_RESOURCE_TYPE, name)
+    }
+
+    /// The document of a resource whose name and description are JSON. `None` if the broker does not know the resource type.
+    pub(crate) fn json_document<T: serde::de::DeserializeOwned>(
+        &mut self,
+        resource_type: i8,
+        name: &impl Serialize,
+    ) -> Result<Option<T>> {
+        let malformed = |error: serde_json::Error| Error::Protocol(format!("malformed document: {error}"));
+        let document = self.document(resource_type, &serde_json::to_string(name).map_err(malformed)?)?;
+        document.map(|json| serde_json::from_str(&json).map_err(malformed)).transpose()
+    }
+
+    /// A document arrives in pieces, whose names give their order.
+    fn document(&mut self, resource_type: i8, name: &str) -> Result<Option<String>> {
+        match self.describe_configs(resource_type, name) {
             Err(error) if error.is(ErrorCode::InvalidRequest) => Ok(None),
             pieces => Ok(Some(pieces?.into_iter().filter_map(|piece| piece.value).collect())),
         }

@@ -115,6 +115,9 @@ kinds! {
     /// The target of a schedule or a bridge does not exist, or the topic that a queue reads. The subject is the source topic.
     TargetMissing = "target_missing", Warning, Cluster, "bridges or schedules whose target or source is missing",
         "Records wait until it exists. Create it, or remove the setting or the queue that names it.";
+    /// The owner of a route has lost a right that the route needs. The subject is the route, or its topic.
+    RoutePaused = "route_paused", Warning, Cluster, "routes whose owner has lost its rights",
+        "Publishes do not take a paused binding. Dead letters and records of topics wait. Restore the right, or make the route again as a user who has it. `millrace acl routes` lists them.";
     /// A queue keeps dead letters because their exchange does not exist. The subject is the queue.
     DeadLettersKept = "dead_letters_kept", Warning, Threshold, "dead letters whose exchange is missing",
         "They take disk space until they are delivered. Declare and bind the exchange, or purge the queue to drop them.";

@@ -9,6 +9,7 @@ use queue_types::Settlement;
 use super::confirms::Confirms;
 use super::prefetch::Raise;
 use super::publishing::{Content, PUBLISH, Publish};
+use super::reservations::Reservations;
 use super::transaction::Transaction;
 use super::unacked::Unacked;
 use super::{ChannelId, Destinations, Host, Origin, Request, Response, Shared, Subscription};
@@ -81,6 +82,8 @@ pub(super) struct Channel {
     pub(super) prefetch: u16,
     pub(super) global_prefetch: u16,
     pub(super) raise: Raise,
+    /// Only once a delivery has waited for the global limit.
+    pub(super) reservations: Option<Box<Reservations>>,
     /// Unsettled deliveries that count toward the global limit.
     pub(super) prefetched: usize,
     pub(super) last_tag: u64,

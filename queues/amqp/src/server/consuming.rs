@@ -24,6 +24,8 @@ pub(super) struct Consumer {
     pub(super) waiting: VecDeque<Delivery>,
     /// The client waits for `cancel-ok`.
     pub(super) is_cancelled: bool,
+    /// The channel's delivery tag when it was last served under a global prefetch.
+    pub(super) last_turn: u64,
 }
 
 impl Subscription {
@@ -74,6 +76,7 @@ impl Channel {
             own_prefetch: self.prefetch,
             waiting: VecDeque::new(),
             is_cancelled: false,
+            last_turn: 0,
         };
         shared.consumers.insert(source.origin, Box::new(consumer));
     }

@@ -53,7 +53,10 @@ impl Connection {
         };
         let number = consumer.channel;
         if may_send
-            && self.channels.get(&number).is_some_and(|it| it.has_credit(consumer.subscription.no_ack))
+            && self
+                .channels
+                .get(&number)
+                .is_some_and(|it| it.may_deliver(origin, consumer.subscription.no_ack))
         {
             return self.send(host, number, origin, &delivery);
         }
@@ -97,7 +100,9 @@ impl Connection {
         {
             let Some(consumer) = self.shared.consumers.get_mut(&origin) else { continue };
             let number = consumer.channel;
-            if !self.channels.get(&number).is_some_and(|it| it.has_credit(consumer.subscription.no_ack)) {
+            let channel = self.channels.get_mut(&number);
+            if !channel.as_ref().is_some_and(|it| it.may_deliver(origin, consumer.subscription.no_ack)) {
+                channel.into_iter().for_each(|it| it.reserve(&mut self.shared));
                 without_credit.push(origin);
                 continue;
             }
@@ -160,6 +165,9 @@ impl Channel {
         shared.out.method(self.id.number(), &method);
         let (source, no_ack) = (Rc::clone(&consumer.source), consumer.subscription.no_ack);
         self.hand_over(shared, source, delivery, no_ack);
+        if !no_ack {
+            self.note_served(shared, origin);
+        }
     }
 
     pub(super) fn send_got(

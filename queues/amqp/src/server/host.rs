@@ -38,6 +38,10 @@ pub trait Host {
     fn release_window(&mut self, origin: Origin, bytes: usize);
     /// Change a consumer's prefetch, where 0 means no limit.
     fn set_prefetch(&mut self, origin: Origin, prefetch: u16);
+    /// Have a consumer's queue send it nothing until the next [`Host::set_prefetch`]. Returns false if that is not possible.
+    fn pause(&mut self, _origin: Origin) -> bool {
+        false
+    }
     /// Start to cancel a consumer. [`Request::AwaitCancels`] follows.
     fn cancel(&mut self, origin: Origin);
     /// Start a request, and call [`super::Connection::complete`] later. A channel has one at a time.

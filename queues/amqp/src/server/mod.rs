@@ -15,6 +15,7 @@ mod host;
 mod prefetch;
 mod publishing;
 mod receiving;
+mod reservations;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -137,6 +138,10 @@ struct Shared {
     gets: Gets,
     /// No channel raises the prefetch of its running consumers before this.
     prefetch_check_ms: Option<u64>,
+    /// No reservation or turn under a global prefetch ends before this.
+    reservation_check_ms: Option<u64>,
+    /// The channels that have paused consumers.
+    pausing_channels: Vec<u16>,
     /// No consumer timeout passes before this.
     timeout_check_ms: Option<u64>,
     channels_opened: u64,
@@ -266,6 +271,7 @@ impl Connection {
     /// The bytes to send next. They join the send in progress, unless [`Connection::sent`] has been called.
     pub fn take_output(&mut self, host: &mut dyn Host) -> Vec<Bytes> {
         self.flush_confirms();
+        self.resume_consumers(host);
         self.deliver_waiting(host);
         if self.shared.out.bytes() > 0 {
             self.heartbeats.sent_ms = self.shared.now_ms;

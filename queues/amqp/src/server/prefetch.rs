@@ -43,7 +43,7 @@ impl Channel {
         lower_limit(self.prefetch, self.global_prefetch)
     }
 
-    /// Queues know only limits per consumer. Each consumer gets the global limit, and the excess waits in the connection.
+    /// Each consumer gets the global limit too, because queues know no other. See [`super::reservations`].
     fn update_prefetches(&self, shared: &mut Shared, host: &mut dyn Host) {
         for origin in self.consumers.values() {
             let Some(consumer) = shared.consumers.get_mut(origin).filter(|it| !it.is_cancelled) else {

@@ -35,10 +35,15 @@ impl Connection {
             Phase::Closing(Closing::ByServer) => self.close_by_ms,
             Phase::Running | Phase::Closing(Closing::ByClient) => {
                 let heartbeat = self.heartbeat_deadlines().map(|(send, receive)| send.min(receive));
-                [heartbeat, self.shared.timeout_check_ms, self.shared.prefetch_check_ms]
-                    .into_iter()
-                    .flatten()
-                    .min()
+                [
+                    heartbeat,
+                    self.shared.timeout_check_ms,
+                    self.shared.prefetch_check_ms,
+                    self.shared.reservation_check_ms,
+                ]
+                .into_iter()
+                .flatten()
+                .min()
             }
             _ => None,
         }
@@ -69,6 +74,9 @@ impl Connection {
         }
         if self.shared.prefetch_check_ms.is_some_and(|check| check <= now_ms) {
             self.raise_prefetches(host);
+        }
+        if self.shared.reservation_check_ms.is_some_and(|check| check <= now_ms) {
+            self.check_reservations(host);
         }
         if self.shared.timeout_check_ms.is_some_and(|check| check <= now_ms) {
             self.close_overdue_channels(host);

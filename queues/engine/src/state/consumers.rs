@@ -55,6 +55,10 @@ impl Consumers {
         self.all.get(&key).map(|consumer| consumer.delivered)
     }
 
+    pub(crate) fn prefetch(&self, key: ConsumerKey) -> Option<u32> {
+        self.all.get(&key).map(|consumer| consumer.prefetch)
+    }
+
     pub(crate) fn has_exclusive(&self) -> bool {
         self.all.iter().next().is_some_and(|(_, only)| only.exclusive)
     }

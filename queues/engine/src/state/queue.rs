@@ -100,8 +100,8 @@ pub(crate) struct Counters {
 /// The progress of routing the unrouted dead letters again.
 #[derive(Debug, Default)]
 pub(crate) struct Reroute {
-    /// The table of the last pass.
-    pub(crate) table: TableVersion,
+    /// The table of the last pass, and its version of the rights.
+    pub(crate) table: (TableVersion, u64),
     /// The running pass ends before this id.
     pub(crate) end: u64,
     pub(crate) not_before: u64,
@@ -130,6 +130,8 @@ pub(crate) struct Volatile {
     /// Open entries from this id on may belong to closed pipes.
     pub(crate) orphans_from: Option<u64>,
     pub(crate) is_scheduled: bool,
+    /// Its consumers get one message at a time, because it holds its share of the memory.
+    pub(crate) is_throttled: bool,
     /// Whether it has grown since it was last within its length limits.
     pub(crate) has_grown: bool,
     pub(crate) alarm: Option<u64>,

@@ -6,14 +6,15 @@ use queue_types::mqtt::{MqttOutcome, is_session};
 use queue_types::{Catalog, Command, Message, Outcome, Overflow, PipeId, QueueId};
 
 use super::Store;
-use super::context::Pressure;
-use super::dispatch::CAPPED_PREFETCH;
 use super::enqueue::Arrival;
 use super::visit::Visit;
 use crate::state::consumers::ConsumerKey;
 use crate::state::entry::{Entry, FifoId};
 use crate::state::pipes::Note;
 use crate::state::queue::{Change, Redrive};
+
+/// With fewer ready messages, a queue takes transfers even while its store is blocked.
+const BACKLOG_MIN: u64 = 1000;
 
 /// The result of a command.
 pub(super) enum Reply {
@@ -93,8 +94,7 @@ impl Store {
     /// A transfer is never refused. A blocked store delays it unless a target is nearly empty, so that consumers can drain the sender.
     fn accept_transfer(&mut self, command: &Command, catalog: &dyn Catalog) -> Poll<Reply> {
         if let Command::Publish { queues, message, delay_ms } = command {
-            let has_backlog =
-                |id| self.queues.get(id).is_some_and(|it| it.ready.count >= CAPPED_PREFETCH.into());
+            let has_backlog = |id| self.queues.get(id).is_some_and(|it| it.ready.count >= BACKLOG_MIN);
             if self.cx.blocked.is_some()
                 && (queues.iter().all(has_backlog) || self.cx.lacks_memory_for_broadcast(queues))
             {
@@ -200,10 +200,8 @@ impl Visit<'_> {
 
     fn get(&mut self, pipe: PipeId) -> Poll<Reply> {
         self.touch();
-        let holds_too_many =
-            self.cx.pressure == Pressure::Full && self.queue.open.len() >= CAPPED_PREFETCH as usize;
         // An unreadable record must not hold up the pipe's other clients.
-        if holds_too_many || self.cx.log.cache.has_failed(self.id) {
+        if self.holds_its_share() || self.cx.log.cache.has_failed(self.id) {
             return Poll::Ready(Outcome::Empty.into());
         }
         self.dispatch();

@@ -70,6 +70,8 @@ pub(super) struct Context {
     first_released: QueueId,
     /// Queues with dead letters that the next routing table may have a target for.
     pub(super) unrouted: BTreeSet<QueueId>,
+    /// The last [`Catalog::rights_version`].
+    pub(super) rights: u64,
     /// Grows when all queues must check their consumers and open entries.
     pub(super) pipe_epoch: u64,
     /// Counts effects and other units of work.
@@ -120,6 +122,7 @@ impl Context {
             stalled: BTreeSet::new(),
             first_released: QueueId(0),
             unrouted: BTreeSet::new(),
+            rights: 0,
             pipe_epoch: 1,
             work: 0,
             copied_bytes: 0,
@@ -165,7 +168,7 @@ impl Context {
     pub(super) fn accept_table(&mut self, catalog: &dyn Catalog) -> bool {
         let is_current = catalog.version() >= self.table || planted(Mutant::DropsByStaleTable);
         if is_current {
-            self.table = catalog.version();
+            (self.table, self.rights) = (catalog.version(), catalog.rights_version());
         }
         is_current
     }

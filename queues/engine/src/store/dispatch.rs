@@ -3,16 +3,21 @@
 use std::task::{Poll, ready};
 
 use queue_types::mqtt::is_session;
-use queue_types::{DeathReason, FromStore, Message, Overflow, PipeId, QueueKind, Settlement};
+use queue_types::{
+    DeathReason, FromStore, Message, Overflow, PREFETCH_PAUSED, PipeId, QueueKind, Settlement,
+};
 
 use super::context::Pressure;
 use super::visit::Visit;
+use crate::clock::RETRY_MS;
 use crate::state::consumers::ConsumerKey;
 use crate::state::entry::{Entry, FifoId};
 use crate::state::queue::{Change, Open};
 
-/// The highest prefetch while memory is short.
-pub(super) const CAPPED_PREFETCH: u32 = 1000;
+/// A queue may always hold this many entries in memory because of its clients.
+const HELD_MIN: usize = 64;
+/// About the memory of an open entry in its B-tree.
+const HELD_ENTRY_BYTES: usize = 2 * size_of::<(u64, Open)>();
 
 impl Visit<'_> {
     /// Deliver ready entries while consumers have credit, and enforce the length limits.
@@ -36,19 +41,35 @@ impl Visit<'_> {
     }
 
     pub(super) fn next_consumer(&mut self) -> Option<(ConsumerKey, u64)> {
+        let is_throttled = self.holds_its_share();
+        if std::mem::replace(&mut self.queue.volatile.is_throttled, is_throttled) && !is_throttled {
+            self.queue.consumers.wake_all();
+        }
+        if is_throttled {
+            // Other queues may free memory without a word to this one.
+            self.set_alarm(self.cx.now.time + RETRY_MS);
+        }
         let cx = &*self.cx;
-        let cap = match cx.pressure {
-            Pressure::Low => u32::MAX,
-            Pressure::High => CAPPED_PREFETCH,
-            Pressure::Full => 1,
-        };
+        let cap = if is_throttled || cx.pressure == Pressure::Full { 1 } else { u32::MAX };
         self.queue.consumers.next(self.queue.volatile.settings(), |(pipe, id), consumer| {
             (consumer.prefetch == 0 || consumer.unacked < consumer.prefetch)
+                && consumer.prefetch != PREFETCH_PAUSED
                 && consumer.unacked < cap
                 && cx.common.pipes.open.get(&pipe).is_some_and(|pipe| {
                     pipe.session.is_connected && pipe.session.windows.is_open(id, cx.config.window_bytes)
                 })
         })
+    }
+
+    /// Whether taking the next entry would give this queue more than its share of the store's memory.
+    ///
+    /// Open and returned entries cannot be paged out. A queue may hold as much memory in them as is still free, so any number of queues
+    /// leave some for the others, and never block the store's publishers.
+    pub(super) fn holds_its_share(&self) -> bool {
+        let held = self.queue.open.len() + self.queue.fifos.iter().map(|it| it.returned.len()).sum::<usize>();
+        let free_bytes = (self.cx.config.memory_bytes / 8 * 7).saturating_sub(self.cx.memory());
+        held >= HELD_MIN.max(free_bytes / HELD_ENTRY_BYTES)
+            && self.queue.ready_fifos().next().is_none_or(|fifo| fifo.returned.is_empty())
     }
 
     pub(super) fn head(&mut self, fifo: FifoId) -> Poll<Entry> {
@@ -159,16 +180,20 @@ impl Visit<'_> {
             return;
         }
         let held = self.queue.open.range(first..=last).filter(|(_, open)| open.pipe == pipe);
-        let entries: Vec<_> = held.map(|(_, open)| (open.entry, open.number > 0)).collect();
+        let entries: Vec<Open> = held.map(|(_, open)| *open).collect();
         self.change(&Change::Settle { pipe, first, last });
         self.cx.work += entries.len() / 4;
-        for (entry, had_consumer) in entries {
+        for Open { entry, consumer, number, .. } in entries {
             match how {
                 Settlement::Ack => {}
                 Settlement::Reject => self.dead_letter(entry, DeathReason::Rejected),
                 Settlement::Unseen => {
                     // Another consumer may already have a later entry, and first deliveries keep their order.
-                    let redelivered = entry.redelivered || had_consumer || self.queue.consumers.count() > 0;
+                    // A paused consumer returns what it had only reserved, as part of its ordinary work.
+                    let is_paused = number > 0
+                        && self.queue.consumers.prefetch((pipe, consumer)) == Some(PREFETCH_PAUSED);
+                    let may_be_late = number > 0 || self.queue.consumers.count() > 0;
+                    let redelivered = entry.redelivered || (may_be_late && !is_paused);
                     self.change(&Change::Return(Entry { redelivered, ..entry }));
                 }
                 Settlement::Fail | Settlement::Requeue => self.requeue(entry, how == Settlement::Fail),

@@ -135,6 +135,7 @@ impl Feed {
             && !planted(Mutant::DeliversCancelled);
         let mut targets = Vec::new();
         match self.targets.get(entry.failures as usize).filter(|_| !is_cancelled && !has_expired) {
+            Some(_) if catalog.is_feed_paused(&self.key) => return Route::NoExchange,
             Some(FeedTarget::Topic(topic)) => targets.push(Target::Topic(topic.clone())),
             Some(FeedTarget::Queue(queue)) => targets.push(Target::Queue(*queue)),
             Some(FeedTarget::Exchange(vhost)) => {

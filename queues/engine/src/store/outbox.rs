@@ -28,6 +28,7 @@ const BINDING_GRACE_MS: u64 = 5 * 60_000;
 pub(super) enum Route {
     /// Send the message, or this changed copy, to the targets. Without targets it is dropped.
     To(Vec<Target>, Option<Message>),
+    /// Its exchange is missing, or its route is paused.
     NoExchange,
     /// Its exchange has no matching binding. It is dropped, unless it has waited for that exchange.
     Unbound,
@@ -48,7 +49,8 @@ impl Visit<'_> {
         let Some(fifo) = self.queue.fifo(FifoId::UNROUTED).filter(|fifo| !fifo.is_empty()) else {
             return false;
         };
-        let (reroute, table, end) = (&self.queue.volatile.reroute, self.cx.table, fifo.end_id());
+        let (reroute, table, end) =
+            (&self.queue.volatile.reroute, (self.cx.table, self.cx.rights), fifo.end_id());
         if fifo.head_id() < Some(reroute.end) {
             return true;
         }
@@ -109,7 +111,15 @@ impl Visit<'_> {
         }
         let mut targets = Vec::new();
         let Some(reason) = entry.death else {
-            catalog.route(&info.vhost, message, Some(&info.name), &mut targets);
+            let is_routed = catalog.route(&info.vhost, message, Some(&info.name), &mut targets);
+            // Its exchange exists as long as this queue does, so only paused bindings match.
+            if !is_routed
+                && self.cx.rights > 0
+                && self.queue.closed.is_none()
+                && !self.queue.volatile.is_deleted
+            {
+                return Route::NoExchange;
+            }
             // As in RabbitMQ's plugin, a negative header shows that the delay is over.
             let delay = message
                 .properties()
@@ -122,7 +132,11 @@ impl Visit<'_> {
         let Some(to) = &info.settings.dead_letter else { return Route::To(targets, None) };
         let letter =
             death::dead_letter(message, &info.name, reason, to, self.cx.now.wall_ms.max(0).cast_unsigned());
-        let has_exchange = catalog.route(&info.vhost, &letter, None, &mut targets);
+        // The maker of a deleted queue's route is forgotten, and these letters may have been kept because it had lost its rights.
+        let is_orphan =
+            self.queue.volatile.is_deleted && FifoId::of(entry.id) == FifoId::UNROUTED && self.cx.rights > 0;
+        let has_exchange =
+            !is_orphan && catalog.route_dead_letter(self.id, &info.vhost, &letter, &mut targets);
         if self.queue.closed.is_none() && targets.is_empty() {
             return match (has_exchange, to.at_least_once) {
                 (false, false) if FifoId::of(entry.id) == FifoId::OUTBOX && self.keeps_enough(entry) => {
@@ -186,7 +200,7 @@ impl Visit<'_> {
             }
             reroute.not_before = self.cx.now.time + RETRY_MS + unrouted;
         } else if unrouted == 0 {
-            reroute.table = self.cx.table;
+            reroute.table = (self.cx.table, self.cx.rights);
         }
         self.remove_outgoing(entry);
         self.push(if fifo.is_ready() { fifo } else { FifoId::UNROUTED }, entry);

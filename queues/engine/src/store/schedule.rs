@@ -20,6 +20,7 @@ use crate::state::source::{Source, is_share};
 pub(super) struct Scan {
     cursor: Option<QueueId>,
     table: TableVersion,
+    rights: u64,
     /// Whether that table may have changed any queue.
     is_wanted: bool,
     pipe_epoch: u64,
@@ -46,10 +47,12 @@ impl Store {
 
     fn notice_table(&mut self, catalog: &dyn Catalog) {
         let earlier = std::mem::replace(&mut self.scan.table, self.cx.table);
-        if earlier == self.cx.table {
+        let has_same_rights = std::mem::replace(&mut self.scan.rights, self.cx.rights) == self.cx.rights;
+        if earlier == self.cx.table && has_same_rights {
             return;
         }
-        let removed = catalog.removed_since(earlier);
+        let removed =
+            if earlier == self.cx.table { Some(Vec::new()) } else { catalog.removed_since(earlier) };
         self.scan.is_wanted |= removed.is_none();
         for id in removed.into_iter().flatten().chain(std::mem::take(&mut self.cx.unrouted)) {
             if let Some(queue) = self.queues.get_mut(&id) {

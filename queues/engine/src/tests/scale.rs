@@ -109,6 +109,22 @@ fn short_memory_pages_tails_and_caps_prefetch() {
 }
 
 #[test]
+fn queues_with_unacknowledged_messages_leave_memory_for_the_others() {
+    let mut it = Single::new(Config { memory_bytes: 1_000_000, ..config() });
+    for consumer in 1..=3 {
+        let queue = it.declare(plain());
+        it.fill(queue, 0..10_000);
+        it.call(attach(queue, consumer, 0, 0));
+        assert!(it.stats(queue).unacked < 10_000);
+    }
+    let other = it.declare(plain());
+    it.fill(other, 0..100);
+    it.call(attach(other, 4, 50, 0));
+    assert_eq!((it.stats(other).unacked, it.node.store.stats().blocked), (50, None));
+    assert!(it.peaks.memory_bytes <= 1_000_000, "{:?}", it.peaks);
+}
+
+#[test]
 fn a_full_disk_can_be_drained_through_dead_letters() {
     let mut it = Single::new(Config { checkpoint_bytes: 200_000, ..config() });
     let queue = it.declare(QueueSettings { message_ttl_ms: Some(10), ..with_dead_letters() });

@@ -230,7 +230,7 @@ impl Import<'_> {
                 }
             }
             let (notes, changes): (Vec<_>, _) = batch.into_iter().unzip();
-            for (note, outcome) in notes.into_iter().zip(self.call.session.change(changes)?) {
+            for (note, outcome) in notes.into_iter().zip(self.call.session.import(changes)?) {
                 self.report.record(note, outcome)?;
             }
         }
@@ -334,7 +334,7 @@ impl Import<'_> {
                 batch.push(((note, vhost), change));
             }
             let (notes, changes): (Vec<_>, _) = batch.into_iter().unzip();
-            for ((note, vhost), outcome) in notes.into_iter().zip(self.call.session.change(changes)?) {
+            for ((note, vhost), outcome) in notes.into_iter().zip(self.call.session.import(changes)?) {
                 incomplete.extend(outcome.is_err().then_some(vhost));
                 self.report.record(note, outcome)?;
             }

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use queue_types::{GatewayId, TableVersion};
 
 use super::{Member, Push};
+use crate::decide::decide_for;
 use crate::mutant::{Mutant, planted};
 use crate::record::{Slice, encoded_len};
-use crate::{Applied, Capacity, Change, Error, Record, RoutingTable, decide};
+use crate::{Applied, Author, Capacity, Change, Error, Record, RoutingTable};
 
 /// New changes wait while the unsettled records take this many bytes.
 const UNSETTLED_BYTES_MAX: usize = 4 << 20;
@@ -108,10 +109,21 @@ impl Leader {
         capacity: Capacity,
         append: impl FnOnce(&[Record]) -> bool,
     ) -> Proposal {
+        self.propose_for(change, None, capacity, append)
+    }
+
+    /// The same, and record the `author` as the maker of the change's routes.
+    pub fn propose_for(
+        &mut self,
+        change: &Change,
+        author: Option<&Author>,
+        capacity: Capacity,
+        append: impl FnOnce(&[Record]) -> bool,
+    ) -> Proposal {
         if self.unsettled_bytes >= UNSETTLED_BYTES_MAX {
             return Proposal::Busy;
         }
-        let decision = match decide(&self.decided, change, capacity) {
+        let decision = match decide_for(&self.decided, change, author, capacity) {
             Ok(decision) => decision,
             Err(error) => return Proposal::Decided(Err(error)),
         };

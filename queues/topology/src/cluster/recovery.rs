@@ -12,7 +12,7 @@ use super::Term;
 use crate::mqtt::SubscriptionKey;
 use crate::mutant::{Mutant, planted};
 use crate::record::Slice;
-use crate::{Binding, Destination, Name, Owner, Queue, Record, RoutingTable};
+use crate::{Binding, Destination, Name, OwnedRoute, Owner, Queue, Record, RouteId, RoutingTable};
 
 /// Each leader epoch has this many bits of versions.
 const EPOCH_SHIFT: u32 = 40;
@@ -73,7 +73,10 @@ impl Report {
                     && host.exchange(&binding.source).is_some_and(|source| source.created < self.version)
             }),
             Record::Subscription(_) => true,
-            _ => false,
+            other => OwnedRoute::of(other).is_some_and(|route| {
+                let owner = table.vhost(&route.vhost).and_then(|host| host.connection_of(&route.id));
+                owner.is_some_and(|owner| owner.gateway.node == self.node)
+            }),
         }
     }
 }
@@ -87,6 +90,8 @@ fn fill(slice: &mut Slice, table: &RoutingTable, node: i32, after: Option<&Curso
         let resumed = after.filter(|cursor| cursor.0 == key);
         if resumed.is_none() {
             slice.push(Record::Queue(Queue::clone(queue)));
+            let owned = table.vhost(&queue.vhost)?.owned_route(&RouteId::DeadLetters(queue.name.clone()));
+            owned.into_iter().for_each(|route| slice.push(route.record()));
             if slice.is_full() {
                 return Some(Cursor(key, None));
             }
@@ -97,6 +102,7 @@ fn fill(slice: &mut Slice, table: &RoutingTable, node: i32, after: Option<&Curso
         let routes = table.vhost(&queue.vhost)?.routes.range::<Binding, _>((Excluded(start), Unbounded));
         for route in routes.take_while(|route| route.binding.destination == destination) {
             slice.push(Record::Binding { vhost: queue.vhost.clone(), binding: route.binding.clone() });
+            route.owned.iter().for_each(|route| slice.push(route.record()));
             if slice.is_full() {
                 return Some(Cursor(key, Some(route.binding.clone())));
             }

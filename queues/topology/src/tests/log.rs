@@ -16,9 +16,14 @@ fn random_line(random: &mut Rng) -> String {
         6..8 => format!("delete x{x}"),
         8..11 => format!("remove q{q}"),
         11..13 => format!("unset p{x}"),
-        13..15 => format!("policy p{x} . {y} max-length={q}"),
-        15..23 => format!("exchange x{x} {kind}"),
-        23..31 => format!("queue q{q} {}", pick(random, &["durable", "durable", "exclusive"])),
+        13 => format!("policy p{x} . {y} max-length={q}"),
+        14 => format!("policy p{x} . {y} dead-letter-exchange=x{q}"),
+        15..22 => format!("exchange x{x} {kind}"),
+        22 => format!("exchange x{x} {kind} alternate-exchange=x{y}"),
+        23..29 => format!("queue q{q} {}", pick(random, &["durable", "durable", "exclusive"])),
+        29..31 => {
+            format!("queue q{q} {} x-dead-letter-exchange=x{x}", pick(random, &["durable", "exclusive"]))
+        }
         31..36 => format!("bind x{x} x{y} {key} to-exchange"),
         36..45 => format!("unbind x{x} q{q} {key}"),
         _ => format!("bind x{x} q{q} {key}"),
@@ -46,6 +51,10 @@ fn survives_compaction(seed: u64) -> bool {
     let (random, mut broker) = (&mut Rng::with_seed(seed), Broker::new(""));
     for _ in 0..150 {
         broker.vhost = pick(random, &["/", "/", "v"]);
+        broker.author = author(
+            pick(random, &["", "ann", "bob"]),
+            [None, Some(&[][..]), Some(&["ann"])][random.usize(..3)],
+        );
         let _may_be_refused = broker.ask(&random_line(random));
     }
     let mut restarted = Broker { table: replay_compacted(&broker.log, random), ..Broker::new("") };

@@ -9,6 +9,7 @@ mod cluster;
 mod fan_out;
 mod filters;
 mod log;
+mod ownership;
 mod policies;
 mod routing;
 mod subscriptions;
@@ -112,6 +113,11 @@ fn contents(table: &RoutingTable) -> BTreeSet<String> {
     table.records().filter(|it| !matches!(it, Record::Version(_))).map(|it| format!("{it:?}")).collect()
 }
 
+fn author(user: &str, replaces: Option<&[&str]>) -> Option<Author> {
+    let replaces = replaces.map(|names| names.iter().map(|name| Name::from(*name)).collect());
+    (!user.is_empty()).then(|| Author::new(Maker::new(user.into(), [10, 0, 0, 1].into(), true), replaces))
+}
+
 fn pick<'a>(random: &mut fastrand::Rng, choices: &[&'a str]) -> &'a str {
     choices[random.usize(..choices.len())]
 }
@@ -122,12 +128,18 @@ struct Broker {
     table: RoutingTable,
     log: Vec<Record>,
     capacity: Capacity,
+    author: Option<Author>,
 }
 
 impl Broker {
     fn new(lines: &str) -> Self {
-        let mut broker =
-            Self { vhost: "/", table: RoutingTable::default(), log: Vec::new(), capacity: CAPACITY };
+        let mut broker = Self {
+            vhost: "/",
+            table: RoutingTable::default(),
+            log: Vec::new(),
+            capacity: CAPACITY,
+            author: None,
+        };
         broker.run(lines);
         broker
     }
@@ -145,8 +157,10 @@ impl Broker {
 
     fn change(&mut self, change: &Change) -> Result<Applied, Error> {
         loop {
-            let decision = decide(&self.table, change, self.capacity)?;
-            assert_eq!(precheck(&self.table, change).unwrap().is_some(), decision.records.is_empty());
+            let decision = decide::decide_for(&self.table, change, self.author.as_ref(), self.capacity)?;
+            if self.author.as_ref().is_none_or(|it| it.replaces.is_none()) {
+                assert_eq!(precheck(&self.table, change).unwrap().is_some(), decision.records.is_empty());
+            }
             assert!(decision.records.len() <= 514, "a decision is bounded");
             self.table = decision.table;
             self.log.extend(decision.logged);

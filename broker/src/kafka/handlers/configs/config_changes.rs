@@ -11,7 +11,8 @@ use super::config_resources::{
     Resource, TYPE_BROKER, TYPE_BROKER_LOGGER, TYPE_GROUP, TYPE_TOPIC, authorize, resource,
 };
 use super::loggers;
-use crate::config::AlterOp;
+use crate::config::delivery::DELIVERY_OWNER;
+use crate::config::{AlterOp, Alteration};
 use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::ControllerError;
@@ -30,19 +31,23 @@ pub(crate) async fn alter<E: Effects>(
     context: &RequestContext,
     (kind, name): (i8, &str),
     times: usize,
-    change: ConfigChange,
+    mut change: ConfigChange,
     validate_only: bool,
 ) -> Result<(), ControllerError> {
     let access = Access::of(shard, context);
     authorize(&access, kind, name)?;
     let (ConfigChange::Incremental(changes) | ConfigChange::Replace(changes)) = &change;
-    if kind == TYPE_TOPIC {
-        let set = changes.iter().filter(|it| it.op != AlterOp::Delete);
-        access.deliveries(name, set.map(|it| (&*it.name, it.value.as_deref())))?;
-    }
+    let set = changes.iter().map(|it| (&*it.name, it.value.as_deref().filter(|_| it.op != AlterOp::Delete)));
+    let owner = if kind == TYPE_TOPIC { access.deliveries(name, set)? } else { None };
     // Secret settings cannot be changed this way, so none is among the values of a change that succeeds.
     let audited = changes.iter().map(|it| json!({"name": it.name, "operation": it.op.name(), "value": it.value.as_ref().filter(|_| it.op != AlterOp::Delete)}));
     let details = json!({"resource_type": type_name(kind), "resource": name, "changes": Vec::from_iter(audited), "replaces_all": matches!(change, ConfigChange::Replace(_))});
+    let (ConfigChange::Incremental(changes) | ConfigChange::Replace(changes)) = &mut change;
+    changes.extend(owner.map(|it| Alteration {
+        name: DELIVERY_OWNER.to_owned(),
+        op: AlterOp::Set,
+        value: Some(it),
+    }));
     apply(shard, (kind, name), times, change, validate_only).await?;
     if !validate_only {
         access.audit("settings_changed", || details);

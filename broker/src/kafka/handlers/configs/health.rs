@@ -72,7 +72,7 @@ fn remove_example(problem: &mut Diagnosis) {
     }
 }
 
-fn pieces(mut rest: &str) -> Vec<DescribeConfigsResourceResult> {
+pub(super) fn pieces(mut rest: &str) -> Vec<DescribeConfigsResourceResult> {
     let mut pieces = Vec::new();
     while !rest.is_empty() {
         let end = (0..=PIECE_BYTES.min(rest.len())).rfind(|at| rest.is_char_boundary(*at)).unwrap_or(0);

@@ -12,6 +12,7 @@ use runtime::Effects;
 
 use super::balancer::{TYPE_BALANCER, apply};
 use super::config_changes::alter;
+use super::connections::{self, TYPE_CONNECTIONS};
 use super::scheduled::{TYPE_SCHEDULED, cancel};
 use super::scrub::{self, TYPE_SCRUB};
 use crate::config::{AlterOp, Alteration};
@@ -38,6 +39,11 @@ pub async fn handle<E: Effects>(
             Ok(changes) if asked.resource_type == TYPE_SCHEDULED => {
                 let cancelled = cancel(shard, context, asked.resource_name, &changes, request.validate_only);
                 Box::pin(cancelled).await.map(|count| Some(count.to_string()))
+            }
+            Ok(changes) if asked.resource_type == TYPE_CONNECTIONS => {
+                let closed =
+                    connections::close(shard, context, asked.resource_name, &changes, request.validate_only);
+                Box::pin(closed).await.map(|count| Some(count.to_string()))
             }
             Ok(changes) if asked.resource_type == TYPE_BALANCER => {
                 Box::pin(apply(shard, context, &changes, request.validate_only)).await.map(|()| None)

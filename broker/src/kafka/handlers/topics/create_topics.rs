@@ -12,6 +12,7 @@ use runtime::Effects;
 use security::acl::{Operation, ResourceType};
 use serde_json::json;
 
+use crate::config::delivery::DELIVERY_OWNER;
 use crate::config::describe_topic;
 use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::named_twice::times_named;
@@ -44,11 +45,12 @@ pub async fn handle<E: Effects>(
             1 if !access.has(THE_CLUSTER) && access.topic(topic.name).is_err() => {
                 Err(refused(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
             }
-            1 => new_topic(&image, topic, context.is_of_broker).and_then(|topic| {
-                access.deliveries(
+            1 => new_topic(&image, topic, context.is_of_broker).and_then(|mut topic| {
+                let owner = access.deliveries(
                     &topic.name,
                     topic.configs.iter().map(|(key, value)| (&**key, value.as_deref())),
                 )?;
+                topic.configs.extend(owner.map(|it| (DELIVERY_OWNER.to_owned(), Some(it))));
                 let is_new = image.topic(&topic.name).is_none();
                 let partitions = if is_new { topic.partitions(shard.config().num_partitions()) } else { 0 };
                 mutate(shard, context, VERSION_STRICT_QUOTA, partitions).map(|()| topic)

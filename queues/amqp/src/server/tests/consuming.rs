@@ -2,6 +2,7 @@ use queue_types::Settlement::{Ack, Fail, Reject, Unseen};
 
 use super::*;
 use crate::server::prefetch::RAISE_DELAY_MS;
+use crate::server::reservations::{RESERVATION_MS, TURN_MS};
 use crate::testing::TIMEOUT_MS;
 
 const fn ack(tag: u64, multiple: bool) -> Method<'static> {
@@ -57,6 +58,30 @@ fn consumers_share_a_global_prefetch_in_turns() {
     client.deliver_many(origins[0], 1, 1);
     assert_eq!(client.read(), ["1 Deliver b 3"]);
     assert_eq!(client.call(1, qos(0, true)), ["1 BasicQosOk", "1 Deliver a 4"]);
+}
+
+#[test]
+fn a_busy_channel_returns_what_its_global_prefetch_reserved() {
+    let mut client = open();
+    let origins = [client.consume("a", false), client.consume("b", false)];
+    client.call(1, qos(1, true));
+    client.host.prefetches.clear();
+    origins.into_iter().for_each(|origin| client.deliver_many(origin, 1, 1));
+    assert_eq!(client.read(), ["1 Deliver a 1"]);
+    client.at(RESERVATION_MS - 1);
+    assert!(client.host.settled.is_empty());
+    client.at(RESERVATION_MS);
+    assert_eq!(
+        (&client.host.settled[..], &client.host.prefetches[..]),
+        (&[(2, Unseen)][..], &[u16::MAX][..])
+    );
+
+    // The consumer that was paused goes first, but not for longer than its turn.
+    client.send(1, ack(1, false));
+    client.deliver_many(origins[0], 1, 1);
+    assert!(client.read().is_empty());
+    assert_eq!(client.host.prefetches, [u16::MAX, 1]);
+    assert_eq!(client.at(RESERVATION_MS + TURN_MS), ["1 Deliver a 2"]);
 }
 
 #[test]
