@@ -52,17 +52,17 @@ pub(super) async fn lose_records(
     while !witness.knows_three_voters() {
         wait(client, 50).await;
     }
-    let replicas = victim.state(client).replicas;
-    victim.place(client, "1", &[old.id, new.id]).await;
     let queues = if topic == QUEUE_TOPIC { 2 * count } else { usize::from(topic == TOPOLOGY_TOPIC) };
     let queues = Vec::from_iter((0..queues).map(|number| format!("unclean-{number}")));
-    // The queues of a store are declared while it is whole. Those of the topology are to be lost.
-    let kept = queues.iter().filter(|_| topic == QUEUE_TOPIC);
-    let consumers = join_all(kept.map(|queue| subscribe(client, witness.id, queue))).await;
     let dying =
         Vec::from_iter(queues.iter().filter(|_| topic == QUEUE_TOPIC).map(|it| format!("{it}.dying")));
     let dying = if declare_dying(client, witness.id, &dying).await.is_some() { dying } else { Vec::new() };
     send_singly(client, witness.id, &dying, EARLIER).await;
+    let replicas = victim.state(client).replicas;
+    victim.place(client, "1", &[old.id, new.id]).await;
+    // The queues of a store are declared while it is whole. Those of the topology are to be lost.
+    let kept = queues.iter().filter(|_| topic == QUEUE_TOPIC);
+    let consumers = join_all(kept.map(|queue| subscribe(client, witness.id, queue))).await;
 
     hold_down(new);
     victim.until(client, |it| it.isr == [old.id] && it.leader == old.id).await;
@@ -205,14 +205,13 @@ async fn declare_dying(client: &Client, broker: NodeId, queues: &[String]) -> Op
 /// Publish to each queue, with pauses, and return how many were confirmed. Each dead letter is then a batch of its own, so one after the
 /// loss would have the sequence numbers of a lost one.
 async fn send_singly(client: &Client, broker: NodeId, queues: &[String], body: &str) -> usize {
+    let channel = if queues.is_empty() { None } else { confirming(client, broker).await };
+    let Some(mut channel) = channel else { return 0 };
     let mut confirmed = 0;
     for queue in queues {
-        let sent = async {
-            let mut channel = confirming(client, broker).await?;
-            channel.publish_mandatory(queue, body.as_bytes());
-            Some(matches!(channel.reply("a publish").await?.method(), Method::BasicAck { .. }))
-        };
-        confirmed += usize::from(sent.await == Some(true));
+        channel.publish_mandatory(queue, body.as_bytes());
+        let Some(reply) = channel.reply("a publish").await else { break };
+        confirmed += usize::from(matches!(reply.method(), Method::BasicAck { .. }));
         wait(client, 50).await;
     }
     confirmed
