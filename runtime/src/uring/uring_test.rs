@@ -499,22 +499,33 @@ fn a_file_is_sent() {
 #[test]
 fn timers_end_in_order() {
     let order = on_shard(async |effects| {
-        let order = Rc::new(RefCell::new(Vec::new()));
-        let start = effects.clock().now();
-        for delay in [3_u64, 1, 2] {
-            let (sleep, order) =
-                (effects.clock().sleep_until(start + Duration::from_millis(delay)), Rc::clone(&order));
-            effects.spawn(async move {
-                sleep.await;
-                order.borrow_mut().push(delay);
-            });
+        loop {
+            let (order, start) = (Rc::new(RefCell::new(Vec::new())), effects.clock().now());
+            let was_late = Rc::new(Cell::new(false));
+            for delay in [3_u64, 1, 2] {
+                let sleep = effects.clock().sleep_until(start + Duration::from_millis(delay));
+                let (order, was_late) = (Rc::clone(&order), Rc::clone(&was_late));
+                effects.spawn(async move {
+                    let (mut sleep, mut polls) = (std::pin::pin!(sleep), 0);
+                    std::future::poll_fn(|context| {
+                        polls += 1;
+                        sleep.as_mut().poll(context)
+                    })
+                    .await;
+                    was_late.update(|it| it || polls == 1);
+                    order.borrow_mut().push(delay);
+                });
+            }
+            drop(effects.sleep(Duration::ZERO));
+            while order.borrow().len() < 3 {
+                effects.sleep(Duration::from_millis(1)).await;
+            }
+            assert!(effects.clock().now().since(start) >= Duration::from_millis(3));
+            // On a busy machine a deadline can pass before its task first runs. No timer has ordered that one.
+            if !was_late.get() {
+                break order.take();
+            }
         }
-        drop(effects.sleep(Duration::ZERO));
-        while order.borrow().len() < 3 {
-            effects.sleep(Duration::from_millis(1)).await;
-        }
-        assert!(effects.clock().now().since(start) >= Duration::from_millis(3));
-        order.take()
     });
     assert_eq!(order, [1, 2, 3]);
 }

@@ -634,14 +634,19 @@ fn another_index_interval_is_no_damage() {
 fn compaction_resumes_when_a_second_read_finds_no_damage() {
     in_world(None, async |world| {
         filled(world, "a", true).await.0.stop().await;
-        let (broker, log) = open(world, "a", true).await;
+        let (node, options) = (world.node("a"), LogManagerOptions::default());
+        let broker = start(node.clone(), options).await.unwrap();
+        let log = broker.log(0, &config(true)).await;
+        log.update_high_watermark(log.durable_end());
         flip(world, "a", 5);
-        assert!(log.compact().await.is_err());
-        assert!(!log.compact().await.unwrap(), "the damage is still there");
-        assert_eq!(broker.manager.stats().logs_uncleanable, 1);
+        let after_a_minute = async || {
+            pause(&node, 60_000).await;
+            let stats = broker.manager.stats();
+            (stats.logs_uncleanable, stats.cleanings)
+        };
+        assert_eq!(after_a_minute().await, (1, 0));
         flip(world, "a", 5);
         log.repair(&Others(&[])).await.unwrap();
-        assert_eq!((log.take_repaired().0, broker.manager.stats().logs_uncleanable), (0, 0));
-        assert!(log.compact().await.unwrap());
+        assert_eq!((log.take_repaired().0, after_a_minute().await), (0, (0, 1)));
     });
 }

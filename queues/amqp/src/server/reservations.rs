@@ -32,8 +32,10 @@ impl Shared {
 impl Channel {
     /// Whether a delivery for this consumer may be sent now.
     pub(super) fn may_deliver(&self, origin: Origin, no_ack: bool) -> bool {
-        let turn = self.reservations.as_ref().and_then(|it| it.turn);
-        self.has_credit(no_ack) && (no_ack || turn.is_none_or(|(next, _)| next == origin))
+        // Paused consumers are resumed before the next output, and may have the turn then.
+        let has_turn =
+            |it: &Reservations| it.paused.is_empty() && it.turn.is_none_or(|(next, _)| next == origin);
+        self.has_credit(no_ack) && (no_ack || self.reservations.as_deref().is_none_or(has_turn))
     }
 
     /// Note that a delivery waits for the channel's credit.
