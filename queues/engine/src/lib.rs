@@ -10,6 +10,8 @@ mod invariant;
 mod io;
 mod loader;
 mod log;
+#[doc(hidden)]
+pub mod loss_mutant;
 mod mutant;
 pub mod pipe;
 pub mod salvage;

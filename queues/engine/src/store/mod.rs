@@ -36,7 +36,7 @@ pub use self::mqtt::MqttStats;
 use crate::clock::{NEVER, Stamp};
 use crate::log::Log;
 use crate::log::format::{Anchors, Header};
-use crate::mutant::{Mutant, planted};
+use crate::loss_mutant;
 use crate::state::queue::Queue;
 use crate::state::{Common, Effect, Queues};
 use crate::{BadRecord, Config, Notice, Now, Output, StoreStats};
@@ -165,7 +165,7 @@ impl Store {
 
     /// Their consumers, delivery numbers and entry ids no longer match those of the gateways.
     fn close_gateway_pipes(&mut self) {
-        if planted(Mutant::KeepsLostPipes) {
+        if loss_mutant::planted(loss_mutant::Mutant::KeepsLostPipes) {
             return;
         }
         for pipe in self.cx.common.pipes.select(|pipe| matches!(pipe.sender, Sender::Gateway(_))) {

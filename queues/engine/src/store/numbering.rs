@@ -11,7 +11,7 @@ use queue_types::{FromStore, GatewayId, PipeId, StoreId, ToStore};
 
 use super::context::Context;
 use crate::clock::RETRY_MS;
-use crate::mutant::{Mutant, planted};
+use crate::loss_mutant;
 use crate::state::transfers::Destination;
 use crate::{Notice, Output};
 
@@ -40,7 +40,7 @@ const UNASKED: Agreement = Agreement::Asking { at: 0, attempts: 0, is_resumed: f
 impl Context {
     /// The store that has to agree before it gets transfers. A local store is never loaded, so it cannot lose records.
     fn receiver(&self, to: &Destination) -> Option<StoreId> {
-        if planted(Mutant::ReusesTransferNumbers) {
+        if loss_mutant::planted(loss_mutant::Mutant::ReusesTransferNumbers) {
             return None;
         }
         let (Destination::Store(store), StoreId::Shared(_)) = (to, self.config.id) else { return None };

@@ -6,7 +6,7 @@ use queue_types::mqtt::MqttOutcome;
 use queue_types::{ConsumerId, FromStore, Outcome, PipeId, QueueId};
 
 use super::Store;
-use crate::mutant::{Mutant, planted};
+use crate::loss_mutant;
 use crate::state::entry::Entry;
 use crate::state::pipes::Note;
 use crate::state::windows::Windows;
@@ -39,7 +39,7 @@ fn queues_of(consumers: &Known) -> BTreeSet<QueueId> {
 impl Store {
     /// Whether a gateway has received deliveries that the log has lost. It would take new ones for repeats.
     pub(super) fn lacks_deliveries(&self, pipe: PipeId, received: &[(QueueId, ConsumerId, u64)]) -> bool {
-        if planted(Mutant::KeepsLostPipes) {
+        if loss_mutant::planted(loss_mutant::Mutant::KeepsLostPipes) {
             return false;
         }
         received.iter().any(|&(queue, consumer, last)| {

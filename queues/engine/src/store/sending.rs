@@ -10,6 +10,7 @@ use super::Store;
 use super::context::Context;
 use crate::clock::{NEVER, RETRY_MS};
 use crate::log::Log;
+use crate::loss_mutant;
 use crate::mutant::{Mutant, planted};
 use crate::state::Queues;
 use crate::state::queue::Queue;
@@ -168,7 +169,7 @@ impl Context {
 
     /// Give up the producer id of an earlier leader. If the log has lost appends, the topic would take new ones for their repeats.
     fn renew_producer(&mut self, to: &Destination) {
-        if planted(Mutant::ReusesProducerId) {
+        if loss_mutant::planted(loss_mutant::Mutant::ReusesProducerId) {
             return;
         }
         let Some(outbound) = self.common.transfers.to.get_mut(to) else { return };

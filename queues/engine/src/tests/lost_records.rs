@@ -5,8 +5,9 @@ use queue_types::*;
 
 use super::fixtures::*;
 use super::single::{Single, config};
+use crate::loss_mutant::{Mutant, plant};
 use crate::pipe::Pipe;
-use crate::{Config, Mutant, Notice, TopicResult, plant};
+use crate::{Config, Notice, TopicResult};
 
 /// Whether a scenario ends well without the bug, and badly with it.
 pub(super) fn shows(mutant: Mutant, scenario: fn() -> bool) -> bool {

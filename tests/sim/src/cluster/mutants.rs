@@ -15,6 +15,8 @@ pub enum Mutant {
     Replication(replication::Mutant),
     /// In a queue store.
     Engine(queue_engine::Mutant),
+    /// In what a queue store does after its log has lost records.
+    Loss(queue_engine::loss_mutant::Mutant),
     /// In an MQTT connection.
     Mqtt(mqtt::mutant::Mutant),
     /// In the distribution of the routing table.
@@ -51,9 +53,9 @@ pub const fn queue_mutants() -> &'static [Mutant] {
         Mutant::Engine(queue_engine::Mutant::SplitsStep),
         Mutant::Engine(queue_engine::Mutant::TimersOnWallClock),
         Mutant::Engine(queue_engine::Mutant::AckWaitsForCredit),
-        Mutant::Engine(queue_engine::Mutant::ReusesTransferNumbers),
-        Mutant::Engine(queue_engine::Mutant::ReusesProducerId),
-        Mutant::Engine(queue_engine::Mutant::KeepsLostPipes),
+        Mutant::Loss(queue_engine::loss_mutant::Mutant::ReusesTransferNumbers),
+        Mutant::Loss(queue_engine::loss_mutant::Mutant::ReusesProducerId),
+        Mutant::Loss(queue_engine::loss_mutant::Mutant::KeepsLostPipes),
         Mutant::Topology(topology::mutant::Mutant::SettlesAtFirstBroker),
     ]
 }
@@ -160,6 +162,7 @@ impl fmt::Display for Mutant {
         match self {
             Self::Broker(mutant) => write!(f, "{mutant:?}"),
             Self::Engine(mutant) => write!(f, "{mutant:?}"),
+            Self::Loss(mutant) => write!(f, "{mutant:?}"),
             Self::Mqtt(mutant) => write!(f, "Mqtt{mutant:?}"),
             Self::Topology(mutant) => write!(f, "{mutant:?}"),
             Self::Storage(mutant) => write!(f, "{mutant:?}"),
@@ -175,6 +178,7 @@ impl Mutant {
         match self {
             Self::Broker(mutant) => broker::plant(Some(mutant)),
             Self::Engine(mutant) => queue_engine::plant(Some(mutant)),
+            Self::Loss(mutant) => queue_engine::loss_mutant::plant(Some(mutant)),
             Self::Mqtt(mutant) => mqtt::mutant::plant(Some(mutant)),
             Self::Topology(mutant) => topology::mutant::plant(Some(mutant)),
             Self::Storage(mutant) => storage::plant(Some(mutant)),
@@ -183,6 +187,7 @@ impl Mutant {
         let outcome = run(plan, tells);
         broker::plant(None);
         queue_engine::plant(None);
+        queue_engine::loss_mutant::plant(None);
         topology::mutant::plant(None);
         mqtt::mutant::plant(None);
         storage::plant(None);

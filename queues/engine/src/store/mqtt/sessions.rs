@@ -5,6 +5,7 @@ use std::sync::Arc;
 use queue_types::mqtt::{Claim, Connect, Connected, IN_FLIGHT_MAX, MqttOutcome, session_id};
 use queue_types::{Catalog, FromStore, PipeId, QueueId, StoreId};
 
+use crate::loss_mutant;
 use crate::mutant::{Mutant, planted};
 use crate::state::mqtt::{MqttChange, MqttSession, Owner, Presence, Will};
 use crate::store::Store;
@@ -168,7 +169,7 @@ impl Store {
 impl Context {
     fn next_epoch(&mut self) -> u64 {
         let next = self.common.mqtt.epoch + 1;
-        if next >= self.mqtt.first_epoch || planted(Mutant::ReusesSessionIds) {
+        if next >= self.mqtt.first_epoch || loss_mutant::planted(loss_mutant::Mutant::ReusesSessionIds) {
             return next;
         }
         // The subscriptions of lost sessions now count as those of ended ones.
@@ -178,7 +179,7 @@ impl Context {
 
     /// Forget all inbound packet ids, because their PUBREL may be lost. A new message with such an id would count as a repeat.
     pub(in crate::store) fn release_all_packet_ids(&mut self) {
-        if planted(Mutant::KeepsLostPacketIds) {
+        if loss_mutant::planted(loss_mutant::Mutant::KeepsLostPacketIds) {
             return;
         }
         let receiving = self.common.mqtt.sessions.iter().filter(|(_, it)| !it.received.is_empty());

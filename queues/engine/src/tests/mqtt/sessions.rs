@@ -5,10 +5,11 @@ use queue_types::*;
 
 use super::cluster::{connect, gateway_id, numbered, tiny};
 use super::script::{Script, topic_away_from};
+use crate::Config;
+use crate::loss_mutant::Mutant;
 use crate::tests::fixtures::{attach, from_env, number_of};
 use crate::tests::lost_records::shows;
 use crate::tests::single::Single;
-use crate::{Config, Mutant};
 
 fn with_will(delay_s: u32, expiry_s: u32) -> Connect {
     Connect {

@@ -5,10 +5,11 @@ use broker::Mutant::{
 };
 use fastrand::Rng;
 use queue_engine::Mutant::{
-    AckWaitsForCredit, DeliversBeforeCommit, DropsByStaleTable, ForgetsRefusal, KeepsLostPipes,
-    MarksInSlices, NoDedup, PagesNotMarked, ReopensClosedPipe, ReusesProducerId, ReusesTransferNumbers,
-    SeesUnansweredTransfers, SplitsStep, TimersNotMarked, TimersOnWallClock, TransfersBeforeCommit,
+    AckWaitsForCredit, DeliversBeforeCommit, DropsByStaleTable, ForgetsRefusal, MarksInSlices, NoDedup,
+    PagesNotMarked, ReopensClosedPipe, SeesUnansweredTransfers, SplitsStep, TimersNotMarked,
+    TimersOnWallClock, TransfersBeforeCommit,
 };
+use queue_engine::loss_mutant::Mutant::{KeepsLostPipes, ReusesProducerId, ReusesTransferNumbers};
 use topology::mutant::Mutant::SettlesAtFirstBroker;
 
 use super::chores::Chore;
@@ -18,7 +19,7 @@ use super::layout::{BOUNDED, BRIEF, LATER, RANKED, ROUTES, WORK};
 use super::plan::{Load, pick};
 use super::publisher::Publisher;
 use super::{Drill, Limits, QUEUE_TOPIC, Role, StoreFault, TOPOLOGY_TOPIC};
-use crate::cluster::Mutant::{self, Broker, Engine, Topology};
+use crate::cluster::Mutant::{self, Broker, Engine, Loss, Topology};
 use crate::cluster::disk_scenes::DiskScene;
 use crate::cluster::faults::Trouble;
 use crate::cluster::full_disk;
@@ -51,7 +52,7 @@ const SCENES: [(Scene, &[Mutant]); 12] = [
     (clock_step, &[Engine(TimersOnWallClock)]),
     (uncommitted_mark, &[Broker(SweepsUncommitted)]),
     (waiting_transfers, &[Engine(SeesUnansweredTransfers), Engine(TransfersBeforeCommit)]),
-    (unclean_election, &[Engine(ReusesTransferNumbers), Engine(KeepsLostPipes), Engine(ReusesProducerId)]),
+    (unclean_election, &[Loss(ReusesTransferNumbers), Loss(KeepsLostPipes), Loss(ReusesProducerId)]),
     (chores, &[]),
 ];
 
