@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId};
+use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset};
 use net::protocol::ErrorCode;
 use replication::lane::PartitionKey;
 use replication::link::{Alteration, Purpose, Registration};
@@ -345,6 +345,14 @@ impl<E: Effects> Controller<E> {
             }
         }
         self.settled.replace(settled);
+    }
+
+    /// The end of a broker's committed metadata in its last heartbeat, if this node is the active controller.
+    pub(super) fn reported_end(&self, node: NodeId) -> Option<Offset> {
+        let heard = self.heard.borrow();
+        let heard = heard.as_ref().filter(|heard| Some(heard.term) == self.leads_in.get())?;
+        let (_, applied) = heard.sessions.last_heard(node, Millis(self.effects.clock().now().as_millis()))?;
+        (applied >= Offset::ZERO).then_some(applied)
     }
 
     /// Work on the sessions of the present term; a new one begins with a whole session for everybody but the former controller.

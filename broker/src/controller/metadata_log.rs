@@ -132,6 +132,7 @@ impl<E: Effects> MetadataLog<E> {
         complete_first_start(&mut replayed, &log, &snapshots, &me).await?;
         let Replayed { snapshot, bytes, place, entries, is_in_transaction, .. } = replayed;
         super::learn_listeners(&dialer, &snapshot.image);
+        learn_recent_listeners(&dialer, &entries);
         let has_others = !entries.is_empty();
         let Snapshot { image, voters, last_timestamp, .. } = snapshot;
         let members = members_with(&voters, &me)?;
@@ -572,6 +573,18 @@ async fn replay_entries<E: Effects>(log: &Rc<Log<E>>, before: Replayed) -> anyho
     }
     outcome.context("the metadata log")?;
     Ok(Replayed { entries, ..before })
+}
+
+/// The quorum connects to its members before it knows whether their registrations are committed.
+fn learn_recent_listeners(dialer: &Dialer, entries: &[Entry]) {
+    for entry in entries {
+        let Payload::Records(bytes) = &entry.payload else { continue };
+        for batch in model::batches(bytes).flatten() {
+            for broker in crate::metadata::registrations_in(&batch) {
+                broker.endpoints.iter().for_each(|it| dialer.learn(&it.listener, &it.host, it.port));
+            }
+        }
+    }
 }
 
 fn place_behind(before: Place, batch: &RecordBatch<'_>) -> Place {

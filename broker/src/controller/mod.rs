@@ -344,7 +344,16 @@ impl<E: Effects> Controller<E> {
     #[must_use]
     pub fn log_progress(&self) -> LogProgress {
         let mut progress = self.log.progress();
-        progress.learners.extend(self.observers().into_iter().map(|observer| (observer, None)));
+        let with_end = |observer: QuorumMember| {
+            let end = self.reported_end(observer.node_id);
+            (observer, end)
+        };
+        progress.learners.iter_mut().filter(|(learner, _)| learner.endpoint.is_none()).for_each(
+            |(placeholder, end)| {
+                *end = self.reported_end(placeholder.node_id).or(*end);
+            },
+        );
+        progress.learners.extend(self.observers().into_iter().map(with_end));
         progress
     }
 

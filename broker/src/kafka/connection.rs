@@ -176,7 +176,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     }
 
     async fn read(self: &Rc<Self>) -> Result<(), ReadEnd> {
-        while !self.closed.get() && !self.session.is_ending() && !self.has_moved.get() {
+        while !self.closed.get() && !self.closing.get() && !self.session.is_ending() && !self.has_moved.get()
+        {
             // Who has sent nothing is read from all the while, so that a throttled client does not leave its connection behind.
             if self.exchange.borrow().buffered_bytes() > 0
                 && let Some(end) = self.session.take_mute()

@@ -31,6 +31,10 @@ pub(super) async fn serve<E: Effects, T: Transport<E>>(
     connection: PeerConnection<E, T>,
     purpose: Purpose,
 ) -> Result<(), PeerError> {
+    // What a broker passes on is larger than the client's request, and its own limit may be higher.
+    if matches!(purpose, Purpose::Quorum | Purpose::Requests) {
+        connection.allow_large_frames();
+    }
     match purpose {
         Purpose::Quorum => loop {
             let (from, frame) = (connection.peer().clone(), connection.recv().await?);

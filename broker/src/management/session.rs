@@ -10,7 +10,7 @@ use ::management::{
     AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, DelayedMqtt, Error, Holder,
     MqttClient, Need, NodeState, QueueState, Removal, Result, Session, StorageUsage,
 };
-use ::topology::{Change, Name, Queue};
+use ::topology::{Binding, Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
 use queue_types::mqtt::{MqttCommand, MqttOutcome};
 use queue_types::{Delivery, Message, Peeked, Settlement, Target};
@@ -19,6 +19,7 @@ use runtime::{Clock, Effects, Injector, injector};
 use super::actions::Actor;
 use super::{Shard, Task, cluster};
 use crate::queues::access::{self, Credentials, LoginError, Role};
+use crate::queues::routes::Verdicts;
 use crate::queues::topology;
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -121,6 +122,20 @@ impl<E: Effects> Session for ShardSession<E> {
 
     fn import(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>> {
         self.run(async move |actor| Ok(join_all(changes.into_iter().map(|it| actor.change(it, true))).await))
+    }
+
+    fn pauses(&self, bindings: Vec<(Name, Binding)>) -> Result<Vec<Option<String>>> {
+        let table = self.context.table.clone();
+        self.run(async move |actor| {
+            let verdicts = Verdicts::new(&actor.shard, &table);
+            // The cause names the owner and a right, as the list of routes does.
+            let is_explained = actor.permits(&Need::Monitor);
+            let pause = |(vhost, binding): (Name, Binding)| {
+                let cause = verdicts.as_ref()?.binding_pause(&vhost, binding)?;
+                Some(if is_explained { cause } else { "its owner lacks a right".to_owned() })
+            };
+            Ok(bindings.into_iter().map(pause).collect())
+        })
     }
 
     fn access_rules(&self) -> Result<AccessRules> {

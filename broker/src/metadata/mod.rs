@@ -38,6 +38,7 @@ pub use image::{ImageBuilder, MetadataImage, TopicImage};
 pub use partition::PartitionImage;
 pub(crate) use queue_topics::{QUEUE_TOPIC, TOPOLOGY_TOPIC, is_queue_topic, new_queue_topics};
 pub use records::MetadataRecord;
+pub(crate) use records::registrations_in;
 pub(crate) use records::{abort_transaction, encode_batch};
 pub use snapshot::{Snapshot, SnapshotId};
 pub use topic_name::{

@@ -270,6 +270,17 @@ pub(crate) fn abort_transaction(timestamp: i64) -> Bytes {
     RecordBatchBuilder::new(Offset::ZERO).record(timestamp, None, Some(&value)).build()
 }
 
+/// The brokers that a batch registers, up to a record that cannot be read.
+pub(crate) fn registrations_in(batch: &RecordBatch<'_>) -> Vec<Arc<BrokerImage>> {
+    let mut brokers = Vec::new();
+    let _reported_when_applied = decode_batch(batch, |record, _| {
+        if let LogRecord::Change(MetadataRecord::Broker(broker)) = record {
+            brokers.push(broker);
+        }
+    });
+    brokers
+}
+
 /// Pass every record of a batch to `apply`, with its bytes.
 ///
 /// # Errors

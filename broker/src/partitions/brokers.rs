@@ -51,13 +51,21 @@ pub(crate) async fn ask_on<E: Effects>(
     let endpoint =
         first.inspect(|it| line.dialer.learn(&it.listener, &it.host, it.port)).map(|it| (it.host, it.port));
     let clock = shard.effects.clock();
-    let answer = clock
-        .finish_by(clock.now() + PATIENCE, pin!(line.ask_in_parts((node, endpoint), request, body)))
-        .await;
-    if answer.is_none() {
-        line.end();
+    let (began, sent_bytes) = (clock.now(), body.iter().map(Bytes::len).sum::<usize>());
+    let deadline = || began + PATIENCE + transfer_time(sent_bytes + line.arriving_bytes());
+    let mut asked = pin!(line.ask_in_parts((node, endpoint), request, body));
+    while clock.now() < deadline() {
+        if let Some(answer) = clock.finish_by(deadline(), asked.as_mut()).await {
+            return answer.ok();
+        }
     }
-    answer?.ok()
+    line.end();
+    None
+}
+
+/// The additional time for a large request or answer: a second for each whole MiB.
+const fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes >> 20) as u64)
 }
 
 /// Do that for a broker; `None` if it takes too long, or something else is asked.

@@ -99,6 +99,7 @@ async fn attempt<E: Effects>(
         decoder: RefCell::new(FrameDecoder::new(FRAME_BYTES_MAX, READ_BYTES)),
         peer: me.clone(),
         receives: Cell::new(0),
+        arriving_bytes: Cell::new(0),
     };
     if let Some(sasl) = security.and_then(|it| it.sasl.as_ref()) {
         Box::pin(connection.log_in(sasl)).await?;

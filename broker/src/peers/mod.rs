@@ -32,6 +32,7 @@ pub struct PeerConnection<E: Effects, T> {
     decoder: RefCell<FrameDecoder>,
     peer: Identity,
     receives: Cell<u64>,
+    arriving_bytes: Cell<usize>,
 }
 
 /// Why there is no connection to a broker.
@@ -96,7 +97,10 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
     ) -> Result<(Self, Purpose), PeerError> {
         let (peer, purpose) = me.greeted(None, hello)?;
         let decoder = RefCell::new(decoder);
-        Ok((Self { effects, transport, decoder, peer, receives: Cell::new(0) }, purpose))
+        Ok((
+            Self { effects, transport, decoder, peer, receives: Cell::new(0), arriving_bytes: Cell::new(0) },
+            purpose,
+        ))
     }
 
     /// Greet a broker that has just connected for this `purpose`, and hear who it is.
@@ -121,7 +125,14 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         sasl: Option<(&SaslServer, Duration)>,
     ) -> Result<Self, PeerError> {
         let decoder = RefCell::new(FrameDecoder::new(SMALL_FRAME_BYTES_MAX, SMALL_FRAME_BYTES_MAX));
-        let mut connection = Self { effects, transport, decoder, peer: me.clone(), receives: Cell::new(0) };
+        let mut connection = Self {
+            effects,
+            transport,
+            decoder,
+            peer: me.clone(),
+            receives: Cell::new(0),
+            arriving_bytes: Cell::new(0),
+        };
         if let Some((server, delay)) = sasl
             && !connection.accept_login(server).await?
         {
@@ -165,6 +176,7 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
     /// Receive some bytes without taking a frame.
     pub(crate) async fn receive_more(&self) -> Result<(), PeerError> {
         let buffer = self.decoder.borrow_mut().take_buffer(usize::MAX);
+        self.arriving_bytes.set(buffer.len());
         let (received, buffer) = self.transport.recv(buffer).await;
         self.decoder.borrow_mut().received(buffer);
         self.receives.set(self.receives.get() + 1);
@@ -174,6 +186,11 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
             return Err(closed.into());
         }
         Ok(())
+    }
+
+    /// How many bytes of an incomplete frame have arrived.
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        self.arriving_bytes.get()
     }
 
     /// A copy of the bytes that have been received but not taken as frames.

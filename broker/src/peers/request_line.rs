@@ -105,6 +105,12 @@ impl<E: Effects> RequestLine<E> {
         answer.await.map_err(|_| io::Error::from(io::ErrorKind::ConnectionReset).into())
     }
 
+    /// How many bytes of an incomplete answer have arrived.
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        let current = self.current.try_lock();
+        current.as_deref().and_then(Option::as_ref).map_or(0, |line| line.connection.arriving_bytes())
+    }
+
     /// End the connection, if there is one. Who waits for an answer asks again.
     pub fn end(&self) {
         // One that is being dialled finds out itself.

@@ -12,7 +12,7 @@ use queue_types::{Delivery, Message, Peeked, QueueRef, QueueStats, Settlement, T
 use security::acl::{Acl, Acls, Authorizer};
 use security::sasl::ScramUsers;
 use serde::{Deserialize, Serialize};
-use topology::{Change, Name, Queue, RoutingTable};
+use topology::{Binding, Change, Name, Queue, RoutingTable};
 
 use crate::{ConnectionInfo, DelayedMqtt, Error, MqttClient, Result, StorageUsage};
 
@@ -54,6 +54,11 @@ pub trait Session: Send {
     /// The same, but the user does not become an owner of the routes that exist already.
     fn import(&self, changes: Vec<Change>) -> Result<Vec<Result<bool>>> {
         self.change(changes)
+    }
+
+    /// For each binding, with its virtual host, why it is paused, if it is.
+    fn pauses(&self, bindings: Vec<(Name, Binding)>) -> Result<Vec<Option<String>>> {
+        Ok(vec![None; bindings.len()])
     }
 
     /// The rules with every change that any broker has confirmed. Only for administrators.

@@ -46,11 +46,15 @@ struct Cluster {
 
 impl Cluster {
     async fn start(world: &SimWorld, settings: &[(&str, &str)]) -> Self {
-        let first = Broker::start(world.node(NAMES[0]), SHARDS, &[]).await;
+        Self::start_with(world, &[], settings).await
+    }
+
+    async fn start_with(world: &SimWorld, of_brokers: &[(&str, &str)], settings: &[(&str, &str)]) -> Self {
+        let first = Broker::start(world.node(NAMES[0]), SHARDS, of_brokers).await;
         let (address, shard) = (first.address, Rc::clone(&first.shard));
         let mut running = BTreeMap::from([(NAMES[0], first)]);
         for name in &NAMES[1..] {
-            running.insert(name, Broker::join(world.node(name), SHARDS, address).await);
+            running.insert(name, Broker::join_with(world.node(name), SHARDS, of_brokers, address).await);
         }
         world.clock().sleep(Duration::from_secs(3)).await;
         let configs: Vec<_> =
@@ -278,6 +282,21 @@ fn every_shard_gets_the_topics_rules_and_waits_for_records() {
             };
             broker.shard.call(index, check).await;
             end += 1;
+        }
+    });
+}
+
+#[test]
+fn the_limit_on_requests_of_clients_does_not_apply_between_brokers() {
+    in_world(2, async |world| {
+        let cluster = Cluster::start_with(&world, &[("socket.request.max.bytes", "200000")], &[]).await;
+        for (offset, broker) in (0..).zip(cluster.running.values()) {
+            let (shard, value) = (&broker.shard, "x".repeat(200_000));
+            let (mut appender, deadline) = (Appender::new(cluster.key), after(shard, 10_000));
+            assert_eq!(
+                append(shard, &mut appender, batch(shard, &value), deadline).await,
+                Ok(Offset(offset))
+            );
         }
     });
 }

@@ -33,6 +33,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             self.note_closing(&reason);
         }
         self.exchange.borrow_mut().complete(turn, Vec::new());
+        // What remains in the socket is part of a broker's frame, and must not be read as requests.
+        self.closing.set(true);
         if !self.has_moved.get() {
             self.transport.abort();
         }

@@ -344,7 +344,7 @@ impl User {
         if allows((ResourceType::Topic, topic)) || (by_cluster && allows((ResourceType::Cluster, CLUSTER))) {
             return Ok(());
         }
-        let what = format!("{} access to the stream's topic '{topic}'", operation.to_string().to_lowercase());
+        let what = format!("{} access to topic '{topic}'", operation.to_string().to_lowercase());
         Err(self.deny(shard, operation, (ResourceType::Topic, topic), &what))
     }
 

@@ -53,7 +53,6 @@ pub(crate) async fn serve_peer<E: Effects, T: Transport<E>>(
     shard: &Rc<ShardServices<E>>,
     connection: &PeerConnection<E, T>,
 ) -> Result<(), PeerError> {
-    connection.allow_large_frames();
     Registered::new(hub(shard), connection.peer().node_id).run(shard, connection).await
 }
 

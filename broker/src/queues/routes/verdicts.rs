@@ -117,6 +117,12 @@ impl<'a, E: Effects> Verdicts<'a, E> {
             .is_some_and(|route| !self.is_allowed(route))
     }
 
+    /// Why a binding is paused, if it is.
+    pub(crate) fn binding_pause(&self, vhost: &str, binding: ::topology::Binding) -> Option<String> {
+        let route = self.table.vhost(vhost)?.owned_route(&RouteId::Binding(binding))?;
+        self.judge(|it| it.route(self.table, route))
+    }
+
     fn judge<T>(&self, ask: impl FnOnce(Judge<'_>) -> Option<T>) -> Option<T> {
         let cause = ask(Judge { security: &self.shard.current.guard.security, image: &self.shard.image() });
         self.remembered.has_paused.update(|had| had || cause.is_some());

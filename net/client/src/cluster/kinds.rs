@@ -45,7 +45,7 @@ macro_rules! kinds {
 kinds! {
     /// No majority of the voters is in contact.
     NoController = "no_controller", Critical, Metadata, "no active controller",
-        "Leaders, topics and settings cannot change, and these figures may be out of date. Start the missing voters.";
+        "Leaders, topics and settings cannot change, and these figures may be out of date. Start the missing voters. If they are running, read the log of each node: a wrong password, a wrong certificate or an emptied directory keeps nodes apart.";
     /// No running broker leads a partition.
     NoLeader = "no_leader", Critical, Metadata, "partitions without a leader",
         "Start the brokers or repair their disks. If the only copy is damaged, stop its broker and run `millrace repair`. If the data is gone for good, use `millrace cluster elect --unclean` or `millrace cluster reset-partition`, which lose records.";

@@ -118,7 +118,14 @@ fn find<'a>(call: &Call<'a>) -> Result<Row<'a>> {
 }
 
 pub(crate) fn list(call: &Call<'_>) -> Result<Reply> {
-    call.list(selected(call)?, |(_, binding)| (*binding.key).into(), render)
+    call.list_in_batches(selected(call)?, |(_, binding)| (*binding.key).into(), &|rows| {
+        let bindings = rows.iter().map(|(vhost, binding)| (vhost.name.clone(), Binding::clone(binding)));
+        let with_pause = |(row, cause): (_, Option<String>)| match cause {
+            Some(cause) => merge(render(row), json!({"paused": cause})),
+            None => render(row),
+        };
+        Ok(rows.iter().zip(call.session.pauses(bindings.collect())?).map(with_pause).collect())
+    })
 }
 
 pub(crate) fn show(call: &Call<'_>) -> Result<Reply> {

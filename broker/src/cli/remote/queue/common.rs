@@ -69,9 +69,13 @@ pub(super) fn deleted(
 }
 
 pub(super) fn bindings_table<'a>(bindings: impl IntoIterator<Item = &'a Value>) -> Table {
-    const COLUMNS: &[&str] = &["source", "destination_type", "destination", "routing_key", "arguments"];
-    let paths = COLUMNS.join(",");
-    Table::list(COLUMNS, bindings.into_iter().map(|binding| cells(binding, &paths)))
+    const COLUMNS: &[&str] =
+        &["source", "destination_type", "destination", "routing_key", "arguments", "paused"];
+    let bindings = Vec::from_iter(bindings);
+    let has_paused = bindings.iter().any(|binding| binding["paused"].is_string());
+    let columns = &COLUMNS[..COLUMNS.len() - usize::from(!has_paused)];
+    let paths = columns.join(",");
+    Table::list(columns, bindings.into_iter().map(|binding| cells(binding, &paths)))
 }
 
 /// Print one object, and then each of its lists that has rows. In JSON, the lists are fields of the object.
