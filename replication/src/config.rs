@@ -20,6 +20,7 @@ pub struct ReplicaConfig {
     min_insync_replicas: usize,
     /// What an acknowledgement promises.
     pub durability: Durability,
+    is_by_majority: bool,
 }
 
 impl ReplicaConfig {
@@ -27,7 +28,20 @@ impl ReplicaConfig {
     #[must_use]
     pub const fn new(min_insync_replicas: usize, durability: Durability) -> Self {
         let at_least_one = if min_insync_replicas == 0 { 1 } else { min_insync_replicas };
-        Self { min_insync_replicas: at_least_one, durability }
+        Self { min_insync_replicas: at_least_one, durability, is_by_majority: false }
+    }
+
+    /// The same for `durability=majority-fsync` with so many replicas: an acknowledgement takes a majority of them, and no particular one.
+    #[must_use]
+    pub fn by_majority(self, replicas: usize) -> Self {
+        let min_insync_replicas = self.min_insync_replicas.max(replicas / 2 + 1);
+        Self { min_insync_replicas, is_by_majority: true, ..self }
+    }
+
+    /// Whether these settings ask for [`crate::AckRule::Majority`].
+    #[must_use]
+    pub const fn is_by_majority(&self) -> bool {
+        self.is_by_majority
     }
 
     /// `min.insync.replicas`.

@@ -128,7 +128,10 @@ impl PartitionReplica {
             return None;
         }
         let end = self.high_watermark.max(self.started_at());
-        if !self.replication(&self.maximal_isr()).is_durable(end) && !planted(Mutant::SettlesTooEarly) {
+        let maximal_isr = self.maximal_isr();
+        let replication = self.replication(&maximal_isr);
+        let is_complete = replication.is_durable(end) && replication.has_caught_up(end);
+        if !is_complete && !planted(Mutant::SettlesTooEarly) {
             return None;
         }
         self.settled = Some(Settle {
@@ -150,6 +153,7 @@ impl PartitionReplica {
             maximal_isr,
             leader_durable_end: self.durable_end,
             config: self.config,
+            rule: self.rule,
             copies: self.copies(),
             is_frozen: self.is_under_min_isr(),
         }

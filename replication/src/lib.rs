@@ -9,6 +9,7 @@
 //! forbids the common ways in. No other crate computes a high watermark.
 #![forbid(unsafe_code)]
 
+mod ack_rule;
 mod config;
 mod error;
 mod follower;
@@ -39,6 +40,7 @@ mod partition_replica_test;
 #[cfg(test)]
 mod reassignment_test;
 
+pub use ack_rule::AckRule;
 pub use config::{Acks, Durability, ReplicaConfig};
 pub use error::{MalformedFrame, RecordError, ReplicationError};
 pub use follower::Replacement;

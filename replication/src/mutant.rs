@@ -102,4 +102,14 @@ model::mutants! {
     AsksOnlyRolledBack,
     /// Keep a rolled-back compacted log, which may have missed tombstones.
     KeepsOutdatedLog,
+    /// Elect any member of the ISR although acknowledgements have waited only for a majority.
+    ElectsWithoutComparing,
+    /// Move such a leadership without waiting for the successor.
+    MovesAtOnce,
+    /// Trust the ISR as soon as `majority-fsync` is switched off.
+    EndsMajorityAtOnce,
+    /// Report a hand-over as complete before the successor has caught up.
+    HandsOverEarly,
+    /// Keep acknowledging without the successor during a hand-over.
+    AcksWithoutSuccessor,
 }

@@ -11,16 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use rkyv::{Archive, Deserialize, Serialize};
 
+use crate::ack_rule::serves;
 use crate::mutant::{Mutant, planted};
-use crate::{IsrProposal, Moves, RecordError, ReplicaConfig, Settle};
+use crate::{AckRule, IsrProposal, Moves, RecordError, ReplicaConfig, Settle};
 
 /// Where every acknowledged record is on stable storage: on at least `copies` of the directories `among`.
 ///
-/// Invariant: `1 <= copies`. Any `among.len() - copies + 1` of the directories include one that has a given
+/// Invariant: `1 <= copies`. Any [`DurableSet::reports_needed`] of the directories include one that has a given
 /// acknowledged record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DurableSet {
-    /// D: the directories.
+    /// D: the [directories](DurableSet::directories). A reserved id among them holds the [rule](DurableSet::rule).
     pub among: BTreeSet<DirectoryId>,
     /// q: on how many of them, at least.
     pub copies: usize,
@@ -31,7 +32,7 @@ impl DurableSet {
     #[must_use]
     pub fn reports_needed(&self) -> usize {
         let early = usize::from(planted(Mutant::RecoversTooEarly));
-        (self.among.len() + 1).saturating_sub(self.copies + early).max(1)
+        (self.directories().count() + 1).saturating_sub(self.copies + early).max(1)
     }
 }
 
@@ -98,7 +99,7 @@ impl PartitionRecord {
     pub fn new(replicas: BTreeMap<NodeId, DirectoryId>, leader: NodeId, config: ReplicaConfig) -> Self {
         let durable =
             DurableSet { among: replicas.values().copied().collect(), copies: config.copies(replicas.len()) };
-        Self {
+        let mut record = Self {
             isr: replicas.keys().copied().collect(),
             elr: BTreeSet::new(),
             leader: Some(leader),
@@ -108,7 +109,9 @@ impl PartitionRecord {
             moves: Moves::default(),
             unclean_epoch: LeaderEpoch(0),
             replicas,
-        }
+        };
+        record.configure_rule(config);
+        record
     }
 
     /// What a replica has before the first image: no replicas, and epochs below all others.
@@ -134,7 +137,8 @@ impl PartitionRecord {
         // Asked for every append: without a set of its own.
         self.durable.copies == config.copies(self.isr.len())
             && members().all(|directory| among.contains(directory))
-            && among.iter().all(|directory| members().any(|member| member == directory))
+            && self.durable.directories().all(|directory| members().any(|member| *member == directory))
+            && matches!(self.durable.rule(), AckRule::InSync | AckRule::Majority)
     }
 
     /// Take a leader's proposal for the ISR (AlterPartition, KIP-497 and KIP-903). Proposing the present ISR is allowed:
@@ -177,7 +181,7 @@ impl PartitionRecord {
         if !planted(Mutant::SettlesAnyRecord) {
             self.check_leader(from, settle.leader_epoch, settle.partition_epoch)?;
         }
-        self.durable = DurableSet { among: self.directories(&self.isr), copies: settle.copies };
+        self.set_durable(self.directories(&self.isr), settle.copies);
         self.changed();
         Ok(())
     }
@@ -208,6 +212,7 @@ impl PartitionRecord {
             // From here on the ISR acknowledges without them.
             self.elr.clear();
         }
+        self.configure_rule(config);
         self.changed();
     }
 
@@ -230,9 +235,8 @@ impl PartitionRecord {
             self.replicas.insert(node, directory);
         } else if before != directory {
             // One directory is too few for an acknowledgement: there has been none, and nobody need wait for what was in it.
-            if self.durable.copies > 1 && self.durable.among == BTreeSet::from([before]) && !before.is_zero()
-            {
-                self.durable.among = BTreeSet::from([directory]);
+            if self.durable.copies > 1 && self.durable.directories().eq([before]) && !before.is_zero() {
+                self.set_durable(BTreeSet::from([directory]), self.durable.copies);
             }
             self.replicas.insert(node, directory);
             self.changed();
@@ -263,7 +267,7 @@ impl PartitionRecord {
             return;
         }
         let mut durable = DurableSet { copies: 1, ..self.durable.clone() };
-        if durable.among.iter().copied().all(is_rolled_back) && !planted(Mutant::AsksOnlyRolledBack) {
+        if durable.directories().all(is_rolled_back) && !planted(Mutant::AsksOnlyRolledBack) {
             durable.among.extend(self.replicas.values());
         }
         if durable != self.durable {
@@ -279,10 +283,10 @@ impl PartitionRecord {
     pub fn take_over(&mut self, claims: &[RecoveryReport], config: ReplicaConfig) -> bool {
         let mut claims = self.current(claims);
         claims.retain(|_, claim| self.leader.is_some_and(|leader| leader != claim.node));
-        if !self.elect_best(&claims, config) {
+        if !self.elect_best(&claims, BTreeSet::new(), config) {
             return false;
         }
-        self.durable = DurableSet { among: self.directories(&self.isr), copies: 1 };
+        self.set_durable(self.directories(&self.isr), 1);
         true
     }
 
@@ -323,15 +327,20 @@ impl PartitionRecord {
         }
     }
 
-    /// Move the leadership to another member of the ISR.
+    /// Move the leadership to another member of the ISR. If that may lack records, this only begins an [`AckRule::HandOver`].
     ///
     /// # Errors
     /// [`RecordError::Ineligible`].
     pub fn move_leader(&mut self, to: NodeId, brokers: &Brokers) -> Result<(), RecordError> {
-        if self.leader.is_none() || !self.isr.contains(&to) || is_fenced(brokers, to) {
+        if self.leader.is_none() || !self.isr.contains(&to) || !serves(brokers, to) {
             return Err(RecordError::Ineligible { node: to });
         }
-        self.set_leader(Some(to));
+        if !self.compares_logs() || self.leader == Some(to) || planted(Mutant::MovesAtOnce) {
+            self.set_leader(Some(to));
+        } else if self.durable.rule() != AckRule::HandOver(to) {
+            self.set_rule(AckRule::HandOver(to));
+            self.changed();
+        }
         Ok(())
     }
 
@@ -346,7 +355,9 @@ impl PartitionRecord {
         }
         let mut valid = self.current(reports);
         valid.retain(|directory, _| self.durable.among.contains(directory));
-        valid.len() >= self.durable.reports_needed() && self.elect_best(&valid, config)
+        // Where membership promises no records, the others can stay, and acknowledgements go on at once.
+        let others = if self.compares_logs() { self.isr.clone() } else { BTreeSet::new() };
+        valid.len() >= self.durable.reports_needed() && self.elect_best(&valid, others, config)
     }
 
     /// Elect the best of those that report, however few they are: what only the others have is lost, also if it was acknowledged
@@ -354,10 +365,10 @@ impl PartitionRecord {
     ///
     /// Returns whether there is a leader now.
     pub fn elect_unclean(&mut self, reports: &[RecoveryReport], config: ReplicaConfig) -> bool {
-        if self.leader.is_some() || !self.elect_best(&self.current(reports), config) {
+        if self.leader.is_some() || !self.elect_best(&self.current(reports), BTreeSet::new(), config) {
             return false;
         }
-        self.durable = DurableSet { among: self.directories(&self.isr), copies: 1 };
+        self.set_durable(self.directories(&self.isr), 1);
         self.unclean_epoch = self.leader_epoch;
         true
     }
@@ -374,12 +385,21 @@ impl PartitionRecord {
         current.map(|report| (report.directory, *report)).collect()
     }
 
-    fn elect_best(&mut self, reports: &BTreeMap<DirectoryId, RecoveryReport>, config: ReplicaConfig) -> bool {
+    fn elect_best(
+        &mut self,
+        reports: &BTreeMap<DirectoryId, RecoveryReport>,
+        mut isr: BTreeSet<NodeId>,
+        config: ReplicaConfig,
+    ) -> bool {
         let Some(best) = reports.values().max_by_key(|report| (report.view, report.log_end)) else {
             return false;
         };
-        self.set_isr(BTreeSet::from([best.node]), config);
-        self.elr.clear();
+        isr.insert(best.node);
+        self.set_isr(isr, config);
+        self.cancel_hand_over(config);
+        if !self.compares_logs() {
+            self.elr.clear();
+        }
         self.set_leader(Some(best.node));
         true
     }
@@ -428,6 +448,7 @@ impl PartitionRecord {
     /// Elect from the ISR, or from the ELR if the ISR is empty; otherwise there is no leader until one of them is
     /// back, or enough others have reported. The epoch rises in any case.
     pub(crate) fn elect(&mut self, brokers: &Brokers, config: ReplicaConfig) {
+        self.cancel_hand_over(config);
         let elected = self.electable(brokers);
         if let Some(node) = elected
             && !self.isr.contains(&node)
@@ -444,8 +465,11 @@ impl PartitionRecord {
     }
 
     fn electable(&self, brokers: &Brokers) -> Option<NodeId> {
+        if self.compares_logs() && !planted(Mutant::ElectsWithoutComparing) {
+            return None;
+        }
         let pool = if self.isr.is_empty() { &self.elr } else { &self.isr };
-        pool.iter().copied().find(|node| !is_fenced(brokers, *node))
+        pool.iter().copied().find(|node| serves(brokers, *node))
     }
 
     pub(crate) fn set_leader(&mut self, leader: Option<NodeId>) {
@@ -471,7 +495,12 @@ impl PartitionRecord {
         }
         self.record_isr(&isr, config);
         self.isr = isr;
+        self.check_hand_over(config);
         self.changed();
+    }
+
+    fn set_durable(&mut self, among: BTreeSet<DirectoryId>, copies: usize) {
+        self.durable = DurableSet { among, copies }.with_rule(self.durable.rule());
     }
 
     /// Put on record that what is acknowledged from now on may be durable in `isr` alone. An ISR without members
@@ -483,7 +512,7 @@ impl PartitionRecord {
         let members = self.directories(isr);
         let copies = config.copies(isr.len());
         if planted(Mutant::NoRecord) {
-            self.durable = DurableSet { among: members, copies };
+            self.set_durable(members, copies);
             return;
         }
         if planted(Mutant::NoUnion) {
@@ -507,8 +536,4 @@ impl PartitionRecord {
     pub(crate) fn changed(&mut self) {
         self.partition_epoch = PartitionEpoch(self.partition_epoch.0 + 1);
     }
-}
-
-fn is_fenced(brokers: &Brokers, node: NodeId) -> bool {
-    brokers.get(&node).is_none_or(|broker| broker.is_fenced)
 }

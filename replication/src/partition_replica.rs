@@ -12,14 +12,15 @@ use crate::follower::Objection;
 use crate::lag::Lag;
 use crate::mutant::{Mutant, planted};
 use crate::{
-    Acks, Action, Input, Millis, PartitionRecord, Progress, RecoveryReport, ReplicaConfig, ReplicationError,
-    Role, Settle,
+    AckRule, Acks, Action, Input, Millis, PartitionRecord, Progress, RecoveryReport, ReplicaConfig,
+    ReplicationError, Role, Settle,
 };
 
 /// A partition's replica on this node.
 ///
 /// With m = `min.insync.replicas` and q = [`ReplicaConfig::copies`] of the ISR, the high watermark of a leader is
 /// `min( min over the maximal ISR of log_end, q-th largest durable_end in the ISR )`, frozen while |ISR| < m.
+/// The record's [`AckRule`] can narrow the first term to the leader and its successor.
 ///
 /// Invariants:
 /// - the local log is durable at most to its end, and the high watermark is at most the local `log_end`;
@@ -36,6 +37,8 @@ pub struct PartitionReplica {
     pub(crate) config: ReplicaConfig,
     /// [`PartitionRecord::is_settled`] of these two: asked far more often than they change.
     pub(crate) is_settled: bool,
+    /// Of the record, for the same reason.
+    pub(crate) rule: AckRule,
     /// The end of the local log.
     pub(crate) log_end: Offset,
     /// How far it is durable, or handed to the kernel.
@@ -110,6 +113,7 @@ impl PartitionReplica {
             record: PartitionRecord::unknown(),
             config,
             is_settled: true,
+            rule: AckRule::InSync,
             log_end,
             durable_end,
             view,
@@ -380,6 +384,9 @@ impl PartitionReplica {
     fn image(&mut self, record: PartitionRecord, config: ReplicaConfig) -> Result<(), ReplicationError> {
         let (given, current) = (record.partition_epoch, self.record.partition_epoch);
         let is_same = given == current && record == self.record;
+        let rule = record.durable.rule();
+        let is_by_majority = matches!(rule, AckRule::Majority | AckRule::HandOver(_));
+        let config = if is_by_majority { config.by_majority(record.factor()) } else { config };
         // With other replicas about, an acknowledgement promises less only together with the record of it.
         let copies = config.copies(record.isr.len());
         let is_recorded = self.config.copies(record.isr.len()).min(record.durable.copies) <= copies;
@@ -398,7 +405,7 @@ impl PartitionReplica {
         // It has been elected as the best copy, or the partition is newer than the rollback.
         self.is_outdated &= !record.isr.contains(&self.node);
         self.is_settled = record.is_settled(config);
-        (self.record, self.config) = (record, config);
+        (self.record, self.config, self.rule) = (record, config, rule);
         if given > current {
             self.asked.clear();
             self.proposal = None;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{BrokerEpoch, NodeId, Offset};
 
 use crate::mutant::{Mutant, planted};
-use crate::{Durability, ReplicaConfig};
+use crate::{AckRule, Durability, ReplicaConfig};
 
 /// How far one replica is.
 ///
@@ -33,6 +33,7 @@ pub(crate) struct Replication<'a> {
     /// How far the leader's own log is durable, or handed to the kernel.
     pub(crate) leader_durable_end: Offset,
     pub(crate) config: ReplicaConfig,
+    pub(crate) rule: AckRule,
     /// How many copies on stable storage an acknowledgement takes.
     pub(crate) copies: usize,
     /// Nothing is acknowledged.
@@ -46,8 +47,15 @@ impl Replication<'_> {
             return None;
         }
         let members = if planted(Mutant::ForgetsProposedIsr) { self.isr } else { self.maximal_isr };
-        let in_memory = members.iter().map(|node| self.log_end(*node)).min()?;
         let durable = self.durable_bound()?;
+        // This broker's own settings may differ from the controller's, and count no durable copies.
+        let in_memory = match (self.rule, self.config.durability) {
+            (AckRule::HandOver(to), Durability::QuorumFsync) if !planted(Mutant::AcksWithoutSuccessor) => {
+                self.log_end(to)
+            }
+            (AckRule::Majority | AckRule::HandOver(_), Durability::QuorumFsync) => durable,
+            _ => members.iter().map(|node| self.log_end(*node)).min()?,
+        };
         Some(match () {
             () if planted(Mutant::AckBeforeDurable) => in_memory,
             () if planted(Mutant::AckBeforeReplicated) => durable,
@@ -62,6 +70,17 @@ impl Replication<'_> {
             Durability::AllFsync | Durability::QuorumFsync => {
                 self.holders(self.isr, end) >= self.config.copies(self.isr.len())
             }
+        }
+    }
+
+    /// Whether the replicas that a change of the rule waits for have all below `end`.
+    pub(crate) fn has_caught_up(&self, end: Offset) -> bool {
+        let has_all = |node: &NodeId| self.progress.get(node).is_some_and(|it| it.log_end >= end);
+        match self.rule {
+            AckRule::InSync | AckRule::Majority => true,
+            _ if planted(Mutant::HandsOverEarly) => true,
+            AckRule::HandOver(to) => has_all(&to),
+            AckRule::Ending => self.isr.iter().all(has_all),
         }
     }
 

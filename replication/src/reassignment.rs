@@ -13,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{DirectoryId, NodeId};
 
+use crate::ack_rule::serves;
 use crate::mutant::{Mutant, planted};
-use crate::{Brokers, PartitionRecord, ReplicaConfig};
+use crate::{AckRule, Brokers, PartitionRecord, ReplicaConfig};
 
 /// Replicas that come and go. Who does both was to come, and is not wanted any more.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -67,8 +68,11 @@ impl PartitionRecord {
         self.moves.removing.contains(&node) && !self.isr.contains(&node) && self.staying(config).is_some()
     }
 
-    /// Take a reassignment as far as it can go. To be called behind every other change.
+    /// Take a reassignment, or the departure of the leader, as far as it can go. To be called behind every other change.
     pub fn go_on(&mut self, brokers: &Brokers, config: ReplicaConfig) {
+        if let Some(leader) = self.leader.filter(|it| self.compares_logs() && !serves(brokers, *it)) {
+            self.leave(leader, brokers, config);
+        }
         if self.moves.is_empty() || self.leader.is_none() {
             return;
         }
@@ -77,11 +81,18 @@ impl PartitionRecord {
         if !leader_stays && !staying.iter().any(|node| brokers.get(node).is_some_and(|it| !it.is_fenced)) {
             return;
         }
+        if !leader_stays && self.find_successor(|node| staying.contains(&node), brokers, config) {
+            return;
+        }
         if staying != self.isr {
             self.set_isr(staying, config);
         }
         if !leader_stays {
             self.elect(brokers, config);
+        }
+        // A sole replica is never elected, so it must lead already.
+        if self.leader.is_none() {
+            return;
         }
         if !self.are_needed(&self.moves.removing) || planted(Mutant::DeletesUnsettled) {
             self.end_reassignment();
@@ -115,6 +126,9 @@ impl PartitionRecord {
         }
         self.replicas.retain(|node, _| !removing.contains(node));
         self.elr.retain(|node| !removing.contains(node));
+        if self.replicas.len() == 1 {
+            self.set_rule(AckRule::InSync);
+        }
         if removing.is_empty() || planted(Mutant::KeepsEpochOfRemoved) {
             self.changed();
         } else {

@@ -467,7 +467,10 @@ fn map(size: usize) -> NonNull<u8> {
     // SAFETY: a new mapping at a place of the kernel's choice touches no memory of ours.
     let start = unsafe { libc::mmap(std::ptr::null_mut(), size, protection, flags, -1, 0) };
     match NonNull::new(start.cast::<u8>()) {
-        Some(first) if start != libc::MAP_FAILED => first,
+        Some(first) if start != libc::MAP_FAILED => {
+            crate::uring::numa::place(first, size);
+            first
+        }
         _ => handle_alloc_error(layout(size)),
     }
 }

@@ -32,7 +32,6 @@ pub mod signal;
 pub mod sim;
 mod sleep;
 mod spinner;
-mod spsc;
 pub mod stats;
 pub mod sync;
 pub mod time;

@@ -13,6 +13,12 @@ use crate::uring::{DurableWrite, Features, PreparedShard, UringEffects, Volume};
 /// release build a panic aborts the process at once.
 pub const EXIT_SHARD_PANICKED: i32 = 70;
 
+/// Rings are halved down to this size if they do not fit into the locked memory.
+const RING_ENTRIES_MIN: u32 = 128;
+
+/// The kernel returns the locked memory of closed rings asynchronously.
+const RING_TEARDOWN: Duration = Duration::from_millis(200);
+
 /// How one shard runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardOptions {
@@ -85,7 +91,24 @@ where
     F: Fn(usize, UringEffects) -> Fut + Send + Clone + 'static,
     Fut: Future<Output = ()> + 'static,
 {
-    let start = |backend, fallback| start_shards(BackendChoice { backend, fallback }, options.clone(), &main);
+    let start = |backend, fallback| {
+        let mut options = options.clone();
+        loop {
+            // Rings can count as locked memory, whose limit does not grow with the cores.
+            let may_shrink = options.iter().all(|it| it.ring_entries >= 2 * RING_ENTRIES_MIN);
+            match start_shards(
+                BackendChoice { backend, fallback: Clone::clone(&fallback) },
+                options.clone(),
+                &main,
+            ) {
+                Err(error) if error.kind() == io::ErrorKind::OutOfMemory && may_shrink => {
+                    options.iter_mut().for_each(|it| it.ring_entries /= 2);
+                    std::thread::sleep(RING_TEARDOWN);
+                }
+                started => return started,
+            }
+        }
+    };
     if wanted == Some(Backend::Epoll) {
         return start(Backend::Epoll, None);
     }

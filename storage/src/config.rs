@@ -217,9 +217,9 @@ pub struct CleanerOptions {
     pub enable: bool,
     /// `log.cleaner.backoff.ms`: how often is looked for what to compact.
     pub check_ms: u64,
-    /// The shard's part of `log.cleaner.dedupe.buffer.size`: memory for the keys that one pass can tell apart.
+    /// `log.cleaner.dedupe.buffer.size`: memory for the keys that one pass can tell apart.
     pub keys_bytes_max: usize,
-    /// The shard's part of `log.cleaner.io.max.bytes.per.second`, read and written together.
+    /// `log.cleaner.io.max.bytes.per.second`. The shards that are compacting in a directory share it.
     pub io_bytes_per_s: u64,
 }
 

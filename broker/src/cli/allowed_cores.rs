@@ -34,12 +34,17 @@ impl Cores {
         let mut cores =
             Self { list: configured.to_vec(), allowed: allowed.len(), processors, is_pinned: true };
         if configured.is_empty() {
-            let enough = processors.unwrap_or(f64::INFINITY);
-            let count = (1..allowed.len()).find(|count| *count as f64 >= enough).unwrap_or(allowed.len());
+            let count = cores.usable();
             cores.list = allowed[..count].to_vec();
             cores.is_pinned = count == allowed.len();
         }
         Ok(cores)
+    }
+
+    /// How many cores the process can keep busy.
+    pub(crate) fn usable(&self) -> usize {
+        let enough = self.processors.unwrap_or(f64::INFINITY);
+        (1..self.allowed).find(|count| *count as f64 >= enough).unwrap_or(self.allowed)
     }
 }
 

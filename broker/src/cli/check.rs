@@ -35,7 +35,10 @@ pub fn check(args: &CheckArgs) -> Checked {
     });
     let planned = planned.and_then(|config| with_cluster(config, args).map_err(|problem| vec![problem]));
     let planned = planned.and_then(|config| {
-        let plan = allowed_cores().and_then(|allowed| StartPlan::new(config, &allowed, &Resources::read()));
+        let descriptors = runtime::raise_descriptor_limit().ok().and_then(|it| it.try_into().ok());
+        let shards_max = super::preflight::shards_for(descriptors.unwrap_or(usize::MAX));
+        let plan = allowed_cores()
+            .and_then(|allowed| StartPlan::at_most(shards_max, config, &allowed, &Resources::read()));
         plan.map_err(|problem| vec![problem])
     });
     let planned = match (planned, log_level) {

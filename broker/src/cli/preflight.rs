@@ -87,10 +87,20 @@ impl Preflight {
         let listen = self.ports(&config);
         let fix = "create its directory, or let the broker's user write there";
         self.require("audit log", check_audit_log(&config).map_err(|error| format!("{error:#}")), fix);
-        let planned =
-            allowed_cores().and_then(|allowed| StartPlan::new(config, &allowed, &Resources::read()));
+        let planned = allowed_cores().and_then(|allowed| {
+            StartPlan::at_most(shards_for(descriptors), config, &allowed, &Resources::read())
+        });
         let plan = self.require("cores and memory", planned, "change the settings named above")?;
         self.findings.push(Finding::ok("processors", plan.cores.to_string()));
+        let (shards, usable) = (plan.cores.list.len(), plan.cores.usable());
+        if plan.config.cores().is_empty() && shards < usable {
+            let lack = if shards == shards_for(descriptors) { "the open file limit" } else { "the memory" };
+            let detail = format!("{lack} is enough for {shards} of {usable} cores");
+            self.warnings.push(format!(
+                "{detail}; raise it, or name the cores with --cores, which lowers each shard's limits"
+            ));
+            self.findings.push(Finding::ok("shards", detail));
+        }
         self.findings.push(Finding::ok("memory", plan.memory.to_string()));
         for (key, bytes) in plan.config.lowered_message_limits() {
             let fix = "raise millrace.memory.per.shard.bytes to four times the size, and socket.request.max.bytes to the size";
@@ -282,6 +292,11 @@ fn check_audit_log(config: &BrokerConfig) -> anyhow::Result<()> {
         }
     };
     opened.with_context(|| format!("cannot open {KEY}"))
+}
+
+/// The most shards that so many descriptors are enough for.
+pub(super) const fn shards_for(descriptors: usize) -> usize {
+    descriptors.saturating_sub(DESCRIPTORS_MIN) / DESCRIPTORS_PER_SHARD_MIN
 }
 
 /// Refuse a start that would run out of file descriptors.

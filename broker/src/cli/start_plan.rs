@@ -25,8 +25,23 @@ impl StartPlan {
     /// # Errors
     /// What does not fit together, in words for the owner.
     pub fn new(config: BrokerConfig, allowed: &[usize], resources: &Resources) -> Result<Self, String> {
-        let cores = Cores::choose(config.cores(), allowed, resources.processors())?;
+        Self::at_most(usize::MAX, config, allowed, resources)
+    }
+
+    /// The same with at most `shards_max` shards, unless the settings name the cores.
+    pub(crate) fn at_most(
+        shards_max: usize,
+        config: BrokerConfig,
+        allowed: &[usize],
+        resources: &Resources,
+    ) -> Result<Self, String> {
+        let mut cores = Cores::choose(config.cores(), allowed, resources.processors())?;
         let (limit_bytes, origin) = (resources.memory_bytes(), resources.memory_origin());
+        if config.cores().is_empty() {
+            let shards = MemoryPlan::shards_max(&config, cores.list.len().min(shards_max), limit_bytes);
+            cores.is_pinned &= shards == cores.list.len();
+            cores.list.truncate(shards);
+        }
         let memory = MemoryPlan::new(&config, cores.list.len(), limit_bytes, origin)?;
         let computed = memory.settings(&config);
         let config = config.with_computed(computed).map_err(|error| error.to_string())?;
@@ -61,8 +76,8 @@ mod tests {
         };
         let resources = Resources { machine_bytes: 64 << 30, groups };
         let plan = StartPlan::new(BrokerConfig::default(), &[0, 1, 2, 3], &resources).unwrap();
-        assert_eq!((plan.cores.list, plan.cores.is_pinned), (vec![0, 1], false));
-        assert_eq!(plan.config.memory_per_shard_bytes(), 48 << 20);
-        assert_eq!(plan.config.read_cache_bytes_per_shard(), Some(16 << 20));
+        assert_eq!((plan.cores.list, plan.cores.is_pinned), (vec![0], false));
+        assert_eq!(plan.config.memory_per_shard_bytes(), 96 << 20);
+        assert_eq!(plan.config.read_cache_bytes_per_shard(), Some(32 << 20));
     }
 }

@@ -102,7 +102,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("listeners", List, "PLAINTEXT://127.0.0.1:9092", "The addresses to listen on. Each needs its own name and port. An empty host means all interfaces.")
         .rule(Listeners).high(),
     Definition::broker("log.cleaner.backoff.ms", Long, "15000", "How often each shard looks for partitions to compact.").rule(AtLeast(0)).cluster_wide(),
-    Definition::broker("log.cleaner.dedupe.buffer.size", Long, "134217728", "Total memory for the key map of log compaction, at 24 bytes per key. A shard uses at most an eighth of its memory for it, and only while it compacts.").rule(AtLeast(0)).cluster_wide(),
+    Definition::broker("log.cleaner.dedupe.buffer.size", Long, "134217728", "Memory for the key map of one log compaction, at 24 bytes per key. A shard uses at most an eighth of its memory for it, and only while it compacts.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("log.cleaner.delete.retention.ms", Long, "86400000", "The delete.retention.ms of topics that do not set their own.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("log.cleaner.enable", Boolean, "true", "Whether log compaction runs. If it does not, __consumer_offsets grows without limit."),
     Definition::broker("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", "Maximum bytes per second that compaction reads, across all shards. If this is not set and the disk takes appends, each shard reads 64 MiB/s plus eight times its append rate. Compaction also computes for at most half of the time.").cluster_wide(),
@@ -138,12 +138,12 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("log.segment.delete.delay.ms", Long, "60000", "The file.delete.delay.ms of topics that do not set their own.")
         .rule(AtLeast(0)).cluster_wide().high(),
     Definition::broker("max.connection.creation.rate", Int, "2147483647", "Maximum number of client connections accepted per second; further ones wait. Other brokers never wait, and a separate inter-broker listener is exempt.").rule(AtLeast(0)).cluster_wide(),
-    Definition::broker("max.connections", Int, "2147483647", "Maximum number of client connections, divided equally among the shards; further ones are closed. Other brokers and a separate inter-broker listener are exempt.").rule(AtLeast(0)).cluster_wide(),
+    Definition::broker("max.connections", Int, "2147483647", "Maximum number of client connections; further ones are closed. Other brokers and a separate inter-broker listener are exempt.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("max.connections.per.ip", Int, "2147483647", "Maximum number of client connections from one IP address; further ones are closed. 0 admits only the addresses in max.connections.per.ip.overrides. Other brokers and a separate inter-broker listener are exempt.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("max.connections.per.ip.overrides", String, "", "Limits that replace max.connections.per.ip for single addresses or host names, such as 10.0.0.7:200,gateway:1000.").cluster_wide(),
     Definition::broker("max.decompressed.message.bytes", Int, "2147483639", "The max.decompressed.message.bytes of topics that do not set their own.")
         .rule(AtLeast(1)).cluster_wide(),
-    Definition::broker("max.incremental.fetch.session.cache.slots", Int, "1000", "Maximum number of incremental fetch sessions.").rule(AtLeast(0)),
+    Definition::broker("max.incremental.fetch.session.cache.slots", Int, "1000", "Maximum number of incremental fetch sessions on each shard.").rule(AtLeast(0)),
     Definition::broker("max.request.partition.size.limit", Int, "2000", "Maximum number of partitions in one DescribeTopicPartitions response.").rule(AtLeast(1)),
     Definition::broker("message.max.bytes", Int, "1048588", "The max.message.bytes of topics that do not set their own.").rule(AtLeast(0)).cluster_wide().high(),
     Definition::broker("metadata.log.dir", String, "", "The directory of the metadata log. Defaults to the first of log.dirs. The broker does not start if it is unavailable.").null().high(),
@@ -178,7 +178,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.commit.interval.max.us", Int, "10000", "When an IOPS limit or a CPU quota stalls writes repeatedly, the broker spaces its durable writes to stay within the limit. This is the longest spacing. It also limits the wait of up to 1 ms that merges small commits. 0 disables both.")
         .rule(Between(0, 100_000)).cluster_wide().low(),
     Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether connections of clients and followers move to the shard that owns most of their traffic.").cluster_wide().low(),
-    Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard.").rule(Cores).high(),
+    Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard. By default, the broker uses as many as its memory is enough for.").rule(Cores).high(),
     Definition::broker("millrace.disk.reserve.bytes", Long, "67108864", "Minimum free disk space. Below it, produce requests fail with a retriable error, while fetches and deletions still work.")
         .rule(AtLeast(0)).cluster_wide(),
     Definition::broker("millrace.disk.timeout.ms", Long, "3000", "A broker hands its leaderships to other brokers when a log directory has pending writes and completes none of them for this long. -1 turns this off.").rule(BetweenOr(500, i64::MAX, -1)).cluster_wide(),
@@ -188,7 +188,7 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(OneOf(&["auto", "io_uring", "epoll"])),
     Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "Size of each shard's journal, which makes small appends to any number of logs durable with one write. The file is created when two logs are first written at the same time. 0 disables the journal.")
         .rule(AtLeast(0)).low(),
-    Definition::broker("millrace.memory.per.shard.bytes", Long, "268435456", "Memory budget of each shard. Up to half holds pending and cached appends, and a quarter holds incoming requests. The default is lowered if all shards together would use more than half of the machine's or the cgroup's memory.").rule(AtLeast(16_777_216)).high(),
+    Definition::broker("millrace.memory.per.shard.bytes", Long, "268435456", "Memory budget of each shard. Up to half holds pending and cached appends, and a quarter holds incoming requests. The default is raised to a 512th of the machine's or the cgroup's memory. It is lowered if one shard, or those of millrace.cores, would use more than half of that memory.").rule(AtLeast(16_777_216)).high(),
     Definition::broker("millrace.metrics.lags.max", Int, "5000", "Maximum number of committed offsets per shard for which /metrics reports consumer lag. 0 disables these metrics.").rule(AtLeast(0)).cluster_wide(),
     Definition::broker("millrace.metrics.partitions.max", Int, "0", "Maximum number of partitions for which /metrics reports the shard, log start offset, log end offset and high watermark. Partitions are taken in order of topic and number, without internal topics. 0 disables these metrics.")
         .rule(Between(0, 10_000)).low(),

@@ -255,7 +255,7 @@ static JUDGEMENTS: &[(&str, &str, Result<(), &str>)] = &[
         "durability",
         "none",
         Err(
-            "Invalid value none for configuration durability: String must be one of: quorum-fsync, all-fsync, kafka",
+            "Invalid value none for configuration durability: String must be one of: quorum-fsync, all-fsync, kafka, majority-fsync",
         ),
     ),
     ("retention.mss", "1", Err("Unknown topic config name: retention.mss (did you mean retention.ms?)")),

@@ -38,19 +38,18 @@ impl TopicConfig {
 }
 
 impl BrokerConfig {
-    /// The options of each of so many shards' logs, as far as [`storage::LogManagers::reconfigure`] takes them over; the others have
+    /// The options of each shard's logs, as far as [`storage::LogManagers::reconfigure`] takes them over; the others have
     /// their defaults.
     #[must_use]
-    pub fn to_log_manager_options(&self, shards: usize) -> LogManagerOptions {
-        let keys_bytes_max = self.cleaner_keys_bytes() / shards.max(1);
+    pub fn to_log_manager_options(&self, _shards: usize) -> LogManagerOptions {
         LogManagerOptions {
             disk_reserve_bytes: self.disk_reserve_bytes(),
             producer_id_expiration_ms: millis(self.producer_id_expiration()),
             cleaner: CleanerOptions {
                 enable: self.cleaner_enable(),
                 check_ms: millis(self.cleaner_backoff()),
-                keys_bytes_max: keys_bytes_max.min(self.memory_per_shard_bytes() / BESIDE_SHARE),
-                io_bytes_per_s: self.cleaner_bytes_per_s() / u64::try_from(shards).unwrap_or(1).max(1),
+                keys_bytes_max: self.cleaner_keys_bytes().min(self.memory_per_shard_bytes() / BESIDE_SHARE),
+                io_bytes_per_s: self.cleaner_bytes_per_s(),
             },
             ..LogManagerOptions::default()
         }

@@ -36,6 +36,12 @@ const MQTT_STATES: u64 = 3;
 /// The routing table takes this part of one shard's memory, unless a setting says otherwise.
 pub(super) const TOPOLOGY_SHARE: usize = 4;
 
+/// Or this part of all the memory, if that is more.
+const TOPOLOGY_PART: u64 = 128;
+/// A shard gets this part of all the memory if that is more than the default. At least 170 such shards fit.
+const LARGE_SHARD_PART: u64 = 512;
+
+const TOPOLOGY: &str = "millrace.queue.topology.memory.bytes";
 const PER_SHARD: &str = "millrace.memory.per.shard.bytes";
 const READ_CACHE: &str = "millrace.read.cache.bytes.per.shard";
 const REQUEST_MAX: &str = "socket.request.max.bytes";
@@ -68,20 +74,14 @@ impl MemoryPlan {
     ) -> Result<Self, String> {
         let shards = shards.max(1) as u64;
         let known = if limit_bytes == 0 { u64::MAX } else { limit_bytes };
-        // The default listeners do not count, so that the plan of a broker for Kafka alone stays as it is.
-        let has_queues = config.queue_listeners().iter().any(|it| !it.is_optional);
         let shard_bytes = if config.is_set(PER_SHARD) {
             config.memory_per_shard_bytes() as u64
         } else {
-            // The table's default is the most that is taken unasked, unless the largest message needs more.
-            let part = if has_queues { SHARDS_PART_WITH_QUEUES } else { SHARDS_PART };
-            let share = known.saturating_sub(SPARED_BYTES) / part / shards;
-            share.clamp(
-                SHARD_BYTES_MIN,
-                config.memory_per_shard_bytes().max(4 * config.largest_message_bytes()) as u64,
-            )
+            (for_all_shards(config, known) / shards)
+                .clamp(SHARD_BYTES_MIN, full_shard_bytes(config, limit_bytes))
         };
-        let for_queues = if has_queues { queue_bytes(config, shards, shard_bytes) } else { 0 };
+        let for_queues =
+            if has_queues(config) { queue_bytes(config, shards, shard_bytes, limit_bytes) } else { 0 };
         let read_cache_bytes = match config.read_cache_bytes_per_shard() {
             Some(bytes) => bytes,
             None => {
@@ -105,6 +105,18 @@ impl MemoryPlan {
         }
     }
 
+    /// How many of `cores` can have a shard. A further shard never takes memory from the others, because their limits would fall with it.
+    pub(crate) fn shards_max(config: &BrokerConfig, cores: usize, limit_bytes: u64) -> usize {
+        let is_affordable = |shards: &usize| {
+            let has_full_share = || {
+                for_all_shards(config, limit_bytes) / *shards as u64 >= full_shard_bytes(config, limit_bytes)
+            };
+            (limit_bytes == 0 || config.is_set(PER_SHARD) || has_full_share())
+                && Self::new(config, *shards, limit_bytes, String::new()).is_ok()
+        };
+        (2..=cores).rev().find(is_affordable).unwrap_or(1)
+    }
+
     /// All that the process may come to take, without queues.
     #[must_use]
     pub fn sum_bytes(&self) -> u64 {
@@ -123,6 +135,12 @@ impl MemoryPlan {
         }
         if config.read_cache_bytes_per_shard().is_none() {
             settings.insert(READ_CACHE.to_owned(), self.read_cache_bytes.to_string());
+        }
+        let topology = topology_bytes(config, self.shard_bytes, self.limit_bytes);
+        if config.chosen_topology_memory_bytes().is_none()
+            && topology > self.shard_bytes / TOPOLOGY_SHARE as u64
+        {
+            settings.insert(TOPOLOGY.to_owned(), topology.to_string());
         }
         // A request is held whole: one of the usual largest size must not take what is meant for four shards.
         let request_max = self.shard_bytes / 4;
@@ -167,10 +185,32 @@ impl MemoryPlan {
     }
 }
 
+/// The default listeners do not count, so that the plan of a broker for Kafka alone stays as it is.
+fn has_queues(config: &BrokerConfig) -> bool {
+    config.queue_listeners().iter().any(|it| !it.is_optional)
+}
+
+/// The most memory for data that all shards get together, unless a setting says otherwise.
+fn for_all_shards(config: &BrokerConfig, limit_bytes: u64) -> u64 {
+    limit_bytes.saturating_sub(SPARED_BYTES)
+        / if has_queues(config) { SHARDS_PART_WITH_QUEUES } else { SHARDS_PART }
+}
+
+/// What a shard gets if there is enough: the table's default, or more for the largest message or on a large machine.
+fn full_shard_bytes(config: &BrokerConfig, limit_bytes: u64) -> u64 {
+    let wanted = config.memory_per_shard_bytes().max(4 * config.largest_message_bytes()) as u64;
+    wanted.max((limit_bytes / LARGE_SHARD_PART) >> 20 << 20)
+}
+
+fn topology_bytes(config: &BrokerConfig, shard_bytes: u64, limit_bytes: u64) -> u64 {
+    let of_machine = if config.is_set(PER_SHARD) { 0 } else { limit_bytes / TOPOLOGY_PART };
+    config.chosen_topology_memory_bytes().unwrap_or(of_machine.max(shard_bytes / TOPOLOGY_SHARE as u64))
+}
+
 /// What queues may take on all shards together.
-fn queue_bytes(config: &BrokerConfig, shards: u64, shard_bytes: u64) -> u64 {
+fn queue_bytes(config: &BrokerConfig, shards: u64, shard_bytes: u64, limit_bytes: u64) -> u64 {
     let state = config.chosen_queue_memory_bytes().unwrap_or(shard_bytes / BESIDE_SHARE as u64);
-    let topology = config.chosen_topology_memory_bytes().unwrap_or(shard_bytes / TOPOLOGY_SHARE as u64);
+    let topology = topology_bytes(config, shard_bytes, limit_bytes);
     let messages = shard_bytes / QUEUE_BODIES_PART + shard_bytes / PUBLISH_SHARE as u64 * PUBLISH_USES;
     let has_mqtt =
         config.queue_listeners().iter().any(|it| !it.is_optional && it.kind.protocol == QueueProtocol::Mqtt);
@@ -232,7 +272,7 @@ mod tests {
             (2, 900, 209, 56),
             (2, 2048, 256, 128),
             (2, 24_000, 256, 1500),
-            (64, 256_000, 256, 500),
+            (64, 256_000, 500, 500),
             (64, 8192, 63, 16),
             (1, 100, 18, 6),
             (9, 256, 16, 0),
@@ -293,6 +333,37 @@ mod tests {
         }
         let refusal = plan(&[mqtt, (PER_SHARD, "268435456")], 2, 900).unwrap_err();
         assert!(refusal.contains("queues need 640 MiB"), "{refusal}");
+    }
+
+    #[test]
+    fn no_limit_falls_with_more_cores_or_more_memory() {
+        for settings in [&[][..], &[("millrace.amqp.listen", ":1"), ("millrace.mqtt.listen", ":2")]] {
+            let all = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let config = BrokerConfig::from_static(all).unwrap();
+            let limits = |cores, limit_mib| {
+                let shards = MemoryPlan::shards_max(&config, cores, limit_mib * MIB);
+                let config = config
+                    .clone()
+                    .with_computed(plan(settings, shards, limit_mib).unwrap().settings(&config))
+                    .unwrap();
+                [
+                    config.memory_per_shard_bytes(),
+                    config.socket_request_bytes_max(),
+                    config.amqp_message_bytes_max(),
+                    config.topology_memory_bytes(),
+                ]
+            };
+            let sizes = [128, 512, 1 << 10, 4 << 10, 24 << 10, 128 << 10, 768 << 10];
+            for (less, more) in sizes.into_iter().zip(sizes.into_iter().skip(1)) {
+                for cores in [2, 16, 192] {
+                    assert_eq!(limits(cores, less), limits(1, less), "{cores} cores, {less} MiB");
+                }
+                let (small, large) = (limits(16, less), limits(16, more));
+                assert!(small.iter().zip(large).all(|(small, large)| *small <= large), "{small:?} {large:?}");
+            }
+            assert!(limits(16, 768 << 10)[0] > limits(16, 24 << 10)[0]);
+            assert_eq!(MemoryPlan::shards_max(&config, 64, 64 << 30), 64);
+        }
     }
 
     #[test]

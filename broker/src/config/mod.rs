@@ -78,7 +78,7 @@ pub(crate) use security_definitions::AUTHORIZER;
 pub use sources::StaticSettings;
 pub use subscription::Subscription;
 pub use topic_config::{TopicConfig, validate_topic_config, validate_topic_configs};
-pub(crate) use topic_definitions::STREAM_RETENTION;
+pub(crate) use topic_definitions::{LEADER_RACK, STREAM_RETENTION};
 pub use units::millis;
 pub(crate) use units::parse_byte_count;
 pub(crate) use {nearest::nearest, units::plain as without_unit};

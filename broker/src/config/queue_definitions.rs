@@ -47,5 +47,5 @@ pub(super) static QUEUES: &[Definition] = &[
     Definition::broker("millrace.queue.memory.per.shard.bytes", Long, "-1", "Memory for the state of the queues on each shard. -1 is an eighth of millrace.memory.per.shard.bytes.").rule(BetweenOr(65_536, 1 << 40, -1)),
     Definition::broker("millrace.queue.segment.bytes", Int, "67108864", "The segment size of the queue stores, which return disk space by segment. Applies when the stores are created.").rule(AtLeast(1_048_576)).low(),
     Definition::broker("millrace.queue.stores", Int, "0", "The number of queue stores. 0 is two for each shard of the cluster, from 8 to 64. Applies when the stores are created.").rule(Between(0, 1024)).low(),
-    Definition::broker("millrace.queue.topology.memory.bytes", Long, "-1", "Memory for the definitions of queues, exchanges and bindings. At the limit, declarations fail with 506. -1 is a quarter of millrace.memory.per.shard.bytes.").rule(BetweenOr(65_536, 1 << 40, -1)),
+    Definition::broker("millrace.queue.topology.memory.bytes", Long, "-1", "Memory for the definitions of queues, exchanges and bindings. At the limit, declarations fail with 506. -1 is a quarter of millrace.memory.per.shard.bytes. If that is not set either, it is at least a 128th of the machine's or the cgroup's memory.").rule(BetweenOr(65_536, 1 << 40, -1)),
 ];

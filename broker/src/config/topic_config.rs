@@ -76,7 +76,17 @@ impl TopicConfig {
                 config.cleanup_compact = false;
             }
         }
+        if Self::wants_majority(broker, overrides) {
+            // A member of the ISR may still lack a tombstone. By then it has copied it, or has left the ISR, which holds tombstones.
+            let lag_ms = 2 * super::millis(broker.replica_lag_max() + broker.broker_session());
+            config.compaction.delete_retention_ms = config.compaction.delete_retention_ms.max(lag_ms);
+        }
         config
+    }
+
+    /// Whether a topic with these settings has `durability=majority-fsync`. Its [`Self::durability`] is then `quorum-fsync`.
+    pub(crate) fn wants_majority(broker: &BrokerConfig, overrides: &BTreeMap<String, String>) -> bool {
+        Reader { broker, overrides }.text("durability") == super::topic_definitions::MAJORITY_FSYNC
     }
 
     /// As [`Self::resolve`], but with its retention even if the topic delivers its records elsewhere.

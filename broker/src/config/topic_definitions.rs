@@ -14,6 +14,11 @@ const NEVER: &str = "9223372036854775807";
 /// Marks a topic that a stream queue has created.
 pub(crate) const STREAM_RETENTION: &str = "millrace.stream.retention";
 
+/// The `broker.rack` in which a topic's partitions are to be led.
+pub(crate) const LEADER_RACK: &str = "millrace.leader.rack";
+
+pub(super) const MAJORITY_FSYNC: &str = "majority-fsync";
+
 /// Rows in alphabetical order; a test says so.
 #[rustfmt::skip]
 pub(super) static TOPIC: &[Definition] = &[
@@ -29,7 +34,7 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(Between(-131_072, 22)).from(&[same("compression.zstd.level")]),
     Definition::topic("delete.retention.ms", Long, "86400000", "How long a compacted topic keeps a tombstone after the earlier records of its key are removed, so that consumers can see the deletion.")
         .rule(AtLeast(0)).from(&[same("log.cleaner.delete.retention.ms")]),
-    Definition::topic("durability", String, "quorum-fsync", "What an acknowledgement guarantees. quorum-fsync: the record is on stable storage on a majority of the in-sync replicas, and on at least min.insync.replicas. all-fsync: it is on stable storage on all in-sync replicas. kafka: it is written but not synced, so a power failure can lose acknowledged records, and clients do not notice because the leader epoch does not change.")
+    Definition::topic("durability", String, "quorum-fsync", "What an acknowledgement guarantees. quorum-fsync: the record is on stable storage on a majority of the in-sync replicas, and on at least min.insync.replicas. majority-fsync: it is on stable storage on a majority of all replicas, and on at least min.insync.replicas; a slow follower delays nothing, and elections compare logs. all-fsync: it is on stable storage on all in-sync replicas. kafka: it is written but not synced, so a power failure can lose acknowledged records, and clients do not notice because the leader epoch does not change.")
         .rule(OneOf(DURABILITIES)).from(&[same("durability")]).high(),
     Definition::topic("errors.deadletterqueue.group.enable", Boolean, "false", "Whether share groups may use this topic as their dead-letter queue."),
     Definition::topic("file.delete.delay.ms", Long, "60000", "How long a removed segment stays on disk under its .deleted name.")
@@ -62,6 +67,7 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(OneOf(TIMESTAMP_TYPES)).from(&[same("log.message.timestamp.type")]),
     Definition::topic(DELIVER_TO, String, "", "Makes this a schedule topic. Each committed record is appended once to the named topic, when its header millrace-delay-ms or millrace-deliver-at says that it is due."),
     Definition::topic(DELIVER_TO_EXCHANGE, String, "", "Each committed record is published once to this exchange, written as EXCHANGE or EXCHANGE@VHOST, with its key as the routing key. amq.topic also reaches MQTT subscribers."),
+    Definition::topic(LEADER_RACK, String, "", "The broker.rack whose replicas are preferred as leaders. Other replicas lead only while none of those is in sync. The balancer does not move the topic's partitions for load."),
     Definition::topic(QUEUE_HEADERS, Boolean, "false", "Whether share groups apply the record headers millrace-delay-ms, millrace-deliver-at, millrace-ttl-ms and millrace-priority. A record with an invalid value is then refused."),
     Definition::topic(STREAM_RETENTION, String, "", "Set by the broker on a topic that a stream queue has created. It holds the retention.ms, retention.bytes and segment.bytes that the queue last applied. Only such a topic follows policies and is deleted with its queue."),
     Definition::topic("min.cleanable.dirty.ratio", Double, "0.5", "A partition of a compacted topic is compacted when the uncompacted share of its log exceeds this ratio.")
@@ -98,5 +104,5 @@ pub(super) static TOPIC: &[Definition] = &[
 
 pub(super) const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 pub(super) const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
-pub(super) const DURABILITIES: &[&str] = &["quorum-fsync", "all-fsync", "kafka"];
+pub(super) const DURABILITIES: &[&str] = &["quorum-fsync", "all-fsync", "kafka", MAJORITY_FSYNC];
 pub(super) const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];

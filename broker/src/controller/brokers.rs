@@ -19,11 +19,12 @@ use super::{Controller, ControllerHost};
 use crate::config::millis;
 use crate::metadata::decide::{
     AlterPartitions, CHANGED_AT_ONCE, ChangeRoles, Command, Decision, DrainLeaderships, ElectLeaders,
-    Election, Facts, FollowSettings, LeadPreferred, RaiseInternalReplicas, RecoverPartitions, RegisterBroker,
-    RoleChange, is_draining, is_to_be_replaced,
+    Election, Facts, FollowLeaderRacks, FollowSettings, LeadPreferred, RaiseInternalReplicas,
+    RecoverPartitions, RegisterBroker, RoleChange, is_draining, is_to_be_replaced, leader_rack,
 };
 use crate::metadata::{
-    BrokerImage, ControllerError, Endpoint, MetadataImage, MetadataRecord, PartitionImage, SupportedFeature,
+    BrokerImage, ControllerError, Endpoint, MetadataImage, MetadataRecord, PartitionImage, RECOVERY_LEVEL,
+    SupportedFeature,
 };
 use crate::peers::PeerError;
 
@@ -286,9 +287,12 @@ impl<E: Effects> Controller<E> {
     /// See to what is not urgent about partitions, as long as this node leads: they follow the settings, are led by their first replicas, and
     /// those of internal topics have all their replicas.
     pub async fn tend_partitions<H: ControllerHost<E>>(self: Rc<Self>, host: H) {
-        let (mut configured_in, mut drained) = (None, Arc::default());
+        let (mut configured_in, mut drained, mut sorted) = (None, Arc::default(), Arc::default());
         while self.leading_others().await {
-            let term = self.leads_in.get();
+            // `majority-fsync` takes effect when the cluster can have its feature level.
+            let levels =
+                [self.image().supports_level(RECOVERY_LEVEL), self.image().has_level(RECOVERY_LEVEL)];
+            let term = self.leads_in.get().map(|term| (term, levels));
             if configured_in != term && self.change(&host, FollowSettings, false, None).await == Ok(true) {
                 configured_in = term;
             }
@@ -297,7 +301,13 @@ impl<E: Effects> Controller<E> {
                 && image.brokers().any(|broker| is_draining(&image, broker.id))
                 && self.change(&host, DrainLeaderships, false, None).await == Ok(true)
             {
-                drained = image;
+                drained = Arc::clone(&image);
+            }
+            if !Arc::ptr_eq(&image, &sorted)
+                && (image.topics().all(|topic| leader_rack(&topic.configs).is_none())
+                    || self.change(&host, FollowLeaderRacks, false, None).await == Ok(true))
+            {
+                sorted = image;
             }
             self.use_settled(&host, &self.image()).await;
             host.effects().clock().sleep(LOOK * 5).await;

@@ -124,6 +124,8 @@ pub struct Controller<E: Effects> {
     due_roles: RefCell<BTreeMap<NodeId, RoleChange>>,
     /// There are some, or a broker has died.
     has_due_roles: Notify,
+    /// A partition has lost its leader, and the shards have the image that says so.
+    pub(crate) has_unled: Notify,
     heard: RefCell<Option<Heard>>,
     reports: RefCell<Reports>,
     lost_leaderships: RefCell<leases::LostLeaderships>,
@@ -235,6 +237,7 @@ impl<E: Effects> Controller<E> {
             dialer,
             due_roles: RefCell::default(),
             has_due_roles: Notify::new(),
+            has_unled: Notify::new(),
             heard: RefCell::default(),
             reports: RefCell::default(),
             lost_leaderships: RefCell::default(),
@@ -580,7 +583,13 @@ impl<E: Effects> Controller<E> {
             if waiting.is_none() {
                 self.free_names(&host, &before, &image, &delta).await;
             }
+            let has_unled = records.iter().any(|record| {
+                matches!(record, MetadataRecord::Partition { image, .. } if image.leader == crate::metadata::PartitionImage::NO_LEADER)
+            });
             let followed = host.publish(&image, &Arc::new(delta)).await;
+            if has_unled {
+                self.has_unled.notify_one();
+            }
             self.note_published();
             self.take_snapshot_if_due(&host);
             match waiting {

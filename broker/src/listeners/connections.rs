@@ -17,7 +17,7 @@ use crate::listeners::affinity::Load;
 use crate::listeners::login::{Login, PendingLogins};
 use crate::listeners::protocol::{Admitted, Protocol};
 use crate::listeners::session::Session;
-use crate::listeners::slots::{Full, Kind, Limits, Slot, Slots};
+use crate::listeners::slots::{AllSlots, Full, Kind, Limits, Slot, Slots};
 use crate::logging::LineLimit;
 use crate::metadata::AccessImage;
 use crate::mutant::{Mutant, planted};
@@ -91,11 +91,16 @@ impl Connections {
     /// No connections yet; they may have so many descriptors on all shards together.
     #[must_use]
     pub fn new(descriptors: usize) -> Self {
+        Self::sharing(descriptors, AllSlots::default())
+    }
+
+    /// The same for one of several shards.
+    pub(crate) fn sharing(descriptors: usize, all: AllSlots) -> Self {
         Self {
             descriptors,
             next_id: Cell::new(1),
             open: RefCell::default(),
-            slots: Rc::default(),
+            slots: Rc::new(Slots::sharing(all)),
             overrides: Rc::default(),
             load: RefCell::default(),
             logins: [(); 2].map(|()| PendingLogins::new()),
@@ -237,10 +242,10 @@ impl Connections {
 
     pub(super) fn limits<E: Effects>(&self, shard: &ShardServices<E>) -> Limits {
         let (configured, shards) = (shard.config().max_connections(), shard.placement.shards());
-        Limits { clients: configured.div_ceil(shards), descriptors: self.descriptors.div_ceil(shards) }
+        Limits { clients: configured, descriptors: self.descriptors, shards }
     }
 
-    /// A slot for a connection of this kind, if the limits of the shard allow it. Logs the limit that refuses one.
+    /// A slot for a connection of this kind, if the limits allow it. Logs the limit that refuses one.
     pub(crate) fn slot<E: Effects>(&self, shard: &ShardServices<E>, kind: Kind) -> Option<Slot> {
         let full = match self.slots.try_take(kind, self.limits(shard)) {
             Ok(slot) => return Some(slot),
@@ -267,7 +272,7 @@ impl Connections {
         None
     }
 
-    /// A slot for a client from `address`, if the limits of the shard and of the address allow it.
+    /// A slot for a client from `address`, if the limits of the broker and of the address allow it.
     pub(crate) fn client_slot<E: Effects>(&self, shard: &ShardServices<E>, address: IpAddr) -> Option<Slot> {
         let (config, address) = (shard.config(), address.to_canonical());
         let mut slot = self.slot(shard, Kind::Client)?;

@@ -47,14 +47,12 @@ impl Connections {
         (shard.config().moves_connections() && session.is_movable()).then_some(wanted)
     }
 
-    /// Ask another shard whether it takes a connection. It keeps half of its slots for new clients.
+    /// Ask another shard whether it takes a connection.
     pub(crate) async fn is_taken_by<E: Effects>(shard: &Rc<ShardServices<E>>, target: usize) -> bool {
         let ask = |shard: Rc<ShardServices<E>>| async move {
             Self::of(&shard).is_some_and(|there| {
-                let (limits, now) = (there.limits(&shard), shard.effects.clock().now());
-                there.count() < limits.clients.min(limits.descriptors) / 2
-                    && !shard.stopping()
-                    && there.load.borrow_mut().takes(now, shard.effects.cpu_time())
+                let now = shard.effects.clock().now();
+                !shard.stopping() && there.load.borrow_mut().takes(now, shard.effects.cpu_time())
             })
         };
         shard.call(target, ask).await
@@ -63,7 +61,7 @@ impl Connections {
     /// Ask another shard whether it takes the connection of a broker. It keeps half of its slots, because other shards may ask at the same time.
     pub(crate) async fn takes_broker<E: Effects>(shard: &Rc<ShardServices<E>>, target: usize) -> bool {
         let ask = |shard: Rc<ShardServices<E>>| async move {
-            let has_slots = |there: Rc<Self>| there.slots.is_half_free_for_brokers(there.limits(&shard));
+            let has_slots = |there: Rc<Self>| there.slots.is_half_free_for_brokers();
             !shard.stopping() && Self::of(&shard).is_some_and(has_slots)
         };
         shard.call(target, ask).await

@@ -1,14 +1,16 @@
-//! How many connections of each kind one shard may have. Pure: counts and limits in, a slot or a refusal out.
+//! How many connections of each kind a broker may have. Pure: counts and limits in, a slot or a refusal out.
 //!
 //! Invariants: clients never take the descriptors that are reserved for brokers; brokers do not count toward `max.connections`;
-//! all kinds together stay within the shard's descriptors.
+//! all kinds together stay within the broker's descriptors. Those limits are shared, because the kernel does not spread connections evenly over shards.
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::quotas::AddressCount;
 
-/// The most descriptors of a shard that clients leave free. It is never more than an eighth of them.
+/// The most descriptors that clients leave free for each shard. It is never more than an eighth of them.
 const RESERVE_MAX: usize = 128;
 
 /// Connections of brokers that a shard exempts from the limits on a listener shared with clients. Further ones count as clients.
@@ -37,16 +39,34 @@ pub(crate) enum Full {
     Descriptors,
 }
 
-/// The limits of one shard.
+/// The limits of all shards together.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) clients: usize,
     pub(crate) descriptors: usize,
+    pub(crate) shards: usize,
 }
 
 /// The connections of one shard, by kind.
 #[derive(Debug, Default)]
-pub(crate) struct Slots([Cell<usize>; 4]);
+pub(crate) struct Slots {
+    own: [Cell<usize>; 4],
+    all: AllSlots,
+}
+
+/// The connections of all shards, by kind.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AllSlots(pub(crate) Arc<[AtomicUsize; 4]>);
+
+impl AllSlots {
+    fn count(&self, kind: Kind) -> usize {
+        self.0[kind as usize].load(Ordering::SeqCst)
+    }
+
+    fn total(&self) -> usize {
+        self.0.iter().map(|count| count.load(Ordering::SeqCst)).sum()
+    }
+}
 
 /// One connection, counted until this is dropped.
 #[derive(Debug)]
@@ -58,42 +78,45 @@ pub(crate) struct Slot {
 }
 
 impl Slots {
+    pub(crate) fn sharing(all: AllSlots) -> Self {
+        Self { own: Default::default(), all }
+    }
+
+    /// On this shard.
     pub(crate) fn count(&self, kind: Kind) -> usize {
-        self.0[kind as usize].get()
+        self.own[kind as usize].get()
     }
 
     /// Count a connection if the limits allow it.
     pub(crate) fn try_take(self: &Rc<Self>, kind: Kind, limits: Limits) -> Result<Slot, Full> {
-        let total = self.total();
-        let reserve = (limits.descriptors / 8).min(RESERVE_MAX);
-        let kind_max = match kind {
-            Kind::Client => limits.clients,
-            Kind::Broker => BROKERS_MAX,
-            Kind::InterBroker => usize::MAX,
-            Kind::Unidentified => UNIDENTIFIED_MAX,
+        // Counted first, so that two shards cannot both take the last one.
+        let slot = self.take(kind);
+        let is_full = match kind {
+            Kind::Client => self.all.count(kind) > limits.clients,
+            Kind::Broker => self.count(kind) > BROKERS_MAX,
+            Kind::InterBroker => false,
+            Kind::Unidentified => self.count(kind) > UNIDENTIFIED_MAX,
         };
-        if self.count(kind) >= kind_max {
+        if is_full {
             return Err(Full::Kind);
         }
-        let served = total - self.count(Kind::Unidentified);
-        if total >= limits.descriptors || (kind == Kind::Client && served >= limits.descriptors - reserve) {
+        let (total, reserve) = (self.all.total(), (limits.descriptors / 8).min(RESERVE_MAX * limits.shards));
+        let served = total.saturating_sub(self.all.count(Kind::Unidentified));
+        if total > limits.descriptors || (kind == Kind::Client && served > limits.descriptors - reserve) {
             return Err(Full::Descriptors);
         }
-        Ok(self.take(kind))
+        Ok(slot)
     }
 
-    /// Whether less than half of the descriptors and of the slots for brokers are in use.
-    pub(crate) fn is_half_free_for_brokers(&self, limits: Limits) -> bool {
-        self.total() < limits.descriptors / 2 && self.count(Kind::Broker) < BROKERS_MAX / 2
-    }
-
-    fn total(&self) -> usize {
-        self.0.iter().map(Cell::get).sum()
+    /// Whether less than half of this shard's slots for brokers are in use.
+    pub(crate) fn is_half_free_for_brokers(&self) -> bool {
+        self.count(Kind::Broker) < BROKERS_MAX / 2
     }
 
     /// Count a connection regardless of the limits.
     pub(crate) fn take(self: &Rc<Self>, kind: Kind) -> Slot {
-        self.0[kind as usize].update(|count| count + 1);
+        self.own[kind as usize].update(|count| count + 1);
+        self.all.0[kind as usize].fetch_add(1, Ordering::SeqCst);
         Slot { slots: Rc::clone(self), kind, address: None }
     }
 }
@@ -120,7 +143,8 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots.0[self.kind as usize].update(|count| count - 1);
+        self.slots.own[self.kind as usize].update(|count| count - 1);
+        self.slots.all.0[self.kind as usize].fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -141,7 +165,7 @@ mod tests {
             (usize::MAX, 64, 56, Full::Descriptors, 8),
             (usize::MAX, 4_096, 4_096 - RESERVE_MAX, Full::Descriptors, RESERVE_MAX),
         ] {
-            let (slots, limits) = (Rc::default(), Limits { clients, descriptors });
+            let (slots, limits) = (Rc::default(), Limits { clients, descriptors, shards: 1 });
             let (taken, reason) = fill(&slots, Kind::Client, limits);
             assert_eq!((taken.len(), reason), (admitted, full));
             assert_eq!(fill(&slots, Kind::InterBroker, limits).0.len(), left);
@@ -150,17 +174,25 @@ mod tests {
     }
 
     #[test]
+    fn any_shard_can_take_all_clients_and_no_two_take_more() {
+        let (all, limits) = (AllSlots::default(), Limits { clients: 100, descriptors: 1_000, shards: 64 });
+        let [one, other] = [(); 2].map(|()| Rc::new(Slots::sharing(all.clone())));
+        let (mut taken, _) = fill(&one, Kind::Client, limits);
+        assert_eq!((taken.len(), fill(&other, Kind::Client, limits).0.len()), (100, 0));
+        taken.truncate(70);
+        assert_eq!(fill(&other, Kind::Client, limits).0.len(), 30);
+    }
+
+    #[test]
     fn moved_brokers_get_half_of_the_slots() {
-        for (descriptors, moved) in [(64, 32), (10_000, BROKERS_MAX / 2)] {
-            let (slots, limits) = (Rc::<Slots>::default(), Limits { clients: 1, descriptors });
-            let take = || slots.is_half_free_for_brokers(limits).then(|| slots.take(Kind::Broker));
-            assert_eq!(std::iter::from_fn(take).collect::<Vec<_>>().len(), moved);
-        }
+        let slots = Rc::<Slots>::default();
+        let take = || slots.is_half_free_for_brokers().then(|| slots.take(Kind::Broker));
+        assert_eq!(std::iter::from_fn(take).collect::<Vec<_>>().len(), BROKERS_MAX / 2);
     }
 
     #[test]
     fn a_broker_frees_its_client_slot_up_to_a_limit() {
-        let (slots, limits) = (Rc::<Slots>::default(), Limits { clients: 1, descriptors: 10_000 });
+        let (slots, limits) = (Rc::<Slots>::default(), Limits { clients: 1, descriptors: 10_000, shards: 1 });
         let mut brokers = Vec::new();
         while let Ok(mut slot) = slots.try_take(Kind::Client, limits) {
             assert!(slot.identify_as_broker());

@@ -251,7 +251,8 @@ async fn report_unled<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc
         for reports in reports.concat().chunks(REPORTS_MAX).map(<[_]>::to_vec) {
             let _asked_again = controller.have_done(&services, LeaderRequest::Report { reports }).await;
         }
-        pause(&services, HEARTBEAT).await;
+        let clock = services.effects.clock();
+        clock.finish_by(clock.now() + HEARTBEAT, pin!(controller.has_unled.notified())).await;
     }
 }
 

@@ -18,6 +18,7 @@ use crate::kafka::handlers::records::fetch::elements::FetchElements;
 use crate::kafka::handlers::records::fetch::session::FetchSessions;
 use crate::kafka::handlers::topics::metadata_answers::MetadataAnswers;
 use crate::listeners::connections::Connections;
+use crate::listeners::slots::AllSlots;
 use crate::logging::LineLimit;
 use crate::mesh::calls::{Callee, Calls, Job};
 use crate::mesh::placement::Placement;
@@ -87,7 +88,7 @@ impl<E: Effects> Shard<E> {
         controller: Option<Rc<Controller<E>>>,
     ) -> Rc<Self> {
         let Shared { identity, placement, offline, quota_usage, throttles, .. } = shared;
-        let config = &options.config;
+        let (config, slots) = (&options.config, AllSlots(Arc::clone(&quota_usage.connection_kinds)));
         let shards = placement.shards();
         let placement = placement.for_shard();
         let owners = placement.clone();
@@ -130,7 +131,7 @@ impl<E: Effects> Shard<E> {
         services.effects.spawn(Calls::serve(Rc::clone(&services)));
         let shard = Rc::new(Self {
             services,
-            connections: Rc::new(Connections::new(options.descriptors / 2)),
+            connections: Rc::new(Connections::sharing(options.descriptors / 2, slots)),
             calls: Calls::new(index, ports.node),
         });
         shard.services.current.set_connections(Rc::<Connections>::downgrade(&shard.connections));

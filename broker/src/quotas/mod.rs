@@ -25,6 +25,8 @@ pub struct QuotaUsage {
     entities: Mutex<UsageByEntity>,
     /// For `max.connections.per.ip`.
     pub(crate) connections: AddressCounts,
+    /// For `max.connections` and the limit on descriptors: the connections of each kind.
+    pub(crate) connection_kinds: Arc<[std::sync::atomic::AtomicUsize; 4]>,
 }
 
 #[derive(Debug, Default)]

@@ -84,7 +84,7 @@ fn obstacle(layout: &Layout<'_>, at: usize, measure: Measure, band: Band) -> Str
         it.partition.has_coordinator || settings.excluded_topics.contains(&*it.partition.topic)
     }) {
         format!(
-            "Much of the load of broker {id} is in internal topics or in millrace.balancer.excluded.topics, which do not move."
+            "Much of the load of broker {id} is in internal topics, in topics with millrace.leader.rack or in millrace.balancer.excluded.topics, which do not move."
         )
     } else if matters(&|it| !it.partition.out_of_sync.is_empty()) {
         format!("Partitions on broker {id} stay in place until all their replicas are in sync.")

@@ -3,6 +3,7 @@
 //! It computes for at most half of the time. While the disk takes appends, it also reads small pieces at a moderate rate, because at
 //! full speed it raises their p99 tenfold. That rate grows with the shard's appends, so the cleaner keeps up with them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use runtime::Monotonic;
@@ -29,6 +30,21 @@ const CREDIT_MAX: u64 = 64 << 20;
 
 /// Limits at or above this mean unlimited.
 const UNLIMITED: u64 = 1 << 40;
+
+/// Counts the cleanings under way on all shards, which share the configured rate.
+#[derive(Debug, Default)]
+pub(crate) struct Cleanings(Arc<()>);
+
+impl Cleanings {
+    /// One more, until the result is dropped.
+    pub(crate) fn begin(&self) -> Arc<()> {
+        Arc::clone(&self.0)
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        Arc::strong_count(&self.0) as u64 - 1
+    }
+}
 
 /// The pace of one cleaning.
 #[derive(Debug)]

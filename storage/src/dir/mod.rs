@@ -60,6 +60,7 @@ pub struct LogDir {
     /// Directories that are of no use without this one: they fail with it.
     dependent: OnceLock<Vec<Arc<LogDir>>>,
     state: Mutex<State>,
+    pub(crate) cleanings: crate::compaction::pace::Cleanings,
     /// Held as long as the directory is in use.
     lock: Option<Arc<fs::File>>,
 }
@@ -192,6 +193,7 @@ impl LogDir {
         }
         let has_lost_writes = read_optional(disk, &path.join(lost_writes::MARKER_FILE), 0).await?.is_some();
         Ok(Arc::new(Self {
+            cleanings: Default::default(),
             has_lost_writes,
             path,
             meta,

@@ -116,6 +116,7 @@ impl<E: Effects> Log<E> {
 
     async fn clean(self: &Rc<Self>, cleanable: Cleanable<E>) -> Result<bool, StorageError> {
         let cuts = self.cuts.count();
+        let _cleaning = self.shard.dir.cleanings.begin();
         let pace = &mut Pace::new(self.shard.effects.clock().now(), self.shard.stats.borrow().bytes_appended);
         let mut keys = self.index_keys(&cleanable, pace).await?;
         let mut segments = cleanable.segments;

@@ -112,7 +112,8 @@ impl<E: Effects> Log<E> {
         let done = done.map_err(|error| StorageError::io("compact", &self.dir, &error))?;
         let (now, appended) = (clock.now(), shard.stats.borrow().bytes_appended);
         let piece = Piece { bytes: to_u64(bytes), computed, is_disk_busy: shard.is_disk_busy() };
-        let end = pace.finish_piece(piece, now, appended, shard.options().cleaner.io_bytes_per_s);
+        let limit = shard.options().cleaner.io_bytes_per_s / shard.dir.cleanings.count().max(1);
+        let end = pace.finish_piece(piece, now, appended, limit);
         while clock.now() < end && !shard.closing.get() {
             clock.sleep_until(end.min(clock.now() + LOOK_PAUSE)).await;
         }

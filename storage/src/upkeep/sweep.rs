@@ -173,6 +173,7 @@ impl<E: Effects> Log<E> {
         live: &Arc<dyn LiveRecords>,
     ) -> Result<(), StorageError> {
         let (base, end) = (old[0].base, old[old.len() - 1].next_offset());
+        let _cleaning = self.shard.dir.cleanings.begin();
         let pace = &mut Pace::new(self.shard.effects.clock().now(), self.shard.stats.borrow().bytes_appended);
         let mut fresh = self.begin_replacement(base).await?;
         let mut filter = LiveFilter { live: Arc::clone(live), epochs: self.epochs(), written: base };

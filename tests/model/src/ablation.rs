@@ -63,3 +63,14 @@ pub const ABLATIONS: [Ablation; 37] = [
     Ablation::HidesRollback,
     Ablation::Planted(Mutant::CountsRolledBack),
 ];
+
+/// What the walks with `majority-fsync` have to notice. The last two are shared with the other modes.
+pub const MAJORITY_ABLATIONS: [Ablation; 7] = [
+    Ablation::Planted(Mutant::ElectsWithoutComparing),
+    Ablation::Planted(Mutant::MovesAtOnce),
+    Ablation::Planted(Mutant::EndsMajorityAtOnce),
+    Ablation::Planted(Mutant::HandsOverEarly),
+    Ablation::Planted(Mutant::AcksWithoutSuccessor),
+    Ablation::Planted(Mutant::CountsOneTooFew),
+    Ablation::Planted(Mutant::RecoversTooEarly),
+];

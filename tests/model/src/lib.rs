@@ -14,7 +14,7 @@ mod step;
 mod walk;
 mod world;
 
-pub use ablation::{ABLATIONS, Ablation};
+pub use ablation::{ABLATIONS, Ablation, MAJORITY_ABLATIONS};
 pub use step::Step;
-pub use walk::{Broken, Options, Outcome, replay, walks};
+pub use walk::{Broken, MAJORITY_SEEDS, Options, Outcome, replay, walks};
 pub use world::World;

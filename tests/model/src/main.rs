@@ -1,15 +1,15 @@
-//! `millrace-test-model [--walks N] [--seed N] [--ablations]`: walks through the durability rule. With `--ablations` each
+//! `millrace-test-model [--walks N] [--seed N] [--majority] [--ablations]`: walks through the durability rule. With `--ablations` each
 //! thing that can be left out of the rule has to be found; otherwise nothing may be. Exits with 1 if not.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
 
-use model_tests::{ABLATIONS, Ablation, Options, Outcome, walks};
+use model_tests::{ABLATIONS, Ablation, MAJORITY_ABLATIONS, MAJORITY_SEEDS, Options, Outcome, walks};
 use replication::Mutant;
 
 fn main() -> ExitCode {
     let mut options = Options { seed: 0, walks: 20_000, ablation: None };
-    let mut ablations = false;
+    let (mut ablations, mut majority) = (false, false);
     let mut args = std::env::args().skip(1);
     while let Some(flag) = args.next() {
         let number = args.next_if_number(&flag);
@@ -17,14 +17,19 @@ fn main() -> ExitCode {
             ("--walks", Some(number)) => options.walks = number,
             ("--seed", Some(number)) => options.seed = number,
             ("--ablations", None) => ablations = true,
+            ("--majority", None) => majority = true,
             _ => {
-                eprintln!("usage: [--walks N] [--seed N] [--ablations]");
+                eprintln!("usage: [--walks N] [--seed N] [--majority] [--ablations]");
                 return ExitCode::from(2);
             }
         }
     }
+    if majority {
+        options.seed |= MAJORITY_SEEDS;
+    }
     let is_good = if ablations {
-        ABLATIONS.iter().filter(|ablation| !is_found(options, **ablation)).count() == 0
+        let all = if majority { &MAJORITY_ABLATIONS[..] } else { &ABLATIONS };
+        all.iter().filter(|ablation| !is_found(options, **ablation)).count() == 0
     } else {
         let outcome = walks(options);
         print(&outcome);
@@ -62,6 +67,10 @@ trait NextIfNumber {
 
 impl<I: Iterator<Item = String>> NextIfNumber for I {
     fn next_if_number(&mut self, flag: &str) -> Option<u64> {
-        if flag == "--ablations" { None } else { self.next().and_then(|value| value.parse().ok()) }
+        if ["--ablations", "--majority"].contains(&flag) {
+            None
+        } else {
+            self.next().and_then(|value| value.parse().ok())
+        }
     }
 }

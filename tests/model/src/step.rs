@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replication::{AttachAt, BrokerState, Durability, Input, Moves, RecoveryReport, Role};
+use replication::{AttachAt, BrokerState, Durability, Input, Moves, RecoveryReport, ReplicaConfig, Role};
 
 use crate::Ablation;
 use crate::broker::{Disk, Rec, directory, index, offset};
@@ -55,6 +55,10 @@ pub enum Step {
     Start(usize),
     /// `min.insync.replicas` changes, and the mode.
     Configure(usize, bool),
+    /// `majority-fsync` is switched on or off.
+    Majority(bool),
+    /// A broker asks to stop, and keeps running meanwhile.
+    Leave(usize),
     /// The partition is to have its replicas on these brokers (bits).
     Reassign(usize),
     /// A broker deletes the log of a partition that it has no replica of any more.
@@ -105,7 +109,8 @@ impl World {
             Step::Unfence(node) => Ok(self.unfence(node)),
             Step::Move(node) => {
                 let to = self.brokers[node].node;
-                Ok(self.record.leader != Some(to) && self.record.move_leader(to, &self.registered).is_ok())
+                Ok(self.record.leader != Some(to)
+                    && self.record.hand_over(to, &self.registered, self.config).is_ok())
             }
             Step::Cut(node) => Ok(self.cut(node)),
             Step::CutAll => Ok((0..NODES).map(|node| self.cut(node)).fold(false, |any, one| any | one)),
@@ -113,6 +118,8 @@ impl World {
             Step::LoseDisk(node) => Ok(self.lose_disk(node)),
             Step::Start(node) => self.start(node),
             Step::Configure(min, all) => Ok(self.reconfigure(min, all)),
+            Step::Majority(is_on) => Ok(self.set_majority(is_on)),
+            Step::Leave(node) => Ok(self.leave(node)),
             Step::Reassign(bits) => Ok(self.reassign(bits)),
             Step::Delete(node) => Ok(self.delete(node)),
             Step::Recover(bits) => Ok(self.recover(bits)),
@@ -281,7 +288,9 @@ impl World {
                 }
                 Ok(self.record.alter_isr(from, &proposal, &self.registered, self.config).is_ok())
             }
-            Message::Settle { from, settle } => Ok(self.record.settle(from, settle).is_ok()),
+            Message::Settle { from, settle } => {
+                Ok(self.record.conclude(from, settle, &self.registered, self.config).is_ok())
+            }
         }
     }
 
@@ -305,11 +314,32 @@ impl World {
     }
 
     fn fence(&mut self, node: usize) -> bool {
-        let is_done = self.set_fenced(node, true);
+        let id = self.brokers[node].node;
+        // A leader that is handing over counts as fenced already.
+        let is_done =
+            self.set_fenced(node, true) || (self.record.compares_logs() && self.record.leader == Some(id));
         if is_done {
-            self.record.fence(self.brokers[node].node, &self.registered, self.config);
+            self.record.fence(id, &self.registered, self.config);
         }
         is_done
+    }
+
+    fn leave(&mut self, node: usize) -> bool {
+        let is_done = self.set_fenced(node, true);
+        if is_done {
+            self.record.leave(self.brokers[node].node, &self.registered, self.config);
+        }
+        is_done
+    }
+
+    fn set_majority(&mut self, is_on: bool) -> bool {
+        if self.config.is_by_majority() == is_on {
+            return false;
+        }
+        let usual = ReplicaConfig::new(self.config.min_insync_replicas(), Durability::QuorumFsync);
+        self.config = if is_on { usual.by_majority(NODES) } else { usual };
+        self.record.configure(self.config);
+        true
     }
 
     fn unfence(&mut self, node: usize) -> bool {

@@ -11,6 +11,8 @@ const STEPS: usize = 140;
 /// One walk in this many continues for [`ROLLBACK_STEPS`], in which disks are restored from snapshots.
 const ROLLBACK_EVERY: u64 = 4;
 const ROLLBACK_STEPS: usize = 100;
+/// Walks from this seed on use `majority-fsync`, and switch it off and on.
+pub const MAJORITY_SEEDS: u64 = 1 << 40;
 /// Draws for one step before the walk ends for want of a possible one.
 const DRAWS_MAX: usize = 200;
 
@@ -75,7 +77,7 @@ pub fn walks(options: Options) -> Outcome {
 /// # Errors
 /// What breaks.
 pub fn replay(seed: u64, ablation: Option<Ablation>, path: &[Step]) -> Result<World, Broken> {
-    let mut world = new_world(&mut fastrand::Rng::with_seed(seed), ablation);
+    let mut world = new_world(seed, &mut fastrand::Rng::with_seed(seed), ablation);
     for step in path {
         world.do_step(*step).map_err(Broken::Safety)?;
     }
@@ -83,9 +85,10 @@ pub fn replay(seed: u64, ablation: Option<Ablation>, path: &[Step]) -> Result<Wo
     Ok(world)
 }
 
-fn new_world(rng: &mut fastrand::Rng, ablation: Option<Ablation>) -> World {
+fn new_world(seed: u64, rng: &mut fastrand::Rng, ablation: Option<Ablation>) -> World {
     let replicas = if rng.u8(..8) == 0 { 1 } else { NODES };
-    World::new(replicas, ReplicaConfig::new(rng.usize(1..=2), Durability::QuorumFsync), ablation)
+    let config = ReplicaConfig::new(rng.usize(1..=2), Durability::QuorumFsync);
+    World::new(replicas, if seed >= MAJORITY_SEEDS { config.by_majority(replicas) } else { config }, ablation)
 }
 
 fn walk(
@@ -95,8 +98,11 @@ fn walk(
     outcome: &mut Outcome,
 ) -> Result<(), Broken> {
     let mut rng = fastrand::Rng::with_seed(seed);
-    let mut world = new_world(&mut rng, ablation);
+    let mut world = new_world(seed, &mut rng, ablation);
     let mut weights = weights(&mut rng);
+    if seed >= MAJORITY_SEEDS {
+        weights.extend(MAJORITY.map(|(draw, weight)| (draw, weight * [0, 1, 4, 8][rng.usize(..4)])));
+    }
     let result = (|| {
         // Snapshots change nothing else, so the first part of a walk is the same with and without them.
         let rolls_back = seed.is_multiple_of(ROLLBACK_EVERY);
@@ -174,6 +180,9 @@ const FAULTS: [(Draw, u32); 12] = [
     (|rng| Step::Configure(rng.usize(1..=3), rng.u8(..4) == 0), 1),
     (|rng| Step::Reassign(rng.usize(1..1 << NODES)), 2),
 ];
+
+const MAJORITY: [(Draw, u32); 3] =
+    [(|_| Step::Majority(true), 4), (|_| Step::Majority(false), 1), (|rng| Step::Leave(node(rng)), 1)];
 
 const ROLLBACKS: [(Draw, u32); 2] =
     [(|rng| Step::BackUp(node(rng)), 6), (|rng| Step::Restore(node(rng)), 12)];

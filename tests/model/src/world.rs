@@ -198,8 +198,10 @@ impl World {
             if broker.memory.as_ref().is_some_and(|it| it.replica.view() > broker.disk.view) {
                 return Err(format!("the view of broker {node} has fallen on its disk"));
             }
-            let is_eligible =
-                self.record.isr.contains(&broker.node) || self.record.elr.contains(&broker.node);
+            let is_eligible = match self.record.compares_logs() {
+                true => self.record.leader == Some(broker.node),
+                false => self.record.isr.contains(&broker.node) || self.record.elr.contains(&broker.node),
+            };
             if is_eligible
                 && self.is_registered(node)
                 && broker.memory.as_ref().is_some_and(|it| lacks(&it.log))

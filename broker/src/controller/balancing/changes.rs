@@ -45,7 +45,9 @@ pub(super) fn cluster_of(image: &MetadataImage) -> Cluster {
             leader: Some(partition.leader)
                 .filter(|it| is_up(image, *it) && !image.is_replica_lost(partition, *it)),
             is_moving: partition.moves.is_some(),
-            has_coordinator: topic.internal && &*topic.name != QUEUE_TOPIC,
+            // A topic with a preferred rack stays in place too.
+            has_coordinator: (topic.internal && &*topic.name != QUEUE_TOPIC)
+                || crate::metadata::decide::leader_rack(&topic.configs).is_some(),
         })
     });
     Cluster {

@@ -76,7 +76,7 @@ fn alter(
             }
             Ok(())
         }
-        Alteration::Settle { settle } => record.settle(leader, *settle),
+        Alteration::Settle { settle } => record.conclude(leader, *settle, brokers, config),
         Alteration::Move { partition_epoch, directory } => {
             if *partition_epoch == record.partition_epoch {
                 record.move_replica(leader, *directory);

@@ -53,7 +53,10 @@ impl Command for ChangeRoles {
             changed.iter().filter(|broker| !broker.is_active()).map(|broker| broker.id).collect();
         partitions.change_all_on(changed.iter().map(|broker| broker.id), |record, brokers, config| {
             let gone = brokers.keys().filter(|node| gone.contains(node));
-            gone.for_each(|node| record.fence(*node, brokers, config));
+            gone.for_each(|node| match after.broker(*node).is_some_and(|it| it.is_fenced) {
+                true => record.fence(*node, brokers, config),
+                false => record.leave(*node, brokers, config),
+            });
             record.unfence(brokers, config);
         });
         changed

@@ -67,6 +67,7 @@ impl Command for AlterTopicConfigs {
         difference(&topic.configs, &altered).try_for_each(|(key, _)| check_alteration(topic, &key))?;
         let record = |(key, value)| MetadataRecord::TopicConfig { topic: self.name.clone(), key, value };
         let mut records = super::deliveries::admit(image, facts, &self.name, &altered)?;
+        records.extend(super::majority::admit(image, facts, &altered)?);
         records.extend(difference(&topic.configs, &altered).map(record));
         let after = image.with(&records);
         let mut partitions = PartitionChanges::new(&after, facts);
@@ -133,7 +134,8 @@ impl Command for AlterBrokerConfigs {
         let altered = change.apply(&before, alter);
         let altered = altered.map_err(|error| ControllerError::of_config(Scope::Broker, &error))?;
         let record = |(key, value)| MetadataRecord::BrokerConfig { node, key, value };
-        let mut records: Vec<_> = difference(&before, &altered).map(record).collect();
+        let mut records = super::majority::admit(image, facts, &altered)?;
+        records.extend(difference(&before, &altered).map(record));
         if COPIES_SETTINGS.iter().any(|key| before.get(*key) != altered.get(*key)) {
             let after = image.with(&records);
             let [all, own] = [None, Some(facts.here.node)].map(|node| after.broker_configs(node));
@@ -157,6 +159,10 @@ impl Command for FollowSettings {
     type Outcome = bool;
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<bool>, ControllerError> {
+        let raised = super::majority::admit_default(image, facts);
+        if !raised.is_empty() {
+            return Ok(Decision { records: raised, outcome: false });
+        }
         let mut partitions = PartitionChanges::new(image, facts);
         for topic in image.topics() {
             if partitions.is_full() {

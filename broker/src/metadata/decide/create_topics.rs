@@ -120,13 +120,22 @@ impl<'a> TopicCreation<'a> {
         self.check_name(&topic.name)?;
         let replicas = self.replicas(id, &topic.assignment)?;
         let configs = own_configs(&topic.configs)?;
-        self.records.extend(super::deliveries::admit(self.image, self.facts, &topic.name, &configs)?);
+        let for_deliveries = super::deliveries::admit(self.image, self.facts, &topic.name, &configs)?;
+        let raised = super::majority::admit(self.image, self.facts, &configs)?;
+        let raised_image = (!raised.is_empty()).then(|| self.image.with(&raised));
+        for record in for_deliveries.into_iter().chain(raised) {
+            // An earlier topic of the request may have raised the level further.
+            if self.records.iter().map(raised_level).max().flatten() < raised_level(&record) {
+                self.records.push(record);
+            }
+        }
         let replication_factor =
             replicas.first().map_or(0, |first| i16::try_from(first.len()).unwrap_or(i16::MAX));
         let created = CreatedTopic { id, partitions: replicas.len(), replication_factor };
         self.records.push(MetadataRecord::Topic { name: topic.name.clone(), id });
+        let image = raised_image.as_ref().unwrap_or(self.image);
         let partitions =
-            NewPartitions { image: self.image, config: &self.facts.config, topic_id: id, settings: &configs };
+            NewPartitions { image, config: &self.facts.config, topic_id: id, settings: &configs };
         let partitions = partitions.records(0, replicas, &mut self.directories);
         self.records.extend(configs.into_iter().map(|(key, value)| MetadataRecord::TopicConfig {
             topic: topic.name.clone(),
@@ -244,6 +253,10 @@ fn own_configs(given: &[(String, Option<String>)]) -> Result<BTreeMap<String, St
     validate_topic_configs(&configs).map_err(|error| refuse(error.to_string()))?;
     configs.extend(owner);
     Ok(configs)
+}
+
+const fn raised_level(record: &MetadataRecord) -> Option<i16> {
+    if let MetadataRecord::Feature { level, .. } = record { Some(*level) } else { None }
 }
 
 #[cfg(test)]

@@ -44,8 +44,8 @@ impl Command for DrainLeaderships {
                     && !changes.is_full()
                     && let Some(successor) = partition.isr.iter().find(may_lead)
                 {
-                    let _stays = changes.change(topic, id, partition, |record, brokers, _| {
-                        record.move_leader(*successor, brokers)
+                    let _stays = changes.change(topic, id, partition, |record, brokers, config| {
+                        record.hand_over(*successor, brokers, config)
                     });
                 }
             }

@@ -72,7 +72,9 @@ impl Command for ElectLeaders {
             let is_elected =
                 changes.change(topic, key.partition, before, |record, brokers, config| match self.election {
                     Election::Preferred => {
-                        !is_lost && !is_draining(image, first) && record.move_leader(first, brokers).is_ok()
+                        !is_lost
+                            && !is_draining(image, first)
+                            && record.hand_over(first, brokers, config).is_ok()
                     }
                     Election::Unclean if is_lost && before.replicas.len() == 1 => {
                         restart_empty(record, directories.next(first), brokers)

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{NodeId, PartitionId, TopicId};
-use replication::{BrokerState, Brokers, Durability, PartitionRecord, ReplicaConfig};
+use replication::{AckRule, BrokerState, Brokers, Durability, PartitionRecord, ReplicaConfig};
 
 use super::super::image::{MetadataImage, TopicImage};
 use super::super::partition::PartitionImage;
 use super::super::records::MetadataRecord;
 use super::Facts;
 use super::draining::is_draining;
-use crate::config::{BrokerConfig, TopicConfig};
+use super::majority::Copies;
+use crate::config::BrokerConfig;
 
 /// Partitions that one batch changes: others go on between two. What is about a broker itself comes behind the last of its
 /// partitions, so that whoever asks again until that is there has them all.
@@ -22,14 +23,14 @@ pub(super) struct PartitionChanges<'a> {
     image: &'a MetadataImage,
     config: &'a BrokerConfig,
     /// For topics that say nothing else.
-    usual: TopicConfig,
+    usual: Copies,
     records: Vec<MetadataRecord>,
 }
 
 impl<'a> PartitionChanges<'a> {
     /// None yet. `image` has the brokers as they will be.
     pub(super) fn new(image: &'a MetadataImage, facts: &'a Facts) -> Self {
-        let usual = TopicConfig::resolve(&facts.config, &BTreeMap::new());
+        let usual = Copies::new(image, &facts.config, &BTreeMap::new());
         Self { image, config: &facts.config, usual, records: Vec::new() }
     }
 
@@ -83,20 +84,24 @@ impl<'a> PartitionChanges<'a> {
         mut factor: usize,
         mut record: PartitionRecord,
     ) {
-        let brokers = self.brokers_of(before);
+        let (brokers, rule) = (self.brokers_of(before), before.record().durable.rule());
         loop {
             if record.factor() != factor {
                 factor = record.factor();
                 record.configure(self.config_of(topic, factor));
             }
-            if !record.moves.is_empty() {
+            if !record.moves.is_empty() || record.compares_logs() {
                 record.go_on(&brokers, self.config_of(topic, factor));
             }
             if record.factor() == factor {
                 break;
             }
         }
-        if record.leader_epoch != before.leader_epoch && record.leader != Some(before.leader) {
+        if record.compares_logs() {
+            if record.durable.rule() != rule {
+                prefer_first_successor(self.image, &mut record, &before.replicas, &brokers);
+            }
+        } else if record.leader_epoch != before.leader_epoch && record.leader != Some(before.leader) {
             prefer_first(self.image, &mut record, &before.replicas, &brokers);
         }
         let image = before.with_record(&record);
@@ -150,8 +155,9 @@ impl<'a> PartitionChanges<'a> {
         let partitions = topic.partition_ids().zip(&topic.partitions);
         for (id, partition) in partitions.filter(|(_, partition)| partition.replicas.len() > 1) {
             // What a partition says without such records holds for all others.
-            let is_kafka = self.config_of(topic, partition.replicas.len()).durability == Durability::Kafka;
-            if partition.durable.is_none() && partition.elr.is_empty() && !is_kafka {
+            let config = self.config_of(topic, partition.replicas.len());
+            let is_usual = config.durability != Durability::Kafka && !config.is_by_majority();
+            if partition.durable.is_none() && partition.elr.is_empty() && is_usual {
                 continue;
             }
             self.change(topic, id, partition, |record, _, config| {
@@ -193,7 +199,7 @@ impl<'a> PartitionChanges<'a> {
 
     fn config_of(&self, topic: &TopicImage, replicas: usize) -> ReplicaConfig {
         if has_own(topic) {
-            return TopicConfig::resolve(self.config, &topic.configs).of_replicas(replicas);
+            return Copies::new(self.image, self.config, &topic.configs).of_replicas(replicas);
         }
         self.usual.of_replicas(replicas)
     }
@@ -217,5 +223,24 @@ fn prefer_first(image: &MetadataImage, record: &mut PartitionRecord, replicas: &
         && let Some(first) = replicas.iter().filter(may_lead).min_by_key(|node| is_draining(image, **node))
     {
         record.leader = Some(*first);
+    }
+}
+
+/// The same for the successor of a leader that stops or is being removed.
+fn prefer_first_successor(
+    image: &MetadataImage,
+    record: &mut PartitionRecord,
+    replicas: &[NodeId],
+    brokers: &Brokers,
+) {
+    let stays = |node: &NodeId| {
+        brokers.get(node).is_some_and(|broker| !broker.is_fenced) && !record.moves.removing.contains(node)
+    };
+    let candidates = replicas.iter().copied().filter(|node| record.isr.contains(node) && stays(node));
+    if let (AckRule::HandOver(_), Some(leader)) = (record.durable.rule(), record.leader)
+        && !stays(&leader)
+        && let Some(first) = candidates.min_by_key(|node| is_draining(image, *node))
+    {
+        record.durable = record.durable.with_rule(AckRule::HandOver(first));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{DirectoryId, NodeId, PartitionId, TopicId};
 use net::protocol::ErrorCode;
+use replication::AckRule;
 
 use super::super::broker::BrokerImage;
 use super::super::error::ControllerError;
@@ -11,7 +12,9 @@ use super::super::image::MetadataImage;
 use super::super::partition::PartitionImage;
 use super::super::records::MetadataRecord;
 use super::draining::accepts_new_replicas;
-use crate::config::{BrokerConfig, TopicConfig};
+use super::majority::Copies;
+use super::preferred_leaders::{leader_rack, rack_first};
+use crate::config::BrokerConfig;
 
 /// How far behind a leader its first follower is at most, in the order in which brokers take turns. So a broker shares partitions with a few
 /// dozen others, however many there are: few connections, and few sets of brokers whose loss is the loss of a partition (copysets: Cidon and
@@ -283,14 +286,20 @@ impl NewPartitions<'_> {
         replicas: Vec<Vec<NodeId>>,
         directories: &mut DirectoryChoice<'_>,
     ) -> Vec<MetadataRecord> {
-        let config = TopicConfig::resolve(self.config, self.settings);
+        let copies = Copies::new(self.image, self.config, self.settings);
         let record = |(index, replicas): (usize, Vec<NodeId>)| {
+            let replicas = rack_first(self.image, leader_rack(self.settings), replicas);
             let isr: Vec<_> = replicas.iter().copied().filter(|id| is_active(self.image, *id)).collect();
-            let copies = config.of_replicas(replicas.len()).copies(isr.len());
+            let config = copies.of_replicas(replicas.len());
+            let copies = config.copies(isr.len());
+            let mut image = PartitionImage::created(directories.of(&replicas), replicas, isr, copies);
+            if config.is_by_majority() {
+                image.durable = Some(image.record().durable.with_rule(AckRule::Majority).into());
+            }
             MetadataRecord::Partition {
                 topic_id: self.topic_id,
                 partition: PartitionId(i32::try_from(index).unwrap_or(i32::MAX)),
-                image: PartitionImage::created(directories.of(&replicas), replicas, isr, copies),
+                image,
             }
         };
         (first..).zip(replicas).map(record).collect()

@@ -111,7 +111,7 @@ fn take_back(
 ) {
     let Some(directory) = record.replicas.get(&node).copied() else { return };
     // What is durable there alone is durable there.
-    let has_all = is_clean || record.durable.among == BTreeSet::from([directory]);
+    let has_all = is_clean || record.durable.directories().eq([directory]);
     let is_there = directories.contains(&directory);
     let directory = if is_there { directory } else { replacements.next().unwrap_or(directory) };
     record.register(node, directory, has_all && is_there, brokers, config);

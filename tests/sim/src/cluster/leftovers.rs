@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use runtime::Clock;
 
-use super::nodes::{DESCRIPTORS, Node};
+use super::nodes::Node;
 use super::oracle::Broken;
 use super::plan::Workload;
 use super::stage::Stage;
@@ -46,8 +46,9 @@ pub(super) async fn check(stage: &Stage, node: &Rc<Node>, workload: Workload) ->
     }
     drop(shard);
     let open = stage.world.disk(&node.name).open_files();
-    if open > DESCRIPTORS / 2 {
-        return Err(broken(format!("{open} files are open, half of {DESCRIPTORS} are for logs")));
+    let descriptors = node.descriptors();
+    if open > descriptors / 2 {
+        return Err(broken(format!("{open} files are open, half of {descriptors} are for logs")));
     }
     node.is_held_down.set(true);
     node.stop();

@@ -27,6 +27,7 @@ pub(crate) struct Node {
     /// Where its data is.
     dir: Cell<&'static str>,
     settings: BTreeMap<String, String>,
+    has_many_shards: bool,
     /// The brokers of its cluster, if there are others.
     join: Vec<(String, u16)>,
     rng: RefCell<fastrand::Rng>,
@@ -59,6 +60,11 @@ pub(crate) fn name_of(number: usize) -> String {
 }
 
 impl Node {
+    /// Its limit on open files.
+    pub(crate) const fn descriptors(&self) -> usize {
+        if self.has_many_shards { DESCRIPTORS * MANY_SHARDS / SHARDS_MAX } else { DESCRIPTORS }
+    }
+
     pub(crate) fn new(
         stage: &Rc<Stage>,
         number: usize,
@@ -76,6 +82,7 @@ impl Node {
             id: NodeId(i32::try_from(number + 1).expect("few brokers")),
             dir: Cell::new(DATA_DIR),
             settings,
+            has_many_shards: super::several::has_many_shards(seed - number as u64),
             rng: RefCell::new(fastrand::Rng::with_seed(seed)),
             life: RefCell::new(Life::Down),
             has_started: Cell::new(false),
@@ -234,6 +241,7 @@ impl Node {
 
     fn start(self: &Rc<Self>) {
         let shards = self.rng.borrow_mut().usize(1..=SHARDS_MAX);
+        let shards = if self.has_many_shards { MANY_SHARDS + 1 - shards } else { shards };
         self.life.replace(Life::Starting);
         self.stage.ledger.borrow_mut().clocks.broker_started(self.id);
         self.stage.oracle.tell(|| format!("{} starts with {shards} shards", self.name));
@@ -279,7 +287,7 @@ impl Node {
         let node = Rc::clone(self);
         // The process ends, since the others would wait for this shard.
         let fail = move |error| drop(node.life.replace(Life::Ended(format!("{error:#}"))));
-        let started = simulated::start(shards, config, ip, DESCRIPTORS, self.join.clone(), fail).await;
+        let started = simulated::start(shards, config, ip, self.descriptors(), self.join.clone(), fail).await;
         started.map(|(shard, _)| shard).map_err(|error| format!("{error:#}"))
     }
 
@@ -298,7 +306,8 @@ pub(crate) const UNTIL_RESTART: &str = "until-restart:";
 /// Why a broker has ended that was told to.
 const STOPPED: &str = "it was stopped";
 /// Files and connections that a broker may have.
-pub(crate) const DESCRIPTORS: usize = 256;
+const DESCRIPTORS: usize = 256;
 const SHARDS_MAX: usize = 3;
+const MANY_SHARDS: usize = 16;
 /// How often somebody looks whether a broker runs.
 const SUPERVISION: Duration = Duration::from_millis(50);

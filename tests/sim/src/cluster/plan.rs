@@ -155,6 +155,7 @@ impl Plan {
             add_troubles(&mut draft, &mut rng);
             several.add_troubles(&mut draft);
         }
+        several.add_switches(&mut draft);
         add_moves(&mut draft, seed);
         add_pins(&mut draft, seed);
         group_scenes::add(&mut draft, seed, brokers);

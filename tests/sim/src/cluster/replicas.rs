@@ -71,7 +71,10 @@ fn check_settled(partition: &PartitionImage) -> Result<(), String> {
     if partition.leader == PartitionImage::NO_LEADER || partition.isr.len() < partition.replicas.len() {
         return Err(format!("it is not whole: {partition:?}"));
     }
-    if partition.moves.is_some() || partition.record().durable.among.len() > partition.isr.len() {
+    let durable = partition.record().durable;
+    let is_changing =
+        !matches!(durable.rule(), replication::AckRule::InSync | replication::AckRule::Majority);
+    if partition.moves.is_some() || is_changing || durable.directories().count() > partition.isr.len() {
         return Err(format!("it is not settled: {partition:?}"));
     }
     Ok(())

@@ -320,7 +320,10 @@ impl Rule {
                 // It has been moved.
                 continue;
             }
-            let may_lead = record.isr.union(&record.elr).any(|node| *node == replica.life.0);
+            let may_lead = match record.compares_logs() {
+                true => record.leader == Some(replica.life.0),
+                false => record.isr.union(&record.elr).any(|node| *node == replica.life.0),
+            };
             let successor = replica.is_distrusted.then(|| self.look_up(key, *directory)).flatten();
             if (may_lead || replica.leads_in >= Some(epoch)) && !successor.as_ref().unwrap_or(replica).has(it)
             {
@@ -334,11 +337,11 @@ impl Rule {
             replica.has(it) && replica.durable_end >= it.end && (needs_no_view || replica.view >= epoch)
         };
         // One that was opened just now has not been looked at yet.
-        let copies = record.durable.among.iter().filter(|directory| {
+        let copies = record.durable.directories().filter(|directory| {
             seen.replicas.get(directory).is_none_or(|replica| {
                 let is_outdated = replica.is_distrusted || self.lives[&replica.life.0] != replica.life.1;
                 is_copy(replica)
-                    || (is_outdated && self.look_up(key, **directory).as_ref().is_some_and(is_copy))
+                    || (is_outdated && self.look_up(key, *directory).as_ref().is_some_and(is_copy))
             })
         });
         if copies.count() < record.durable.copies { broken("is not durable often enough") } else { Ok(()) }

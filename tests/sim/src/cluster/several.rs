@@ -25,12 +25,25 @@ pub(super) struct Several {
     /// A disk is lost, damaged or rolled back: no topic but one has a single copy of anything.
     needs_copies: bool,
     scene: Option<DiskScene>,
+    is_by_majority: bool,
+}
+
+/// The thousand that a seed belongs to, for variants that leave the runs of lower seeds as they are.
+fn block_of(seed: u64) -> Option<u64> {
+    (seed >= 10_000_000).then_some(seed / 1_000)
+}
+
+/// Whether the brokers of a seed have 16 shards, as from 10,000,000 on.
+pub(super) fn has_many_shards(seed: u64) -> bool {
+    block_of(seed).is_some_and(|block| block % 20 == 0)
 }
 
 impl Several {
     pub(super) fn new(seed: u64, brokers: usize) -> Self {
         let rng = fastrand::Rng::with_seed(seed.rotate_left(32) ^ brokers as u64);
-        Self { rng, brokers, needs_copies: false, scene: DiskScene::of_seed(seed, brokers) }
+        // As from 10,002,000 on.
+        let is_by_majority = brokers > 1 && block_of(seed).is_some_and(|block| block % 3 == 0);
+        Self { rng, brokers, is_by_majority, needs_copies: false, scene: DiskScene::of_seed(seed, brokers) }
     }
 
     /// How many replicas each topic has. A single broker decides that itself.
@@ -46,8 +59,22 @@ impl Several {
     }
 
     /// Settings of clusters.
-    pub(super) fn settings(&self) -> Option<(String, String)> {
-        (self.brokers > 1).then(|| ("min.insync.replicas".to_owned(), "2".to_owned()))
+    pub(super) fn settings(&self) -> impl Iterator<Item = (String, String)> {
+        let all = [
+            (self.brokers > 1, "min.insync.replicas", "2"),
+            (self.is_by_majority, "durability", "majority-fsync"),
+        ];
+        all.into_iter().filter(|it| it.0).map(|(_, key, value)| (key.to_owned(), value.to_owned()))
+    }
+
+    /// Switch `majority-fsync` off and on for a topic, where it is the default.
+    pub(super) fn add_switches(&mut self, draft: &mut Draft) {
+        for value in ["quorum-fsync", "majority-fsync", "all-fsync"] {
+            if self.is_by_majority && self.rng.bool() {
+                let step = AdminStep::Set(LASTING, "durability", value);
+                draft.steps.push((self.rng.u64(0..draft.trouble_ms), step));
+            }
+        }
     }
 
     /// Whom a trouble hits.

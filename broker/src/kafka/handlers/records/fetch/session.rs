@@ -206,15 +206,15 @@ pub struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// No sessions yet. The cache's size is that of the whole broker, shared out evenly.
+    /// No sessions yet. Any shard may get all the clients, so each has the configured number of slots.
     ///
     /// Ids are counted from a `random` one on: those of other shards and of the time before a restart must stay
     /// unknown, lest a client that comes back with one goes on in the session of another.
     #[must_use]
-    pub fn new(shards: usize, config: &BrokerConfig, random: u64) -> Self {
+    pub fn new(_shards: usize, config: &BrokerConfig, random: u64) -> Self {
         Self {
             sessions: HashMap::default(),
-            sessions_max: config.fetch_sessions_max().div_ceil(shards.max(1)),
+            sessions_max: config.fetch_sessions_max(),
             bytes: 0,
             bytes_max: config.memory_per_shard_bytes() / MEMORY_SHARE,
             eviction: EVICTION_MIN,
