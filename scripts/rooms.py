@@ -16,7 +16,7 @@ WIRE_FREE = {"broker": {"partitions", "queues"}, "storage": set()}
 ROOMS = {
     "storage": [
         {"config", "stats", "at_once", "mutant"},
-        {"error"},
+        {"error", "device"},
         {"records"},
         {"compaction"},
         {"segment"},

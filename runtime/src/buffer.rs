@@ -79,7 +79,7 @@ impl BufferPool {
     /// # Errors
     /// [`OverBudget`], nothing was allocated.
     pub fn chunk(&self, size: usize) -> Result<AppendChunk, OverBudget> {
-        Ok(AppendChunk { memory: Arc::new(self.memory(size)?), len: 0 })
+        Ok(AppendChunk { memory: Arc::new(self.memory(size, Region::new)?), len: 0 })
     }
 
     /// A buffer of at least `size` bytes to read into.
@@ -87,7 +87,10 @@ impl BufferPool {
     /// # Errors
     /// [`OverBudget`], nothing was allocated.
     pub fn buffer(&self, size: usize) -> Result<AlignedBuf, OverBudget> {
-        Ok(AlignedBuf { memory: self.memory(size)? })
+        static HAS_NUMA: OnceLock<bool> = OnceLock::new();
+        let has_numa =
+            *HAS_NUMA.get_or_init(|| std::path::Path::new("/sys/devices/system/node/node1").exists());
+        Ok(AlignedBuf { memory: self.memory(size, if has_numa { Region::local } else { Region::new })? })
     }
 
     /// The memory that a buffer or chunk of at least `size` bytes takes.
@@ -123,7 +126,7 @@ impl BufferPool {
         });
     }
 
-    fn memory(&self, size: usize) -> Result<Memory, OverBudget> {
+    fn memory(&self, size: usize, allocate: fn(usize) -> Region) -> Result<Memory, OverBudget> {
         let (class, size) = (class_of(size), Self::size_of(size));
         let used = self.shared.used_bytes.fetch_add(size, Ordering::Relaxed);
         if used + size > self.shared.budget_bytes {
@@ -138,7 +141,7 @@ impl BufferPool {
         let region = free.unwrap_or_else(|| {
             let mapped = self.shared.mapped_bytes.fetch_add(size, Ordering::Relaxed) + size;
             self.shared.unmap_free(mapped.saturating_sub(self.shared.budget_bytes), |_, free| free);
-            Region::new(size)
+            allocate(size)
         });
         Ok(Memory { region: Some(region), class, pool: Arc::clone(&self.shared) })
     }
@@ -436,6 +439,17 @@ impl Region {
         let start = if size < HUGE_PAGE { map(mapped) } else { map_huge(mapped) };
         Self { start, size, mapped: Some(mapped) }
     }
+
+    /// On this thread's NUMA node. The kernel allocates a page near the thread that touches it first, and for the target of a read that can
+    /// be a helper thread. `mbind` would keep adjacent mappings from merging, and a process has a limit on their number.
+    fn local(size: usize) -> Self {
+        let region = Self::new(size);
+        for at in (0..size).step_by(PAGE_SIZE) {
+            // SAFETY: the byte is within the region, which nothing else refers to yet.
+            unsafe { region.start.as_ptr().wrapping_add(at).write_volatile(0) };
+        }
+        region
+    }
 }
 
 impl Drop for Region {
@@ -467,10 +481,7 @@ fn map(size: usize) -> NonNull<u8> {
     // SAFETY: a new mapping at a place of the kernel's choice touches no memory of ours.
     let start = unsafe { libc::mmap(std::ptr::null_mut(), size, protection, flags, -1, 0) };
     match NonNull::new(start.cast::<u8>()) {
-        Some(first) if start != libc::MAP_FAILED => {
-            crate::uring::numa::place(first, size);
-            first
-        }
+        Some(first) if start != libc::MAP_FAILED => first,
         _ => handle_alloc_error(layout(size)),
     }
 }
@@ -516,6 +527,15 @@ mod tests {
         drop(chunk);
         assert_eq!(&*first, b"first");
         assert_eq!(first.into_bytes(), "first");
+    }
+
+    #[test]
+    fn a_local_region_has_its_pages_before_another_thread_uses_it() {
+        let (region, mut resident) = (Region::local(1 << 20), [1_u8; 256]);
+        // SAFETY: the range is mapped, and the array has a byte for each of its pages.
+        let result =
+            unsafe { libc::mincore(region.start.as_ptr().cast(), region.size, resident.as_mut_ptr()) };
+        assert!(result == 0 && resident.iter().all(|page| page & 1 == 1));
     }
 
     #[test]

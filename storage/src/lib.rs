@@ -9,6 +9,7 @@ mod at_once;
 mod commit;
 mod compaction;
 mod config;
+mod device;
 mod dir;
 pub mod dump_log;
 mod error;

@@ -224,12 +224,36 @@ impl<E: Effects> LogManager<E> {
 
     /// The least time between two commit groups. Zero unless the disk or the machine is being throttled.
     pub fn commit_interval(&self) -> Duration {
-        self.shard.pacer.borrow().interval_in_use(self.shard.effects.clock().now()).unwrap_or_default()
+        let now = self.shard.effects.clock().now();
+        self.shard
+            .pacer
+            .borrow()
+            .interval_in_use(now)
+            .unwrap_or_default()
+            .max(self.shard.journal.interval(now))
     }
 
     /// Limit [`LogManager::commit_interval`]. Zero switches the pacing and merging of commits off.
     pub fn limit_commit_interval(&self, interval_max: Duration) {
         self.shard.pacer.borrow_mut().limit(interval_max);
+    }
+
+    /// Keep up to `bytes_max` of appended data in the part of the read cache that reads do not use.
+    pub fn cache_appends(&self, bytes_max: u64) {
+        self.shard.cached_appends_max.set(bytes_max);
+        self.shard.share_cache();
+    }
+
+    /// State what the directory's device can write in a second, instead of having it learned.
+    pub fn set_device_limits(&self, bytes: Option<u64>, operations: Option<u64>) {
+        self.shard.dir.device.set_limits(bytes, operations);
+    }
+
+    /// Write to one journal with the directory's other shards, unless the device has operations to spare. Each of the `shards` calls this
+    /// before its first append. With many active logs, they change to a larger journal of at most `large_bytes_max`.
+    pub fn share_journal(&self, shards: usize, large_bytes_max: u64) {
+        self.shard.dir.device.set_shards(shards);
+        journal::share(&self.shard, shards, large_bytes_max);
     }
 
     /// An open log.
@@ -368,7 +392,7 @@ impl<E: Effects> LogManager<E> {
         }
         if outcome.is_ok() {
             self.shard.tasks_finished().await;
-            outcome = journal::remove(&self.shard).await;
+            outcome = journal::leave(&self.shard).await;
         }
         if outcome.is_ok() {
             outcome = self.shard.dir.write_checkpoints(&self.shard.effects).await;
@@ -419,7 +443,7 @@ impl<E: Effects> AppendTurn<E> {
         let shard = &self.shard;
         let (count, bytes) = admitted_together(shard, batches);
         let clock = shard.effects.clock();
-        while !shard.chunks.make_room(bytes)
+        while !shard.has_memory_for(bytes)
             && shard.disk_full.get().is_none()
             && !shard.dir.is_failed()
             && !shard.closing.get()

@@ -133,4 +133,24 @@ model::mutants! {
     SplicesExpiredTombstones,
     /// Leave the active segment out of a scrub.
     ScrubsSealedOnly,
+    /// Take a single stall for a limit on the bandwidth.
+    LearnsFromOneStall,
+    /// Keep writing each byte once although the throughput has fallen.
+    KeepsFailedTrial,
+    /// Never measure the bandwidth again.
+    BelievesBandwidthForEver,
+    /// Keep a journal for each shard although that has made the writes slow.
+    KeepsOwnJournals,
+    /// Try a journal for each shard again as soon as it has failed.
+    RetriesOwnJournalsAtOnce,
+    /// Write a parcel that continues a refused one.
+    WritesAfterRefusal,
+    /// Acknowledge an entry of the journal when another one has been written.
+    AcknowledgesEarlierEntry,
+    /// Use a half of a shared journal again when one shard has freed it.
+    FreesHalfForAll,
+    /// Let a log change journals before its segment has the data of the old one.
+    UsesTwoJournals,
+    /// End a log only in the journal that its shard uses at present.
+    EndsInOneJournal,
 }

@@ -77,6 +77,8 @@ typed_settings! {
     checkpoint_interval: Duration = "millrace.checkpoint.ms" by milliseconds;
     default_replication_factor: usize = "default.replication.factor" by usize;
     delete_topic_enable: bool = "delete.topic.enable" by boolean;
+    disk_bytes_per_s: Option<u64> = "millrace.disk.bytes.per.second" by optional_u64;
+    disk_operations_per_s: Option<u64> = "millrace.disk.operations.per.second" by optional_u64;
     disk_reserve_bytes: u64 = "millrace.disk.reserve.bytes" by u64;
     disk_timeout: Option<Duration> = "millrace.disk.timeout.ms" by optional_milliseconds;
     scrub_period: Option<Duration> = "millrace.scrub.period.ms" by optional_milliseconds;

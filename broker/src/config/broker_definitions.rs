@@ -179,6 +179,10 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(Between(0, 100_000)).cluster_wide().low(),
     Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether connections of clients and followers move to the shard that owns most of their traffic.").cluster_wide().low(),
     Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard. By default, the broker uses as many as its memory is enough for.").rule(Cores).high(),
+    Definition::broker("millrace.disk.bytes.per.second", Long, "-1", "The write bandwidth that each log directory may use. While appends take more than about two fifths of it, those above 16 KiB bypass the journal and no zeros are prewritten, so that they are written only once. -1 learns the bandwidth from the device's stalls.")
+        .rule(BetweenOr(1_048_576, i64::MAX, -1)).low(),
+    Definition::broker("millrace.disk.operations.per.second", Long, "-1", "The write operations (IOPS) that each log directory may use. Below 10,000 for each shard, the shards share a journal, which takes at most half of them. -1 learns from the device's stalls and latency.")
+        .rule(BetweenOr(100, i64::MAX, -1)).low(),
     Definition::broker("millrace.disk.reserve.bytes", Long, "67108864", "Minimum free disk space. Below it, produce requests fail with a retriable error, while fetches and deletions still work.")
         .rule(AtLeast(0)).cluster_wide(),
     Definition::broker("millrace.disk.timeout.ms", Long, "3000", "A broker hands its leaderships to other brokers when a log directory has pending writes and completes none of them for this long. -1 turns this off.").rule(BetweenOr(500, i64::MAX, -1)).cluster_wide(),
@@ -186,7 +190,7 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(OneOf(&["sendfile", "direct"])),
     Definition::broker("millrace.io.backend", String, "auto", "The kernel interface for sockets and files. With auto, the broker uses io_uring, and falls back to epoll where that is refused. Durability is the same with both.")
         .rule(OneOf(&["auto", "io_uring", "epoll"])),
-    Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "Size of each shard's journal, which makes small appends to any number of logs durable with one write. The file is created when two logs are first written at the same time. 0 disables the journal.")
+    Definition::broker("millrace.journal.bytes.per.shard", Long, "33554432", "Size of a journal, which makes appends of up to 128 KiB to any number of logs durable with one write. The shards share one, unless the device is fast enough for one each. With many active logs they change to one of up to eight times this size; if this is set, of at most this size for each shard. 0 disables the journal.")
         .rule(AtLeast(0)).low(),
     Definition::broker("millrace.memory.per.shard.bytes", Long, "268435456", "Memory budget of each shard. Up to half holds pending and cached appends, and a quarter holds incoming requests. The default is raised to a 512th of the machine's or the cgroup's memory. It is lowered if one shard, or those of millrace.cores, would use more than half of that memory.").rule(AtLeast(16_777_216)).high(),
     Definition::broker("millrace.metrics.lags.max", Int, "5000", "Maximum number of committed offsets per shard for which /metrics reports consumer lag. 0 disables these metrics.").rule(AtLeast(0)).cluster_wide(),
@@ -199,7 +203,7 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(OneOf(&["records", "header"])),
     Definition::broker("millrace.quorum.voters", Int, "3", "How many nodes are promoted to voters of the metadata quorum automatically: 1, 3 or 5. Unless it is set, it is 5 if the quorum settings list five or more controllers. Lowering it removes no voter; use kafka-metadata-quorum remove-controller for that.").rule(Between(1, 5)).cluster_wide(),
     Definition::broker("millrace.quorum.votes", Boolean, "true", "Whether this broker may vote in the metadata quorum. Applies only as a dynamic setting, which the remove-controller and add-controller commands of kafka-metadata-quorum change.").per_broker().low(),
-    Definition::broker("millrace.read.cache.bytes.per.shard", Long, "-1", "Size of each shard's cache for data read from disk, in addition to millrace.memory.per.shard.bytes. Data that is not read again within a minute is evicted. -1 divides an eighth of the machine's or the cgroup's memory among the shards. 0 disables the cache.").rule(AtLeast(-1)),
+    Definition::broker("millrace.read.cache.bytes.per.shard", Long, "-1", "Size of each shard's cache, in addition to millrace.memory.per.shard.bytes. It keeps data that is read from disk repeatedly, until that is unused for a minute. The rest of it keeps the most recent appends, up to 32 GiB on all shards together. -1 divides an eighth of the machine's or the cgroup's memory among the shards. 0 disables the cache.").rule(AtLeast(-1)),
     Definition::broker("millrace.scrub.period.ms", Long, "604800000", "The scrubber verifies the broker's stored data at least once in this time. Damage is repaired from other replicas. -1 turns the regular passes off.").rule(BetweenOr(1000, i64::MAX, -1)).cluster_wide(),
     Definition::broker("millrace.share.stores.enable", Boolean, "true", "Whether share groups move their state to queue stores. If false, only groups that need dead letters, backoff or record headers do."),
     Definition::broker("millrace.spin.us", Int, "5", "How long an idle shard polls for work before it sleeps. 0 disables polling.").rule(Between(0, 10_000)),

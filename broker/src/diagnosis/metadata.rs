@@ -53,11 +53,19 @@ async fn find_without_spare(image: &MetadataImage, config: &BrokerConfig, here: 
     for topic in image.topics() {
         let own = topic.configs.get("min.insync.replicas").and_then(|it| it.trim().parse().ok());
         let needed = own.unwrap_or(default);
-        let partitions =
-            topic.partitions.iter().filter(|it| (2..=needed).contains(&it.replicas.len())).count();
+        let is_pair_by_majority = |it: &PartitionImage| {
+            it.replicas.len() == 2
+                && it.durable.as_ref().is_some_and(|set| set.rule() != replication::AckRule::InSync)
+        };
+        let lacks_spare =
+            |it: &&PartitionImage| (2..=needed).contains(&it.replicas.len()) || is_pair_by_majority(it);
+        let partitions = topic.partitions.iter().filter(lacks_spare).count();
         if partitions > 0 && found.causes.len() < Diagnosis::CAUSES_MAX {
-            found =
-                found.with_cause(&topic.name, Some(&topic.name), &format!("min.insync.replicas is {needed}"));
+            let cause = match topic.partitions.iter().any(is_pair_by_majority) {
+                true => "durability is majority-fsync, which needs both of two replicas".to_owned(),
+                false => format!("min.insync.replicas is {needed}"),
+            };
+            found = found.with_cause(&topic.name, Some(&topic.name), &cause);
         }
         (count, visited) = (count + partitions as u64, visited + topic.partitions.len());
         if visited >= VISITED_AT_ONCE {

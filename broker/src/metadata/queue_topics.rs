@@ -8,6 +8,7 @@ use std::sync::Arc;
 use model::TopicId;
 
 use super::{MetadataImage, NewTopic, TopicAssignment, TopicImage};
+use crate::config::{BrokerConfig, Settings, TopicConfig};
 
 /// Each of its partitions is the log of one store.
 pub(crate) const QUEUE_TOPIC: &str = "__queues";
@@ -24,7 +25,8 @@ pub(super) const REQUEST_MARKER: &str = "millrace.queue.topic";
 const ID_PREFIX: &[u8] = b"queues";
 
 /// The settings that operators may change.
-pub(super) const ALTERABLE: [&str; 4] = [
+pub(super) const ALTERABLE: [&str; 5] = [
+    "durability",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
     "min.insync.replicas",
@@ -88,6 +90,13 @@ impl TopicImage {
 }
 
 impl MetadataImage {
+    /// The `durability` of a new topic for queues or for a stream. It follows the broker's default only if that is `majority-fsync`.
+    pub(crate) fn durability_for_queues(&self, config: &BrokerConfig) -> &'static str {
+        let is_by_majority =
+            self.has_level(super::RECOVERY_LEVEL) && TopicConfig::wants_majority(config, &Settings::new());
+        if is_by_majority { "majority-fsync" } else { "quorum-fsync" }
+    }
+
     /// [`QUEUE_TOPIC`] or [`TOPOLOGY_TOPIC`], unless the name belongs to a user's topic.
     pub(crate) fn queue_topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topic(name).filter(|topic| topic.is_for_queues())

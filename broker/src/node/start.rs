@@ -221,14 +221,32 @@ fn first_of(partitions: &[String]) -> String {
     partitions[..partitions.len().min(NAMED_MAX)].join(", ")
 }
 
+/// For the whole broker. Each 2 MiB can take two of the 65,530 memory mappings that Linux allows a process by default.
+const CACHED_APPENDS_MAX: u64 = 32 << 30;
+
 async fn open_logs<E: Effects>(
     effects: &E,
     shared: &Shared,
     options: &StartOptions,
 ) -> anyhow::Result<Rc<LogManagers<E>>> {
-    let log_options = log_manager_options(options, shared.placement.shards());
-    let logs = LogManagers::open(effects.clone(), Arc::clone(&shared.log_dirs), log_options).await?;
-    logs.limit_commit_interval(options.config.commit_interval_max());
+    let (config, shards) = (&options.config, shared.placement.shards());
+    let logs = LogManagers::open(
+        effects.clone(),
+        Arc::clone(&shared.log_dirs),
+        log_manager_options(options, shards),
+    )
+    .await?;
+    logs.limit_commit_interval(config.commit_interval_max());
+    // Up to half of a journal's data stays in memory, and a start after a crash reads all of it.
+    let mut journal_bytes_max = (config.memory_per_shard_bytes() / logs.all().len().max(1)) as u64;
+    if config.is_set("millrace.journal.bytes.per.shard") {
+        journal_bytes_max = journal_bytes_max.min(config.journal_bytes_per_shard());
+    }
+    for directory in logs.all() {
+        directory.share_journal(shards, journal_bytes_max.saturating_mul(shards as u64));
+        directory.set_device_limits(config.disk_bytes_per_s(), config.disk_operations_per_s());
+        directory.cache_appends(CACHED_APPENDS_MAX / (shards * logs.all().len()) as u64);
+    }
     Ok(logs)
 }
 

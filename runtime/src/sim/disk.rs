@@ -288,7 +288,11 @@ impl File for SimFile {
     }
 
     async fn prewrite(&self, from: u64, to: u64) -> io::Result<()> {
-        self.change(Op::Prewrite { inode: self.inode, from, to }).await
+        self.change(Op::Prewrite { inode: self.inode, from, to, only_reserves: false }).await
+    }
+
+    async fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        self.change(Op::Prewrite { inode: self.inode, from, to, only_reserves: true }).await
     }
 
     async fn truncate(&self, length: u64) -> io::Result<()> {

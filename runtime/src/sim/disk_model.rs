@@ -40,6 +40,7 @@ pub(super) struct DiskModel {
     /// Nothing completes before this moment.
     pub(super) stalled_until_ns: u64,
     pub(super) rate_limit: Option<RateLimit>,
+    pub(super) token_bucket: Option<super::token_bucket::TokenBucket>,
 }
 
 /// Where the power will go off.
@@ -169,7 +170,7 @@ impl DiskModel {
                 self.inode(inode).sync();
                 Answer::Done(Ok(()))
             }
-            Op::Prewrite { inode, from, to } => {
+            Op::Prewrite { inode, from, to, .. } => {
                 Answer::Done(self.write_zeros(inode, from..to, WriteMode::Durable))
             }
             Op::Truncate { inode, length } => {
@@ -283,7 +284,7 @@ impl DiskModel {
             Op::Write { inode, content, offset, .. } => {
                 let _ = self.write(inode, offset, &content.into_bytes(), WriteMode::Buffered);
             }
-            Op::Prewrite { inode, from, to } => {
+            Op::Prewrite { inode, from, to, .. } => {
                 let _ = self.write_zeros(inode, from..to, WriteMode::Buffered);
             }
             // Nothing of it may have reached the disk, or all.

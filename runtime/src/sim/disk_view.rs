@@ -87,11 +87,16 @@ impl DiskView {
         self.with(|disk| disk.rate_limit = Some(RateLimit::new(operations, period_ns)));
     }
 
+    /// Allow so many operations and bytes a second, from token buckets that hold those of 20 ms. A write into new blocks costs five operations.
+    pub fn limit_like_volume(&self, operations: u64, bytes: u64) {
+        self.with(|disk| disk.token_bucket = Some(super::token_bucket::TokenBucket::new(operations, bytes)));
+    }
+
     /// Take all rules away, and the rate limit.
     pub fn clear_faults(&self) {
         self.with(|disk| {
             disk.faults.clear();
-            disk.rate_limit = None;
+            (disk.rate_limit, disk.token_bucket) = (None, None);
         });
     }
 

@@ -29,6 +29,7 @@ mod pages;
 mod rate_limit;
 mod slab;
 mod state;
+mod token_bucket;
 mod trace;
 mod world;
 

@@ -62,6 +62,8 @@ pub(super) enum Op {
         inode: InodeId,
         from: u64,
         to: u64,
+        /// It has the same effect, but takes no bandwidth.
+        only_reserves: bool,
     },
     Truncate {
         inode: InodeId,

@@ -178,6 +178,9 @@ impl State {
         let disk = &mut self.nodes[node].disk;
         let fault = disk.fault(pending.op.kind(), &pending.path, &mut self.rng);
         let mut latency = disk.latency.draw(&mut self.rng);
+        if let Some(bucket) = &mut disk.token_bucket {
+            latency += bucket.charge(&pending.op, self.now_ns);
+        }
         if let Some(FaultKind::Slow(extra)) = fault {
             latency = latency.saturating_add(u64::try_from(extra.as_nanos()).unwrap_or(u64::MAX));
         }

@@ -27,15 +27,13 @@ pub fn allowed_cores() -> io::Result<Vec<usize>> {
     Ok(Mask::current()?.cores().collect())
 }
 
-/// Keep the current thread on one core, and its buffers on that core's NUMA node.
+/// Keep the current thread on one core.
 pub(crate) fn pin_to_core(core: usize) -> io::Result<()> {
     let mask = Mask::of_core(core)?;
     if let Ok(before) = Mask::current() {
         UNPINNED.get_or_init(|| before);
     }
-    mask.apply()?;
-    super::numa::stay_here();
-    Ok(())
+    mask.apply()
 }
 
 /// Let the current thread run wherever the process may, even if a pinned thread started it.

@@ -18,7 +18,6 @@ mod helper;
 mod mounts;
 mod nap;
 mod net;
-pub(crate) mod numa;
 mod pace;
 mod page_cache;
 mod payload;

@@ -20,20 +20,17 @@ use crate::commit::journal;
 use crate::commit::state::Turn;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
-use crate::segment::prewrite::prewrite_step;
+use crate::segment::prewrite::{Growth, affordable_step};
 use crate::segment::tail::to_u64;
 use crate::segment::{FileOf, LogSegment, page_down, page_up};
 use crate::shard::StorageShard;
 use crate::{CommitMode, StorageError};
 
-/// A log whose last writes all went to the journal, at least this many, gets its blocks reserved instead of written with zeros.
-const JOURNALED_WRITES_MIN: u8 = 8;
-
 /// Run until the shard closes.
 pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
     while !shard.closing.get() {
         let group = std::mem::take(&mut *shard.commit_queue.borrow_mut());
-        if group.is_empty() && !shard.journal.is_due() {
+        if group.is_empty() && !journal::is_due(&shard) {
             shard.commit_wake.notified().await;
             continue;
         }
@@ -47,7 +44,7 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
                 start_commit(&shard, log);
             }
         }
-        if shard.journal.is_due() {
+        if journal::is_due(&shard) {
             let clock = shard.effects.clock();
             let deadline = shard.journal.merger.borrow().holds_until(clock.now());
             if let Some(deadline) = deadline {
@@ -116,9 +113,12 @@ async fn commit<E: Effects>(log: Rc<Log<E>>) {
             Step::Open(segment) => open_active(&log, &segment).await,
             Step::Write(write) => {
                 let started = log.shard.effects.clock().now();
-                log.journaled_in_a_row.set(0);
+                let is_synced = log.config().commit_mode == CommitMode::Fsync;
                 let written = write_pages(&log, write).await;
                 log.shard.note_commit_write(started);
+                if is_synced && log.shard.dir.device.lacks_bandwidth() {
+                    log.shard.pacer.borrow_mut().note_extension();
+                }
                 log.commit.finish_write();
                 written
             }
@@ -177,10 +177,9 @@ pub(crate) fn start_flush<E: Effects>(log: &Rc<Log<E>>) {
     }
     let log = Rc::clone(log);
     let shard = Rc::clone(&log.shard);
-    shard.journal.note_flush_begun();
+    shard.journal.note_flush(write.end - write.position);
     shard.spawn(async move {
         let written = write_pages(&log, write).await;
-        log.shard.journal.note_flush_ended();
         log.commit.finish_flush();
         match written {
             // What came meanwhile and was too much for the journal has waited.
@@ -277,8 +276,8 @@ async fn write_pages<E: Effects>(log: &Rc<Log<E>>, write: Write<E>) -> Result<()
         let mut stats = log.shard.stats.borrow_mut();
         stats.writes_in_flight -= 1;
         stats.bytes_written += bytes;
-        stats.record_write(bytes, took);
     }
+    log.shard.note_written(bytes, took);
     if !planted(Mutant::IgnoresWriteError) {
         written.map_err(|error| StorageError::io("write", &segment.path("log"), &error))?;
     }
@@ -341,7 +340,11 @@ pub(crate) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegme
     let left = from - page_up(state.size);
     let now_ms = log.shard.now_ms();
     let lasted_ms = now_ms.saturating_sub(state.prewrite_began_ms);
-    let Some(step) = prewrite_step(writes, average, state.prewrite_step, left, lasted_ms) else { return };
+    let growth = Growth { writes, average, last: state.prewrite_step, left, lasted_ms };
+    let Some(step) = growth.next_step(log.tp.partition.0, || needs_zeros(log)) else { return };
+    let spare =
+        log.shard.stats.borrow().disk_available_bytes.saturating_sub(log.shard.options().disk_reserve_bytes);
+    let step = step.min(affordable_step(spare, log.shard.busy.borrow().len()));
     let to = page_up(from + step).min(page_up(log.config().segment_bytes));
     let file = segment.writer.borrow().clone();
     let (Some(file), true, true) = (file, is_active && state.prewriting_from.is_none(), from < to) else {
@@ -353,6 +356,12 @@ pub(crate) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegme
     log.shard.spawn(prewrite(Rc::clone(log), Rc::clone(segment), file, from, to));
 }
 
+/// Overwriting zeros is faster, but that matters only to a log whose acknowledgements wait for its segment.
+fn needs_zeros<E: Effects>(log: &Log<E>) -> bool {
+    let is_journaled = log.shard.journal.is_ready() && log.config().commit_mode == CommitMode::Fsync;
+    !is_journaled && !log.shard.dir.device.lacks_bandwidth()
+}
+
 async fn prewrite<E: Effects>(
     log: Rc<Log<E>>,
     segment: Rc<LogSegment<E>>,
@@ -360,8 +369,7 @@ async fn prewrite<E: Effects>(
     from: u64,
     to: u64,
 ) {
-    // Overwriting zeros is faster, but that matters only to a log whose acknowledgements wait for its segment.
-    let needs_zeros = log.journaled_in_a_row.get() < JOURNALED_WRITES_MIN;
+    let needs_zeros = needs_zeros(&log);
     let written = if needs_zeros { file.prewrite(from, to).await } else { file.allocate(from, to).await };
     {
         let mut state = segment.state.borrow_mut();
@@ -373,7 +381,10 @@ async fn prewrite<E: Effects>(
         }
     }
     match written {
-        Ok(()) if needs_zeros => log.shard.stats.borrow_mut().bytes_prewritten += to - from,
+        Ok(()) if needs_zeros => {
+            log.shard.stats.borrow_mut().bytes_prewritten += to - from;
+            log.shard.note_zeros(to - from);
+        }
         Ok(()) => {}
         // The log still fits, perhaps; its own writes will tell.
         Err(error) if StorageError::io("prewrite", &segment.path("log"), &error).is_disk_full() => {}

@@ -41,6 +41,9 @@ const SPACING_MAX: Duration = Duration::from_micros(800);
 /// Writes that are larger on average are limited by bandwidth, which pacing does not save.
 const WRITE_BYTES_MAX: u64 = 32 << 10;
 
+/// The further operations that a durable write into new blocks costs.
+const EXTENSION_OPERATIONS: u32 = 4;
+
 /// Pacing is given up after so many windows without an effect. A single long stall is counted in two.
 const USELESS_WINDOWS_MAX: u32 = 3;
 
@@ -51,7 +54,7 @@ const HOLD: Duration = Duration::from_secs(10);
 const BACKOFF_FIRST: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(80);
 
-/// The pacing of one shard's commits to one log directory.
+/// The pacing of one shard's commits to a log directory, or of a journal that several shards share.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     interval_max: Duration,
@@ -114,6 +117,7 @@ struct Tally {
     bytes: u64,
     appends: u32,
     writes: u32,
+    extensions: u32,
     stalls: u32,
     stalled: Duration,
     /// Of the recoveries that have ended.
@@ -128,6 +132,7 @@ impl Tally {
             bytes: self.bytes + other.bytes,
             appends: self.appends.saturating_add(other.appends),
             writes: self.writes + other.writes,
+            extensions: self.extensions + other.extensions,
             stalls: self.stalls + other.stalls,
             stalled: self.stalled + other.stalled,
             recovery_time: self.recovery_time + other.recovery_time,
@@ -207,13 +212,27 @@ impl Pacer {
         self.pacing = self.pacing.filter(|pacing| pacing.interval <= interval_max);
     }
 
-    /// Note an append to any log.
-    pub(crate) const fn note_append(&mut self) {
-        self.window.tally.appends = self.window.tally.appends.saturating_add(1);
+    pub(crate) const fn interval_max(&self) -> Duration {
+        self.interval_max
     }
 
-    /// Note a write that acknowledgements waited for. `appended` counts all bytes that were ever appended.
-    pub(crate) fn note_write(&mut self, started: Monotonic, now: Monotonic, appended: u64) {
+    pub(crate) const fn typical_write(&self) -> Duration {
+        self.typical
+    }
+
+    /// Note appends to any logs.
+    pub(crate) fn note_appends(&mut self, count: u64) {
+        self.window.tally.appends =
+            self.window.tally.appends.saturating_add(count.try_into().unwrap_or(u32::MAX));
+    }
+
+    /// Note that a write went into new blocks, so that the file system committed its own journal too.
+    pub(crate) const fn note_extension(&mut self) {
+        self.window.tally.extensions += 1;
+    }
+
+    /// Note a write that acknowledgements waited for. `appended` counts all bytes that were ever appended. Returns whether it stalled.
+    pub(crate) fn note_write(&mut self, started: Monotonic, now: Monotonic, appended: u64) -> bool {
         self.note_wait(started, now);
         // Limited, so that a stall does not pass for the new normal.
         let took = now.since(started).min(self.stall_min());
@@ -230,6 +249,7 @@ impl Pacer {
             let ended = std::mem::replace(&mut self.window, next);
             self.decide(now, Tally { time, bytes: appended - ended.appended_before, ..ended.tally });
         }
+        self.stalled_until == now
     }
 
     /// Note a wait that should have been short: a write, or the time by which a pause ended late.
@@ -265,8 +285,9 @@ impl Pacer {
     fn begin(&mut self, now: Monotonic, last: Tally, both: Tally) -> Option<Pacing> {
         self.backoff = self.backoff.filter(|backoff| is_same_load(last, backoff.rate));
         let spacing = last.running() / last.writes;
-        let is_busy = spacing <= SPACING_MAX || planted(Mutant::PacesLowLoad);
-        let is_small = last.bytes / u64::from(last.writes) <= WRITE_BYTES_MAX;
+        let operations = last.writes + last.extensions * EXTENSION_OPERATIONS;
+        let is_busy = last.running() / operations <= SPACING_MAX || planted(Mutant::PacesLowLoad);
+        let is_small = last.bytes / u64::from(operations) <= WRITE_BYTES_MAX;
         let has_backlogs = both.has_backlogs(last.rate().max(both.rate()));
         let is_throttled = both.stalls >= 2 && (has_backlogs || planted(Mutant::PacesWithoutBacklog));
         let may_try = self.backoff.is_none_or(|backoff| backoff.until <= now);
@@ -360,7 +381,7 @@ mod tests {
             for number in 0..periods * 250 {
                 let extra = if number % 250 == 125 { stall } else { Duration::ZERO };
                 self.appended += bytes * u64::try_from((spacing + extra).as_micros()).unwrap() / 100_000;
-                (0..2).for_each(|_| self.pacer.note_append());
+                self.pacer.note_appends(2);
                 self.pacer.note_write(self.now, self.now + Duration::from_micros(100) + extra, self.appended);
                 self.now = self.now + spacing + extra;
             }

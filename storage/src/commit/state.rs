@@ -55,10 +55,10 @@ pub(crate) struct CommitState {
     flushing: Cell<bool>,
     /// Entries of the journal under way that have bytes of the log.
     entries: Cell<u32>,
-    /// The older half of the journal that has bytes of the log that its segments do not have.
+    /// The older half of the journal that has bytes of the log that its segments do not have. Journal n has halves 2n and 2n + 1.
     half: Cell<Option<usize>>,
-    /// The journal may have entries with bytes of the log, needed or not.
-    journaled: Cell<bool>,
+    /// A bit for each of the shard's journals that may have entries with bytes of the log, needed or not.
+    journaled: Cell<u8>,
 }
 
 impl CommitState {
@@ -69,7 +69,7 @@ impl CommitState {
             flushing: Cell::new(false),
             entries: Cell::new(0),
             half: Cell::new(None),
-            journaled: Cell::new(false),
+            journaled: Cell::new(0),
         }
     }
 
@@ -94,8 +94,8 @@ impl CommitState {
     }
 
     /// Whether the journal may have entries with bytes of the log, needed or not.
-    pub(crate) fn is_journaled(&self) -> bool {
-        self.journaled.get()
+    pub(crate) fn is_in_journal(&self, journal: usize) -> bool {
+        self.journaled.get() & (1 << journal) != 0
     }
 
     /// Entries under way that have bytes of the log.
@@ -189,10 +189,10 @@ impl CommitState {
     }
 
     /// An entry with what was pending is on its way.
-    pub(crate) fn enter_entry(&self) {
+    pub(crate) fn enter_entry(&self, journal: usize) {
         self.step(&[Turn::InLane], Turn::Resting);
         self.entries.set(self.entries.get() + 1);
-        self.journaled.set(true);
+        self.journaled.update(|journals| journals | (1 << journal));
     }
 
     /// An entry has ended: in this half, durably, or nowhere. Says whether the half has to be kept for the log from now on.
@@ -227,7 +227,7 @@ impl CommitState {
     /// Nothing that the journal has of the log counts any more.
     pub(crate) fn leave_journal(&self) {
         assert!(self.half.get().is_none() && self.entries.get() == 0, "the journal is not needed");
-        self.journaled.set(false);
+        self.journaled.set(0);
     }
 
     /// Check what must always hold.
@@ -237,7 +237,10 @@ impl CommitState {
         assert!(!alone || entries == 0, "{self:?}: an entry is under way beside a task");
         let unflushed = matches!(turn, Turn::Writing | Turn::Cutting);
         assert!(!unflushed || !self.flushing.get(), "{self:?}: two write at the same time");
-        assert!(self.journaled.get() || (entries == 0 && self.half.get().is_none()), "{self:?}: unknown");
+        assert!(
+            self.journaled.get() != 0 || (entries == 0 && self.half.get().is_none()),
+            "{self:?}: unknown"
+        );
     }
 
     fn step(&self, from: &[Turn], to: Turn) {

@@ -74,7 +74,7 @@ fn take(state: &CommitState, step: Step) -> bool {
         Step::FinishCut => state.finish_cut(),
         Step::BeginFlush => return state.begin_flush(),
         Step::FinishFlush => state.finish_flush(),
-        Step::EnterEntry => state.enter_entry(),
+        Step::EnterEntry => state.enter_entry(0),
         Step::LeaveEntry(half) => return state.leave_entry(half),
         Step::ReleaseHalf => return state.release_half().is_some(),
         Step::LeaveJournal => state.leave_journal(),
@@ -124,7 +124,7 @@ fn expected(before: &CommitState, step: Step) -> Option<(bool, CommitState)> {
         Step::EnterEntry => {
             go(&[Turn::InLane], Turn::Resting)?;
             after.entries.set(entries + 1);
-            after.journaled.set(true);
+            after.journaled.set(1);
         }
         Step::LeaveEntry(half) => {
             after.entries.set(entries.checked_sub(1)?);
@@ -137,7 +137,7 @@ fn expected(before: &CommitState, step: Step) -> Option<(bool, CommitState)> {
         }
         Step::LeaveJournal => {
             (before.half.get().is_none() && entries == 0).then_some(())?;
-            after.journaled.set(false);
+            after.journaled.set(0);
         }
     }
     Some((says, after))
@@ -159,7 +159,7 @@ fn valid_states() -> Vec<CommitState> {
                         flushing: Cell::new(flushing),
                         entries: Cell::new(entries),
                         half: Cell::new(half),
-                        journaled: Cell::new(journaled),
+                        journaled: Cell::new(u8::from(journaled)),
                     });
                 }
             }

@@ -60,6 +60,9 @@ pub struct LogDir {
     /// Directories that are of no use without this one: they fail with it.
     dependent: OnceLock<Vec<Arc<LogDir>>>,
     state: Mutex<State>,
+    pub(crate) device: crate::device::Device,
+    /// Their type depends on the effects, which a directory does not know.
+    shared_journals: Mutex<[Option<std::sync::Weak<dyn std::any::Any + Send + Sync>>; 2]>,
     pub(crate) cleanings: crate::compaction::pace::Cleanings,
     /// Held as long as the directory is in use.
     lock: Option<Arc<fs::File>>,
@@ -193,6 +196,8 @@ impl LogDir {
         }
         let has_lost_writes = read_optional(disk, &path.join(lost_writes::MARKER_FILE), 0).await?.is_some();
         Ok(Arc::new(Self {
+            device: Default::default(),
+            shared_journals: Mutex::default(),
             cleanings: Default::default(),
             has_lost_writes,
             path,
@@ -334,6 +339,18 @@ impl LogDir {
         let mut state = self.state();
         state.journals += 1;
         self.path.join(format!("{JOURNAL_NAME_START}{}", state.journals - 1))
+    }
+
+    /// One of the journals that the shards share. The first shard to ask makes it.
+    pub(crate) fn shared_journal<T: Send + Sync + 'static>(
+        &self,
+        kind: usize,
+        make: impl FnOnce() -> Arc<T>,
+    ) -> Arc<T> {
+        let known = &mut self.shared_journals.lock().expect("a panic ends the broker")[kind];
+        let journal = known.as_ref().and_then(|it| it.upgrade()?.downcast().ok()).unwrap_or_else(make);
+        *known = Some(Arc::<T>::downgrade(&journal));
+        journal
     }
 
     /// Note that a partition's log is open and in order.

@@ -234,6 +234,7 @@ impl<E: Effects> Log<E> {
         let now_ms = shard.now_ms();
         let wanted = active.state.borrow().tail.chunk_wanted(size, now_ms);
         let chunk_max = shard.chunks.chunk_max(wanted);
+        shard.expect_chunk(wanted.min(chunk_max));
         let reserve = || {
             let mut segment = active.state.borrow_mut();
             let before = segment.tail.capacity();
@@ -267,7 +268,7 @@ impl<E: Effects> Log<E> {
             stats.durable_lag_bytes += to_u64(size);
         }
         self.shard.spend_space(to_u64(size));
-        self.shard.pacer.borrow_mut().note_append();
+        self.shard.pacer.borrow_mut().note_appends(1);
         self.shard.sizes.note_change(self);
         if self.shard.journal.merger.borrow_mut().note_appends(to_u64(batches), origin) {
             self.shard.commit_wake.notify_one();

@@ -100,8 +100,6 @@ pub struct Log<E: Effects> {
     /// Its part of the shard's totals, and whether it has changed since.
     pub(crate) counted: Cell<Size>,
     pub(crate) is_size_stale: Cell<bool>,
-    /// Acknowledging writes that went to the journal since the last one that went to a segment.
-    pub(crate) journaled_in_a_row: Cell<u8>,
     /// The shard's list of logs with open files has it.
     pub(crate) files_noted: Cell<bool>,
     pub(crate) unsynced: Unsynced,
@@ -188,7 +186,6 @@ impl<E: Effects> Log<E> {
             busy: Cell::new(false),
             counted: Cell::default(),
             is_size_stale: Cell::new(false),
-            journaled_in_a_row: Cell::new(0),
             files_noted: Cell::new(false),
             unsynced,
             maintenance: Semaphore::new(1),

@@ -248,6 +248,7 @@ impl<E: Effects> Log<E> {
                     let held = buffer_size(span(position, reading));
                     let found = Found { position: position + to_u64(start), bytes: part.clone(), held };
                     self.shard.read_cache.keep(segment, found, self.shard.now_ms());
+                    self.shard.share_cache();
                     let next =
                         model::batches(&part).map_while(Result::ok).last().map(|last| last.next_offset());
                     let more = next.is_some_and(|next| next < limits.up_to.min(self.log_end_offset()));

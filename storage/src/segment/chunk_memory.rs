@@ -16,6 +16,8 @@ const FULL_LOOKS_MAX: usize = 32;
 /// The chunks of all segments of a shard. Lives on every shard.
 pub(crate) struct ChunkMemory<E: Effects> {
     bytes_max: usize,
+    /// What they may take in addition, from the read cache.
+    borrowed: Cell<usize>,
     bytes: Cell<usize>,
     /// Segments with chunks, the next to give some up first.
     segments: RefCell<VecDeque<Weak<LogSegment<E>>>>,
@@ -23,7 +25,22 @@ pub(crate) struct ChunkMemory<E: Effects> {
 
 impl<E: Effects> ChunkMemory<E> {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, bytes: Cell::new(0), segments: RefCell::default() }
+        Self { bytes_max, borrowed: Cell::new(0), bytes: Cell::new(0), segments: RefCell::default() }
+    }
+
+    /// Take up to so many bytes beyond the limit from now on.
+    pub(crate) fn borrow_from_cache(&self, bytes: usize) {
+        if bytes < self.borrowed.replace(bytes) {
+            self.make_room(0);
+        }
+    }
+
+    pub(crate) fn has_cache(&self) -> bool {
+        self.borrowed.get() > 0
+    }
+
+    fn limit(&self) -> usize {
+        self.bytes_max.saturating_add(self.borrowed.get())
     }
 
     /// Bytes of all chunks.
@@ -59,14 +76,14 @@ impl<E: Effects> ChunkMemory<E> {
     /// Give up chunks until `bytes` more fit; say whether they do. What is larger than half of all need not fit: other logs
     /// could keep it waiting for ever.
     pub(crate) fn make_room(&self, bytes: usize) -> bool {
-        let excess = || (self.bytes.get() + bytes.min(self.bytes_max / 2)).saturating_sub(self.bytes_max);
+        let excess = || (self.bytes.get() + bytes.min(self.bytes_max / 2)).saturating_sub(self.limit());
         self.evict(excess());
         excess() == 0
     }
 
     /// Bytes that chunks may take in addition to what they have.
-    fn room(&self) -> usize {
-        self.bytes_max.saturating_sub(self.bytes.get())
+    pub(crate) fn room(&self) -> usize {
+        self.limit().saturating_sub(self.bytes.get())
     }
 
     /// Free at least `bytes` of durable chunks, oldest first, or as much as there is: full chunks first, if a short look finds
@@ -84,10 +101,13 @@ impl<E: Effects> ChunkMemory<E> {
                 }
                 freed += gone;
                 fruitless = if gone == 0 { fruitless + 1 } else { 0 };
-                if segment.state.borrow().tail.capacity() > 0 {
-                    self.segments.borrow_mut().push_back(oldest);
-                } else {
+                if segment.state.borrow().tail.capacity() == 0 {
                     segment.cached.set(false);
+                } else if gone > 0 && segment.is_sealed() {
+                    // All its chunks are older than those of its log's active segment.
+                    self.segments.borrow_mut().push_front(oldest);
+                } else {
+                    self.segments.borrow_mut().push_back(oldest);
                 }
             }
         }

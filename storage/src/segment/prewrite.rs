@@ -26,19 +26,51 @@ const LASTS_MS: u64 = 500;
 /// A step that has lasted for longer is followed by a smaller one.
 const LONG_MS: u64 = 4 * LASTS_MS;
 
-/// How many bytes to prewrite now, if any: `writes` so far, `average` bytes per write, the `last` prewrite, bytes
-/// `left` of it, and how long it has lasted. Steps follow the rate at which the log grows.
-pub(crate) fn prewrite_step(writes: u64, average: u64, last: u64, left: u64, lasted_ms: u64) -> Option<u64> {
-    if writes < WRITES_MIN || average >= WRITE_BYTES_MAX || left > last / 2 {
-        return None;
+/// Steps of zeros are this many times shorter, because their bytes reach the device at once.
+const ZEROS_SHORTER: u64 = 8;
+
+/// The steps of a shard's logs take at most this part of the free space together.
+const SPACE_SHARES: u64 = 32;
+
+/// The largest step while a disk has `spare` bytes above its reserve. Larger ones would fill it with blocks that hold no records.
+pub(crate) fn affordable_step(spare: u64, busy_logs: usize) -> u64 {
+    (spare / SPACE_SHARES / busy_logs.max(1) as u64).max(STEP_MIN)
+}
+
+/// A number below 256. The partitions of a topic grow alike, and would otherwise all reach a threshold at the same moment.
+pub(crate) fn stagger(partition: i32) -> u64 {
+    u64::from(partition.unsigned_abs().wrapping_mul(157) % 256)
+}
+
+/// How a log has grown.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Growth {
+    pub(crate) writes: u64,
+    /// Bytes for each write.
+    pub(crate) average: u64,
+    /// The last step, the bytes that are left of it, and how long it has lasted.
+    pub(crate) last: u64,
+    pub(crate) left: u64,
+    pub(crate) lasted_ms: u64,
+}
+
+impl Growth {
+    /// How many bytes to prewrite now, if any. Steps follow the rate at which the log grows.
+    pub(crate) fn next_step(self, partition: i32, writes_zeros: impl FnOnce() -> bool) -> Option<u64> {
+        let Self { writes, average, last, left, lasted_ms } = self;
+        // It takes its step with a half to all of the last one left.
+        let share = 256 + stagger(partition);
+        if writes < WRITES_MIN || average >= WRITE_BYTES_MAX || left * 512 > last * share {
+            return None;
+        }
+        let step = match lasted_ms.saturating_mul(if writes_zeros() { ZEROS_SHORTER } else { 1 }) {
+            ..LASTS_MS => last * 2,
+            LASTS_MS..=LONG_MS => last,
+            _ => last / 2,
+        };
+        let at_any_rate = (last * 2).min(STEP_AT_ANY_RATE);
+        Some(step.max(at_any_rate).clamp(STEP_MIN, STEP_MAX))
     }
-    let step = match lasted_ms {
-        ..LASTS_MS => last * 2,
-        LASTS_MS..=LONG_MS => last,
-        _ => last / 2,
-    };
-    let at_any_rate = (last * 2).min(STEP_AT_ANY_RATE);
-    Some(step.max(at_any_rate).clamp(STEP_MIN, STEP_MAX))
 }
 
 #[cfg(test)]
@@ -60,8 +92,24 @@ mod tests {
             (8, 4096, STEP_MAX, 0, 0, Some(STEP_MAX)),
             (8, 128 << 10, 0, 0, 0, None),
         ] {
-            let step = prewrite_step(writes, average, last, left, lasted_ms);
+            let step = Growth { writes, average, last, left, lasted_ms }.next_step(0, || false);
             assert_eq!(step, expect, "{writes} {average} {last} {left} {lasted_ms}");
         }
+    }
+
+    #[test]
+    fn partitions_that_grow_alike_take_their_steps_apart() {
+        let due = |percent_left: u64| {
+            let growth = Growth {
+                writes: 8,
+                average: 4096,
+                last: 100 << 14,
+                left: percent_left << 14,
+                lasted_ms: LASTS_MS,
+            };
+            (0..100).filter(|partition| growth.next_step(*partition, || false).is_some()).count()
+        };
+        assert_eq!((due(100), due(50)), (0, 100));
+        assert!((50..100).all(|left| due(left) - due(left + 1) <= 4));
     }
 }

@@ -1,5 +1,6 @@
 //! What the logs of one shard share: effects, options, counters, queues.
 
+mod fresh_memory;
 mod retention_due;
 pub(crate) mod sizes;
 
@@ -9,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::TopicPartition;
 use runtime::sync::{Notify, Semaphore};
@@ -16,6 +18,7 @@ use runtime::{Clock, Disk, Effects, Monotonic, OpenOptions};
 
 use crate::commit::journal::Journal;
 use crate::commit::pacing::Pacer;
+use crate::device::Unreported;
 use crate::dir::creation::Creations;
 use crate::dir::files::remove_if_there;
 use crate::producer::budget::ProducerBudget;
@@ -58,6 +61,9 @@ pub(crate) struct StorageShard<E: Effects> {
     pub(crate) commit_wake: Notify,
     pub(crate) journal: Journal<E>,
     pub(crate) pacer: RefCell<Pacer>,
+    unreported: RefCell<Unreported>,
+    /// How much append chunks may take of the part of the read cache that reads do not use.
+    pub(crate) cached_appends_max: Cell<u64>,
     /// Logs whose write met a full disk; queued again when there is room.
     pub(crate) stalled: RefCell<Vec<Rc<Log<E>>>>,
     /// Logs that were appended to and still need a checkpoint, a cut to length or to give back memory.
@@ -75,6 +81,7 @@ pub(crate) struct StorageShard<E: Effects> {
     pub(crate) is_stopping: Cell<bool>,
     pub(crate) closing: Cell<bool>,
     pub(crate) chunks: ChunkMemory<E>,
+    fresh: fresh_memory::FreshMemory,
     pub(crate) read_cache: ReadCache<E>,
     pub(crate) producers: Rc<ProducerBudget>,
     pub(crate) sealed_files: SealedFiles<E>,
@@ -116,6 +123,8 @@ impl<E: Effects> StorageShard<E> {
             commit_wake: Notify::new(),
             journal: Journal::new(),
             pacer: RefCell::default(),
+            unreported: RefCell::default(),
+            cached_appends_max: Cell::new(0),
             stalled: RefCell::default(),
             busy: RefCell::default(),
             busy_wake: Notify::new(),
@@ -126,6 +135,7 @@ impl<E: Effects> StorageShard<E> {
             is_stopping: Cell::new(false),
             closing: Cell::new(false),
             chunks,
+            fresh: fresh_memory::FreshMemory::default(),
             read_cache: ReadCache::new(read_cache_bytes),
             producers,
             sealed_files,
@@ -167,8 +177,34 @@ impl<E: Effects> StorageShard<E> {
 
     /// Note the end of a write that acknowledgements have waited for.
     pub(crate) fn note_commit_write(&self, started: Monotonic) {
-        let appended = self.stats.borrow().bytes_appended;
-        self.pacer.borrow_mut().note_write(started, self.effects.clock().now(), appended);
+        let (appended, now) = (self.stats.borrow().bytes_appended, self.effects.clock().now());
+        if self.pacer.borrow_mut().note_write(started, now, appended) {
+            self.dir.device.note_stall(started, now);
+        }
+    }
+
+    /// Note any write to a segment or the journal.
+    pub(crate) fn note_written(&self, bytes: u64, took: Duration) {
+        let (mut stats, now) = (self.stats.borrow_mut(), self.effects.clock().recently());
+        stats.record_write(bytes, took);
+        self.unreported.borrow_mut().note_write(&self.dir.device, now, (bytes, took), stats.bytes_appended);
+    }
+
+    pub(crate) fn note_zeros(&self, bytes: u64) {
+        self.unreported.borrow_mut().note_zeros(bytes);
+    }
+
+    /// Lend the append chunks what the read cache does not use, or take it back.
+    pub(crate) fn share_cache(&self) {
+        let spare = self.options().read_cache_bytes.saturating_sub(self.read_cache.bytes());
+        self.chunks.borrow_from_cache(usize::try_from(spare.min(self.cached_appends_max.get())).unwrap_or(0));
+    }
+
+    /// Whether `bytes` more may be appended, after cached chunks have been given up for them.
+    pub(crate) fn has_memory_for(&self, bytes: usize) -> bool {
+        // The cache takes only what is durable.
+        let (pending, most) = (self.stats.borrow().durable_lag_bytes, self.options().append_bytes_max);
+        pending + to_u64(bytes.min(most / 2)) <= to_u64(most) && self.chunks.make_room(bytes)
     }
 
     /// Whether any shard is writing records to this directory's device.
@@ -178,13 +214,22 @@ impl<E: Effects> StorageShard<E> {
 
     /// Run a task that a close waits for.
     pub(crate) fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
-        self.tasks.set(self.tasks.get() + 1);
+        self.begin_task();
         let shard = Rc::clone(self);
         self.effects.spawn(async move {
             task.await;
-            shard.tasks.set(shard.tasks.get() - 1);
-            shard.tasks_done.notify_all();
+            shard.end_task();
         });
+    }
+
+    /// Have a close wait until the matching [`Self::end_task`].
+    pub(crate) fn begin_task(&self) {
+        self.tasks.set(self.tasks.get() + 1);
+    }
+
+    pub(crate) fn end_task(&self) {
+        self.tasks.set(self.tasks.get() - 1);
+        self.tasks_done.notify_all();
     }
 
     pub(crate) async fn tasks_finished(&self) {
@@ -343,6 +388,7 @@ impl<E: Effects> StorageShard<E> {
     /// The pool is spent: gives back at least so many bytes of what is cached, or as much as there is.
     pub(crate) fn give_back(&self, bytes: usize) {
         let bytes = bytes.max(1 << 20);
+        self.fresh.clear();
         self.chunks.evict(bytes);
         self.read_cache.shrink(to_u64(bytes));
     }

@@ -22,6 +22,7 @@ use crate::mutant::{Mutant, planted};
 use crate::producer::snapshot::{BATCHES_ENDING, SnapshotFiles, encode};
 use crate::producer::state::ProducerState;
 use crate::segment::offset_index::OffsetIndex;
+use crate::segment::prewrite::stagger;
 use crate::segment::tail::to_u64;
 use crate::segment::time_index::TimeIndex;
 use crate::segment::{LogSegment, Stage, file_name};
@@ -34,6 +35,9 @@ const TURNS_MIN: usize = 8;
 /// ... and walks in which all have their turn: each takes several writes and syncs, and thousands of logs that are written now and
 /// then would have the disk do little else.
 const WALKS_FOR_ALL: usize = 600;
+
+/// An idle log keeps its chunks if they hold this much. Less is read again quickly, and much of it is the unused end of a chunk.
+const CACHED_BYTES_MIN: usize = 8 << 20;
 
 /// Walk over the busy logs of the shard until it closes.
 pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
@@ -50,7 +54,7 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
             return;
         }
         let logs = std::mem::take(&mut *shard.busy.borrow_mut());
-        let turns = (logs.len() / WALKS_FOR_ALL).max(TURNS_MIN);
+        let turns = turns_of(&shard, logs.len());
         // Those that had their chance come behind the others the next time.
         let mut behind = Vec::new();
         for some in logs.chunks(VISITED_AT_ONCE) {
@@ -76,12 +80,31 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
     }
 }
 
+/// How many of its busy logs a shard may checkpoint in this walk. Shards that share a device's operations with commits divide the minimum.
+fn turns_of<E: Effects>(shard: &StorageShard<E>, logs: usize) -> usize {
+    let sharers = shard.dir.device.sharers(shard.effects.clock().recently());
+    if sharers == 1 {
+        return (logs / WALKS_FOR_ALL).max(TURNS_MIN);
+    }
+    // Rounded at random, because a shard may have less than one turn in a walk.
+    let rounding = usize::try_from(shard.effects.random() % to_u64(WALKS_FOR_ALL)).unwrap_or(0);
+    (logs.max(TURNS_MIN * WALKS_FOR_ALL / sharers) + rounding) / WALKS_FOR_ALL
+}
+
 /// Wait for `pause`, and start the maintenance of `logs` at even intervals meanwhile, so that commits do not wait for all their syncs at once.
 async fn start_spread_over<E: Effects>(shard: &StorageShard<E>, logs: Vec<Rc<Log<E>>>, pause: Duration) {
     let clock = shard.effects.clock();
     let (mut next, end) = (clock.now(), clock.now() + pause);
     let interval = pause / u32::try_from(logs.len().max(1)).unwrap_or(u32::MAX);
+    let sharers = shard.dir.device.sharers(next);
+    let all_turns = (shard.busy.borrow().len() * sharers / WALKS_FOR_ALL).max(TURNS_MIN);
+    let spacing = pause / u32::try_from(all_turns).unwrap_or(u32::MAX);
     for log in logs {
+        if sharers > 1 {
+            // The other logs get a turn in a later walk.
+            let Some(start) = shard.dir.device.reserve_checkpoint(clock.now()..end, spacing) else { break };
+            next = start;
+        }
         clock.sleep_until(next).await;
         if shard.closing.get() {
             return;
@@ -101,11 +124,13 @@ fn look_after<E: Effects>(log: &Rc<Log<E>>, later: &mut Vec<Rc<Log<E>>>, has_tur
         return false;
     }
     let idle_for = log.idle_for_ms();
+    let checkpoint_bytes =
+        options.checkpoint_bytes - options.checkpoint_bytes / 1024 * stagger(log.tp.partition.0);
     let (changed, grown, due) = {
         let state = log.state.borrow();
         (
             state.recovery_point < state.log_end || state.epochs_dirty || !state.to_seal.is_empty(),
-            state.bytes_since_checkpoint >= options.checkpoint_bytes || !state.to_seal.is_empty(),
+            state.bytes_since_checkpoint >= checkpoint_bytes || !state.to_seal.is_empty(),
             log.shard.now_ms().saturating_sub(state.last_checkpoint_ms) >= options.checkpoint_ms,
         )
     };
@@ -490,11 +515,14 @@ impl<E: Effects> Log<E> {
         Ok(chunk.slice(0..bytes.len()))
     }
 
-    /// Keep only the last page of an idle log in memory, and no file open.
+    /// Keep no file of an idle log open, and only its last page in memory unless the read cache has space for much more.
     fn give_back_memory(&self) {
         let active = self.active();
-        let freed = active.shrink();
-        self.shard.chunks.freed(freed);
+        let is_cached =
+            self.shard.chunks.has_cache() && active.state.borrow().tail.capacity() >= CACHED_BYTES_MIN;
+        if !is_cached {
+            self.shard.chunks.freed(active.shrink());
+        }
         active.close_files();
     }
 

@@ -17,5 +17,6 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
         let clock = shard.effects.clock();
         clock.sleep_until(clock.now() + LOOK_PAUSE).await;
         shard.read_cache.give_up_unused(shard.now_ms());
+        shard.share_cache();
     }
 }

@@ -149,6 +149,8 @@ fn a_half_that_filled_slowly_is_emptied_one_segment_at_a_time() {
             world.disk("a").set_latency(Latency { min: latency, max: latency });
             let broker = start(world.node("a"), options(64 << 10)).await.unwrap();
             let (logs, mut sent) = warm_up(&broker).await;
+            // Without pauses, several entries are written in the time of one such write.
+            world.disk("a").inject(Fault::new(OpKind::Write, FaultKind::Slow(3 * latency)).on(".log"));
             let mut most = 0;
             let load = async {
                 for _ in 0..30 {

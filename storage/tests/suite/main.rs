@@ -32,6 +32,7 @@ mod repair;
 mod replays;
 mod roll;
 mod scale;
+mod shared_journal;
 mod short_of_room;
 mod sparse_appends;
 mod stale_reads;

@@ -169,3 +169,31 @@ fn what_could_not_be_renamed_is_not_kept_either() {
         assert_eq!((stats.read_cache_bytes, node.buffers().used_bytes()), (0, 0));
     });
 }
+
+#[test]
+fn recent_appends_stay_in_the_cache_up_to_its_size() {
+    run(|node| async move {
+        let options = LogManagerOptions {
+            read_cache_bytes: 4 * CACHE,
+            append_bytes_max: 4 << 20,
+            ..LogManagerOptions::default()
+        };
+        let broker = start(node.clone(), options).await.unwrap();
+        broker.manager.cache_appends(u64::MAX);
+        let log = broker.log(0, &LogConfig::default()).await;
+        for number in 0..60 {
+            broker.manager.admitted(1 << 20).await;
+            support::append_durably(&log, &batch(number, 1, 1_000_000, 1_000)).await;
+            assert!(broker.manager.stats().chunk_bytes <= 4 * CACHE + (6 << 20));
+        }
+        pause(&node, 120_000).await;
+        node.world()
+            .disk("a")
+            .inject(Fault::new(OpKind::Read, FaultKind::Slow(std::time::Duration::from_secs(1))));
+        for (from, reads_disk) in [(30, false), (0, true)] {
+            let began = runtime::Clock::now(node.clock());
+            read_all(&log, Offset(from), 1 << 20).await.unwrap();
+            assert_eq!(runtime::Clock::now(node.clock()) > began, reads_disk, "from {from}");
+        }
+    });
+}

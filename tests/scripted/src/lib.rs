@@ -47,6 +47,7 @@ mod log_dirs;
 mod log_lines;
 mod long_polls;
 mod lost_records;
+mod majority;
 mod markers;
 mod metadata;
 mod metadata_answers;

@@ -64,7 +64,11 @@ impl Command for AlterTopicConfigs {
         } else if DeliverTo::of(&altered) != DeliverTo::of(&topic.configs) {
             altered.remove(DELIVERY_OWNER);
         }
-        difference(&topic.configs, &altered).try_for_each(|(key, _)| check_alteration(topic, &key))?;
+        difference(&topic.configs, &altered)
+            .try_for_each(|(key, value)| check_alteration(topic, &key, value.as_deref()))?;
+        if super::leader_rack(&altered) != super::leader_rack(&topic.configs) {
+            super::preferred_leaders::check_leader_rack(image, &altered)?;
+        }
         let record = |(key, value)| MetadataRecord::TopicConfig { topic: self.name.clone(), key, value };
         let mut records = super::deliveries::admit(image, facts, &self.name, &altered)?;
         records.extend(super::majority::admit(image, facts, &altered)?);

@@ -120,6 +120,7 @@ impl<'a> TopicCreation<'a> {
         self.check_name(&topic.name)?;
         let replicas = self.replicas(id, &topic.assignment)?;
         let configs = own_configs(&topic.configs)?;
+        super::preferred_leaders::check_leader_rack(self.image, &configs)?;
         let for_deliveries = super::deliveries::admit(self.image, self.facts, &topic.name, &configs)?;
         let raised = super::majority::admit(self.image, self.facts, &configs)?;
         let raised_image = (!raised.is_empty()).then(|| self.image.with(&raised));

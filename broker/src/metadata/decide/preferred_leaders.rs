@@ -43,6 +43,19 @@ pub(crate) fn leader_rack(settings: &Settings) -> Option<&str> {
     settings.get(LEADER_RACK).map(|rack| rack.trim()).filter(|rack| !rack.is_empty())
 }
 
+/// Refuse a rack that no registered broker has, because the setting would have no effect.
+pub(super) fn check_leader_rack(image: &MetadataImage, settings: &Settings) -> Result<(), ControllerError> {
+    match leader_rack(settings).filter(|rack| image.brokers().all(|it| it.rack.as_deref() != Some(*rack))) {
+        None => Ok(()),
+        Some(rack) => Err(ControllerError::new(
+            model::ErrorCode::InvalidConfig,
+            format!(
+                "{LEADER_RACK} is {rack:?}, but no broker has that broker.rack; `millrace cluster brokers` lists the racks"
+            ),
+        )),
+    }
+}
+
 /// The replicas in `rack` first, and otherwise in the same order.
 pub(super) fn rack_first(
     image: &MetadataImage,

@@ -34,7 +34,19 @@ pub(crate) fn needs_upgrade(reason: &str) -> ControllerError {
 }
 
 /// Refuse to change a setting on which queued messages depend.
-pub(super) fn check_alteration(topic: &TopicImage, key: &str) -> Result<(), ControllerError> {
+pub(super) fn check_alteration(
+    topic: &TopicImage,
+    key: &str,
+    value: Option<&str>,
+) -> Result<(), ControllerError> {
+    if topic.is_for_queues() && key == "durability" && !value.is_some_and(|it| it.trim().ends_with("-fsync"))
+    {
+        let message = format!(
+            "durability of the internal topic '{}' is fixed to the values that sync: quorum-fsync, majority-fsync or all-fsync.",
+            topic.name
+        );
+        return Err(ControllerError::new(ErrorCode::InvalidConfig, message));
+    }
     if !topic.is_for_queues() || ALTERABLE.contains(&key) {
         return Ok(());
     }
@@ -93,9 +105,18 @@ mod tests {
             let image = applied(&MetadataImage::default(), 3, &[counted(name, 1, 1)]);
             let topic = image.topic(name).expect("created");
             assert!(!topic.internal && image.queue_topic(name).is_none() && level(&image) == 1);
-            assert!(check_alteration(topic, "retention.ms").is_ok());
+            assert!(check_alteration(topic, "retention.ms", None).is_ok());
             assert_eq!(RaiseInternalReplicas.decide(&image, &facts()).expect("never refused").records, []);
             assert_eq!(refusals(&image), [ErrorCode::InvalidTopicException; 2]);
+        }
+    }
+
+    #[test]
+    fn queues_take_any_durability_that_syncs() {
+        let image = applied(&MetadataImage::default(), 3, &new_queue_topics(8, 1 << 20));
+        let topic = image.queue_topic(QUEUE_TOPIC).expect("created");
+        for (value, is_allowed) in [(Some("majority-fsync"), true), (Some("kafka"), false), (None, false)] {
+            assert_eq!(check_alteration(topic, "durability", value).is_ok(), is_allowed, "{value:?}");
         }
     }
 

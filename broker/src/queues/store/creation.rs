@@ -63,6 +63,11 @@ async fn create<E: Effects>(shard: &Rc<ShardServices<E>>, inherits: bool) -> Res
         stores => i32::try_from(stores),
     };
     let mut topics = new_queue_topics(stores.unwrap_or(i32::MAX), config.queue_segment_bytes());
+    for (_, value) in
+        topics.iter_mut().flat_map(|topic| &mut topic.configs).filter(|(key, _)| key == "durability")
+    {
+        *value = Some(shard.image().durability_for_queues(&config).to_owned());
+    }
     if inherits {
         topics.iter_mut().for_each(|topic| topic.configs.retain(|(key, _)| key != MIN_ISR));
     }

@@ -63,7 +63,7 @@ pub(crate) async fn create<E: Effects>(
     let replication_factor = of_stores.and_then(|count| i16::try_from(count).ok()).unwrap_or(1).min(3);
     let fixed = [
         ("cleanup.policy", "delete".to_owned()),
-        ("durability", "quorum-fsync".to_owned()),
+        ("durability", image.durability_for_queues(&shard.config()).to_owned()),
         ("max.message.bytes", record_bytes_max(&shard.config()).to_string()),
         ("min.insync.replicas", replication_factor.min(2).to_string()),
         ("unclean.leader.election.enable", "false".to_owned()),

@@ -1,58 +1,132 @@
-//! Frees a half of the journal by writing its data to the segments.
+//! Writes the journal's data to the segments, at the pace at which new data arrives. A burst of such writes would use up a rate-limited
+//! device's budget, and acknowledgements would wait for the next period.
 
-use std::rc::Rc;
+use std::collections::VecDeque;
+use std::rc::{Rc, Weak};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use model::Offset;
 use runtime::Effects;
-use runtime::sync::Semaphore;
 
-use super::{Journal, Phase};
+use super::sequencer::{Turn, WHOLE};
 use crate::commit::commit_loop::start_flush;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
+use crate::segment::tail::to_u64;
 use crate::shard::StorageShard;
 
-/// Segments that are written at the same time to empty a half.
+/// Segments that a shard writes at the same time to empty a half.
 const FLUSHES_MAX: usize = 8;
 
-/// A half is emptied in one round of writes for each part of this size. Entries wait behind each round, so small rounds keep them fast.
-const FLUSH_ROUND_BYTES: u64 = 1 << 20;
+/// A write into new blocks also commits the file system's journal. So there are about this many rounds of writes a second, each of which shares a commit.
+const ROUNDS_PER_S: u64 = 100;
 
-/// A half that has filled slowly is emptied in more rounds: one for each such period that it has lasted.
-const FLUSH_ROUND_PERIOD: Duration = Duration::from_millis(10);
+/// A half is emptied in at least so many rounds.
+const ROUNDS_MIN: u64 = 16;
 
-/// In how many rounds of writes a half is emptied.
-pub(super) fn flush_rounds(half_bytes: u64, lasted: Duration) -> usize {
-    let rounds =
-        u128::from(half_bytes / FLUSH_ROUND_BYTES).max(lasted.as_nanos() / FLUSH_ROUND_PERIOD.as_nanos());
-    usize::try_from(rounds).unwrap_or(usize::MAX).max(1)
+/// The older half is to be free when the newer one is this full.
+const DEADLINE_PERCENT: u64 = 80;
+
+/// The bounds on the unflushed bytes at which a segment is written.
+const FLUSH_BYTES: [u64; 2] = [128 << 10, 512 << 10];
+
+/// A journal is too small if a half has at least so many logs, and emptying it takes at least so many writes a second.
+const CROWDED_LOGS: u64 = 64;
+const CROWDED_WRITES_PER_S: u64 = 200;
+
+/// The bytes that a journal's shards have written to segments ahead of the pace.
+#[derive(Debug, Default)]
+pub(super) struct FlushDebt(AtomicU64);
+
+impl FlushDebt {
+    pub(super) fn note_journaled(&self, bytes: u64) {
+        // Flushes may run a quarter faster than appends, so they catch up.
+        let repay = |debt: u64| (debt > 0).then(|| debt.saturating_sub(bytes + bytes / 4));
+        let _had_none = self.0.fetch_update(Relaxed, Relaxed, repay);
+    }
+
+    pub(super) fn note_flush(&self, bytes: u64) {
+        self.0.fetch_add(bytes, Relaxed);
+        self.0.fetch_min(4 * FLUSH_BYTES[1], Relaxed);
+    }
+
+    /// Whether a segment that lacks so many bytes is to be written now.
+    pub(super) fn is_due(&self, unflushed: u64, appended_per_s: u64) -> bool {
+        let wanted = (appended_per_s / ROUNDS_PER_S).clamp(FLUSH_BYTES[0], FLUSH_BYTES[1]);
+        unflushed >= 3 * wanted || (unflushed >= wanted && self.0.load(Relaxed) == 0)
+    }
 }
 
-/// Have the segments of all logs written that a half is kept for, while `generation` fills the other one.
-pub(super) async fn empty_half<E: Effects>(
-    shard: Rc<StorageShard<E>>,
-    half: usize,
-    generation: u64,
-    rounds: usize,
-) {
-    let logs: Vec<Rc<Log<E>>> = {
+/// The logs of one shard that the older half of a journal is kept for.
+pub(super) struct Emptying<E: Effects> {
+    /// Numbered through all journals of the shard.
+    pub(super) half: usize,
+    /// Each with the end of its data in that half.
+    logs: VecDeque<(Weak<Log<E>>, Offset)>,
+    count: u64,
+    round: u64,
+    turn: Turn,
+    /// The logs that should have been started by now.
+    due: u64,
+    /// Each write in flight has a clone.
+    token: Rc<()>,
+}
+
+impl<E: Effects> Emptying<E> {
+    pub(super) fn new(shard: &StorageShard<E>, half: usize, turn: Turn) -> Self {
         let logs = shard.logs.borrow();
-        logs.values().filter(|log| log.commit.half() == Some(half)).cloned().collect()
-    };
-    let slots = Semaphore::new(logs.len().div_ceil(rounds).clamp(1, FLUSHES_MAX));
-    for log in logs {
-        let slot = slots.acquire(1).await;
-        if log.commit.half() != Some(half) {
-            continue;
-        }
-        shard.spawn(async move {
-            // If that fails, the log or the directory has failed and has said so.
-            if planted(Mutant::FreesHalfEarly) || log.written_to(log.durable_end()).await.is_ok() {
-                log.shard.journal.move_claim(&log, half, generation);
-            }
-            drop(slot);
-        });
+        let users = logs.values().filter(|log| log.commit.half() == Some(half));
+        let logs: VecDeque<_> = users.map(|log| (Rc::downgrade(log), log.durable_end())).collect();
+        let (count, rounds) = (to_u64(logs.len()), times(turn.lasted, ROUNDS_PER_S).max(ROUNDS_MIN));
+        let round = (count * to_u64(turn.holders)).div_ceil(rounds).min(count).clamp(1, to_u64(FLUSHES_MAX));
+        Self { half, logs, count, round, turn, due: 0, token: Rc::new(()) }
     }
+
+    /// Whether a larger journal would save many writes, if the other shards have as many logs.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.count * to_u64(self.turn.holders)
+            >= CROWDED_LOGS.max(times(self.turn.lasted, CROWDED_WRITES_PER_S))
+    }
+
+    /// Note how full the newer half is.
+    pub(super) fn note_filled(&mut self, filled: u64) {
+        let rounds = self.count.div_ceil(self.round) * filled * 100 / DEADLINE_PERCENT;
+        self.due = self.due.max((rounds + WHOLE - self.turn.phase) / WHOLE * self.round);
+    }
+
+    /// Start the writes that are due.
+    pub(super) fn proceed(&mut self, shard: &Rc<StorageShard<E>>) {
+        while Rc::strong_count(&self.token) <= FLUSHES_MAX && self.count - to_u64(self.logs.len()) < self.due
+        {
+            let Some((log, end)) = self.logs.pop_front() else { return };
+            if let Some(log) = log.upgrade().filter(|log| log.commit.half() == Some(self.half)) {
+                shard.spawn(write_out(log, end, self.half, Rc::clone(&self.token)));
+            }
+        }
+    }
+}
+
+/// How often something happens in `time` at this rate.
+fn times(time: Duration, per_s: u64) -> u64 {
+    u64::try_from(time.as_millis() * u128::from(per_s) / 1_000).unwrap_or(u64::MAX)
+}
+
+async fn write_out<E: Effects>(log: Rc<Log<E>>, end: Offset, half: usize, token: Rc<()>) {
+    // If that fails, the log or the directory has failed and has said so.
+    let is_written =
+        planted(Mutant::FreesHalfEarly) || log.written_to(end.min(log.durable_end())).await.is_ok();
+    let journal = &log.shard.journal;
+    let mut emptying = journal.seats[half / 2].emptying.borrow_mut();
+    // Once this emptying has ended, the half may have new entries of the log.
+    let Some(emptying) = emptying.as_mut().filter(|it| Rc::ptr_eq(&it.token, &token)) else { return };
+    // If the log still holds the half for newer entries, it holds theirs instead.
+    if is_written && log.commit.move_half(half, half ^ 1) {
+        journal.users[half ^ 1].update(|users| users + 1);
+        journal.drop_user(half);
+    }
+    drop(token);
+    emptying.proceed(&log.shard);
 }
 
 /// Have the segments written of all logs that the journal is kept for: only then does their memory become free.
@@ -62,18 +136,5 @@ pub(crate) fn empty<E: Effects>(shard: &StorageShard<E>) {
     }
     for log in shard.logs.borrow().values().filter(|log| log.commit.half().is_some()) {
         start_flush(log);
-    }
-}
-
-impl<E: Effects> Journal<E> {
-    /// The log's segment now has its data from `half`. If the log still holds that half for newer entries, hold theirs instead.
-    fn move_claim(&self, log: &Log<E>, half: usize, generation: u64) {
-        // In a later generation, `half` may have new entries of the log.
-        let is_current =
-            matches!(&*self.phase.borrow(), Phase::Ready(area) if area.next.generation == generation);
-        if is_current && log.commit.move_half(half, 1 - half) {
-            self.users[half].update(|users| users - 1);
-            self.users[1 - half].update(|users| users + 1);
-        }
     }
 }

@@ -141,6 +141,7 @@ impl EntryBuilder {
         self.dir_name.clear();
         write!(self.dir_name, "{tp}").expect("strings take everything");
         let name_length = u16::try_from(self.dir_name.len()).expect("directory names are short");
+        self.bytes.reserve(PIECE_HEADER_SIZE + self.dir_name.len() + length);
         self.bytes.extend_from_slice(&topic_id.0);
         self.bytes.extend_from_slice(&base.0.to_be_bytes());
         self.bytes.extend_from_slice(&position.to_be_bytes());
@@ -151,6 +152,12 @@ impl EntryBuilder {
         parts.for_each(|part| self.bytes.extend_from_slice(part.as_ref()));
         assert_eq!(self.bytes.len() - start, length, "a piece is as long as it says");
         self.pieces += 1;
+    }
+
+    /// Add the pieces of another builder.
+    pub(crate) fn add_all(&mut self, other: &Self) {
+        self.bytes.extend_from_slice(&other.bytes[HEADER_SIZE..]);
+        self.pieces += other.pieces;
     }
 
     /// Bytes so far.

@@ -280,6 +280,8 @@ fn snapshot_settings(seed: u64) -> BTreeMap<String, String> {
         pick("metadata.max.retention.bytes", &["0", "1000000"]),
         pick("millrace.start.eager.partitions.max", &["0", "1000"]),
         pick("millrace.stop.checkpoints.max", &["0", "1000"]),
+        // With the last value, the shards change to journals of their own.
+        pick("millrace.disk.operations.per.second", &["-1", "-1", "8000", "1000000"]),
     ])
 }
 
