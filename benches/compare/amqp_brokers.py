@@ -33,14 +33,14 @@ def until(what: str, condition: Callable[[], object], pause_s: float = 0.05) -> 
     raise TimeoutError(f"gave up waiting for {what}")
 
 
-def conda_environment(package: str, version: str, option: str) -> pathlib.Path:
+def conda_environment(package: str, version: str, option: str = "") -> pathlib.Path:
     """Installs a package from conda-forge once. `option` is the flag that names an existing environment."""
     prefix = CACHE / f"{package}-{version}"
     if not any(prefix.glob(f"conda-meta/{package}-*")):
         try:
             subprocess.run(["micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge", f"{package}={version}"], check=True)
         except FileNotFoundError:
-            raise SystemExit(f"micromamba is not installed: install it, or pass {option} DIR") from None
+            raise SystemExit("micromamba is not installed: install it" + (option and f", or pass {option} DIR")) from None
     return prefix
 
 

@@ -38,7 +38,8 @@ def limited_volume(directory: pathlib.Path, gib: int, operations: int, bytes_per
             setting.write_text(value)
         subprocess.run(["mkfs.ext4", "-q", "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0", device], check=True)
         subprocess.run(["mount", device, directory], check=True)
-        stack.callback(subprocess.run, ["umount", directory], check=False)
+        # The kernel closes the files of a killed broker a little later.
+        stack.callback(subprocess.run, ["umount", "--lazy", str(directory)], check=False)
         set_limits(block, operations, bytes_per_second)
         stack.callback(set_limits, block, 0, 0)
         yield

@@ -50,6 +50,12 @@ pub(crate) enum Command {
     Mqtt(crate::mqtt::messages::Options),
     /// Open idle MQTT connections, print the rate as one line of JSON, and keep them until standard input ends.
     MqttConnections(crate::mqtt::idle::Options),
+    /// Run many AMQP queues with a slow publisher and a consumer each; verify count and order, and print one line of JSON.
+    AmqpFleet(crate::amqp::fleet::Options),
+    /// Run many slow MQTT publishers and one subscriber, which alone can be persistent; verify count and order, and print one line of JSON.
+    MqttFleet(crate::mqtt::fleet::Options),
+    /// Run many slow publishers to a NATS stream, and one consumer; verify count and order, and print one line of JSON.
+    NatsFleet(crate::nats::Options),
     /// Produce to a topic and consume it as a share group; verify each record, and print one line of JSON.
     Share(crate::share::Options),
 }

@@ -170,6 +170,18 @@ impl Poller {
         epoll::modify(&self.epoll, source, data, flags).context("epoll_ctl")
     }
 
+    /// As [`Self::wait`], but sleeps through short waits too. It can return some tens of microseconds late.
+    pub(crate) fn sleep(&mut self, timeout: Nanos, ready: &mut Vec<u64>) -> Result<()> {
+        use rustix::event::{PollFd, PollFlags, poll};
+        let (mut own, timeout) =
+            ([PollFd::new(&self.epoll, PollFlags::IN)], Duration::from_nanos(timeout).try_into()?);
+        if rustix::io::retry_on_intr(|| poll(&mut own, Some(&timeout)))? > 0 {
+            self.wait(0, ready)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Wait at most `timeout` and push the tokens of the sources that are ready. The kernel counts in
     /// milliseconds here, so that the last of them are looked at without sleeping: a late send would be taken for latency.
     pub(crate) fn wait(&mut self, timeout: Nanos, ready: &mut Vec<u64>) -> Result<()> {

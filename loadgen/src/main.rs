@@ -35,6 +35,7 @@ mod handshakes;
 mod messaging;
 mod meter;
 mod mqtt;
+mod nats;
 mod null_broker;
 mod omb;
 mod pacer;
@@ -105,6 +106,9 @@ fn execute(command: Command) -> Result<ExitCode> {
         Command::AmqpQueues(options) => amqp::queues::run(&options).map(print_line),
         Command::Mqtt(options) => mqtt::messages::run(&options).map(print_line),
         Command::MqttConnections(options) => mqtt::idle::run(&options).map(|()| ExitCode::SUCCESS),
+        Command::AmqpFleet(options) => amqp::fleet::run(&options).map(print_line),
+        Command::MqttFleet(options) => mqtt::fleet::run(&options).map(print_line),
+        Command::NatsFleet(options) => nats::run(&options).map(print_line),
         Command::Share(options) => share::run(&options).map(print_line),
     }
 }

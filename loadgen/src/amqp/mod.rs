@@ -1,6 +1,7 @@
 //! Load for any AMQP 0-9-1 broker. Each command logs in as guest and prints one line of JSON.
 
 mod connection;
+pub(crate) mod fleet;
 mod flow;
 mod frame;
 pub(crate) mod messages;

@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::messaging::sample::Sample;
 use crate::messaging::socket::{TIMEOUT, exchange};
 
-const DURABLE: u8 = 2;
+pub(super) const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
 
 /// Options of `amqp-queues`.

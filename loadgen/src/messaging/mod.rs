@@ -1,5 +1,6 @@
 //! What the loads for AMQP, MQTT and share groups have in common: numbered messages, and the phases of a run.
 
+pub(crate) mod fleet;
 pub(crate) mod sample;
 pub(crate) mod socket;
 

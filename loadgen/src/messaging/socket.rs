@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -74,7 +75,7 @@ impl Socket {
         Ok(())
     }
 
-    fn receive(&mut self) -> Result<()> {
+    pub(super) fn receive(&mut self) -> Result<()> {
         self.input.copy_within(self.parsed..self.filled, 0);
         self.filled -= std::mem::take(&mut self.parsed);
         match self.stream.read(&mut self.input[self.filled..]) {
@@ -89,6 +90,12 @@ impl Socket {
     fn interest(&self) -> PollFd<'_> {
         let flags = if self.output.is_empty() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
         PollFd::new(&self.stream, flags)
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
     }
 }
 
@@ -111,4 +118,12 @@ pub(crate) fn exchange(sockets: &mut [impl AsMut<Socket>], timeout: Duration) ->
         }
     }
     Ok(ready > 0)
+}
+
+/// Allow this process as many sockets as it may have.
+pub(crate) fn raise_file_limit() {
+    let mut files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    files.current = files.maximum;
+    // If this is refused, a later connect reports the limit.
+    let _ = rustix::process::setrlimit(rustix::process::Resource::Nofile, files);
 }

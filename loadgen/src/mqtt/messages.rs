@@ -111,11 +111,6 @@ impl Traffic {
     }
 }
 
-fn packet_id(number: u64) -> [u8; 2] {
-    let [.., high, low] = (number % u64::from(u16::MAX) + 1).to_be_bytes();
-    [high, low]
-}
-
 impl Load<'_> {
     /// When the next message is to be published, unless a limit holds it back.
     fn next_publish(&self, now: Nanos, limit: u64) -> Option<Nanos> {
@@ -128,7 +123,7 @@ impl Load<'_> {
         self.counts.published += 1;
         let (number, qos) = (self.counts.published, self.options.target.qos);
         Stamp { number, due }.write(&mut self.payload);
-        let id = &packet_id(number)[..if qos == 0 { 0 } else { 2 }];
+        let id = &packet::id(number)[..if qos == 0 { 0 } else { 2 }];
         packet::put(&mut self.sockets[0].output, PUBLISH | qos << 1, &[&self.topic, id, &self.payload]);
         self.done[0] += u64::from(qos == 0);
     }
@@ -140,7 +135,7 @@ impl Load<'_> {
             let reply = match kind {
                 PUBACK | PUBCOMP => {
                     *done += 1;
-                    ensure!(body == packet_id(*done), "message {done} was acknowledged out of order");
+                    ensure!(body == packet::id(*done), "message {done} was acknowledged out of order");
                     None
                 }
                 PUBREC => Some((PUBREL, body.try_get_u16()?)),

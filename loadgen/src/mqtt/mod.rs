@@ -1,5 +1,6 @@
 //! Load for any MQTT 3.1.1 broker that accepts anonymous clients.
 
+pub(crate) mod fleet;
 pub(crate) mod idle;
 pub(crate) mod messages;
 mod packet;
@@ -10,7 +11,7 @@ use std::ops::Range;
 use anyhow::{Result, ensure};
 use clap::Args;
 
-use crate::messaging::socket::{Socket, TIMEOUT, exchange};
+use crate::messaging::socket::{Socket, TIMEOUT, exchange, raise_file_limit};
 
 /// How many clients connect at once. More would overflow a small listen backlog.
 const CONNECTING_MAX: usize = 64;
@@ -43,10 +44,7 @@ struct Dialer<'a> {
 
 impl<'a> Dialer<'a> {
     fn new(target: &'a Target, input_bytes: usize) -> Self {
-        let mut files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-        files.current = files.maximum;
-        // If this is refused, a later connect reports the limit.
-        let _ = rustix::process::setrlimit(rustix::process::Resource::Nofile, files);
+        raise_file_limit();
         Self { target, name: format!("loadgen{:08x}", fastrand::u32(..)), input_bytes }
     }
 

@@ -28,6 +28,12 @@ pub(super) fn put(out: &mut Vec<u8>, kind: u8, parts: &[&[u8]]) {
     parts.iter().for_each(|it| out.extend_from_slice(it));
 }
 
+/// The packet id of the message with this number.
+pub(super) fn id(number: u64) -> [u8; 2] {
+    let [.., high, low] = (number % u64::from(u16::MAX) + 1).to_be_bytes();
+    [high, low]
+}
+
 pub(super) fn string(text: &str) -> Result<Vec<u8>> {
     Ok([&u16::try_from(text.len())?.to_be_bytes(), text.as_bytes()].concat())
 }
