@@ -26,12 +26,23 @@ pub(super) fn add(draft: &mut Draft, seed: u64, brokers: usize) {
             1 => set(draft, &format!("{UNTIL_RESTART}{SHARE_STORES}"), "false"),
             _ => {}
         }
+        if seed.is_multiple_of(3) && brokers == 1 && !draft.troubles.is_empty() {
+            add_late_kills(draft);
+        }
     }
     if has_restarts {
         add_restarts(draft, &mut rng, brokers);
     }
     if has_consumers || has_shares || has_restarts {
         add_producer(draft, ProducerPlan { window: 1, pause_ms: 200, ..busy(LASTING, &[0, 1, 2]) });
+    }
+}
+
+/// Most faults come before the members hold records. These show what a window has stored about acquired ones.
+fn add_late_kills(draft: &mut Draft) {
+    for _ in 0..3 {
+        draft.trouble_ms += 2_000;
+        draft.troubles.push((draft.trouble_ms - 100, Trouble::Kill { down_ms: 1 }));
     }
 }
 
