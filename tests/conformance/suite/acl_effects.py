@@ -14,7 +14,7 @@ from .report import check_equal
 from .schemas import call, frame, receive
 
 # Millrace's own resource types in the config APIs.
-SCRUB, HEALTH, DEPENDENTS = 113, 114, 115
+SCRUB, HEALTH, DEPENDENTS, ROUTES, CONNECTIONS = 113, 114, 115, 116, 117
 
 
 def new_name():
@@ -168,6 +168,16 @@ def no_support_data(node, client_id):
     return all(errors(describe(node, f"only{CLUSTER}Describe", HEALTH, f"{part}/1", client_id)) == [31] for part in ("settings", "metrics", "log"))
 
 
+def no_routes_or_connections(node, client_id):
+    return all(errors(describe(node, "wildcard", kind, "{}", client_id)) == [31] for kind in (ROUTES, CONNECTIONS))
+
+
+def no_closed_connections(node, client_id):
+    resources = [{"ResourceType": CONNECTIONS, "ResourceName": '{"user": "owner"}', "Configs": [{"Name": "close", "Value": "a test"}]}]
+    with logged_in(node.users, f"only{CLUSTER}Describe") as connection:
+        return errors(call(connection, "IncrementalAlterConfigs", 1, client_id=client_id, Resources=resources, ValidateOnly=True)) == [31]
+
+
 def no_scrub(node, client_id):
     resources = [{"ResourceType": SCRUB, "ResourceName": "1", "Configs": [{"Name": "start", "Value": "now"}]}]
     with logged_in(node.users, f"only{CLUSTER}AlterConfigs") as connection:
@@ -212,4 +222,4 @@ def balancer_plan(node, client_id):
 ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic, balancer_plan]
 AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch,
                 no_hidden_target, no_scheduled_records, no_redrive, no_last_rebalance, no_reason_of_a_client, no_problems, no_support_data, no_scrub,
-                problems_hide_topics, no_dependents, no_names_of_dependents]
+                problems_hide_topics, no_dependents, no_names_of_dependents, no_routes_or_connections, no_closed_connections]
