@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use model::{PartitionId, TopicId, TopicPartition};
 use runtime::Effects;
-use storage::{LogDir, StorageError};
+use storage::{LogDir, LogManager, StorageError};
 
 use super::replica_manager::{Hosted, ReplicaManager};
 
@@ -24,6 +24,7 @@ impl<E: Effects> ReplicaManager<E> {
                 }
             };
             for tp in stored {
+                self.delete_predecessor(manager, &tp).await;
                 if let Some(topic_id) = self.stray_topic(manager.dir(), &tp).await {
                     let key = (topic_id, tp.partition);
                     if !self.hosted.borrow().contains_key(&key) {
@@ -36,6 +37,23 @@ impl<E: Effects> ReplicaManager<E> {
         strays.sort_unstable();
         let _stopping = self.add_log_changes(strays).await;
         self.tidy_moves().await;
+    }
+
+    /// Delete the log of a removed topic whose successor of the same name is in another directory. Opening the successor does not find it.
+    async fn delete_predecessor(&self, manager: &LogManager<E>, tp: &TopicPartition) {
+        let (image, dir) = (self.image(), manager.dir());
+        let successor = image.topic(&tp.topic).filter(|topic| !self.may_delete(topic, tp.partition));
+        let partition = successor.and_then(|topic| topic.partition(tp.partition));
+        if self.logs.dirs().are_several()
+            && partition.is_some_and(|it| it.directory(self.node) != dir.directory_id())
+            && let Ok(Some(topic_id)) = dir.topic_id(&self.effects, tp).await
+            && image.was_removed(topic_id)
+            && (self.owns)(topic_id, tp.partition)
+            && !self.hosted.borrow().contains_key(&(topic_id, tp.partition))
+            && let Err(error) = manager.delete_unopened(tp, topic_id, |_| true).await
+        {
+            tracing::warn!(partition = %tp, %error, "cannot delete the log of a deleted topic; retrying at the next start");
+        }
     }
 
     /// The topic of a partition on disk, if this shard should have no log of it.
