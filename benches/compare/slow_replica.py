@@ -43,7 +43,7 @@ def p99(leader: Build, seconds: float, slow: Build | None = None) -> float:
 
 
 def measure(brokers: list[Build], durability: str, seconds: float) -> dict[str, float]:
-    until("three voters", lambda: len(ask(brokers[0])["voters"]) == 3)
+    until("three voters", lambda: ask(brokers[0])["voters"] == 3)
     active = ask(brokers[0])["controller"]
     leader, follower, controller = sorted(brokers, key=lambda it: node_id(it) == active)
     leader.create("t", 1, f"durability={durability}", "min.insync.replicas=2", replicas=3)

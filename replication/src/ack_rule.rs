@@ -3,7 +3,7 @@
 //! | rule | the leader waits for | next |
 //! |---|---|---|
 //! | `InSync` | all of the ISR | `Majority`, when the topic asks for it |
-//! | `Majority` | enough durable copies, whoever has them | `HandOver` for a planned election; `Ending` when the setting is removed |
+//! | `Majority` | enough durable copies on any replicas | `HandOver` for a planned election; `Ending` when the setting is removed |
 //! | `HandOver` | those copies and the successor | the successor leads, once the leader reports that it has caught up |
 //! | `Ending` | all of the ISR | `InSync`, once the leader reports that all have caught up |
 //!
