@@ -23,7 +23,7 @@ use io_uring::{IoUring, opcode, types};
 
 use super::page_cache::has_cachestat;
 use super::payload::POLL_FIRST;
-use super::ring::build_ring;
+use super::ring::{WORKERS, build_ring};
 use crate::backend::Backend;
 
 /// The environment variable that disables features: their names separated by commas, or `all`.
@@ -95,7 +95,7 @@ impl Feature {
     fn probe(self) -> bool {
         match self {
             Self::SubmitAll | Self::CoopTaskrun | Self::DeferTaskrun => {
-                build_ring(2, Features::from_iter([self])).is_ok()
+                build_ring(WORKERS, Features::from_iter([self])).is_ok()
             }
             // Some kernels ignore the field instead of rejecting it. They accept an undefined flag as well.
             Self::PollFirst => recv_accepts(POLL_FIRST) && !recv_accepts(1 << 15),
@@ -172,7 +172,7 @@ fn recv_accepts(flags: u16) -> bool {
     let attempt = || -> io::Result<bool> {
         let (mut sender, receiver) = UnixStream::pair()?;
         sender.write_all(&[0])?;
-        let mut ring = IoUring::new(2)?;
+        let mut ring = IoUring::new(WORKERS)?;
         // Leaked, so that it stays valid if the wait below fails.
         let byte: *mut u8 = Box::leak(Box::new(0));
         let entry = opcode::Recv::new(types::Fd(receiver.as_raw_fd()), byte, 1).ioprio(flags).build();

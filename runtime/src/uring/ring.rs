@@ -12,6 +12,10 @@ use io_uring::{EnterFlags, IoUring, squeue};
 
 use super::features::{Feature, Features};
 
+/// The kernel threads of a shard for file operations that block, such as syncs and writes into new blocks. By default, Linux allows no more
+/// than the entries of the first ring that the thread has created, so rings that only probe the kernel have this size too.
+pub(super) const WORKERS: u32 = 64;
+
 /// The queue pair and the entries that did not fit.
 pub(crate) struct Ring {
     ring: IoUring,
@@ -55,6 +59,8 @@ impl Ring {
                 "this kernel's io_uring is older than that of Linux 5.11",
             ));
         }
+        // Before Linux 5.15, there are at most four for each core.
+        let _optional = ring.submitter().register_iowq_max_workers(&mut [WORKERS, 0]);
         let flags_taskrun = features.has(Feature::CoopTaskrun) || features.has(Feature::DeferTaskrun);
         Ok(Self { ring, backlog: VecDeque::new(), flags_taskrun, sqes: 0, enters: 0, cuts: 0 })
     }
@@ -163,5 +169,20 @@ fn tolerate(result: io::Result<usize>) -> io::Result<()> {
             Some(libc::EINTR | libc::ETIME | libc::EAGAIN | libc::EBUSY) => Ok(()),
             _ => Err(error),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probing_the_kernel_does_not_limit_the_workers() {
+        let ring = Ring::new(256, Features::usable(crate::Backend::IoUring).unwrap()).unwrap();
+        let mut limits = [0, 0];
+        match ring.ring.submitter().register_iowq_max_workers(&mut limits) {
+            Ok(()) => assert_eq!(limits[0], WORKERS),
+            Err(before_5_15) => assert_eq!(before_5_15.raw_os_error(), Some(libc::EINVAL)),
+        }
     }
 }
