@@ -102,6 +102,8 @@ pub trait Clock: Clone + 'static {
     fn nap_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
         self.sleep_until(deadline)
     }
+    /// While nearly all its traffic comes from many slow clients, the shard wakes only once in each `interval`. Zero switches that off.
+    fn coalesce_wakeups(&self, _interval: Duration) {}
     /// The output of `work`, or `None` if it is not there at `deadline`.
     fn finish_by<T>(
         &self,
@@ -185,6 +187,12 @@ pub trait Disk: Clone + 'static {
     fn has_recent_commits(&self, _path: &Path) -> bool {
         false
     }
+    /// The bytes that compaction, scrubbing and reads of old data have moved beside commits so far, on the device that holds `path`.
+    fn background_bytes(&self, _path: &Path) -> u64 {
+        0
+    }
+    /// Limit their rate while there are commits.
+    fn limit_background(&self, _path: &Path, _bytes_per_s: Option<u64>) {}
     /// Open a file.
     fn open(&self, path: &Path, options: OpenOptions) -> impl Future<Output = io::Result<Self::File>>;
     /// Create a directory and its missing parents, all of them durable when this returns.

@@ -48,6 +48,11 @@ impl IoClass {
         }
     }
 
+    /// Whether it moves enough data to use up a rate-limited device, and can wait.
+    pub(crate) const fn has_budget(self) -> bool {
+        matches!(self, Self::CatchUp | Self::ColdRead | Self::Compaction | Self::Scrub)
+    }
+
     /// Whether it may begin while a commit is in flight, instead of when one ends.
     const fn is_urgent(self) -> bool {
         matches!(self, Self::TailRead | Self::Replication)
@@ -133,6 +138,9 @@ pub(crate) struct Schedule {
     served: u64,
     in_flight_bytes: u64,
     window: Window,
+    /// The budget of the classes that have one, and until when it is spent.
+    pub(crate) bytes_per_s: Option<u64>,
+    spent_until: Monotonic,
 }
 
 impl Schedule {
@@ -162,11 +170,16 @@ impl Schedule {
             [IoClass::Checkpoint, IoClass::Deletion].map(|class| self.queues[class as usize].in_flight_bytes);
         let urgent_fits = fits || self.in_flight_bytes - slow_bytes.iter().sum::<u64>() < window;
         let is_gap = !matches!(commits, Commits::Recent { is_gap: false, .. }) || self.window.is_open();
+        // The budget is spent ahead of time, up to the next call that is certain to come.
+        let is_spent =
+            commits != Commits::Idle && self.spent_until > now + WAIT_MAX / 2 && !planted(Bug::IgnoresBudget);
         let may_begin = |queue: &&mut Queue| {
             let is_starved =
                 queue.in_flight_bytes == 0 && now.since(queue.since) >= WAIT_MAX && !planted(Bug::Starves);
             queue.waiting.front().is_some_and(|first| {
-                is_starved || if first.class.is_urgent() { urgent_fits } else { fits && is_gap }
+                let is_affordable = !(is_spent && first.class.has_budget());
+                is_starved
+                    || if first.class.is_urgent() { urgent_fits } else { fits && is_gap && is_affordable }
             })
         };
         let queue = self.queues.iter_mut().filter(may_begin).min_by_key(|queue| queue.served)?;
@@ -176,6 +189,10 @@ impl Schedule {
         queue.served += cost / if planted(Bug::IgnoresWeights) { 1 } else { request.class.weight() };
         (queue.in_flight_bytes, queue.since) = (queue.in_flight_bytes + cost, now);
         self.in_flight_bytes += cost;
+        if let Some(rate) = self.bytes_per_s.filter(|_| request.class.has_budget()) {
+            let time = Duration::from_micros(cost.saturating_mul(1_000_000) / rate.max(1));
+            self.spent_until = self.spent_until.clamp(now, now + WAIT_MAX) + time.min(5 * WAIT_MAX);
+        }
         Some(Grant { request, at: now, is_alone })
     }
 
@@ -239,6 +256,7 @@ impl Window {
 /// Bugs that the simulation plants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
+    IgnoresBudget,
     IgnoresWindow,
     IgnoresWeights,
     SavesUp,

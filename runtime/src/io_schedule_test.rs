@@ -20,10 +20,11 @@ struct Device {
     channels: usize,
     operation_us: u64,
     bytes_per_us: u64,
+    budget: Option<u64>,
 }
 
-const SERIAL: Device = Device { channels: 1, operation_us: 50, bytes_per_us: 1_000 };
-const NETWORKED: Device = Device { channels: 16, operation_us: 500, bytes_per_us: 1_000 };
+const SERIAL: Device = Device { channels: 1, operation_us: 50, bytes_per_us: 1_000, budget: None };
+const NETWORKED: Device = Device { channels: 16, operation_us: 500, bytes_per_us: 1_000, budget: None };
 
 /// One commit at a time, each a write and then a flush, with a random pause of this mean in between.
 #[derive(Clone, Copy)]
@@ -104,6 +105,7 @@ fn run(seed: u64, device: Device, committer: Option<Committer>, streams: &[Strea
     let mut outcome =
         Outcome { commits_us: Vec::new(), bytes: zeros.clone(), longest_wait_us: zeros.clone() };
     let (mut schedule, mut asked_at, mut is_committing) = (Schedule::default(), zeros, false);
+    schedule.bytes_per_s = device.budget;
     committer.inspect(|_| sim.at(0, Event::CommitBegins));
     streams.iter().enumerate().for_each(|(index, it)| sim.at(it.from_us, Event::Requests(index)));
     sim.at(0, Event::Timer);
@@ -226,7 +228,16 @@ fn nothing_waits_without_commits(seed: u64) -> Result<(), String> {
     expect(waits == [0; 8], format!("{waits:?}"))
 }
 
-const CHECKS: [Check; 8] = [
+fn a_budget_limits_compaction_but_not_replication(seed: u64) -> Result<(), String> {
+    let streams = [IoClass::Compaction, IoClass::Replication].map(stream);
+    let limited = Device { budget: Some(20_000_000), ..SERIAL };
+    let mb_per_s =
+        Vec::from_iter(streams.map(|it| run(seed, limited, Some(LIGHT), &[it]).bytes[0] / 5_000_000));
+    ((19..=20).contains(&mb_per_s[0]) && mb_per_s[1] > 200).then_some(()).ok_or(format!("{mb_per_s:?}"))
+}
+
+const CHECKS: [Check; 9] = [
+    a_budget_limits_compaction_but_not_replication,
     a_stuck_deletion_does_not_slow_replication,
     commits_stay_fast,
     classes_get_their_shares,
@@ -246,7 +257,8 @@ fn every_property_holds() {
 
 #[test]
 fn every_planted_bug_is_noticed() {
-    let cases: [(Bug, Check); 6] = [
+    let cases: [(Bug, Check); 7] = [
+        (Bug::IgnoresBudget, a_budget_limits_compaction_but_not_replication),
         (Bug::IgnoresWindow, commits_stay_fast),
         (Bug::NeverShrinks, commits_stay_fast),
         (Bug::IgnoresWeights, classes_get_their_shares),

@@ -92,6 +92,7 @@ typed_settings! {
     group_size_max: usize = "group.max.size" by usize;
     join_patience: Duration = "initial.broker.registration.timeout.ms" by milliseconds;
     commit_interval_max: Duration = "millrace.commit.interval.max.us" by microseconds;
+    wakeup_interval: Duration = "millrace.wakeup.interval.us" by microseconds;
     journal_bytes_per_shard: u64 = "millrace.journal.bytes.per.shard" by u64;
     leader_bytes_per_s: u64 = "leader.replication.throttled.rate" by u64;
     login_timeout: Duration = "millrace.login.timeout.ms" by milliseconds;

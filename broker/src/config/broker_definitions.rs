@@ -179,7 +179,7 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(Between(0, 100_000)).cluster_wide().low(),
     Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether connections of clients and followers move to the shard that owns most of their traffic.").cluster_wide().low(),
     Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard. By default, the broker uses as many as its memory is enough for.").rule(Cores).high(),
-    Definition::broker("millrace.disk.bytes.per.second", Long, "-1", "The write bandwidth that each log directory may use. While appends take more than about two fifths of it, those above 16 KiB bypass the journal and no zeros are prewritten, so that they are written only once. -1 learns the bandwidth from the device's stalls.")
+    Definition::broker("millrace.disk.bytes.per.second", Long, "-1", "The bandwidth that each log directory may use. Compaction, scrubbing and reads of old data are slowed to stay within it. While appends take more than about two fifths of it, those above 16 KiB bypass the journal and no zeros are prewritten, so that they are written only once. -1 learns the bandwidth from the device's stalls.")
         .rule(BetweenOr(1_048_576, i64::MAX, -1)).low(),
     Definition::broker("millrace.disk.operations.per.second", Long, "-1", "The write operations (IOPS) that each log directory may use. Below 10,000 for each shard, the shards share a journal, which takes at most half of them. -1 learns from the device's stalls and latency.")
         .rule(BetweenOr(100, i64::MAX, -1)).low(),
@@ -212,6 +212,7 @@ pub(super) static BROKER: &[Definition] = &[
     Definition::broker("millrace.stop.checkpoints.max", Int, "1000", "If more logs than this have changed since their last checkpoint, a stop only flushes them, and the next start scans what is new.").rule(AtLeast(0)).cluster_wide().low(),
     Definition::broker("millrace.unlink.pause.ms", Int, "5", "Pause between file deletions, so that they do not delay writes. Large files are truncated in steps of 512 KiB plus the amount written since the last step.").rule(AtLeast(0)).low(),
     Definition::broker("millrace.version.hold", Boolean, "false", "While any registered broker has this setting, only `millrace cluster version finalize` raises the feature level millrace.version, so an upgrade can be undone until then. Clients that need a higher level are refused. If false, the first such client raises it."),
+    Definition::broker("millrace.wakeup.interval.us", Int, "700", "While nearly all traffic of a shard comes from thousands of slow clients, it wakes only once in this time and serves them together. That saves CPU time, and delays a message by up to one interval, or two if it is synced. 0 switches it off.").rule(Between(0, 10_000)),
     Definition::broker("min.insync.replicas", Int, "1", "The min.insync.replicas of topics that do not set their own.").rule(AtLeast(1)).cluster_wide().high(),
     Definition::broker("node.id", Int, "1", "The id of this node, unique in its cluster.").rule(AtLeast(0)).high(),
     Definition::broker("num.partitions", Int, "1", "The number of partitions of topics that are created without one.").rule(AtLeast(1)),

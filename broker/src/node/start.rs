@@ -303,23 +303,7 @@ pub async fn bring_up<E: Effects>(
     if controller.is_alone() {
         Box::pin(super::kafka_shares::import(services)).await?;
     }
-    let mut bound = Vec::new();
-    for (listener, address) in options.config.opened_listeners().zip(&options.listen) {
-        let (name, mut address) = (Arc::<str>::from(&*listener.name), *address);
-        // Else clients of an IPv4 listener on the same port could end up with this one.
-        let shares = |other: &SocketAddr| other.is_ipv4() && other.port() == address.port();
-        let v6_only = address.is_ipv6() && address.port() != 0 && options.listen.iter().any(shares);
-        for target in 0..services.placement.shards() {
-            let name = Arc::clone(&name);
-            let listening = shard.call(target, move |shard| async move {
-                listen(&shard.services, &shard.connections, name, address, v6_only)
-            });
-            let listening = listening.await;
-            // Port 0 is chosen by the first shard, the others join it.
-            address = listening.map_err(|error| anyhow::anyhow!("cannot listen on {address}: {error}"))?;
-        }
-        bound.push(address);
-    }
+    let bound = open_listeners(shard, options).await?;
     if options.config.quorum().role == NodeRole::Broker {
         controller.set_broker_only();
     }
@@ -351,6 +335,32 @@ pub async fn bring_up<E: Effects>(
     shard.call_all(close_idle).await;
     if is_broker && controller.is_alone() {
         registration::record(services, controller);
+    }
+    Ok(bound)
+}
+
+/// A shard opens all its Kafka listeners in one turn. So once one of them answers a health check, none refuses connections.
+async fn open_listeners<E: Effects>(
+    shard: &Rc<Shard<E>>,
+    options: &StartOptions,
+) -> anyhow::Result<Vec<SocketAddr>> {
+    // The first shard chooses a port for port 0, and the others join it.
+    let mut bound = options.listen.clone();
+    for target in 0..shard.services.placement.shards() {
+        let (config, configured) = (Arc::clone(&options.config), options.listen.clone());
+        let open = move |shard: Rc<Shard<E>>| async move {
+            shard.services.effects.clock().coalesce_wakeups(config.wakeup_interval());
+            let listeners = config.opened_listeners().zip(&configured).zip(bound);
+            let opened = listeners.map(|((listener, wanted), address)| {
+                // Else clients of an IPv4 listener on the same port could end up with this one.
+                let shares = |other: &SocketAddr| other.is_ipv4() && other.port() == wanted.port();
+                let v6_only = wanted.is_ipv6() && wanted.port() != 0 && configured.iter().any(shares);
+                listen(&shard.services, &shard.connections, Arc::from(&*listener.name), address, v6_only)
+                    .map_err(|error| anyhow::anyhow!("cannot listen on {address}: {error}"))
+            });
+            opened.collect::<anyhow::Result<Vec<_>>>()
+        };
+        bound = shard.call(target, open).await?;
     }
     Ok(bound)
 }

@@ -12,6 +12,11 @@ pub(crate) fn now() -> Monotonic {
     Monotonic(nanos(libc::CLOCK_MONOTONIC))
 }
 
+/// As [`now`], but cheaper and up to a tick behind.
+pub(crate) fn recently() -> Monotonic {
+    Monotonic(nanos(libc::CLOCK_MONOTONIC_COARSE))
+}
+
 /// The kernel's tick: what it takes for the time of a file that changes now. The same number twice means the same tick.
 pub(crate) fn tick() -> u64 {
     nanos(libc::CLOCK_REALTIME_COARSE)
@@ -42,7 +47,7 @@ impl Clock for UringClock {
     }
 
     fn recently(&self) -> Monotonic {
-        Monotonic(nanos(libc::CLOCK_MONOTONIC_COARSE))
+        recently()
     }
 
     fn unix_ms(&self) -> i64 {
@@ -56,6 +61,10 @@ impl Clock for UringClock {
 
     fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
         Sleep::new(&self.reactor, deadline)
+    }
+
+    fn coalesce_wakeups(&self, interval: Duration) {
+        self.reactor.coalescing.borrow_mut().interval = interval;
     }
 
     fn nap_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {

@@ -30,6 +30,8 @@ pub(super) struct Device {
     /// Until when that one is recent.
     recent_until: AtomicU64,
     waiting: AtomicUsize,
+    /// What the classes with a budget have been granted so far.
+    pub(super) background_bytes: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -82,6 +84,10 @@ impl Device {
         self.commits(clock::now(), false) != Commits::Idle
     }
 
+    pub(super) fn limit_background(&self, bytes_per_s: Option<u64>) {
+        self.state().schedule.bytes_per_s = bytes_per_s;
+    }
+
     /// How many of so many bytes the next operation may have.
     pub(super) fn piece(&self, bytes: usize) -> usize {
         bytes.min(usize::try_from(self.commits(clock::now(), false).piece_bytes()).unwrap_or(usize::MAX))
@@ -131,6 +137,9 @@ impl Device {
         let commits = self.commits(now, has_commit_ended);
         while let Some(grant) = state.schedule.grant(commits, now) {
             self.waiting.fetch_sub(1, Ordering::SeqCst);
+            if grant.request.class.has_budget() {
+                self.background_bytes.fetch_add(grant.request.bytes, Ordering::Relaxed);
+            }
             woken.extend(state.wakers.remove(&grant.request.id));
             state.grants.insert(grant.request.id, grant);
         }

@@ -356,6 +356,14 @@ impl Disk for UringDisk {
         Volume::of(path).device().has_recent_commits()
     }
 
+    fn background_bytes(&self, path: &Path) -> u64 {
+        Volume::of(path).device().background_bytes.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    fn limit_background(&self, path: &Path, bytes_per_s: Option<u64>) {
+        Volume::of(path).device().limit_background(bytes_per_s);
+    }
+
     async fn open(&self, path: &Path, options: OpenOptions) -> io::Result<UringFile> {
         let job = move |path: &Path| open(path, options);
         if options.create {

@@ -459,7 +459,8 @@ impl File for UringFile {
 
     async fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
         match self.on_helper(Lane::Bulk, move |file| allocate_blocks(file, from, to)).await {
-            Ok(()) => self.on_helper(Lane::Bulk, fs::File::sync_all).await,
+            // Not on that thread, so that many files share a commit of the file system.
+            Ok(()) => self.sync().await,
             // Refused by the file system or by a seccomp filter.
             Err(error)
                 if matches!(

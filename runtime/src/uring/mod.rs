@@ -6,6 +6,7 @@
 mod address;
 pub(crate) mod affinity;
 mod clock;
+mod coalescing;
 mod device;
 mod dir_sync;
 mod disk;

@@ -12,12 +12,14 @@ use std::task::{Poll, ready};
 use bytes::{Bytes, BytesMut};
 
 use super::address::{RawAddress, len_of};
+use super::clock;
 use super::fd::{Descriptor, check, own};
 use super::features::Feature;
 use super::file::is_transient;
 use super::payload::{ACCEPT_FLAGS, Header, Parts, Payload};
 use super::reactor::{Operation, Outcome, Reactor};
 use crate::effects::{DetachedStream, ListenOptions, Listener, Net, Stream};
+use crate::time::Monotonic;
 
 /// The network as a shard sees it.
 #[derive(Debug, Clone)]
@@ -183,12 +185,26 @@ pub(super) struct Connection {
     peer: SocketAddr,
     /// The last receive has emptied the socket: the next one need not try before it waits.
     drained: Cell<bool>,
+    last_received: Cell<Monotonic>,
+}
+
+impl Connection {
+    fn note_received(&self, bytes: usize) {
+        let now = clock::recently();
+        self.reactor.coalescing.borrow_mut().note_received(bytes, now.since(self.last_received.replace(now)));
+    }
 }
 
 impl UringStream {
     fn new(reactor: &Rc<Reactor>, socket: Rc<Descriptor>, local: SocketAddr, peer: SocketAddr) -> Self {
-        let connection =
-            Connection { reactor: Rc::clone(reactor), socket, local, peer, drained: Cell::new(false) };
+        let connection = Connection {
+            reactor: Rc::clone(reactor),
+            socket,
+            local,
+            peer,
+            drained: Cell::new(false),
+            last_received: Cell::new(clock::recently()),
+        };
         Self { connection: Rc::new(connection) }
     }
 
@@ -211,6 +227,7 @@ impl Stream for UringStream {
                     match (payload, result) {
                         (Payload::Recv { mut buffer, .. }, Ok(count)) => {
                             connection.drained.set(!io_uring::cqueue::sock_nonempty(flags));
+                            connection.note_received(count);
                             let len = buffer.len() + count;
                             // SAFETY: the kernel has written `count` bytes after the former end, within the capacity.
                             unsafe { buffer.set_len(len) };
@@ -249,6 +266,7 @@ impl Stream for UringStream {
     ) -> io::Result<usize> {
         let connection = &self.connection;
         let total: usize = parts.iter().map(Bytes::len).sum();
+        connection.reactor.coalescing.borrow_mut().note_sent(total);
         let mut sent = 0;
         let mut payload = Payload::Send {
             socket: Rc::clone(&connection.socket),

@@ -17,6 +17,7 @@ use std::time::Duration;
 use io_uring::squeue;
 
 use super::clock;
+use super::coalescing::Coalescing;
 use super::device::RECENT;
 use super::fd::{Descriptor, eventfd, signal_eventfd};
 use super::features::{Feature, Features};
@@ -45,6 +46,7 @@ pub(crate) struct Reactor {
     pub(super) slots: RefCell<Slots>,
     pub(super) timers: RefCell<Timers>,
     pub(super) naps: Naps,
+    pub(super) coalescing: RefCell<Coalescing>,
     /// When the last commit of this shard began, and its bytes.
     pub(super) last_commit: Cell<(Monotonic, usize)>,
     eventfd: Arc<Descriptor>,
@@ -74,6 +76,7 @@ impl Reactor {
             slots: RefCell::default(),
             timers: RefCell::default(),
             naps: Naps::default(),
+            coalescing: RefCell::default(),
             last_commit: Cell::default(),
             eventfd: Arc::new(Descriptor::new(eventfd)),
             completions: RefCell::default(),
@@ -190,6 +193,7 @@ impl Reactor {
             drop(finished.orphan);
             if self.wake_key.get() == Some(key) {
                 self.wakes.set(self.wakes.get() + 1);
+                self.coalescing.borrow_mut().note_wake();
                 drop(self.slots.borrow_mut().take(key));
                 self.listen_for_wakes();
             }
@@ -278,7 +282,9 @@ impl Driver for ReactorDriver {
 
     fn park(&mut self) {
         let (now, first) = (clock::now(), self.reactor.timers.borrow().first());
-        match self.reactor.naps.length(now, first) {
+        let coalesced = self.reactor.coalescing.borrow_mut().sleeps_until(now);
+        let coalesced = coalesced.map(|until| first.map_or(until, |timer| timer.min(until)).since(now));
+        match coalesced.or_else(|| self.reactor.naps.length(now, first)) {
             Some(length) => self.reactor.nap(length),
             None => self.reactor.enter(Some(first.map(|deadline| deadline.since(now)))),
         }
