@@ -225,17 +225,12 @@ impl<E: Effects> LogManager<E> {
     /// The least time between two commit groups. Zero unless the disk or the machine is being throttled.
     pub fn commit_interval(&self) -> Duration {
         let now = self.shard.effects.clock().now();
-        self.shard
-            .pacer
-            .borrow()
-            .interval_in_use(now)
-            .unwrap_or_default()
-            .max(self.shard.journal.interval(now))
+        self.shard.dir.device.commit_interval_in_use(now).max(journal::interval_in_use(&self.shard, now))
     }
 
     /// Limit [`LogManager::commit_interval`]. Zero switches the pacing and merging of commits off.
     pub fn limit_commit_interval(&self, interval_max: Duration) {
-        self.shard.pacer.borrow_mut().limit(interval_max);
+        self.shard.dir.device.limit_delay(interval_max);
     }
 
     /// Keep up to `bytes_max` of appended data in the part of the read cache that reads do not use.
@@ -452,6 +447,7 @@ impl<E: Effects> AppendTurn<E> {
             journal::empty(shard);
             clock.sleep_until(clock.now() + Duration::from_millis(1)).await;
         }
+        shard.chunks.admitted.set(count);
         count
     }
 }

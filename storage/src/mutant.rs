@@ -143,6 +143,14 @@ model::mutants! {
     KeepsOwnJournals,
     /// Try a journal for each shard again as soon as it has failed.
     RetriesOwnJournalsAtOnce,
+    /// Leave background work no bandwidth beside heavy commits.
+    StarvesBackground,
+    /// Keep background work limited although the stalls go on.
+    LimitsBackgroundInVain,
+    /// Never try more bandwidth for background work.
+    NeverRaisesBackground,
+    /// Acknowledge a write that was to be synced in a round, without that sync.
+    SkipsSyncRound,
     /// Write a parcel that continues a refused one.
     WritesAfterRefusal,
     /// Acknowledge an entry of the journal when another one has been written.

@@ -1,6 +1,6 @@
 //! The commit loop of a shard: takes all logs with pending bytes and writes each with one durable write;
 //! while those fly the next group collects. At low load a batch waits for one device write, at high load
-//! writes grow until the device is busy. Groups are spaced only while the device or the machine is throttled ([`super::pacing`]),
+//! writes grow until the device is busy. Groups are spaced only while the device or the machine is throttled ([`crate::device`]),
 //! or to merge the requests of clients that wait for their responses ([`super::merging`]).
 //!
 //! Each log has at most one write to its segment in flight, and is acknowledged either by that or by entries of the journal,
@@ -37,10 +37,13 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
         if !group.is_empty() {
             shard.stats.borrow_mut().commit_group_logs.record(to_u64(group.len()));
         }
+        // A shared journal spaces its entries itself.
+        let mut writes_alone = !shard.journal.is_shared();
         for log in group {
             if journal::takes(&log) {
                 shard.journal.join(log);
             } else {
+                writes_alone = true;
                 start_commit(&shard, log);
             }
         }
@@ -53,8 +56,8 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
             }
             journal::commit(&shard);
         }
-        let interval = shard.pacer.borrow().interval();
-        if let Some(interval) = interval {
+        let interval = shard.dir.device.commit_interval();
+        if writes_alone && !interval.is_zero() {
             pause(&shard, interval).await;
         }
     }
@@ -65,7 +68,7 @@ async fn pause<E: Effects>(shard: &StorageShard<E>, interval: Duration) {
     let clock = shard.effects.clock();
     let until = clock.now() + interval;
     clock.nap_until(until).await;
-    shard.pacer.borrow_mut().note_wait(until, clock.now());
+    shard.dir.device.note_pause(until, clock.now());
     // Let the requests that arrived during the nap be read and appended first.
     yield_now().await;
     yield_now().await;
@@ -85,6 +88,15 @@ enum Step<E: Effects> {
     Write(Write<E>),
     /// Nothing to write, or a flush or a prewrite has to finish first.
     Nothing,
+}
+
+/// Why a segment is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Acknowledgements wait for it.
+    Commit,
+    /// The journal has the data already.
+    Flush,
 }
 
 /// One write: whole pages of one segment.
@@ -112,19 +124,13 @@ async fn commit<E: Effects>(log: Rc<Log<E>>) {
             }
             Step::Open(segment) => open_active(&log, &segment).await,
             Step::Write(write) => {
-                let started = log.shard.effects.clock().now();
-                let is_synced = log.config().commit_mode == CommitMode::Fsync;
-                let written = write_pages(&log, write).await;
-                log.shard.note_commit_write(started);
-                if is_synced && log.shard.dir.device.lacks_bandwidth() {
-                    log.shard.pacer.borrow_mut().note_extension();
-                }
+                let written = write_pages(&log, write, Purpose::Commit).await;
                 log.commit.finish_write();
                 written
             }
         };
         let Err(error) = done else {
-            let is_paced = is_write && log.shard.pacer.borrow().interval().is_some();
+            let is_paced = is_write && !log.shard.dir.device.commit_interval().is_zero();
             if journal::takes(&log) || (is_paced && log.durable_end() < log.log_end_offset()) {
                 finish_commit(&log);
                 log.queue_commit();
@@ -179,7 +185,7 @@ pub(crate) fn start_flush<E: Effects>(log: &Rc<Log<E>>) {
     let shard = Rc::clone(&log.shard);
     shard.journal.note_flush(write.end - write.position);
     shard.spawn(async move {
-        let written = write_pages(&log, write).await;
+        let written = write_pages(&log, write, Purpose::Flush).await;
         log.commit.finish_flush();
         match written {
             // What came meanwhile and was too much for the journal has waited.
@@ -255,7 +261,20 @@ async fn name_durably<E: Effects>(log: &Log<E>, segment: &LogSegment<E>) -> Resu
     Ok(())
 }
 
-async fn write_pages<E: Effects>(log: &Rc<Log<E>>, write: Write<E>) -> Result<(), StorageError> {
+/// Whether a durable write is synced together with those of other logs.
+fn syncs_in_round<E: Effects>(shard: &StorageShard<E>, purpose: Purpose) -> bool {
+    let device = &shard.dir.device;
+    let is_one_of_many =
+        purpose == Purpose::Flush && shard.journal.is_crowded() && !device.has_spare_operations();
+    (device.lacks_bandwidth() || is_one_of_many || (device.has_long_queue() && shard.journal.is_begun()))
+        && !device.delay_max().is_zero()
+}
+
+async fn write_pages<E: Effects>(
+    log: &Rc<Log<E>>,
+    write: Write<E>,
+    purpose: Purpose,
+) -> Result<(), StorageError> {
     let Write { segment, file, pages, position, end } = write;
     let bytes: u64 = pages.iter().map(|page| to_u64(page.write_len())).sum();
     let mode = match log.config().commit_mode {
@@ -267,11 +286,28 @@ async fn write_pages<E: Effects>(log: &Rc<Log<E>>, write: Write<E>) -> Result<()
         log.mark_unsynced().await?;
     }
     let clock = log.shard.effects.clock();
-    let started = clock.now();
     log.shard.stats.borrow_mut().writes_in_flight += 1;
+    let slot = log.shard.write_slot().await;
+    let mut started = clock.now();
+    let is_in_round = mode == WriteMode::Durable && syncs_in_round(&log.shard, purpose);
+    let writing = file.write_at(pages, position, if is_in_round { WriteMode::Buffered } else { mode });
     // What is in a file without a name is lost: nothing counts as written before it has one.
-    let (written, named) = join(file.write_at(pages, position, mode), name_durably(log, &segment)).await;
+    let (mut written, named) = join(writing, name_durably(log, &segment)).await;
+    drop(slot);
+    if is_in_round && written.is_ok() && !planted(Mutant::SkipsSyncRound) {
+        let ended = clock.now();
+        clock.sleep_until(log.shard.dir.device.join_sync_round(ended)).await;
+        // That wait says nothing about the device.
+        started = started + clock.now().since(ended);
+        written = file.sync().await;
+    }
     let took = clock.now().since(started);
+    if purpose == Purpose::Commit {
+        log.shard.note_commit_write(started);
+        if mode == WriteMode::Durable {
+            journal::note_bypassed(&log.shard, bytes);
+        }
+    }
     {
         let mut stats = log.shard.stats.borrow_mut();
         stats.writes_in_flight -= 1;
@@ -340,11 +376,11 @@ pub(crate) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegme
     let left = from - page_up(state.size);
     let now_ms = log.shard.now_ms();
     let lasted_ms = now_ms.saturating_sub(state.prewrite_began_ms);
-    let growth = Growth { writes, average, last: state.prewrite_step, left, lasted_ms };
+    let bytes_per_s = log.append_rate.get().bytes_per_s().unwrap_or(0);
+    let growth = Growth { writes, average, bytes_per_s, last: state.prewrite_step, left, lasted_ms };
     let Some(step) = growth.next_step(log.tp.partition.0, || needs_zeros(log)) else { return };
-    let spare =
-        log.shard.stats.borrow().disk_available_bytes.saturating_sub(log.shard.options().disk_reserve_bytes);
-    let step = step.min(affordable_step(spare, log.shard.busy.borrow().len()));
+    let spare = log.shard.spare_space() / log.shard.options().disk_sharers;
+    let step = step.min(affordable_step(spare, log.shard.written_logs() * log.shard.dir.device.shards()));
     let to = page_up(from + step).min(page_up(log.config().segment_bytes));
     let file = segment.writer.borrow().clone();
     let (Some(file), true, true) = (file, is_active && state.prewriting_from.is_none(), from < to) else {
@@ -358,7 +394,7 @@ pub(crate) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegme
 
 /// Overwriting zeros is faster, but that matters only to a log whose acknowledgements wait for its segment.
 fn needs_zeros<E: Effects>(log: &Log<E>) -> bool {
-    let is_journaled = log.shard.journal.is_ready() && log.config().commit_mode == CommitMode::Fsync;
+    let is_journaled = log.shard.journal.is_begun() && log.config().commit_mode == CommitMode::Fsync;
     !is_journaled && !log.shard.dir.device.lacks_bandwidth()
 }
 
@@ -370,6 +406,10 @@ async fn prewrite<E: Effects>(
     to: u64,
 ) {
     let needs_zeros = needs_zeros(&log);
+    let (clock, device) = (log.shard.effects.clock(), &log.shard.dir.device);
+    if !needs_zeros && device.has_long_queue() {
+        clock.sleep_until(device.join_sync_round(clock.now())).await;
+    }
     let written = if needs_zeros { file.prewrite(from, to).await } else { file.allocate(from, to).await };
     {
         let mut state = segment.state.borrow_mut();

@@ -3,5 +3,4 @@
 pub(crate) mod commit_loop;
 pub(crate) mod journal;
 pub(crate) mod merging;
-pub(crate) mod pacing;
 pub(crate) mod state;

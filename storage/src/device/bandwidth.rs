@@ -4,7 +4,7 @@
 //!
 //! | state | a window with | leads to |
 //! |---|---|---|
-//! | ample | repeated stalls under large writes, for the second time in a row | short, on trial; the rate written is the bandwidth |
+//! | ample | saturation under large writes, for the second time in a row | short, on trial; the rate written is the bandwidth |
 //! | ample | appends that need more than the set or learned bandwidth if written twice | short |
 //! | on trial | fewer appends than before: the bandwidth was not the limit | ample, with a backoff |
 //! | short | appends that fit twice, or the learned figure has expired | ample |
@@ -16,25 +16,27 @@ use runtime::Monotonic;
 use super::{BELIEF, Tally};
 use crate::mutant::{Mutant, planted};
 
-/// A device is saturated if it stalls at least twice in a window, for this share of the time.
-const STALLED_PERCENT_MIN: u32 = 15;
-
 /// Smaller writes reach a device's limit on operations first.
 const WRITE_BYTES_MIN: u64 = 32 << 10;
 
 /// Appends are written once above the first share of the bandwidth, and twice again below the second.
-const SHORT_PERCENT: u64 = 44;
-const AMPLE_PERCENT: u64 = 40;
+const SHORT_PERCENT: u64 = 46;
+const AMPLE_PERCENT: u64 = 43;
 
 /// The windows after which a trial is judged. The first still has the backlog.
 const TRIAL_WINDOWS: u32 = 3;
 
-impl Tally {
-    fn is_saturated(self) -> bool {
-        let is_repeated = self.stalls >= 2 || planted(Mutant::LearnsFromOneStall);
-        let is_large = self.written_bytes >= self.writes * WRITE_BYTES_MIN;
-        is_repeated && is_large && self.stalled * 100 >= self.time * STALLED_PERCENT_MIN
-    }
+/// Cloud volumes allow about one operation for so many bytes of their bandwidth.
+const BYTES_PER_OPERATION: u64 = 44_000;
+
+/// Whether the commits themselves have used up the bandwidth.
+fn is_used_up(window: Tally) -> bool {
+    let is_large = window.written_bytes >= window.writes * WRITE_BYTES_MIN;
+    // Any disk has a queue at its full speed. That matters only if writing less would help.
+    let has_copies = window.written_bytes >= window.appended_bytes / 4 * 5;
+    (window.is_stalling() || (window.is_saturated() && has_copies))
+        && is_large
+        && window.background_bytes <= window.written_bytes / 4
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +54,11 @@ pub(super) struct Bandwidth {
 }
 
 impl Bandwidth {
+    /// The operations a second that a volume with this bandwidth probably has.
+    pub(super) fn likely_operations(&self) -> Option<u64> {
+        self.set.or(self.learned).map(|bandwidth| bandwidth / BYTES_PER_OPERATION)
+    }
+
     pub(super) fn step(&mut self, now: Monotonic, last: Tally) {
         let previous = std::mem::replace(&mut self.previous, last);
         let mean = |bytes: fn(Tally) -> u64| last.rate(bytes(last)).midpoint(previous.rate(bytes(previous)));
@@ -66,10 +73,10 @@ impl Bandwidth {
                 self.learned = None;
             }
         }
-        if now >= self.until && self.learned.is_none() && last.is_saturated() && previous.is_saturated() {
+        if now >= self.until && self.learned.is_none() && is_used_up(last) && is_used_up(previous) {
             let is_repeated = now.since(self.until) < BELIEF[0];
             self.belief =
-                if is_repeated { self.belief * 2 } else { Duration::ZERO }.clamp(BELIEF[0], BELIEF[1]);
+                if is_repeated { self.belief * 4 } else { Duration::ZERO }.clamp(BELIEF[0], BELIEF[1]);
             (self.learned, self.until) = (Some(written), now + self.belief);
             self.trial = Some((appended, TRIAL_WINDOWS));
         }

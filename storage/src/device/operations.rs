@@ -46,16 +46,15 @@ impl Operations {
 
     pub(super) fn step(&mut self, now: Monotonic, last: Tally) {
         let both = [std::mem::replace(&mut self.previous, last), last];
-        let mean = |it: &Tally| it.writing / u32::try_from(it.writes).unwrap_or(u32::MAX).max(1);
         let is_fast = |it: &Tally| {
             it.stalls == 0
                 && (it.rate(it.writes) >= FAST_WRITES_PER_S || it.rate(it.written_bytes) >= FAST_BYTES_PER_S)
         };
         let may_try = now >= self.retry_at || planted(Mutant::RetriesOwnJournalsAtOnce);
         match self.shared_write {
-            None if may_try && both.iter().all(is_fast) => self.shared_write = Some(mean(&last)),
+            None if may_try && both.iter().all(is_fast) => self.shared_write = Some(last.mean_write()),
             Some(_) if planted(Mutant::KeepsOwnJournals) => {}
-            Some(before) if both.iter().all(|it| mean(it) > before * SLOWDOWN_MAX) => {
+            Some(before) if both.iter().all(|it| it.mean_write() > before * SLOWDOWN_MAX) => {
                 self.backoff = (self.backoff * 2).clamp(BELIEF[0], BELIEF[1]);
                 (self.shared_write, self.retry_at) = (None, now + self.backoff);
             }

@@ -196,7 +196,7 @@ impl LogDir {
         }
         let has_lost_writes = read_optional(disk, &path.join(lost_writes::MARKER_FILE), 0).await?.is_some();
         Ok(Arc::new(Self {
-            device: Default::default(),
+            device: crate::device::Device::new(),
             shared_journals: Mutex::default(),
             cleanings: Default::default(),
             has_lost_writes,

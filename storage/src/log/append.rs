@@ -268,7 +268,8 @@ impl<E: Effects> Log<E> {
             stats.durable_lag_bytes += to_u64(size);
         }
         self.shard.spend_space(to_u64(size));
-        self.shard.pacer.borrow_mut().note_appends(1);
+        self.shard.unreported.borrow_mut().note_append(to_u64(size));
+        self.append_rate.update(|rate| rate.with(to_u64(size), self.state.borrow().last_append_ms));
         self.shard.sizes.note_change(self);
         if self.shard.journal.merger.borrow_mut().note_appends(to_u64(batches), origin) {
             self.shard.commit_wake.notify_one();

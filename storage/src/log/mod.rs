@@ -5,6 +5,7 @@
 
 mod aborted;
 pub(crate) mod append;
+mod append_rate;
 pub(crate) mod compacted;
 pub(crate) mod consumer_read;
 pub(crate) mod cuts;
@@ -97,6 +98,7 @@ pub struct Log<E: Effects> {
     pub(crate) damage: Damage<E>,
     /// The shard's list of busy logs has it.
     pub(crate) busy: Cell<bool>,
+    pub(crate) append_rate: Cell<append_rate::AppendRate>,
     /// Its part of the shard's totals, and whether it has changed since.
     pub(crate) counted: Cell<Size>,
     pub(crate) is_size_stale: Cell<bool>,
@@ -184,6 +186,7 @@ impl<E: Effects> Log<E> {
             compacted: Compacted::default(),
             damage: Damage::default(),
             busy: Cell::new(false),
+            append_rate: Cell::default(),
             counted: Cell::default(),
             is_size_stale: Cell::new(false),
             files_noted: Cell::new(false),

@@ -19,13 +19,21 @@ pub(crate) struct ChunkMemory<E: Effects> {
     /// What they may take in addition, from the read cache.
     borrowed: Cell<usize>,
     bytes: Cell<usize>,
+    /// Batches that were admitted and are not appended yet. Each may need a page of its own.
+    pub(crate) admitted: Cell<usize>,
     /// Segments with chunks, the next to give some up first.
     segments: RefCell<VecDeque<Weak<LogSegment<E>>>>,
 }
 
 impl<E: Effects> ChunkMemory<E> {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, borrowed: Cell::new(0), bytes: Cell::new(0), segments: RefCell::default() }
+        Self {
+            bytes_max,
+            borrowed: Cell::new(0),
+            bytes: Cell::new(0),
+            admitted: Cell::new(0),
+            segments: RefCell::default(),
+        }
     }
 
     /// Take up to so many bytes beyond the limit from now on.
@@ -53,7 +61,13 @@ impl<E: Effects> ChunkMemory<E> {
     pub(crate) fn chunk_max(&self, wanted: usize) -> usize {
         let most = self.bytes_max / 8;
         let wanted = wanted.min(most);
-        if wanted == 0 || self.make_room(wanted) { most } else { self.room().min(most) }
+        self.admitted.update(|batches| batches.saturating_sub(1));
+        let promised = self.admitted.get() * runtime::buffer::PAGE_SIZE;
+        if wanted == 0 || self.make_room(wanted + promised) {
+            most
+        } else {
+            self.room().saturating_sub(promised).min(most)
+        }
     }
 
     /// Note that a segment's chunks changed from `before` to `after` bytes, and that there may be some to give up.

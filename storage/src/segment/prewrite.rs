@@ -29,8 +29,12 @@ const LONG_MS: u64 = 4 * LASTS_MS;
 /// Steps of zeros are this many times shorter, because their bytes reach the device at once.
 const ZEROS_SHORTER: u64 = 8;
 
-/// The steps of a shard's logs take at most this part of the free space together.
-const SPACE_SHARES: u64 = 32;
+/// A log that only reserves blocks takes them for this long at once, up to [`STEP_AT_ANY_RATE`]. Until it has them it cannot use the journal,
+/// and small steps of a thousand logs would take all operations of a cloud volume.
+const RESERVED_SECONDS: u64 = 64;
+
+/// The steps of all logs take at most this part of the free space together.
+const SPACE_SHARES: u64 = 8;
 
 /// The largest step while a disk has `spare` bytes above its reserve. Larger ones would fill it with blocks that hold no records.
 pub(crate) fn affordable_step(spare: u64, busy_logs: usize) -> u64 {
@@ -48,6 +52,7 @@ pub(crate) struct Growth {
     pub(crate) writes: u64,
     /// Bytes for each write.
     pub(crate) average: u64,
+    pub(crate) bytes_per_s: u64,
     /// The last step, the bytes that are left of it, and how long it has lasted.
     pub(crate) last: u64,
     pub(crate) left: u64,
@@ -57,18 +62,23 @@ pub(crate) struct Growth {
 impl Growth {
     /// How many bytes to prewrite now, if any. Steps follow the rate at which the log grows.
     pub(crate) fn next_step(self, partition: i32, writes_zeros: impl FnOnce() -> bool) -> Option<u64> {
-        let Self { writes, average, last, left, lasted_ms } = self;
+        let Self { writes, average, bytes_per_s, last, left, lasted_ms } = self;
         // It takes its step with a half to all of the last one left.
         let share = 256 + stagger(partition);
-        if writes < WRITES_MIN || average >= WRITE_BYTES_MAX || left * 512 > last * share {
+        if average >= WRITE_BYTES_MAX || left * 512 > last * share {
             return None;
         }
-        let step = match lasted_ms.saturating_mul(if writes_zeros() { ZEROS_SHORTER } else { 1 }) {
+        let writes_zeros = writes_zeros();
+        let expected = if writes_zeros { 0 } else { bytes_per_s.saturating_mul(RESERVED_SECONDS) };
+        if writes < WRITES_MIN && expected < STEP_MIN {
+            return None;
+        }
+        let step = match lasted_ms.saturating_mul(if writes_zeros { ZEROS_SHORTER } else { 1 }) {
             ..LASTS_MS => last * 2,
             LASTS_MS..=LONG_MS => last,
             _ => last / 2,
         };
-        let at_any_rate = (last * 2).min(STEP_AT_ANY_RATE);
+        let at_any_rate = (last * 2).max(expected).min(STEP_AT_ANY_RATE);
         Some(step.max(at_any_rate).clamp(STEP_MIN, STEP_MAX))
     }
 }
@@ -92,7 +102,8 @@ mod tests {
             (8, 4096, STEP_MAX, 0, 0, Some(STEP_MAX)),
             (8, 128 << 10, 0, 0, 0, None),
         ] {
-            let step = Growth { writes, average, last, left, lasted_ms }.next_step(0, || false);
+            let step =
+                Growth { writes, average, bytes_per_s: 0, last, left, lasted_ms }.next_step(0, || false);
             assert_eq!(step, expect, "{writes} {average} {last} {left} {lasted_ms}");
         }
     }
@@ -103,6 +114,7 @@ mod tests {
             let growth = Growth {
                 writes: 8,
                 average: 4096,
+                bytes_per_s: 0,
                 last: 100 << 14,
                 left: percent_left << 14,
                 lasted_ms: LASTS_MS,

@@ -13,11 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::TopicPartition;
-use runtime::sync::{Notify, Semaphore};
+use runtime::sync::{Notify, Permit, Semaphore};
 use runtime::{Clock, Disk, Effects, Monotonic, OpenOptions};
 
 use crate::commit::journal::Journal;
-use crate::commit::pacing::Pacer;
 use crate::device::Unreported;
 use crate::dir::creation::Creations;
 use crate::dir::files::remove_if_there;
@@ -46,6 +45,9 @@ const RECOVERY_FILES: usize = 2;
 /// How many logs are asked to close a file when another opens one, if there are too many.
 const CLOSE_TRIES: usize = 32;
 
+/// Segment writes that a shard has at the device. An entry of the journal would wait behind all of them.
+const WRITE_SLOTS: usize = 48;
+
 /// The common ground of one shard's logs. Lives on every shard.
 pub(crate) struct StorageShard<E: Effects> {
     pub(crate) effects: E,
@@ -60,8 +62,7 @@ pub(crate) struct StorageShard<E: Effects> {
     pub(crate) commit_queue: RefCell<Vec<Rc<Log<E>>>>,
     pub(crate) commit_wake: Notify,
     pub(crate) journal: Journal<E>,
-    pub(crate) pacer: RefCell<Pacer>,
-    unreported: RefCell<Unreported>,
+    pub(crate) unreported: RefCell<Unreported>,
     /// How much append chunks may take of the part of the read cache that reads do not use.
     pub(crate) cached_appends_max: Cell<u64>,
     /// Logs whose write met a full disk; queued again when there is room.
@@ -94,6 +95,7 @@ pub(crate) struct StorageShard<E: Effects> {
     /// Tasks that a close has to wait for.
     tasks: Cell<usize>,
     tasks_done: Notify,
+    write_slots: Semaphore,
     pub(crate) recoveries: Semaphore,
     /// Logs that are sealed and checkpointed at the same time: each opens some files.
     pub(crate) upkeep: Semaphore,
@@ -122,7 +124,6 @@ impl<E: Effects> StorageShard<E> {
             commit_queue: RefCell::default(),
             commit_wake: Notify::new(),
             journal: Journal::new(),
-            pacer: RefCell::default(),
             unreported: RefCell::default(),
             cached_appends_max: Cell::new(0),
             stalled: RefCell::default(),
@@ -145,6 +146,7 @@ impl<E: Effects> StorageShard<E> {
             retention_due: RetentionDue::default(),
             tasks: Cell::new(0),
             tasks_done: Notify::new(),
+            write_slots: Semaphore::new(WRITE_SLOTS),
             recoveries: Semaphore::new(recoveries),
             upkeep: Semaphore::new(upkeep),
             creations: Creations::new(),
@@ -175,19 +177,37 @@ impl<E: Effects> StorageShard<E> {
         self.effects.clock().recently().as_millis()
     }
 
+    /// Wait until a segment may be written. While writes queue at a device without spare operations, the shards divide the slots.
+    pub(crate) async fn write_slot(&self) -> Permit {
+        let device = &self.dir.device;
+        let is_divided = device.has_long_queue() && !device.has_spare_operations();
+        self.write_slots.acquire(if is_divided { device.shards().min(WRITE_SLOTS / 2) } else { 1 }).await
+    }
+
     /// Note the end of a write that acknowledgements have waited for.
     pub(crate) fn note_commit_write(&self, started: Monotonic) {
-        let (appended, now) = (self.stats.borrow().bytes_appended, self.effects.clock().now());
-        if self.pacer.borrow_mut().note_write(started, now, appended) {
-            self.dir.device.note_stall(started, now);
-        }
+        self.unreported.borrow_mut().report_appends(&self.dir.device);
+        self.dir.device.note_commit(started, self.effects.clock().now());
     }
 
     /// Note any write to a segment or the journal.
     pub(crate) fn note_written(&self, bytes: u64, took: Duration) {
-        let (mut stats, now) = (self.stats.borrow_mut(), self.effects.clock().recently());
-        stats.record_write(bytes, took);
-        self.unreported.borrow_mut().note_write(&self.dir.device, now, (bytes, took), stats.bytes_appended);
+        let (device, now) = (&self.dir.device, self.effects.clock().recently());
+        self.stats.borrow_mut().record_write(bytes, took);
+        if self.unreported.borrow_mut().note_write(device, now, bytes, took) {
+            device.step(now, self.effects.disk(), self.dir.path());
+        }
+    }
+
+    /// The free bytes above the reserve, at the last check.
+    pub(crate) fn spare_space(&self) -> u64 {
+        let stats = self.stats.borrow();
+        stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes)
+    }
+
+    /// How many logs have had a segment open for writing lately.
+    pub(crate) fn written_logs(&self) -> usize {
+        self.unsealed_opened.borrow().len()
     }
 
     pub(crate) fn note_zeros(&self, bytes: u64) {

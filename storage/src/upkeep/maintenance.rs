@@ -36,6 +36,10 @@ const TURNS_MIN: usize = 8;
 /// then would have the disk do little else.
 const WALKS_FOR_ALL: usize = 600;
 
+/// The minimum for all shards together, on a device without spare operations: beside commits, and without. A checkpoint takes about 40 operations.
+const BUSY_TURNS_MIN: usize = 3;
+const IDLE_TURNS_MIN: usize = 2 * TURNS_MIN;
+
 /// An idle log keeps its chunks if they hold this much. Less is read again quickly, and much of it is the unused end of a chunk.
 const CACHED_BYTES_MIN: usize = 8 << 20;
 
@@ -80,15 +84,23 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
     }
 }
 
-/// How many of its busy logs a shard may checkpoint in this walk. Shards that share a device's operations with commits divide the minimum.
+/// The checkpoints of all shards in [`WALKS_FOR_ALL`] walks, if each has so many busy logs; `None` if they need not divide them.
+fn shared_turns<E: Effects>(shard: &StorageShard<E>, logs: usize) -> Option<usize> {
+    let device = &shard.dir.device;
+    let least =
+        if device.is_busy(shard.effects.clock().recently()) { BUSY_TURNS_MIN } else { IDLE_TURNS_MIN };
+    (least < TURNS_MIN * device.shards() && !device.has_spare_operations())
+        .then(|| (logs * device.shards()).max(least * WALKS_FOR_ALL))
+}
+
+/// How many of its busy logs a shard may checkpoint in this walk.
 fn turns_of<E: Effects>(shard: &StorageShard<E>, logs: usize) -> usize {
-    let sharers = shard.dir.device.sharers(shard.effects.clock().recently());
-    if sharers == 1 {
+    let Some(all_turns) = shared_turns(shard, logs) else {
         return (logs / WALKS_FOR_ALL).max(TURNS_MIN);
-    }
+    };
     // Rounded at random, because a shard may have less than one turn in a walk.
     let rounding = usize::try_from(shard.effects.random() % to_u64(WALKS_FOR_ALL)).unwrap_or(0);
-    (logs.max(TURNS_MIN * WALKS_FOR_ALL / sharers) + rounding) / WALKS_FOR_ALL
+    (all_turns / shard.dir.device.shards() + rounding) / WALKS_FOR_ALL
 }
 
 /// Wait for `pause`, and start the maintenance of `logs` at even intervals meanwhile, so that commits do not wait for all their syncs at once.
@@ -96,11 +108,11 @@ async fn start_spread_over<E: Effects>(shard: &StorageShard<E>, logs: Vec<Rc<Log
     let clock = shard.effects.clock();
     let (mut next, end) = (clock.now(), clock.now() + pause);
     let interval = pause / u32::try_from(logs.len().max(1)).unwrap_or(u32::MAX);
-    let sharers = shard.dir.device.sharers(next);
-    let all_turns = (shard.busy.borrow().len() * sharers / WALKS_FOR_ALL).max(TURNS_MIN);
-    let spacing = pause / u32::try_from(all_turns).unwrap_or(u32::MAX);
+    let all_turns = shared_turns(shard, shard.busy.borrow().len());
+    let spacing =
+        all_turns.map(|turns| pause / u32::try_from(turns.div_ceil(WALKS_FOR_ALL)).unwrap_or(u32::MAX));
     for log in logs {
-        if sharers > 1 {
+        if let Some(spacing) = spacing {
             // The other logs get a turn in a later walk.
             let Some(start) = shard.dir.device.reserve_checkpoint(clock.now()..end, spacing) else { break };
             next = start;

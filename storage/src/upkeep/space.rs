@@ -105,9 +105,7 @@ fn resume_stalled<E: Effects>(shard: &StorageShard<E>, mut budget: u64) {
 
 /// Whether the disk was full or nearly full at the last check.
 pub(crate) fn is_short<E: Effects>(shard: &StorageShard<E>) -> bool {
-    let stats = shard.stats.borrow();
-    let spare = stats.disk_available_bytes.saturating_sub(stats.disk_reserve_bytes);
-    shard.disk_full.get().is_some() || is_little(spare, stats.disk_total_bytes)
+    shard.disk_full.get().is_some() || is_little(shard.spare_space(), shard.stats.borrow().disk_total_bytes)
 }
 
 pub(crate) fn is_little(spare: u64, total: u64) -> bool {

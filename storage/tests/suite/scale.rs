@@ -1,4 +1,4 @@
-//! Measures, on demand, what the targets of docs/reference/benchmarks.md say about storage alone; prints, never asserts on
+//! Measures, on demand, the speed of storage alone; prints, never asserts on
 //! time. `cargo test --release -p millrace-storage --test suite scale:: -- --ignored --nocapture --test-threads 1`
 #![allow(clippy::disallowed_methods, reason = "measures the real time")]
 

@@ -18,6 +18,9 @@ use crate::support::{DIR, append, append_durably, batch, pause, read_all, start,
 const WRITE: Duration = Duration::from_millis(1);
 const MIB: u64 = 1 << 20;
 
+/// From this seed on, the power is cut while the bandwidth is short.
+const SHORT_SEEDS: u64 = 1_000;
+
 struct Machine {
     effects: SimEffects,
     shards: Vec<Rc<LogManager<SimEffects>>>,
@@ -131,21 +134,35 @@ fn many_active_logs_get_a_larger_journal() {
     }
 }
 
+/// The p99 of each period of so many seconds, from the start of a load on.
+fn on_volume<const N: usize>((shards, logs, mb): (usize, usize, usize), periods: [u32; N]) -> [Duration; N] {
+    in_world(4, async |world| {
+        world.disk("a").limit_like_volume(3_000, 125 * MIB);
+        let (machine, mut found) = (Machine::start(world, shards, logs, 32 * MIB).await, [Duration::ZERO; N]);
+        for (p99, seconds) in found.iter_mut().zip(periods) {
+            *p99 = machine.p99(mb, seconds).await;
+        }
+        found
+    })
+}
+
 #[test]
 fn on_a_cloud_volume_an_acknowledgement_takes_at_most_three_writes() {
-    // 52 MB/s is 40 % of the bandwidth.
-    let found = [(2, 6, 5), (2, 6, 52), (16, 32, 20), (64, 128, 1), (64, 128, 20), (64, 128, 52)].map(
-        |(shards, logs, mb)| {
-            in_world(4, async |world| {
-                world.disk("a").limit_like_volume(3_000, 125 * MIB);
-                let machine = Machine::start(world, shards, logs, 32 * MIB).await;
-                // The journals are created meanwhile.
-                machine.p99(mb, if logs >= 100 && mb > 50 { 24 } else { 12 }).await;
-                (shards, logs, mb, machine.p99(mb, 4).await)
-            })
-        },
-    );
-    assert!(found.iter().all(|(.., p99)| *p99 <= 3 * WRITE), "{found:?}");
+    // 52 MB/s is 40 % of the bandwidth. The journals are created in the first period.
+    let found = [(2, 6, 5), (2, 6, 52), (16, 32, 20), (64, 128, 1), (64, 128, 20), (64, 128, 52)]
+        .map(|load| (load, on_volume(load, [12, 4])[1]));
+    assert!(found.iter().all(|(_, p99)| *p99 <= 3 * WRITE), "{found:?}");
+}
+
+#[test]
+fn a_cloud_volume_takes_a_thousand_new_logs_or_most_of_its_bandwidth() {
+    // The bounds are in writes: for the first use of a journal, and for rounds of syncs.
+    for (load, writes) in
+        [((1, 100, 50), 12), ((1, 1_000, 20), 12), ((64, 1_000, 20), 12), ((2, 6, 80), 25), ((6, 6, 110), 35)]
+    {
+        let found = on_volume(load, [2; 4]);
+        assert!(found[3] <= writes * WRITE, "{load:?}: {found:?}");
+    }
 }
 
 /// Append and now and then truncate, for ever. `kept` has what a restart must find.
@@ -184,6 +201,10 @@ fn survives_a_power_cut(seed: u64) -> bool {
             machine.set_independent(rng.bool());
             pause(&machine.effects, rng.u64(..150)).await;
         }
+        if seed >= SHORT_SEEDS {
+            machine.shards[0].set_device_limits(Some(100_000), None);
+            pause(&machine.effects, rng.u64(300..700)).await;
+        }
         world.crash("a");
         let Ok(broker) = start(world.node("a"), LogManagerOptions::default()).await else { return false };
         for (number, kept) in (0..).zip(kept) {
@@ -213,5 +234,17 @@ fn every_planted_bug_is_noticed() {
         let is_noticed = !(0..200).all(survives_a_power_cut);
         storage::plant(None);
         assert!(is_noticed, "{mutant:?}");
+    }
+}
+
+#[test]
+fn a_power_cut_loses_nothing_while_segments_share_their_syncs() {
+    assert_eq!((SHORT_SEEDS..SHORT_SEEDS + 60).find(|seed| !survives_a_power_cut(*seed)), None);
+    #[cfg(feature = "mutants")]
+    {
+        storage::plant(Some(storage::Mutant::SkipsSyncRound));
+        let is_noticed = !(SHORT_SEEDS..SHORT_SEEDS + 60).all(survives_a_power_cut);
+        storage::plant(None);
+        assert!(is_noticed);
     }
 }

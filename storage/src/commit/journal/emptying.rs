@@ -17,7 +17,7 @@ use crate::segment::tail::to_u64;
 use crate::shard::StorageShard;
 
 /// Segments that a shard writes at the same time to empty a half.
-const FLUSHES_MAX: usize = 8;
+const FLUSHES_MAX: usize = 16;
 
 /// A write into new blocks also commits the file system's journal. So there are about this many rounds of writes a second, each of which shares a commit.
 const ROUNDS_PER_S: u64 = 100;
@@ -87,6 +87,11 @@ impl<E: Effects> Emptying<E> {
     pub(super) fn is_crowded(&self) -> bool {
         self.count * to_u64(self.turn.holders)
             >= CROWDED_LOGS.max(times(self.turn.lasted, CROWDED_WRITES_PER_S))
+    }
+
+    /// Whether it has several times the logs that make a journal crowded.
+    pub(super) fn is_overcrowded(&self) -> bool {
+        self.count * to_u64(self.turn.holders) >= 4 * CROWDED_LOGS
     }
 
     /// Note how full the newer half is.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use runtime::{Clock, Disk, Effects, File, Monotonic};
+use runtime::{Clock, Disk, Effects, File, Monotonic, WriteMode};
 
 use super::replay::FILE_BYTES_MAX;
 use super::writer::Writer;
@@ -17,6 +17,11 @@ use crate::shard::StorageShard;
 
 /// Bytes of zeros written at a time while the file is made.
 const PREPARE_STEP: u64 = 1 << 20;
+
+/// The same while many writes queue at the device.
+const QUEUED_STEP: u64 = 32 << 20;
+
+static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 /// The pause after each step while another journal is in use, whose entries need the bandwidth.
 const STEP_PAUSE: Duration = Duration::from_millis(50);
@@ -71,6 +76,11 @@ impl<E: Effects> JournalFile<E> {
         })
     }
 
+    /// Whether the file exists or is being created.
+    pub(super) fn is_begun(&self) -> bool {
+        self.next_attempt.load(Relaxed) == u64::MAX && self.bytes >= self.bytes_min
+    }
+
     /// Give a shard its number.
     pub(super) fn join(&self) -> usize {
         let number = self.joined.fetch_add(1, Relaxed);
@@ -116,19 +126,17 @@ impl<E: Effects> JournalFile<E> {
         let file = shard.open_to_write(&path).await?;
         let mut from = 0;
         while from < 2 * half_bytes {
-            let to = (from + PREPARE_STEP).min(2 * half_bytes);
-            let written = file.prewrite(from, to).await;
-            if written.is_err() || shard.closing.get() {
-                drop(file);
-                // Zeros tell the next start nothing, should this fail as well.
-                let _ = disk.remove_file(&path).await;
-                return written.map(|()| None).map_err(|error| StorageError::io("prewrite", &path, &error));
+            match extend(shard, &file, from, 2 * half_bytes).await {
+                Ok(to) if !shard.closing.get() => from = to,
+                written => {
+                    drop(file);
+                    // Zeros tell the next start nothing, should this fail as well.
+                    let _ = disk.remove_file(&path).await;
+                    return written
+                        .map(|_| None)
+                        .map_err(|error| StorageError::io("prewrite", &path, &error));
+                }
             }
-            shard.note_zeros(to - from);
-            if shard.journal.is_ready() {
-                shard.effects.clock().sleep(STEP_PAUSE).await;
-            }
-            from = to;
         }
         shard.sync_dir(dir).await?;
         Ok(Some(Made { path, file, half_bytes }))
@@ -141,4 +149,35 @@ impl<E: Effects> JournalFile<E> {
         writer.close();
         shard.remove_if_there(&writer.path).await
     }
+}
+
+/// Take one step from `from` toward the file's `length`, and return where it ends.
+async fn extend<E: Effects>(
+    shard: &StorageShard<E>,
+    file: &FileOf<E>,
+    from: u64,
+    length: u64,
+) -> std::io::Result<u64> {
+    let (device, is_replacement) = (&shard.dir.device, shard.journal.is_ready());
+    if is_replacement && device.is_saturated() {
+        // There is no bandwidth for zeros. Reserved blocks only make their first use slower.
+        return file.allocate(from, length).await.map(|()| length);
+    }
+    let mut to = length.min(from + PREPARE_STEP);
+    if device.has_long_queue()
+        && let Ok(mut zeros) = shard.effects.buffers().chunk(ZEROS.len())
+    {
+        // Each small step would wait behind all the writes that the journal is to save.
+        to = length.min(from + QUEUED_STEP);
+        zeros.append(&ZEROS);
+        let piece = |at| zeros.pages(0..ZEROS.len().min(usize::try_from(to - at).unwrap_or(usize::MAX)));
+        file.write_at((from..to).step_by(ZEROS.len()).map(piece).collect(), from, WriteMode::Durable).await?;
+    } else {
+        file.prewrite(from, to).await?;
+    }
+    shard.note_zeros(to - from);
+    if is_replacement {
+        shard.effects.clock().sleep(STEP_PAUSE).await;
+    }
+    Ok(to)
 }

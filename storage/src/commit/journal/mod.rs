@@ -74,6 +74,9 @@ const PIECE_BYTES_MAX: u64 = 128 << 10;
 /// ... or with more than this, if the bandwidth is short or the journal is small.
 const SMALL_PIECE_BYTES_MAX: u64 = 16 << 10;
 
+/// At most so many logs bypass the journal to save bandwidth.
+const HEAVY_LOGS_MAX: u64 = 48;
+
 /// A journal has space for at least so many large pieces.
 const LARGE_PIECES_MIN: u64 = 64;
 
@@ -92,6 +95,8 @@ pub(crate) struct Journal<E: Effects> {
     /// The memory of an earlier entry.
     spare: Cell<EntryBuilder>,
     last_commit: Cell<Monotonic>,
+    /// At the last change of halves.
+    was_crowded: Cell<bool>,
     has_left: Cell<bool>,
     pub(crate) merger: RefCell<Merger>,
 }
@@ -162,6 +167,7 @@ impl<E: Effects> Journal<E> {
             users: Default::default(),
             spare: Cell::default(),
             last_commit: Cell::default(),
+            was_crowded: Cell::new(false),
             has_left: Cell::new(false),
             merger: RefCell::default(),
         }
@@ -192,10 +198,19 @@ impl<E: Effects> Journal<E> {
         self.seat().is_ready()
     }
 
-    /// The least time between two entries; zero when the shard has been idle for a second.
-    pub(crate) fn interval(&self, now: Monotonic) -> Duration {
-        let port = self.seat().port.get().filter(|_| now.since(self.last_commit.get()).as_secs() == 0);
-        port.map_or(Duration::ZERO, |port| port.writer.interval())
+    /// Whether the file exists or is being created.
+    pub(crate) fn is_begun(&self) -> bool {
+        self.seat().file.get().is_some_and(|(file, _)| file.is_begun())
+    }
+
+    /// Whether other shards write to it too.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.seat().port.get().is_some_and(Port::is_shared)
+    }
+
+    /// Whether so many segments are being written to free a half that they should share their syncs.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.seat().emptying.borrow().as_ref().is_some_and(Emptying::is_crowded)
     }
 
     pub(crate) fn note_flush(&self, bytes: u64) {
@@ -235,6 +250,12 @@ impl<E: Effects> Journal<E> {
     }
 }
 
+/// The least time between two entries that a set limit allows; zero when the shard has been idle for a second.
+pub(crate) fn interval_in_use<E: Effects>(shard: &StorageShard<E>, now: Monotonic) -> Duration {
+    let is_in_use = shard.journal.is_ready() && now.since(shard.journal.last_commit.get()).as_secs() == 0;
+    if is_in_use { shard.dir.device.entry_spacing() } else { Duration::ZERO }
+}
+
 /// Share the journals with the directory's other shards, `shards` in all. The large one takes at most `large_bytes_max`.
 pub(crate) fn share<E: Effects>(shard: &StorageShard<E>, shards: usize, large_bytes_max: u64) {
     let (seats, bytes) = (&shard.journal.seats, shard.options().journal_bytes);
@@ -244,6 +265,13 @@ pub(crate) fn share<E: Effects>(shard: &StorageShard<E>, shards: usize, large_by
     }
     if shards > 1 {
         seats[OWN].join(|| JournalFile::new(1, bytes, 0));
+    }
+}
+
+/// Note a commit of so many bytes to a segment. If small ones queue up, the journal is created before any log has the blocks to use it.
+pub(crate) fn note_bypassed<E: Effects>(shard: &Rc<StorageShard<E>>, bytes: u64) {
+    if bytes <= PIECE_BYTES_MAX && shard.dir.device.has_long_queue() && shard.options().journal_bytes > 0 {
+        shard.journal.seat().prepare(shard);
     }
 }
 
@@ -263,8 +291,7 @@ pub(crate) fn is_due<E: Effects>(shard: &StorageShard<E>) -> bool {
     let journal = &shard.journal;
     let (in_flight, waiting) = (journal.seat().in_flight.borrow(), journal.lane.borrow().len());
     let may_follow = |ahead: &Flight<E>| {
-        let is_shared = journal.seat().port.get().is_some_and(Port::is_shared);
-        in_flight.len() < if is_shared { SHARED_PARCELS_MAX } else { ENTRIES_IN_FLIGHT_MAX }
+        in_flight.len() < if journal.is_shared() { SHARED_PARCELS_MAX } else { ENTRIES_IN_FLIGHT_MAX }
             && waiting >= ahead.members().len()
             && !journal.merger.borrow().is_on()
             && wanted(shard) == journal.active.get()
@@ -297,7 +324,7 @@ fn pending_piece<E: Effects>(log: &Log<E>) -> Option<(Rc<LogSegment<E>>, Range<u
         let bytes = range.end - range.start;
         let may_be_large = || {
             bytes * LARGE_PIECES_MIN <= log.shard.options().journal_bytes
-                && !log.shard.dir.device.lacks_bandwidth()
+                && !(log.shard.dir.device.lacks_bandwidth() && is_heavy(log))
         };
         let little = (1..=SMALL_PIECE_BYTES_MAX).contains(&bytes)
             || ((1..=PIECE_BYTES_MAX).contains(&bytes) && may_be_large());
@@ -306,6 +333,14 @@ fn pending_piece<E: Effects>(log: &Log<E>) -> Option<(Rc<LogSegment<E>>, Range<u
     };
     let opened = segment.writer.borrow().is_some();
     opened.then_some((segment, range))
+}
+
+/// Whether a log is one of the few that take most of the bandwidth. Writing many logs directly would take more operations than a volume has.
+fn is_heavy<E: Effects>(log: &Log<E>) -> bool {
+    log.append_rate
+        .get()
+        .bytes_per_s()
+        .is_none_or(|rate| rate >= log.shard.dir.device.appended_per_s() / HEAVY_LOGS_MAX)
 }
 
 /// Submit a parcel for the logs that wait, or have them write to their segments if there is no journal.
@@ -342,7 +377,7 @@ fn active_port<E: Effects>(shard: &Rc<StorageShard<E>>, logs: usize, now: Monoto
     let (file, number) = seat.join(|| JournalFile::new(1, shard.options().journal_bytes, 0));
     let Some(writer) = file.writer.get() else {
         // One log alone is not worth the file. Once that exists it takes single logs too: their own blocks are only reserved, not written.
-        if logs >= 2 || file.note_missed(*number, now) {
+        if logs >= 2 || shard.stats.borrow().writes_in_flight >= 2 || file.note_missed(*number, now) {
             file.prepare(shard);
         }
         return None;
@@ -384,12 +419,12 @@ fn gather<E: Effects>(
 
 fn submit<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>, content: EntryBuilder, flight: Flight<E>) {
     let seat = &shard.journal.seats[port.kind];
-    let appends = if let Flight::Records { appends, .. } = flight { appends } else { 0 };
+    shard.unreported.borrow_mut().report_appends(&shard.dir.device);
     seat.in_flight.borrow_mut().push_back(flight);
     // A close waits for the answer, whichever shard writes the entry.
     shard.begin_task();
     let (refusals, bytes) = (seat.refusals.get(), content.len() - HEADER_SIZE);
-    exchange(shard, port, Event::Parcel(Parcel { shard: port.number, refusals, bytes, content }, appends));
+    exchange(shard, port, Event::Parcel(Parcel { shard: port.number, refusals, bytes, content }));
 }
 
 /// Send an event to a journal, and handle what it has for this shard.
@@ -433,7 +468,10 @@ fn receive<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>) {
             }
             Notice::Turned(turn) => {
                 let emptying = Emptying::new(shard, 2 * port.kind + turn.half, turn);
-                if port.kind == SHARED && emptying.is_crowded() {
+                // A backlog can fill one half quickly, and changing journals makes every log write once.
+                let is_lasting =
+                    journal.was_crowded.replace(emptying.is_crowded()) || emptying.is_overcrowded();
+                if port.kind == SHARED && emptying.is_crowded() && is_lasting {
                     journal.seats[LARGE].prepare(shard);
                 }
                 seat.emptying.replace(Some(emptying));
@@ -467,8 +505,9 @@ fn finish<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>, flight: Fligh
     shard.end_task();
     let members = match flight {
         Flight::Records { members, started, appends } => {
-            let is_paced = !port.writer.interval().is_zero();
-            let limit = if is_paced { Duration::ZERO } else { shard.pacer.borrow().spare_delay() };
+            let device = &shard.dir.device;
+            let is_paced = !device.commit_interval().max(device.entry_spacing()).is_zero();
+            let limit = if is_paced { Duration::ZERO } else { device.delay_max() };
             journal.merger.borrow_mut().note_acknowledged(
                 appends,
                 started,

@@ -4,8 +4,7 @@
 //! for a lock, and at low load each writes its own entry without waking another.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering::{AcqRel, Relaxed};
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicUsize, Ordering::AcqRel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,7 +19,6 @@ use super::entry::{EntryBuilder, EntryId};
 use super::file::Made;
 use super::sequencer::{Notice, Parcel, Placed, Sequencer};
 use crate::StorageError;
-use crate::commit::pacing::Pacer;
 use crate::segment::FileOf;
 use crate::segment::tail::to_u64;
 use crate::shard::StorageShard;
@@ -28,14 +26,9 @@ use crate::shard::StorageShard;
 /// The pause before an entry is written again to a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(100);
 
-/// A device whose small writes take this long is probably a network volume. Overlapping entries would take most of its operations.
-const NETWORK_WRITE: Duration = Duration::from_micros(700);
-
 pub(super) enum Event {
-    /// With the number of appends in it.
-    Parcel(Parcel<EntryBuilder>, u64),
-    /// With the times at which the write began and ended.
-    Written(EntryId, Monotonic, Monotonic),
+    Parcel(Parcel<EntryBuilder>),
+    Written(EntryId),
     Freed(usize),
     Left(usize),
     PauseEnded,
@@ -58,16 +51,12 @@ pub(super) struct Writer<E: Effects> {
     unhandled: AtomicUsize,
     /// Only that shard locks it.
     state: Mutex<State<E>>,
-    interval_ns: AtomicU64,
 }
 
 struct State<E: Effects> {
     /// Closed when the last shard has left.
     file: Option<FileOf<E>>,
     sequencer: Sequencer<EntryBuilder>,
-    /// For a journal of several shards. A single shard paces its whole commit loop instead.
-    pacer: Pacer,
-    submitted_bytes: u64,
     last_start: Monotonic,
     is_paused: bool,
 }
@@ -95,18 +84,10 @@ impl<E: Effects> Writer<E> {
             state: Mutex::new(State {
                 file: Some(made.file),
                 sequencer,
-                pacer: Pacer::default(),
-                submitted_bytes: 0,
                 last_start: Monotonic::default(),
                 is_paused: false,
             }),
-            interval_ns: AtomicU64::new(0),
         }
-    }
-
-    /// The least time between two entries.
-    pub(super) fn interval(&self) -> Duration {
-        Duration::from_nanos(self.interval_ns.load(Relaxed))
     }
 
     /// Close the file. All shards must have left.
@@ -154,23 +135,9 @@ impl<E: Effects> Port<E> {
 
     fn handle(&self, shard: &StorageShard<E>, state: &mut State<E>, event: Event) {
         match event {
-            Event::Parcel(parcel, appends) => {
-                state.submitted_bytes += to_u64(parcel.bytes);
-                state.pacer.note_appends(appends);
-                state.sequencer.submit(parcel);
-            }
-            Event::Written(id, started, ended) => {
-                let interval_max = shard.pacer.borrow().interval_max();
-                if self.is_shared() {
-                    state.sequencer.overlaps = state.pacer.typical_write() < NETWORK_WRITE;
-                    state.pacer.limit(interval_max);
-                    if state.pacer.note_write(started, ended, state.submitted_bytes) {
-                        shard.dir.device.note_stall(started, ended);
-                    }
-                }
-                let set = shard.dir.device.entry_spacing().min(interval_max);
-                let interval = state.pacer.interval().unwrap_or_default().max(set);
-                self.writer.interval_ns.store(u64::try_from(interval.as_nanos()).unwrap_or(0), Relaxed);
+            Event::Parcel(parcel) => state.sequencer.submit(parcel),
+            Event::Written(id) => {
+                state.sequencer.overlaps = !(self.is_shared() && shard.dir.device.is_networked());
                 state.sequencer.note_written(id);
             }
             Event::Freed(number) => state.sequencer.note_freed(number),
@@ -189,7 +156,10 @@ impl<E: Effects> Port<E> {
             state.sequencer.notices.push((first, Notice::TakeOver));
             return None;
         }
-        let (now, due) = (shard.effects.clock().now(), state.last_start + self.writer.interval());
+        // A single shard paces its whole commit loop instead.
+        let paced = if self.is_shared() { shard.dir.device.commit_interval() } else { Duration::ZERO };
+        let (now, due) =
+            (shard.effects.clock().now(), state.last_start + shard.dir.device.entry_spacing().max(paced));
         if now < due {
             state.is_paused = true;
             let (port, there) = (self.clone(), Rc::clone(shard));
@@ -214,14 +184,11 @@ impl<E: Effects> Port<E> {
         slice: ChunkSlice,
     ) {
         let (clock, bytes) = (shard.effects.clock(), to_u64(slice.write_len()));
-        let event = loop {
+        loop {
             let started = clock.now();
             let written = file.write_at(vec![slice.clone()], position, WriteMode::Durable).await;
-            let ended = clock.now();
-            if !self.is_shared() {
-                shard.note_commit_write(started);
-            }
-            shard.note_written(bytes, ended.since(started));
+            shard.note_commit_write(started);
+            shard.note_written(bytes, clock.now().since(started));
             match written.map_err(|error| StorageError::io("write", &self.writer.path, &error)) {
                 // A file system that copies on write needs space even for blocks that the file has.
                 Err(error) if error.is_disk_full() && !shard.is_stopping.get() && !shard.dir.is_failed() => {
@@ -233,10 +200,10 @@ impl<E: Effects> Port<E> {
                 Err(error) => shard.fail(&error),
                 Ok(()) => {}
             }
-            break Event::Written(id, started, ended);
-        };
+            break;
+        }
         drop(slice);
-        super::exchange(&shard, &self, event);
+        super::exchange(&shard, &self, Event::Written(id));
     }
 }
 

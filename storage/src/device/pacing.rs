@@ -41,9 +41,6 @@ const SPACING_MAX: Duration = Duration::from_micros(800);
 /// Writes that are larger on average are limited by bandwidth, which pacing does not save.
 const WRITE_BYTES_MAX: u64 = 32 << 10;
 
-/// The further operations that a durable write into new blocks costs.
-const EXTENSION_OPERATIONS: u32 = 4;
-
 /// Pacing is given up after so many windows without an effect. A single long stall is counted in two.
 const USELESS_WINDOWS_MAX: u32 = 3;
 
@@ -54,7 +51,7 @@ const HOLD: Duration = Duration::from_secs(10);
 const BACKOFF_FIRST: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(80);
 
-/// The pacing of one shard's commits to a log directory, or of a journal that several shards share.
+/// The pacing of all commits to a device.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     interval_max: Duration,
@@ -117,7 +114,6 @@ struct Tally {
     bytes: u64,
     appends: u32,
     writes: u32,
-    extensions: u32,
     stalls: u32,
     stalled: Duration,
     /// Of the recoveries that have ended.
@@ -132,7 +128,6 @@ impl Tally {
             bytes: self.bytes + other.bytes,
             appends: self.appends.saturating_add(other.appends),
             writes: self.writes + other.writes,
-            extensions: self.extensions + other.extensions,
             stalls: self.stalls + other.stalls,
             stalled: self.stalled + other.stalled,
             recovery_time: self.recovery_time + other.recovery_time,
@@ -201,11 +196,6 @@ impl Pacer {
         self.interval().filter(|_| now.since(self.window.start) < 5 * WINDOW)
     }
 
-    /// How long a group may be held back for another reason: not at all while groups are spaced anyway.
-    pub(crate) fn spare_delay(&self) -> Duration {
-        if self.pacing.is_some() { Duration::ZERO } else { self.interval_max }
-    }
-
     /// Limit the interval. Zero switches pacing off.
     pub(crate) fn limit(&mut self, interval_max: Duration) {
         self.interval_max = interval_max;
@@ -226,14 +216,14 @@ impl Pacer {
             self.window.tally.appends.saturating_add(count.try_into().unwrap_or(u32::MAX));
     }
 
-    /// Note that a write went into new blocks, so that the file system committed its own journal too.
-    pub(crate) const fn note_extension(&mut self) {
-        self.window.tally.extensions += 1;
-    }
-
-    /// Note a write that acknowledgements waited for. `appended` counts all bytes that were ever appended. Returns whether it stalled.
-    pub(crate) fn note_write(&mut self, started: Monotonic, now: Monotonic, appended: u64) -> bool {
-        self.note_wait(started, now);
+    /// Note a write that acknowledgements waited for. `appended` counts all bytes that were ever appended. Returns its stall, if any.
+    pub(crate) fn note_write(
+        &mut self,
+        started: Monotonic,
+        now: Monotonic,
+        appended: u64,
+    ) -> Option<Duration> {
+        let stall = self.note_wait(started, now);
         // Limited, so that a stall does not pass for the new normal.
         let took = now.since(started).min(self.stall_min());
         self.typical = self.typical - self.typical / 32 + took / 32;
@@ -249,20 +239,21 @@ impl Pacer {
             let ended = std::mem::replace(&mut self.window, next);
             self.decide(now, Tally { time, bytes: appended - ended.appended_before, ..ended.tally });
         }
-        self.stalled_until == now
+        stall
     }
 
     /// Note a wait that should have been short: a write, or the time by which a pause ended late.
-    pub(crate) fn note_wait(&mut self, from: Monotonic, now: Monotonic) {
+    pub(crate) fn note_wait(&mut self, from: Monotonic, now: Monotonic) -> Option<Duration> {
         let took = now.since(from.max(self.stalled_until));
-        if took >= self.stall_min() {
+        (took >= self.stall_min()).then(|| {
             self.stalled_until = now;
             let ((start, appended_before), end) = (self.last_write, now + took);
             self.recovery.get_or_insert(Recovery { start, appended_before, end }).end = end;
             let tally = &mut self.window.tally;
             tally.stalls += 1;
             tally.stalled += took;
-        }
+            took
+        })
     }
 
     fn stall_min(&self) -> Duration {
@@ -285,9 +276,8 @@ impl Pacer {
     fn begin(&mut self, now: Monotonic, last: Tally, both: Tally) -> Option<Pacing> {
         self.backoff = self.backoff.filter(|backoff| is_same_load(last, backoff.rate));
         let spacing = last.running() / last.writes;
-        let operations = last.writes + last.extensions * EXTENSION_OPERATIONS;
-        let is_busy = last.running() / operations <= SPACING_MAX || planted(Mutant::PacesLowLoad);
-        let is_small = last.bytes / u64::from(operations) <= WRITE_BYTES_MAX;
+        let is_busy = spacing <= SPACING_MAX || planted(Mutant::PacesLowLoad);
+        let is_small = last.bytes / u64::from(last.writes) <= WRITE_BYTES_MAX;
         let has_backlogs = both.has_backlogs(last.rate().max(both.rate()));
         let is_throttled = both.stalls >= 2 && (has_backlogs || planted(Mutant::PacesWithoutBacklog));
         let may_try = self.backoff.is_none_or(|backoff| backoff.until <= now);
