@@ -4,6 +4,7 @@
   amqp   1,000 durable queues with a publisher and a consumer each, beside RabbitMQ's classic queues
   log    1,000 producers and one consumer of one log: Millrace and Kafka over Kafka's protocol, and NATS JetStream over its own
 
+The bare relay (`loadgen mqtt-relay`) only receives, syncs and sends. In the row amqp, it gets as many MQTT clients at QoS 1.
 Millrace and NATS sync before they acknowledge. The brokers share one core and loadgen has the other. NATS is built with Go, and Kafka needs java and mvn.
 """
 # The modules that bench-compare shares with this one have no annotations.
@@ -38,10 +39,23 @@ class Nats(Build):
                            env={**os.environ, "GOBIN": str(self.binary.parent)}, check=True)
         configuration = self.dir / "nats.conf"
         configuration.write_text(json.dumps({"listen": self.bootstrap, "jetstream": {"store_dir": str(self.dir), "sync_interval": "always"}}))
-        with open(f"{self.dir}.log", "a") as log:
-            self.process = subprocess.Popen(["taskset", "-c", self.cores, self.binary, "-c", configuration],
-                                            stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
-        until(self.name, lambda: socket.create_connection(("127.0.0.1", self.port)))
+        launch(self, self.port, "-c", configuration)
+
+
+class Relay(MqttBroker):
+    def start(self, topic: None = None) -> None:
+        launch(self, self.mqtt_port, "mqtt-relay", f"--listen=127.0.0.1:{self.mqtt_port}", "--sync-in", self.dir)
+
+
+def launch(broker: Build, port: int, *arguments: object) -> None:
+    with open(f"{broker.dir}.log", "a") as log:
+        broker.process = subprocess.Popen(["taskset", "-c", broker.cores, broker.binary, *map(str, arguments)],
+                                          stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
+    until(broker.name, lambda: socket.create_connection(("127.0.0.1", port)))
+
+
+def relay_beside(builds: list[Build]) -> Relay:
+    return Relay(builds[0].tools, builds[-1].port + PORTS, "relay", builds[0].tools.loadgen_bin)
 
 
 def fleet(broker: Build, seconds: float, *arguments: object) -> Figures:
@@ -59,7 +73,8 @@ def mqtt(builds: list[Build], table: Table, options: argparse.Namespace) -> None
         return fleet(broker, seconds, "mqtt-fleet", *broker.target(), "--clients=5000", *flags)
 
     mosquitto = conda_environment("mosquitto", MOSQUITTO_VERSION)
-    brokers = [*(MqttBroker(it.tools, it.port, it.name, it.binary) for it in builds), Mosquitto(builds[0].tools, options.port, "mosquitto", mosquitto)]
+    brokers = [*(MqttBroker(it.tools, it.port, it.name, it.binary) for it in builds), Mosquitto(builds[0].tools, options.port, "mosquitto", mosquitto),
+               relay_beside(builds)]
     with contextlib.ExitStack() as stack:
         for broker in brokers:
             stack.enter_context(broker.fresh())
@@ -68,7 +83,9 @@ def mqtt(builds: list[Build], table: Table, options: argparse.Namespace) -> None
 
 
 def amqp(builds: list[Build], table: Table, options: argparse.Namespace) -> None:
-    def measure(broker: AmqpBroker, seconds: float) -> Figures:
+    def measure(broker: AmqpBroker | Relay, seconds: float) -> Figures:
+        if isinstance(broker, Relay):
+            return fleet(broker, seconds, "mqtt-fleet", *broker.target(), "--clients", CLIENTS, "--qos=1")
         until(broker.name, lambda: broker.sees(1))
         return fleet(broker, seconds, "amqp-fleet", "--address", broker.amqp_address, "--broker-pid", broker.pid, "--clients", CLIENTS)
 
@@ -77,7 +94,9 @@ def amqp(builds: list[Build], table: Table, options: argparse.Namespace) -> None
     with contextlib.ExitStack() as stack:
         running = [stack.enter_context(broker.cluster(1))[0] for broker in brokers]
         measure(running[-1], 1)
-        in_turns("AMQP", running, measure, table, options)
+        relay = relay_beside(builds)
+        stack.enter_context(relay.fresh())
+        in_turns("AMQP", [*running, relay], measure, table, options)
 
 
 def log(builds: list[Build], table: Table, options: argparse.Namespace) -> None:

@@ -2,7 +2,8 @@
 
 The broker has one core and the client the other. Each kind of work is measured right after a run without it. The cold reader runs at idle
 priority on the broker's core, because the client leaves no idle time on its own. The bare device gets the same rate of durable writes beside
-about the same disk work, and a loop takes the place of the client, which polls. Writes interference.md.
+about the same disk work, and a loop takes the place of the client, which polls. Writes interference.md, or
+interference-volume.md with --volume.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
@@ -15,12 +16,13 @@ from collections.abc import Callable, Iterator
 
 from background import in_background
 from latency_sweep import device
+from limited_volume import add_volume_arguments, limited_volume
 from paired import Build, Table, benchmark, parse_timed, parser_for
 from tools import Tools
 
 WARMUP_SECONDS = 0.5
 COLD_RECORDS_PER_S = 100_000
-# The broker keeps this many of the newest records in memory.
+# Without its cache, the broker keeps this many of the newest records in memory.
 CACHED_RECORDS = 150_000
 # What each kind of work reads, writes and frees, in MB/s.
 DISK_WORK = {"cold-reader": (100, 0, 0), "scrub": (100, 0, 0), "compaction": (76, 30, 30), "retention": (0, 0, 90), "deletion": (0, 0, 90)}
@@ -99,7 +101,7 @@ def latency_ms(build: Build, seconds: float) -> dict[str, float]:
 
 
 def measure(build: Build, kinds: list[str], seconds: float, table: Table) -> None:
-    build.settings = ["log.segment.delete.delay.ms=100", "log.cleaner.backoff.ms=100"]
+    build.settings = ["log.segment.delete.delay.ms=100", "log.cleaner.backoff.ms=100", "millrace.read.cache.bytes.per.shard=0"]
     with build.fresh():
         build.create("latency", 6)
         is_filled = False
@@ -142,12 +144,17 @@ def measure_device(tools: Tools, kinds: list[str], seconds: float, table: Table)
 def main() -> None:
     parser = parser_for("bench-interference", __doc__)
     parser.add_argument("--work", nargs="+", choices=list(WORK), default=list(WORK))
+    parser.add_argument("--volume", action="store_true", help="use a simulated cloud volume; needs root")
+    add_volume_arguments(parser)
     options = parse_timed(parser, seconds=4)
-    with benchmark(options, "interference.md") as (builds, table):
+    with benchmark(options, "interference-volume.md" if options.volume else "interference.md") as (builds, table), contextlib.ExitStack() as stack:
+        if options.volume:
+            stack.enter_context(limited_volume(builds[0].tools.work_dir, options.gib, options.iops, options.mib << 20))
         for _ in range(options.repeats):
             for build in builds:
                 measure(build, options.work, options.seconds, table)
-            measure_device(builds[0].tools, options.work, options.seconds, table)
+            if not options.volume:
+                measure_device(builds[0].tools, options.work, options.seconds, table)
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 That controller limits the device for every process and for the kernel's writeback, so Kafka is limited too. It grants its budget in
 periods of 100 ms, and adds no latency of its own; a real volume takes about 1 ms for each write.
 """
+import argparse
 import contextlib
 import pathlib
 import subprocess
@@ -11,6 +12,17 @@ from collections.abc import Iterator
 
 THROTTLE = pathlib.Path("/sys/fs/cgroup/blkio")
 REQUEST_KIB = 256
+
+
+def add_volume_arguments(parser: argparse.ArgumentParser) -> None:
+    def positive(text: str) -> int:
+        if int(text) <= 0:
+            raise ValueError(text)
+        return int(text)
+
+    parser.add_argument("--iops", type=positive, default=3000, help="the volume's operations a second")
+    parser.add_argument("--mib", type=positive, default=125, help="the volume's bandwidth in MiB/s")
+    parser.add_argument("--gib", type=positive, default=10, help="the volume's size, which is taken from memory")
 
 
 def set_limits(block: pathlib.Path, operations: int, bytes_per_second: int) -> None:

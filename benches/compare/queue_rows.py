@@ -91,6 +91,8 @@ def cold(every: int, subject: Subject, options: Options) -> Figures:
     count, name = scaled(1_000_000 if every > 1 else 200_000, options) // every, f"{QUEUE}.cold"
     with subject.queue(), subject.queue(name):
         # Queues share a log only if they are in the same store, so this row runs with one store.
+        # RabbitMQ has files for each queue, so it needs no messages for the other one.
+        every = 1 if subject.is_rabbitmq else every
         subject.messages(CONFIRMED, "--cold-every", every, "--messages", count * every)
         restart(subject, QUEUE)
         subject.gateway.evict_files()
@@ -173,8 +175,8 @@ GROUPS: list[tuple[int, list[str], list[Row]]] = [
              Row("churn", functools.partial(churn, 1), CLASSIC, "1 connection"),
              Row("churn", functools.partial(churn, 8), CLASSIC, "8 connections"),
              Row("lateness", lateness, is_repeated=False)]),
-    (1, ["millrace.queue.stores=1"], [Row("cold", functools.partial(cold, 1), (), "dense", is_repeated=False),
-                                      Row("cold", functools.partial(cold, 100), (), "1 in 100", is_repeated=False)]),
+    (1, ["millrace.queue.stores=1"], [Row("cold", functools.partial(cold, 1), CLASSIC, "dense", is_repeated=False),
+                                      Row("cold", functools.partial(cold, 100), CLASSIC, "1 in 100")]),
     (1, [], [Row("backlog", backlog, QUORUM, is_repeated=False)]),
     (1, [], [Row("delayed", delayed, is_repeated=False)]),
     (1, [], [Row("idle", idle, CLASSIC, is_repeated=False)]),

@@ -4,8 +4,11 @@ The cache needs a machine with 12 GiB. For the other two, it is switched off, an
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
+import contextlib
+import mmap
 import pathlib
 import re
+import time
 
 from amqp_brokers import AmqpBroker
 from paired import benchmark, parser_for
@@ -28,6 +31,16 @@ def run(broker: AmqpBroker, mode: str, *arguments: object) -> dict[str, float]:
             "read from the disk, MB": (disk_bytes(broker) - read) / 1e6}
 
 
+def first_touch() -> float:
+    """The CPU seconds that a bare program needs to get 1 GB of memory from the kernel, as a cache does while it fills."""
+    with mmap.mmap(-1, RECORDS * RECORD_BYTES, mmap.MAP_PRIVATE) as memory:
+        with contextlib.suppress(OSError):
+            memory.madvise(mmap.MADV_HUGEPAGE)
+        began = time.process_time()
+        memory[::mmap.PAGESIZE] = bytes(len(range(0, len(memory), mmap.PAGESIZE)))
+        return time.process_time() - began
+
+
 def main() -> None:
     options = parser_for("bench reads", __doc__).parse_args()
     with benchmark(options, "reads.md") as ((build, *_), table):
@@ -39,6 +52,8 @@ def main() -> None:
                     broker.create("behind", 6, f"segment.bytes={32 << 20}")
                     written = run(broker, "produce", "--records", RECORDS, "--record-size", RECORD_BYTES, "--connections", 6)
                     table.compare("Writing", {name: written})
+                    if not settings:
+                        table.add("Writing: CPU for each GB, s", "new memory alone", first_touch())
                     broker.evict_files()
                     for label in ("First pass", "Second pass"):
                         table.compare(label, {name: run(broker, "consume", "--no-verify", "--connections", 2)})

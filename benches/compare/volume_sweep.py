@@ -16,11 +16,12 @@ import sys
 
 from brokers import Broker, Kafka, Millrace
 from latency_chart import chart
-from limited_volume import limited_volume
+from limited_volume import add_volume_arguments, limited_volume
 from tools import Tools, add_arguments
 
 HERE = pathlib.Path(__file__).resolve().parent
 TITLES = {"millrace": "Millrace, fsync", "baseline": "The --baseline build, fsync", "kafka": "Kafka, no fsync"}
+LOADS = [(6, 5), (6, 50), (6, 80), (6, 0), (100, 50), (1000, 20)]
 RECORD_BYTES = 1000
 SECTOR_BYTES = 512
 
@@ -87,22 +88,20 @@ def load_of(text: str) -> Load:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="bench volume", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--loads", type=load_of, nargs="+", metavar="PARTITIONS:MB", default=[(6, 5), (6, 20), (6, 50), (6, 80), (100, 20), (100, 50)],
+    parser.add_argument("--loads", type=load_of, nargs="+", metavar="PARTITIONS:MB", default=LOADS,
                         help="0 MB/s is as much as possible")
     parser.add_argument("--without-kafka", action="store_true")
     parser.add_argument("--baseline", help="also measure this millrace binary")
     parser.add_argument("--real", action="store_true", help="use the device of --work-dir as it is")
-    parser.add_argument("--iops", type=int, default=3000)
-    parser.add_argument("--mib", type=int, default=125, help="the volume's bandwidth in MiB/s")
-    parser.add_argument("--gib", type=int, default=10, help="the volume's size, which is taken from memory")
+    add_volume_arguments(parser)
     parser.add_argument("--repeats", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=4, help="the measured time of each run")
-    parser.add_argument("--warmup", type=float, default=3, help="seconds before each run")
+    parser.add_argument("--seconds", type=float, default=3, help="the measured time of each run")
+    parser.add_argument("--warmup", type=float, default=1.5, help="seconds before each run")
     parser.add_argument("--kafka-warmup", type=float, default=20, help="further seconds at each load")
     add_arguments(parser)
     options = parser.parse_args()
-    if min(options.repeats, options.seconds, options.iops, options.mib, options.gib) <= 0:
-        parser.error("repeats, times and limits must be positive")
+    if min(options.repeats, options.seconds) <= 0:
+        parser.error("repeats and times must be positive")
     return options
 
 
@@ -123,8 +122,7 @@ def main() -> None:
             with contextlib.ExitStack() as running:
                 for broker in brokers:
                     running.enter_context(broker.fresh())
-                    if isinstance(broker, Kafka):
-                        measure(tools, broker, load, options.kafka_warmup, 1)
+                    measure(tools, broker, load, options.kafka_warmup if isinstance(broker, Kafka) else options.warmup, 1)
                 for _ in range(options.repeats):
                     for broker in brokers:
                         sample = measure(tools, broker, load, options.warmup, options.seconds)

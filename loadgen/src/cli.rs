@@ -54,6 +54,8 @@ pub(crate) enum Command {
     AmqpFleet(crate::amqp::fleet::Options),
     /// Run many slow MQTT publishers and one subscriber, which alone can be persistent; verify count and order, and print one line of JSON.
     MqttFleet(crate::mqtt::fleet::Options),
+    /// Run a bare broker for mqtt-fleet, which shows what the I/O alone costs. It takes QoS 0 and 1, and packets of up to 4 KiB.
+    MqttRelay(crate::mqtt::relay::Options),
     /// Run many slow publishers to a NATS stream, and one consumer; verify count and order, and print one line of JSON.
     NatsFleet(crate::nats::Options),
     /// Produce to a topic and consume it as a share group; verify each record, and print one line of JSON.

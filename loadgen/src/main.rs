@@ -108,6 +108,7 @@ fn execute(command: Command) -> Result<ExitCode> {
         Command::MqttConnections(options) => mqtt::idle::run(&options).map(|()| ExitCode::SUCCESS),
         Command::AmqpFleet(options) => amqp::fleet::run(&options).map(print_line),
         Command::MqttFleet(options) => mqtt::fleet::run(&options).map(print_line),
+        Command::MqttRelay(options) => mqtt::relay::run(&options),
         Command::NatsFleet(options) => nats::run(&options).map(print_line),
         Command::Share(options) => share::run(&options).map(print_line),
     }

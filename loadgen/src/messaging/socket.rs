@@ -42,7 +42,7 @@ impl Socket {
         .with_context(|| format!("connecting to {address} from {source}"))
     }
 
-    fn open(input_bytes: usize, connect: impl FnOnce() -> Result<TcpStream>) -> Result<Self> {
+    pub(crate) fn open(input_bytes: usize, connect: impl FnOnce() -> Result<TcpStream>) -> Result<Self> {
         ensure!(
             !crate::client_config::is_secured(),
             "the AMQP and MQTT loads have no TLS or SASL: remove --command-config"
@@ -75,7 +75,7 @@ impl Socket {
         Ok(())
     }
 
-    pub(super) fn receive(&mut self) -> Result<()> {
+    pub(crate) fn receive(&mut self) -> Result<()> {
         self.input.copy_within(self.parsed..self.filled, 0);
         self.filled -= std::mem::take(&mut self.parsed);
         match self.stream.read(&mut self.input[self.filled..]) {

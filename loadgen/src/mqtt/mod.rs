@@ -4,6 +4,7 @@ pub(crate) mod fleet;
 pub(crate) mod idle;
 pub(crate) mod messages;
 mod packet;
+pub(crate) mod relay;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;

@@ -4,14 +4,14 @@ use anyhow::{Result, ensure};
 
 use crate::wire::{len_u32, put_uvarint};
 
-const CONNECT: u8 = 0x10;
+pub(super) const CONNECT: u8 = 0x10;
 pub(super) const CONNACK: u8 = 0x20;
 pub(super) const PUBLISH: u8 = 0x30;
 pub(super) const PUBACK: u8 = 0x40;
 pub(super) const PUBREC: u8 = 0x50;
 pub(super) const PUBREL: u8 = 0x62;
 pub(super) const PUBCOMP: u8 = 0x70;
-const SUBSCRIBE: u8 = 0x82;
+pub(super) const SUBSCRIBE: u8 = 0x82;
 pub(super) const SUBACK: u8 = 0x90;
 pub(super) const PINGREQ: u8 = 0xc0;
 pub(super) const PINGRESP: u8 = 0xd0;
