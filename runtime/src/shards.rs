@@ -161,9 +161,7 @@ where
         is_ready.recv().map_err(|_| io::Error::other("a shard thread exited during setup"))??;
         starts.push(start);
     }
-    if backend == Backend::Epoll {
-        Volume::reserve_threads()?;
-    }
+    Volume::reserve_threads(backend)?;
     choice.publish();
     for start in starts {
         start.send(()).map_err(|_| io::Error::other("a shard thread exited before it was started"))?;

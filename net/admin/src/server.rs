@@ -93,6 +93,9 @@ impl Place {
 const CONNECTIONS_MAX: usize = 32;
 /// Pages rendered at the same time.
 const WORKERS_MAX: usize = 4;
+
+/// tokio panics if it has no worker and the process is at its limit on threads. So the first one starts with the server, and none ends.
+const WORKER_LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// A longer request head gets status 431.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// The same for an API. Browsers send it the cookies of all applications on its host.
@@ -184,6 +187,7 @@ impl Server {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(workers)
+            .thread_keep_alive(WORKER_LIFETIME)
             .thread_name(format!("{name}-worker"))
             .build()?;
         let listener = {
@@ -192,6 +196,7 @@ impl Server {
         };
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            runtime.spawn_blocking(|| ());
             runtime.spawn(accept(listener, Arc::new(service), connections, proxies));
             let _sender_dropped = runtime.block_on(stopped);
             if is_api {

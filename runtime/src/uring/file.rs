@@ -245,12 +245,12 @@ impl UringFile {
             match outcome.result {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => written += count,
-                Err(error) if is_transient(&error) => {}
+                Err(error) if may_repeat(&error) => {}
                 Err(error) => return Err(error),
             }
             match sync {
                 // The kernel tells an error of the disk once.
-                Some(Err(error)) if !is_transient(&error) => return Err(error),
+                Some(Err(error)) if !may_repeat(&error) => return Err(error),
                 Some(Ok(_)) => synced = written == total,
                 _ => {}
             }
@@ -289,7 +289,7 @@ impl UringFile {
             match outcome.result {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => done += count,
-                Err(error) if is_transient(&error) => {}
+                Err(error) if may_repeat(&error) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -305,6 +305,18 @@ const fn is_scheduled(length: usize) -> bool {
 /// Errors after which the same call is simply made again.
 pub(super) fn is_transient(error: &Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN))
+}
+
+/// The same for a file. The kernel also cancels an operation, before it has begun, if it cannot start a worker for it.
+fn may_repeat(error: &Error) -> bool {
+    static WARNING: std::sync::Once = std::sync::Once::new();
+    let lacks_worker = error.raw_os_error() == Some(libc::ECANCELED);
+    if lacks_worker {
+        WARNING.call_once(|| {
+            tracing::warn!("the kernel cannot start a thread for disk I/O; retrying. Raise the limit on threads: pids.max, TasksMax or ulimit -u");
+        });
+    }
+    lacks_worker || is_transient(error)
 }
 
 /// What to read, and how.
@@ -344,7 +356,7 @@ async fn read_fully(
         match outcome.result {
             Ok(0) => break,
             Ok(read) => count += read,
-            Err(error) if is_transient(&error) => continue,
+            Err(error) if may_repeat(&error) => continue,
             Err(error) => return (Err(error), buffer),
         }
         if direct.is_some() && !count.is_multiple_of(PAGE_SIZE) {
@@ -434,7 +446,7 @@ impl File for UringFile {
         loop {
             let outcome = context.reactor.submit(Payload::Sync { file: Arc::clone(&self.shared.fd) }).await;
             match outcome.result {
-                Err(error) if is_transient(&error) => {}
+                Err(error) if may_repeat(&error) => {}
                 result => return result.map(drop),
             }
         }

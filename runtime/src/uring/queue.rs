@@ -26,7 +26,14 @@ pub(super) enum Queue {
 impl Queue {
     pub(super) fn new(backend: Backend, ring_entries: u32, features: Features) -> io::Result<Self> {
         match backend {
-            Backend::IoUring => Ring::new(ring_entries, features).map(Self::Ring),
+            Backend::IoUring => {
+                let mut ring = Ring::new(ring_entries, features)?;
+                // This starts a kernel worker before other threads can use up the process's limit. The kernel keeps the last one.
+                let entry = opcode::Nop::new().build().flags(squeue::Flags::ASYNC).user_data(IGNORED);
+                // SAFETY: the entry names no memory and no descriptor.
+                unsafe { ring.push(entry) };
+                ring.turn().map(|()| Self::Ring(ring))
+            }
             Backend::Epoll => Poller::new().map(Self::Epoll),
         }
     }

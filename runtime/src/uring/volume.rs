@@ -72,11 +72,12 @@ impl Volume {
         &self.helpers[lane as usize]
     }
 
-    /// Give each pool of the registered directories its first thread, and the pool for computations too.
-    pub(crate) fn reserve_threads() -> std::io::Result<()> {
+    /// Give each pool that this backend uses its first thread.
+    pub(crate) fn reserve_threads(backend: crate::Backend) -> std::io::Result<()> {
         let volumes = VOLUMES.read().unwrap_or_else(PoisonError::into_inner);
-        let helpers = volumes.iter().flat_map(|&(_, volume)| &volume.helpers);
-        helpers.chain([&COMPUTE]).try_for_each(Helper::reserve_thread)
+        let last = if backend == crate::Backend::Epoll { Lane::Write } else { Lane::Bulk };
+        let helpers = volumes.iter().flat_map(|&(_, volume)| &volume.helpers[..=last as usize]);
+        helpers.chain([&COMPUTE, OTHER.helper(Lane::Urgent)]).try_for_each(Helper::reserve_thread)
     }
 
     /// Jobs that wait, in all directories.
