@@ -17,6 +17,10 @@ use crate::replicas::{Partition, PartitionError};
 use crate::shard::memory::Patience;
 use crate::shard::services::ShardServices;
 
+/// A response of this size is complete after so many partitions whose next batch did not fit. Each of those may have cost a read from the disk.
+const ENOUGH_BYTES: usize = 1 << 20;
+const MISFITS_MAX: usize = 2;
+
 /// Read one after the other until one has given something, which may be larger than the limits; the rest together,
 /// as many at once as the limits allow, so that partitions on disk do not wait for each other.
 pub(crate) async fn read_all<E: Effects>(
@@ -29,17 +33,23 @@ pub(crate) async fn read_all<E: Effects>(
     let mut fetched: Vec<Fetched<E>> = Vec::with_capacity(items.len());
     // Fewer bytes than asked for are as good an answer.
     let mut left = limits.max_bytes.min(shard.fetch_memory.allowance_bytes());
-    let mut first = true;
+    let (mut total, mut misfits) = (0, 0);
     while let Some(rest) = items.get(fetched.len()..).filter(|rest| !rest.is_empty()) {
+        let first = total == 0;
         let together = if first { 1 } else { count_within(rest, left) };
         let reads = rest[..together].iter().map(|item| {
             let reading = Reading { bytes_left: left, first, limits, patience };
             read_one(shard, item, reading)
         });
-        for answer in join_all(reads).await {
+        for (answer, item) in join_all(reads).await.into_iter().zip(rest) {
             left = left.saturating_sub(answer.bytes);
-            first &= answer.bytes == 0;
+            total += answer.bytes;
+            let has_more = item.fetch_offset.0 < answer.last_stable_offset && answer.source.is_some();
+            misfits += usize::from(has_more && answer.bytes == 0);
             fetched.push(answer);
+        }
+        if total >= ENOUGH_BYTES && misfits >= MISFITS_MAX {
+            left = 0;
         }
     }
     fetched
