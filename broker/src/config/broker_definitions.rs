@@ -179,7 +179,7 @@ pub(super) static BROKER: &[Definition] = &[
         .rule(Between(0, 100_000)).cluster_wide().low(),
     Definition::broker("millrace.connection.moves.enable", Boolean, "true", "Whether connections of clients and followers move to the shard that owns most of their traffic.").cluster_wide().low(),
     Definition::broker("millrace.cores", String, "", "The CPU cores to use. Each runs one shard. By default, the broker uses as many as its memory is enough for.").rule(Cores).high(),
-    Definition::broker("millrace.disk.bytes.per.second", Long, "-1", "The bandwidth that each log directory may use. Compaction, scrubbing and reads of old data are slowed to stay within it. While appends take more than about two fifths of it, those above 16 KiB bypass the journal and no zeros are prewritten, so that they are written only once. -1 learns the bandwidth from the device's stalls.")
+    Definition::broker("millrace.disk.bytes.per.second", Long, "-1", "The bandwidth of each log directory's disk. It is not a cap: the broker plans with it. Beside appends, compaction, scrubbing and reads of old data are slowed to about what is left. While appends take more than 46 % of it, those above 16 KiB to the busiest partitions bypass the journal and no zeros are prewritten, so that they are written only once. -1 learns the bandwidth from the device's stalls.")
         .rule(BetweenOr(1_048_576, i64::MAX, -1)).low(),
     Definition::broker("millrace.disk.operations.per.second", Long, "-1", "The write operations (IOPS) that each log directory may use. Below 10,000 for each shard, the shards share a journal, which takes at most half of them. -1 learns from the device's stalls and latency.")
         .rule(BetweenOr(100, i64::MAX, -1)).low(),

@@ -81,8 +81,9 @@ impl Bandwidth {
             self.trial = Some((appended, TRIAL_WINDOWS));
         }
         let percent = if self.is_short || self.trial.is_some() { AMPLE_PERCENT } else { SHORT_PERCENT };
-        self.is_short =
-            self.set.or(self.learned).is_some_and(|bandwidth| appended > bandwidth / 100 * percent);
+        // A trial that has lowered the rate must not end for that reason: it would be judged by the rate without it.
+        self.is_short = (self.is_short && self.trial.is_some())
+            || self.set.or(self.learned).is_some_and(|bandwidth| appended > bandwidth / 100 * percent);
     }
 }
 

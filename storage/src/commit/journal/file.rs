@@ -120,6 +120,10 @@ impl<E: Effects> JournalFile<E> {
         let bytes = self.bytes.min(spare / SPACE_SHARES / shard.options().disk_sharers).min(FILE_BYTES_MAX);
         let half_bytes = page_up(bytes / 2);
         if half_bytes < HALF_BYTES_MIN || bytes < self.bytes_min {
+            if self.bytes_min > 0 {
+                let needed = self.bytes_min.saturating_mul(SPACE_SHARES * shard.options().disk_sharers);
+                tracing::warn!(path = %dir.display(), spare, needed, "too little free space for a larger journal, so writes to many partitions are slow");
+            }
             return Ok(None);
         }
         let path = shard.dir.new_journal_path();

@@ -462,6 +462,9 @@ fn receive<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>) {
                 note_filled(filled);
             }
             Notice::Refused { kept } => {
+                if port.kind == SHARED && journal.is_crowded() {
+                    journal.seats[LARGE].prepare(shard);
+                }
                 seat.refusals.update(|refusals| refusals + 1);
                 let refused = seat.in_flight.borrow_mut().split_off(kept);
                 refused.iter().rev().for_each(|flight| take_back(shard, flight));

@@ -184,7 +184,8 @@ impl<E: Effects> Port<E> {
         slice: ChunkSlice,
     ) {
         let (clock, bytes) = (shard.effects.clock(), to_u64(slice.write_len()));
-        loop {
+        // An entry after a failed one would state that it was durable, and the next start would take that for damage.
+        while !shard.dir.is_failed() {
             let started = clock.now();
             let written = file.write_at(vec![slice.clone()], position, WriteMode::Durable).await;
             shard.note_commit_write(started);
