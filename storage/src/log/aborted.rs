@@ -151,7 +151,11 @@ impl<E: Effects> Log<E> {
         {
             return Ok(());
         }
-        let entries = Box::pin(self.aborted_in(segment)).await?;
+        let entries = match Box::pin(self.aborted_in(segment)).await {
+            // The rebuild waits for the repair of a batch, which waits for this segment to be sealed.
+            Err(StorageError::Repairing(_)) => return Box::pin(self.discard_aborted(segment)).await,
+            entries => entries?,
+        };
         if entries.is_empty() {
             self.remove_witness(segment).await?;
         }
@@ -161,6 +165,16 @@ impl<E: Effects> Log<E> {
             (index.is_dirty, index.is_stored) = (index.entries.len() > entries.len(), !entries.is_empty());
         }
         self.create_witness(segment).await;
+        Ok(())
+    }
+
+    /// Turn a damaged index into a lost one, durably.
+    async fn discard_aborted(&self, segment: &LogSegment<E>) -> Result<(), StorageError> {
+        self.shard.write_whole(&segment.path(txn_index::WITNESS_ENDING), Vec::new()).await?;
+        self.shard.remove_if_there(&segment.path(txn_index::ENDING)).await?;
+        self.shard.sync_dir(&self.dir).await?;
+        let mut index = segment.aborted.borrow_mut();
+        (index.has_witness, index.is_stored) = (true, false);
         Ok(())
     }
 

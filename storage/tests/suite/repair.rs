@@ -479,16 +479,47 @@ fn batches_of_another_size_are_not_written_in_place() {
 async fn with_abort(world: &SimWorld, name: &str) -> (Broker, SimLog) {
     let (broker, log) = open(world, name, true).await;
     write(&log, 0..2).await;
-    for (attributes, sequence, key, value) in [(0x10, 0, &b"tx"[..], &b"v"[..]), (0x30, -1, &[0; 4], &[0; 6])]
-    {
-        let batch = RecordBatchBuilder::new(log.log_end_offset()).attributes(attributes);
-        let batch = batch.producer(ProducerId(1), ProducerEpoch(0), Sequence(sequence));
-        let batch = batch.leader_epoch(LeaderEpoch(0)).record(1_000, Some(key), Some(value)).build();
-        log.append_as_follower(&batch, LeaderEpoch(0), 1_000).unwrap();
-    }
+    abort(&log, ProducerId(1));
     write(&log, 4..RECORDS).await;
     log.checkpoint().await.unwrap();
     (broker, log)
+}
+
+fn abort(log: &SimLog, producer: ProducerId) {
+    for (attributes, sequence, key, value) in [(0x10, 0, &b"tx"[..], &b"v"[..]), (0x30, -1, &[0; 4], &[0; 6])]
+    {
+        let batch = RecordBatchBuilder::new(log.log_end_offset()).attributes(attributes);
+        let batch = batch.producer(producer, ProducerEpoch(0), Sequence(sequence));
+        let batch = batch.leader_epoch(LeaderEpoch(0)).record(1_000, Some(key), Some(value)).build();
+        log.append_as_follower(&batch, LeaderEpoch(0), 1_000).unwrap();
+    }
+}
+
+#[test]
+fn a_damaged_transaction_index_does_not_block_the_repair_of_its_active_segment() {
+    in_world(None, async |world| {
+        let mut replicas = Vec::new();
+        for name in ["a", "b"] {
+            let (broker, log) = open(world, name, false).await;
+            abort(&log, ProducerId(1));
+            log.flush().await.unwrap();
+            broker.stop().await;
+            world.kill(name);
+            let (broker, log) = open(world, name, false).await;
+            abort(&log, ProducerId(2));
+            log.flush().await.unwrap();
+            log.update_high_watermark(Offset(4));
+            replicas.push((broker, log));
+        }
+        let (log, other) = (&replicas[0].1, &replicas[1].1);
+        assert!(world.disk("a").corrupt(segment(0), 65));
+        world.disk("a").set_content(segment(0).replace(".log", ".txnindex"), vec![b'?'; 34]);
+        assert!(log.read(Offset::ZERO, 1, true, Offset(4)).await.is_err());
+        log.repair(&Others(&[Some(other)])).await.unwrap();
+        world.crash("a");
+        let (_a, log) = open(world, "a", false).await;
+        assert_eq!(log.aborted_transactions(Offset::ZERO, Offset::ZERO, Offset(4)).await.unwrap().0.len(), 2);
+    });
 }
 
 #[test]
