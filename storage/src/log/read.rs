@@ -8,7 +8,7 @@ use runtime::buffer::BufferPool;
 use runtime::{Disk, Effects, File, IoClass, OpenOptions};
 
 use crate::log::Log;
-use crate::log::read_memory::{ReadMemory, Unmetered};
+use crate::log::read_memory::{ReadMemory, Uncached, Unmetered};
 use crate::mutant::{Mutant, planted};
 use crate::segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};
 use crate::segment::read_cache::Found;
@@ -113,7 +113,7 @@ impl<E: Effects> Log<E> {
         self.shard.options().sealed_read == SealedRead::Sendfile
     }
 
-    /// Whole batches from the one that holds `from` on, in one piece of memory.
+    /// Whole batches from the one that holds `from` on, in one piece of memory. They do not enter the read cache.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -123,7 +123,7 @@ impl<E: Effects> Log<E> {
         let read = match self.read_tail(from, max_bytes, min_one, up_to)? {
             Some(read) => read,
             None => {
-                let read = self.read_files(from, limits, false, &Unmetered).await;
+                let read = self.read_files(from, limits, false, &Uncached).await;
                 self.check_uncut(cuts, read).map_err(|error| self.report_read(error))?
             }
         };
@@ -246,9 +246,11 @@ impl<E: Effects> Log<E> {
                 Selected::Range(start, stop) => {
                     let part = bytes.slice(start..stop);
                     let held = buffer_size(span(position, reading));
-                    let found = Found { position: position + to_u64(start), bytes: part.clone(), held };
-                    self.shard.read_cache.keep(segment, found, self.shard.now_ms());
-                    self.shard.share_cache();
+                    if memory.may_be_cached() {
+                        let found = Found { position: position + to_u64(start), bytes: part.clone(), held };
+                        self.shard.read_cache.keep(segment, found, self.shard.now_ms());
+                        self.shard.share_cache();
+                    }
                     let next =
                         model::batches(&part).map_while(Result::ok).last().map(|last| last.next_offset());
                     let more = next.is_some_and(|next| next < limits.up_to.min(self.log_end_offset()));

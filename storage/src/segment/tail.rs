@@ -23,6 +23,9 @@ const CHUNK_SIZES: [usize; 5] = [16 << 10, 64 << 10, 256 << 10, 1 << 20, 2 << 20
 /// A chunk that fills within this time is followed by a larger one.
 const FILLS_QUICKLY_MS: u64 = 250;
 
+/// Chunks also grow to this part of what a segment has in memory. A slow log would otherwise fill the cache with 65,000 mappings for each GiB.
+const CHUNK_SHARES: usize = 16;
+
 /// Where a batch in memory lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchMark {
@@ -104,11 +107,14 @@ impl Tail {
 
     fn next_class(&self, now_ms: u64) -> usize {
         let since = now_ms.saturating_sub(self.allocated_at_ms);
-        match () {
+        let by_length =
+            CHUNK_SIZES.iter().rposition(|size| size * CHUNK_SHARES <= self.capacity()).unwrap_or(0);
+        let by_rate = match () {
             () if self.chunks.is_empty() || since > 40 * FILLS_QUICKLY_MS => 0,
             () if since < FILLS_QUICKLY_MS => (self.size_class + 1).min(CHUNK_SIZES.len() - 1),
             () => self.size_class,
-        }
+        };
+        by_rate.max(by_length)
     }
 
     /// Take what stands in the page that the segment ends in, read from disk.
@@ -131,8 +137,9 @@ impl Tail {
 
     /// The pages that hold the bytes from `from` to `to`, to be written at the page that holds `from`.
     pub(crate) fn pages(&mut self, from: u64, to: u64) -> Vec<ChunkSlice> {
+        let first = self.chunks.partition_point(|chunk| chunk.end() <= from);
         self.chunks
-            .iter_mut()
+            .range_mut(first..)
             .filter_map(|chunk| {
                 let start = from.max(chunk.position);
                 let end = to.min(chunk.end());
@@ -388,5 +395,16 @@ mod tests {
         let pages = tail.pages(size, size + 100);
         assert_eq!(&*pages[0], [&[4u8; 848][..], &[5; 100]].concat(), "the whole page is written again");
         assert_eq!(tail.copy(size, size + 100), [5; 100]);
+    }
+
+    #[test]
+    fn a_slow_log_keeps_much_data_in_few_chunks() {
+        let (pool, mut tail) = (BufferPool::new(64 << 20), Tail::default());
+        for number in 0..8_192_u32 {
+            let (position, base) = (u64::from(number) * 4_096, Offset(number.into()));
+            tail.reserve(&pool, position, 4_096, usize::MAX, u64::from(number) * 1_000).unwrap();
+            tail.append(BatchMark { position, base, next: base.plus(1) }, &[], &[7; 4_096]);
+        }
+        assert!(tail.chunks.len() < 200, "{}", tail.chunks.len());
     }
 }

@@ -197,3 +197,47 @@ fn recent_appends_stay_in_the_cache_up_to_its_size() {
         }
     });
 }
+
+#[test]
+fn a_follower_caches_appends_only_if_consumers_read_from_it() {
+    run(|node| async move {
+        let options = LogManagerOptions {
+            read_cache_bytes: 4 * CACHE,
+            append_bytes_max: 4 << 20,
+            ..LogManagerOptions::default()
+        };
+        let broker = start(node.clone(), options).await.unwrap();
+        broker.manager.cache_appends(u64::MAX);
+        let log = broker.log(0, &LogConfig::default()).await;
+        for expected in [0..6 << 20, 16 << 20..u64::MAX] {
+            for _ in 0..64 {
+                let bytes = model::RecordBatchBuilder::new(log.log_end_offset())
+                    .record(1_000, None, Some(&vec![7; 256 << 10]))
+                    .build();
+                log.append_as_follower(&bytes, model::LeaderEpoch(0), 1_000).unwrap();
+                log.flush().await.unwrap();
+            }
+            let bytes = broker.manager.stats().chunk_bytes;
+            assert!(expected.contains(&bytes), "{bytes}");
+            let limits = storage::ReadLimits { max_bytes: 1, min_one: true, up_to: Offset(1) };
+            log.read_for_consumer(Offset(0), limits, false, &storage::Unmetered).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn scattered_reads_leave_nothing_in_the_cache() {
+    run(|node| async move {
+        let options = LogManagerOptions { read_cache_bytes: CACHE, ..LogManagerOptions::default() };
+        let broker = start(node.clone(), options).await.unwrap();
+        let log = broker.log(0, &LogConfig::default()).await;
+        for number in 0..20 {
+            support::append_durably(&log, &batch(number, 1, 30_000, 1_000)).await;
+        }
+        pause(&node, 120_000).await;
+        for offset in [15, 10, 5] {
+            assert_eq!(log.read_scattered(&[Offset(offset)], 1 << 20).await.unwrap().len(), 1);
+        }
+        assert_eq!(broker.manager.stats().read_cache_bytes, 0);
+    });
+}
