@@ -13,6 +13,9 @@ use broker::logging::{self, LogFormat};
 use clap::{FromArgMatches, Subcommand};
 use runtime::signal::Signals;
 
+#[global_allocator]
+static HEAP: runtime::ShardHeap = runtime::ShardHeap::GLOBAL;
+
 fn main() -> ExitCode {
     console::run_if_decoder();
     let matches = broker::cli::command().get_matches();

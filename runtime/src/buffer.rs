@@ -79,7 +79,7 @@ impl BufferPool {
     /// # Errors
     /// [`OverBudget`], nothing was allocated.
     pub fn chunk(&self, size: usize) -> Result<AppendChunk, OverBudget> {
-        Ok(AppendChunk { memory: Arc::new(self.memory(size, Region::new)?), len: 0 })
+        Ok(AppendChunk { memory: Arc::new(self.memory(size, Region::new)?), len: 0, zeroed_to: 0 })
     }
 
     /// A buffer of at least `size` bytes to read into.
@@ -232,6 +232,8 @@ impl fmt::Debug for AlignedBuf {
 pub struct AppendChunk {
     memory: Arc<Memory>,
     len: usize,
+    /// The bytes from `len` to here are zero.
+    zeroed_to: usize,
 }
 
 impl AppendChunk {
@@ -297,7 +299,8 @@ impl AppendChunk {
         assert!(range.start < range.end && range.end <= self.len, "range lies outside the appended bytes");
         let start = range.start / PAGE_SIZE * PAGE_SIZE;
         let end = range.end.next_multiple_of(PAGE_SIZE);
-        if end > self.len {
+        if end > self.len.max(self.zeroed_to) {
+            self.zeroed_to = end;
             // SAFETY: `len <= size`, so the result stays within the region.
             let tail = unsafe { self.memory.start().add(self.len) };
             // SAFETY: the bytes from `len` to the end of its page lie in the region, whose size is a multiple of

@@ -15,12 +15,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam::queue::SegQueue;
 
 use crate::sleep::SleepFlag;
 use crate::spinner::Spinner;
+use crate::uring::clock;
 
 /// Polls of one turn, after which the driver has its turn even if more tasks are ready.
 const POLLS_PER_TURN: usize = 256;
@@ -73,7 +74,7 @@ struct Local {
     shared: Arc<Shared>,
     tasks: RefCell<Tasks>,
     ready: RefCell<VecDeque<Arc<Task>>>,
-    stats: Cell<ExecutorStats>,
+    stats: RefCell<ExecutorStats>,
     stall_threshold: Duration,
 }
 
@@ -185,7 +186,7 @@ impl Executor {
                 shared,
                 tasks: RefCell::default(),
                 ready: RefCell::default(),
-                stats: Cell::default(),
+                stats: RefCell::default(),
                 stall_threshold,
             }),
         }
@@ -222,12 +223,12 @@ impl Executor {
         let mut started = None;
         while polls < POLLS_PER_TURN {
             let Some(task) = self.local.ready.borrow_mut().pop_front() else { break };
-            let started = started.get_or_insert_with(Instant::now);
+            let started = started.get_or_insert_with(clock::now);
             if let Some(site) = self.poll(&task) {
                 polls += 1;
                 // The end of one poll is the beginning of the next: one look at the clock for each.
-                let now = Instant::now();
-                self.count_poll(now - *started, site);
+                let now = clock::now();
+                self.count_poll(now.since(*started), site);
                 *started = now;
             }
         }
@@ -324,15 +325,13 @@ impl Executor {
     }
 
     fn update_stats(&self, update: impl FnOnce(&mut ExecutorStats)) {
-        let mut stats = self.local.stats.get();
-        update(&mut stats);
-        self.local.stats.set(stats);
+        update(&mut self.local.stats.borrow_mut());
     }
 
     /// The counters.
     #[must_use]
     pub fn stats(&self) -> ExecutorStats {
-        ExecutorStats { tasks: self.local.tasks.borrow().alive, ..self.local.stats.get() }
+        ExecutorStats { tasks: self.local.tasks.borrow().alive, ..*self.local.stats.borrow() }
     }
 }
 
@@ -386,8 +385,8 @@ fn spin(executor: &Executor, driver: &mut impl Driver, spinner: &mut Spinner) ->
         return false;
     }
     executor.update_stats(|stats| stats.spins += 1);
-    let started = Instant::now();
-    while started.elapsed() < limit {
+    let started = clock::now();
+    while clock::now().since(started) < limit {
         // Several looks for each one at the clock, which costs as much.
         for _ in 0..LOOKS {
             std::hint::spin_loop();
@@ -407,9 +406,11 @@ fn park(executor: &Executor, driver: &mut impl Driver, spinner: &mut Spinner) {
     shared.sleep.announce();
     if shared.inbox.is_empty() {
         executor.update_stats(|stats| stats.parks += 1);
-        let started = Instant::now();
+        let started = (!driver.spin().is_zero()).then(clock::now);
         driver.park();
-        spinner.slept(started.elapsed(), driver.spin());
+        if let Some(started) = started {
+            spinner.slept(clock::now().since(started), driver.spin());
+        }
     }
     shared.sleep.clear();
 }

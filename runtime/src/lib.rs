@@ -20,6 +20,7 @@ mod descriptors;
 pub mod effects;
 pub mod executor;
 pub mod hash;
+mod heap;
 pub mod injector;
 mod io_schedule;
 pub mod mesh;
@@ -45,6 +46,7 @@ pub use effects::{
     Net, NewDir, OpenOptions, Stream, WriteMode,
 };
 pub use executor::{Executor, yield_now};
+pub use heap::ShardHeap;
 pub use injector::{Injector, InjectorPort, injector};
 pub use io_schedule::IoClass;
 pub use mesh::{MeshPort, mesh};

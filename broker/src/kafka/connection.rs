@@ -393,7 +393,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     /// Everything whose turn has come, up to a bound.
     fn ready_segments(&self) -> Vec<Segment> {
         let mut exchange = self.exchange.borrow_mut();
-        let mut ready = Vec::new();
+        let mut ready = exchange.next_ready().unwrap_or_default();
         while ready.len() < SEND_SEGMENTS_MAX
             && let Some(segments) = exchange.next_ready()
         {

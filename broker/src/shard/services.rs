@@ -1,7 +1,7 @@
 //! What a shard has for those who answer clients. Built by the node; everything in it is used by the shard's own thread
 //! only.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -100,7 +100,7 @@ pub struct Current {
     /// The shard's connections, whose type belongs to a higher module.
     connections: OnceCell<Weak<dyn Any>>,
     /// State of higher modules, one value for each type.
-    extensions: RefCell<Vec<Rc<dyn Any>>>,
+    extensions: RefCell<Vec<(TypeId, Rc<dyn Any>)>>,
     pub(crate) append_gate: AppendGate,
     pub(crate) guard: Guard,
 }
@@ -184,14 +184,16 @@ impl<E: Effects> ShardServices<E> {
     pub(crate) fn extension<T: Any>(&self, make: impl FnOnce() -> T) -> Rc<T> {
         self.existing_extension().unwrap_or_else(|| {
             let made = Rc::new(make());
-            self.current.extensions.borrow_mut().push(Rc::<T>::clone(&made));
+            self.current.extensions.borrow_mut().push((TypeId::of::<T>(), Rc::<T>::clone(&made)));
             made
         })
     }
 
     /// This shard's value of type `T`, if it has been built.
     pub(crate) fn existing_extension<T: Any>(&self) -> Option<Rc<T>> {
-        self.current.extensions.borrow().iter().find_map(|any| Rc::clone(any).downcast().ok())
+        let extensions = self.current.extensions.borrow();
+        let (_, found) = extensions.iter().find(|(id, _)| *id == TypeId::of::<T>())?;
+        Rc::clone(found).downcast().ok()
     }
 
     /// Whether the broker is shutting down.

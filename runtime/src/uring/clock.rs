@@ -64,7 +64,7 @@ impl Clock for UringClock {
     }
 
     fn coalesce_wakeups(&self, interval: Duration) {
-        self.reactor.coalescing.borrow_mut().interval = interval;
+        self.reactor.naps.coalescing.borrow_mut().interval = interval;
     }
 
     fn nap_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {

@@ -5,7 +5,7 @@
 
 mod address;
 pub(crate) mod affinity;
-mod clock;
+pub(crate) mod clock;
 mod coalescing;
 mod device;
 mod dir_sync;
@@ -199,6 +199,7 @@ impl PreparedShard {
         mut self,
         main: impl FnOnce(UringEffects) -> Fut,
     ) -> T {
+        let _caching = crate::heap::Caching::begin();
         let executor = self.effects.shard.executor.clone();
         executor::run(&executor, &mut self.driver, main(self.effects.clone()))
     }

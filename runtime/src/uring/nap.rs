@@ -1,8 +1,9 @@
-//! Decides when an idle shard may sleep without being woken by the network ([`crate::Clock::nap_until`]).
+//! Decides when an idle shard may sleep without being woken by the network ([`crate::Clock::nap_until`] and [`super::coalescing`]).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use super::coalescing::Coalescing;
 use crate::time::Monotonic;
 
 /// The longest that a nap delays a request or a message from another shard.
@@ -13,6 +14,7 @@ const NAP_MAX: Duration = Duration::from_millis(1);
 pub(super) struct Naps {
     allowed_until: Cell<Monotonic>,
     file_operations: Cell<usize>,
+    pub(super) coalescing: RefCell<Coalescing>,
 }
 
 /// Keeps the shard from napping until it is dropped.
@@ -32,9 +34,10 @@ impl Naps {
 
     /// How long the shard may nap from `now` on, if at all.
     pub(super) fn length(&self, now: Monotonic, first_timer: Option<Monotonic>) -> Option<Duration> {
-        let allowed = self.allowed_until.get();
-        let until = first_timer.map_or(allowed, |timer| timer.min(allowed));
-        (self.file_operations.get() == 0 && now < until).then(|| until.since(now).min(NAP_MAX))
+        let allowed = self.allowed_until.get().min(now + NAP_MAX);
+        let allowed = (self.file_operations.get() == 0 && now < allowed).then_some(allowed);
+        let until = self.coalescing.borrow_mut().sleeps_until(now).or(allowed)?;
+        Some(first_timer.map_or(until, |timer| timer.min(until)).since(now))
     }
 }
 

@@ -191,7 +191,11 @@ pub(super) struct Connection {
 impl Connection {
     fn note_received(&self, bytes: usize) {
         let now = clock::recently();
-        self.reactor.coalescing.borrow_mut().note_received(bytes, now.since(self.last_received.replace(now)));
+        self.reactor
+            .naps
+            .coalescing
+            .borrow_mut()
+            .note_received(bytes, now.since(self.last_received.replace(now)));
     }
 }
 
@@ -266,7 +270,7 @@ impl Stream for UringStream {
     ) -> io::Result<usize> {
         let connection = &self.connection;
         let total: usize = parts.iter().map(Bytes::len).sum();
-        connection.reactor.coalescing.borrow_mut().note_sent(total);
+        connection.reactor.naps.coalescing.borrow_mut().note_sent(total);
         let mut sent = 0;
         let mut payload = Payload::Send {
             socket: Rc::clone(&connection.socket),

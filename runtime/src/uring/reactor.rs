@@ -11,13 +11,12 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use io_uring::squeue;
 
 use super::clock;
-use super::coalescing::Coalescing;
 use super::device::RECENT;
 use super::fd::{Descriptor, eventfd, signal_eventfd};
 use super::features::{Feature, Features};
@@ -46,7 +45,6 @@ pub(crate) struct Reactor {
     pub(super) slots: RefCell<Slots>,
     pub(super) timers: RefCell<Timers>,
     pub(super) naps: Naps,
-    pub(super) coalescing: RefCell<Coalescing>,
     /// When the last commit of this shard began, and its bytes.
     pub(super) last_commit: Cell<(Monotonic, usize)>,
     eventfd: Arc<Descriptor>,
@@ -76,7 +74,6 @@ impl Reactor {
             slots: RefCell::default(),
             timers: RefCell::default(),
             naps: Naps::default(),
-            coalescing: RefCell::default(),
             last_commit: Cell::default(),
             eventfd: Arc::new(Descriptor::new(eventfd)),
             completions: RefCell::default(),
@@ -193,7 +190,7 @@ impl Reactor {
             drop(finished.orphan);
             if self.wake_key.get() == Some(key) {
                 self.wakes.set(self.wakes.get() + 1);
-                self.coalescing.borrow_mut().note_wake();
+                self.naps.coalescing.borrow_mut().note_wake();
                 drop(self.slots.borrow_mut().take(key));
                 self.listen_for_wakes();
             }
@@ -282,9 +279,7 @@ impl Driver for ReactorDriver {
 
     fn park(&mut self) {
         let (now, first) = (clock::now(), self.reactor.timers.borrow().first());
-        let coalesced = self.reactor.coalescing.borrow_mut().sleeps_until(now);
-        let coalesced = coalesced.map(|until| first.map_or(until, |timer| timer.min(until)).since(now));
-        match coalesced.or_else(|| self.reactor.naps.length(now, first)) {
+        match self.reactor.naps.length(now, first) {
             Some(length) => self.reactor.nap(length),
             None => self.reactor.enter(Some(first.map(|deadline| deadline.since(now)))),
         }
@@ -342,7 +337,8 @@ impl Drop for Operation {
 pub struct Sleep {
     reactor: Rc<Reactor>,
     deadline: Monotonic,
-    key: Option<super::timers::TimerKey>,
+    /// With a copy of its waker, so that most polls need not look the timer up.
+    key: Option<(super::timers::TimerKey, Waker)>,
 }
 
 impl Sleep {
@@ -360,9 +356,16 @@ impl Future for Sleep {
         }
         let reactor = Rc::clone(&self.reactor);
         let mut timers = reactor.timers.borrow_mut();
-        match self.key {
-            Some(key) => timers.renew(key, context.waker()),
-            None => self.key = Some(timers.insert(self.deadline, context.waker().clone())),
+        match &mut self.key {
+            Some((_, waker)) if waker.will_wake(context.waker()) => {}
+            Some((key, waker)) => {
+                waker.clone_from(context.waker());
+                timers.renew(*key, waker);
+            }
+            None => {
+                self.key =
+                    Some((timers.insert(self.deadline, context.waker().clone()), context.waker().clone()))
+            }
         }
         Poll::Pending
     }
@@ -370,7 +373,7 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        if let Some(key) = self.key {
+        if let Some((key, _)) = self.key {
             self.reactor.timers.borrow_mut().remove(key);
         }
     }

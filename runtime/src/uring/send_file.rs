@@ -31,6 +31,13 @@ pub(super) async fn send_file(
     let mut at = offset;
     while at < end {
         let piece = (end - at).min(PIECE);
+        stream
+            .connection
+            .reactor
+            .naps
+            .coalescing
+            .borrow_mut()
+            .note_sent(usize::try_from(piece).expect("a piece is small"));
         at += if is_resident(stream.connection.reactor.features, &fd, at, piece) {
             send_resident(stream, &fd, at, piece).await?
         } else {

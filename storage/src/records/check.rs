@@ -193,7 +193,7 @@ impl<E: Effects> RecordChecker<E> {
         if batch.size() > size_at_once_max(&batch) {
             return None;
         }
-        let mut check = match Check::new(bytes) {
+        let mut check = match Check::with_header(bytes, &batch) {
             Ok(check) => check,
             Err(error) => return Some(Err(error)),
         };
@@ -254,9 +254,12 @@ struct Check<V> {
 
 impl Check<Facts> {
     fn new(bytes: &Bytes) -> Result<Self, AppendError> {
-        let batch = check_header(bytes)?;
+        Self::with_header(bytes, &check_header(bytes)?)
+    }
+
+    fn with_header(bytes: &Bytes, batch: &RecordBatch<'_>) -> Result<Self, AppendError> {
         let came_packed = batch.compression() != Some(model::Compression::None);
-        let reading = Reading::new(bytes, &batch, Facts { came_packed, ..Facts::NOTHING })?;
+        let reading = Reading::new(bytes, batch, Facts { came_packed, ..Facts::NOTHING })?;
         Ok(Self { batch: Some(bytes.slice_ref(batch.bytes())), reading })
     }
 }

@@ -148,14 +148,17 @@ async fn sort_out<E: Effects>(
     let image = shard.image();
     let by_id = context.api_version >= VERSION_TOPIC_IDS;
     let mut topics = Vec::with_capacity(request.topic_data.len());
-    let places = request.topic_data.iter().map(|data| data.partition_data.len()).sum();
+    // Each pass decodes the topics again, and most requests have only one.
+    let mut others = request.topic_data.iter();
+    let topic_data = others.next().into_iter().chain(others);
+    let places = topic_data.clone().map(|data| data.partition_data.len()).sum();
     let mut batches = FanOut::with_capacity(places);
     let repeated = if places > 1 { repeated_batches(request) } else { Repeated::default() };
     let access = Access::of(shard, context);
     let in_transaction = request.transactional_id.map_or(Ok(()), |id| access.transactional_id(id));
     let may_reorder = context.session.is_librdkafka();
     let (mut place, mut growth) = (0, Growth::default());
-    for data in request.topic_data.iter() {
+    for data in topic_data {
         let topic =
             in_transaction.and_then(|()| access.named_topic(&image, by_id, (data.name, data.topic_id)));
         let partitions = Vec::with_capacity(data.partition_data.len());
@@ -326,13 +329,13 @@ fn respond<E: Effects>(
     let (image, mut leaders) = (shard.image(), BTreeSet::new());
     let mut responses = Vec::with_capacity(topics.len());
     for TopicSlots { name, topic_id, partitions } in topics {
-        let known = if topic_id.is_zero() { image.topic(&name) } else { image.topic_by_id(topic_id) };
+        let known = || if topic_id.is_zero() { image.topic(&name) } else { image.topic_by_id(topic_id) };
         let answer = |(index, outcome): (i32, Outcome)| {
             let mut response = partition_response(context.api_version, index, outcome);
             if context.api_version >= VERSION_HINTS
                 && response.error_code == ErrorCode::NotLeaderOrFollower.code()
                 && shard.replicas.has_lease()
-                && let Some(partition) = known.and_then(|topic| topic.partition(PartitionId(index)))
+                && let Some(partition) = known().and_then(|topic| topic.partition(PartitionId(index)))
             {
                 leaders.insert(partition.leader);
                 let (leader_id, leader_epoch) = (partition.leader.0, partition.leader_epoch.0);
