@@ -19,6 +19,7 @@ from profiles import profiled
 from suite import families, network, wire
 from suite.broker import binary
 from suite.cluster import Cluster, KafkaNode, Node, until
+from suite_options import parse_and_build
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SUBJECTS = {
@@ -86,9 +87,7 @@ def compare(name, usage, brokers, subjects, repeated, once, common=None, without
     parser.add_argument("--repeats", type=int, default=5)
     parser.add_argument("--kafka-warmup", type=float, default=45, help="seconds on each repeated row; a cold JVM is no comparison")
     parser.add_argument("--profile", action="store_true", help="write profiles.md too; needs perf")
-    options, figures = parser.parse_args(), collections.defaultdict(lambda: collections.defaultdict(list))
-    if "MILLRACE_BIN" not in os.environ:
-        subprocess.run(["cargo", "build", "--release", "--locked", "-p", "millrace", "-p", "millrace-loadgen"], cwd=ROOT, check=True)
+    options, figures = parse_and_build(parser), collections.defaultdict(lambda: collections.defaultdict(list))
     families.tool_command()
     (ROOT / "bench-results").mkdir(exist_ok=True)
     if reason := network.enter():
@@ -132,14 +131,14 @@ def compare(name, usage, brokers, subjects, repeated, once, common=None, without
                 with started(subject) as cluster:
                     measure(subject, cluster, row)
     finally:
-        write(name, device, names, figures)
+        write(options.results / f"{name}.md", device, names, figures)
 
 
-def write(name, device, subjects, figures):
+def write(path, device, subjects, figures):
     def cell(values):
         low, middle, high = (f"{value:.3g}" if value < 100 else f"{value:,.0f}" for value in (min(values), statistics.median(values), max(values)))
         return middle if len(values) == 1 else f"{middle} ({low}-{high})"
     lines = [device, "", f"| measure | {' | '.join(SUBJECTS[subject][0] for subject in subjects)} |", "|---" * (1 + len(subjects)) + "|"]
     lines += [f"| {title} | {' | '.join(cell(of[subject]) if of[subject] else '' for subject in subjects)} |" for title, of in figures.items()]
-    (ROOT / "bench-results" / f"{name}.md").write_text("\n".join(lines) + "\n")
+    path.write_text("\n".join(lines) + "\n")
     print("\n".join(lines))

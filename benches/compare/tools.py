@@ -26,7 +26,7 @@ def add_arguments(parser):
     parser.add_argument("--port", type=int, default=19700)
     parser.add_argument("--broker-core", default="0")
     parser.add_argument("--client-core", default="1")
-    parser.add_argument("--work-dir", help="brokers' data; must be on the disk to be measured")
+    parser.add_argument("--work-dir", help="a directory on the disk to be measured; only its subdirectory bench-compare is used")
     parser.add_argument("--results", help="where the results go")
     for binary in ("loadgen", "millrace", "appender"):
         parser.add_argument(f"--{binary}", help=f"another {binary} binary")
@@ -47,7 +47,8 @@ class Tools:
         self.profile = options.profile
         self.broker_core = options.broker_core
         self.client_core = options.client_core
-        self.work_dir = pathlib.Path(options.work_dir or target / "bench-compare").resolve()
+        # Benchmarks delete directories with names such as `kafka` in it, and may mount a volume over it.
+        self.work_dir = pathlib.Path(options.work_dir or target, "bench-compare").resolve()
         self.work_dir.mkdir(parents=True, exist_ok=True)
         self.results = pathlib.Path(options.results or self.root / "bench-results").resolve()
         self.results.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,8 @@
 """Measures end-to-end latency on a rate-limited volume, by default a simulated one with 3,000 operations and 125 MiB a second.
 
 The load is an idempotent producer with a linger time of 5 ms, which counts as latency, and 1 KB records spread evenly over the partitions.
-The subjects take turns on the same volume, after a warm-up at each load. Writes volume.{md,svg,jsonl}. Kafka needs java and mvn.
+The subjects take turns on the same volume, after a warm-up at each load. A line of its own has the warm-up, in which broker and topic are new.
+Writes volume.{md,svg,jsonl}. Kafka needs java and mvn.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
@@ -21,7 +22,8 @@ from tools import Tools, add_arguments
 
 HERE = pathlib.Path(__file__).resolve().parent
 TITLES = {"millrace": "Millrace, fsync", "baseline": "The --baseline build, fsync", "kafka": "Kafka, no fsync"}
-LOADS = [(6, 5), (6, 50), (6, 80), (6, 0), (100, 50), (1000, 20)]
+WARMUP = ", warming up"
+LOADS = [(6, 5), (6, 50), (6, 80), (6, 0), (100, 50), (1000, 20), (1000, 50)]
 RECORD_BYTES = 1000
 SECTOR_BYTES = 512
 
@@ -69,10 +71,10 @@ def write(tools: Tools, environment: str, samples: dict[tuple[Load, str], list[S
     for ((partitions, mb), subject), runs in samples.items():
         median = {name: statistics.median(run[name] for run in runs) for name in runs[0]}
         low, high = (pick(run["p99"] for run in runs) for pick in (min, max))
-        lines.append(f"| {partitions:,} | {mb or 'all'} | {TITLES[subject]} | {median['mb']:.0f} | {median['p50']:.1f} "
+        lines.append(f"| {partitions:,} | {mb or 'all'} | {subject} | {median['mb']:.0f} | {median['p50']:.1f} "
                      f"| {median['p99']:.1f} ({low:.1f}–{high:.1f}) | {median['operations']:,.0f} | {median['amplification']:.1f} |")
-        if mb:
-            curves[f"p99, {partitions:,} partitions"][TITLES[subject]][mb * 1000] = median["p99"]
+        if mb and not subject.endswith(WARMUP):
+            curves[f"p99, {partitions:,} partitions"][subject][mb * 1000] = median["p99"]
     (tools.results / "volume.md").write_text("\n".join([*lines, ""]))
     if curves:
         (tools.results / "volume.svg").write_text(chart(dict(curves)))
@@ -98,6 +100,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=3, help="the measured time of each run")
     parser.add_argument("--warmup", type=float, default=1.5, help="seconds before each run")
     parser.add_argument("--kafka-warmup", type=float, default=20, help="further seconds at each load")
+    parser.add_argument("--millrace-warmup", type=float, default=10, help="likewise")
     add_arguments(parser)
     options = parser.parse_args()
     if min(options.repeats, options.seconds) <= 0:
@@ -122,11 +125,12 @@ def main() -> None:
             with contextlib.ExitStack() as running:
                 for broker in brokers:
                     running.enter_context(broker.fresh())
-                    measure(tools, broker, load, options.kafka_warmup if isinstance(broker, Kafka) else options.warmup, 1)
+                    seconds = options.kafka_warmup if isinstance(broker, Kafka) else options.millrace_warmup
+                    samples[load, TITLES[broker.name] + WARMUP].append(measure(tools, broker, load, 0, max(seconds, 1)))
                 for _ in range(options.repeats):
                     for broker in brokers:
                         sample = measure(tools, broker, load, options.warmup, options.seconds)
-                        samples[load, broker.name].append(sample)
+                        samples[load, TITLES[broker.name]].append(sample)
                         for out in (raw, sys.stderr):
                             print(json.dumps({"subject": broker.name, "load": load, **sample}), file=out)
 
