@@ -210,9 +210,17 @@ impl Consumer {
         group.in_flight = false;
         let mut totals = Totals { requests: 1, ..Totals::default() };
         let (spec, positions) = (&self.spec, &mut self.positions);
+        // Responses keep the order of the request.
+        let (count, mut at, mut served) = (group.members.len(), 0, 0);
         let (correlation, error) = parse_fetch_response(self.conn.frame(place), |part| {
-            let found = group.members.iter().find(|&&m| spec.partitions[m].partition == part.partition);
-            let member = *found.with_context(|| format!("partition {} was not asked for", part.partition))?;
+            let found = (at..count)
+                .chain(0..at)
+                .find(|&it| spec.partitions[group.members[it]].partition == part.partition);
+            at = found.with_context(|| format!("partition {} was not asked for", part.partition))?;
+            if !part.records.is_empty() {
+                served = at + 1;
+            }
+            let member = group.members[at];
             let range = &spec.partitions[member];
             let position = &mut positions[member];
             let part = FetchedPartition { partition: spec.stream_base + part.partition, ..part };
@@ -225,6 +233,8 @@ impl Consumer {
             }
             Ok(())
         })?;
+        // Full responses would otherwise starve the last partitions (KIP-74).
+        group.members.rotate_left(served);
         ensure!(correlation == asked.correlation, "response out of order: correlation id {correlation}");
         ensure!(error == 0, "Fetch: {}", error_name(error));
         self.spec.pace.fetched(totals.records, now);
