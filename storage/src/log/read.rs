@@ -24,7 +24,7 @@ const FILE_READ_MAX: u64 = 4 << 20;
 const TAIL_BYTES: u64 = 4 << 20;
 
 /// Bytes read beyond what was asked for, since an index leads only near the batch.
-const READ_SLACK: u64 = 8 << 10;
+pub(super) const READ_SLACK: u64 = 8 << 10;
 
 impl<E: Effects> Log<E> {
     /// Reads without waiting, if the range is in memory; `None` if it is not.

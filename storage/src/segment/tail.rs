@@ -127,7 +127,7 @@ impl Tail {
     pub(crate) fn append(&mut self, mark: BatchMark, header: &[u8], records: &[u8]) {
         for mut part in [header, records] {
             while !part.is_empty() {
-                let at = self.chunks.partition_point(|chunk| chunk.chunk.remaining() == 0);
+                let at = point_from_back(&self.chunks, |chunk| chunk.chunk.remaining() == 0);
                 let chunk = self.chunks.get_mut(at).expect("room was reserved");
                 part = &part[chunk.chunk.append(part)..];
             }
@@ -137,7 +137,7 @@ impl Tail {
 
     /// The pages that hold the bytes from `from` to `to`, to be written at the page that holds `from`.
     pub(crate) fn pages(&mut self, from: u64, to: u64) -> Vec<ChunkSlice> {
-        let first = self.chunks.partition_point(|chunk| chunk.end() <= from);
+        let first = point_from_back(&self.chunks, |chunk| chunk.end() <= from);
         self.chunks
             .range_mut(first..)
             .filter_map(|chunk| {
@@ -166,7 +166,7 @@ impl Tail {
 
     /// The chunks with the bytes from `from` to `to`, and where in them these lie.
     fn ranges(&self, from: u64, to: u64) -> impl Iterator<Item = (&AppendChunk, Range<usize>)> {
-        let first = self.chunks.partition_point(|chunk| chunk.end() <= from);
+        let first = point_from_back(&self.chunks, |chunk| chunk.end() <= from);
         self.chunks.range(first..).take_while(move |chunk| chunk.position < to).map(move |chunk| {
             let start = within(chunk.position, from.max(chunk.position));
             let end = within(chunk.position, to.min(chunk.end()));
@@ -183,7 +183,7 @@ impl Tail {
 
     /// The batch that holds `offset`, if it is in memory, and its number among the marks.
     pub(crate) fn find(&self, offset: Offset) -> Option<(usize, BatchMark)> {
-        let at = self.marks.partition_point(|mark| mark.next <= offset);
+        let at = point_from_back(&self.marks, |mark| mark.next <= offset);
         let mark = *self.marks.get(at)?;
         // Compaction may have left the first batch of a segment at a later offset.
         (at > 0 || mark.base <= offset || mark.position == 0).then_some((at, mark))
@@ -201,12 +201,12 @@ impl Tail {
     ) -> u64 {
         let end_of = |at: usize| self.marks.get(at + 1).map_or(size, |next| next.position);
         let start = self.marks[first].position;
-        let visible = self.marks.partition_point(|mark| mark.next <= up_to);
+        let visible = point_from_back(&self.marks, |mark| mark.next <= up_to);
         if visible <= first {
             return start;
         }
         let limit = start.saturating_add(max_bytes);
-        let below = self.marks.partition_point(|mark| mark.position <= limit);
+        let below = point_from_back(&self.marks, |mark| mark.position <= limit);
         // The mark at or below the limit starts a batch that may end behind it.
         let mut last = below.min(visible) - 1;
         if end_of(last) > limit {
@@ -221,7 +221,7 @@ impl Tail {
 
     /// The offset of the batch that starts at `position`.
     pub(crate) fn next_at(&self, position: u64) -> Option<Offset> {
-        let at = self.marks.partition_point(|mark| mark.position < position);
+        let at = point_from_back(&self.marks, |mark| mark.position < position);
         self.marks.get(at).map(|mark| mark.base)
     }
 
@@ -299,6 +299,14 @@ impl Tail {
 
 /// What a batch takes beside its bytes.
 const MARK_BYTES: usize = size_of::<BatchMark>() + size_of::<PendingEnd>();
+
+/// As `partition_point`. Appends and most reads are at the end, and a binary search through all cached items would miss the CPU's caches.
+fn point_from_back<T>(items: &VecDeque<T>, is_before: impl Fn(&T) -> bool) -> usize {
+    match items.iter().rev().take(8).position(&is_before) {
+        Some(after) => items.len() - after,
+        None => items.partition_point(is_before),
+    }
+}
 
 fn within(start: u64, position: u64) -> usize {
     usize::try_from(position - start).expect("chunks fit in memory")

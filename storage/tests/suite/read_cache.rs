@@ -226,17 +226,26 @@ fn a_follower_caches_appends_only_if_consumers_read_from_it() {
 }
 
 #[test]
-fn scattered_reads_leave_nothing_in_the_cache() {
+fn scattered_reads_take_only_their_batches_and_leave_nothing_in_the_cache() {
     run(|node| async move {
         let options = LogManagerOptions { read_cache_bytes: CACHE, ..LogManagerOptions::default() };
         let broker = start(node.clone(), options).await.unwrap();
         let log = broker.log(0, &LogConfig::default()).await;
         for number in 0..20 {
-            support::append_durably(&log, &batch(number, 1, 30_000, 1_000)).await;
+            support::append_durably(&log, &batch(number, 10, 3_000, 1_000)).await;
         }
         pause(&node, 120_000).await;
-        for offset in [15, 10, 5] {
-            assert_eq!(log.read_scattered(&[Offset(offset)], 1 << 20).await.unwrap().len(), 1);
+        log.read_scattered(&[Offset(199)], 1).await.unwrap();
+        // One batch takes this volume 3 s.
+        node.world().disk("a").limit_like_volume(3_000, 10_000);
+        for offset in [150, 104, 59] {
+            let began = runtime::Clock::now(node.clock());
+            let read = log.read_scattered(&[Offset(offset)], 1 << 20).await.unwrap().concat();
+            assert_eq!(
+                Vec::from_iter(model::batches(&read).map(|it| it.unwrap().base_offset().0)),
+                [offset / 10 * 10]
+            );
+            assert_eq!(runtime::Clock::now(node.clock()).since(began).as_secs(), 3);
         }
         assert_eq!(broker.manager.stats().read_cache_bytes, 0);
     });
