@@ -4,30 +4,25 @@ Counts vary far less than times. Millrace runs with epoll here, and the count in
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
-import re
 import shutil
-import subprocess
 
-from paired import Build, benchmark, parser_for
+from paired import benchmark, parser_for
+from security_costs import Counted
 
 REQUESTS = 2000
 
 
-class Counted(Build):
+class Bare(Counted):
     def command(self) -> list[str]:
-        command = [*super().command(), "--set", "millrace.io.backend=epoll"]
-        if self.binary == self.tools.loadgen_bin:
-            command = [str(self.binary), "null-broker", "--listen", self.bootstrap, "--sync-in", str(self.dir)]
-        return ["valgrind", "--tool=callgrind", "--trace-children=yes", f"--callgrind-out-file={self.dir}/counts", *command]
+        command = super().command()
+        return [*command[:command.index("serve")], "null-broker", "--listen", self.bootstrap, "--sync-in", str(self.dir)]
 
-    def instructions(self, in_flight: int) -> float:
-        """For each request."""
-        subprocess.run(["callgrind_control", "--zero", str(self.pid)], check=True, capture_output=True)
-        self.tools.loadgen_text(["produce", "--bootstrap", self.bootstrap, "--topic", "small", "--partitions", 6, "--batch-records", 1,
-                                 "--connections", 1, "--in-flight", in_flight, "--records", REQUESTS])
-        subprocess.run(["callgrind_control", "--dump", str(self.pid)], check=True, capture_output=True)
-        dump = max(self.dir.glob("counts.*"), key=lambda path: int(path.suffix[1:]))
-        return int(re.findall(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[0]) / REQUESTS
+
+def for_each_request(broker: Counted, in_flight: int) -> float:
+    broker.instructions()
+    broker.tools.loadgen_text(["produce", "--bootstrap", broker.bootstrap, "--topic", "small", "--partitions", 6, "--batch-records", 1,
+                               "--connections", 1, "--in-flight", in_flight, "--records", REQUESTS])
+    return broker.instructions() / REQUESTS
 
 
 def main() -> None:
@@ -36,13 +31,12 @@ def main() -> None:
         raise SystemExit("this benchmark needs valgrind")
     with benchmark(options, "instructions.md") as (builds, table):
         tools = builds[0].tools
-        for name, binary in [*((it.name, it.binary) for it in builds), ("bare", tools.loadgen_bin)]:
-            broker = Counted(tools, options.port, name, binary)
+        for broker in [*(Counted(tools, it.port, it.name, it.binary) for it in builds), Bare(tools, options.port, "bare", tools.loadgen_bin)]:
             with broker.fresh():
                 for in_flight in (1, 16):
-                    broker.instructions(in_flight)
+                    for_each_request(broker, in_flight)
                     for _ in range(options.repeats):
-                        table.add(f"Instructions for each request, {in_flight} in flight", name, broker.instructions(in_flight))
+                        table.add(f"Instructions for each request, {in_flight} in flight", broker.name, for_each_request(broker, in_flight))
 
 
 if __name__ == "__main__":
