@@ -48,6 +48,17 @@ impl<E: Effects> Log<E> {
         Ok(self.read_memory(&segment, from, limits))
     }
 
+    /// Whether the log has this offset, but not in memory.
+    #[must_use]
+    pub fn needs_disk(&self, offset: Offset) -> bool {
+        let state = self.state.borrow();
+        let is_in_memory = |it: &LogSegment<E>| {
+            it.state.borrow().tail.find(offset).is_some() || it.runs.borrow().has(offset)
+        };
+        (state.log_start..state.log_end).contains(&offset)
+            && state.floor(offset).is_some_and(|(_, it)| !is_in_memory(&it))
+    }
+
     /// Whole batches in memory; `None` if the one that holds `from` is not there.
     fn read_memory(&self, segment: &LogSegment<E>, from: Offset, limits: ReadLimits) -> Option<LogRead<E>> {
         let limits = ReadLimits { up_to: limits.up_to.min(self.log_end_offset()), ..limits };
