@@ -62,7 +62,7 @@ pub(super) enum Op {
         inode: InodeId,
         from: u64,
         to: u64,
-        /// It does not reach the device, and is not durable.
+        /// It has the same effect, but takes no bandwidth.
         only_reserves: bool,
     },
     Truncate {

@@ -3,5 +3,4 @@
 pub(crate) mod commit_loop;
 pub(crate) mod journal;
 pub(crate) mod merging;
-mod prewriting;
 pub(crate) mod state;
