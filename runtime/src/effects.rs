@@ -360,6 +360,10 @@ pub trait File: Clone + Send + Sync + 'static {
     fn allocate(&self, from: u64, to: u64) -> impl Future<Output = io::Result<()>> {
         self.prewrite(from, to)
     }
+    /// As [`File::allocate`], but without waiting for the device. A power cut before the next sync may free the blocks again.
+    fn reserve(&self, from: u64, to: u64) -> impl Future<Output = io::Result<()>> {
+        self.allocate(from, to)
+    }
     /// Set the length in bytes and make it durable.
     fn truncate(&self, length: u64) -> impl Future<Output = io::Result<()>>;
     /// The length in bytes. On a helper thread.

@@ -107,6 +107,7 @@ async fn serve<E: Effects>(shard: &Rc<ShardServices<E>>, request: RecordsRequest
         max_bytes,
         min_bytes: 1,
         committed_only,
+        reads_disk: true,
         knows_zstd: true,
         from_followers: false,
         takes_file_ranges: false,

@@ -292,6 +292,11 @@ impl File for SimFile {
     }
 
     async fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        self.reserve(from, to).await?;
+        self.sync().await
+    }
+
+    async fn reserve(&self, from: u64, to: u64) -> io::Result<()> {
         self.change(Op::Prewrite { inode: self.inode, from, to, only_reserves: true }).await
     }
 

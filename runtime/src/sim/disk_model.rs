@@ -170,8 +170,9 @@ impl DiskModel {
                 self.inode(inode).sync();
                 Answer::Done(Ok(()))
             }
-            Op::Prewrite { inode, from, to, .. } => {
-                Answer::Done(self.write_zeros(inode, from..to, WriteMode::Durable))
+            Op::Prewrite { inode, from, to, only_reserves } => {
+                let mode = if only_reserves { WriteMode::Buffered } else { WriteMode::Durable };
+                Answer::Done(self.write_zeros(inode, from..to, mode))
             }
             Op::Truncate { inode, length } => {
                 self.inode(inode).truncate(to_usize(length));

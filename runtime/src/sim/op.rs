@@ -62,7 +62,7 @@ pub(super) enum Op {
         inode: InodeId,
         from: u64,
         to: u64,
-        /// It has the same effect, but takes no bandwidth.
+        /// It does not reach the device, and is not durable.
         only_reserves: bool,
     },
     Truncate {

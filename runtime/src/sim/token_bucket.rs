@@ -49,7 +49,7 @@ impl TokenBucket {
                 let bytes = content.len() as u64;
                 (bytes, self.extend(*inode, offset + bytes) && *mode == WriteMode::Durable)
             }
-            Op::Prewrite { only_reserves: true, .. } => (0, true),
+            Op::Prewrite { only_reserves: true, .. } => return 0,
             Op::Prewrite { inode, from, to, .. } => {
                 self.extend(*inode, *to);
                 (to - from, true)

@@ -470,9 +470,12 @@ impl File for UringFile {
     }
 
     async fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
-        match self.on_helper(Lane::Bulk, move |file| allocate_blocks(file, from, to)).await {
-            // Not on that thread, so that many files share a commit of the file system.
-            Ok(()) => self.sync().await,
+        self.reserve(from, to).await?;
+        self.sync().await
+    }
+
+    async fn reserve(&self, from: u64, to: u64) -> io::Result<()> {
+        match self.on_helper(Lane::Urgent, move |file| allocate_blocks(file, from, to)).await {
             // Refused by the file system or by a seccomp filter.
             Err(error)
                 if matches!(
@@ -482,7 +485,7 @@ impl File for UringFile {
             {
                 self.prewrite(from, to).await
             }
-            Err(error) => Err(error),
+            reserved => reserved,
         }
     }
 

@@ -14,15 +14,16 @@ use std::time::Duration;
 use futures_util::future::join;
 use model::Offset;
 use runtime::buffer::ChunkSlice;
+use runtime::sync::Permit;
 use runtime::{Clock, Effects, File, WriteMode, yield_now};
 
 use crate::commit::journal;
+use crate::commit::prewriting::start_prewrite;
 use crate::commit::state::Turn;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
-use crate::segment::prewrite::{Growth, affordable_step};
 use crate::segment::tail::to_u64;
-use crate::segment::{FileOf, LogSegment, page_down, page_up};
+use crate::segment::{FileOf, LogSegment, page_down};
 use crate::shard::StorageShard;
 use crate::{CommitMode, StorageError};
 
@@ -85,7 +86,9 @@ pub(crate) fn start_commit<E: Effects>(shard: &Rc<StorageShard<E>>, log: Rc<Log<
 /// What a log needs next.
 enum Step<E: Effects> {
     Open(Rc<LogSegment<E>>),
-    Write(Write<E>),
+    /// The shard has too many writes at the device.
+    AwaitSlot,
+    Write(Write<E>, Permit),
     /// Nothing to write, or a flush or a prewrite has to finish first.
     Nothing,
 }
@@ -110,9 +113,10 @@ struct Write<E: Effects> {
 
 /// Write what the log has pending, until nothing is, or little: then it may share an entry of the journal.
 async fn commit<E: Effects>(log: Rc<Log<E>>) {
+    let mut slot = None;
     loop {
-        let step = next_step(&log);
-        let is_write = matches!(step, Step::Write(_));
+        let step = next_step(&log, slot.take());
+        let is_write = matches!(step, Step::Write(..));
         let done = match step {
             Step::Nothing => {
                 finish_commit(&log);
@@ -123,8 +127,12 @@ async fn commit<E: Effects>(log: Rc<Log<E>>) {
                 return;
             }
             Step::Open(segment) => open_active(&log, &segment).await,
-            Step::Write(write) => {
-                let written = write_pages(&log, write, Purpose::Commit).await;
+            Step::AwaitSlot => {
+                slot = Some(log.shard.write_slot().await);
+                continue;
+            }
+            Step::Write(write, slot) => {
+                let written = write_pages(&log, write, slot, Purpose::Commit).await;
                 log.commit.finish_write();
                 written
             }
@@ -185,7 +193,11 @@ pub(crate) fn start_flush<E: Effects>(log: &Rc<Log<E>>) {
     let shard = Rc::clone(&log.shard);
     shard.journal.note_flush(write.end - write.position);
     shard.spawn(async move {
-        let written = write_pages(&log, write, Purpose::Flush).await;
+        let slot = log.shard.write_slot().await;
+        let written = match log.shard.dir_failure() {
+            Some(error) => Err(error),
+            None => write_pages(&log, write, slot, Purpose::Flush).await,
+        };
         log.commit.finish_flush();
         match written {
             // What came meanwhile and was too much for the journal has waited.
@@ -214,20 +226,28 @@ fn journaled_pages<E: Effects>(log: &Log<E>) -> Option<Write<E>> {
     Some(write)
 }
 
-fn next_step<E: Effects>(log: &Log<E>) -> Step<E> {
+fn next_step<E: Effects>(log: &Rc<Log<E>>, slot: Option<Permit>) -> Step<E> {
     if log.offline().is_some() || log.commit.is_writing() {
         return Step::Nothing;
     }
     let Some(segment) = log.state.borrow().first_dirty() else { return Step::Nothing };
     let Some(file) = segment.writer.borrow().clone() else { return Step::Open(segment) };
+    if journal::lacks_blocks_from(log).is_some() {
+        start_prewrite(log, &segment);
+        if segment.state.borrow().prewriting_from.is_some() {
+            return Step::Nothing;
+        }
+    }
     let mut state = segment.state.borrow_mut();
-    let Some(end) = state.write_end(u64::MAX).filter(|_| log.commit.begin_write()) else {
+    let Some(end) = state.write_end(u64::MAX) else { return Step::Nothing };
+    let Some(slot) = slot.or_else(|| log.shard.try_write_slot()) else { return Step::AwaitSlot };
+    if !log.commit.begin_write() {
         return Step::Nothing;
-    };
+    }
     let start = state.durable_size;
     let pages = state.tail.pages(start, end);
     drop(state);
-    Step::Write(Write { segment, file, pages, position: page_down(start), end })
+    Step::Write(Write { segment, file, pages, position: page_down(start), end }, slot)
 }
 
 /// Open the segment's file, creating it if it is new. Its name becomes durable while it is written first.
@@ -273,6 +293,7 @@ fn syncs_in_round<E: Effects>(shard: &StorageShard<E>, purpose: Purpose) -> bool
 async fn write_pages<E: Effects>(
     log: &Rc<Log<E>>,
     write: Write<E>,
+    slot: Permit,
     purpose: Purpose,
 ) -> Result<(), StorageError> {
     let Write { segment, file, pages, position, end } = write;
@@ -287,7 +308,6 @@ async fn write_pages<E: Effects>(
     }
     let clock = log.shard.effects.clock();
     log.shard.stats.borrow_mut().writes_in_flight += 1;
-    let slot = log.shard.write_slot().await;
     let mut started = clock.now();
     let is_in_round = mode == WriteMode::Durable && syncs_in_round(&log.shard, purpose);
     let writing = file.write_at(pages, position, if is_in_round { WriteMode::Buffered } else { mode });
@@ -355,83 +375,4 @@ fn note_written<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegment<E>>, end: 
         log.start_maintenance();
     }
     durable_end
-}
-
-/// Prewrite ahead of the writer, in the background, where that pays.
-pub(crate) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegment<E>>) {
-    if !log.shard.options().prewrite || log.shard.disk_full.get().is_some() || log.shard.closing.get() {
-        return;
-    }
-    // Each that waits for its turn keeps a file open.
-    if log.shard.has_surplus_files() {
-        return;
-    }
-    let is_active = Rc::ptr_eq(segment, &log.active());
-    let (writes, average) = {
-        let state = log.state.borrow();
-        (state.writes, state.write_bytes_average)
-    };
-    let mut state = segment.state.borrow_mut();
-    let from = page_up(state.size).max(state.physical_size);
-    let left = from - page_up(state.size);
-    let now_ms = log.shard.now_ms();
-    let lasted_ms = now_ms.saturating_sub(state.prewrite_began_ms);
-    let bytes_per_s = log.append_rate.get().bytes_per_s().unwrap_or(0);
-    let growth = Growth { writes, average, bytes_per_s, last: state.prewrite_step, left, lasted_ms };
-    let Some(step) = growth.next_step(log.tp.partition.0, || needs_zeros(log)) else { return };
-    let spare = log.shard.spare_space() / log.shard.options().disk_sharers;
-    let step = step.min(affordable_step(spare, log.shard.written_logs() * log.shard.dir.device.shards()));
-    let to = page_up(from + step).min(page_up(log.config().segment_bytes));
-    let file = segment.writer.borrow().clone();
-    let (Some(file), true, true) = (file, is_active && state.prewriting_from.is_none(), from < to) else {
-        return;
-    };
-    state.prewriting_from = Some(from);
-    state.prewrite_began_ms = now_ms;
-    drop(state);
-    log.shard.spawn(prewrite(Rc::clone(log), Rc::clone(segment), file, from, to));
-}
-
-/// Overwriting zeros is faster, but that matters only to a log whose acknowledgements wait for its segment.
-fn needs_zeros<E: Effects>(log: &Log<E>) -> bool {
-    let is_journaled = log.shard.journal.is_begun() && log.config().commit_mode == CommitMode::Fsync;
-    !is_journaled && !log.shard.dir.device.lacks_bandwidth()
-}
-
-async fn prewrite<E: Effects>(
-    log: Rc<Log<E>>,
-    segment: Rc<LogSegment<E>>,
-    file: FileOf<E>,
-    from: u64,
-    to: u64,
-) {
-    let needs_zeros = needs_zeros(&log);
-    let (clock, device) = (log.shard.effects.clock(), &log.shard.dir.device);
-    if !needs_zeros && device.has_long_queue() {
-        clock.sleep_until(device.join_sync_round(clock.now())).await;
-    }
-    let written = if needs_zeros { file.prewrite(from, to).await } else { file.allocate(from, to).await };
-    {
-        let mut state = segment.state.borrow_mut();
-        state.prewriting_from = None;
-        state.physical_size = state.physical_size.max(to);
-        state.prewrite_step = to - from;
-        if written.is_ok() {
-            state.note_prewritten(from, to);
-        }
-    }
-    match written {
-        Ok(()) if needs_zeros => {
-            log.shard.stats.borrow_mut().bytes_prewritten += to - from;
-            log.shard.note_zeros(to - from);
-        }
-        Ok(()) => {}
-        // The log still fits, perhaps; its own writes will tell.
-        Err(error) if StorageError::io("prewrite", &segment.path("log"), &error).is_disk_full() => {}
-        Err(error) => log.shard.fail(&StorageError::io("prewrite", &segment.path("log"), &error)),
-    }
-    log.progress.notify_all();
-    if !segment.is_durable() {
-        log.queue_commit();
-    }
 }

@@ -3,4 +3,5 @@
 pub(crate) mod commit_loop;
 pub(crate) mod journal;
 pub(crate) mod merging;
+mod prewriting;
 pub(crate) mod state;

@@ -54,6 +54,7 @@ impl<E: Effects> Log<E> {
         sendfile: bool,
         memory: &impl ReadMemory,
     ) -> Result<ConsumerRead<E>, ReadError> {
+        self.consumed_ms.set(Some(self.shard.now_ms()));
         let read = self.read_within(from, limits, sendfile && !self.may_be_compacted(), memory).await?;
         // The read itself may have found the first empty batch of this log.
         if read.size_bytes == 0 || !self.may_be_compacted() {

@@ -18,6 +18,9 @@ use crate::{AppendError, LogConfig};
 /// In the checkpoint of salvaged replicas: this one is complete.
 const COMPLETE: Offset = Offset(i64::MAX);
 
+/// A follower caches what it copies only if a consumer has read from it within this time.
+const CONSUMED_WITHIN_MS: u64 = 600_000;
+
 impl<E: Effects> Log<E> {
     /// The first offset that `millrace repair` has given up in this replica, while other replicas may still have it.
     pub fn salvaged_from(&self) -> Option<Offset> {
@@ -64,6 +67,9 @@ impl<E: Effects> Log<E> {
             outcome?;
         }
         self.note_appended(count, size, AppendOrigin::Replication);
+        if self.consumed_ms.get().is_none_or(|at| self.shard.now_ms() > at + CONSUMED_WITHIN_MS) {
+            self.shard.chunks.keep_out_of_cache(&self.active());
+        }
         Ok(self.log_end_offset())
     }
 

@@ -99,6 +99,8 @@ pub struct Log<E: Effects> {
     /// The shard's list of busy logs has it.
     pub(crate) busy: Cell<bool>,
     pub(crate) append_rate: Cell<append_rate::AppendRate>,
+    /// When a consumer last read it.
+    consumed_ms: Cell<Option<u64>>,
     /// Its part of the shard's totals, and whether it has changed since.
     pub(crate) counted: Cell<Size>,
     pub(crate) is_size_stale: Cell<bool>,
@@ -187,6 +189,7 @@ impl<E: Effects> Log<E> {
             damage: Damage::default(),
             busy: Cell::new(false),
             append_rate: Cell::default(),
+            consumed_ms: Cell::new(None),
             counted: Cell::default(),
             is_size_stale: Cell::new(false),
             files_noted: Cell::new(false),

@@ -8,7 +8,7 @@ use runtime::buffer::BufferPool;
 use runtime::{Disk, Effects, File, IoClass, OpenOptions};
 
 use crate::log::Log;
-use crate::log::read_memory::{ReadMemory, Unmetered};
+use crate::log::read_memory::{ReadMemory, Uncached, Unmetered};
 use crate::mutant::{Mutant, planted};
 use crate::segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};
 use crate::segment::read_cache::Found;
@@ -24,7 +24,7 @@ const FILE_READ_MAX: u64 = 4 << 20;
 const TAIL_BYTES: u64 = 4 << 20;
 
 /// Bytes read beyond what was asked for, since an index leads only near the batch.
-const READ_SLACK: u64 = 8 << 10;
+pub(super) const READ_SLACK: u64 = 8 << 10;
 
 impl<E: Effects> Log<E> {
     /// Reads without waiting, if the range is in memory; `None` if it is not.
@@ -46,6 +46,17 @@ impl<E: Effects> Log<E> {
         let Some((_, segment)) = self.state.borrow().floor(from) else { return Ok(None) };
         let limits = ReadLimits { max_bytes, min_one: min_one_message, up_to };
         Ok(self.read_memory(&segment, from, limits))
+    }
+
+    /// Whether the log has this offset, but not in memory.
+    #[must_use]
+    pub fn needs_disk(&self, offset: Offset) -> bool {
+        let state = self.state.borrow();
+        let is_in_memory = |it: &LogSegment<E>| {
+            it.state.borrow().tail.find(offset).is_some() || it.runs.borrow().has(offset)
+        };
+        (state.log_start..state.log_end).contains(&offset)
+            && state.floor(offset).is_some_and(|(_, it)| !is_in_memory(&it))
     }
 
     /// Whole batches in memory; `None` if the one that holds `from` is not there.
@@ -113,7 +124,7 @@ impl<E: Effects> Log<E> {
         self.shard.options().sealed_read == SealedRead::Sendfile
     }
 
-    /// Whole batches from the one that holds `from` on, in one piece of memory.
+    /// Whole batches from the one that holds `from` on, in one piece of memory. They do not enter the read cache.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -123,7 +134,7 @@ impl<E: Effects> Log<E> {
         let read = match self.read_tail(from, max_bytes, min_one, up_to)? {
             Some(read) => read,
             None => {
-                let read = self.read_files(from, limits, false, &Unmetered).await;
+                let read = self.read_files(from, limits, false, &Uncached).await;
                 self.check_uncut(cuts, read).map_err(|error| self.report_read(error))?
             }
         };
@@ -246,9 +257,11 @@ impl<E: Effects> Log<E> {
                 Selected::Range(start, stop) => {
                     let part = bytes.slice(start..stop);
                     let held = buffer_size(span(position, reading));
-                    let found = Found { position: position + to_u64(start), bytes: part.clone(), held };
-                    self.shard.read_cache.keep(segment, found, self.shard.now_ms());
-                    self.shard.share_cache();
+                    if memory.may_be_cached() {
+                        let found = Found { position: position + to_u64(start), bytes: part.clone(), held };
+                        self.shard.read_cache.keep(segment, found, self.shard.now_ms());
+                        self.shard.share_cache();
+                    }
                     let next =
                         model::batches(&part).map_while(Result::ok).last().map(|last| last.next_offset());
                     let more = next.is_some_and(|next| next < limits.up_to.min(self.log_end_offset()));

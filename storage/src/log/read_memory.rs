@@ -11,6 +11,11 @@ pub trait ReadMemory {
     fn is_for_replica(&self) -> bool {
         false
     }
+
+    /// Whether other readers may want the same batches soon, so that the read cache may keep them.
+    fn may_be_cached(&self) -> bool {
+        true
+    }
 }
 
 /// For reads of the broker's own, which are few: nothing but the shard's pool bounds them.
@@ -34,5 +39,18 @@ impl ReadMemory for ForReplica {
 
     fn is_for_replica(&self) -> bool {
         true
+    }
+}
+
+/// As [`Unmetered`], for lookups, rewrites and queues. They do not read in order, which the cache would mistake for a second consumer.
+pub(crate) struct Uncached;
+
+impl ReadMemory for Uncached {
+    async fn reserve(&self, _bytes: usize) -> bool {
+        true
+    }
+
+    fn may_be_cached(&self) -> bool {
+        false
     }
 }

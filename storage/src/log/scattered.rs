@@ -5,10 +5,11 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use model::Offset;
+use model::{Offset, RecordBatch};
 use runtime::Effects;
 
 use crate::log::Log;
+use crate::log::read::READ_SLACK;
 use crate::{ReadError, ReadLimits};
 
 /// Reading this many unwanted bytes is cheaper than a second read.
@@ -17,7 +18,8 @@ const GAP_BYTES_MAX: u64 = 32 << 10;
 /// The size of one read, unless a batch is larger. With its slack it fits a buffer of 1 MiB.
 const READ_BYTES_MAX: u64 = 960 << 10;
 
-const READS_AT_ONCE: usize = 16;
+/// A store makes several such calls at once. Small reads bypass the I/O scheduler, so commits wait behind all of them.
+const READS_AT_ONCE: usize = 4;
 
 impl<E: Effects> Log<E> {
     /// Copies of the batches that hold `offsets`, which ascend. Each part has whole batches. The result ends early after about `max_bytes`
@@ -64,8 +66,30 @@ impl<E: Effects> Log<E> {
         Ok((count, end.saturating_sub(start)))
     }
 
+    /// The batch that holds all `offsets`, if it is large and indexed. The index has last offsets, so an ordinary read also takes the batch before.
+    async fn read_indexed(&self, offsets: &[Offset]) -> Option<Bytes> {
+        let (_, segment) = self.state.borrow().floor(offsets[0])?;
+        let (last, bytes) =
+            segment.state.borrow().indexes.as_ref()?.offsets.ceiling(offsets[0], segment.size())?;
+        let max_bytes = bytes
+            .checked_sub(READ_SLACK)
+            .filter(|_| offsets.last() <= Some(&last) && bytes <= READ_BYTES_MAX)?;
+        let limits = ReadLimits {
+            max_bytes: usize::try_from(max_bytes).ok()?,
+            min_one: true,
+            up_to: self.log_end_offset(),
+        };
+        // The ordinary read reports an error that concerns these offsets.
+        let read = self.read_bytes(last, limits).await.ok()?;
+        let batch = RecordBatch::parse(&read).ok().filter(|batch| batch.base_offset() <= offsets[0])?;
+        Some(Bytes::copy_from_slice(batch.bytes()))
+    }
+
     /// The batches are copied, so that a caller who keeps one does not hold a buffer of the pool.
     async fn read_group(&self, mut offsets: &[Offset], bytes: u64) -> Result<Bytes, ReadError> {
+        if let Some(batch) = self.read_indexed(offsets).await {
+            return Ok(batch);
+        }
         let max_bytes = usize::try_from(bytes.min(READ_BYTES_MAX)).unwrap_or(usize::MAX);
         let mut copy = Vec::new();
         while let Some(&from) = offsets.first() {

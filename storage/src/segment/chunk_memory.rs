@@ -13,6 +13,8 @@ use crate::segment::LogSegment;
 /// look at all of them for every append would take longer than the append.
 const FULL_LOOKS_MAX: usize = 32;
 
+const UNCACHED_AT_ONCE: usize = 4;
+
 /// The chunks of all segments of a shard. Lives on every shard.
 pub(crate) struct ChunkMemory<E: Effects> {
     bytes_max: usize,
@@ -45,6 +47,15 @@ impl<E: Effects> ChunkMemory<E> {
 
     pub(crate) fn has_cache(&self) -> bool {
         self.borrowed.get() > 0
+    }
+
+    /// Free a segment's oldest durable chunks, if chunks have begun to take memory of the read cache. A few at a time, so that it never takes long.
+    pub(crate) fn keep_out_of_cache(&self, segment: &LogSegment<E>) {
+        for _ in 0..UNCACHED_AT_ONCE {
+            if self.bytes.get() > self.bytes_max {
+                self.freed(segment.evict_first());
+            }
+        }
     }
 
     fn limit(&self) -> usize {

@@ -148,6 +148,8 @@ pub(crate) struct SegmentState {
     pub(crate) prewritten: Range<u64>,
     /// A prewrite from here on is under way; nothing may be written behind it.
     pub(crate) prewriting_from: Option<u64>,
+    /// The last one has failed, so commits do not wait for another.
+    pub(crate) has_prewrite_failed: bool,
     /// Bytes of the last prewrite, and when it began.
     pub(crate) prewrite_step: u64,
     pub(crate) prewrite_began_ms: u64,
@@ -181,6 +183,7 @@ impl<E: Effects> LogSegment<E> {
             jitter_ms: 0,
             prewritten: 0..0,
             prewriting_from: None,
+            has_prewrite_failed: false,
             prewrite_step: 0,
             prewrite_began_ms: 0,
             created: false,

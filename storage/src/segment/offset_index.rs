@@ -68,6 +68,13 @@ impl OffsetIndex {
         self.lookup(offset).1..self.entries.get(at + 1).map_or(size, |&(_, position)| u64::from(position))
     }
 
+    /// The last offset of the first indexed batch that ends at or after `offset`, and the bytes from there to the next entry.
+    pub(crate) fn ceiling(&self, offset: Offset, size: u64) -> Option<(Offset, u64)> {
+        let at = self.entries.partition_point(|&(r, _)| self.base.0 + i64::from(r) < offset.0);
+        let (last, start) = (at < self.len()).then(|| self.entry(at))?;
+        Some((last, self.around(last, size).end.saturating_sub(start)))
+    }
+
     /// Entries after `position`, or else at or before it: the nearest one, and then others at doubling distances.
     pub(crate) fn sample(&self, position: u64, is_after: bool) -> Vec<(Offset, u64)> {
         let at = self.entries.partition_point(|&(_, start)| u64::from(start) <= position);

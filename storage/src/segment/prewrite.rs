@@ -5,7 +5,7 @@
 //! device's bandwidth counts and they are extended. A log that uses the journal takes the same steps, but only reserves the blocks.
 
 /// The first prewrite of a segment; a partition with a few records costs no more disk than this.
-const STEP_MIN: u64 = 64 << 10;
+pub(crate) const STEP_MIN: u64 = 64 << 10;
 
 /// Steps grow to this size however slowly the log does: smaller ones would have the file system commit more often for nothing.
 const STEP_AT_ANY_RATE: u64 = 1 << 20;

@@ -132,6 +132,10 @@ impl Runs {
         repeated && !self.gone
     }
 
+    pub(crate) fn has(&self, offset: Offset) -> bool {
+        self.holding(offset).is_some()
+    }
+
     fn holding(&self, offset: Offset) -> Option<&Run> {
         let (_, run) = self.by_offset.range(..=offset).next_back()?;
         (offset < run.next).then_some(run)

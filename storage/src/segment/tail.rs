@@ -23,6 +23,9 @@ const CHUNK_SIZES: [usize; 5] = [16 << 10, 64 << 10, 256 << 10, 1 << 20, 2 << 20
 /// A chunk that fills within this time is followed by a larger one.
 const FILLS_QUICKLY_MS: u64 = 250;
 
+/// Chunks also grow to this part of what a segment has in memory. A slow log would otherwise fill the cache with 65,000 mappings for each GiB.
+const CHUNK_SHARES: usize = 16;
+
 /// Where a batch in memory lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchMark {
@@ -104,11 +107,14 @@ impl Tail {
 
     fn next_class(&self, now_ms: u64) -> usize {
         let since = now_ms.saturating_sub(self.allocated_at_ms);
-        match () {
+        let by_length =
+            CHUNK_SIZES.iter().rposition(|size| size * CHUNK_SHARES <= self.capacity()).unwrap_or(0);
+        let by_rate = match () {
             () if self.chunks.is_empty() || since > 40 * FILLS_QUICKLY_MS => 0,
             () if since < FILLS_QUICKLY_MS => (self.size_class + 1).min(CHUNK_SIZES.len() - 1),
             () => self.size_class,
-        }
+        };
+        by_rate.max(by_length)
     }
 
     /// Take what stands in the page that the segment ends in, read from disk.
@@ -121,7 +127,7 @@ impl Tail {
     pub(crate) fn append(&mut self, mark: BatchMark, header: &[u8], records: &[u8]) {
         for mut part in [header, records] {
             while !part.is_empty() {
-                let at = self.chunks.partition_point(|chunk| chunk.chunk.remaining() == 0);
+                let at = point_from_back(&self.chunks, |chunk| chunk.chunk.remaining() == 0);
                 let chunk = self.chunks.get_mut(at).expect("room was reserved");
                 part = &part[chunk.chunk.append(part)..];
             }
@@ -131,8 +137,9 @@ impl Tail {
 
     /// The pages that hold the bytes from `from` to `to`, to be written at the page that holds `from`.
     pub(crate) fn pages(&mut self, from: u64, to: u64) -> Vec<ChunkSlice> {
+        let first = point_from_back(&self.chunks, |chunk| chunk.end() <= from);
         self.chunks
-            .iter_mut()
+            .range_mut(first..)
             .filter_map(|chunk| {
                 let start = from.max(chunk.position);
                 let end = to.min(chunk.end());
@@ -159,7 +166,7 @@ impl Tail {
 
     /// The chunks with the bytes from `from` to `to`, and where in them these lie.
     fn ranges(&self, from: u64, to: u64) -> impl Iterator<Item = (&AppendChunk, Range<usize>)> {
-        let first = self.chunks.partition_point(|chunk| chunk.end() <= from);
+        let first = point_from_back(&self.chunks, |chunk| chunk.end() <= from);
         self.chunks.range(first..).take_while(move |chunk| chunk.position < to).map(move |chunk| {
             let start = within(chunk.position, from.max(chunk.position));
             let end = within(chunk.position, to.min(chunk.end()));
@@ -176,7 +183,7 @@ impl Tail {
 
     /// The batch that holds `offset`, if it is in memory, and its number among the marks.
     pub(crate) fn find(&self, offset: Offset) -> Option<(usize, BatchMark)> {
-        let at = self.marks.partition_point(|mark| mark.next <= offset);
+        let at = point_from_back(&self.marks, |mark| mark.next <= offset);
         let mark = *self.marks.get(at)?;
         // Compaction may have left the first batch of a segment at a later offset.
         (at > 0 || mark.base <= offset || mark.position == 0).then_some((at, mark))
@@ -194,12 +201,12 @@ impl Tail {
     ) -> u64 {
         let end_of = |at: usize| self.marks.get(at + 1).map_or(size, |next| next.position);
         let start = self.marks[first].position;
-        let visible = self.marks.partition_point(|mark| mark.next <= up_to);
+        let visible = point_from_back(&self.marks, |mark| mark.next <= up_to);
         if visible <= first {
             return start;
         }
         let limit = start.saturating_add(max_bytes);
-        let below = self.marks.partition_point(|mark| mark.position <= limit);
+        let below = point_from_back(&self.marks, |mark| mark.position <= limit);
         // The mark at or below the limit starts a batch that may end behind it.
         let mut last = below.min(visible) - 1;
         if end_of(last) > limit {
@@ -214,7 +221,7 @@ impl Tail {
 
     /// The offset of the batch that starts at `position`.
     pub(crate) fn next_at(&self, position: u64) -> Option<Offset> {
-        let at = self.marks.partition_point(|mark| mark.position < position);
+        let at = point_from_back(&self.marks, |mark| mark.position < position);
         self.marks.get(at).map(|mark| mark.base)
     }
 
@@ -292,6 +299,14 @@ impl Tail {
 
 /// What a batch takes beside its bytes.
 const MARK_BYTES: usize = size_of::<BatchMark>() + size_of::<PendingEnd>();
+
+/// As `partition_point`. Appends and most reads are at the end, and a binary search through all cached items would miss the CPU's caches.
+fn point_from_back<T>(items: &VecDeque<T>, is_before: impl Fn(&T) -> bool) -> usize {
+    match items.iter().rev().take(8).position(&is_before) {
+        Some(after) => items.len() - after,
+        None => items.partition_point(is_before),
+    }
+}
 
 fn within(start: u64, position: u64) -> usize {
     usize::try_from(position - start).expect("chunks fit in memory")
@@ -388,5 +403,16 @@ mod tests {
         let pages = tail.pages(size, size + 100);
         assert_eq!(&*pages[0], [&[4u8; 848][..], &[5; 100]].concat(), "the whole page is written again");
         assert_eq!(tail.copy(size, size + 100), [5; 100]);
+    }
+
+    #[test]
+    fn a_slow_log_keeps_much_data_in_few_chunks() {
+        let (pool, mut tail) = (BufferPool::new(64 << 20), Tail::default());
+        for number in 0..8_192_u32 {
+            let (position, base) = (u64::from(number) * 4_096, Offset(number.into()));
+            tail.reserve(&pool, position, 4_096, usize::MAX, u64::from(number) * 1_000).unwrap();
+            tail.append(BatchMark { position, base, next: base.plus(1) }, &[], &[7; 4_096]);
+        }
+        assert!(tail.chunks.len() < 200, "{}", tail.chunks.len());
     }
 }

@@ -177,11 +177,20 @@ impl<E: Effects> StorageShard<E> {
         self.effects.clock().recently().as_millis()
     }
 
-    /// Wait until a segment may be written. While writes queue at a device without spare operations, the shards divide the slots.
+    /// Wait until a segment may be written.
     pub(crate) async fn write_slot(&self) -> Permit {
+        self.write_slots.acquire(self.slots_for_a_write()).await
+    }
+
+    pub(crate) fn try_write_slot(&self) -> Option<Permit> {
+        self.write_slots.try_acquire(self.slots_for_a_write())
+    }
+
+    /// While writes queue at a device without spare operations, the shards divide the slots.
+    fn slots_for_a_write(&self) -> usize {
         let device = &self.dir.device;
         let is_divided = device.has_long_queue() && !device.has_spare_operations();
-        self.write_slots.acquire(if is_divided { device.shards().min(WRITE_SLOTS / 2) } else { 1 }).await
+        if is_divided { device.shards().min(WRITE_SLOTS / 2) } else { 1 }
     }
 
     /// Note the end of a write that acknowledgements have waited for.

@@ -197,3 +197,56 @@ fn recent_appends_stay_in_the_cache_up_to_its_size() {
         }
     });
 }
+
+#[test]
+fn a_follower_caches_appends_only_if_consumers_read_from_it() {
+    run(|node| async move {
+        let options = LogManagerOptions {
+            read_cache_bytes: 4 * CACHE,
+            append_bytes_max: 4 << 20,
+            ..LogManagerOptions::default()
+        };
+        let broker = start(node.clone(), options).await.unwrap();
+        broker.manager.cache_appends(u64::MAX);
+        let log = broker.log(0, &LogConfig::default()).await;
+        for expected in [0..6 << 20, 16 << 20..u64::MAX] {
+            for _ in 0..64 {
+                let bytes = model::RecordBatchBuilder::new(log.log_end_offset())
+                    .record(1_000, None, Some(&vec![7; 256 << 10]))
+                    .build();
+                log.append_as_follower(&bytes, model::LeaderEpoch(0), 1_000).unwrap();
+                log.flush().await.unwrap();
+            }
+            let bytes = broker.manager.stats().chunk_bytes;
+            assert!(expected.contains(&bytes), "{bytes}");
+            let limits = storage::ReadLimits { max_bytes: 1, min_one: true, up_to: Offset(1) };
+            log.read_for_consumer(Offset(0), limits, false, &storage::Unmetered).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn scattered_reads_take_only_their_batches_and_leave_nothing_in_the_cache() {
+    run(|node| async move {
+        let options = LogManagerOptions { read_cache_bytes: CACHE, ..LogManagerOptions::default() };
+        let broker = start(node.clone(), options).await.unwrap();
+        let log = broker.log(0, &LogConfig::default()).await;
+        for number in 0..20 {
+            support::append_durably(&log, &batch(number, 10, 3_000, 1_000)).await;
+        }
+        pause(&node, 120_000).await;
+        log.read_scattered(&[Offset(199)], 1).await.unwrap();
+        // One batch takes this volume 3 s.
+        node.world().disk("a").limit_like_volume(3_000, 10_000);
+        for offset in [150, 104, 59] {
+            let began = runtime::Clock::now(node.clock());
+            let read = log.read_scattered(&[Offset(offset)], 1 << 20).await.unwrap().concat();
+            assert_eq!(
+                Vec::from_iter(model::batches(&read).map(|it| it.unwrap().base_offset().0)),
+                [offset / 10 * 10]
+            );
+            assert_eq!(runtime::Clock::now(node.clock()).since(began).as_secs(), 3);
+        }
+        assert_eq!(broker.manager.stats().read_cache_bytes, 0);
+    });
+}

@@ -160,9 +160,30 @@ fn a_cloud_volume_takes_a_thousand_new_logs_or_most_of_its_bandwidth() {
     for (load, writes) in
         [((1, 100, 50), 12), ((1, 1_000, 20), 12), ((64, 1_000, 20), 12), ((2, 6, 80), 25), ((6, 6, 110), 35)]
     {
-        let found = on_volume(load, [2; 4]);
-        assert!(found[3] <= writes * WRITE, "{load:?}: {found:?}");
+        let found = on_volume(load, [2; 3]);
+        assert!(found[1] <= 250 * WRITE && found[2] <= writes * WRITE, "{load:?}: {found:?}");
     }
+}
+
+#[test]
+fn logs_without_blocks_join_the_journal_without_a_write_of_their_own() {
+    in_world(5, async |world| {
+        let machine = Machine::start(world, 1, 20, 32 * MIB).await;
+        machine.rounds(100).await;
+        // Idle logs are cut to their length.
+        pause(&machine.effects, 120_000).await;
+        let (written, bytes) = (machine.shards[0].stats().bytes_written, batch(0, 1, 5_000, 1_000));
+        // This takes several steps of blocks.
+        for _ in 0..20 {
+            join_all(machine.logs.iter().map(|log| append_durably(log, &bytes))).await;
+        }
+        assert_eq!(machine.shards[0].stats().bytes_written, written);
+        world.crash("a");
+        let broker = start(world.node("a"), LogManagerOptions::default()).await.unwrap();
+        for number in 0..20 {
+            assert_eq!(broker.log(number, &LogConfig::default()).await.log_end_offset(), Offset(120));
+        }
+    });
 }
 
 /// Append and now and then truncate, for ever. `kept` has what a restart must find.

@@ -5,7 +5,7 @@ use runtime::Effects;
 use storage::AbortedTxn;
 
 use crate::partitions::read::Part;
-use crate::partitions::read::item::Trouble;
+use crate::partitions::read::item::{Item, Trouble};
 use crate::partitions::response_records::RecordSource;
 use crate::replicas::CurrentLeader;
 
@@ -15,6 +15,8 @@ pub(crate) struct Limits {
     pub(crate) max_bytes: usize,
     pub(crate) min_bytes: usize,
     pub(crate) committed_only: bool,
+    /// If not, a partition that needs the disk only says so, and ends the wait.
+    pub(crate) reads_disk: bool,
     /// From version 10 on (KIP-110).
     pub(crate) knows_zstd: bool,
     /// A follower may answer, not only the leader.
@@ -40,6 +42,8 @@ pub(crate) struct Fetched<E: Effects> {
     pub(crate) urgent: bool,
     /// There was no memory for what there is.
     pub(crate) starved: bool,
+    /// Its next records are not in memory.
+    pub(crate) is_cold: bool,
     pub(crate) source: Option<RecordSource>,
     pub(crate) parts: Vec<Part<E>>,
     /// The transactions among the records that the client has to leave out.
@@ -63,6 +67,7 @@ impl<E: Effects> Fetched<E> {
             preferred_reader: None,
             urgent: false,
             starved: false,
+            is_cold: false,
             source: None,
             parts: Vec::new(),
             aborted: Vec::new(),
@@ -76,6 +81,11 @@ impl<E: Effects> Fetched<E> {
         self.parts.clear();
         self.aborted.clear();
         (self.bytes, self.counted) = (0, 0);
+    }
+
+    /// What it takes of the fetch's limit. A batch that was read from the disk in vain counts too, so that few are.
+    pub(crate) const fn cost(&self, item: &Item) -> usize {
+        if self.is_cold && self.bytes == 0 && self.source.is_some() { item.max_bytes } else { self.bytes }
     }
 
     pub(crate) fn trouble(&self) -> Option<Trouble> {

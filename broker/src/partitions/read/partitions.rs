@@ -17,10 +17,6 @@ use crate::replicas::{Partition, PartitionError};
 use crate::shard::memory::Patience;
 use crate::shard::services::ShardServices;
 
-/// A response of this size is complete after so many partitions whose next batch did not fit. Each of those may have cost a read from the disk.
-const ENOUGH_BYTES: usize = 1 << 20;
-const MISFITS_MAX: usize = 2;
-
 /// Read one after the other until one has given something, which may be larger than the limits; the rest together,
 /// as many at once as the limits allow, so that partitions on disk do not wait for each other.
 pub(crate) async fn read_all<E: Effects>(
@@ -33,7 +29,7 @@ pub(crate) async fn read_all<E: Effects>(
     let mut fetched: Vec<Fetched<E>> = Vec::with_capacity(items.len());
     // Fewer bytes than asked for are as good an answer.
     let mut left = limits.max_bytes.min(shard.fetch_memory.allowance_bytes());
-    let (mut total, mut misfits) = (0, 0);
+    let mut total = 0;
     while let Some(rest) = items.get(fetched.len()..).filter(|rest| !rest.is_empty()) {
         let first = total == 0;
         let together = if first { 1 } else { count_within(rest, left) };
@@ -42,14 +38,9 @@ pub(crate) async fn read_all<E: Effects>(
             read_one(shard, item, reading)
         });
         for (answer, item) in join_all(reads).await.into_iter().zip(rest) {
-            left = left.saturating_sub(answer.bytes);
+            left = left.saturating_sub(if first { answer.bytes } else { answer.cost(item) });
             total += answer.bytes;
-            let has_more = item.fetch_offset.0 < answer.last_stable_offset && answer.source.is_some();
-            misfits += usize::from(has_more && answer.bytes == 0);
             fetched.push(answer);
-        }
-        if total >= ENOUGH_BYTES && misfits >= MISFITS_MAX {
-            left = 0;
         }
     }
     fetched
@@ -95,7 +86,7 @@ fn without_lease<E: Effects>(answer: Fetched<E>) -> Fetched<E> {
 }
 
 async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, reading: Reading) -> Fetched<E> {
-    let Reading { bytes_left, first, limits, patience } = reading;
+    let limits = reading.limits;
     let partition = match item.partition(shard, limits) {
         Ok(partition) => partition,
         Err(error) => {
@@ -132,8 +123,25 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     if answer.diverging.is_some() {
         return answer;
     }
+    add_records(shard, &partition, (item, up_to), reading, answer).await
+}
+
+/// Add the records below `up_to` to an answer that has the partition's offsets.
+async fn add_records<E: Effects>(
+    shard: &ShardServices<E>,
+    partition: &Partition<E>,
+    (item, up_to): (&Item, Offset),
+    reading: Reading,
+    mut answer: Fetched<E>,
+) -> Fetched<E> {
+    let (Reading { bytes_left, first, limits, patience }, log) = (reading, &partition.log);
     // A consumer whose limits are spent still learns about the offsets.
     let max_bytes = item.max_bytes.min(bytes_left);
+    answer.is_cold =
+        item.fetch_offset < up_to && (first || max_bytes > 0) && log.needs_disk(item.fetch_offset);
+    if answer.is_cold && !limits.reads_disk {
+        return Fetched { counted: limits.min_bytes.max(1), ..answer };
+    }
     let patience = if first { patience } else { Patience::None };
     let ranges = limits.takes_file_ranges && log.reads_ranges();
     let read = async |up_to| {
@@ -163,7 +171,7 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
                 memory: shard.fetch_memory.watch(),
             });
         }
-        Err(error) => return unreadable(shard, &partition, item, &error),
+        Err(error) => return unreadable(shard, partition, item, &error),
     }
     answer
 }

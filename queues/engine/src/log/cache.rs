@@ -104,6 +104,10 @@ impl Cache {
         self.failures.get(&offset).is_some_and(|&count| count >= UNREADABLE_AFTER)
     }
 
+    pub(crate) fn is_asked(&self, offset: u64) -> bool {
+        self.asked.contains_key(&offset)
+    }
+
     pub(crate) fn is_awaited(&self, offset: u64, queue: QueueId) -> bool {
         self.waiters.contains(&(offset, queue))
     }

@@ -81,8 +81,11 @@ impl Visit<'_> {
         if self.cx.log.cache.is_awaited(entry.offset, self.id) {
             return Poll::Pending;
         }
+        let was_foreseen = self.cx.log.cache.is_asked(entry.offset);
         let message = self.cx.log.message(entry.body(), Some(self.id));
-        self.queue.fifo_mut(FifoId::of(entry.id)).read_ahead(&mut self.cx.log, message.is_none());
+        self.queue
+            .fifo_mut(FifoId::of(entry.id))
+            .read_ahead(&mut self.cx.log, message.is_none() && !was_foreseen);
         message.map_or(Poll::Pending, Poll::Ready)
     }
 

@@ -49,9 +49,10 @@ use self::sequencer::{ENTRIES_IN_FLIGHT_MAX, ENTRY_BYTES_MAX, Notice, Parcel};
 use self::writer::{Event, Port};
 use crate::commit::commit_loop::{self, start_commit};
 use crate::commit::merging::Merger;
+use crate::commit::prewriting::start_prewrite;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
-use crate::segment::LogSegment;
+use crate::segment::{LogSegment, page_up};
 use crate::shard::StorageShard;
 use crate::{CommitMode, StorageError};
 
@@ -305,8 +306,20 @@ pub(crate) fn takes<E: Effects>(log: &Log<E>) -> bool {
     log.shard.options().journal_bytes > 0 && pending_piece(log).is_some()
 }
 
+/// The position from which a log's active segment needs blocks, if nothing else keeps its pending bytes out of the journal.
+pub(crate) fn lacks_blocks_from<E: Effects>(log: &Log<E>) -> Option<u64> {
+    let (segment, piece) = log.shard.journal.is_ready().then(|| small_piece(log))??;
+    let state = segment.state.borrow();
+    (!state.has_blocks() && !state.has_prewrite_failed).then(|| page_up(piece.start))
+}
+
 /// The segment, and the bytes that the next entry has to have of it.
 fn pending_piece<E: Effects>(log: &Log<E>) -> Option<(Rc<LogSegment<E>>, Range<u64>)> {
+    small_piece(log).filter(|(segment, _)| segment.state.borrow().has_blocks())
+}
+
+/// The same, whether or not the segment has blocks for them.
+fn small_piece<E: Effects>(log: &Log<E>) -> Option<(Rc<LogSegment<E>>, Range<u64>)> {
     if log.offline().is_some() || log.config().commit_mode != CommitMode::Fsync {
         return None;
     }
@@ -319,7 +332,7 @@ fn pending_piece<E: Effects>(log: &Log<E>) -> Option<(Rc<LogSegment<E>>, Range<u
     let range = {
         let state = segment.state.borrow();
         // A replay finds the file by its name.
-        let fits = state.has_blocks() && state.created && state.buffered_to == 0;
+        let fits = state.created && state.buffered_to == 0;
         let range = state.acknowledged_size().max(state.entered_size)..state.size;
         let bytes = range.end - range.start;
         let may_be_large = || {
@@ -545,7 +558,7 @@ fn finish<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>, flight: Fligh
             continue;
         }
         let durable_end = log.durable_end();
-        commit_loop::start_prewrite(&log, &segment);
+        start_prewrite(&log, &segment);
         let unflushed = {
             let state = segment.state.borrow();
             state.journaled_size.saturating_sub(state.durable_size)

@@ -12,7 +12,9 @@ use futures_util::future::{Either, join_all, select};
 use net::protocol::ErrorCode;
 use runtime::{Clock, Effects, Monotonic};
 
+use crate::kafka::handlers::records::fetch::cold::read_cold;
 use crate::kafka::handlers::records::fetch::owners::{Item, Owners, Permitted};
+use crate::kafka::handlers::records::fetch::positive;
 use crate::listeners::session::Session;
 use crate::partitions::read::fetched::{Fetched, Limits, enough, is_starved};
 use crate::partitions::read::visit::{Poll, Stay, Visited, visit};
@@ -28,6 +30,31 @@ pub(super) async fn fetch_until<E: Effects>(
     deadline: Monotonic,
 ) -> Vec<Fetched<E>> {
     let poll = Poll { who: (shard.index, session.connection_id), limits, deadline };
+    let wanted: usize = asked.asked.wishes.iter().map(|wish| positive(wish.max_bytes)).sum();
+    if wanted > limits.max_bytes && asked.asked.wishes.len() > 1 && shard.placement.shards() > 1 {
+        let from_memory = Poll { limits: Limits { reads_disk: false, ..limits }, ..poll };
+        let mut fetched = ask_owners(shard, session, asked, from_memory).await;
+        if !fetched.iter().any(|answer| answer.is_cold) {
+            return fetched;
+        }
+        Box::pin(read_cold(shard, asked.find_owners(shard).by_shard, &mut fetched, poll)).await;
+        // Otherwise the owners have to wait, for records or for memory.
+        let mut with_records = fetched.iter().filter(|answer| answer.bytes > 0 || answer.starved);
+        if enough(&fetched, limits) && with_records.next().is_some_and(|first| !first.starved) {
+            name_reasons(shard, asked, &mut fetched);
+            return fetched;
+        }
+    }
+    ask_owners(shard, session, asked, poll).await
+}
+
+async fn ask_owners<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    session: &Session,
+    asked: &Permitted<'_, E>,
+    poll: Poll,
+) -> Vec<Fetched<E>> {
+    let Poll { limits, deadline, .. } = poll;
     let mut without_owner = Vec::new();
     for first_round in std::iter::once(true).chain(std::iter::repeat(false)) {
         let Owners { by_shard, none } = asked.find_owners(shard);

@@ -1,5 +1,6 @@
 //! Fetch: record batches from a given offset on, at once or when there are enough.
 
+mod cold;
 pub mod elements;
 mod long_poll;
 pub mod owners;
@@ -109,6 +110,7 @@ pub async fn handle<E: Effects>(
         // More than may be sent is never there.
         min_bytes: positive(request.min_bytes).min(max_bytes),
         committed_only: request.isolation_level == READ_COMMITTED,
+        reads_disk: true,
         knows_zstd: context.api_version >= 10,
         takes_file_ranges: !context.session.login.borrow().is_encrypted,
         // Nobody else was ever sent to a follower: they have missed who leads.
