@@ -2,6 +2,7 @@
 
 use model::{LeaderEpoch, NodeId, Offset};
 
+use crate::lane::LogExtent;
 use crate::mutant::{Mutant, planted};
 use crate::{Action, AttachAt, PartitionReplica, ReplicationError, Role};
 
@@ -37,6 +38,13 @@ impl PartitionReplica {
     #[must_use]
     pub const fn is_distrusted(&self) -> bool {
         self.is_outdated
+    }
+
+    /// Note the log that is sent to the leader for comparison. A log that this leader has already reset is empty or ends in the leader's
+    /// epoch, and its high watermark comes from that leader, even if the view has not been written yet.
+    pub fn offer_log(&mut self, log: &LogExtent) {
+        let last_epoch = log.epochs.last().map(|(epoch, _)| *epoch);
+        self.ends_in_older_epoch = log.start < log.end && last_epoch < Some(self.epoch());
     }
 
     /// Why the log has to be replaced now, if it has.
@@ -97,6 +105,7 @@ impl PartitionReplica {
     fn objection_to(&self, at: AttachAt, epoch_start: Offset) -> Option<Objection> {
         let agreed_end = match at {
             AttachAt::End(end) => Some(end),
+            AttachAt::LogStart(start) if start >= self.high_watermark && !self.ends_in_older_epoch => None,
             // The logs have no record in common, so only the start of a new leader's epoch shows what it lacked.
             AttachAt::LogStart(_) => Some(epoch_start).filter(|_| self.view < self.epoch()),
         };

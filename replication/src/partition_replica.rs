@@ -63,6 +63,8 @@ pub struct PartitionReplica {
     pub(crate) high_watermark: Offset,
     /// See [`PartitionReplica::distrust_log`].
     pub(crate) is_outdated: bool,
+    /// See [`PartitionReplica::offer_log`].
+    pub(crate) ends_in_older_epoch: bool,
     pub(crate) objection: Option<Objection>,
 }
 
@@ -127,6 +129,7 @@ impl PartitionReplica {
             settled: None,
             high_watermark: high_watermark.min(log_end),
             is_outdated: false,
+            ends_in_older_epoch: true,
             objection: None,
         })
     }
@@ -417,7 +420,7 @@ impl PartitionReplica {
             // What the others had under another leader says nothing about what they have now.
             self.progress.clear();
             self.lags.clear();
-            self.objection = None;
+            (self.objection, self.ends_in_older_epoch) = (None, true);
             self.role = if leads { Role::Leader } else { Role::Reconciling { leader } };
             self.epoch_start = leads.then_some(self.log_end);
         }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use proptest::prelude::*;
 
+use crate::lane::LogExtent;
 use crate::mutant::{Mutant, plant};
 use crate::{
     Acks, Action, AttachAt, Durability, DurableSet, Input, Millis, PartitionRecord, PartitionReplica,
@@ -535,6 +536,21 @@ fn a_follower_with_committed_records_that_its_leader_lacks_asks_to_lead() {
 
         replica.step(high_watermark(6), Millis(0)).unwrap();
         assert_eq!((replica.recovery_report(), replica.replacement()), (None, Some(Replacement::Diverged)));
+    }
+}
+
+#[test]
+fn retention_can_overtake_a_follower_again_before_its_view_is_written() {
+    for (start, last_epoch, leader_start, disputes) in
+        [(10, None, 20, false), (8, Some(3), 20, false), (8, Some(1), 20, true), (10, None, 2, true)]
+    {
+        let mut replica = follower(10, 10);
+        let epochs = last_epoch.map(|it| (LeaderEpoch(it), Offset(start))).into_iter().collect();
+        replica.offer_log(&LogExtent { start: Offset(start), end: Offset(10), epochs });
+        let (epoch, at) = (LeaderEpoch(3), AttachAt::LogStart(Offset(leader_start)));
+        let actions = replica.step(Input::Attached { epoch, epoch_start: Offset(5), at }, Millis(0)).unwrap();
+        assert_eq!(replica.disputes_leader(), disputes, "{start} {last_epoch:?} {leader_start}");
+        assert_eq!(actions.contains(&Action::Reset(Offset(leader_start))), !disputes);
     }
 }
 

@@ -295,7 +295,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         }
         partition.watch(&self.lane.changes);
         attached.insert(key, (stay, log_start));
-        Some(receiver.attach(key, stay.1, partition.extent()))
+        Some(receiver.attach(key, stay.1, partition.offer_log()))
     }
 
     /// Take in what the leader says.

@@ -370,6 +370,13 @@ impl<E: Effects> Partition<E> {
         look(self.state.borrow().replica())
     }
 
+    /// The log's extent, for a leader to compare. See [`PartitionReplica::offer_log`].
+    pub(crate) fn offer_log(&self) -> LogExtent {
+        let log = self.extent();
+        self.state.borrow_mut().offer_log(&log);
+        log
+    }
+
     /// See [`PartitionReplica::distrust_log`].
     pub(super) fn distrust_log(&self) {
         self.state.borrow_mut().distrust_log();

@@ -143,6 +143,11 @@ impl ReplicaState {
         Ok(Stepped { actions: self.replica.step(input, now)?, transition: Transition::None })
     }
 
+    /// See [`PartitionReplica::offer_log`].
+    pub(super) fn offer_log(&mut self, log: &replication::lane::LogExtent) {
+        self.replica.offer_log(log);
+    }
+
     /// See [`PartitionReplica::distrust_log`].
     pub(super) const fn distrust_log(&mut self) {
         self.replica.distrust_log();
