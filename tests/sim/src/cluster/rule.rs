@@ -21,7 +21,7 @@ use broker::node::simulated;
 use broker::replicas::{Changes, Partition};
 use broker::shard::services::ShardServices;
 use futures_util::future::select;
-use model::{DirectoryId, LeaderEpoch, NodeId, Offset};
+use model::{DirectoryId, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use replication::lane::{LogExtent, PartitionKey};
 use replication::{PartitionRecord, PartitionReplica};
 use runtime::sim::SimEffects;
@@ -69,6 +69,7 @@ struct Acknowledged {
 #[derive(Debug)]
 struct Replica {
     life: Life,
+    partition_epoch: PartitionEpoch,
     leads_in: Option<LeaderEpoch>,
     log: LogExtent,
     durable_end: Offset,
@@ -82,6 +83,7 @@ impl Replica {
     fn of(partition: &Partition<SimEffects>, replica: &PartitionReplica, life: Life) -> Self {
         Self {
             life,
+            partition_epoch: replica.record().partition_epoch,
             leads_in: partition.leads().then(|| replica.epoch()),
             log: LogExtent { end: replica.log_end(), ..partition.extent() },
             durable_end: replica.durable_end(),
@@ -97,6 +99,13 @@ impl Replica {
             .iter()
             .rfind(|(_, start)| *start < end && self.log.start < end)
             .map(|(epoch, _)| *epoch)
+    }
+
+    /// Whether `record` took the replica out of `directory` before `now`. Then `now` may be a new log, even if the watcher missed the deletion.
+    fn was_removed(&self, record: &PartitionRecord, directory: DirectoryId, now: &Self) -> bool {
+        (self.partition_epoch..now.partition_epoch).contains(&record.partition_epoch)
+            && !record.replicas.contains_key(&self.life.0)
+            && !record.durable.among.contains(&directory)
     }
 
     fn has(&self, it: Acknowledged) -> bool {
@@ -274,6 +283,8 @@ impl Rule {
         if let Some(before) = seen.replicas.get(&directory).filter(|it| !is_given_up(it.view))
             && before.life == life
             && (now.view < before.view || now.high_watermark < before.high_watermark)
+            && !(self.images.values().filter_map(|image| image.partition(partition.key())))
+                .any(|it| before.was_removed(&it.record(), directory, &now))
         {
             return Err(format!("went back from {before:?} to {now:?}"));
         }
