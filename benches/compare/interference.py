@@ -127,17 +127,18 @@ def measure(build: Build, kinds: list[str], seconds: float, table: Table) -> Non
 
 
 def measure_device(tools: Tools, kinds: list[str], seconds: float, table: Table) -> None:
-    def add(kind: str) -> None:
+    def add(kind: str) -> float:
         sample = device(tools, True, 1000, seconds)
         for name in ("p50", "p99"):
             table.add(f"{kind}: {name}, ms", "bare device", sample[name] / 1000)
+        return float(sample["p99"])
 
     tools.rest()
-    add("alone")
+    alone = add("alone")
     for kind in kinds:
         with in_background("bare_background.py", tools.work_dir, seconds + 2, *DISK_WORK[kind], prefix=["taskset", "-c", tools.broker_core]):
             time.sleep(WARMUP_SECONDS)
-            add(kind)
+            table.add(f"{kind}: p99 relative to the run before", "bare device", add(kind) / alone)
         tools.rest()
 
 
@@ -153,8 +154,7 @@ def main() -> None:
         for _ in range(options.repeats):
             for build in builds:
                 measure(build, options.work, options.seconds, table)
-            if not options.volume:
-                measure_device(builds[0].tools, options.work, options.seconds, table)
+            measure_device(builds[0].tools, options.work, options.seconds, table)
 
 
 if __name__ == "__main__":
