@@ -225,7 +225,7 @@ impl<E: Effects> Recovery<'_, E> {
     ) -> Result<(Rc<LogSegment<E>>, Option<StorageError>), StorageError> {
         // A log may have gone on in a new segment right behind a checkpoint: then the file before it is all known, but was not
         // cut to its length.
-        let is_cut = |next| next < self.snapshot || (next == self.snapshot && self.shard.dir.was_clean());
+        let is_cut = |next| next < self.snapshot || (next == self.snapshot && self.was_closed);
         if let Some(next) = file.next_base
             && is_cut(next)
         {
@@ -546,7 +546,7 @@ impl<E: Effects> Recovery<'_, E> {
             let Some(bytes) = self.files.read(&name).await? else { continue };
             if bytes.len() > keep {
                 let mut state = segment.state.borrow_mut();
-                let same = state.take_over(ending, &bytes) && (self.is_synced || self.shard.dir.was_clean());
+                let same = state.take_over(ending, &bytes) && (self.is_synced || self.was_closed);
                 state.has_stale_entries |= !same;
             }
         }

@@ -658,3 +658,23 @@ fn a_deletion_that_is_given_up_holds_up_no_other() {
         assert_eq!(log.advance_log_start(Offset(9)).await.unwrap(), Offset(9));
     });
 }
+
+/// The last stop says nothing about a segment that has rolled since, and still has its padding.
+#[test]
+fn a_truncation_after_a_clean_start_leaves_no_padding_in_a_full_segment() {
+    let world = SimWorld::new(5);
+    world.block_on(async { start(world.node("a"), options()).await.unwrap().stop().await });
+    world.crash("a");
+    world.block_on(async {
+        let broker = start(world.node("a"), options()).await.unwrap();
+        let (log, large) = (open(&broker, 0).await, batch(0, 1, 3_000, 1_000));
+        append_durably(&log, &large).await;
+        log.checkpoint().await.unwrap();
+        append(&log, &large).unwrap();
+        log.truncate_to(Offset(1), CutCommitted::Refuse).await.unwrap();
+        log.checkpoint().await.unwrap();
+        let file = world.disk("a").read(format!("/data/{}/{:020}.log", tp(0), 0)).unwrap();
+        assert_eq!(file.len(), large.len());
+    });
+    world.end();
+}
