@@ -425,10 +425,26 @@ impl<E: Effects> Controller<E> {
         host: &H,
         decide: impl FnOnce(&AccessImage) -> AccessDecision<T>,
     ) -> Result<T, ControllerError> {
+        self.change_all(host, &[], |image, _| {
+            decide(image.access()).map(|(changes, outcome)| (Vec::new(), changes, outcome))
+        })
+        .await
+    }
+
+    /// The same for a change that has other records too. It may create topics with the `new_names`.
+    pub(crate) async fn change_all<H: ControllerHost<E>, T>(
+        self: &Rc<Self>,
+        host: &H,
+        new_names: &[&str],
+        decide: impl FnOnce(
+            &MetadataImage,
+            &Facts,
+        ) -> Result<(Vec<MetadataRecord>, Vec<AccessChange>, T), ControllerError>,
+    ) -> Result<T, ControllerError> {
         self.check_active()?;
-        let turn = self.turn(host, None, &[], false).await?;
-        let (changes, outcome) = decide(turn.image.access())?;
-        self.commit_with_access(host, turn, Vec::new(), changes).await.map(|()| outcome)
+        let turn = self.turn(host, None, new_names, false).await?;
+        let (records, changes, outcome) = decide(&turn.image, &self.facts(host, &turn.image))?;
+        self.commit_with_access(host, turn, records, changes).await.map(|()| outcome)
     }
 
     /// Wait for the right to make a change and for names that new topics need, at most until `deadline`: then nothing

@@ -58,12 +58,15 @@ pub(crate) enum AccessChange {
     /// Creates a token, or changes its expiry.
     Token(Token),
     RemoveToken(String),
+    /// It is carried like the others, and read from there.
+    Entry(super::Entry),
 }
 
 impl AccessImage {
     pub(crate) fn apply(&mut self, change: AccessChange) {
         match change {
             AccessChange::AddAcl(id, acl) => Arc::make_mut(&mut self.acls).insert(id, acl),
+            AccessChange::Entry(_) => {}
             AccessChange::RemoveAcl(id) => Arc::make_mut(&mut self.acls).remove(id),
             AccessChange::Token(token) => Arc::make_mut(&mut self.tokens).insert(token),
             AccessChange::RemoveToken(id) => Arc::make_mut(&mut self.tokens).remove(&id),
@@ -162,6 +165,7 @@ impl AccessChange {
                 expiration_timestamp: it.expiry_ms,
                 max_timestamp: it.max_ms,
             }),
+            Self::Entry(entry) => entry.into_record(),
             Self::RemoveToken(token_id) => {
                 Wire::RemoveDelegationToken(RemoveDelegationTokenRecord { token_id })
             }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use net::protocol::records::MetadataRecord as Wire;
 use rpds::RedBlackTreeMapSync;
 
+use super::entries::{EntryKind, OWN_TYPES_MIN};
 use super::{AccessChange, MetadataImage};
 
 /// Records by what they are about, as they stand in the log.
@@ -51,11 +52,32 @@ impl CarriedRecords {
         self.0.values()
     }
 
+    /// The name, key and record of the entries of a kind, from this name and key on.
+    fn entries_from(
+        &self,
+        kind: EntryKind,
+        name: &str,
+        key: &str,
+    ) -> impl Iterator<Item = (&str, &str, &Bytes)> + use<'_> {
+        self.0.range(Subject::Config(kind as i8, name.to_owned(), key.to_owned())..).map_while(
+            move |(subject, record)| match subject {
+                Subject::Config(of, name, key) if *of == kind as i8 => Some((&**name, &**key, record)),
+                _ => None,
+            },
+        )
+    }
+
     /// Whether any is of a kind that only Apache Kafka writes.
     pub(super) fn has_kafkas(&self) -> bool {
         // Those that this broker writes too are in the middle of the order.
         [self.0.first(), self.0.last()].into_iter().flatten().any(|(subject, _)| {
-            !matches!(subject, Subject::Right(_) | Subject::Scram(..) | Subject::DelegationToken(_))
+            !matches!(
+                subject,
+                Subject::Config(OWN_TYPES_MIN.., ..)
+                    | Subject::Right(_)
+                    | Subject::Scram(..)
+                    | Subject::DelegationToken(_)
+            )
         })
     }
 
@@ -66,6 +88,31 @@ impl CarriedRecords {
 }
 
 impl MetadataImage {
+    /// The names that have entries of a kind, in order.
+    pub(crate) fn entry_names(&self, kind: EntryKind) -> impl Iterator<Item = &str> {
+        let first_from = move |name: &str| Some(self.carried.entries_from(kind, name, "").next()?.0);
+        std::iter::successors(first_from(""), move |name| first_from(&format!("{name}\0")))
+    }
+
+    /// The entries of a name whose keys begin with `prefix`: the rest of each key, and the value.
+    pub(crate) fn entries<'a>(
+        &'a self,
+        kind: EntryKind,
+        name: &'a str,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, String)> {
+        self.carried.entries_from(kind, name, prefix).map_while(move |(of, key, record)| {
+            let rest = key.strip_prefix(prefix).filter(|_| of == name)?;
+            let Ok(Wire::Config(record)) = Wire::decode(record) else { return None };
+            Some((rest, record.value?))
+        })
+    }
+
+    /// The value of one entry.
+    pub(crate) fn entry(&self, kind: EntryKind, name: &str, key: &str) -> Option<String> {
+        self.entries(kind, name, key).next().filter(|(rest, _)| rest.is_empty()).map(|(_, value)| value)
+    }
+
     /// The resource names of the ACLs that are carried but not enforced, because this release does not know one of their codes.
     pub(crate) fn unknown_acls(&self) -> impl Iterator<Item = String> {
         let records = self.carried_records().filter_map(|value| Wire::decode(value).ok());

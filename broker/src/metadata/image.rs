@@ -84,7 +84,7 @@ pub struct MetadataImage {
     client_quotas: Arc<ClientQuotas>,
     features: Arc<BTreeMap<String, i16>>,
     next_producer_id: i64,
-    carried: CarriedRecords,
+    pub(super) carried: CarriedRecords,
     access: AccessImage,
     bytes: usize,
 }

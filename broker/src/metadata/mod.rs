@@ -11,6 +11,7 @@ pub mod client_quotas;
 mod control;
 pub mod decide;
 mod delta;
+mod entries;
 mod error;
 mod features;
 mod image;
@@ -28,6 +29,7 @@ pub use control::{QuorumMember, VoterRecords};
 pub(crate) use control::{is_term_start, leader_change};
 pub use decide::{CreatedTopic, NewTopic, TopicAssignment};
 pub use delta::MetadataDelta;
+pub(crate) use entries::{Entry, EntryKind};
 pub use error::ControllerError;
 pub(crate) use features::{
     BRIDGES_LEVEL, LaterRelease, MIXED_GROUPS_LEVEL, RECOVERY_LEVEL, VERSION_HOLD, all_features,
