@@ -25,6 +25,8 @@ pub(crate) const VIEW_FILE: &str = "leader-epoch-view-checkpoint";
 pub(crate) const FLUSHED_FILE: &str = "flushed-offset-checkpoint";
 /// The name of the checkpoint of replicas that `millrace repair` has salvaged: the first offset that each has lost. Kafka has none.
 pub(crate) const SALVAGED_FILE: &str = "salvaged-offset-checkpoint";
+/// The name of the checkpoint of promotion offsets. Kafka has none.
+pub(crate) const PROMOTED_FILE: &str = "promotion-offset-checkpoint";
 /// The name of a log's epochs.
 pub(crate) const LEADER_EPOCH_FILE: &str = "leader-epoch-checkpoint";
 /// The name of a partition's identity.

@@ -25,7 +25,8 @@ use runtime::{Clock, Disk, Effects};
 
 use crate::dir::checkpoint::{
     CLEANER_FILE, FLUSHED_FILE, HIGH_WATERMARK_FILE, LOG_START_FILE, Offsets, PARTITION_METADATA_FILE,
-    RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, format_offsets, parse_partition_metadata,
+    PROMOTED_FILE, RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, format_offsets,
+    parse_partition_metadata,
 };
 use crate::dir::files::remove_if_there;
 use crate::dir::meta_properties::MetaProperties;
@@ -125,12 +126,14 @@ pub(crate) enum Checkpoint {
     Flushed = 5,
     /// A replica that `millrace repair` has salvaged is complete only below this.
     Salvaged = 6,
+    /// The batches below this were mirrored from another cluster.
+    Promoted = 7,
 }
 
 /// What a shard's journal is called, before its number.
 pub(crate) const JOURNAL_NAME_START: &str = "journal-";
 
-const CHECKPOINT_FILES: [&str; 7] = [
+const CHECKPOINT_FILES: [&str; 8] = [
     RECOVERY_POINT_FILE,
     LOG_START_FILE,
     HIGH_WATERMARK_FILE,
@@ -138,6 +141,7 @@ const CHECKPOINT_FILES: [&str; 7] = [
     VIEW_FILE,
     FLUSHED_FILE,
     SALVAGED_FILE,
+    PROMOTED_FILE,
 ];
 
 impl LogDir {

@@ -10,6 +10,7 @@ use crate::commit::journal;
 use crate::compaction::filter::rest_of_gap;
 use crate::dir::Checkpoint;
 use crate::log::origin::AppendOrigin;
+use crate::log::validation::header;
 use crate::log::{Log, LogState};
 use crate::mutant::{Mutant, planted};
 use crate::records::invalid;
@@ -55,7 +56,7 @@ impl<E: Effects> Log<E> {
         let outcome = {
             let mut state = self.state.borrow_mut();
             model::batches(batches).filter_map(Result::ok).try_for_each(|batch| {
-                self.store_as_is(&mut state, &batch, &config, now_unix_ms)?;
+                self.store_as_is(&mut state, &batch, batch.leader_epoch(), &config, now_unix_ms)?;
                 (count, size) = (count + 1, size + batch.size());
                 Ok(())
             })
@@ -67,17 +68,22 @@ impl<E: Effects> Log<E> {
             outcome?;
         }
         self.note_appended(count, size, AppendOrigin::Replication);
-        if self.consumed_ms.get().is_none_or(|at| self.shard.now_ms() > at + CONSUMED_WITHIN_MS) {
-            self.shard.chunks.keep_out_of_cache(&self.active());
-        }
+        self.cache_only_if_consumed();
         Ok(self.log_end_offset())
     }
 
-    /// Put a batch at the end of the log as it is, in a new segment if it belongs there.
-    fn store_as_is(
+    pub(super) fn cache_only_if_consumed(&self) {
+        if self.consumed_ms.get().is_none_or(|at| self.shard.now_ms() > at + CONSUMED_WITHIN_MS) {
+            self.shard.chunks.keep_out_of_cache(&self.active());
+        }
+    }
+
+    /// Put a batch at the end of the log as it is but for its `epoch`, in a new segment if it belongs there.
+    pub(super) fn store_as_is(
         &self,
         state: &mut LogState<E>,
         batch: &RecordBatch<'_>,
+        epoch: LeaderEpoch,
         config: &LogConfig,
         now_ms: i64,
     ) -> Result<(), AppendError> {
@@ -85,8 +91,8 @@ impl<E: Effects> Log<E> {
         let active =
             self.segment_for(state, batch.size(), times, base..=batch.last_offset(), config, now_ms)?;
         let mut segment = active.state.borrow_mut();
-        let (header, interval) = (&batch.bytes()[..RecordBatch::HEADER_SIZE], config.index_interval_bytes);
-        segment.append(batch, header, base, times, interval);
+        let header = header(batch, base, epoch, (batch.timestamp_type(), times));
+        segment.append(batch, &header, base, times, config.index_interval_bytes);
         self.compacted.note_batch(batch);
         // An epoch in which this replica has led without writing: the batch may be of an earlier one.
         state.epochs_dirty |= state.epochs.truncate_from_end(state.log_end);
@@ -95,7 +101,7 @@ impl<E: Effects> Log<E> {
             let aborted = state.producers.record(batch, base, times, now_ms);
             active.aborted.borrow_mut().add(aborted.filter(|_| !planted(Mutant::FollowsWithoutAborts)));
         }
-        state.epochs_dirty |= state.epochs.note_batch(batch.leader_epoch(), base);
+        state.epochs_dirty |= state.epochs.note_batch(epoch, base);
         Ok(())
     }
 }

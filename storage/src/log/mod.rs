@@ -13,6 +13,7 @@ pub(crate) mod damage;
 pub(crate) mod events;
 pub(crate) mod follower;
 pub(crate) mod leader_epoch_cache;
+mod mirror;
 pub(crate) mod origin;
 mod producer_transfer;
 pub(crate) mod producers;
@@ -101,6 +102,7 @@ pub struct Log<E: Effects> {
     pub(crate) append_rate: Cell<append_rate::AppendRate>,
     /// When a consumer last read it.
     consumed_ms: Cell<Option<u64>>,
+    is_promotion_pending: Cell<bool>,
     /// Its part of the shard's totals, and whether it has changed since.
     pub(crate) counted: Cell<Size>,
     pub(crate) is_size_stale: Cell<bool>,
@@ -190,6 +192,7 @@ impl<E: Effects> Log<E> {
             busy: Cell::new(false),
             append_rate: Cell::default(),
             consumed_ms: Cell::new(None),
+            is_promotion_pending: Cell::new(false),
             counted: Cell::default(),
             is_size_stale: Cell::new(false),
             files_noted: Cell::new(false),

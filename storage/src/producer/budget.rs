@@ -49,6 +49,8 @@ impl ProducerBudget {
 pub(crate) struct ChargedProducers {
     state: ProducerState,
     transactions: Transactions,
+    /// A producer of a batch before this offset is remembered only while its transaction is open.
+    promotion_offset: Offset,
     charged: usize,
     budget: Rc<ProducerBudget>,
 }
@@ -56,7 +58,7 @@ pub(crate) struct ChargedProducers {
 impl ChargedProducers {
     pub(crate) fn new(budget: &Rc<ProducerBudget>) -> Self {
         let (state, transactions) = (ProducerState::default(), Transactions::default());
-        Self { state, transactions, charged: 0, budget: Rc::clone(budget) }
+        Self { state, transactions, charged: 0, promotion_offset: Offset::ZERO, budget: Rc::clone(budget) }
     }
 
     /// Take over what a snapshot has, apart from what has expired and what is too much.
@@ -71,6 +73,18 @@ impl ChargedProducers {
         self.transactions = Transactions::new(
             self.state.open_transactions().filter(|_| !planted(Mutant::ForgetsOpenTransactions)),
         );
+    }
+
+    /// Forget the producers of batches before `offset`. The batches up to `end` have been recorded.
+    pub(crate) fn forget_before(&mut self, offset: Offset, end: Offset) {
+        self.promotion_offset = offset;
+        if end <= offset {
+            let all = std::mem::take(&mut self.state);
+            for (id, entry) in all.producers.iter().filter(|(_, it)| it.current_txn_first_offset.is_some()) {
+                self.state.producers.get_or_insert_with(*id, || *entry);
+            }
+            self.charge();
+        }
     }
 
     /// Know what those of another copy of the log know.
@@ -114,6 +128,11 @@ impl ChargedProducers {
         let (change, producer_id) =
             (self.state.record(batch, base_offset, timestamp, now_ms), batch.producer_id());
         self.transactions.apply(change);
+        if base_offset < self.promotion_offset
+            && self.entry(producer_id).is_some_and(|it| it.current_txn_first_offset.is_none())
+        {
+            self.state.producers.remove(producer_id);
+        }
         if self.charge() && self.is_over() {
             self.forget_silent(producer_id);
         }

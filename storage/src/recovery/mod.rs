@@ -171,6 +171,9 @@ pub(crate) async fn recover<E: Effects>(
         files: side,
     };
     recovery.load_snapshot().await?;
+    if let Some(offset) = shard.dir.checkpoint(Checkpoint::Promoted, tp) {
+        recovery.producers.forget_before(offset, recovery.snapshot);
+    }
     let mut segments = Vec::with_capacity(files.len());
     let mut offline = None;
     for (at, file) in files.iter().enumerate() {
