@@ -9,6 +9,7 @@ mod audit_reader;
 mod authority;
 mod endpoint;
 mod one_step;
+mod portable;
 mod principal;
 mod profile;
 mod properties;

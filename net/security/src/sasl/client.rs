@@ -1,5 +1,7 @@
 //! The client's side of a login.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 
@@ -75,6 +77,25 @@ impl SaslClient {
             password: options.remove("password")?,
             is_token,
         })
+    }
+
+    pub(crate) fn to_portable(&self) -> [(&'static str, String); 4] {
+        [
+            ("sasl.mechanism", self.mechanism.name().to_owned()),
+            ("username", self.user.clone()),
+            ("password", self.password.clone()),
+            ("tokenauth", self.is_token.to_string()),
+        ]
+    }
+
+    pub(crate) fn from_portable(settings: &BTreeMap<String, String>) -> Result<Option<Self>, Error> {
+        if !settings.contains_key("sasl.mechanism") {
+            return Ok(None);
+        }
+        Ok(Self::from_options(
+            mechanism("sasl.mechanism", &settings.iter().collect())?,
+            Some(settings.clone()),
+        ))
     }
 
     /// The mechanism to ask for.

@@ -33,6 +33,7 @@ pub use self::certificate::CertificateInfo;
 pub use self::https::https_agent;
 use self::mapping::MappingRules;
 use self::reloading::Reloading;
+pub(crate) use self::stores::inlined;
 use self::stores::trusted_by_system;
 pub use self::verify::describe;
 use self::verify::{ClientVerifier, ServerVerifier};
@@ -267,6 +268,10 @@ pub struct TlsClient(Reloading<Arc<ClientConfig>>);
 impl TlsClient {
     pub(crate) fn load(properties: &Properties) -> Result<Self, Error> {
         Reloading::new(properties, client_config).map(Self)
+    }
+
+    pub(crate) const fn properties(&self) -> &Properties {
+        &self.0.properties
     }
 
     /// The current settings, for a library that makes the connections itself.

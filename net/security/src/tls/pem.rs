@@ -6,6 +6,10 @@ use rustls::pki_types::PrivateKeyDer;
 
 use super::stores::{Passwords, Store, pkcs12};
 
+pub(super) fn encode(label: &str, der: &[u8]) -> String {
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(der))
+}
+
 pub(super) fn decode(text: &str, passwords: Passwords<'_>) -> Result<Store, String> {
     let mut store = Store::default();
     for section in text.split("-----BEGIN ").skip(1) {

@@ -8,7 +8,7 @@ use super::stores::FILES;
 use crate::{Error, Properties};
 
 pub(super) struct Reloading<T> {
-    properties: Properties,
+    pub(super) properties: Properties,
     build: fn(&Properties) -> Result<T, Error>,
     current: Mutex<T>,
     /// The fingerprint of the files at the last attempt, and whether it succeeded.

@@ -37,13 +37,7 @@ pub(super) fn own_key(
     properties: &Properties,
     provider: &CryptoProvider,
 ) -> Result<Option<(CertifiedKey, i64)>, Error> {
-    let passwords = Passwords {
-        store: properties.get("ssl.keystore.password"),
-        key: properties.get("ssl.key.password"),
-        reads_keys: true,
-    };
-    let inline = ["ssl.keystore.key", "ssl.keystore.certificate.chain"];
-    let Some((place, store)) = read(properties, &inline, &[FILES[0], FILES[2], FILES[3]], passwords)? else {
+    let Some((place, store)) = key_store(properties)? else {
         return Ok(None);
     };
     let fail = |cause: &dyn std::fmt::Display| Error::at(&place, cause);
@@ -84,6 +78,34 @@ pub(super) fn own_key(
         return Ok(Some((CertifiedKey::new(chain, key), expires)));
     }
     Err(fail(&problem))
+}
+
+fn key_store(properties: &Properties) -> Result<Option<(String, Store)>, Error> {
+    let passwords = Passwords {
+        store: properties.get("ssl.keystore.password"),
+        key: properties.get("ssl.key.password"),
+        reads_keys: true,
+    };
+    let inline = ["ssl.keystore.key", "ssl.keystore.certificate.chain"];
+    read(properties, &inline, &[FILES[0], FILES[2], FILES[3]], passwords)
+}
+
+/// Both stores as settings in PEM, without encryption.
+pub(crate) fn inlined(properties: &Properties) -> Result<Vec<(&'static str, String)>, Error> {
+    let certificates =
+        |all: &[CertificateDer<'_>]| all.iter().map(|der| pem::encode("CERTIFICATE", der)).collect();
+    let mut settings =
+        Vec::from_iter(trusted(properties)?.map(|all| ("ssl.truststore.certificates", certificates(&all))));
+    if let Some((_, store)) = key_store(properties)? {
+        let keys = store.keys.iter().map(|key| match key {
+            PrivateKeyDer::Pkcs1(_) => pem::encode("RSA PRIVATE KEY", key.secret_der()),
+            PrivateKeyDer::Sec1(_) => pem::encode("EC PRIVATE KEY", key.secret_der()),
+            _ => pem::encode("PRIVATE KEY", key.secret_der()),
+        });
+        settings.push(("ssl.keystore.key", keys.collect()));
+        settings.push(("ssl.keystore.certificate.chain", certificates(&store.certificates)));
+    }
+    Ok(settings)
 }
 
 /// The certificates of the trust store, if there is one.
