@@ -44,7 +44,7 @@ ROOMS = {
         {"shard"},
         {"listeners"},
         {"partitions"},
-        {"queues"},
+        {"queues", "mirrors"},
         {"diagnosis"},
         FRONT_ENDS,
         {"console"},

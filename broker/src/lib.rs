@@ -20,6 +20,7 @@ mod management;
 pub mod mesh;
 pub mod metadata;
 pub mod metrics;
+mod mirrors;
 mod mqtt;
 mod mutant;
 pub mod node;
@@ -35,6 +36,8 @@ pub mod transport;
 pub use legacy::{admin, api, clients, stats};
 #[cfg(any(test, feature = "mutants"))]
 pub use mutant::{
-    Mutant, plant,
+    Mutant,
+    links::{Mutant as LinkMutant, plant as plant_in_links},
+    plant,
     probe::{Probe, set_probe},
 };

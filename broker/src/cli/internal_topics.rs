@@ -25,7 +25,9 @@ fn without_secrets(record: &MetadataRecord) -> String {
             format!("UserScramCredential(name: {:?}, mechanism: {}) {SECRET}", it.name, it.mechanism)
         }
         MetadataRecord::DelegationToken(it) => format!("DelegationToken(owner: {:?}) {SECRET}", it.owner),
-        MetadataRecord::Config(it) if is_secret(&it.name) => {
+        MetadataRecord::Config(it)
+            if is_secret(&it.name) || it.resource_type >= crate::metadata::EntryKind::Link as i8 =>
+        {
             format!("Config(resource_name: {:?}, name: {:?}) {SECRET}", it.resource_name, it.name)
         }
         _ => format!("{record:?}"),

@@ -34,6 +34,7 @@ pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use remote::connection::ConnectionArgs;
+pub use remote::link::LinkArgs;
 pub use remote::queue::StorageArgs;
 pub use remote::quota::QuotaArgs;
 pub use remote::support_bundle::SupportBundleArgs;
@@ -195,6 +196,8 @@ pub enum MoreCommands {
     User(UserArgs),
     /// List and close the connections of Kafka, AMQP and MQTT clients.
     Connection(ConnectionArgs),
+    /// Mirror topics from another Kafka-protocol cluster, and promote them.
+    Link(LinkArgs),
     /// List, declare, inspect and redrive queues, and import RabbitMQ's definitions.
     Queue(QueueArgs),
     /// List, declare and bind exchanges, and publish to them.
@@ -223,6 +226,7 @@ impl MoreCommands {
             Self::Connection(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => return args.run(),
+            Self::Link(args) => args.run(),
             Self::Queue(args) => args.run(),
             Self::Exchange(args) => args.run(),
             Self::Mqtt(args) => args.run(),

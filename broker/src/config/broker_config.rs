@@ -81,6 +81,7 @@ typed_settings! {
     disk_operations_per_s: Option<u64> = "millrace.disk.operations.per.second" by optional_u64;
     disk_reserve_bytes: u64 = "millrace.disk.reserve.bytes" by u64;
     disk_timeout: Option<Duration> = "millrace.disk.timeout.ms" by optional_milliseconds;
+    link_sync_interval: Duration = "millrace.link.sync.interval.ms" by milliseconds;
     scrub_period: Option<Duration> = "millrace.scrub.period.ms" by optional_milliseconds;
     failed_login_delay: Duration = "connection.failed.authentication.delay.ms" by milliseconds;
     fetch_bytes_max: usize = "fetch.max.bytes" by usize;
@@ -458,6 +459,11 @@ impl BrokerConfig {
     /// `cordoned.log.dirs`: entries of `log.dirs`, or `*`.
     pub(crate) fn cordoned_log_dirs(&self) -> Vec<String> {
         Reader { layers: &self.layers }.list("cordoned.log.dirs")
+    }
+
+    /// `millrace.link.allowed.hosts`.
+    pub(crate) fn link_allowed_hosts(&self) -> Vec<String> {
+        Reader { layers: &self.layers }.list("millrace.link.allowed.hosts")
     }
 
     /// The directory of the metadata log: `metadata.log.dir`, or the first of `log.dirs`.

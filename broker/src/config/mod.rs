@@ -26,6 +26,7 @@ mod listener;
 mod listeners;
 mod log_config;
 pub mod memory_plan;
+pub(crate) mod mirrors;
 mod nearest;
 mod obsolete;
 mod partition_shards;

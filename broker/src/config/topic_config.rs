@@ -76,6 +76,10 @@ impl TopicConfig {
                 config.cleanup_compact = false;
             }
         }
+        if overrides.contains_key(super::mirrors::MIRROR) {
+            // The log start follows the source's.
+            (config.retention_ms, config.retention_bytes) = (None, None);
+        }
         if Self::wants_majority(broker, overrides) {
             // A member of the ISR may still lack a tombstone. By then it has copied it, or has left the ISR, which holds tombstones.
             let lag_ms = 2 * super::millis(broker.replica_lag_max() + broker.broker_session());

@@ -125,35 +125,11 @@ pub(crate) async fn answer<E: Effects>(
 ) -> (Vec<Bytes>, Vec<ExternalPart<E>>) {
     let framed =
         |reply, parts: Vec<Bytes>| (std::iter::once(encode(&(id, reply))).chain(parts).collect(), Vec::new());
-    let responds = LeaderReply::Response { metadata_end: model::Offset::ZERO };
+    if let LeaderRequest::Client { api_key: api_key @ ..0, api_version, .. } = request {
+        let (reply, response) = answer_own_api(shard, (api_key, api_version), body).await;
+        return framed(reply, response);
+    }
     let (reply, response) = match request {
-        LeaderRequest::Client { api_key: RECORDS_API_KEY, api_version: RECORDS_API_VERSION, .. } => {
-            return framed(responds, Box::pin(answer_broker(shard, body)).await);
-        }
-        LeaderRequest::Client {
-            api_key: key @ (GENERATIONS_API_KEY | SNAPSHOT_API_KEY),
-            api_version: 0,
-            ..
-        } => {
-            let served = shard.call_controller(move |shard, controller| async move {
-                controller.serve_generations(&shard, key, body).await
-            });
-            let (reply, response) = served.await;
-            return framed(reply, response);
-        }
-        LeaderRequest::Client { api_key: key @ (COPY_API_KEY | VERIFY_API_KEY), api_version: 0, .. } => {
-            return framed(responds, Box::pin(peers::answer(shard, key, body)).await);
-        }
-        LeaderRequest::Client { api_key: crate::diagnosis::HEALTH_API_KEY, api_version: 0, .. } => {
-            let (reply, response) = Box::pin(crate::diagnosis::answer_node(shard, body)).await;
-            return framed(reply, vec![response]);
-        }
-        LeaderRequest::Client { api_key: BALANCER_API_KEY, api_version: 0, .. } => {
-            let (reply, response) = shard
-                .call_controller(|shard, controller| async move { controller.serve_balancer(&shard, body) })
-                .await;
-            return framed(reply, vec![response]);
-        }
         LeaderRequest::Client { api_key, api_version, correlation_id, client_id, is_of_broker } => {
             let client_id = client_id.map(Into::into);
             match open_envelope(shard, session, api_key, body) {
@@ -191,6 +167,39 @@ pub(crate) async fn answer<E: Effects>(
         Segment::External { .. } => None,
     });
     (std::iter::once(encode(&(id, reply))).chain(response).collect(), kept)
+}
+
+/// Answer a request with one of the negative API keys, which only Millrace's nodes use.
+async fn answer_own_api<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    api: (i16, i16),
+    body: Bytes,
+) -> (LeaderReply, Vec<Bytes>) {
+    let responds = LeaderReply::Response { metadata_end: model::Offset::ZERO };
+    let whole = |(reply, response)| (reply, vec![response]);
+    match api {
+        (RECORDS_API_KEY, RECORDS_API_VERSION) => (responds, Box::pin(answer_broker(shard, body)).await),
+        (key @ (GENERATIONS_API_KEY | SNAPSHOT_API_KEY), 0) => {
+            shard
+                .call_controller(move |shard, controller| async move {
+                    controller.serve_generations(&shard, key, body).await
+                })
+                .await
+        }
+        (key @ (COPY_API_KEY | VERIFY_API_KEY), 0) => {
+            (responds, Box::pin(peers::answer(shard, key, body)).await)
+        }
+        (crate::diagnosis::HEALTH_API_KEY, 0) => {
+            whole(Box::pin(crate::diagnosis::answer_node(shard, body)).await)
+        }
+        (crate::mirrors::API_KEY, 0) => whole(Box::pin(crate::mirrors::answer_node(shard, &body)).await),
+        (BALANCER_API_KEY, 0) => whole(
+            shard
+                .call_controller(|shard, controller| async move { controller.serve_balancer(&shard, body) })
+                .await,
+        ),
+        _ => (malformed(), Vec::new()),
+    }
 }
 
 /// The client, API and body of a request that has come over the session of another `broker`. Without an envelope the client is anonymous.

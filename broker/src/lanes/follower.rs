@@ -396,6 +396,12 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         else {
             return Ok(None);
         };
+        if let Some((partition, _)) = self.lane.followed(key).filter(|(it, _)| it.log.is_promotion_pending())
+            && Box::pin(partition.log.store_promotion()).await.is_err()
+        {
+            self.attach_later(key, APPEND_PAUSE);
+            return Ok(None);
+        }
         let mut turn = manager.append_turn(manager.append_line(sizes.iter().copied())).await;
         let (mut sizes, mut rest) = (&sizes[..], batches);
         loop {

@@ -15,6 +15,7 @@ mod entries;
 mod error;
 mod features;
 mod image;
+pub(crate) mod mirrors;
 mod partition;
 mod queue_topics;
 mod records;

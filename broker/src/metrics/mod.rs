@@ -11,6 +11,7 @@ mod gate;
 mod health;
 mod integrity;
 mod latency_histogram;
+pub(crate) mod links;
 mod process;
 mod queues;
 mod recent;

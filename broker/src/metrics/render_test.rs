@@ -158,6 +158,7 @@ fn families() -> Vec<String> {
         crate::metrics::QueueMetrics { named: [Default::default()].into(), feeds, ..Default::default() };
     let text = text + &crate::metrics::queues::render(&[queues]);
     let text = text + &crate::metrics::balancer::render(&Default::default());
+    let text = text + &crate::metrics::links::render(&[Default::default()]);
     let text = text + &crate::metrics::Assessment::default().render(true);
     let mut rows = Vec::new();
     let mut help = "";

@@ -90,6 +90,7 @@ impl Pages {
         let body = render_page(version, ready, ProcessStats::read(), &shards, &extras, &self.security)
             + &queues::render(&self.board.as_ref().map(|board| board.queues()).unwrap_or_default())
             + &balancer.as_deref().map(super::balancer::render).unwrap_or_default()
+            + &self.board.as_ref().map(|board| super::links::render(&board.links())).unwrap_or_default()
             + &self.assessment().render(ready);
         self.board.iter().for_each(|board| board.note_scrape());
         body

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 use std::time::Instant;
 
 use super::health::Assessment;
+use super::links::LinkStats;
 use super::queues::QueueMetrics;
 use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
 use crate::metadata::AccessImage;
@@ -17,6 +18,7 @@ pub struct StatsBoard {
     extras: Vec<Mutex<ShardExtras>>,
     queues: Vec<Mutex<Option<QueueMetrics>>>,
     balancer: Mutex<Option<Arc<balancer::Status>>>,
+    links: Mutex<Vec<LinkStats>>,
     /// Locked only to copy the pointer.
     assessment: Mutex<Option<(Arc<Assessment>, Instant)>>,
     scrapes: AtomicU64,
@@ -44,6 +46,7 @@ impl StatsBoard {
             extras,
             queues,
             balancer: Mutex::default(),
+            links: Mutex::default(),
             assessment: Mutex::default(),
             scrapes: AtomicU64::new(0),
             access: Mutex::default(),
@@ -78,6 +81,17 @@ impl StatsBoard {
             .iter()
             .filter_map(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).clone())
             .collect()
+    }
+
+    /// Replace the figures of the links, unless they are being read.
+    pub(crate) fn publish_links(&self, links: Vec<LinkStats>) {
+        if let Ok(mut slot) = self.links.try_lock() {
+            *slot = links;
+        }
+    }
+
+    pub(super) fn links(&self) -> Vec<LinkStats> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replace the balancer's status, unless it is being read.

@@ -131,7 +131,10 @@ pub async fn publish<E: Effects>(
         remember(&shard, &stats, shard.effects.clock().now().since(started), extras.cpu_time, flows);
         board.publish(stats);
         board.publish_extras(shard.index, extras);
-        shard.controller.iter().for_each(|controller| board.publish_balancer(controller.balancer_status()));
+        if let Some(controller) = &shard.controller {
+            board.publish_balancer(controller.balancer_status());
+            board.publish_links(crate::mirrors::stats(&shard));
+        }
         queues.publish(&shard, &board).await;
         shard.effects.buffers().trim(TRIMMED_BYTES);
         let clock = shard.effects.clock();

@@ -11,6 +11,7 @@ use storage::{AppendError, AppendLine, ClientBatch, LogManager, RecordRules};
 
 use crate::mesh::fan_out::{ByShard, Placed};
 use crate::partitions::errors::{append_error_code, broken_rules_code, partition_error_code};
+use crate::replicas::writer::is_writable_soon;
 use crate::replicas::{AckWait, Partition, PartitionError, SentBatch, Verified};
 use crate::shard::append_gate::Pass;
 use crate::shard::services::ShardServices;
@@ -252,6 +253,9 @@ fn append_to_log<E: Effects>(
     if !shard.takes_appends() || shard.replicas.may_be_deposed(&partition) {
         return Outcome::failed(ErrorCode::NotLeaderOrFollower);
     }
+    if !partition.takes_clients() {
+        return refused_by_link(shard, item.topic_id);
+    }
     if acks == Some(Acks::All) && partition.is_under_min_isr() {
         return Outcome::failed(ErrorCode::NotEnoughReplicas);
     }
@@ -302,6 +306,19 @@ fn append_to_log<E: Effects>(
             }
             Outcome::refused(append_error_code(&error), error.to_string())
         }
+    }
+}
+
+#[cold]
+fn refused_by_link<E: Effects>(shard: &ShardServices<E>, topic: TopicId) -> Outcome {
+    match shard
+        .image()
+        .topic_by_id(topic)
+        .filter(|it| !is_writable_soon(it))
+        .map(|it| it.check_not_mirrored())
+    {
+        Some(Err(error)) => Outcome::refused(error.code, error.message),
+        _ => Outcome::refused(ErrorCode::NotEnoughReplicas, "the topic is being promoted"),
     }
 }
 

@@ -31,6 +31,7 @@ mod strays;
 mod throttles;
 mod transactions;
 mod unrouted_batches;
+pub(crate) mod writer;
 
 pub use acks::AckWait;
 pub use changes::Changes;

@@ -68,6 +68,7 @@ impl<E: Effects> ReplicaManager<E> {
             offline,
             tasks,
         );
+        partition.apply_mirror(topic);
         if image.replicas.len() > 1 && partition.log.salvaged_from().is_some() {
             partition.distrust_log();
         }

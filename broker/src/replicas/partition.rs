@@ -28,6 +28,7 @@ use super::repairs::is_damage;
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
 use super::replica_tasks::{Cut, ReplicaTasks};
 use super::transactions::Tickets;
+use super::writer::Writer;
 use super::{Changes, CurrentLeader, LeadershipSubscriber, PartitionError};
 use crate::mutant::{Mutant, planted};
 
@@ -62,6 +63,7 @@ pub struct Partition<E: Effects> {
     /// See [`Partition::note_work`].
     pub(super) work: Cell<u64>,
     pub(crate) traffic: Traffic,
+    pub(crate) writer: Cell<Writer>,
     /// Where the logs of followers begin, as they have said.
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// The leader's log start when this replica last attached to it.
@@ -114,6 +116,7 @@ impl<E: Effects> Partition<E> {
             counted: Counted::default(),
             work: Cell::new(0),
             traffic: Traffic::default(),
+            writer: Cell::new(Writer::Clients),
             newer_epoch: RefCell::default(),
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),

@@ -297,6 +297,7 @@ impl<E: Effects> ReplicaManager<E> {
             return;
         };
         partition.log.set_config(self.log_config(&self.topic_config(topic)));
+        partition.apply_mirror(topic);
         // It may be throttled now, or no more.
         self.note_role(&partition);
         self.apply_role(image, topic_id, id);

@@ -1,6 +1,8 @@
 //! How fast replicas are copied that an operator has throttled (KIP-73), or that the balancer moves.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use runtime::{Clock, Effects};
@@ -13,6 +15,8 @@ use crate::quotas::{Rate, Usage};
 pub struct Throttles {
     configured: [Usage; 3],
     balancer: Usage,
+    /// By the id of the link.
+    links: Mutex<BTreeMap<u64, Arc<Usage>>>,
     /// The rate that the balancer has given this broker, or 0.
     balancer_bytes_per_s: AtomicU64,
 }
@@ -38,6 +42,13 @@ const BALANCER_WINDOW: Duration = Duration::from_millis(50);
 const BALANCER_DELAY_MAX: Duration = Duration::from_secs(5);
 
 impl<E: Effects> ReplicaManager<E> {
+    /// What all shards have used of a link's throttle.
+    pub(crate) fn link_usage(&self, link: u64) -> Arc<Usage> {
+        let mut links = self.throttles.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|_, usage| Arc::strong_count(usage) > 1);
+        Arc::clone(links.entry(link).or_default())
+    }
+
     /// Set the rate at which this broker receives the balancer's copies. Without one, the minimum applies.
     pub(crate) fn set_balancer_rate(&self, bytes_per_s: Option<u64>) {
         self.throttles.balancer_bytes_per_s.store(bytes_per_s.unwrap_or(0), Ordering::Relaxed);

@@ -20,6 +20,7 @@ mod error;
 pub mod feature_level;
 pub mod groups;
 mod lag;
+pub mod links;
 mod position;
 pub mod producer;
 pub mod quotas;

@@ -33,7 +33,7 @@ impl<'a> Reader<'a> {
 
     /// Refuse a message whose arrays have more than `elements_max` elements together.
     #[must_use]
-    pub(super) const fn limited(self, elements_max: u32) -> Self {
+    pub const fn limited(self, elements_max: u32) -> Self {
         Self { elements_max, ..self }
     }
 

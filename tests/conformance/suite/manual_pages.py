@@ -71,6 +71,7 @@ SPECIAL = {
     "docs/guide/guarantees.md": Page({"durability=kafka": Step(given="millrace topic create events")}),
     "docs/guide/migrating-from-kafka.md": Page({
         "millrace check": Step(given="printf 'node.id=1\\nnum.io.threads=8\\n' > server.properties"),
+        **dict.fromkeys(("--dry-run", "--acls\n", "link status", "link promote", "link delete"), Step(skip="kafka/links runs it")),
     }),
     "docs/guide/migrating-from-rabbitmq.md": Page({
         "millrace serve": ready(keeps_running=True),

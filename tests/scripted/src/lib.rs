@@ -42,6 +42,7 @@ mod killed;
 mod large_requests;
 mod leadership;
 mod leftovers;
+mod links;
 mod listeners;
 mod log_dirs;
 mod log_lines;

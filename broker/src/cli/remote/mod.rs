@@ -9,6 +9,7 @@ pub(super) mod connection;
 mod consume;
 pub(super) mod group;
 mod lines;
+pub(super) mod link;
 mod produce;
 pub(super) mod queue;
 pub(super) mod quota;

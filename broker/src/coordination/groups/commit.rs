@@ -9,6 +9,7 @@ use super::api::{
     FetchedOffset, FetchedTopic, GroupError, GroupKind, OffsetDeleteRequest, OffsetDeleteResponse, Response,
 };
 use super::completion::{Change, Completion};
+use super::copied_offsets::COPIED_EPOCH;
 use super::group::{ClassicGroup, State};
 use super::group_coordinator::GroupCoordinator;
 use super::offset_store::{CommittedOffset, OFFSET_BYTES, OffsetStore, Pending};
@@ -206,7 +207,7 @@ fn fetched(offsets: &OffsetStore, request: FetchOffsetsRequest) -> FetchOffsetsR
         FetchedOffset {
             partition,
             offset: committed.map_or(-1, |committed| committed.offset),
-            leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch),
+            leader_epoch: committed.map(|it| it.leader_epoch).filter(|it| *it != COPIED_EPOCH).unwrap_or(-1),
             metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
             is_unstable,
         }

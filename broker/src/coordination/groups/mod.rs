@@ -10,6 +10,7 @@ mod api;
 mod commit;
 mod completion;
 mod config;
+pub(crate) mod copied_offsets;
 mod embedded;
 mod group;
 mod group_admin;

@@ -59,6 +59,7 @@ impl Command for AlterTopicConfigs {
         let alter = |current: &Settings, changes: &[Alteration]| alter_topic(&facts.config, current, changes);
         let altered = self.change.apply(&topic.configs, alter);
         let mut altered = altered.map_err(|error| ControllerError::of_config(Scope::Topic, &error))?;
+        super::mirrors::keep_settings(topic, &mut altered)?;
         if let Some(owner) = owner {
             altered.insert(DELIVERY_OWNER.to_owned(), owner);
         } else if DeliverTo::of(&altered) != DeliverTo::of(&topic.configs) {

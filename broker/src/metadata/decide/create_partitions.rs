@@ -23,6 +23,14 @@ impl Command for CreatePartitions {
     type Outcome = ();
 
     fn decide(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
+        image.topic(&self.name).map_or(Ok(()), |topic| topic.check_not_mirrored())?;
+        self.add(image, facts)
+    }
+}
+
+impl CreatePartitions {
+    /// Decide for any topic, even a mirror.
+    pub(super) fn add(self, image: &MetadataImage, facts: &Facts) -> Result<Decision<()>, ControllerError> {
         let Self { name, count, assignments } = self;
         if is_internal(&name) || image.queue_topic(&name).is_some() {
             // Groups are found by hashing over the number of partitions: all of them would vanish.

@@ -16,6 +16,7 @@ mod draining;
 mod elect_leaders;
 mod internal_replicas;
 mod majority;
+pub(crate) mod mirrors;
 mod partition_changes;
 mod placement;
 mod preferred_leaders;

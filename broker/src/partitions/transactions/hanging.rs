@@ -34,7 +34,7 @@ pub(crate) async fn watch<E: Effects>(shard: Rc<ShardServices<E>>) {
         let (now, mut earlier) = (clock.now(), std::mem::take(&mut known));
         let check = shard.replicas.for_each(|partition| {
             let first_offset = partition.last_stable_offset();
-            if !partition.leads() || first_offset >= partition.high_watermark() {
+            if !partition.leads() || !partition.takes_clients() || first_offset >= partition.high_watermark() {
                 return;
             }
             let same = earlier.remove(&partition.key()).filter(|it| it.first_offset == first_offset);

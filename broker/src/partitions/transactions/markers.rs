@@ -131,6 +131,10 @@ async fn write_one<E: Effects>(
 ) -> Result<(), ErrorCode> {
     shard.replicas.opened([key]).await;
     let partition = shard.replicas.led(key.0, key.1, epoch).map_err(|error| partition_error_code(&error))?;
+    if !partition.takes_clients() {
+        // A local transaction has no records in a mirror, and a marker would take one of the source's offsets.
+        return ticket.map(drop).ok_or(ErrorCode::PolicyViolation);
+    }
     if partition.is_under_min_isr() || !shard.takes_appends() {
         return Err(ErrorCode::NotEnoughReplicas);
     }

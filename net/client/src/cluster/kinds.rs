@@ -181,6 +181,15 @@ kinds! {
     /// The operator holds the feature level below what the brokers support.
     FeatureLevelHeld = "feature_level_held", Notice, Cluster, "a held feature level",
         "The cluster can still be downgraded, and newer features are off. Run `millrace cluster version finalize` once you are sure of the upgrade.";
+    /// A mirror no longer matches its source. The subject is the topic.
+    MirrorStopped = "mirror_stopped", Critical, Node, "mirrors that have stopped",
+        "The topics stay readable, but get no new records. See `millrace link status`, and then use `millrace link resync` or `millrace link failover`.";
+    /// A link has not been able to copy something for a while. The subject is the link.
+    LinkFailing = "link_failing", Warning, Threshold, "a link that cannot copy",
+        "`millrace link status` has the errors. Copying resumes by itself.";
+    /// The source has records beyond a promotion offset. The subject is the topic.
+    LateWrites = "late_writes", Warning, Threshold, "promoted topics with more records at the source",
+        "These records are not copied. Move the remaining producers, save the records, and delete the link.";
 }
 
 impl Kind {

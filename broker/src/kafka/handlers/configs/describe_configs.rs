@@ -20,6 +20,7 @@ use super::connections::{self, TYPE_CONNECTIONS};
 use super::dependents::{self, TYPE_DEPENDENTS};
 use super::health::{self, TYPE_HEALTH};
 use super::last_rebalance::{self, TYPE_LAST_REBALANCE};
+use super::links::{self, TYPE_LINKS};
 use super::loggers;
 use super::routes::{self, TYPE_ROUTES};
 use super::scheduled::{self, TYPE_SCHEDULED};
@@ -69,13 +70,15 @@ pub async fn handle<E: Effects>(
             answer.fetched(Box::pin(dependents::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_BALANCER {
             answer.fetched(Box::pin(balancer::describe(shard, context))).await
-        } else if [TYPE_ROUTES, TYPE_CONNECTIONS].contains(&asked.resource_type)
+        } else if [TYPE_ROUTES, TYPE_CONNECTIONS, TYPE_LINKS].contains(&asked.resource_type)
             && request.resources.len() > 1
         {
             Err(ControllerError::new(
                 ErrorCode::InvalidRequest,
                 "This must be the only resource of a request.",
             ))
+        } else if asked.resource_type == TYPE_LINKS {
+            answer.fetched(Box::pin(links::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_ROUTES {
             answer.fetched(Box::pin(routes::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_CONNECTIONS {

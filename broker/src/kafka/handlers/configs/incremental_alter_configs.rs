@@ -13,6 +13,7 @@ use runtime::Effects;
 use super::balancer::{TYPE_BALANCER, apply};
 use super::config_changes::alter;
 use super::connections::{self, TYPE_CONNECTIONS};
+use super::links::{self, TYPE_LINKS};
 use super::scheduled::{TYPE_SCHEDULED, cancel};
 use super::scrub::{self, TYPE_SCRUB};
 use crate::config::{AlterOp, Alteration};
@@ -47,6 +48,11 @@ pub async fn handle<E: Effects>(
             }
             Ok(changes) if asked.resource_type == TYPE_BALANCER => {
                 Box::pin(apply(shard, context, &changes, request.validate_only)).await.map(|()| None)
+            }
+            Ok(changes) if asked.resource_type == TYPE_LINKS => {
+                Box::pin(links::run(shard, context, asked.resource_name, &changes, request.validate_only))
+                    .await
+                    .map(Some)
             }
             Ok(changes) if asked.resource_type == TYPE_SCRUB => {
                 let started =

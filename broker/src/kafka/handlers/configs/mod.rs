@@ -12,6 +12,7 @@ pub mod describe_configs;
 mod health;
 pub mod incremental_alter_configs;
 mod last_rebalance;
+mod links;
 pub mod list_config_resources;
 pub(crate) mod loggers;
 mod routes;

@@ -92,6 +92,9 @@ fn refused<E: Effects>(shard: &ShardServices<E>, topic: &Arc<TopicImage>) -> Opt
     if topic.internal {
         return Some(ErrorCode::InvalidTopicException);
     }
+    if let Err(error) = topic.check_not_mirrored() {
+        return Some(error.code);
+    }
     // Kafka's rule: what compaction keeps is not to be cut off.
     let config = shard.replicas.topic_config(topic);
     (config.cleanup_compact && !config.cleanup_delete).then_some(ErrorCode::PolicyViolation)

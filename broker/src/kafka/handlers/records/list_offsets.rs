@@ -32,6 +32,9 @@ const EARLIEST_LOCAL: (i64, i16) = (-4, 8);
 const LATEST_TIERED: (i64, i16) = (-5, 9);
 const EARLIEST_PENDING_UPLOAD: (i64, i16) = (-6, 11);
 
+/// A client with this replica id gets the end of the log, including what is not committed yet.
+const DEBUGGING_REPLICA: i32 = -2;
+
 /// From this version on clients know [`ErrorCode::OffsetNotAvailable`].
 const VERSION_NOT_AVAILABLE: i16 = 5;
 
@@ -43,6 +46,7 @@ struct Question {
     timestamp: i64,
     version: i16,
     committed_only: bool,
+    is_for_debugging: bool,
 }
 
 /// Answer one request.
@@ -57,11 +61,16 @@ pub async fn handle<E: Effects>(
     });
     let repeated = &Repeated::of(named);
     let committed_only = request.isolation_level == READ_COMMITTED;
+    let is_for_debugging = request.replica_id == DEBUGGING_REPLICA;
     let questions = request.topics.iter().flat_map(|asked| {
         let topic = Access::of(shard, context).named_topic(&image, false, (asked.name, TopicId::ZERO));
         asked.partitions.iter().map(move |partition| {
-            let question =
-                Question { timestamp: partition.timestamp, version: context.api_version, committed_only };
+            let question = Question {
+                timestamp: partition.timestamp,
+                version: context.api_version,
+                committed_only,
+                is_for_debugging,
+            };
             PartitionQuestion {
                 of: named_partition(topic, partition.partition_index),
                 leader_epoch: LeaderEpoch(partition.current_leader_epoch),
@@ -143,6 +152,7 @@ async fn find<E: Effects>(
         partition.check_end_known().map_err(|error| partition_error_code(&error))?;
     }
     match question.timestamp {
+        LATEST if question.is_for_debugging => Ok(at(log.log_end_offset())),
         LATEST => is_end_known().map(|()| at(end)),
         EARLIEST => Ok(at(log.log_start_offset())),
         timestamp if timestamp == MAX_TIMESTAMP.0 && since(MAX_TIMESTAMP) => {

@@ -1,22 +1,17 @@
 //! CreateAcls: adds ACLs. One that exists already counts as added.
 
-use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use model::Uuid;
-use net::protocol::ErrorCode;
 use net::protocol::create_acls::{AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use runtime::Effects;
-use security::acl::{
-    Acl, AddressRange, CLUSTER, MQTT_PREFIX, Operation, PatternType, Permission, QueueResource, ResourceType,
-    WILDCARD, mqtt_filter_problem,
-};
+use security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 use super::acl_fields::{audited, check_changeable, known};
 use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
-use crate::metadata::decide::access::create_acls;
+use crate::metadata::decide::access::{checked, create_acls};
 use crate::metadata::{ControllerError, RECOVERY_LEVEL};
 use crate::partitions::features::ensure_level;
 use crate::shard::services::ShardServices;
@@ -76,31 +71,5 @@ fn acl(creation: &AclCreation<'_>) -> Result<Acl, ControllerError> {
         operation: known("operation", Operation::from_code(creation.operation))?,
         permission: known("permission type", Permission::from_code(creation.permission_type))?,
     };
-    let mqtt_filter =
-        acl.name.strip_prefix(MQTT_PREFIX).filter(|_| acl.resource_type == ResourceType::Cluster);
-    let problem = if let Some(problem) = mqtt_filter.and_then(mqtt_filter_problem) {
-        problem
-    } else if mqtt_filter.is_some() && acl.pattern_type != PatternType::Literal {
-        "An MQTT topic filter cannot be a prefix. End it with /# instead"
-    } else if acl.resource_type == ResourceType::Cluster
-        && mqtt_filter.is_none()
-        && acl.name != CLUSTER
-        && QueueResource::of(&acl.name).is_none()
-    {
-        "The only valid name for the CLUSTER resource is kafka-cluster"
-    } else if acl.name.is_empty() {
-        "Invalid empty resource name"
-    } else if !acl.principal.contains(':') {
-        "A principal has the form User:NAME"
-    } else if acl.host != WILDCARD
-        && acl.host.parse::<IpAddr>().is_err()
-        && AddressRange::parse(&acl.host).is_none()
-        && (acl.permission == Permission::Deny || acl.host.contains('/'))
-    {
-        // It would match no client, which is dangerous in a rule that denies.
-        "A host is one IP address, a range such as 10.0.0.0/8, or *. Host names are not supported"
-    } else {
-        return Ok(acl);
-    };
-    Err(ControllerError::new(ErrorCode::InvalidRequest, problem))
+    checked(acl)
 }

@@ -1,0 +1,139 @@
+//! Offsets that a link copies from its source. They never replace what a group has done in this cluster.
+
+use model::Uuid;
+use serde::{Deserialize, Serialize};
+
+use super::GroupCoordinator;
+use super::api::{GroupError, GroupKind, Response};
+use super::completion::Change;
+use super::group::State;
+use super::offset_store::{CommittedOffset, OFFSET_BYTES};
+use super::records;
+use crate::coordination::runner::RequestToken;
+use crate::mutant::links::{Mutant, planted};
+
+/// Stored as the leader epoch of a copied offset. Clients get -1, because the source's epochs mean nothing here.
+pub(super) const COPIED_EPOCH: i32 = i32::MIN + 1;
+
+/// A copy that was read up to this long before the stored one has been overtaken. Beyond that, a clock was set back.
+const OVERTAKEN_MS_MAX: i64 = 60_000;
+
+/// One group's offsets at the source.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CopiedOffsets {
+    pub(crate) group: String,
+    pub(crate) is_share_group: bool,
+    /// When they were requested from the source.
+    pub(crate) read_ms: i64,
+    /// By the id of the local topic.
+    pub(crate) topics: Vec<([u8; 16], Vec<CopiedOffset>)>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CopiedOffset {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) metadata: String,
+}
+
+type Changed = Vec<(String, i32, CommittedOffset)>;
+
+impl GroupCoordinator {
+    /// Store the offsets of the mirrors that the group does not use here, and return how many it does use. The token gets a [`Response::Heartbeat`].
+    pub(crate) fn copy_offsets(&mut self, token: RequestToken, copied: &CopiedOffsets) -> usize {
+        let (changes, used_here) = match self.changes_for(copied) {
+            Ok(found) => found,
+            Err(error) => {
+                self.context.reply(token, Response::Heartbeat(Some(error)));
+                return 0;
+            }
+        };
+        let (group, append) = (copied.group.clone(), self.context.next_append());
+        let (mut log, mut changed) = (Vec::new(), Vec::new());
+        for (topic, partition, committed) in changes {
+            log.push(records::offset_commit(&group, &topic, partition, &committed));
+            self.offsets.stage((&group, &topic, partition), append, Some(committed));
+            changed.push((topic, partition));
+        }
+        self.context.append_then_reply(
+            log,
+            Change::Offsets { group, changed },
+            token,
+            Response::Heartbeat(None),
+        );
+        used_here
+    }
+
+    fn changes_for(&mut self, copied: &CopiedOffsets) -> Result<(Changed, usize), GroupError> {
+        let (group, now_ms) = (&copied.group, self.context.now.wall_ms);
+        match (copied.is_share_group, self.modern_group(GroupKind::Share, group).is_ok()) {
+            (true, false) => {
+                self.ensure_modern(GroupKind::Share, group)?;
+                self.write_modern(group);
+            }
+            (false, true) => return Err(GroupError::InconsistentGroupProtocol),
+            _ => {}
+        }
+        let (config, mut changes, mut used_here) = (&self.context.config, Vec::new(), 0);
+        let is_settled = self.offsets.last_staged(group).is_none();
+        for (id, offsets) in &copied.topics {
+            // The metadata may lag here.
+            let topic = config.image.topic_by_id(Uuid(*id)).ok_or(GroupError::CoordinatorNotAvailable)?;
+            let mirror =
+                topic.mirror().filter(|it| it.copies()).ok_or(GroupError::CoordinatorNotAvailable)?;
+            let since_ms = if mirror.is_adopted { mirror.since_ms } else { i64::MIN };
+            if self.uses_here(group, (&topic.name, topic.id), since_ms) {
+                used_here += 1;
+                continue;
+            }
+            for CopiedOffset { partition, offset, metadata } in offsets.iter().cloned() {
+                let stored =
+                    self.offsets.latest((group, &topic.name, partition)).filter(|it| it.is_in(topic.id));
+                match stored.filter(|it| it.leader_epoch == COPIED_EPOCH) {
+                    // It is written again long before it would expire.
+                    Some(it)
+                        if is_settled
+                            && (it.offset, &it.metadata) == (offset, &metadata)
+                            && now_ms - it.commit_timestamp_ms < config.offsets_retention_ms / 16 =>
+                    {
+                        continue;
+                    }
+                    Some(it)
+                        if (1..OVERTAKEN_MS_MAX).contains(&(it.commit_timestamp_ms - copied.read_ms)) =>
+                    {
+                        return Err(GroupError::CoordinatorNotAvailable);
+                    }
+                    None if !config.memory.has_lasting_room(OFFSET_BYTES + metadata.len()) => {
+                        return Err(GroupError::NoRoomForOffset);
+                    }
+                    _ => {}
+                }
+                let committed = CommittedOffset {
+                    offset,
+                    leader_epoch: COPIED_EPOCH,
+                    metadata,
+                    commit_timestamp_ms: copied.read_ms,
+                    expire_timestamp_ms: None,
+                    topic_id: topic.id,
+                };
+                changes.push((topic.name.to_string(), partition, committed));
+            }
+        }
+        Ok((changes, used_here))
+    }
+
+    /// Whether a member reads a topic in this cluster, or the group has committed for it here since a time.
+    fn uses_here(&self, group: &str, (topic, id): (&str, Uuid), since_ms: i64) -> bool {
+        if planted(Mutant::ReplacesLocalCommit) {
+            return false;
+        }
+        let of_topic =
+            self.offsets.latest_behind(group, Some((topic, -1))).take_while(|(name, ..)| *name == topic);
+        let mut commits = of_topic.filter_map(|(.., it)| it);
+        commits
+            .any(|it| it.is_in(id) && it.leader_epoch != COPIED_EPOCH && it.commit_timestamp_ms >= since_ms)
+            || self.groups.get(group).is_some_and(|it| it.state != State::Empty && it.is_subscribed_to(topic))
+            || self.modern.get(group).is_some_and(|it| it.is_subscribed_to(topic))
+            || self.streams_group_reads(group, topic)
+    }
+}

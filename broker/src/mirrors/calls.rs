@@ -1,0 +1,118 @@
+//! What the nodes of this cluster ask each other about links. The bodies are JSON, so that a later release can add fields.
+
+use std::rc::Rc;
+
+use anyhow::Context;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use model::{ErrorCode, NodeId, Offset};
+use replication::link::{LeaderReply, LeaderRequest};
+use runtime::Effects;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::api::{LinkStatus, Query};
+use super::{Links, control};
+use crate::coordination::groups::copied_offsets::CopiedOffsets;
+use crate::metadata::ControllerError;
+use crate::partitions::{brokers, groups};
+use crate::peers::Traffic;
+use crate::shard::controller_requests::response_to;
+use crate::shard::services::ShardServices;
+
+/// In a [`LeaderRequest::Client`].
+pub(crate) const API_KEY: i16 = -15;
+
+const REQUEST: LeaderRequest = LeaderRequest::Client {
+    api_key: API_KEY,
+    api_version: 0,
+    correlation_id: 0,
+    client_id: None,
+    is_of_broker: true,
+};
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Call {
+    /// To a leader, with the name of a link. It returns a [`super::copy::Progress`] for each partition.
+    Progress(String),
+    /// To a coordinator. It returns a [`Stored`] for each group.
+    Offsets(Vec<CopiedOffsets>),
+    /// To the active controller.
+    Status(Query),
+}
+
+/// How many of the topics the group uses in this cluster, or the name of an error code.
+pub(super) type Stored = Result<usize, String>;
+
+fn encode(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("it is plain data").into()
+}
+
+/// Ask a broker, which may be this one.
+pub(super) async fn ask<E: Effects, T: DeserializeOwned + Send + 'static>(
+    shard: &Rc<ShardServices<E>>,
+    node: NodeId,
+    call: &Call,
+) -> anyhow::Result<T> {
+    let answer = match node == shard.identity.node_id {
+        true => {
+            super::within(&shard.effects, brokers::PATIENCE, Box::pin(answer_node(shard, &encode(call))))
+                .await
+        }
+        false => brokers::ask_on(shard, Traffic::Control, node, REQUEST, vec![encode(call)]).await,
+    };
+    let decoded = shard.effects.compute(|| serde_json::from_slice(&answer?.1).ok()).await?;
+    decoded.with_context(|| format!("broker {node} of this cluster does not respond"))
+}
+
+/// The status that the active controller has.
+pub(crate) async fn status<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    query: Query,
+) -> Result<Vec<LinkStatus>, ControllerError> {
+    if shard.image().links().next().is_none()
+        && !shard.image().supports_level(crate::metadata::RECOVERY_LEVEL)
+    {
+        return Ok(Vec::new());
+    }
+    let call = encode(&Call::Status(query));
+    let answer = match response_to(shard, REQUEST, call.clone()).await {
+        Some(answer) => answer,
+        None => answer_node(shard, &call).await.1,
+    };
+    serde_json::from_slice(&answer)
+        .map_err(|_| ControllerError::new(ErrorCode::RequestTimedOut, "No active controller has responded."))
+}
+
+pub(crate) async fn answer_node<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    body: &[u8],
+) -> (LeaderReply, Bytes) {
+    let answer = match serde_json::from_slice(body) {
+        Ok(Call::Progress(link)) => {
+            let all = shard
+                .call_all(move |shard| async move {
+                    Links::of(&shard)
+                        .map(|it| it.copiers.borrow_mut().progress(&shard, &link))
+                        .unwrap_or_default()
+                })
+                .await;
+            shard.effects.compute(move || encode(&all.concat())).await.unwrap_or_default()
+        }
+        Ok(Call::Offsets(all)) => encode(&join_all(all.into_iter().map(|it| store(shard, it))).await),
+        Ok(Call::Status(query)) => match shard.call(0, |shard| control::status(shard, query)).await {
+            Some(links) => encode(&links),
+            None => return (LeaderReply::NotController, Bytes::new()),
+        },
+        Err(_) => Bytes::new(),
+    };
+    (LeaderReply::Response { metadata_end: Offset::ZERO }, answer)
+}
+
+async fn store<E: Effects>(shard: &Rc<ShardServices<E>>, offsets: CopiedOffsets) -> Stored {
+    let stored = groups::call(shard, &offsets.group.clone(), move |groups, token| {
+        groups.copy_offsets(token, &offsets)
+    })
+    .await;
+    stored.map_err(|error| groups::group_error_code(error).name().to_owned())
+}

@@ -1,0 +1,8 @@
+//! Links between two simulated clusters.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+mod bad_sources;
+mod requests;
+mod rules;
+mod simulation;
+mod site;
