@@ -1,0 +1,187 @@
+"""Measures links: catching up from Kafka beside MirrorMaker 2, a long round trip, latency, and the time of a promotion. Writes links.md.
+
+The source runs on the client's core, and the target on the broker's. MirrorMaker 2 writes to a second Kafka, and may use both cores.
+Its rate is taken between 20 % and the end of each topic, after one topic as a warm-up. Needs java, mvn and kcat.
+"""
+# The modules that bench-compare shares with this one have no annotations.
+# mypy: allow-untyped-calls
+import argparse
+import contextlib
+import importlib
+import json
+import os
+import pathlib
+import selectors
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from brokers import Broker, Kafka
+from interference import latency_ms
+from paired import Build, Table, benchmark, parser_for
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "tests" / "conformance"))
+families = importlib.import_module("suite.families")
+
+RECORD_BYTES = 1000
+
+
+class SecondKafka(Kafka):
+    name, cluster_id = "kafka-target", "NkU3OEVBNTcwNTJENDM2Qg"
+
+
+def millrace(broker: Broker, line: str, check: bool = True) -> Any:
+    command = [str(broker.tools.millrace), *line.split(), "-b", broker.bootstrap, "--json"]
+    return json.loads(subprocess.run(command, capture_output=True, check=check).stdout or "[]")
+
+
+@contextlib.contextmanager
+def as_source(broker: Broker) -> Iterator[None]:
+    with broker.fresh():
+        subprocess.run(["taskset", "-acp", broker.tools.client_core, str(broker.pid)], capture_output=True, check=False)
+        yield
+
+
+@contextlib.contextmanager
+def running(command: Sequence[str], stdout: int = subprocess.DEVNULL) -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen(command, stdout=stdout, stderr=subprocess.DEVNULL, bufsize=0) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def fill(source: Broker, topic: str, partitions: int, records: int) -> None:
+    millrace(source, f"topic create {topic} --partitions {partitions}")
+    source.tools.loadgen("produce", source, ["--topic", topic, "--records", records, "--record-size", RECORD_BYTES, "--connections", 2])
+
+
+def copying(target: Broker, topic: str, records: int, *other_pids: int) -> dict[str, float]:
+    """The figures between the first look that finds a fifth of the records, and the first that finds all."""
+    def until(wanted: float) -> tuple[float, float, float]:
+        deadline = time.monotonic() + 300
+        while (count := sum(it["end"] or 0 for it in millrace(target, f"topic describe {topic}", check=False))) < wanted:
+            if time.monotonic() > deadline:
+                raise SystemExit(f"{target.name} has only {count} records of {topic}")
+            time.sleep(0.1)
+        return count * RECORD_BYTES / 1e6, time.monotonic(), sum(time.clock_gettime((~pid << 3) | 2) for pid in (target.pid, *other_pids))
+    megabytes, seconds, cpu = (after - before for before, after in zip(until(records / 5), until(records), strict=True))
+    if not megabytes:
+        raise SystemExit("the copy was too quick to measure; raise --records")
+    return {"MB/s": megabytes / seconds, "CPU for each GB, s": 1000 * cpu / megabytes}
+
+
+def mirror_maker(source: Broker, target: Broker) -> list[str]:
+    kinds = ("", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.", "status.storage.", "config.storage.")
+    settings = {"clusters": "a,b", "a.bootstrap.servers": source.bootstrap, "b.bootstrap.servers": target.bootstrap, "a->b.enabled": "true",
+                "a->b.topics": "t.*", "b->a.emit.heartbeats.enabled": "false", "plugin.discovery": "service_load", "refresh.topics.interval.seconds": 1,
+                "b.producer.batch.size": 1 << 18, "b.producer.linger.ms": 10, **{f"{kind}replication.factor": 1 for kind in kinds}}
+    file = target.dir / "mirror-maker.properties"
+    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    classpath = families.java_classpath("platform-pom.xml", "WordCount")
+    return ["java", "-Xmx1G", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", classpath, "org.apache.kafka.connect.mirror.MirrorMaker", str(file)]
+
+
+def catch_up(build: Build, _: Build, options: argparse.Namespace, table: Table) -> None:
+    source, target = Kafka(build.tools, options.port + 20), SecondKafka(build.tools, options.port + 30)
+    with as_source(source), target.fresh(), running(mirror_maker(source, target)) as maker:
+        for topic in (f"t{number}" for number in range(options.repeats + 1)):
+            maker.send_signal(signal.SIGSTOP)
+            fill(source, topic, 6, options.records)
+            maker.send_signal(signal.SIGCONT)
+            theirs = copying(target, f"a.{topic}", options.records, maker.pid)
+            with build.fresh():
+                millrace(build, f"link create l --source {source.bootstrap} --topics {topic}")
+                ours = copying(build, topic, options.records)
+            if topic != "t0":
+                table.compare("Catching up from Kafka", {"millrace": ours, "MirrorMaker": theirs})
+
+
+def round_trip(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
+    port, rates = source.port + 5, {}
+    source.settings = [f"advertised.listeners=PLAINTEXT://127.0.0.1:{port}"]
+    @contextlib.contextmanager
+    def proxy(ms: int) -> Iterator[None]:
+        script = pathlib.Path(__file__).with_name("delaying_proxy.py")
+        with running(["taskset", "-c", build.tools.client_core, sys.executable, *map(str, (script, port, source.port, ms))], subprocess.PIPE) as process:
+            if not (process.stdout and process.stdout.readline()):
+                raise SystemExit("the proxy did not start")
+            yield
+    with as_source(source):
+        with proxy(0):
+            fill(source, "t", 64, options.records)
+        for _ in range(options.repeats):
+            for ms in (0, 50):
+                with proxy(ms), build.fresh():
+                    millrace(build, f"link create l --source {source.bootstrap}")
+                    rates[ms] = copying(build, "t", options.records)["MB/s"]
+                table.add(f"64 partitions through a proxy, round trip of {ms} ms: MB/s", build.name, rates[ms])
+            table.add("The rate with 50 ms relative to that without", build.name, rates[50] / rates[0])
+
+
+def added_ms(build: Build, source: Build) -> list[float]:
+    """How much later each record of 3,000 a second reaches a consumer of the mirror than one of the source."""
+    arrivals: tuple[list[float], list[float]] = ([], [])
+    with contextlib.ExitStack() as stack, selectors.DefaultSelector() as selector:
+        for broker, times in zip((source, build), arrivals, strict=True):
+            reader = stack.enter_context(running(["kcat", "-Cqu", "-b", broker.bootstrap, "-t", "live", "-o", "end", "-f", "."], subprocess.PIPE))
+            selector.register(reader.stdout or -1, selectors.EVENT_READ, times)
+        time.sleep(1.5)
+        stack.enter_context(build.tools.loadgen_beside("produce", source, ["--topic", "live", "--rate", 3000, "--duration", 3]))
+        while ready := selector.select(1):
+            for key, _ in ready:
+                key.data.extend([time.monotonic()] * len(os.read(key.fd, 1 << 16)))
+    return [1000 * (later - first) for first, later in zip(*arrivals, strict=True)]
+
+
+def latency(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
+    with as_source(source):
+        fill(source, "old", 6, 400_000)
+        source.create("live", 1)
+        for _ in range(options.repeats):
+            with build.fresh():
+                build.create("latency", 6)
+                millrace(build, f"link create live --source {source.bootstrap} --topics live")
+                added = statistics.quantiles(added_ms(build, source), n=100)
+                alone = latency_ms(build, 2)["p99"]
+                millrace(build, f"link create old --source {source.bootstrap} --topics old --throttle 50000000")
+                beside = latency_ms(build, 2)["p99"]
+            for title, value in (("Added at 3,000 records/s: p50, ms", added[49]), ("Added at 3,000 records/s: p99, ms", added[98]),
+                                 ("Local p99 alone, ms", alone), ("Local p99 beside a catch-up at 50 MB/s, relative", beside / alone)):
+                table.add(title, build.name, value)
+
+
+def promotion(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
+    with as_source(source):
+        fill(source, "t", 1000, 70_000)
+        for command in ("promote l", "failover l --accept-data-loss") * options.repeats:
+            with build.fresh():
+                millrace(build, f"link create l --source {source.bootstrap}")
+                while [it["lag_records"] for it in millrace(build, "link status l")["topics"]] != [0]:
+                    time.sleep(0.2)
+                began = time.monotonic()
+                millrace(build, f"link {command}")
+                table.add(f"1,000 partitions: {command.split()[0]}, s", build.name, time.monotonic() - began)
+
+
+ROWS = {"catch-up": catch_up, "round-trip": round_trip, "latency": latency, "promotion": promotion}
+
+
+def main() -> None:
+    parser = parser_for("bench links", __doc__)
+    parser.add_argument("--only", nargs="+", choices=list(ROWS), default=list(ROWS))
+    parser.add_argument("--records", type=int, default=600_000, help="in each topic that is caught up with")
+    options = parser.parse_args()
+    with benchmark(options, "links.md") as ((build, *_), table):
+        for name in options.only:
+            source = Build(build.tools, build.port + 10, "source", build.binary)
+            source.cores = build.tools.client_core
+            ROWS[name](build, source, options, table)
+
+
+if __name__ == "__main__":
+    main()
