@@ -19,8 +19,10 @@ settings: {}
 env: []
 
 tls:
-  # A Secret with ca.crt and tls-combined.pem (the key and its certificate). Without one, the chart creates a CA and a certificate.
+  # A Secret with the brokers' key, their certificate and ca.crt. Without one, the chart creates a CA and a certificate.
   existingSecret: ""
+  # combined: the Secret has tls-combined.pem, which brokers reload. kubernetes: it has tls.key and tls.crt, which they read at startup.
+  format: combined
   # The subject of that certificate, which is a super user.
   subject: CN=broker
 
@@ -28,11 +30,66 @@ admin:
   # A Secret whose key `password` is the password of the user admin, without quotes or backslashes. Default: a random password.
   existingSecret: ""
 
-# Also serve AMQP on port 5671 and the management API on port 15671, with TLS and the same users.
+# Also serve AMQP on port 5671, with TLS and the same users.
 amqp: false
 
 # Also serve MQTT on port 8883, with TLS and the same users.
 mqtt: false
+
+# Access from outside Kubernetes, with TLS and the same users.
+external:
+  kafka: false
+  amqp: false
+  mqtt: false
+  # The DNS name that clients connect to. With node ports, it may be an IPv4 address.
+  host: ""
+  # LoadBalancer: one at `host`, and for Kafka one more for each broker, at POD.host. NodePort: ports of `host`, which must reach a node.
+  type: LoadBalancer
+  # This port is for Kafka's bootstrap. The following ones are for AMQP, MQTT, broker 0, broker 1 and so on.
+  firstNodePort: 30090
+  # A Secret with tls.key and tls.crt for the published protocols. Default: the brokers' certificate.
+  tlsSecret: ""
+  # The networks that may use the load balancers, such as [203.0.113.0/24]. Default: all.
+  sourceRanges: []
+  # The Services' externalTrafficPolicy. Local keeps the addresses of clients.
+  trafficPolicy: Cluster
+  annotations: {}
+
+# Publishes the console and the management API at https://HOST/.
+ingress:
+  enabled: false
+  host: ""
+  className: ""
+  # A Secret with tls.key and tls.crt for `host`. Default: the ingress controller's certificate.
+  tlsSecret: ""
+  annotations: {}
+  # For the Service that the Ingress points to.
+  serviceAnnotations: {}
+
+# Restricts incoming connections. Each list has the form of a NetworkPolicy's `from`.
+networkPolicy:
+  enabled: false
+  # May use Kafka, AMQP, MQTT and the console. Default: the pods of this namespace.
+  clients: []
+  # May use only the console, as an ingress controller does.
+  console: []
+  # May read metrics. Default: the pods of this namespace.
+  metrics: []
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects ServiceMonitors.
+  labels: {}
+  # Further fields of the endpoint, such as interval or basicAuth.
+  endpoint: {}
+
+# For all Services, such as PreferDualStack and [IPv6, IPv4]. A cluster whose primary family is IPv6 needs one of them.
+ipFamilyPolicy: ""
+ipFamilies: []
+
+# Spreads the pods over zones, and makes each pod's zone its broker.rack. Pods have that label from Kubernetes 1.35.
+racksFromZones: false
 
 storage:
   size: 100Gi

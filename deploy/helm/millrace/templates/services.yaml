@@ -4,17 +4,11 @@ metadata:
   name: {{ include "millrace.name" . }}
   {{- include "millrace.metadata" . | nindent 2 }}
 spec:
+  {{- include "millrace.ipFamilies" . | indent 2 }}
   selector:
     {{- include "millrace.selector" . | nindent 4 }}
   ports:
-    - {name: client, port: 9092}
-    {{- if .Values.mqtt }}
-    - {name: mqtts, port: 8883}
-    {{- end }}
-    {{- if .Values.amqp }}
-    - {name: amqps, port: 5671}
-    - {name: management, port: 15671}
-    {{- end }}
+    {{- include "millrace.clientPorts" . | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service
@@ -23,6 +17,7 @@ metadata:
   {{- include "millrace.metadata" . | nindent 2 }}
 spec:
   clusterIP: None
+  {{- include "millrace.ipFamilies" . | indent 2 }}
   # Nodes must find each other before they can become ready.
   publishNotReadyAddresses: true
   selector:

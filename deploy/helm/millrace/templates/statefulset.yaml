@@ -1,7 +1,8 @@
 {{- if lt (int .Values.replicas) (int .Values.controllers) }}
 {{- fail "replicas must be at least controllers; for fewer than three brokers, set controllers=1" }}
 {{- end }}
-{{- $scheme := get .Values.settings "millrace.admin.security.protocol" | upper | hasSuffix "SSL" | ternary "HTTPS" "HTTP" }}
+{{- $scheme := include "millrace.adminScheme" . }}
+{{- $config := printf "/etc/millrace/settings/server%s.properties" (include "millrace.hasPodSettings" . | empty | ternary "" "-$(POD_INDEX)") }}
 {{- $selector := dict "matchLabels" (include "millrace.selector" . | fromYaml) }}
 {{- $apart := dict "labelSelector" $selector "topologyKey" .Values.antiAffinity.topologyKey -}}
 apiVersion: apps/v1
@@ -22,7 +23,7 @@ spec:
       labels:
         {{- include "millrace.selector" . | nindent 8 }}
       annotations:
-        checksum/settings: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
+        checksum/settings: {{ include "millrace.settings" (list . 0) | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -34,6 +35,16 @@ spec:
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
+      hostAliases:
+        - {ip: 127.0.0.1, hostnames: [{{ include "millrace.localHost" . }}]}
+      {{- if .Values.racksFromZones }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          # The volumes of an existing release may tie its pods to one zone.
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {{ toJson $selector }}
+      {{- end }}
       affinity:
         podAntiAffinity:
           {{- if .Values.antiAffinity.required }}
@@ -55,7 +66,7 @@ spec:
         - name: millrace
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [serve, --config, /etc/millrace/settings/server.properties, --log-format, json]
+          args: [serve, --config, {{ $config }}, --log-format, json]
           env:
             - name: POD_NAME
               valueFrom:
@@ -72,20 +83,33 @@ spec:
                   key: password
             - name: MILLRACE_PROFILE
               value: /etc/millrace/settings/client.properties
+            # For `millrace check` and `millrace doctor`.
+            - name: MILLRACE_CONFIG
+              value: {{ $config }}
+            {{- if and .Values.racksFromZones (not (hasKey .Values.settings "broker.rack")) }}
+            - name: KAFKA_BROKER_RACK
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- end }}
+            {{- if eq .Values.tls.format "kubernetes" }}
+            {{- include "millrace.keyPairVariables" (list "TLS" .Values.tls.existingSecret) | nindent 12 }}
+            {{- end }}
+            {{- with (.Values.external).tlsSecret }}
+            {{- include "millrace.keyPairVariables" (list "EXTERNAL_TLS" .) | nindent 12 }}
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
-            - {name: client, containerPort: 9092}
+            {{- range include "millrace.clientPorts" . | fromYamlArray }}
+            - {name: {{ .name }}, containerPort: {{ .port }}}
+            {{- end }}
             - {name: broker, containerPort: 9093}
             - {name: controller, containerPort: 9094}
             - {name: admin, containerPort: 9644}
-            {{- if .Values.mqtt }}
-            - {name: mqtts, containerPort: 8883}
-            {{- end }}
-            {{- if .Values.amqp }}
-            - {name: amqps, containerPort: 5671}
-            - {name: management, containerPort: 15671}
+            {{- if (.Values.external).kafka }}
+            - {name: external, containerPort: 9095}
             {{- end }}
           startupProbe:
             httpGet: {path: /health/live, port: admin, scheme: {{ $scheme }}}

@@ -4,17 +4,21 @@ The test takes the place of Docker and Kubernetes: it provides the volumes, vari
 """
 import base64
 import contextlib
+import dataclasses
 import json
 import os
 import pathlib
+import re
 
 from ..broker import ROOT
 from ..report import check, check_equal
 from ..secured import run
 from .common import Kcat, from_conda, name_server, need_name_server, private_network, python, with_file
 from .image import NAME, Image, backend_of, get, without_io_uring
+from .services import publish, published
 
 CHART = ROOT / "deploy/helm/millrace"
+DOMAIN = "millrace-nodes.shop.svc.cluster.local"
 YAML_TO_JSON = "import json, sys, yaml; json.dump(list(yaml.safe_load_all(sys.stdin)), sys.stdout)"
 
 
@@ -65,6 +69,10 @@ def compose(home):
         survives_restarts(containers, hosts, Kcat(",".join(services), prefix=with_file(names, "/etc/resolv.conf")))
 
 
+def parse(text):
+    return json.loads(run(python(), "-c", YAML_TO_JSON, stdin=text))
+
+
 def render(home, values):
     """Lints the chart, checks its objects against Kubernetes' schemas, and returns them by kind and name."""
     (home / "values.json").write_text(json.dumps(values))
@@ -73,7 +81,7 @@ def render(home, values):
     text = run(tool("helm"), "template", "millrace", *options)
     (home / "rendered.yaml").write_text(text)
     run(pathlib.Path(python()).with_name("kubernetes-validate"), "--strict", home / "rendered.yaml")
-    return {(it["kind"], it["metadata"]["name"]): it for it in json.loads(run(python(), "-c", YAML_TO_JSON, stdin=text))}
+    return {(it["kind"], it["metadata"]["name"]): it for it in parse(text)}
 
 
 def secret(objects, name):
@@ -81,7 +89,8 @@ def secret(objects, name):
 
 
 def pod_environment(objects, container, index):
-    fields = {"metadata.name": f"millrace-{index}", "metadata.labels['apps.kubernetes.io/pod-index']": index}
+    fields = {"metadata.name": f"millrace-{index}", "metadata.labels['apps.kubernetes.io/pod-index']": index,
+              "metadata.labels['topology.kubernetes.io/zone']": f"zone-{index}"}
 
     def value(variable):
         match variable.get("valueFrom"):
@@ -89,8 +98,15 @@ def pod_environment(objects, container, index):
                 return fields[path]
             case {"secretKeyRef": {"name": name, "key": key}}:
                 return secret(objects, name)[key]
-        return variable["value"]
-    return {it["name"]: value(it) for it in container["env"]}
+        return expand(variable["value"], environment)
+    environment = {}
+    for it in container["env"]:
+        environment[it["name"]] = value(it)
+    return environment
+
+
+def expand(text, environment):
+    return re.sub(r"\$\((\w+)\)", lambda found: str(environment[found[1]]), text)
 
 
 def pod_volume(directory, objects, pod, name):
@@ -112,7 +128,34 @@ def pod_volume(directory, objects, pod, name):
     return directory
 
 
-def run_pods(home, objects):
+@dataclasses.dataclass
+class Pods:
+    containers: list
+    hosts: list
+    addresses: list
+    # For a command that resolves the cluster's names.
+    prefix: list
+    ca_file: pathlib.Path
+    password: str
+
+    def client(self, address, mechanism, user, password, ca_file=None):
+        return Kcat(address, "security.protocol=SASL_SSL", f"ssl.ca.location={ca_file or self.ca_file}", f"sasl.mechanism={mechanism}",
+                    f"sasl.username={user}", f"sasl.password={password}", "ssl.endpoint.identification.algorithm=https", prefix=self.prefix)
+
+
+def pod_addresses(objects, hosts):
+    """The addresses that the names of the pods resolve to."""
+    if objects["Service", "millrace-nodes"]["spec"].get("ipFamilies") != ["IPv6"]:
+        return [host.ip for host in hosts]
+    addresses = [f"fd77::{number + 1}" for number in range(len(hosts))]
+    run("ip", "addr", "add", "fd77::fe/64", "dev", "hub", "nodad")
+    for host, address in zip(hosts, addresses, strict=True):
+        host.run("ip", "addr", "add", f"{address}/64", "dev", "eth0", "nodad")
+    return addresses
+
+
+@contextlib.contextmanager
+def running_pods(home, objects):
     image, stateful_set = Image(home), objects["StatefulSet", "millrace"]["spec"]
     pod, domain = stateful_set["template"]["spec"], f"{stateful_set['serviceName']}.shop.svc.cluster.local"
     [spec] = pod["containers"]
@@ -120,12 +163,16 @@ def run_pods(home, objects):
     ports = {it["name"]: it["containerPort"] for it in spec["ports"]}
     need_name_server()
     with private_network(stateful_set["replicas"]) as hosts, contextlib.ExitStack() as stack:
-        pod_names = [f"millrace-{index}.{domain}" for index in range(len(hosts))]
-        names, containers = stack.enter_context(serve_names(home, hosts, [f"{it} {domain} millrace.shop.svc" for it in pod_names])), []
+        addresses = pod_addresses(objects, hosts)
+        records = [(address, f"millrace-{index}.{domain} {domain} millrace.shop.svc") for index, address in enumerate(addresses)]
+        names, containers = stack.enter_context(name_server(home, records + publish(stack, objects, addresses))), []
+        (home / "hosts").write_text("".join(f"{it['ip']} {' '.join(it['hostnames'])}\n" for it in pod["hostAliases"]))
         for index, host in enumerate(hosts):
             mounts = {it["mountPath"]: pod_volume(home / f"{it['name']}-{index}", objects, pod, it["name"]) for it in spec["volumeMounts"]}
+            mounts |= {"/etc/resolv.conf": names, "/etc/hosts": home / "hosts"}
+            environment = pod_environment(objects, spec, index)
             containers.append(stack.enter_context(image.started(
-                f"pod-{index}", host, without_io_uring(), mounts | {"/etc/resolv.conf": names}, pod_environment(objects, spec, index), spec["args"])))
+                f"pod-{index}", host, without_io_uring(), mounts, environment, [expand(it, environment) for it in spec["args"]])))
             # Kubernetes must not restart a pod that waits for the others.
             probe = spec["startupProbe"]["httpGet"]
             containers[-1].until("the startup probe passes", lambda host=host, probe=probe: get(host, probe["path"], ports[probe["port"]]))
@@ -133,17 +180,34 @@ def run_pods(home, objects):
             until_in_sync(container, host)
             for probe in (spec["livenessProbe"]["httpGet"], spec["readinessProbe"]["httpGet"]):
                 check(get(host, probe["path"], ports[probe["port"]]), f"{probe} fails")
+        yield Pods(containers, hosts, addresses, with_file(names, "/etc/resolv.conf"), home / "tls-0/ca.crt", environment["ADMIN_PASSWORD"])
 
-        def client(address, mechanism, user, password):
-            return Kcat(address, "security.protocol=SASL_SSL", f"ssl.ca.location={home / 'tls-0/ca.crt'}", f"sasl.mechanism={mechanism}",
-                        f"sasl.username={user}", f"sasl.password={password}", prefix=with_file(names, "/etc/resolv.conf"))
+
+def commands_work(container):
+    """Each group of commands works in a pod without options."""
+    for command, expected in {
+        "queue declare jobs": "", "queue list": "jobs", "exchange list": "amq.topic", "mqtt sessions": "", "storage": "", "topic list": "orders",
+        "group list": "", "acl list": "", "user list": "", "quota list": "", "connection list": "", "cluster brokers": "serves",
+        "config get --broker 0": "node.id", "check": "controller.quorum.voters", "doctor": "9093", "support-bundle --json": '"missing":[]',
+    }.items():
+        output = container.run("millrace", *command.split())
+        check(expected in output.replace(" ", "") and "PRIVATE KEY" not in output, f"millrace {command}: {output}")
+    container.run("millrace", "queue", "import", "-", stdin=container.run("millrace", "queue", "export"))
+
+
+def run_pods(home, objects):
+    check_equal((published(objects), [name for kind, name in objects if kind == "Ingress"]), ([], []), "what is published without a request")
+    with running_pods(home, objects) as pods:
+        containers, hosts, client = pods.containers, pods.hosts, pods.client
+        pod_names = [f"millrace-{index}.{DOMAIN}" for index in range(len(hosts))]
         containers[0].run("millrace", "user", "set", "shop", "--password-stdin", stdin="s3cret")
         containers[0].run("millrace", "topic", "create", "orders")
-        admin = client("millrace.shop.svc", "PLAIN", "admin", pod_environment(objects, spec, 0)["ADMIN_PASSWORD"])
+        admin = client("millrace.shop.svc", "PLAIN", "admin", pods.password)
         shop = client(",".join(pod_names), "SCRAM-SHA-512", "shop", "s3cret")
         containers[0].until("admin sees the topic", lambda: "partition 0" in run(*admin.command, "-L"))
         check("authorization failed" in run(*shop.command, "-L"), "a user without an ACL sees the topic")
         containers[0].run("millrace", "acl", "allow", "shop", "all", "--topic", "orders")
+        commands_work(containers[0])
         survives_restarts(containers, hosts, shop)
 
 
