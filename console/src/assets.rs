@@ -15,14 +15,29 @@ struct Asset {
     gzip: &'static [u8],
 }
 
+impl Asset {
+    fn content(&self) -> Result<Vec<u8>> {
+        let mut content = Vec::new();
+        GzDecoder::new(self.gzip).read_to_end(&mut content).map_err(Error::internal)?;
+        Ok(content)
+    }
+}
+
 static ASSETS: &[Asset] = include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 /// The page of every screen. Its script reads the address.
 pub(crate) const PAGE: &str = "index.html";
 
-pub(crate) fn serve(path: &str, headers: &HeaderMap) -> Result<Reply> {
+pub(crate) fn serve(path: &str, prefix: &str, headers: &HeaderMap) -> Result<Reply> {
     let asset = ASSETS.iter().find(|asset| asset.path == path);
     let asset = asset.ok_or_else(|| Error::not_found("the console has no such file"))?;
+    if path == PAGE && !prefix.is_empty() {
+        // The scripts find the prefix in their own addresses.
+        let page =
+            String::from_utf8_lossy(&asset.content()?).replace("\"/assets/", &format!("\"{prefix}/assets/"));
+        return Ok(Reply::new(StatusCode::OK, asset.content_type, page.into_bytes())
+            .with_header("cache-control", "no-store"));
+    }
     let items = |name| header(headers, name).unwrap_or_default().split(',').map(str::trim);
     let reply = if items("if-none-match").any(|etag| etag == asset.etag) {
         Reply::new(StatusCode::NOT_MODIFIED, asset.content_type, Vec::new())
@@ -30,9 +45,7 @@ pub(crate) fn serve(path: &str, headers: &HeaderMap) -> Result<Reply> {
         Reply::new(StatusCode::OK, asset.content_type, asset.gzip.to_vec())
             .with_header("content-encoding", "gzip")
     } else {
-        let mut content = Vec::new();
-        GzDecoder::new(asset.gzip).read_to_end(&mut content).map_err(Error::internal)?;
-        Reply::new(StatusCode::OK, asset.content_type, content)
+        Reply::new(StatusCode::OK, asset.content_type, asset.content()?)
     };
     // Browsers revalidate each file, so an upgrade takes effect with the next reload.
     Ok(reply

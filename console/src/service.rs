@@ -15,7 +15,7 @@ use crate::login::Logins;
 use crate::relay::Cluster;
 use crate::route::{self, wrong_method};
 use crate::shared::lock;
-use crate::{Call, Console, Error, Listener, Reply, Result, assets, url};
+use crate::{Call, Console, Error, Listener, Reply, Result, assets, prefix, url};
 
 /// Parsed JSON can take many times the size of its text.
 const BODY_BYTES_MAX: usize = 8 << 20;
@@ -59,7 +59,8 @@ impl Service {
         Self { logins: Arc::new(Logins::new(Arc::clone(&console), listener)), console, guard, management }
     }
 
-    fn try_admit(&self, head: Parts, caller: Caller) -> Result<Admission> {
+    fn try_admit(&self, mut head: Parts, caller: Caller) -> Result<Admission> {
+        prefix::strip(&mut head, &self.console.settings);
         let uri = head.uri.clone();
         match Target::of(uri.path()) {
             Target::Api("session") => self.admit_session(head, caller),
@@ -78,7 +79,8 @@ impl Service {
             }
             Target::File(path) => {
                 self.guard.check_host(&head)?;
-                Ok(Admission::Respond(assets::serve(path, &head.headers)?.0))
+                let prefix = prefix::of(&head, &self.console.settings);
+                Ok(Admission::Respond(assets::serve(path, prefix, &head.headers)?.0))
             }
         }
     }

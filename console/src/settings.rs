@@ -22,7 +22,7 @@ pub struct Settings {
     pub read_only: bool,
     /// How long a login lasts.
     pub session_lifetime: Duration,
-    /// The console's URL behind a reverse proxy, without a final slash.
+    /// The console's URL behind a reverse proxy, without a final slash. Its path is the prefix of all pages.
     pub public_url: Option<String>,
     /// `millrace.management.allowed.hosts`.
     pub allowed_hosts: Vec<String>,

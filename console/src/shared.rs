@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::cache::Cache;
 use crate::relay::Cluster;
-use crate::{Backend, Settings};
+use crate::{Backend, LoginStore, Settings};
 
 const BACKGROUND_INTERVAL: Duration = Duration::from_secs(5);
 const BACKGROUND_JOBS: &[fn(&Background<'_>)] = &[
@@ -35,6 +35,12 @@ impl Console {
         let weak = Arc::downgrade(&console);
         std::thread::Builder::new().name("console".to_owned()).spawn(move || run_background(&weak))?;
         Ok(console)
+    }
+
+    /// The logins that this node owns, about which other nodes ask.
+    #[must_use]
+    pub fn logins(&self) -> Arc<LoginStore> {
+        self.state()
     }
 
     pub(crate) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {

@@ -32,6 +32,17 @@ fn not_ready() -> Error {
     Error::unavailable("this broker does not have the cluster's current users and ACLs; try again")
 }
 
+/// The users and ACLs, unless they may be out of date on a secured broker.
+pub(super) async fn current_rules<E: Effects>(shard: &Shard<E>) -> Result<Rules> {
+    if shard.current.guard.security.is_restricted() {
+        shard.replicas.up_to_date().await;
+        if shard.replicas.may_lag() {
+            return Err(not_ready());
+        }
+    }
+    Ok(questions::rules(shard))
+}
+
 impl<E: Effects> Broker<E> {
     fn run<T: Send + 'static>(
         &self,
@@ -81,16 +92,7 @@ impl<E: Effects> Backend for Broker<E> {
     }
 
     fn rules(&self) -> Result<Rules> {
-        let is_restricted = self.config.security().is_restricted();
-        self.run(Duration::ZERO, async move |shard| {
-            if is_restricted {
-                shard.replicas.up_to_date().await;
-                if shard.replicas.may_lag() {
-                    return Err(not_ready());
-                }
-            }
-            Ok(questions::rules(&shard))
-        })?
+        self.run(Duration::ZERO, async |shard| current_rules(&shard).await)?
     }
 
     fn audit(&self, user: &User, event: Event) {

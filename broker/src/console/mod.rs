@@ -2,6 +2,7 @@
 
 mod backend;
 mod kafka;
+mod logins;
 mod questions;
 mod security;
 mod statistics;
@@ -53,11 +54,13 @@ pub(crate) async fn start<E: Effects>(
             let service = Service::new(Arc::clone(&console), listener, Box::new(management));
             Server::with_proxied_api(socket, Arc::new(service), connections_max, config.proxies_of(kind.name))
         });
-        servers.collect()
+        servers.collect::<io::Result<Vec<_>>>().map(|servers| (servers, console.logins()))
     };
     // A thread inherits the CPU affinity and the scheduling policy of its creator. Those of a worker keep the server's
     // threads from being pinned to this shard's core, and from preempting any shard.
-    shard.effects.compute(serve).await?
+    let (servers, logins) = shard.effects.compute(serve).await??;
+    shard.extension(|| logins);
+    Ok(servers)
 }
 
 fn settings<E: Effects>(shard: &Shard<E>, addresses: &[(&'static ListenerKind, SocketAddr)]) -> Settings {

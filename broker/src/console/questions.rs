@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::console::{Error, KAFKA_SUBJECT, Result, Rules, User};
+use ::console::{Error, KAFKA_SUBJECT, LOGIN_SUBJECT, Result, Rules, User};
 use ::security::Principal;
 use ::security::acl::{Action, Operation};
 use admin::http::StatusCode;
@@ -188,6 +188,7 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: Bytes) -> Result<Vec<u8>>
     }
     let answer = match subject {
         KAFKA_SUBJECT => Box::pin(super::kafka::answer(shard, &asker, question)).await,
+        LOGIN_SUBJECT => Box::pin(super::logins::answer(shard, &asker, question)).await,
         "security" => Box::pin(super::security::answer(shard, &asker, question)).await,
         "statistics" => Box::pin(super::statistics::answer(shard, &asker, question)).await,
         _ => Err(unknown()),

@@ -14,13 +14,13 @@ pub(super) struct Cookie {
 }
 
 impl Cookie {
-    /// Browsers share cookies between the ports of a host, so the name is unique to the cluster, the node and the listener.
+    /// Browsers share cookies between the ports of a host, so the name is unique to the cluster and the listener.
     pub(super) fn new(purpose: &str, same_site: &str, settings: &Settings, listener: Listener) -> Self {
         let is_secure =
             listener.has_tls || settings.public_url.as_ref().is_some_and(|url| url.starts_with("https:"));
         // With this prefix, a site on a sibling domain cannot set the cookie.
         let (prefix, secure) = if is_secure { ("__Host-", "; Secure") } else { ("", "") };
-        let id = super::hash(&format!("{} {} {}", settings.cluster, settings.node, listener.name));
+        let id = super::hash(&format!("{} {}", settings.cluster, listener.name));
         Self {
             name: format!("{prefix}millrace_{purpose}_{}", &id[..8]),
             attributes: format!("Path=/; HttpOnly; SameSite={same_site}{secure}"),

@@ -2,10 +2,11 @@
 
 mod cookie;
 mod oidc;
+mod owner;
 mod provider;
 mod sessions;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::security::Principal;
@@ -20,17 +21,17 @@ use serde_json::json;
 
 use self::cookie::Cookie;
 use self::oidc::{FLOW_LIFETIME, Failure, Oidc};
-use self::sessions::Sessions;
+use self::owner::Owners;
+pub use self::owner::{LOGIN_SUBJECT, LoginStore};
 use crate::call::{command_options, queue_command_options};
 use crate::guard::{header, is_from_console};
-use crate::shared::lock;
-use crate::{Attempt, Console, Error, Event, Listener, Reply, Result, Rules, User, url};
+use crate::{Attempt, Console, Error, Event, Listener, Reply, Result, Rules, User, prefix, url};
 
 /// The logins of one listener.
 pub(crate) struct Logins {
     console: Arc<Console>,
     listener: Listener,
-    sessions: Mutex<Sessions>,
+    owners: Owners,
     session_cookie: Cookie,
     oidc: Option<Oidc>,
     flow_cookie: Cookie,
@@ -47,7 +48,7 @@ impl Logins {
         let settings = &console.settings;
         Self {
             listener,
-            sessions: Mutex::default(),
+            owners: Owners::new(Arc::clone(&console), listener.name),
             // Links from other sites still work, because only the page's own requests need this cookie.
             session_cookie: Cookie::new("session", "Strict", settings, listener),
             oidc: settings.oidc.clone().map(Oidc::new),
@@ -57,11 +58,19 @@ impl Logins {
         }
     }
 
-    /// The console's URL, as the sender of a request reaches it.
+    /// The console's URL with its path prefix, as the sender of a request reaches it.
     pub(crate) fn origin(&self, head: &Parts) -> String {
         let scheme = if self.listener.has_tls { "https" } else { "http" };
         let host = header(&head.headers, "host").unwrap_or("localhost");
-        self.console.settings.public_url.clone().unwrap_or_else(|| format!("{scheme}://{host}"))
+        let prefix = self.prefix(head);
+        self.console.settings.public_url.as_deref().map_or_else(
+            || format!("{scheme}://{host}{prefix}"),
+            |url| format!("{}{prefix}", prefix::split(url).0),
+        )
+    }
+
+    fn prefix<'a>(&'a self, head: &'a Parts) -> &'a str {
+        prefix::of(head, &self.console.settings)
     }
 
     /// The user of the session, the `Authorization` header or the certificate, in that order.
@@ -81,7 +90,7 @@ impl Logins {
     }
 
     fn session_user(&self, head: &Parts, rules: &Rules) -> Option<Principal> {
-        lock(&self.sessions).find(self.session_cookie.get(head)?, &rules.users, Instant::now())
+        self.owners.find(self.session_cookie.get(head)?, &rules.users)
     }
 
     fn request_user(&self, caller: &Caller) -> Result<Principal> {
@@ -148,18 +157,19 @@ impl Logins {
         let (principal, validity) = backend.log_in(self.listener.name, caller, attempt)?;
         let lifetime = settings.session_lifetime.min(validity.unwrap_or(Duration::MAX));
         let reply = reply(&principal)?;
-        self.close(head);
-        let token = lock(&self.sessions).open(principal, &users, Instant::now() + lifetime);
+        // A login must succeed even if the owner of the previous session is down.
+        let _previous = self.close(head);
+        let token = self.owners.open(principal, &users, Instant::now() + lifetime);
         Ok(self.session_cookie.set(reply, &token, lifetime))
     }
 
-    fn close(&self, head: &Parts) -> Option<Principal> {
-        lock(&self.sessions).close(self.session_cookie.get(head)?)
+    fn close(&self, head: &Parts) -> Result<Option<Principal>> {
+        self.session_cookie.get(head).map_or(Ok(None), |token| self.owners.close(token))
     }
 
     /// `DELETE session`.
     pub(crate) fn log_out(&self, head: &Parts, caller: &Caller) -> Result<Reply> {
-        if let Some(principal) = self.close(head) {
+        if let Some(principal) = self.close(head)? {
             self.console.backend.audit(&self.user(principal, caller), Event::Logout);
         }
         Ok(self.session_cookie.remove(self.describe(head, None, false)?))
@@ -172,17 +182,19 @@ impl Logins {
     /// `GET /auth/login`.
     pub(crate) fn go_to_provider(&self, head: &Parts) -> Result<Reply> {
         let next = url::query(&head.uri)?.remove("next").unwrap_or_default();
-        Ok(match self.oidc()?.begin(&self.origin(head), &next) {
+        Ok(match self.oidc()?.begin(&self.owners, &self.origin(head), &next) {
             Ok((location, flow)) => self.flow_cookie.set(Reply::redirect(&location), &flow, FLOW_LIFETIME),
-            Err(failure) => failure.reply(),
+            Err(failure) => failure.reply(self.prefix(head)),
         })
     }
 
     /// `GET /auth/callback`.
     pub(crate) fn return_from_provider(&self, head: &Parts, caller: &Caller) -> Result<Reply> {
         let flow = self.flow_cookie.get(head).unwrap_or_default();
-        let reply = match self.oidc()?.finish(&self.origin(head), flow, &url::query(&head.uri)?) {
+        let reply = match self.oidc()?.finish(&self.owners, &self.origin(head), flow, &url::query(&head.uri)?)
+        {
             Ok((user, next)) => {
+                let next = format!("{}{next}", self.prefix(head));
                 self.open(head, caller, Attempt::Provider(Ok(user)), |_| Ok(Reply::redirect(&next)))?
             }
             Err(failure) => {
@@ -190,9 +202,9 @@ impl Logins {
                 let _audited = self.console.backend.log_in(self.listener.name, caller, attempt);
                 if failure == Failure::Expired {
                     // The cookie may belong to a login that is still in progress.
-                    return Ok(failure.reply());
+                    return Ok(failure.reply(self.prefix(head)));
                 }
-                failure.reply()
+                failure.reply(self.prefix(head))
             }
         };
         Ok(self.flow_cookie.remove(reply))

@@ -2,7 +2,7 @@
 //!
 //! The server stores nothing for a login in progress. The browser keeps a *flow* cookie with a random value, a deadline and
 //! the page to return to. The state, the nonce and the PKCE verifier are HMACs of that cookie, so a matching state also proves
-//! that the cookie is unchanged.
+//! that the cookie is unchanged. Only the node that started the login has the key, and other nodes ask it for these values.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,8 +10,10 @@ use std::time::{Duration, Instant, SystemTime};
 use ::security::Principal;
 use base64::Engine;
 use ring::hmac;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::owner::Owners;
 use super::provider::Provider;
 use super::{BASE64, hash};
 use crate::shared::lock;
@@ -40,21 +42,23 @@ impl Failure {
     pub(super) const fn cause(self) -> &'static str {
         match self {
             Self::Denied => "the identity provider refused the login",
-            Self::Expired => "the login has expired, or was started in another browser or on another node",
+            Self::Expired => {
+                "the login has expired, or was started in another browser or on an unavailable node"
+            }
             Self::Provider => "a request to the identity provider failed",
             Self::Token(cause) => cause,
         }
     }
 
     /// The page gets only a code, so that a link cannot put text on it.
-    pub(super) fn reply(self) -> Reply {
+    pub(super) fn reply(self, prefix: &str) -> Reply {
         let code = match self {
             Self::Denied => "denied",
             Self::Expired => "expired",
             Self::Provider => "provider",
             Self::Token(_) => "token",
         };
-        Reply::redirect(&format!("/?login_error={code}"))
+        Reply::redirect(&format!("{prefix}/?login_error={code}"))
     }
 }
 
@@ -63,16 +67,38 @@ fn provider_failed(reason: String) -> Failure {
     Failure::Provider
 }
 
+/// A node's key for the flows that it starts.
+pub(super) struct FlowKey(hmac::Key);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct FlowSecrets {
+    state: String,
+    nonce: String,
+    verifier: String,
+}
+
+impl FlowKey {
+    pub(super) fn secrets(&self, flow: &str) -> FlowSecrets {
+        let derive =
+            |purpose: &str| BASE64.encode(hmac::sign(&self.0, format!("{purpose} {flow}").as_bytes()));
+        FlowSecrets { state: derive("state"), nonce: derive("nonce"), verifier: derive("verifier") }
+    }
+}
+
+impl Default for FlowKey {
+    fn default() -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, &::security::random_bytes::<32>()))
+    }
+}
+
 pub(super) struct Oidc {
     settings: OidcSettings,
-    key: hmac::Key,
     discovered: Mutex<Option<(Result<Provider, Failure>, Instant)>>,
 }
 
 impl Oidc {
     pub(super) fn new(settings: OidcSettings) -> Self {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &::security::random_bytes::<32>());
-        Self { settings, key, discovered: Mutex::default() }
+        Self { settings, discovered: Mutex::default() }
     }
 
     fn provider(&self) -> Result<Provider, Failure> {
@@ -83,22 +109,25 @@ impl Oidc {
         discovered.get_or_insert_with(discover).0.clone()
     }
 
-    fn derive(&self, purpose: &str, flow: &str) -> String {
-        BASE64.encode(hmac::sign(&self.key, format!("{purpose} {flow}").as_bytes()))
-    }
-
     /// The provider's login page, and the flow cookie.
-    pub(super) fn begin(&self, origin: &str, next: &str) -> Result<(String, String), Failure> {
-        let (endpoint, flow) = (self.provider()?.authorization_endpoint, new_flow(next, now()));
+    pub(super) fn begin(
+        &self,
+        owners: &Owners,
+        origin: &str,
+        next: &str,
+    ) -> Result<(String, String), Failure> {
+        let (endpoint, flow) =
+            (self.provider()?.authorization_endpoint, new_flow(&owners.new_token(), next, now()));
+        let secrets = owners.flow_secrets(&flow).ok_or(Failure::Expired)?;
         let scopes = self.settings.scopes.iter().filter(|scope| *scope != "openid");
         let query = url::form(&[
             ("response_type", "code"),
             ("client_id", &self.settings.client_id),
             ("redirect_uri", &callback(origin)),
             ("scope", &scopes.fold("openid".to_owned(), |all, scope| all + " " + scope)),
-            ("state", &self.derive("state", &flow)),
-            ("nonce", &self.derive("nonce", &flow)),
-            ("code_challenge", &hash(&self.derive("verifier", &flow))),
+            ("state", &secrets.state),
+            ("nonce", &secrets.nonce),
+            ("code_challenge", &hash(&secrets.verifier)),
             ("code_challenge_method", "S256"),
         ]);
         let separator = if endpoint.contains('?') { '&' } else { '?' };
@@ -108,20 +137,21 @@ impl Oidc {
     /// The user that the provider has sent back, and the page to go to.
     pub(super) fn finish(
         &self,
+        owners: &Owners,
         origin: &str,
         flow: &str,
         query: &Parameters,
     ) -> Result<(Principal, String), Failure> {
+        let secrets = owners.flow_secrets(flow).ok_or(Failure::Expired)?;
         // Hashes are compared, so that the time reveals nothing about the expected state.
-        let is_ours =
-            query.get("state").is_some_and(|state| hash(state) == hash(&self.derive("state", flow)));
+        let is_ours = query.get("state").is_some_and(|state| hash(state) == hash(&secrets.state));
         let next = next_page(flow, now()).filter(|_| is_ours).ok_or(Failure::Expired)?;
         let (code, provider) = (query.get("code").ok_or(Failure::Denied)?, self.provider()?);
         let grant = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", &callback(origin)),
-            ("code_verifier", &self.derive("verifier", flow)),
+            ("code_verifier", &secrets.verifier),
         ];
         let (token, access_token) = provider.redeem(&self.settings, &grant).map_err(provider_failed)?;
         let claims = ::security::sasl::signed_claims(&provider.keys().map_err(provider_failed)?, &token);
@@ -133,7 +163,7 @@ impl Oidc {
         {
             complete(&mut claims, &info, name);
         }
-        let user = self.user(&claims, &provider.issuer, &self.derive("nonce", flow));
+        let user = self.user(&claims, &provider.issuer, &secrets.nonce);
         Ok((user.map_err(Failure::Token)?, next))
     }
 
@@ -195,13 +225,13 @@ fn callback(origin: &str) -> String {
     format!("{origin}/auth/callback")
 }
 
-fn new_flow(next: &str, now: Duration) -> String {
+fn new_flow(token: &str, next: &str, now: Duration) -> String {
     // Browsers read `//host` and `/\host` as another site, and skip tabs and newlines.
     let is_local = next.starts_with('/')
         && !next.starts_with("//")
         && next.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     let next = if is_local && next.len() <= NEXT_BYTES_MAX { next } else { "/" };
-    format!("{}.{}.{}", ::security::random_text(), (now + FLOW_LIFETIME).as_secs(), BASE64.encode(next))
+    format!("{token}.{}.{}", (now + FLOW_LIFETIME).as_secs(), BASE64.encode(next))
 }
 
 /// `None` if the flow is malformed or has expired.
@@ -217,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_flow_expires_and_returns_only_to_the_console() {
-        let after = |next, time| next_page(&new_flow(next, Duration::ZERO), time);
+        let after = |next, time| next_page(&new_flow("1~a", next, Duration::ZERO), time);
         assert_eq!(after("/topics/a?from=1", Duration::ZERO).unwrap(), "/topics/a?from=1");
         assert_eq!(after("/topics", FLOW_LIFETIME), None);
         for next in ["", "https://other.test", "//other.test", "/\\other.test", "/\t/other.test", "/\r\nx: y"]

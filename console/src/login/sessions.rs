@@ -6,8 +6,6 @@ use std::time::Instant;
 use ::security::Principal;
 use ::security::sasl::{ScramCredential, ScramHash, ScramUsers};
 
-use super::hash;
-
 /// Beyond either limit, a login ends the session that would expire first.
 const SESSIONS_MAX: usize = 10_000;
 const USER_SESSIONS_MAX: usize = 100;
@@ -30,16 +28,10 @@ fn credentials(users: &ScramUsers, principal: &Principal) -> Credentials {
 }
 
 impl Sessions {
-    /// Start a session, and return its token.
-    pub(super) fn open(&mut self, principal: Principal, users: &ScramUsers, expires: Instant) -> String {
+    pub(super) fn open(&mut self, key: String, principal: Principal, users: &ScramUsers, expires: Instant) {
         self.limit(USER_SESSIONS_MAX, |session| session.principal == principal);
         self.limit(SESSIONS_MAX, |_| true);
-        let token = ::security::random_text();
-        self.0.insert(
-            hash(&token),
-            Session { credentials: credentials(users, &principal), principal, expires },
-        );
-        token
+        self.0.insert(key, Session { credentials: credentials(users, &principal), principal, expires });
     }
 
     fn limit(&mut self, limit: usize, is_counted: impl Fn(&Session) -> bool) {
@@ -52,17 +44,17 @@ impl Sessions {
     }
 
     /// The user of a session that is still valid.
-    pub(super) fn find(&mut self, token: &str, users: &ScramUsers, now: Instant) -> Option<Principal> {
-        let session = self.0.get(&hash(token))?;
+    pub(super) fn find(&mut self, key: &str, users: &ScramUsers, now: Instant) -> Option<Principal> {
+        let session = self.0.get(key)?;
         if now < session.expires && session.credentials == credentials(users, &session.principal) {
             return Some(session.principal.clone());
         }
-        self.close(token);
+        self.close(key);
         None
     }
 
-    pub(super) fn close(&mut self, token: &str) -> Option<Principal> {
-        self.0.remove(&hash(token)).map(|session| session.principal)
+    pub(super) fn close(&mut self, key: &str) -> Option<Principal> {
+        self.0.remove(key).map(|session| session.principal)
     }
 }
 
@@ -76,14 +68,14 @@ mod tests {
     fn sessions_expire_and_one_user_cannot_displace_another() {
         let (mut sessions, users, start) = (Sessions::default(), ScramUsers::default(), Instant::now());
         let at = |seconds: usize| start + Duration::from_secs(seconds as u64);
-        let ann = sessions.open(Principal::user("ann"), &users, at(1));
-        let bob: Vec<_> = (0..=USER_SESSIONS_MAX)
-            .map(|index| sessions.open(Principal::user("bob"), &users, at(2 + index)))
-            .collect();
+        sessions.open("ann".into(), Principal::user("ann"), &users, at(1));
+        for index in 0..=USER_SESSIONS_MAX {
+            sessions.open(format!("bob{index}"), Principal::user("bob"), &users, at(2 + index));
+        }
         assert_eq!(
-            [&ann, &bob[0], &bob[1]].map(|it| sessions.find(it, &users, at(0)).is_some()),
+            ["ann", "bob0", "bob1"].map(|it| sessions.find(it, &users, at(0)).is_some()),
             [true, false, true]
         );
-        assert_eq!(sessions.find(&ann, &users, at(1)), None);
+        assert_eq!(sessions.find("ann", &users, at(1)), None);
     }
 }

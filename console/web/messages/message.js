@@ -1,6 +1,7 @@
 // One message, as the cells of a row and in full.
 import {
-  Badge, Copy, format, fromBase64, html, Loaded, Notice, PagedTable, path, Payload, preview, Table, Time, useApi, useMemo, useSession, visible, withQuery,
+  Badge, Copy, format, fromBase64, html, Loaded, Notice, PagedTable, path, PATH_PREFIX, Payload, preview, Table, Time, useApi, useMemo, useSession,
+  visible, withQuery,
 } from "../ui/index.js";
 import { Produce, Resend } from "./produce.js";
 
@@ -87,7 +88,8 @@ function RegistryHint({ part }) {
 /** @param {{topic: string, message: Message}} props */
 function Whole({ topic, message }) {
   const { partition, offset, timestamp, compression, transaction, key, value, headers, header_count } = message;
-  const link = location.origin + withQuery(path`/topics/${topic}`, { partition, from: offset, uncommitted: (transaction && transaction !== "committed") || null });
+  const link = location.origin + PATH_PREFIX +
+    withQuery(path`/topics/${topic}`, { partition, from: offset, uncommitted: (transaction && transaction !== "committed") || null });
   const facts = [
     `Partition ${partition}, offset ${offset}`,
     new Date(Number(timestamp)).toJSON() ?? timestamp,

@@ -1,5 +1,5 @@
 // The login form. It appears at whatever address was asked for, so a link still works after the login.
-import { ApiError, Button, Card, Field, html, Notice, Page, request, session, useEffect, useQuery, useSession, useState, withQuery } from "../ui/index.js";
+import { address, ApiError, Button, Card, Field, html, Notice, Page, request, session, useEffect, useQuery, useSession, useState, withQuery } from "../ui/index.js";
 
 const SIGN_ON_ERRORS = new Map([
   ["denied", "The identity provider refused the login."],
@@ -35,7 +35,7 @@ export function Login() {
   };
 
   const hasPassword = methods.includes("password");
-  const signOn = withQuery("/auth/login", { next: location.pathname + location.search });
+  const signOn = withQuery("/auth/login", { next: address.value.pathname + location.search });
   return html`<${Card}>
     <${Page} title="Log in" subtitle=${hasPassword && "Use the same account as your clients."}>
       ${failure && html`<${Notice} tone="bad" role="alert">${failure}<//>`}

@@ -1,19 +1,20 @@
 // Navigation, preferences and the current user. On a phone they are behind a menu button.
 import {
   address, ApiError, Badge, Button, classes, Field, html, Name, refreshInterval, request, theme, toast, useLayoutEffect, useSession, useState, useStore,
+  withPrefix,
 } from "../ui/index.js";
 import { areaOf, AREAS } from "./areas.js";
 
 const THEMES = [["system", "System"], ["light", "Light"], ["dark", "Dark"]];
 const INTERVALS = ["2000", "5000", "30000", "0"];
 
-export const Brand = () => html`<a class="brand" href="/"><img src="/assets/logo.svg" alt="" width="28" height="28" />Millrace</a>`;
+export const Brand = () => html`<a class="brand" href="/"><img src=${withPrefix("/assets/logo.svg")} alt="" width="28" height="28" />Millrace</a>`;
 
 async function logOut() {
   try {
     await request("DELETE", "session");
     // A page load also discards all that this user has seen.
-    location.assign("/");
+    location.assign(withPrefix("/"));
   } catch (error) {
     toast(`You are still logged in. ${ApiError.from(error).message}`);
   }

@@ -1,5 +1,5 @@
 // Requests to the broker, the login session, and whether the broker is reachable.
-import { Store, useStore } from "./core.js";
+import { Store, useStore, withPrefix } from "./core.js";
 import { withQuery } from "./router.js";
 
 /**
@@ -45,7 +45,7 @@ export const toJson = (value) => JSON.stringify(value, (_, item) => (typeof item
 async function send(method, url, { query, body, signal }, timeoutMs) {
   let response, text, json;
   try {
-    response = await fetch(withQuery(url.startsWith("/") ? url : `/api/console/${url}`, query), {
+    response = await fetch(withQuery(withPrefix(url.startsWith("/") ? url : `/api/console/${url}`), query), {
       method,
       headers: { "X-Millrace-Console": "1", "Content-Type": "application/json" },
       body: toJson(body),

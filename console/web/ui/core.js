@@ -6,7 +6,16 @@ import { h } from "../vendor/preact.js";
 /** @typedef {import("../vendor/preact.js").ComponentChildren} Content */
 /** @typedef {"ok" | "warn" | "bad" | "info"} Tone */
 
-export const html = htm.bind(h);
+/** The path under which a reverse proxy publishes the console, such as "/millrace", or else empty. */
+export const PATH_PREFIX = new URL("../..", import.meta.url).pathname.slice(0, -1);
+
+/** Screens write addresses without the prefix. This adds it for the browser. @param {string} url */
+export const withPrefix = (url) => (url.startsWith("/") ? PATH_PREFIX + url : url);
+
+/** Adds the prefix to every link. @param {any} type @param {any} props @param {Content[]} children */
+const element = (type, props, ...children) => h(type, type === "a" && props?.href ? { ...props, href: withPrefix(props.href) } : props, ...children);
+
+export const html = htm.bind(element);
 
 /** Joins the class names that are set. @param {unknown[]} names */
 export const classes = (...names) => names.filter(Boolean).join(" ");

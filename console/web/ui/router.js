@@ -1,10 +1,15 @@
 // The page's address: building it, matching it and changing it without a page load.
 import { useMemo } from "../vendor/hooks.js";
-import { Store, useStore } from "./core.js";
+import { PATH_PREFIX, Store, useStore, withPrefix } from "./core.js";
 
 /** @typedef {Record<string, string | number | bigint | boolean | null | undefined>} Query */
 
-export const address = new Store(new URL(location.href));
+/** @param {string} url */
+const withoutPrefix = (url) => (`${url}/`.startsWith(`${PATH_PREFIX}/`) ? url.slice(PATH_PREFIX.length) : url);
+const currentAddress = () => Object.assign(new URL(location.href), { pathname: withoutPrefix(location.pathname) || "/" });
+
+/** The page's address without the path prefix. */
+export const address = new Store(currentAddress());
 
 // Browsers remove the segments "." and "..", even if they are escaped. These and the empty name get a leading tilde.
 const NEEDS_TILDE = /^~*\.{0,2}$/;
@@ -44,16 +49,16 @@ export function matchRoute(pattern, pathname) {
 
 /** @param {string} url @param {{replace?: boolean, keepScroll?: boolean}} [options] */
 export function navigate(url, { replace = false, keepScroll = false } = {}) {
-  const target = new URL(url, location.href);
+  const target = new URL(withPrefix(url), location.href);
   if (target.href === location.href) return;
   const isNewPage = target.pathname !== location.pathname;
   history[replace ? "replaceState" : "pushState"](null, "", target);
-  address.set(target);
+  address.set(currentAddress());
   if (isNewPage && !keepScroll) scrollTo(0, 0);
 }
 
 /** @param {Query} changes */
-const setQuery = (changes) => navigate(withQuery(location.pathname + location.search, changes), { replace: true });
+const setQuery = (changes) => navigate(withQuery(address.value.pathname + location.search, changes), { replace: true });
 
 /** @returns {[Record<string, string>, (changes: Query) => void]} */
 export function useQuery() {
@@ -63,10 +68,10 @@ export function useQuery() {
 
 /** Handles the Back button, and clicks on links to screens. */
 export function startRouter() {
-  addEventListener("popstate", () => address.set(new URL(location.href)));
+  addEventListener("popstate", () => address.set(currentAddress()));
   addEventListener("click", (event) => {
     const link = event.target instanceof Element ? event.target.closest("a") : null;
-    const href = link?.getAttribute("href") ?? "";
+    const href = withoutPrefix(link?.getAttribute("href") ?? "");
     const isModified = event.ctrlKey || event.metaKey || event.shiftKey || event.altKey || event.defaultPrevented;
     if (isModified || link?.matches("[target], [download]") || !/^(\?|\/(?!\/|api\/|auth\/|assets\/))/.test(href)) return;
     event.preventDefault();

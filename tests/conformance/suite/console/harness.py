@@ -49,7 +49,7 @@ def case(on="single", settings=None, full=False):
 
 
 def serve_from_disk(route):
-    file = ROOT / "console/web" / urllib.parse.urlsplit(route.request.url).path.removeprefix("/assets/")
+    file = ROOT / "console/web" / urllib.parse.urlsplit(route.request.url).path.partition("/assets/")[2]
     route.fulfill(**({"path": file} if file.is_file() else {"status": 404}))
 
 

@@ -42,6 +42,32 @@ def login_and_logout(ui):
     expect(ui.page.get_by_role("heading")).to_have_text("Log in")
 
 
+@case(on="secured")
+def behind_a_round_robin_proxy(ui):
+    with ui.behind_proxy() as proxy:
+        ui.open("")
+        for area in ("Topics", "Groups", "Cluster", "Security", "MQTT", "Queues") if ui.full else ("MQTT", "Queues"):
+            ui.page.get_by_role("navigation", name="Main").get_by_role("link", name=area).click()
+            expect(ui.page.locator(".sidebar [aria-current]")).to_have_text(area)
+            expect(ui.page.locator(".spinner")).to_have_count(0)
+            links = ui.page.evaluate("[location, ...document.links].map((it) => it.href)")
+            check_equal([it for it in links if not it.startswith(f"{proxy.url}/")], [], "the addresses outside the prefix")
+        ui.tab("Exchanges")
+        ui.fill({"Filter exchanges": "amq.topic"})
+        expect(ui.page).to_have_url(f"{proxy.url}/exchanges?q=amq.topic")
+        ui.page.reload()
+        expect(ui.page.locator("tbody tr")).to_have_text([re.compile("amq.topic")])
+        ui.page.go_back()
+        command = ui.act("Declare queue", {"Name": "proxied"})
+        check(proxy.url in command, command)
+        expect(ui.page).to_have_url(f"{proxy.url}/queues/proxied")
+        ui.see("Unacked")
+        ui.look("behind-proxy")
+        ui.click("Log out")
+        expect(ui.page.get_by_role("heading")).to_have_text("Log in")
+    ui.site.api("DELETE", "/api/queues/%2F/proxied")
+
+
 @case(full=True)
 def single_sign_on(ui):
     with Provider(ui.site.home) as provider, contextlib.closing(Single(provider.settings())) as site:

@@ -1,4 +1,5 @@
 """What a person does with one page. Elements are found by role and label, as a screen reader finds them."""
+import contextlib
 import functools
 import re
 import time
@@ -7,6 +8,7 @@ from playwright.sync_api import expect
 
 from .. import families
 from ..broker import ROOT
+from ..console_http.proxy import round_robin
 from ..report import check, check_equal
 
 LAPTOP, PHONE = {"width": 1366, "height": 800}, {"width": 360, "height": 740}
@@ -29,7 +31,7 @@ class User:
         self.dialog = page.locator("dialog[open]").last
         # `open` logs in as this user. With None, it leaves the login to the test.
         self.user = "admin" if site.passwords else None
-        self.logged_in, self.problems = set(), []
+        self.logged_in, self.problems, self.proxy = set(), [], None
         page.on("pageerror", lambda error: self.problems.append(f"page error: {error.stack or error}"))
         page.on("console", self._on_console)
         page.on("response", self._on_response)
@@ -44,16 +46,24 @@ class User:
         if response.status == 500 or (response.status == 404 and "/assets/" in response.url):
             self.problems.append(f"status {response.status} for {response.url}")
 
+    @contextlib.contextmanager
+    def behind_proxy(self):
+        """`open` goes through a round-robin proxy with a path prefix."""
+        with round_robin(self.site.nodes) as self.proxy:
+            yield self.proxy
+        check_equal(self.proxy.strays, [], "the requests outside the prefix")
+        self.proxy = None
+
     def open(self, path, node=None):
         """Goes to an address. Only the first visit to a broker loads the page; `page.reload()` loads it again."""
-        url = (node or self.site.nodes[0]).url
+        url = (node or self.proxy or self.site.nodes[0]).url
         if url in self.logged_in and self.page.url.startswith(url):
-            self.page.evaluate("""async (path) => {
-                const { navigate } = await import("/assets/ui/router.js");
+            self.page.evaluate("""async ([url, path]) => {
+                const { navigate } = await import(`${url}/assets/ui/router.js`);
                 navigate("/nowhere");
                 await new Promise((resolve) => setTimeout(resolve));
                 navigate(path, { replace: true });
-            }""", path)
+            }""", [url, path])
             return
         self.page.goto(url + path)
         if self.user and url not in self.logged_in:

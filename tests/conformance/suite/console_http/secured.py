@@ -20,6 +20,15 @@ def logged_in(site, user, **options):
     return visitor
 
 
+def everywhere(site, visitor):
+    """A visitor of each node, with a copy of the cookies."""
+    return [Visitor(node.url, site.tls, cookies=dict(visitor.cookies)) for node in site.nodes]
+
+
+def users(site, visitor):
+    return [it.user() for it in everywhere(site, visitor)]
+
+
 def until_audited(nodes, **fields):
     def is_there():
         lines = [line for node in nodes for line in node.audit_log.read_text().split("\n")[:-1]]
@@ -50,24 +59,44 @@ def a_logout_ends_the_session_on_the_server(site):
     until_audited(site.nodes[:1], event="logout", principal="User:admin")
 
 
-def nodes_on_one_host_keep_their_sessions_apart(site):
-    cookies = {}
-    visitors = [Visitor(f"http://{node.management_address}", cookies=cookies) for node in site.nodes]
-    for visitor in visitors:
-        visitor.log_in("admin", site.passwords["admin"])
-    visitors[1].send("DELETE", "session")
-    check_equal([visitor.user() for visitor in visitors], ["admin", None, "admin"], "the users")
+def a_session_works_and_ends_on_every_node(site):
+    visitor, bystander = logged_in(site, "admin"), logged_in(site, "admin")
+    copies = everywhere(site, visitor)
+    check_equal([it.get("/api/whoami").json["name"] for it in copies], ["admin"] * 3, "the users")
+    [(name, token)] = visitor.cookies.items()
+    for wrong in (token[:-1], "2" + token[1:], "99" + token[1:], token[2:], "-1~", "~"):
+        check_equal(users(site, Visitor("", cookies={name: wrong})), [None] * 3, f"the users of {wrong}")
+    plain = Visitor(f"http://{site.nodes[1].management_address}")
+    plain.log_in("admin", site.passwords["admin"])
+    check_equal(users(site, Visitor("", cookies={name: next(iter(plain.cookies.values()))})), [None] * 3, "with the token of another listener")
+    copies[1].send("DELETE", "session")
+    check_equal((users(site, visitor), users(site, bystander)), ([None] * 3, ["admin"] * 3), "after the logout")
+    until_audited(site.nodes[1:2], event="logout", principal="User:admin")
+    everywhere(site, bystander)[2].log_in("admin", site.passwords["admin"])
+    check_equal(users(site, bystander), [None] * 3, "the session that a login has replaced")
+
+
+def only_a_plain_path_is_a_prefix(site):
+    visitor = Visitor(site.nodes[0].url, site.tls)
+    page = visitor.get("/").body
+    for prefix in ("/", "mq", "//other.test", '/"><b>', "/a/../b", "/a, /b", "/api", "/" + "a" * 300):
+        check_equal(visitor.get("/", {"X-Forwarded-Prefix": prefix}).body, page, f"the page under {prefix}")
+    for start in ("", "/tools/mq"):
+        header = {"X-Forwarded-Prefix": "/tools/mq/"}
+        check_equal(visitor.get(start or "/", header).body, page.replace(b'"/assets/', b'"/tools/mq/assets/'), "the page")
+        visitor.get(f"{start}/api/queues", header, 401)
 
 
 def a_new_password_or_a_deletion_ends_the_session(site):
     site.add_user("bob")
     for change in (lambda: site.add_user("bob"), lambda: site.cli("user", "delete", "bob")):
-        visitor = logged_in(site, "bob")
-        check_equal(visitor.user(), "bob", "the user")
+        visitor = everywhere(site, logged_in(site, "bob"))[1]
+        check_equal(users(site, visitor), ["bob"] * 3, "the users")
         change()
         until("the end of the session", lambda visitor=visitor: visitor.user() is None, 30)
-        visitor.get("topics", status=401)
-        visitor.get("/api/queues", status=401)
+        for copy in everywhere(site, visitor):
+            copy.get("topics", status=401)
+            copy.get("/api/queues", status=401)
 
 
 def scripts_use_a_password_a_token_or_a_certificate(site, issuer):
@@ -180,8 +209,8 @@ def cases(cleanup, options):
     site = started(cleanup, Secured({
         "listener.name.client.sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER", "listener.name.management_tls.ssl.client.auth": "requested",
         "sasl.oauthbearer.jwks.endpoint.url": issuer.url, "sasl.oauthbearer.expected.audience": "kafka", "connection.failed.authentication.delay.ms": 0}))
-    for case in (every_route_needs_a_login, a_logout_ends_the_session_on_the_server, nodes_on_one_host_keep_their_sessions_apart,
-                 a_new_password_or_a_deletion_ends_the_session, every_broker_sees_the_user_and_its_address):
+    for case in (every_route_needs_a_login, a_logout_ends_the_session_on_the_server, a_session_works_and_ends_on_every_node,
+                 only_a_plain_path_is_a_prefix, a_new_password_or_a_deletion_ends_the_session, every_broker_sees_the_user_and_its_address):
         yield case, site
     yield scripts_use_a_password_a_token_or_a_certificate, site, issuer
     if options.full:
