@@ -65,10 +65,15 @@ pub(crate) async fn start<E: Effects>(
 
 fn settings<E: Effects>(shard: &Shard<E>, addresses: &[(&'static ListenerKind, SocketAddr)]) -> Settings {
     let (config, image, node) = (shard.config(), shard.image(), shard.identity.node_id);
-    let endpoints = image.broker(node).map_or(&[][..], |broker| &broker.endpoints[..]);
+    // The console can start before this broker's first registration is in its image.
+    let configured = config.listeners().iter().map(|it| config.advertised_for(&it.name).unwrap_or(it));
+    let endpoints: Vec<(&str, u16)> = image.broker(node).map_or_else(
+        || configured.map(|it| (it.host.as_str(), it.port)).collect(),
+        |broker| broker.endpoints.iter().map(|it| (it.host.as_str(), it.port)).collect(),
+    );
     // The first of several listeners is the one between brokers.
     let for_clients = endpoints.get(1).or(endpoints.first());
-    let host = match for_clients.map(|it| it.host.as_str()) {
+    let host = match for_clients.map(|&(host, _)| host) {
         None | Some("" | "0.0.0.0" | "::") => Ipv4Addr::LOCALHOST.to_string(),
         Some(host) if host.contains(':') => format!("[{host}]"),
         Some(host) => host.to_owned(),
@@ -85,10 +90,10 @@ fn settings<E: Effects>(shard: &Shard<E>, addresses: &[(&'static ListenerKind, S
     Settings {
         node: node.0,
         cluster: shard.identity.cluster_id.clone(),
-        bootstrap: for_clients.map_or_else(|| host.clone(), |it| format!("{host}:{}", it.port)),
+        bootstrap: for_clients.map_or_else(|| host.clone(), |(_, port)| format!("{host}:{port}")),
         amqp: url(QueueProtocol::Amqp),
         mqtt: url(QueueProtocol::Mqtt),
-        own_hosts: endpoints.iter().map(|it| it.host.clone()).chain(bound_hosts).collect(),
+        own_hosts: endpoints.iter().map(|&(host, _)| host.to_owned()).chain(bound_hosts).collect(),
         ..config.console()
     }
 }

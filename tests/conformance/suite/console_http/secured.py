@@ -63,6 +63,7 @@ def a_session_works_and_ends_on_every_node(site):
     visitor, bystander = logged_in(site, "admin"), logged_in(site, "admin")
     copies = everywhere(site, visitor)
     check_equal([it.get("/api/whoami").json["name"] for it in copies], ["admin"] * 3, "the users")
+    check_equal([it.get("session").json["bootstrap"] for it in copies], [node.address for node in site.nodes], "the addresses for commands")
     [(name, token)] = visitor.cookies.items()
     for wrong in (token[:-1], "2" + token[1:], "99" + token[1:], token[2:], "-1~", "~"):
         check_equal(users(site, Visitor("", cookies={name: wrong})), [None] * 3, f"the users of {wrong}")
