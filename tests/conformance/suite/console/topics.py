@@ -1,5 +1,6 @@
 """The list of topics, and a topic's partitions, groups and settings."""
 import json
+import re
 
 from ..cluster import until
 from ..report import check_equal
@@ -165,3 +166,24 @@ def a_hundred_thousand_partitions(ui):
         "/topics/t77/partitions": "1–50 of 1,000", "/cluster": "100,000", "/cluster/partitions?page=2000": "t99-999", "/cluster/map": "1–25 of 100"})
     ui.look("cluster-map-large")
     return times
+
+
+@case()
+def a_long_name_leaves_the_lag_in_view(ui):
+    names = ["wide.production.payments.settlement.transaction-events.eu-central-1.v2", "wide." + "w" * 244]
+    for name in names:
+        ui.site.api("POST", "topics", {"name": name})
+    until("both topics", lambda: ui.site.api("GET", "topics?q=wide.")[1]["total"] == 2, 30)
+    _, page = ui.site.api("GET", "topics?q=wide.")
+    for topic in page["items"]:
+        topic |= {"records": 1_234_567_890, "bytes": 987e9, "records_in": 123_456, "bytes_in": 123e6, "bytes_out": 456e6, "groups": 12,
+                  "under_replicated": 12, "slowest_group": {"group": "g", "lag": 12_345_678}}
+    ui.page.route(re.compile(r"/api/console/topics\?"), lambda route: route.fulfill(json=page))
+    ui.open("/topics?q=wide.")
+    expect(ui.page.locator("tbody tr")).to_contain_text(names)
+    ui.look("topics-long-names")
+    check_equal(ui.page.locator(".table").evaluate("(it) => it.scrollWidth - it.clientWidth"), 0, "the hidden width of the table, in pixels")
+    expect(ui.row(names[0]).get_by_role("cell").last).to_be_in_viewport(ratio=0.99)
+    ui.page.unroute_all(behavior="ignoreErrors")
+    for name in names:
+        ui.site.cli("topic", "delete", name, "--yes")
