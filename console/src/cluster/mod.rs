@@ -1,10 +1,12 @@
-//! The Cluster screens: brokers, partitions, moves, the balancer and transactions.
+//! The Cluster screens: brokers, connections, settings, partitions, moves, the balancer and transactions.
 
 mod balancer;
 mod brokers;
 mod changes;
+mod connections;
 mod moves;
 mod partitions;
+mod settings;
 mod throttles;
 mod transactions;
 
@@ -18,6 +20,11 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::post("cluster/brokers/ID/drain", changes::drain),
     Route::post("cluster/brokers/ID/undrain", changes::undrain),
     Route::post("cluster/brokers/ID/decommission", changes::decommission),
+    Route::get("cluster/connections", connections::list),
+    Route::post("cluster/connections/close", connections::close),
+    Route::get("cluster/settings", settings::list),
+    Route::put("cluster/settings/NAME", settings::set),
+    Route::delete("cluster/settings/NAME", settings::reset),
     Route::get("cluster/quorum", brokers::quorum),
     Route::get("cluster/map", partitions::map),
     Route::get("cluster/partitions", partitions::list),

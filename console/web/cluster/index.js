@@ -2,9 +2,11 @@
 import { Balancer } from "./balancer.js";
 import { BrokerPage } from "./broker.js";
 import { Brokers } from "./brokers.js";
+import { Connections } from "./connections.js";
 import { PartitionMap } from "./map.js";
 import { Moves } from "./moves.js";
 import { Partitions } from "./partitions.js";
+import { Settings } from "./settings.js";
 import { Storage } from "./storage.js";
 import { Transactions } from "./transactions.js";
 
@@ -18,4 +20,6 @@ export const routes = {
   "/cluster/balancer": Balancer,
   "/cluster/transactions": Transactions,
   "/cluster/storage": Storage,
+  "/cluster/connections": Connections,
+  "/cluster/settings": Settings,
 };

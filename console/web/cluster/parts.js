@@ -6,7 +6,7 @@ import { Badge, format, html, Meter, Name, Page, path, Tabs } from "../ui/index.
 /** @typedef {Key & {from: number[], to: number[]}} Move */
 /** @typedef {{broker: number, role: keyof typeof ROLES}} Replica */
 
-const TABS = ["Brokers", "Map", "Partitions", "Moves", "Balancer", "Transactions", "Storage"].map((label, at) => ({
+const TABS = ["Brokers", "Map", "Partitions", "Moves", "Balancer", "Transactions", "Storage", "Connections", "Settings"].map((label, at) => ({
   label,
   href: at ? `/cluster/${label.toLowerCase()}` : "/cluster",
 }));

@@ -16,6 +16,7 @@ export const DELAYED_TYPE = "x-delayed-message";
 const SECTIONS = [
   ["Queues", "/queues"], ["Exchanges", "/exchanges"], ["Routing", "/routing"],
   ["Consumers", "/consumers"], ["Scheduled", "/scheduled"], ["Dead letters", "/dead-letters"],
+  ["Channels", "/channels"], ["Policies", "/policies"], ["Virtual hosts", "/vhosts"],
 ];
 
 /** @param {string} kind "queue" or "exchange" @param {Named} object @param {string} [tab] */
@@ -34,6 +35,10 @@ function parseValue(text) {
 
 /** @param {string[][]} [pairs] */
 export const tableOf = (pairs = []) => Object.fromEntries(pairs.filter((pair) => pair.some(Boolean)).map(([key, text]) => [key.trim(), parseValue(text)]));
+
+/** The reverse of tableOf. @param {Record<string, unknown>} [table] */
+export const pairsOf = (table = {}) =>
+  Object.entries(table).map(([key, value]) => [key, typeof value === "string" && parseValue(value) === value ? value : JSON.stringify(value)]);
 
 /** @param {unknown} value */
 export const textOf = (value) => (typeof value === "string" ? value : JSON.stringify(value));

@@ -1,6 +1,9 @@
+import { ChannelList } from "./channels.js";
 import { Exchange, Queue } from "./details.js";
 import { ConsumerList, DeadLetterList, ExchangeList, QueueList, ScheduledList } from "./lists.js";
+import { PolicyList } from "./policies.js";
 import { Routing } from "./routing.js";
+import { VhostList } from "./vhosts.js";
 
 export const routes = {
   "/queues": QueueList,
@@ -13,4 +16,7 @@ export const routes = {
   "/consumers": ConsumerList,
   "/scheduled": ScheduledList,
   "/dead-letters": DeadLetterList,
+  "/channels": ChannelList,
+  "/policies": PolicyList,
+  "/vhosts": VhostList,
 };

@@ -11,7 +11,7 @@ export const AREAS = [
 ];
 
 /** These are not under /queues, where any name is a queue. */
-const QUEUE_PAGES = ["exchanges", "routing", "consumers", "scheduled", "dead-letters"];
+const QUEUE_PAGES = ["exchanges", "routing", "consumers", "scheduled", "dead-letters", "channels", "policies", "vhosts"];
 
 /** @param {string} pathname */
 export function areaOf(pathname) {

@@ -9,7 +9,11 @@ import { visible } from "./text.js";
 
 /** @import { Content } from "./core.js" */
 /** @import { Values } from "./field.js" */
-/** @typedef {{method?: string, url: string, query?: import("./router.js").Query, body?: unknown}} Change */
+/**
+ * A change through the management API brings its `command`. `isReport` recognizes the body of an error that is shown as the result.
+ * @typedef {{method?: string, url: string, query?: import("./router.js").Query, body?: unknown, command?: string,
+ *   isReport?: (body: any) => boolean}} Change
+ */
 /** @typedef {{reply?: any, error?: ApiError}} Outcome */
 /**
  * @typedef {object} ActionProps
@@ -38,10 +42,10 @@ function changeOf(build, values) {
 }
 
 /** @param {Change} change @param {true} [preview] @param {AbortSignal} [signal] @returns {Promise<Outcome>} */
-const perform = ({ method = "POST", url, query, body }, preview, signal) =>
+const perform = ({ method = "POST", url, query, body, isReport }, preview, signal) =>
   request(method, url, { query: { ...query, preview }, body, signal }).then(
     (reply) => ({ reply }),
-    (error) => ({ error: ApiError.from(error) }),
+    (error) => (isReport?.(error.body) ? { reply: error.body } : { error: ApiError.from(error) }),
   );
 
 /** Asks the broker what the change would do. @param {Change | null | undefined} change @param {{current: HTMLFormElement | null}} form */
@@ -50,6 +54,8 @@ function usePreview(change, form) {
   const key = toJson(change ?? null);
   useLayoutEffect(() => {
     if (!change || !form.current?.checkValidity()) return setState({ key });
+    // The management API has no previews, and would make the change.
+    if (change.url.startsWith("/")) return setState({ key, reply: { command: change.command } });
     const controller = new AbortController();
     const load = async () => {
       const outcome = await perform(change, true, controller.signal);

@@ -6,7 +6,7 @@ import { withQuery } from "./router.js";
  * @typedef {{user: string | null, login_required: boolean, methods: string[], can_log_out: boolean, read_only: boolean, node: number,
  *   cluster: string, version: string, schema_registry: boolean, command_options: string, queue_command_options: string,
  *   bootstrap: string, amqp: string | null, mqtt: string | null}} Session
- * @typedef {{query?: import("./router.js").Query, body?: unknown, signal?: AbortSignal}} RequestOptions
+ * @typedef {{query?: import("./router.js").Query, body?: unknown, signal?: AbortSignal, asText?: boolean}} RequestOptions
  */
 
 const REQUEST_TIMEOUT_MS = 60_000;
@@ -42,13 +42,13 @@ export class ApiError extends Error {
 export const toJson = (value) => JSON.stringify(value, (_, item) => (typeof item === "bigint" ? String(item) : item));
 
 /** @param {string} method @param {string} url @param {RequestOptions} options @param {number} timeoutMs @returns {Promise<any>} */
-async function send(method, url, { query, body, signal }, timeoutMs) {
+async function send(method, url, { query, body, signal, asText }, timeoutMs) {
   let response, text, json;
   try {
     response = await fetch(withQuery(withPrefix(url.startsWith("/") ? url : `/api/console/${url}`), query), {
       method,
       headers: { "X-Millrace-Console": "1", "Content-Type": "application/json" },
-      body: toJson(body),
+      body: body instanceof Blob ? body : toJson(body),
       signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(signal ? [signal] : [])]),
     });
     text = await response.text();
@@ -61,7 +61,7 @@ async function send(method, url, { query, body, signal }, timeoutMs) {
   } catch {
     throw new ApiError(response.ok ? 502 : response.status, `The response, with status ${response.status}, is not JSON.`);
   }
-  if (response.ok) return json;
+  if (response.ok) return asText ? text : json;
   throw new ApiError(response.status, json?.reason ?? `The request failed with status ${response.status}.`, json);
 }
 

@@ -68,7 +68,7 @@ function hexDump(bytes) {
 }
 
 /** @param {Uint8Array} bytes @param {string} name */
-function download(bytes, name) {
+export function download(bytes, name) {
   const href = URL.createObjectURL(new Blob([bytes.slice()], { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 10_000);
