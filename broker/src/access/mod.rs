@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use runtime::Clock;
 use security::Principal;
 use security::acl::{Acls, Action, Authorizer, Operation, ResourceType};
+use security::sasl::ScramUsers;
 use serde_json::{Map, Value, json};
 
 pub(crate) use self::decisions::Decisions;
@@ -28,6 +29,8 @@ const RECENT_DENIALS_MAX: usize = 32;
 pub(crate) struct Guard {
     pub(crate) security: Arc<Security>,
     acls: RefCell<Arc<Acls>>,
+    /// The stored users, for checks on each message that should not touch the shared image.
+    pub(crate) users: RefCell<Arc<ScramUsers>>,
     denials: LineLimit,
     failed_logins: LineLimit,
     recent: RefCell<VecDeque<(i64, Denied)>>,
@@ -69,7 +72,14 @@ impl<'a> Client<'a> {
 impl Guard {
     pub(crate) fn new(security: Arc<Security>) -> Self {
         let [denials, failed_logins] = [(); 2].map(|()| LineLimit::new(REFUSALS_MAX, REFUSALS_PERIOD));
-        Self { security, acls: RefCell::default(), denials, failed_logins, recent: RefCell::default() }
+        Self {
+            security,
+            acls: RefCell::default(),
+            users: RefCell::default(),
+            denials,
+            failed_logins,
+            recent: RefCell::default(),
+        }
     }
 
     pub(crate) fn replace_acls(&self, acls: &Arc<Acls>) {
@@ -89,10 +99,21 @@ impl Guard {
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
+        self.allows_with_id((client, None), decisions, operation, resource)
+    }
+
+    /// The same for a client that may have an MQTT client id.
+    pub(crate) fn allows_with_id(
+        &self,
+        (client, client_id): (Client<'_>, Option<&str>),
+        decisions: &mut Decisions,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
         let Some(authorizer) = &self.security.authorizer else { return true };
         let acls = self.acls.borrow();
         decisions.get(&acls, operation, resource, || {
-            authorizer.decide(&acls, client.action(operation, resource)).is_allowed()
+            authorizer.decide_for_client(&acls, client.action(operation, resource), client_id).is_allowed()
         })
     }
 
@@ -132,6 +153,25 @@ impl Guard {
         self.audit(clock, client, "denied", || {
             json!({"request": request, "operation": operation.to_string(), "resource_type": resource_type.to_string(), "resource": name, "reason": reason, "left_out": left_out})
         });
+    }
+
+    /// The same for a denial by a topic permission.
+    pub(crate) fn note_key_denial(
+        &self,
+        clock: &impl Clock,
+        client: Client<'_>,
+        request: &str,
+        reason: &str,
+    ) {
+        self.security.denials.fetch_add(1, Ordering::Relaxed);
+        let Some(left_out) = self.denials.next(clock.now()) else { return };
+        tracing::info!(principal = %client.principal, peer = %client.address, request, reason, left_out, "access denied");
+        self.audit(
+            clock,
+            client,
+            "routing_key_denied",
+            || json!({"request": request, "reason": reason, "left_out": left_out}),
+        );
     }
 
     fn remember(&self, time_ms: i64, action: Action<'_>) {

@@ -17,6 +17,7 @@ use runtime::{Clock, Effects};
 use super::consumers::StreamConsumer;
 use super::requests::{Cancel, Outcome, Services, refused};
 use crate::metadata::RECOVERY_LEVEL;
+use crate::queues::access::Right;
 use crate::queues::connection::PublishRun;
 use crate::queues::gateway::{Confirm, Consumer, Event};
 use crate::queues::topology::{self, View};
@@ -205,6 +206,12 @@ impl<E: Effects> Host for BrokerHost<E> {
         let (shard, user, vhost) = (&services.shard, services.user()?, services.vhost());
         let table = self.table.as_ref().ok_or_else(|| Code::InternalError.because("no routing table"))?;
         user.check_publish(shard, vhost, envelope.exchange)?;
+        user.check_routing_key(
+            (shard, table),
+            Right::Write,
+            (vhost, envelope.exchange),
+            (envelope.routing_key, headers),
+        )?;
         user.route((shard, table), &mut route.targets, |rights, targets| {
             table.route_publish_with(rights, vhost, envelope, headers, targets).map_err(refused)
         })?;

@@ -34,6 +34,7 @@ pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use remote::connection::ConnectionArgs;
+pub use remote::import::ImportArgs;
 pub use remote::link::LinkArgs;
 pub use remote::queue::StorageArgs;
 pub use remote::quota::QuotaArgs;
@@ -194,6 +195,8 @@ pub enum MoreCommands {
     Security(SecurityArgs),
     /// List, create and delete the users that log in with SCRAM.
     User(UserArgs),
+    /// Bring over the users, permissions and settings of RabbitMQ, Mosquitto or Kafka.
+    Import(ImportArgs),
     /// List and close the connections of Kafka, AMQP and MQTT clients.
     Connection(ConnectionArgs),
     /// Mirror topics from another Kafka-protocol cluster, and promote them.
@@ -226,6 +229,7 @@ impl MoreCommands {
             Self::Connection(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => return args.run(),
+            Self::Import(args) => args.run(),
             Self::Link(args) => args.run(),
             Self::Queue(args) => args.run(),
             Self::Exchange(args) => args.run(),

@@ -98,6 +98,7 @@ typed_settings! {
     leader_bytes_per_s: u64 = "leader.replication.throttled.rate" by u64;
     login_timeout: Duration = "millrace.login.timeout.ms" by milliseconds;
     max_connections: usize = "max.connections" by usize;
+    has_mosquitto_acl_mode: bool = "millrace.mqtt.acl.mode" by mosquitto;
     mqtt_allows_unknown_users: bool = "millrace.mqtt.allow.unknown.users" by boolean;
     mqtt_backlog_bytes: u64 = "millrace.mqtt.session.backlog.bytes" by u64;
     mqtt_backlog_messages: u64 = "millrace.mqtt.session.backlog.messages" by u64;

@@ -63,6 +63,15 @@ pub(crate) struct QueueListener {
     pub(crate) is_optional: bool,
 }
 
+/// The hosts and ports in a setting for a listener. Only AMQP and MQTT take several.
+pub(super) fn addresses<'a>(
+    key: &str,
+    text: &'a str,
+) -> impl Iterator<Item = Result<(String, u16), String>> + use<'a> {
+    let is_list = KINDS.iter().any(|it| it.key == key && it.protocol != QueueProtocol::Management);
+    text.split(move |it| is_list && it == ',').map(|address| parse_host_port(address.trim()))
+}
+
 impl BrokerConfig {
     /// The configured listeners for queues, and the default ones of a broker that has neither configured listeners nor security.
     pub(crate) fn queue_listeners(&self) -> Vec<QueueListener> {
@@ -70,16 +79,19 @@ impl BrokerConfig {
         let has_defaults = !self.is_set("listeners") && !self.security().is_restricted();
         let listener = |kind: &'static ListenerKind| {
             let is_optional = !KINDS.iter().any(|it| it.protocol == kind.protocol && self.is_set(it.key));
-            let (host, port) = if is_optional {
-                ("127.0.0.1".to_owned(), kind.default_port.filter(|_| has_defaults)?)
+            let text = if is_optional {
+                format!("127.0.0.1:{}", kind.default_port.filter(|_| has_defaults)?)
             } else {
-                parse_host_port(&reader.listen_address(kind.key)?).ok()?
+                reader.listen_address(kind.key)?
             };
-            let listener = Listener { name: kind.name.to_owned(), host, port };
-            Some(QueueListener { kind, listener, is_optional })
+            Some(Vec::from_iter(addresses(kind.key, &text).flatten().map(|(host, port)| QueueListener {
+                kind,
+                listener: Listener { name: kind.name.to_owned(), host, port },
+                is_optional,
+            })))
         };
         let kinds = KINDS.iter().filter(|_| self.quorum().role != NodeRole::Controller);
-        kinds.filter_map(listener).collect()
+        kinds.filter_map(listener).flatten().collect()
     }
 
     /// Shards bind with SO_REUSEPORT, so the kernel would let two of our own listeners share a port.
@@ -88,12 +100,21 @@ impl BrokerConfig {
         let configured = || all.iter().filter(|it| !it.is_optional && it.listener.port != 0);
         for QueueListener { kind, listener, .. } in configured() {
             let mut others = self.opened_listeners().chain(configured().map(|it| &it.listener));
-            if let Some(other) = others.find(|it| it.port == listener.port && it.name != listener.name) {
+            let is_repeated = |it: &Listener| it.host == listener.host && !std::ptr::eq(it, listener);
+            if let Some(other) =
+                others.find(|it| it.port == listener.port && (it.name != listener.name || is_repeated(it)))
+            {
                 let problem = format!("The listener {} has the same port", other.name);
                 return Err(ConfigError::invalid_value(kind.key, &listener.address(), problem));
             }
         }
         Ok(())
+    }
+
+    /// `millrace.definitions.path`, unless this node serves no queues.
+    pub(crate) fn definitions_path(&self) -> Option<std::path::PathBuf> {
+        let path = Reader { layers: &self.layers }.optional_text("millrace.definitions.path");
+        path.filter(|it| !it.is_empty() && self.quorum().role != NodeRole::Controller).map(Into::into)
     }
 
     /// `millrace.management.allowed.hosts`.

@@ -121,6 +121,10 @@ impl Reader<'_> {
         self.optional_text(key).is_some_and(|text| words.iter().any(|word| text.eq_ignore_ascii_case(word)))
     }
 
+    pub(super) fn mosquitto(&self, key: &str) -> bool {
+        self.is_one_of(key, &["mosquitto"])
+    }
+
     pub(super) fn rack_aware(&self, key: &str) -> bool {
         self.optional_text(key).as_deref() == Some(RACK_AWARE_SELECTOR)
     }

@@ -119,7 +119,7 @@ fn check_rule(definition: &Definition, text: &str, value: &Value) -> Result<(), 
         }),
         (Rule::Listeners, Value::List(items)) => listener::parse_all(items).err(),
         (Rule::HostPortOrEmpty, Value::Text(address)) if !is_off(address) => {
-            listener::parse_host_port(address).err()
+            super::queues::addresses(definition.name, address).find_map(Result::err)
         }
         (Rule::Cores, Value::Text(text)) => cores::parse(text).err(),
         (Rule::Any, Value::Text(text)) if definition.name == super::address_limits::OVERRIDES => {

@@ -26,6 +26,7 @@ use crate::kafka::request::RequestContext;
 use crate::listeners::session::Session;
 use crate::partitions::leader_calls::answer_broker;
 use crate::partitions::repair::peers::{self, COPY_API_KEY, VERIFY_API_KEY};
+use crate::shard::access_changes::{self, ACCESS_API_KEY};
 use crate::shard::controller_requests::{FRAME_SIZE_BYTES, response_to};
 use crate::shard::services::ShardServices;
 
@@ -160,6 +161,14 @@ pub(crate) async fn answer<E: Effects>(
             (answered.await, None)
         }
     };
+    frame_with((id, reply), response)
+}
+
+/// The frame of a reply that may have a client's response, and what has to be kept until it is sent.
+fn frame_with<E: Effects>(
+    (id, reply): (u64, LeaderReply),
+    response: Option<Reply<E>>,
+) -> (Vec<Bytes>, Vec<ExternalPart<E>>) {
     let (segments, kept) = response.map_or_else(Default::default, Reply::into_parts);
     let response = segments.into_iter().filter_map(|segment| match segment {
         Segment::Bytes(bytes) => Some(bytes),
@@ -193,6 +202,7 @@ async fn answer_own_api<E: Effects>(
             whole(Box::pin(crate::diagnosis::answer_node(shard, body)).await)
         }
         (crate::mirrors::API_KEY, 0) => whole(Box::pin(crate::mirrors::answer_node(shard, &body)).await),
+        (ACCESS_API_KEY, 0) => whole(Box::pin(access_changes::answer(shard, body)).await),
         (BALANCER_API_KEY, 0) => whole(
             shard
                 .call_controller(|shard, controller| async move { controller.serve_balancer(&shard, body) })

@@ -8,6 +8,7 @@ use ::management::{AccessRules, AclChange, Error, Need, Result};
 use model::Uuid;
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
+use security::acl::Acl;
 
 use super::Shard;
 use super::actions::Actor;
@@ -34,18 +35,32 @@ impl<E: Effects> Actor<E> {
 
     pub(super) async fn change_acls(&self, change: AclChange) -> Result<()> {
         self.require(&Need::Administrator)?;
-        let outcome = self.submit(change.clone()).await;
-        for (event, acls) in [("acl_created", change.added), ("acl_deleted", change.removed)] {
-            acls.iter().for_each(|acl| self.user.audit_acl(&self.shard, event, acl, outcome.is_ok()));
+        if change.added.iter().any(Acl::is_pattern) {
+            return self.change_users(Vec::new(), change).await;
         }
+        let outcome = self.submit(change.clone()).await;
+        self.audit_acls(change, outcome.is_ok());
         outcome
     }
 
-    /// The change has a task of its own, so that a timeout does not interrupt the controller.
+    pub(super) fn audit_acls(&self, change: AclChange, is_confirmed: bool) {
+        for (event, acls) in [("acl_created", change.added), ("acl_deleted", change.removed)] {
+            acls.iter().for_each(|acl| self.user.audit_acl(&self.shard, event, acl, is_confirmed));
+        }
+    }
+
     async fn submit(&self, change: AclChange) -> Result<()> {
-        let (shard, clock, (sender, done)) =
-            (Shard::clone(&self.shard), self.shard.effects.clock(), oneshot::channel());
-        self.shard.effects.spawn(async move { drop(sender.send(commit(&shard, change).await)) });
+        let shard = Shard::clone(&self.shard);
+        self.await_controller(async move { commit(&shard, change).await }).await
+    }
+
+    /// The change has a task of its own, so that a timeout does not interrupt the controller.
+    pub(super) async fn await_controller(
+        &self,
+        change: impl Future<Output = std::result::Result<(), ControllerError>> + 'static,
+    ) -> Result<()> {
+        let (clock, (sender, done)) = (self.shard.effects.clock(), oneshot::channel());
+        self.shard.effects.spawn(async move { drop(sender.send(change.await)) });
         match clock.finish_by(clock.now() + CONTROLLER_TIMEOUT, done).await {
             Some(Ok(outcome)) => outcome.map_err(|error| Error::unavailable(error.message)),
             _ => Err(timed_out()),

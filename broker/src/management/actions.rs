@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ::management::{ConnectionFilter, Error, Holder, Need, Removal, Result};
-use ::topology::{Change, Queue};
+use ::topology::{Change, Policy, Queue};
 use queue_types::{Delivery, Message, Peeked, QueueRef, Settlement, Target};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, Monotonic};
@@ -95,6 +95,9 @@ impl<E: Effects> Actor<E> {
         }
         let table = topology::current(&self.shard).await?;
         let mut author = self.user.author_of(&self.shard, &table, &change)?;
+        if matches!(&change, Change::PutPolicy { spec, .. } if Policy::needs_backtracking(&spec.pattern)) {
+            super::users::ensure_new_records(&self.shard).await?;
+        }
         // An import repeats everything, and must not undo a revocation.
         if let Some(author) = author.as_mut().filter(|_| is_import) {
             author.replaces = None;
@@ -172,6 +175,12 @@ impl<E: Effects> Actor<E> {
         }
         clock.sleep(self.user.published(shard, size).min(STEP_TIMEOUT)).await;
         let (table, mut targets) = (topology::current(shard).await?, Vec::new());
+        self.user.check_routing_key(
+            (shard, &table),
+            Right::Write,
+            (vhost, envelope.exchange),
+            (envelope.routing_key, message.properties().headers),
+        )?;
         self.user.route::<E, Error>((shard, &table), &mut targets, |rights, targets| {
             Ok(table.route_publish_with(rights, vhost, &envelope, message.properties().headers, targets)?)
         })?;

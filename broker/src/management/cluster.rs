@@ -171,6 +171,13 @@ pub(super) async fn nodes<E: Effects>(shard: &Shard<E>, only_local: bool) -> Vec
     states.collect()
 }
 
+/// A broker that is down or runs release 0.2.0 has no figures.
+pub(super) async fn resources<E: Effects>(shard: &Shard<E>, nodes: Vec<i32>) -> Vec<BTreeMap<String, u64>> {
+    let of =
+        async |node| ask(shard, Place::Broker(NodeId(node)), &Query::Resources).await.unwrap_or_default();
+    join_all(nodes.into_iter().map(&of)).await
+}
+
 /// Each broker's connections, still encoded, because decoding them all would stall the shard.
 pub(super) async fn connections<E: Effects>(
     shard: &Shard<E>,

@@ -6,8 +6,11 @@ mod cluster;
 mod files;
 mod mqtt;
 mod queries;
+mod resources;
 mod session;
+mod startup;
 mod storage;
+mod users;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,6 +24,7 @@ use security::Principal;
 use security::tls::TlsServer;
 
 pub(crate) use self::queries::answer_peer;
+pub(crate) use self::startup::load_definitions;
 use crate::access::Client;
 use crate::config::BrokerConfig;
 use crate::queues::access::Credentials;

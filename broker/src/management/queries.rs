@@ -11,7 +11,7 @@ use queue_types::{Peeked, QueueRef, StoreId};
 use runtime::{Clock, Effects, yield_now};
 use serde::{Deserialize, Serialize};
 
-use super::{Shard, files, mqtt, storage};
+use super::{Shard, files, mqtt, resources, storage};
 use crate::config::QueueProtocol;
 use crate::listeners::listener::QueueAddresses;
 use crate::listeners::listener::Started;
@@ -54,6 +54,8 @@ pub(super) enum Query {
     RemoveDirectory(String),
     /// For a store. The answer is a `String` with the cause of a recent read that failed, or empty.
     FailedRead(StoreId),
+    /// The answer is a `BTreeMap<String, u64>` with figures about disk space and descriptors.
+    Resources,
 }
 
 impl Query {
@@ -99,6 +101,7 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: &[u8]) -> Option<Bytes> {
         Query::Files => encode(&files::inventory(shard).await),
         Query::RemoveDirectory(name) => encode(&files::remove(shard, &name).await),
         Query::FailedRead(id) => encode(&store::failed_read(shard, id)?),
+        Query::Resources => encode(&resources::measure(shard).await),
         Query::Node => encode(&node_state(shard).await),
         Query::Connections(filter) => {
             let lists = shard.call_all(move |shard| describe(shard, filter)).await;

@@ -1,6 +1,6 @@
 //! Carries one request's calls from its worker thread to a task on the shard, which holds the user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use ::management::{
     AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, DelayedMqtt, Error, Holder,
-    MqttClient, Need, NodeState, QueueState, Removal, Result, Session, StorageUsage,
+    LoginSettings, MqttClient, Need, NodeState, QueueState, Removal, Result, Session, StorageUsage,
+    UserChange,
 };
 use ::topology::{Binding, Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -146,6 +147,14 @@ impl<E: Effects> Session for ShardSession<E> {
         self.run(async move |actor| actor.change_acls(change).await)
     }
 
+    fn login_settings(&self) -> Result<LoginSettings> {
+        self.run(async move |actor| actor.login_settings())
+    }
+
+    fn change_users(&self, users: Vec<UserChange>, acls: AclChange) -> Result<()> {
+        self.run(async move |actor| actor.change_users(users, acls).await)
+    }
+
     fn remove(&self, queue: &Arc<Queue>, removal: Removal) -> Result<u64> {
         let queue = Arc::clone(queue);
         self.run(async move |actor| actor.remove(&queue, removal).await)
@@ -182,6 +191,10 @@ impl<E: Effects> Session for ShardSession<E> {
 
     fn nodes(&self, only_local: bool) -> Result<Vec<NodeState>> {
         self.run(async move |actor| Ok(cluster::nodes(&actor.shard, only_local).await))
+    }
+
+    fn node_resources(&self, nodes: Vec<i32>) -> Result<Vec<BTreeMap<String, u64>>> {
+        self.run(async move |actor| Ok(cluster::resources(&actor.shard, nodes).await))
     }
 
     fn connections(&self, filter: ConnectionFilter) -> Result<Vec<(i32, ConnectionInfo)>> {

@@ -14,6 +14,8 @@ use security::acl::{Acl, AclId, Acls, Operation, PatternType, Permission, Resour
 use security::sasl::delegation::{Token, Tokens};
 use security::sasl::{ScramCredential, ScramHash, ScramUsers};
 
+use super::{Entry, EntryKind};
+
 /// Images share each part until it changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AccessImage {
@@ -59,13 +61,16 @@ pub(crate) enum AccessChange {
     Token(Token),
     RemoveToken(String),
     /// It is carried like the others, and read from there.
-    Entry(super::Entry),
+    Entry(Entry),
 }
 
 impl AccessImage {
     pub(crate) fn apply(&mut self, change: AccessChange) {
         match change {
             AccessChange::AddAcl(id, acl) => Arc::make_mut(&mut self.acls).insert(id, acl),
+            AccessChange::Entry(Entry { kind: EntryKind::User, name, key, value }) => {
+                Arc::make_mut(&mut self.users).set_attribute(&name, &key, value);
+            }
             AccessChange::Entry(_) => {}
             AccessChange::RemoveAcl(id) => Arc::make_mut(&mut self.acls).remove(id),
             AccessChange::Token(token) => Arc::make_mut(&mut self.tokens).insert(token),
@@ -98,7 +103,7 @@ impl AccessImage {
 
 impl AccessChange {
     /// What a record changes. `None` for other records, and for those with a type, operation or mechanism that no request here uses.
-    pub(super) fn of(record: &Wire) -> Option<Self> {
+    pub(crate) fn of(record: &Wire) -> Option<Self> {
         Some(match record {
             Wire::AccessControlEntry(it) => {
                 let acl = Acl {
@@ -137,6 +142,12 @@ impl AccessChange {
                 max_ms: it.max_timestamp,
             }),
             Wire::RemoveDelegationToken(it) => Self::RemoveToken(it.token_id.clone()),
+            Wire::Config(it) if it.resource_type == EntryKind::User as i8 => Self::Entry(Entry {
+                kind: EntryKind::User,
+                name: it.resource_name.clone(),
+                key: it.name.clone(),
+                value: it.value.clone(),
+            }),
             _ => return None,
         })
     }

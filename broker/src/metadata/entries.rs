@@ -7,6 +7,8 @@ use net::protocol::records::config_record::ConfigRecord;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryKind {
     Link = 118,
+    /// The attributes of a user: see [`security::Account`].
+    User = 119,
 }
 
 /// Resource types from this one on are Millrace's.

@@ -224,6 +224,10 @@ impl<E: Effects> Host for BrokerHost<'_, E> {
         self.handle.is_blocked.get() && self.table.is_some() && !self.handle.client.may_publish()
     }
 
+    fn hides_denials(&self) -> bool {
+        self.handle.shard.config().has_mosquitto_acl_mode()
+    }
+
     fn authorize_publish(&mut self, topic: &str, message: &Message) -> Result<(), Error> {
         self.handle.authorize_publish(topic, message)?;
         if message.qos() == 2 { self.check_streams(message) } else { Ok(()) }

@@ -88,8 +88,12 @@ impl<E: Effects> Handle<E> {
         Box::pin(gateway::ensure_stores(shard)).await.map_err(refused)?;
         if let Some((message, _)) = &login.will
             && let Some((will, _)) = Message::mqtt(message)
+            && let Err(error) = self.authorize_publish(&String::from_utf8_lossy(will.topic), message)
         {
-            self.authorize_publish(&String::from_utf8_lossy(will.topic), message)?;
+            if error.reason != Reason::NOT_AUTHORIZED || !shard.config().has_mosquitto_acl_mode() {
+                return Err(error);
+            }
+            login.will = None;
         }
         let stores = store::count(&shard.image());
         let session = self.claim(&login, stores).await?;
@@ -142,7 +146,8 @@ impl<E: Effects> Handle<E> {
         Err(client_left())
     }
 
-    /// End another user's session with this client id, if that user was anonymous or has been deleted. Returns whether to try again.
+    /// End another user's session with this client id, if that user was anonymous or has been deleted, or in Mosquitto's mode.
+    /// Returns whether to try again.
     async fn end_abandoned(&self, home: StoreId, client_id: &Arc<str>) -> Result<bool, Error> {
         let list = MqttCommand::ListSessions { from: Arc::clone(client_id) };
         let Some(queue_types::Outcome::Mqtt(MqttOutcome::Sessions(page))) =
@@ -154,7 +159,7 @@ impl<E: Effects> Handle<E> {
         if *session.user == *self.user()?.name() {
             return Ok(true);
         }
-        if may_log_in(&self.shard, &session.user) {
+        if !self.shard.config().has_mosquitto_acl_mode() && may_log_in(&self.shard, &session.user) {
             return Ok(false);
         }
         self.user()?.audit(&self.shard, "mqtt.session.delete", "", client_id);

@@ -133,6 +133,7 @@ pub(super) async fn find_origin<E: Effects>(
     };
     let Some((cluster_id, admitted)) = asked else {
         tracing::info!("no cluster exists yet: this node creates one");
+        super::formatted::keep_users(effects, dir).await?;
         forget_joining(effects, dir).await;
         return Ok(Origin { is_restart: false, ..alone });
     };

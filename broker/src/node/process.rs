@@ -229,6 +229,8 @@ async fn run_first(
 /// Bring the broker up with all its listeners, and print the banner.
 async fn open_listeners<E: Effects>(shard: &Rc<Shard<E>>, start: &Start) -> anyhow::Result<Served> {
     let bound = bring_up(shard, &start.options).await?;
+    Box::pin(super::formatted::add_users(&shard.services)).await?;
+    Box::pin(crate::management::load_definitions(&shard.services)).await?;
     let served = queue_ports::serve(shard, &start.queue_ports).await?;
     let banner =
         Banner { listeners: bound.iter().map(ToString::to_string).collect(), ..(*start.banner).clone() };

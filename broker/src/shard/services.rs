@@ -136,6 +136,7 @@ impl Current {
     pub fn replace_image(&self, image: Arc<MetadataImage>) {
         self.has_client_quotas.set(!image.client_quotas().is_empty());
         self.guard.replace_acls(&image.access().acls);
+        self.guard.users.replace(Arc::clone(&image.access().users));
         self.image.replace(image);
         self.image_changed.notify_all();
     }

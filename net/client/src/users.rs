@@ -7,12 +7,16 @@ use net::protocol::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use net::protocol::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
-use security::sasl::{ITERATIONS, Mechanism, ScramHash};
+use security::sasl::{ITERATIONS, Mechanism, ScramCredential, ScramHash};
 
 use crate::{Client, Result, check};
 
 /// The longest password that the tools set.
 pub const PASSWORD_BYTES_MAX: usize = 1_024;
+
+/// Added to the number of a mechanism, it says that the stored key and the server key stand in place of the salted password.
+/// Only Millrace accepts that.
+pub const STORED_KEYS: i8 = 100;
 
 /// All users, each with the names of its mechanisms.
 ///
@@ -44,6 +48,29 @@ pub fn set(client: &mut Client, name: &str, password: &str) -> Result<()> {
             salt: &salt,
             salted_password,
         }];
+        alter(
+            client,
+            &AlterUserScramCredentialsRequest { upsertions: upsertions[..].into(), ..Default::default() },
+        )
+    })
+}
+
+/// Store credentials that were copied from another cluster.
+///
+/// # Errors
+/// A request fails.
+pub fn restore(client: &mut Client, hash: ScramHash, users: &[(&str, &ScramCredential)]) -> Result<()> {
+    const USERS_AT_ONCE: usize = 500;
+    users.chunks(USERS_AT_ONCE).try_for_each(|users| {
+        let keys = Vec::from_iter(users.iter().map(|(_, it)| [&it.stored_key[..], &it.server_key].concat()));
+        let upsertions =
+            Vec::from_iter(users.iter().zip(&keys).map(|((name, it), keys)| ScramCredentialUpsertion {
+                name,
+                mechanism: STORED_KEYS + hash as i8,
+                iterations: it.iterations.cast_signed(),
+                salt: &it.salt,
+                salted_password: keys,
+            }));
         alter(
             client,
             &AlterUserScramCredentialsRequest { upsertions: upsertions[..].into(), ..Default::default() },

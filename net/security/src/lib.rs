@@ -3,11 +3,13 @@
 //! This crate knows no wire protocol and opens no socket. Its settings have Kafka's names.
 #![forbid(unsafe_code)]
 
+mod account;
 pub mod acl;
 mod audit;
 mod audit_reader;
 mod authority;
 mod endpoint;
+mod name_pattern;
 mod one_step;
 mod portable;
 mod principal;
@@ -18,10 +20,12 @@ pub mod proxy;
 pub mod sasl;
 pub mod tls;
 
+pub use account::{Account, TopicPermission};
 pub use audit::AuditLog;
 pub use audit_reader::AuditPosition;
 pub use authority::{Authority, Issued};
 pub use endpoint::{ClientSecurity, SecurityProtocol, ServerSecurity};
+pub use name_pattern::NamePattern;
 pub use one_step::{ConfiguredUser, Proof};
 pub use principal::Principal;
 pub use profile::Profile;

@@ -158,6 +158,9 @@ fn check_stored(
         ScramCredential::new(hash, &hash.salted_password(password, salt, iterations), salt, iterations);
     match known {
         Some(known) if bool::from(given.stored_key.ct_eq(&known.stored_key)) => Ok(Principal::user(user)),
+        Some(_) if users.imported_hash(user).is_some_and(|it| it.accepts(password)) => {
+            Ok(Principal::user(user))
+        }
         Some(_) => Err(LoginFailure { user: Some(user.to_owned()), cause: "wrong password" }),
         None => Err(LoginFailure { user: None, cause: "unknown user" }),
     }

@@ -1,6 +1,6 @@
 //! What the API needs from the broker. All calls come from worker threads and may block.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +14,9 @@ use security::sasl::ScramUsers;
 use serde::{Deserialize, Serialize};
 use topology::{Binding, Change, Name, Queue, RoutingTable};
 
-use crate::{ConnectionInfo, DelayedMqtt, Error, MqttClient, Result, StorageUsage};
+use crate::{
+    ConnectionInfo, DelayedMqtt, Error, LoginSettings, MqttClient, Result, StorageUsage, UserChange,
+};
 
 /// The broker behind one listener.
 pub trait Backend: Send + Sync + 'static {
@@ -67,6 +69,16 @@ pub trait Session: Send {
     /// Change ACLs, and audit that. Only for administrators.
     fn change_acls(&self, change: AclChange) -> Result<()>;
 
+    /// What the broker's settings say about users. Only for administrators.
+    fn login_settings(&self) -> Result<LoginSettings> {
+        Err(Error::not_found())
+    }
+
+    /// Change users and ACLs in one step, and audit that. Only for administrators.
+    fn change_users(&self, _users: Vec<UserChange>, _acls: AclChange) -> Result<()> {
+        Err(Error::not_found())
+    }
+
     /// Remove messages from a queue, and return their number.
     fn remove(&self, queue: &Arc<Queue>, removal: Removal) -> Result<u64>;
 
@@ -90,6 +102,11 @@ pub trait Session: Send {
 
     /// All brokers, or only this one.
     fn nodes(&self, only_local: bool) -> Result<Vec<NodeState>>;
+
+    /// The disk space and descriptors of each of these brokers, by RabbitMQ's field names.
+    fn node_resources(&self, nodes: Vec<i32>) -> Result<Vec<BTreeMap<String, u64>>> {
+        Ok(vec![BTreeMap::new(); nodes.len()])
+    }
 
     /// The matching connections of all reachable brokers, each with its broker's id.
     fn connections(&self, filter: ConnectionFilter) -> Result<Vec<(i32, ConnectionInfo)>>;

@@ -3,6 +3,7 @@
 //! It runs on the threads of [`admin::Server`], and reaches the broker through [`Backend`] and [`Session`].
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod backend;
 mod browser;
 mod call;
@@ -21,12 +22,14 @@ mod service;
 mod storage;
 mod url;
 
+pub use accounts::{LoginSettings, UserChange};
 pub use backend::{
     AccessRules, AclChange, Backend, ConnectionFilter, Context, Holder, Login, Need, NodeState, QueueState,
     Removal, Session,
 };
 pub use browser::BrowserGuard;
 pub use clients::{ChannelInfo, ConnectionInfo, ConsumerInfo, MqttClient};
+pub use definitions::{load as load_definitions, preview as preview_definitions};
 pub use reply::{Error, Result};
 pub use service::Management;
 pub use storage::{DelayedMessage, DelayedMqtt, Inventory, StorageUsage, UsageKind};

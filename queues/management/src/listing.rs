@@ -88,9 +88,15 @@ fn filter<T>(call: &Call<'_>, items: &mut Vec<T>, name_of: fn(&T) -> Cow<'_, str
     let Some(name) = call.option("name") else { return Ok(()) };
     if call.flag("use_regex")? {
         let pattern = RegexBuilder::new(name).case_insensitive(true).size_limit(PATTERN_BYTES_MAX).build();
-        let pattern =
-            pattern.map_err(|error| Error::bad_request(format!("invalid pattern in name: {error}")))?;
-        items.retain(|item| pattern.is_match(&name_of(item)));
+        if let Ok(pattern) = pattern {
+            items.retain(|item| pattern.is_match(&name_of(item)));
+            return Ok(());
+        }
+        let pattern = security::NamePattern::new(&format!("(?i){name}"));
+        if let Some(problem) = pattern.problem() {
+            return Err(Error::bad_request(format!("invalid pattern in name: {problem}")));
+        }
+        items.retain(|item| pattern.matches(name_of(item).as_bytes()));
     } else {
         let part = name.to_lowercase();
         items.retain(|item| name_of(item).to_lowercase().contains(&part));

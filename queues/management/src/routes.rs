@@ -2,11 +2,11 @@
 
 use crate::Result;
 use crate::call::Call;
-use crate::definitions::{export, import};
+use crate::definitions::{export, import, import_mosquitto};
 use crate::reply::Reply;
 use crate::resources::{
-    bindings, cluster, connections, exchanges, health, messages, mqtt, policies, queues, storage, users,
-    vhosts,
+    bindings, cluster, connections, exchanges, health, messages, mqtt, permissions, policies, queues,
+    storage, topic_permissions, users, vhosts,
 };
 use topology::PolicyKind::{Operator, User};
 
@@ -23,12 +23,25 @@ const ROUTES: &[Route] = &[
     ("GET", "nodes/NAME", cluster::node),
     ("GET", "feature-flags", cluster::feature_flags),
     ("GET", "whoami", users::whoami),
-    ("GET", "permissions", users::list_permissions),
-    ("GET", "users/USER/permissions", users::list_permissions),
-    ("GET", "vhosts/VHOST/permissions", users::list_permissions),
-    ("GET", "permissions/VHOST/USER", users::show_permissions),
-    ("PUT", "permissions/VHOST/USER", users::put_permissions),
-    ("DELETE", "permissions/VHOST/USER", users::delete_permissions),
+    ("GET", "users", |call| users::list(call, false)),
+    ("GET", "users/without-permissions", |call| users::list(call, true)),
+    ("POST", "users/bulk-delete", users::bulk_delete),
+    ("GET", "users/USER", users::show),
+    ("PUT", "users/USER", users::put),
+    ("DELETE", "users/USER", users::delete),
+    ("GET", "topic-permissions", topic_permissions::list),
+    ("GET", "users/USER/topic-permissions", topic_permissions::list),
+    ("GET", "vhosts/VHOST/topic-permissions", topic_permissions::list),
+    ("GET", "topic-permissions/VHOST/USER", topic_permissions::list),
+    ("PUT", "topic-permissions/VHOST/USER", topic_permissions::put),
+    ("DELETE", "topic-permissions/VHOST/USER", topic_permissions::delete),
+    ("DELETE", "topic-permissions/VHOST/USER/EXCHANGE", topic_permissions::delete),
+    ("GET", "permissions", permissions::list),
+    ("GET", "users/USER/permissions", permissions::list),
+    ("GET", "vhosts/VHOST/permissions", permissions::list),
+    ("GET", "permissions/VHOST/USER", permissions::show),
+    ("PUT", "permissions/VHOST/USER", permissions::put),
+    ("DELETE", "permissions/VHOST/USER", permissions::delete),
     ("GET", "parameters", nothing),
     ("GET", "vhost-limits", nothing),
     ("GET", "aliveness-test/VHOST", health::aliveness),
@@ -105,6 +118,7 @@ const ROUTES: &[Route] = &[
     ("DELETE", "mqtt/retained/TOPIC", mqtt::delete_retained),
     ("GET", "mqtt/delayed", mqtt::delayed),
     ("DELETE", "mqtt/delayed", mqtt::cancel_delayed),
+    ("POST", "mqtt/import", import_mosquitto),
     ("GET", "storage", storage::list),
     ("DELETE", "storage/BROKER/NAME", storage::remove),
     ("GET", "definitions", export),
@@ -130,8 +144,6 @@ pub(crate) fn unsupported(segments: &[String]) -> Option<&'static str> {
         _ => segments.first()?,
     };
     Some(match subject.as_str() {
-        "users" => "manage users with `millrace user`",
-        "topic-permissions" => "topic permissions are not supported: ACLs do not look at routing keys",
         "parameters" | "global-parameters" | "shovels" | "federation-links" => {
             "runtime parameters, shovels and federation are not supported"
         }

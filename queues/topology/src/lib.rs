@@ -18,6 +18,7 @@ pub mod mutant;
 pub mod names;
 mod ownership;
 mod policy;
+mod policy_pattern;
 mod queue_arguments;
 mod record;
 mod routed;

@@ -2,14 +2,11 @@
 
 use queue_types::QueueKind::{self, Classic, Quorum, Stream};
 use queue_types::{Table, Value};
-use regex_lite::{Regex, RegexBuilder};
 
 use crate::checks::{check_name, check_size, term};
+use crate::policy_pattern::Pattern;
 use crate::queue_arguments::Rule;
 use crate::{Error, Name, PolicyKind, PolicySpec, Queue, Vhost};
-
-const PATTERN_BYTES_MAX: usize = 1024;
-const COMPILED_BYTES_MAX: usize = 64 << 10;
 
 const SCOPES: [&str; 6] = ["all", "exchanges", "queues", "classic_queues", "quorum_queues", "streams"];
 
@@ -67,36 +64,6 @@ pub struct Policy {
     pattern: Pattern,
 }
 
-/// A regular expression that matches in linear time. The one supported lookaround is a leading `^(?!…)`, as in `^(?!amq\.).*`.
-#[derive(Debug, Clone)]
-struct Pattern {
-    required: Regex,
-    excluded: Option<Regex>,
-}
-
-impl Pattern {
-    fn new(text: &str) -> Result<Self, String> {
-        if text.len() > PATTERN_BYTES_MAX {
-            return Err(format!("it exceeds {PATTERN_BYTES_MAX} bytes"));
-        }
-        let compile = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build();
-        // The lookahead ends at the first parenthesis that makes it a valid group.
-        let lookahead = text.strip_prefix("^(?!").and_then(|rest| {
-            let mut splits = rest.match_indices(')').map(|(at, _)| rest.split_at(at + 1));
-            splits
-                .find_map(|(group, tail)| Some((compile(&format!("^(?:{group}")).ok()?, format!("^{tail}"))))
-        });
-        let (excluded, tail) = lookahead.unzip();
-        let required = compile(tail.as_deref().unwrap_or(text)).map_err(|error| error.to_string())?;
-        Ok(Self { required, excluded })
-    }
-
-    fn matches(&self, name: &str) -> bool {
-        self.required.is_match(name)
-            && !self.excluded.as_ref().is_some_and(|excluded| excluded.is_match(name))
-    }
-}
-
 impl Policy {
     /// Validate a policy, as its creation would.
     ///
@@ -104,6 +71,12 @@ impl Policy {
     /// Its name, scope, pattern or a setting is invalid.
     pub fn check(kind: PolicyKind, name: &str, spec: &PolicySpec) -> Result<(), Error> {
         Self::new(kind, name.into(), spec.clone()).map(drop)
+    }
+
+    /// Whether a pattern is valid, but release 0.2.0 would ignore a policy that has it.
+    #[must_use]
+    pub fn needs_backtracking(pattern: &str) -> bool {
+        matches!(Pattern::new(pattern), Ok(Pattern::Backtracking(_)))
     }
 
     pub(crate) fn new(kind: PolicyKind, name: Name, spec: PolicySpec) -> Result<Self, Error> {

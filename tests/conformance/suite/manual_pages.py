@@ -18,6 +18,7 @@ def ready(**more):
 
 NEW_CLUSTER = "docs/operations/security/new-cluster.md"
 BROKER_SETTINGS = ready(append_to="etc/server.properties", restart=True)
+FILES_TO_IMPORT = f"cp {ROOT}/tests/conformance/fixtures/imports/* ."
 OPEN_TRANSACTION = """python -c '
 import os, confluent_kafka
 producer = confluent_kafka.Producer({"bootstrap.servers": "127.0.0.1:9092", "transactional.id": "checkout-1"})
@@ -73,10 +74,16 @@ SPECIAL = {
         "millrace check": Step(given="printf 'node.id=1\\nnum.io.threads=8\\n' > server.properties"),
         **dict.fromkeys(("--dry-run", "--acls\n", "link status", "link promote", "link delete"), Step(skip="kafka/links runs it")),
     }),
-    "docs/guide/migrating-from-rabbitmq.md": Page({
+    "docs/guide/migrating-from-mosquitto.md": Page({
+        "--dry-run": Step(given=FILES_TO_IMPORT),
         "millrace serve": ready(keeps_running=True),
-        # The broker stands in for RabbitMQ. queues/queue-management imports a file that RabbitMQ wrote.
-        "queue import": Step(wait="millrace queue declare orders", replace=("-u admin", "-u guest:guest")),
+        "mosquitto_pub": Step(prints=("devices/hall/temperature 21.5",)),
+    }, starts_broker=True),
+    "docs/guide/migrating-from-rabbitmq.md": Page({
+        "curl": Step(skip="it needs RabbitMQ; a fixture stands in for the export"),
+        "--dry-run": Step(given=FILES_TO_IMPORT),
+        "millrace serve": ready(keeps_running=True),
+        "--profile": Step(then="curl -sf -u ops:old-secret http://127.0.0.1:15672/api/queues/shop/orders"),
     }, starts_broker=True),
     "docs/guide/mqtt.md": Page({
         "sensors/kitchen": Step(keeps_running=True),

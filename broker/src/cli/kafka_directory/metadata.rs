@@ -19,7 +19,7 @@ use net::protocol::{VersionedData, decode_message};
 
 use super::log_files::LogFiles;
 use super::{names_in, saved};
-use crate::metadata::{ImageBuilder, MetadataImage, Snapshot, SnapshotId, VoterRecords};
+use crate::metadata::{CLUSTER_METADATA, ImageBuilder, MetadataImage, Snapshot, SnapshotId, VoterRecords};
 
 /// Kafka's `ControlRecordType`.
 const LEADER_CHANGE: i16 = 2;
@@ -55,9 +55,27 @@ struct Replay {
 impl KafkaMetadata {
     /// Read the metadata log in `dir`. `None` unless Kafka has written to it last.
     pub(super) fn read(dir: &Path, node: NodeId) -> Option<Self> {
-        let files = LogFiles::list(dir).ok()?;
+        Replay::of(dir).ok()?.finish(node, &saved::read_text(&dir.join("quorum-state")).unwrap_or_default())
+    }
+}
+
+/// The metadata in a log directory or in its metadata log, whichever broker has written it.
+pub(crate) fn read_image(dir: &Path) -> anyhow::Result<MetadataImage> {
+    let inner = dir.join(format!("{CLUSTER_METADATA}-0"));
+    let replay = Replay::of(if inner.is_dir() { &inner } else { dir })?;
+    let image = replay.unreadable.map_or_else(|| Ok(replay.image.build()), Err)?;
+    anyhow::ensure!(
+        image.is_of_kafka(),
+        "it has no metadata log of Kafka; name the directory with {CLUSTER_METADATA}-0"
+    );
+    Ok(image)
+}
+
+impl Replay {
+    fn of(dir: &Path) -> anyhow::Result<Self> {
+        let files = LogFiles::list(dir)?;
         let (from, snapshot) = newest_snapshot(dir).unwrap_or((Offset::ZERO, Snapshot::default()));
-        let mut replay = Replay::after(from, snapshot);
+        let mut replay = Self::after(from, snapshot);
         if files.start().is_some_and(|start| start > from) {
             replay.unreadable =
                 Some(anyhow::anyhow!("no snapshot of the records before the first segment is readable"));
@@ -67,11 +85,9 @@ impl KafkaMetadata {
             Ok(())
         });
         replay.unreadable = replay.unreadable.or(read.err());
-        replay.finish(node, &saved::read_text(&dir.join("quorum-state")).unwrap_or_default())
+        Ok(replay)
     }
-}
 
-impl Replay {
     fn after(end: Offset, snapshot: Snapshot) -> Self {
         // The snapshot at offset 0 is from formatting the directory.
         let is_kafkas = end > Offset::ZERO && snapshot.index == 0 && snapshot.image.is_of_kafka();

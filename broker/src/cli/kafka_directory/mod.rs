@@ -22,6 +22,7 @@ use anyhow::{Context, ensure};
 use model::NodeId;
 
 use self::metadata::KafkaMetadata;
+pub(super) use self::metadata::read_image;
 pub(crate) use self::shares::{InheritedShare, SHARE_STATE_TOPIC};
 use super::start_plan::has_metadata_log;
 use crate::config::from_kafka::StoredSettings;

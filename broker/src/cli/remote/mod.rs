@@ -8,6 +8,7 @@ pub(super) mod cluster;
 pub(super) mod connection;
 mod consume;
 pub(super) mod group;
+pub(super) mod import;
 mod lines;
 pub(super) mod link;
 mod produce;

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use runtime::sync::Semaphore;
 use runtime::{Clock, Effects, Monotonic};
 use security::sasl::{Mechanism, SaslServer, ScramCredential, ScramHash, ScramUsers};
-use security::{ConfiguredUser, Principal, Proof};
+use security::{Account, ConfiguredUser, Principal, Proof};
 
-use super::{Role, User};
+use super::{Role, User, imported};
 use crate::access::Client;
+use crate::config::{ListenerKind, QueueProtocol};
 use crate::metadata::StoredUser;
 use crate::shard::services::ShardServices;
 
@@ -65,6 +66,8 @@ pub(crate) enum Credentials {
     Verified(Principal),
     /// A user that is logged in to the console. The login is not audited again.
     Resumed(Principal),
+    /// The broker itself, when it loads definitions. No ACL restricts it.
+    Broker,
     /// Nothing, where the protocol's settings allow that.
     Anonymous,
     /// Something that the protocol refuses for this reason.
@@ -97,18 +100,29 @@ pub(crate) async fn log_in<E: Effects>(
     credentials: Credentials,
 ) -> Result<User, LoginError> {
     let (guard, clock) = (&shard.current.guard, shard.effects.clock());
-    let listener = &listener.into();
+    let listener: &Arc<str> = &listener.into();
     shard.replicas.up_to_date().await;
     if shard.replicas.may_lag() {
         return Err(LoginError::NotReady);
     }
     let is_new = !matches!(credentials, Credentials::Resumed(_));
-    match verify(shard, credentials).await {
-        Ok((principal, validity)) => {
+    let is_broker = matches!(credentials, Credentials::Broker);
+    let is_http = ListenerKind::named(listener).is_some_and(|it| it.protocol == QueueProtocol::Management);
+    // New credentials would end the console session that this login opens.
+    let verified = verify(shard, credentials, !is_http || mechanism == "Basic").await;
+    let admitted = verified.and_then(|(principal, validity)| {
+        let user = User::new(guard, principal, listener, address, validity);
+        if is_http && user.lacks_management_tag(shard) {
+            return Err((Some(user.name().to_owned()), "the user has no management tag"));
+        }
+        Ok(User { is_broker, is_unrestricted: user.is_unrestricted || is_broker, ..user })
+    });
+    match admitted {
+        Ok(user) => {
             if is_new {
-                guard.note_login(clock, Client { principal: &principal, address }, listener, mechanism);
+                guard.note_login(clock, user.client(), listener, mechanism);
             }
-            Ok(User::new(guard, principal, listener, address, validity))
+            Ok(user)
         }
         Err((user, cause)) => {
             let principal = &user.as_deref().map(Principal::user).unwrap_or_default();
@@ -120,8 +134,9 @@ pub(crate) async fn log_in<E: Effects>(
 }
 
 async fn verify<E: Effects>(
-    shard: &ShardServices<E>,
+    shard: &Rc<ShardServices<E>>,
     credentials: Credentials,
+    replaces_hash: bool,
 ) -> Result<(Principal, Validity), Failure> {
     let (security, access) = (Arc::clone(&shard.current.guard.security), shard.image().access().clone());
     let users = Arc::clone(&access.users);
@@ -132,7 +147,9 @@ async fn verify<E: Effects>(
         Credentials::Certificate(principal)
         | Credentials::Verified(principal)
         | Credentials::Resumed(principal) => return Ok((principal, Validity::default())),
-        Credentials::Anonymous => return Ok((Principal::ANONYMOUS, Validity::default())),
+        Credentials::Anonymous | Credentials::Broker => {
+            return Ok((Principal::ANONYMOUS, Validity::default()));
+        }
         Credentials::Unacceptable(cause) => return Err((None, cause)),
         Credentials::Password { user, password } => (Some(user), password),
         Credentials::Token(token) => (None, token),
@@ -153,6 +170,7 @@ async fn verify<E: Effects>(
     }
     let _turn = checks.turns.acquire(1).await;
     let (claimed, stored) = (user.as_deref().map(|name| ConfiguredUser::new(name, &secret)), users.clone());
+    let imported = user.as_deref().and_then(|name| users.imported_hash(name)).map(|_| secret.clone());
     let checked = shard.effects.compute(move || match user {
         Some(user) => Proof::by_password(&security.client_logins(), &stored, &user, &secret),
         None => Proof::by_token(&security.client_logins(), &secret),
@@ -160,7 +178,11 @@ async fn verify<E: Effects>(
     let checked = checked.await.map_err(|_| (None, "no worker thread could check the password"))?;
     let proof = checked.map_err(|failure| wrong_default.unwrap_or((failure.user, failure.cause)))?;
     if let Some(user) = claimed.filter(|_| proof.is_stored_user) {
-        checks.remember(&users, user);
+        match imported {
+            Some(password) if replaces_hash => imported::replace_hash(shard, &users, user.name(), password),
+            Some(_) => {}
+            None => checks.remember(&users, user),
+        }
     }
     let expires = proof.lifetime.map(|lifetime| shard.effects.clock().now() + lifetime);
     let stored = access.stored_user(proof.principal.name()).filter(|_| proof.is_stored_user);
@@ -179,6 +201,13 @@ pub(crate) fn may_log_in<E: Effects>(shard: &ShardServices<E>, name: &str) -> bo
 }
 
 impl User {
+    /// Whether its RabbitMQ tags keep it out of the management API and the console. An ACL on the cluster overrides them.
+    fn lacks_management_tag<E: Effects>(&self, shard: &ShardServices<E>) -> bool {
+        let guard = &shard.current.guard;
+        guard.users.borrow().account(self.name()).is_some_and(Account::lacks_management_tag)
+            && !(guard.security.authorizer.is_some() && self.has_role(shard, Role::Monitor))
+    }
+
     /// When its token expires, if it has logged in with one.
     pub(crate) const fn expires(&self) -> Option<Monotonic> {
         self.validity.get().expires

@@ -1,9 +1,11 @@
 //! Logins, permissions and quotas of the clients of queues, for any protocol.
 
+mod imported;
 mod login;
 mod mqtt;
 mod needs;
 mod quotas;
+mod routing_keys;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
@@ -66,6 +68,8 @@ pub(crate) struct User {
     address: SocketAddr,
     /// There is no authorizer, or it is a super user.
     is_unrestricted: bool,
+    /// It is the broker itself, which owns no routes.
+    is_broker: bool,
     validity: Cell<Validity>,
     caches: OnceCell<Box<Caches>>,
 }
@@ -129,6 +133,7 @@ impl User {
     ) -> Self {
         Self {
             is_unrestricted: guard.restriction(&principal).is_none(),
+            is_broker: false,
             principal,
             client_id: None,
             listener: Arc::clone(listener),
@@ -274,7 +279,7 @@ impl User {
         change: &Change,
     ) -> Result<Option<Author>, Denied> {
         self.check_change(shard, table, change)?;
-        Ok(Verdicts::new(shard, table).map(|verdicts| {
+        Ok(Verdicts::new(shard, table).filter(|_| !self.is_broker).map(|verdicts| {
             let maker = routes::maker(&shard.image(), self.client());
             let replaced = verdicts.replaced_by(&maker, change);
             Author::new(maker, replaced)
@@ -288,6 +293,14 @@ impl User {
         table: &RoutingTable,
         change: &Change,
     ) -> Result<(), Denied> {
+        if let Change::Bind { vhost, binding, .. } | Change::Unbind { vhost, binding, .. } = change {
+            self.check_routing_key(
+                (shard, table),
+                Right::Read,
+                (vhost, binding.source.as_bytes()),
+                (binding.key.as_bytes(), None),
+            )?;
+        }
         let guard = &shard.current.guard;
         if self.is_unrestricted && guard.security.audit.is_none() {
             return Ok(());
@@ -358,7 +371,12 @@ impl User {
 
     fn allows(&self, guard: &Guard, operation: Operation, resource: Resource<'_>) -> bool {
         self.is_unrestricted
-            || guard.allows(self.client(), &mut self.caches().decisions.borrow_mut(), operation, resource)
+            || guard.allows_with_id(
+                (self.client(), self.client_id.as_deref()),
+                &mut self.caches().decisions.borrow_mut(),
+                operation,
+                resource,
+            )
     }
 
     #[cold]

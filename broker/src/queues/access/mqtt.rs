@@ -25,8 +25,12 @@ impl User {
         filter: &str,
         group: Option<&str>,
     ) -> Result<(), Denied> {
-        self.check_mqtt(shard, Operation::Read, filter, "subscribing to")?;
-        match group.map(|name| (ResourceType::Group, name)) {
+        let is_mosquitto = shard.config().has_mosquitto_acl_mode();
+        // Deliveries are checked in any case, but a group would lose the messages that a member may not read.
+        if !is_mosquitto || group.is_some() {
+            self.check_mqtt(shard, Operation::Read, filter, "subscribing to")?;
+        }
+        match group.filter(|_| !is_mosquitto).map(|name| (ResourceType::Group, name)) {
             Some(group) if !self.allows(&shard.current.guard, Operation::Read, group) => {
                 Err(self.deny(shard, Operation::Read, group, "read access to the subscription's group"))
             }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::mqtt::Wanted;
+use super::patterns::deciding_mqtt;
 use super::{Acl, Acls, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use crate::{Error, Principal};
 
@@ -74,6 +75,28 @@ impl Authorizer {
     /// Decide. A rule that denies takes precedence over any that allows.
     #[must_use]
     pub fn decide<'a>(&self, acls: &'a Acls, action: Action<'_>) -> Verdict<'a> {
+        self.decide_for_client(acls, action, None)
+    }
+
+    /// The same for a client that may have an MQTT client id, which patterns with `%c` need.
+    #[must_use]
+    pub fn decide_for_client<'a>(
+        &self,
+        acls: &'a Acls,
+        action: Action<'_>,
+        client_id: Option<&str>,
+    ) -> Verdict<'a> {
+        match self.decide_by_names(acls, action) {
+            open @ (Verdict::NoRule | Verdict::NoAcls) => {
+                let pattern =
+                    acls.regexes.allowing(action).or_else(|| deciding_mqtt(acls, action, client_id));
+                pattern.map_or(open, Verdict::Rule)
+            }
+            decided => decided,
+        }
+    }
+
+    fn decide_by_names<'a>(&self, acls: &'a Acls, action: Action<'_>) -> Verdict<'a> {
         if self.is_super_user(action.principal) {
             return Verdict::SuperUser;
         }

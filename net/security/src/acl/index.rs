@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
+use super::patterns::Regexes;
 use super::{Acl, PatternType, ResourceType, WILDCARD};
 
 /// What the metadata log calls an ACL.
@@ -19,6 +20,7 @@ pub struct Acls {
     by_id: Rules,
     /// By resource type and pattern type.
     by_name: [[ByName; 2]; ResourceType::VALUES.len()],
+    pub(super) regexes: Regexes,
 }
 
 const fn place(resource_type: ResourceType, pattern_type: PatternType) -> (usize, usize) {
@@ -36,6 +38,7 @@ impl Acls {
         let names = &mut self.by_name[row][column];
         let rules = names.get(&acl.name).cloned().unwrap_or_default().insert(id, Arc::clone(&acl));
         names.insert_mut(acl.name.clone(), rules);
+        self.regexes.insert(id, &acl);
         self.by_id.insert_mut(id, acl);
     }
 
@@ -43,6 +46,7 @@ impl Acls {
     pub fn remove(&mut self, id: AclId) {
         let Some(acl) = self.by_id.get(&id).cloned() else { return };
         self.by_id.remove_mut(&id);
+        self.regexes.remove(id, &acl);
         let (row, column) = place(acl.resource_type, acl.pattern_type);
         let names = &mut self.by_name[row][column];
         match names.get(&acl.name).map(|rules| rules.remove(&id)).filter(|rules| !rules.is_empty()) {
@@ -67,6 +71,12 @@ impl Acls {
     pub fn contains(&self, acl: &Acl) -> bool {
         let rules = self.names(acl.resource_type, acl.pattern_type).get(&acl.name);
         rules.is_some_and(|rules| rules.values().any(|known| **known == *acl))
+    }
+
+    /// Whether one has this id.
+    #[must_use]
+    pub fn contains_id(&self, id: AclId) -> bool {
+        self.by_id.contains_key(&id)
     }
 
     /// Those for any resource of a type.

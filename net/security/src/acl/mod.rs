@@ -7,6 +7,7 @@ mod authorizer_test;
 mod filter;
 mod index;
 mod mqtt;
+mod patterns;
 mod queues;
 mod rule;
 
@@ -18,6 +19,7 @@ pub use authorizer::{Action, Authorizer, Verdict};
 pub use filter::{AclFilter, NameMatch};
 pub use index::{AclId, Acls};
 pub use mqtt::{MQTT_PREFIX, mqtt_filter_problem};
+pub use patterns::{MQTT_PATTERN_PREFIX, regex_name};
 pub use queues::{QueueResource, revocation};
 pub use rule::{Kind, Resource, Rule, parse_operation, parse_user};
 

@@ -74,10 +74,19 @@ impl<'a> Wanted<'a> {
     /// delivery. In a shared subscription the group would lose those, so there a denial of any part applies.
     pub(super) fn is_decided_by(self, acl: &Acl, user: Option<&str>) -> bool {
         let rule = acl.name.strip_prefix(MQTT_PREFIX).filter(|_| acl.pattern_type == PatternType::Literal);
-        let Some(rule) = rule.filter(|it| it.starts_with('$') == self.filter.starts_with('$')) else {
+        rule.is_some_and(|rule| self.is_decided_by_filter(rule, acl.permission, user))
+    }
+
+    /// The same for a filter in which `%u` stands for itself.
+    pub(super) fn is_decided_by_plain(self, rule: &str, permission: Permission) -> bool {
+        self.is_decided_by_filter(rule, permission, Some(USER))
+    }
+
+    fn is_decided_by_filter(self, rule: &str, permission: Permission, user: Option<&str>) -> bool {
+        if rule.starts_with('$') != self.filter.starts_with('$') {
             return false;
-        };
-        let part_suffices = self.is_shared && (acl.permission == Permission::Deny || user.is_none());
+        }
+        let part_suffices = self.is_shared && (permission == Permission::Deny || user.is_none());
         let (mut rule, mut wanted) = (rule.split('/'), self.filter.split('/'));
         loop {
             let matches = match (rule.next(), wanted.next()) {

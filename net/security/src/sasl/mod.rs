@@ -4,6 +4,7 @@ mod client;
 pub mod delegation;
 #[cfg(test)]
 mod delegation_test;
+mod imported;
 mod jaas;
 mod jwt;
 mod oauth;
@@ -15,6 +16,7 @@ mod server;
 use std::fmt;
 
 pub use client::{ClientLogin, SaslClient};
+pub use imported::ImportedHash;
 pub use oauth::{http_agent, signed_claims};
 pub use scram::{ITERATIONS, ScramCredential, ScramHash, ScramUsers};
 pub use server::{INVALID_TOKEN, LoginFailure, SaslServer, ServerLogin, Step};

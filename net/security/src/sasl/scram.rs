@@ -8,6 +8,9 @@ use ring::{digest, hmac, pbkdf2};
 use rpds::RedBlackTreeMapSync;
 use subtle::ConstantTimeEq;
 
+use super::ImportedHash;
+use crate::Account;
+
 /// The iteration counts that Kafka accepts.
 pub const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
 
@@ -94,6 +97,13 @@ impl ScramCredential {
         }
     }
 
+    /// A credential for a password, with a new salt. It takes milliseconds.
+    #[must_use]
+    pub fn of_password(hash: ScramHash, password: &str) -> Self {
+        let (salt, iterations) = (crate::random_bytes::<24>(), *ITERATIONS.start());
+        Self::new(hash, &hash.salted_password(password, &salt, iterations), &salt, iterations)
+    }
+
     pub(super) fn accepts(&self, hash: ScramHash, proof: &[u8], message: &str) -> bool {
         let signature = hash.sign(&self.stored_key, message.as_bytes());
         proof.len() == signature.len()
@@ -107,9 +117,12 @@ impl fmt::Debug for ScramCredential {
     }
 }
 
-/// The credentials of a cluster's users. A clone is cheap.
+/// The credentials and attributes of a cluster's users. A clone is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ScramUsers([RedBlackTreeMapSync<String, ScramCredential>; 2]);
+pub struct ScramUsers(
+    [RedBlackTreeMapSync<String, ScramCredential>; 2],
+    RedBlackTreeMapSync<String, Account>,
+);
 
 impl ScramUsers {
     /// Set or remove a credential.
@@ -127,10 +140,44 @@ impl ScramUsers {
         self.0[hash as usize - 1].get(user)
     }
 
+    /// The hash that a user has from another broker. Any SCRAM credential replaces it.
+    #[must_use]
+    pub fn imported_hash(&self, user: &str) -> Option<ImportedHash> {
+        ImportedHash::of(self.get(user, ScramHash::Sha256)?)
+            .filter(|_| self.get(user, ScramHash::Sha512).is_none())
+    }
+
+    /// Set or remove an attribute of a user, which needs no credential.
+    pub fn set_attribute(&mut self, user: &str, key: &str, value: Option<String>) {
+        let mut account = self.1.get(user).cloned().unwrap_or_default();
+        account.set(user, key, value);
+        if account == Account::default() {
+            self.1.remove_mut(user);
+        } else {
+            self.1.insert_mut(user.to_owned(), account);
+        }
+    }
+
+    /// The attributes of a user, if it has any.
+    #[must_use]
+    pub fn account(&self, user: &str) -> Option<&Account> {
+        self.1.get(user)
+    }
+
+    /// All users with attributes.
+    pub fn accounts(&self) -> impl Iterator<Item = (&str, &Account)> {
+        self.1.iter().map(|(user, account)| (&**user, account))
+    }
+
     /// Whether a user has any credential.
     #[must_use]
     pub fn contains(&self, user: &str) -> bool {
         self.0.iter().any(|users| users.contains_key(user))
+    }
+
+    /// The credentials for a mechanism, with their users.
+    pub fn credentials(&self, hash: ScramHash) -> impl Iterator<Item = (&str, &ScramCredential)> {
+        self.0[hash as usize - 1].iter().map(|(user, credential)| (&**user, credential))
     }
 
     /// The name of the user of each credential.

@@ -7,25 +7,26 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin::http::{StatusCode, header};
-use security::acl::revocation;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use topology::{Change, Destination, Name, Policy, PolicyKind, PolicySpec, RoutingTable};
 
-use super::permissions::acl_commands;
 use super::report::{Note, Report};
+use super::users::{Options, UserSections};
 use super::{OPERATOR_POLICY, UnknownFields, is_reserved, policies};
+use crate::accounts::{TopicInput, UserInput};
 use crate::call::Call;
 use crate::input::{self, short};
 use crate::json::{merge, table};
 use crate::permissions::patterns::Patterns;
+use crate::rates::Rates;
 use crate::reply::{self, Reply};
 use crate::resources::bindings::BindingInput;
 use crate::resources::exchanges::ExchangeInput;
 use crate::resources::policies::PolicyInput;
 use crate::resources::queues::QueueInput;
 use crate::resources::vhosts::VhostInput;
-use crate::{AccessRules, Error, Need, Result};
+use crate::{AccessRules, Error, Need, Result, Session};
 
 /// Changes in flight, which share commits.
 const CHANGES_AT_ONCE: usize = 256;
@@ -39,9 +40,9 @@ struct Definitions {
     exchanges: Section<ExchangeInput>,
     queues: Section<TypedQueue>,
     bindings: Section<Link>,
-    users: Section<()>,
+    users: Section<UserInput>,
     permissions: Section<Patterns>,
-    topic_permissions: Section<()>,
+    topic_permissions: Section<TopicInput>,
     global_parameters: Section<()>,
     /// The export of one virtual host has its properties here.
     metadata: Option<VhostInput>,
@@ -52,12 +53,12 @@ struct Definitions {
 type Section<T> = Option<Vec<Item<T>>>;
 
 #[derive(Deserialize)]
-struct Item<T> {
-    vhost: Option<String>,
+pub(super) struct Item<T> {
+    pub(super) vhost: Option<String>,
     #[serde(alias = "user", alias = "destination")]
-    name: String,
+    pub(super) name: String,
     #[serde(flatten)]
-    fields: T,
+    pub(super) fields: T,
     #[serde(flatten)]
     unknown: UnknownFields,
 }
@@ -121,7 +122,7 @@ impl From<Json> for ParameterValue {
 }
 
 impl<T> Item<T> {
-    fn note(&self, kind: &'static str, reason: &str) -> Note {
+    pub(super) fn note(&self, kind: &'static str, reason: &str) -> Note {
         Note {
             kind,
             vhost: self.vhost.clone(),
@@ -133,6 +134,14 @@ impl<T> Item<T> {
 }
 
 impl Definitions {
+    fn take_users(&mut self) -> UserSections {
+        UserSections {
+            users: self.users.take().unwrap_or_default(),
+            permissions: self.permissions.take().unwrap_or_default(),
+            topic_permissions: self.topic_permissions.take().unwrap_or_default(),
+        }
+    }
+
     fn has_policies(&self) -> bool {
         self.policies.iter().flatten().next().is_some()
             || self.parameters.iter().flatten().any(|item| item.fields.component == OPERATOR_POLICY)
@@ -188,14 +197,15 @@ fn reason_to_skip_queue(name: &str) -> Option<&'static str> {
     }
 }
 
-struct Import<'a> {
-    call: &'a Call<'a>,
+struct Import<C> {
+    /// The request, or nothing in a preview.
+    call: C,
     /// The virtual host of the path, which replaces those in the file.
     target: Option<Name>,
     report: Report,
 }
 
-impl Import<'_> {
+impl<C> Import<C> {
     fn vhost_of(&self, named: Option<&str>) -> Result<Name> {
         let no_vhost = || Error::bad_request("it has no vhost; name the virtual host to import into");
         short("the virtual host name", self.target.as_deref().or(named).ok_or_else(no_vhost)?)
@@ -206,35 +216,6 @@ impl Import<'_> {
             self.report
                 .skip(Note { reason: format!("{name} is left out: it is not supported"), ..of.clone() });
         }
-    }
-
-    fn apply<T>(
-        &mut self,
-        kind: &'static str,
-        items: Vec<Item<T>>,
-        to_change: &dyn Fn(T, Name, &str) -> Result<Change>,
-    ) -> Result<()> {
-        let mut items = items.into_iter();
-        while items.len() > 0 {
-            let mut batch = Vec::new();
-            for item in items.by_ref().take(CHANGES_AT_ONCE) {
-                let note = item.note(kind, "");
-                self.skip_fields(&note, &item.unknown.0);
-                let vhost = self.vhost_of(item.vhost.as_deref());
-                match vhost.and_then(|vhost| to_change(item.fields, vhost, &item.name)) {
-                    Ok(change) => {
-                        let reason = other_arguments(&self.call.context().table, &change).unwrap_or_default();
-                        batch.push((Note { reason, ..note }, change));
-                    }
-                    Err(error) => self.report.record(note, Err(error))?,
-                }
-            }
-            let (notes, changes): (Vec<_>, _) = batch.into_iter().unzip();
-            for (note, outcome) in notes.into_iter().zip(self.call.session.import(changes)?) {
-                self.report.record(note, outcome)?;
-            }
-        }
-        Ok(())
     }
 
     /// Report the items that have a reason to be skipped, and return the others.
@@ -308,6 +289,37 @@ impl Import<'_> {
         }
         ready
     }
+}
+
+impl Import<&Call<'_>> {
+    fn apply<T>(
+        &mut self,
+        kind: &'static str,
+        items: Vec<Item<T>>,
+        to_change: &dyn Fn(T, Name, &str) -> Result<Change>,
+    ) -> Result<()> {
+        let mut items = items.into_iter();
+        while items.len() > 0 {
+            let mut batch = Vec::new();
+            for item in items.by_ref().take(CHANGES_AT_ONCE) {
+                let note = item.note(kind, "");
+                self.skip_fields(&note, &item.unknown.0);
+                let vhost = self.vhost_of(item.vhost.as_deref());
+                match vhost.and_then(|vhost| to_change(item.fields, vhost, &item.name)) {
+                    Ok(change) => {
+                        let reason = other_arguments(&self.call.context().table, &change).unwrap_or_default();
+                        batch.push((Note { reason, ..note }, change));
+                    }
+                    Err(error) => self.report.record(note, Err(error))?,
+                }
+            }
+            let (notes, changes): (Vec<_>, _) = batch.into_iter().unzip();
+            for (note, outcome) in notes.into_iter().zip(self.call.session.import(changes)?) {
+                self.report.record(note, outcome)?;
+            }
+        }
+        Ok(())
+    }
 
     /// No policy may take effect without those that override it, even for a moment: its TTL or length limit would drop messages.
     fn apply_policies(&mut self, mut policies: Vec<ReadyPolicy>) -> Result<()> {
@@ -366,33 +378,21 @@ impl Import<'_> {
         })
     }
 
-    fn permission(&mut self, item: &Item<Patterns>, rules: &AccessRules) {
-        let vhost = self.target.as_deref().or(item.vhost.as_deref());
-        if rules.authorizer.is_none() && item.fields.allow_everything() {
-            if vhost.is_some_and(|vhost| rules.acls.contains(&revocation(&item.name, vhost))) {
-                self.report
-                    .skip(item.note("permission", "it was revoked; grant it with PUT /api/permissions"));
-            } else {
-                self.report.unchanged += 1;
-            }
-            return;
-        }
-        self.report.skip(match vhost.and_then(|vhost| acl_commands(&item.name, vhost, &item.fields)) {
-            Some(commands) => Note { commands, ..item.note("permission", "grant it with these commands") },
-            None => item.note(
-                "permission",
-                "ACLs match names and prefixes, which cannot express its patterns; see `millrace acl`",
-            ),
-        });
-    }
-
-    fn run(&mut self, file: Definitions) -> Result<()> {
+    fn run(&mut self, mut file: Definitions) -> Result<()> {
         // A policy of one virtual host would apply to the queues of the others, and could delete their messages.
         if self.target.is_some() && file.has_policies() && file.has_several_vhosts() {
             return Err(Error::bad_request(
                 "the file has several virtual hosts, whose queues and policies would be mixed in one; import it without naming a virtual host",
             ));
         }
+        let rules = self.call.session.access_rules()?;
+        let options = Options {
+            settings: self.call.session.login_settings()?,
+            target: self.target.as_deref(),
+            local_users: self.call.query.get("local_users").map_or("guest", String::as_str),
+            is_strict: self.call.flag("strict")?,
+        };
+        let (plan, of_users) = file.take_users().plan(&rules, &options)?;
         let policies = self.check_policies(file.policies, file.parameters);
         if self.report.failed_count > 0 {
             return Ok(());
@@ -427,12 +427,8 @@ impl Import<'_> {
         })?;
         // A policy may dead-letter the messages of an existing queue at once, so its exchange needs its bindings first.
         self.apply_policies(policies)?;
-        self.sift("user", file.users, |_| {
-            Some("passwords, tags and limits are not imported; use `millrace user set`")
-        });
-        let rules = self.call.session.access_rules()?;
-        file.permissions.iter().flatten().for_each(|item| self.permission(item, &rules));
-        self.sift("topic permission", file.topic_permissions, |_| Some("ACLs do not look at routing keys"));
+        plan.apply(self.call.session)?;
+        self.report.append(of_users);
         self.sift("global parameter", file.global_parameters, |_| {
             Some("global parameters are not supported")
         });
@@ -476,4 +472,51 @@ pub(crate) fn import(call: &Call<'_>) -> Result<Reply> {
         None if wants_report || report.skipped_count > 0 => call.respond(json!(report)),
         None => Ok(reply::no_content()),
     }
+}
+
+/// Check a definitions file without a broker. Returns the number of `objects` by kind, and what an empty broker with an authorizer would
+/// report about its users, policies and parameters. `local_users` are those that RabbitMQ admits only on loopback, separated by commas.
+pub fn preview(file: &[u8], local_users: &str) -> Result<Json> {
+    fn count<T>(section: &Section<T>) -> usize {
+        section.as_ref().map_or(0, Vec::len)
+    }
+    let mut file: Definitions = input::document(file)?;
+    let objects = json!({
+        "users": count(&file.users), "permissions": count(&file.permissions), "vhosts": count(&file.vhosts),
+        "exchanges": count(&file.exchanges), "queues": count(&file.queues), "bindings": count(&file.bindings),
+        "policies": count(&file.policies), "topic_permissions": count(&file.topic_permissions),
+    });
+    let rules = AccessRules {
+        authorizer: Some(Default::default()),
+        acls: Default::default(),
+        users: Default::default(),
+    };
+    let (_, report) =
+        file.take_users().plan(&rules, &Options { local_users, is_strict: true, ..Options::default() })?;
+    // The export of one virtual host names none in its policies.
+    let mut import = Import { call: (), target: Some("/".into()), report };
+    import.check_policies(file.policies, file.parameters);
+    import.skip_fields(&Note { kind: "section", ..Note::default() }, &file.unknown.0);
+    match import.report.failed.first() {
+        Some(Note { kind, name, reason, .. }) => {
+            Err(Error::bad_request(format!("{kind} '{name}': {reason}")))
+        }
+        None => Ok(merge(json!(import.report), json!({"objects": objects}))),
+    }
+}
+
+/// Import a definitions file as `POST /api/definitions` does, and return the report.
+pub fn load(session: &dyn Session, file: &[u8]) -> Result<Json> {
+    let rates = Rates::default();
+    let call = Call {
+        session,
+        rates: rates.for_request(),
+        parameters: Vec::new(),
+        query: BTreeMap::new(),
+        headers: header::HeaderMap::new(),
+        body: file,
+    };
+    let mut import = Import { call: &call, target: None, report: Report::default() };
+    import.run(input::document(file)?)?;
+    Ok(json!(import.report))
 }

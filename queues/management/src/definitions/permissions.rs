@@ -1,6 +1,6 @@
 //! RabbitMQ's permission patterns as `millrace acl` commands.
 //!
-//! An import only proposes them: it cannot bring the users along, and a name may already belong to a Kafka client.
+//! An import proposes them for the permissions that it does not apply, such as those of a name that belongs to another user.
 
 use security::acl::PatternType;
 

@@ -20,7 +20,7 @@ pub(super) struct Note {
 #[derive(Default, Serialize)]
 pub(super) struct Report {
     changed: usize,
-    pub(super) unchanged: usize,
+    unchanged: usize,
     pub(super) skipped_count: usize,
     pub(super) failed_count: usize,
     pub(super) skipped: Vec<Note>,
@@ -34,6 +34,19 @@ impl Report {
     pub(super) fn skip(&mut self, note: Note) {
         self.skipped_count += 1;
         self.skipped.extend((self.skipped_count <= NOTES_MAX).then_some(note));
+    }
+
+    pub(super) fn count(&mut self, has_changed: bool) {
+        self.changed += usize::from(has_changed);
+        self.unchanged += usize::from(!has_changed);
+    }
+
+    pub(super) fn append(&mut self, other: Self) {
+        self.changed += other.changed;
+        self.unchanged += other.unchanged;
+        self.skipped_count += other.skipped_count;
+        self.skipped.extend(other.skipped);
+        self.skipped.truncate(NOTES_MAX);
     }
 
     pub(super) fn adapt(&mut self, note: Note) {

@@ -14,7 +14,7 @@ use security::acl::Operation::{self, All, Alter, Delete, Describe, Read, Write};
 use security::acl::PatternType::{Literal, Prefixed};
 use security::acl::Permission::{self, Allow, Deny};
 use security::acl::QueueResource::{self, Exchange, Queue, Vhost};
-use security::acl::{Acl, Authorizer, ResourceType, WILDCARD, revocation};
+use security::acl::{Acl, Authorizer, ResourceType, WILDCARD, regex_name, revocation};
 
 use self::patterns::{Names, Patterns};
 use crate::{AccessRules, AclChange, Error, Result};
@@ -25,7 +25,7 @@ pub(crate) struct Permissions<'a> {
     by_user: BTreeMap<&'a str, Vec<&'a Acl>>,
 }
 
-fn conflict(reason: impl std::fmt::Display) -> Error {
+pub(crate) fn conflict(reason: impl std::fmt::Display) -> Error {
     Error::new(StatusCode::CONFLICT, "conflict", reason)
 }
 
@@ -70,7 +70,7 @@ impl<'a> Permissions<'a> {
         for (_, acl) in rules.acls.iter() {
             if let Some(user) = acl.principal.strip_prefix("User:")
                 && acl.resource_type == ResourceType::Cluster
-                && QueueResource::of(&acl.name).is_some()
+                && (QueueResource::of(&acl.name).is_some() || acl.is_pattern())
             {
                 by_user.entry(user).or_default().push(acl);
             }
@@ -91,10 +91,11 @@ impl<'a> Permissions<'a> {
     fn split(&self, user: &str, vhost: &str) -> (BTreeSet<Acl>, BTreeSet<Acl>) {
         let (principal, starts) =
             (Principal::user(user), [Vhost, Queue, Exchange].map(|kind| kind.name(vhost, "")));
+        let regexes = regex_name(vhost, "");
         self.acls_of(user).cloned().partition(|acl| {
             acl.permission == Allow
                 && principal.is(&acl.principal)
-                && starts.iter().any(|it| acl.name.starts_with(it))
+                && starts.iter().chain([&regexes]).any(|it| acl.name.starts_with(it))
         })
     }
 
@@ -115,7 +116,11 @@ impl<'a> Permissions<'a> {
             && !self.acls_of(user).any(|acl| acl.host == WILDCARD && decides_access(acl, vhost, Deny));
         let pattern = |operation| {
             let allowing = self.acls_of(user).filter(|acl| acl.permission == Allow);
-            patterns::render(allowing.filter_map(|acl| objects(acl, vhost, operation)).collect())
+            let names = patterns::render(allowing.filter_map(|acl| objects(acl, vhost, operation)).collect());
+            let (start, own) =
+                (regex_name(vhost, ""), self.acls_of(user).filter(|acl| acl.operation == operation));
+            let regexes = own.filter_map(|acl| acl.name.strip_prefix(&start));
+            Vec::from_iter([&*names].into_iter().chain(regexes).filter(|it| !it.is_empty())).join("|")
         };
         has_access.then(|| Patterns { configure: pattern(Alter), write: pattern(Write), read: pattern(Read) })
     }
@@ -131,19 +136,25 @@ impl<'a> Permissions<'a> {
                 None => Err(conflict("patterns other than .* need an authorizer; set authorizer.class.name")),
             };
         }
+        wanted.check()?;
         let access = Acl { permission: Allow, ..revocation };
         let mut granted = BTreeSet::from([access.clone()]);
         for (right, operation, pattern) in wanted.rights() {
-            let names = patterns::parse(pattern).ok_or_else(|| {
-                Error::bad_request(format!(
-                    r"the {right} pattern must mean names or prefixes, such as ^orders$|^app\..* or .*"
-                ))
-            })?;
-            if let Some(acl) = others.iter().find(|acl| contradicts(acl, vhost, operation, &names)) {
+            let names = patterns::parse(pattern);
+            let is_contradiction = |acl: &&Acl| match &names {
+                Some(names) => contradicts(acl, vhost, operation, names),
+                // Whether a regular expression overlaps with another ACL is not known.
+                None => objects(acl, vhost, operation).is_some() || decides_access(acl, vhost, Deny),
+            };
+            if let Some(acl) = others.iter().find(is_contradiction) {
                 return Err(conflict(format!(
                     "the ACL '{acl}' contradicts the {right} pattern; change it with `millrace acl`"
                 )));
             }
+            let Some(names) = names else {
+                granted.insert(Acl { name: regex_name(vhost, pattern), operation, ..access.clone() });
+                continue;
+            };
             for (name, pattern_type) in names {
                 granted.extend([Queue, Exchange].map(|kind| Acl {
                     name: kind.name(vhost, &name),
@@ -156,6 +167,13 @@ impl<'a> Permissions<'a> {
         // Permissions do not say whether a user may change policies.
         removed.extend(own.difference(&granted).filter(|acl| acl.name != access.name).cloned());
         Ok(AclChange { added: granted.difference(&own).cloned().collect(), removed })
+    }
+
+    /// The ACL that a user with the tag `policymaker` has yet to get for one of its virtual hosts.
+    pub(crate) fn missing_policy_right(&self, user: &str, vhost: &str) -> Option<Acl> {
+        let has_tag = self.rules.users.account(user)?.tags()?.contains(&"policymaker");
+        let acl = crate::accounts::allowing(user, Alter, &Vhost.name(vhost, ""));
+        (has_tag && self.rules.authorizer.is_some() && !self.rules.acls.contains(&acl)).then_some(acl)
     }
 
     /// The change after which a user cannot use a virtual host.

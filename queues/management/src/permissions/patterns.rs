@@ -1,8 +1,11 @@
 //! Translates between RabbitMQ's regular expressions and the names and prefixes of ACLs.
 
+use security::NamePattern;
 use security::acl::Operation;
 use security::acl::PatternType::{self, Literal, Prefixed};
 use serde::{Deserialize, Serialize};
+
+use crate::{Error, Result};
 
 /// A longer pattern is not translated.
 const PATTERN_BYTES_MAX: usize = 512;
@@ -28,6 +31,16 @@ impl Patterns {
             ("write", Operation::Write, &self.write),
             ("read", Operation::Read, &self.read),
         ]
+    }
+
+    /// Fail unless all are valid regular expressions.
+    pub(crate) fn check(&self) -> Result<()> {
+        for (right, _, text) in self.rights().into_iter().filter(|it| parse(it.2).is_none()) {
+            if let Some(problem) = NamePattern::new(text).problem() {
+                return Err(Error::bad_request(format!("the {right} pattern is invalid: {problem}")));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn allow_everything(&self) -> bool {

@@ -52,7 +52,7 @@ fn earlier_acls() -> Vec<Acl> {
 #[test]
 fn the_authorizer_agrees_with_every_accepted_change() {
     let mut accepted = 0;
-    for pattern in ["^$", ".*", r"^a\.", "^(a|b.*)$"] {
+    for pattern in ["^$", ".*", r"^a\.", "^(a|b.*)$", "b", "^a.b$|c+"] {
         let (wanted, regex) = (reading(pattern), Regex::new(pattern).unwrap());
         for acl in earlier_acls() {
             let before = rules([acl.clone()]);
@@ -87,7 +87,7 @@ fn the_authorizer_agrees_with_every_accepted_change() {
 
 #[test]
 fn patterns_read_back() {
-    for wanted in ["", ".*", r"^a\..*|^b$"].map(reading) {
+    for wanted in ["", ".*", r"^a\..*|^b$", "^(?!a:)b+"].map(reading) {
         let set = rules(Permissions::new(&rules([])).unwrap().set("ann", "v", &wanted).unwrap().added);
         assert_eq!(Permissions::new(&set).unwrap().of("ann", "v"), Some(wanted));
     }
@@ -98,7 +98,7 @@ fn restrictions_that_would_not_hold_are_refused() {
     let none = rules([]);
     let permissions = Permissions::new(&none).unwrap();
     assert!(permissions.set("root", "v", &reading("")).is_err() && permissions.clear("root", "v").is_err());
-    assert!(permissions.set("ann", "v", &reading("a+")).is_err());
+    assert!(permissions.set("ann", "v", &reading("a(")).is_err());
     assert!(
         Permissions::new(&AccessRules { authorizer: Authorizer::new("", true).ok(), ..rules([]) }).is_err()
     );

@@ -98,9 +98,21 @@ fn render_node(node: &NodeState) -> Json {
     merge(json, unmeasured(&["run_queue", "fd_total", "proc_total", "disk_free_limit"]))
 }
 
+fn render_nodes(call: &Call<'_>, nodes: &[NodeState]) -> Result<Vec<Json>> {
+    let running = nodes.iter().filter(|node| node.is_running).map(|node| node.id).collect();
+    let mut resources = call.session.node_resources(running)?.into_iter();
+    let render = |node: &NodeState| {
+        let figures = if node.is_running { resources.next() } else { None };
+        merge(render_node(node), json!(figures.unwrap_or_default()))
+    };
+    Ok(nodes.iter().map(render).collect())
+}
+
 pub(crate) fn nodes(call: &Call<'_>) -> Result<Reply> {
     call.require_sight(Need::Monitor)?;
-    call.list(call.session.nodes(false)?, |node| node_name(node.id).into(), render_node)
+    call.list_in_batches(call.session.nodes(false)?, |node| node_name(node.id).into(), &|nodes| {
+        render_nodes(call, nodes)
+    })
 }
 
 /// The broker that the path names, or else this one.
@@ -111,7 +123,7 @@ pub(crate) fn selected_node(call: &Call<'_>, name: Option<&str>) -> Result<NodeS
 
 pub(crate) fn node(call: &Call<'_>) -> Result<Reply> {
     call.require_sight(Need::Monitor)?;
-    call.respond(render_node(&selected_node(call, call.parameter("NAME"))?))
+    call.respond(render_nodes(call, &[selected_node(call, call.parameter("NAME"))?])?.remove(0))
 }
 
 pub(crate) fn feature_flags(call: &Call<'_>) -> Result<Reply> {

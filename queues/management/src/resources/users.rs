@@ -1,22 +1,18 @@
-//! The current user, and the permissions of users.
+//! Users and their tags.
 
 use std::collections::BTreeSet;
 
-use security::acl::WILDCARD;
+use security::acl::CLUSTER;
+use security::acl::Operation::{All, Alter, Describe};
+use security::{Account, Principal};
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use topology::Name;
 
+use crate::accounts::{Password, Plan, UserInput, allowing, check_name};
 use crate::call::Call;
-use crate::json::merge;
-use crate::permissions::Permissions;
-use crate::permissions::patterns::Patterns;
+use crate::permissions::{Permissions, conflict};
 use crate::reply::{self, Reply};
-use crate::{AclChange, Error, Need, Result, input};
-
-/// The most pairs of user and virtual host that a list examines.
-const PAIRS_MAX: usize = 1_000_000;
-/// How often a change is planned, including the last time, which confirms it.
-const PLANS_MAX: usize = 4;
+use crate::{AccessRules, Error, Need, Result, input};
 
 pub(crate) fn whoami(call: &Call<'_>) -> Result<Reply> {
     let tag = match call.session.permits(vec![Need::Administrator, Need::Monitor])?[..] {
@@ -27,68 +23,93 @@ pub(crate) fn whoami(call: &Call<'_>) -> Result<Reply> {
     call.respond(json!({"name": call.context().user, "tags": [tag]}))
 }
 
-/// The user of the path.
-fn user(call: &Call<'_>) -> Result<Name> {
-    match &*call.name("USER") {
-        "" | WILDCARD => Err(Error::bad_request("name one user; use `millrace acl` for rules about all")),
-        name => input::short("the user name", name),
+/// The tags that were set, or else the one that describes the user's rights.
+fn tags<'a>(rules: &'a AccessRules, user: &str) -> Vec<&'a str> {
+    let has = |operation| rules.acls.contains(&allowing(user, operation, CLUSTER));
+    let is_unrestricted = rules.authorizer.as_ref().is_none_or(|it| it.is_super_user(&Principal::user(user)));
+    match rules.users.account(user).and_then(Account::tags) {
+        Some(tags) => tags,
+        None if is_unrestricted || has(All) || has(Alter) => vec!["administrator"],
+        None if has(Describe) => vec!["monitoring"],
+        None => vec!["management"],
     }
 }
 
-fn render(permissions: &Permissions<'_>, user: &str, vhost: &str) -> Option<Json> {
-    permissions.of(user, vhost).map(|patterns| merge(json!({"user": user, "vhost": vhost}), json!(patterns)))
+/// It never has a hash.
+fn render(rules: &AccessRules, user: &str) -> Json {
+    json!({
+        "name": user, "tags": tags(rules, user), "limits": {}, "password_hash": "",
+        "hashing_algorithm": "rabbit_password_hashing_sha256",
+        "scram": rules.users.contains(user) && rules.users.imported_hash(user).is_none(),
+    })
 }
 
-pub(crate) fn list_permissions(call: &Call<'_>) -> Result<Reply> {
+fn names(call: &Call<'_>, rules: &AccessRules) -> Result<BTreeSet<String>> {
+    Ok(rules.users.names().map(str::to_owned).chain(call.session.login_settings()?.configured).collect())
+}
+
+pub(crate) fn list(call: &Call<'_>, only_without_permissions: bool) -> Result<Reply> {
     let rules = call.session.access_rules()?;
-    let (permissions, vhosts) = (Permissions::new(&rules)?, call.vhosts()?);
-    let users = match call.parameter("USER") {
-        Some(user) => BTreeSet::from([user]),
-        None => permissions.users().chain([&*call.context().user]).collect(),
-    };
-    if users.len() * vhosts.len() > PAIRS_MAX {
-        return Err(Error::bad_request("too many permissions to list; ask for one virtual host or user"));
+    let mut users = Vec::from_iter(names(call, &rules)?);
+    if only_without_permissions {
+        let (permissions, vhosts) = (Permissions::new(&rules)?, call.vhosts()?);
+        users.retain(|user| vhosts.iter().all(|vhost| permissions.of(user, &vhost.name).is_none()));
     }
-    let pairs = users.into_iter().flat_map(|user| vhosts.iter().map(move |vhost| (user, &*vhost.name)));
-    call.list(
-        pairs.filter(|(user, vhost)| permissions.of(user, vhost).is_some()).collect(),
-        |(user, _)| (*user).into(),
-        |(user, vhost)| render(&permissions, user, vhost).unwrap_or_default(),
-    )
+    call.list(users, |user| user.into(), |user| render(&rules, user))
 }
 
-pub(crate) fn show_permissions(call: &Call<'_>) -> Result<Reply> {
+pub(crate) fn show(call: &Call<'_>) -> Result<Reply> {
     let rules = call.session.access_rules()?;
-    call.respond(
-        render(&Permissions::new(&rules)?, &user(call)?, &call.vhost()?.name).ok_or_else(Error::not_found)?,
-    )
+    let user = names(call, &rules)?.take(&*call.name("USER")).ok_or_else(Error::not_found)?;
+    call.respond(render(&rules, &user))
 }
 
-pub(crate) fn put_permissions(call: &Call<'_>) -> Result<Reply> {
-    let had_access = change(call, |permissions, user, vhost| {
-        permissions.set(user, vhost, &input::object::<Patterns>(call.body)?)
-    })?;
-    Ok(reply::created(!had_access))
-}
-
-pub(crate) fn delete_permissions(call: &Call<'_>) -> Result<Reply> {
-    let had_access = change(call, |permissions, user, vhost| permissions.clear(user, vhost))?;
-    had_access.then(reply::no_content).ok_or_else(Error::not_found)
-}
-
-/// Apply a plan until nothing is left to do, because concurrent requests could otherwise leave a mix of their ACLs.
-/// Returns whether the user could use the virtual host before.
-fn change(call: &Call<'_>, plan: impl Fn(&Permissions<'_>, &str, &str) -> Result<AclChange>) -> Result<bool> {
-    let mut first = None;
-    for _ in 0..PLANS_MAX {
-        let rules = call.session.access_rules()?;
-        let (permissions, user, vhost) = (Permissions::new(&rules)?, user(call)?, &call.vhost()?.name);
-        let had_access = *first.get_or_insert_with(|| permissions.of(&user, vhost).is_some());
-        let change = plan(&permissions, &user, vhost)?;
-        if change == AclChange::default() {
-            return Ok(had_access);
+pub(crate) fn put(call: &Call<'_>) -> Result<Reply> {
+    let (rules, settings, user) =
+        (call.session.access_rules()?, call.session.login_settings()?, call.name("USER"));
+    check_name(&user)?;
+    let (input, mut plan) = (input::object::<UserInput>(call.body)?, Plan::new(&rules));
+    let (exists, tags) = (rules.users.contains(&user) || settings.configured.contains(&*user), input.tags()?);
+    if !plan.is_enforced() && !settings.is_open && !tags.contains(&"administrator") {
+        return Err(conflict(crate::definitions::NOT_ENFORCED));
+    }
+    match input.password()? {
+        Some(password) => plan.set_password(&user, &password),
+        None if call.body.is_empty() => {
+            return Err(Error::bad_request("give password or password_hash, and tags"));
         }
-        call.session.change_acls(change)?;
+        None if exists => {}
+        None => plan.set_password(&user, &Password::hashed("")?),
     }
-    Err(Error::unavailable("other requests keep changing the user's ACLs; try again"))
+    plan.set_tags(&user, &tags);
+    plan.apply(call.session).map(|()| reply::created(!exists))
+}
+
+pub(crate) fn delete(call: &Call<'_>) -> Result<Reply> {
+    let existed = delete_all(call, &[call.name("USER").to_string()])?;
+    existed.then(reply::no_content).ok_or_else(Error::not_found)
+}
+
+pub(crate) fn bulk_delete(call: &Call<'_>) -> Result<Reply> {
+    #[derive(Deserialize)]
+    struct Input {
+        users: Vec<String>,
+    }
+    delete_all(call, &input::object::<Input>(call.body)?.users).map(|_| reply::no_content())
+}
+
+/// Returns whether any of them existed.
+fn delete_all(call: &Call<'_>, users: &[String]) -> Result<bool> {
+    let (rules, settings) = (call.session.access_rules()?, call.session.login_settings()?);
+    let mut plan = Plan::new(&rules);
+    for user in users {
+        if settings.configured.contains(user) && !rules.users.contains(user) {
+            return Err(conflict(format!("user '{user}' is in the broker's settings; remove it there")));
+        }
+        if rules.users.contains(user) || rules.users.account(user).is_some() {
+            plan.delete(user);
+        }
+    }
+    let existed = plan.steps > 0;
+    plan.apply(call.session).map(|()| existed)
 }

@@ -29,6 +29,10 @@ pub trait Host {
     fn is_store_blocked(&self) -> bool {
         false
     }
+    /// Whether a denied publish of MQTT 3 is acknowledged and dropped. Otherwise it closes the connection.
+    fn hides_denials(&self) -> bool {
+        false
+    }
     /// Authorize a publish. The topic has no `$delayed` prefix.
     fn authorize_publish(&mut self, topic: &str, message: &Message) -> Result<(), Error>;
     /// Route and store a message, or with a delay, put it into the home store's `DELAYED` queue. Returns whether it has

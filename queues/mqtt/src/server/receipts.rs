@@ -299,10 +299,13 @@ impl Connection {
             Step::Refused(error) => {
                 host.report(Report::Refused(error));
                 // Before MQTT 5 an acknowledgement can only say that the message is stored.
-                if qos > 0 && self.version() != Version::V5 {
-                    self.close(host, error);
+                if qos == 0 || self.version() == Version::V5 {
+                    (error.reason.for_packet(PUBACK), self.peer.wants_reason_strings.then_some(&*error.text))
+                } else if error.reason == Reason::NOT_AUTHORIZED && host.hides_denials() {
+                    (Reason::SUCCESS, None)
+                } else {
+                    return self.close(host, error);
                 }
-                (error.reason.for_packet(PUBACK), self.peer.wants_reason_strings.then_some(&*error.text))
             }
             _ => return,
         };

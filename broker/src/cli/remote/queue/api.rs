@@ -25,7 +25,7 @@ const IMPORT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The listener to connect to, and the output format.
 #[derive(Debug, Args)]
-pub(super) struct ApiArgs {
+pub(in crate::cli::remote) struct ApiArgs {
     /// The management listener of any broker [default: the profile's management.url, or port 15672 on 127.0.0.1]
     #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
     url: Option<String>,
@@ -38,7 +38,7 @@ pub(super) struct ApiArgs {
     vhost: Option<String>,
     /// Print JSON instead of text
     #[arg(long, global = true, help_heading = HEADING)]
-    json: bool,
+    pub(in crate::cli::remote) json: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,9 +64,9 @@ impl Kind {
 /// A response with an error status.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
-pub(super) struct Refused {
+pub(in crate::cli::remote) struct Refused {
     pub(super) status: StatusCode,
-    pub(super) body: Value,
+    pub(in crate::cli::remote) body: Value,
     reason: String,
 }
 
@@ -74,7 +74,7 @@ pub(super) fn is_not_found(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Refused>().is_some_and(|refused| refused.status == StatusCode::NOT_FOUND)
 }
 
-pub(super) struct Api {
+pub(in crate::cli::remote) struct Api {
     url: Uri,
     tls: Option<Arc<rustls::ClientConfig>>,
     authorization: Option<String>,
@@ -106,7 +106,7 @@ fn parse_url(text: &str, security: &ClientSecurity) -> anyhow::Result<Uri> {
 }
 
 impl ApiArgs {
-    pub(super) fn api(&self) -> anyhow::Result<Api> {
+    pub(in crate::cli::remote) fn api(&self) -> anyhow::Result<Api> {
         let profile =
             self.profile.as_deref().filter(|name| !name.is_empty()).map(Profile::load).transpose()?;
         // A profile stands for a cluster, so it never falls back to the local broker.
@@ -142,7 +142,7 @@ impl Api {
     }
 
     /// The path of a collection: of the chosen virtual host, or else of all.
-    pub(super) fn collection(&self, name: &str) -> String {
+    pub(in crate::cli::remote) fn collection(&self, name: &str) -> String {
         self.vhost.as_ref().map_or_else(|| name.to_owned(), |vhost| format!("{name}/{}", escape(vhost)))
     }
 
@@ -150,7 +150,7 @@ impl Api {
         crate::cli::remote::print(table, self.json)
     }
 
-    pub(super) fn send(
+    pub(in crate::cli::remote) fn send(
         &self,
         method: Method,
         path: &str,
@@ -169,7 +169,8 @@ impl Api {
             url.host().unwrap_or_default(),
             url.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 }),
         );
-        let limit = if path.starts_with("definitions") { IMPORT_TIMEOUT } else { TIMEOUT };
+        let limit =
+            if path.starts_with("definitions") || path == "mqtt/import" { IMPORT_TIMEOUT } else { TIMEOUT };
         let advice = "--url must name a broker's --management-listen or --management-tls-listen address";
         let response = admin::send(address, self.tls.clone(), request.body(body)?, limit)
             .map_err(|error| anyhow!("no response from {url}: {error}; {advice}"))?;
@@ -250,7 +251,7 @@ impl Api {
     }
 }
 
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(in crate::cli::remote) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 

@@ -1,6 +1,6 @@
 //! `millrace queue` and `millrace exchange`, which use the management API.
 
-mod api;
+pub(super) mod api;
 mod common;
 mod definitions;
 mod exchange;

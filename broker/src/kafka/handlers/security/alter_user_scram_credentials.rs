@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use client::users::STORED_KEYS;
 use net::protocol::ErrorCode;
 use net::protocol::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
@@ -91,7 +92,9 @@ fn hash(user: &str, mechanism: i8) -> Result<ScramHash, ControllerError> {
 }
 
 fn upsertion(it: &ScramCredentialUpsertion<'_>) -> Result<(ScramHash, ScramCredential), ControllerError> {
-    let (hash, iterations) = (hash(it.name, it.mechanism)?, u32::try_from(it.iterations).unwrap_or(0));
+    let has_keys = it.mechanism > STORED_KEYS;
+    let mechanism = if has_keys { it.mechanism - STORED_KEYS } else { it.mechanism };
+    let (hash, iterations) = (hash(it.name, mechanism)?, u32::try_from(it.iterations).unwrap_or(0));
     if !ITERATIONS.contains(&iterations) {
         return Err(unacceptable(if iterations < *ITERATIONS.start() {
             "Too few iterations"
@@ -102,7 +105,15 @@ fn upsertion(it: &ScramCredentialUpsertion<'_>) -> Result<(ScramHash, ScramCrede
     if it.salted_password.is_empty() {
         return Err(unacceptable("The salted password must not be empty"));
     }
-    Ok((hash, ScramCredential::new(hash, it.salted_password, it.salt, iterations)))
+    let mut credential = ScramCredential::new(hash, it.salted_password, it.salt, iterations);
+    if has_keys {
+        let keys = it.salted_password.split_at_checked(credential.stored_key.len());
+        let (stored_key, server_key) = keys
+            .filter(|(stored_key, server_key)| stored_key.len() == server_key.len())
+            .ok_or_else(|| unacceptable("The keys do not have the mechanism's length"))?;
+        (credential.stored_key, credential.server_key) = (stored_key.to_vec(), server_key.to_vec());
+    }
+    Ok((hash, credential))
 }
 
 fn unacceptable(message: &str) -> ControllerError {
