@@ -1,6 +1,6 @@
 //! The settings of the web console.
 
-use ::console::{OidcSettings, RegistrySettings, Settings, is_protected_url, is_root_url};
+use ::console::{OidcSettings, RegistrySettings, Settings, is_console_url, is_protected_url};
 
 use super::broker_config::BrokerConfig;
 use super::error::{ConfigError, ConfigErrorKind};
@@ -54,8 +54,8 @@ impl BrokerConfig {
         let has_client = self.console_text("oidc.client.id").is_some();
         let checks = [
             (
-                holds("url", is_root_url),
-                "url must be a URL without a path, such as https://console.example.com",
+                holds("url", is_console_url),
+                "url must be a URL such as https://example.com or https://example.com/millrace, whose path is not one of the console's own",
             ),
             (
                 holds("oidc.issuer", is_protected_url),

@@ -63,7 +63,8 @@ fn expressed(resource: &DescribeAclsResource, rule: &AclDescription) -> Option<A
         operation: Operation::from_code(rule.operation)?,
         permission: Permission::from_code(rule.permission_type)?,
     };
-    checked(acl).ok().filter(|it| it.principal.starts_with("User:"))
+    let valid = if acl.is_pattern() { Some(acl) } else { checked(acl).ok() };
+    valid.filter(|it| it.principal.starts_with("User:"))
 }
 
 impl<E: Effects> Source<E> {

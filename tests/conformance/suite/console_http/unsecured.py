@@ -99,7 +99,7 @@ def large_records_are_relayed_from_closed_segments(node):
 
 
 def unusable_settings_are_refused(node):
-    for setting in ("url=https://proxy.test/console", "oidc.issuer=http://id.test", "oidc.client.id=alone", "schema.registry.url=user:s3cret@host"):
+    for setting in ("url=https://proxy.test/api", "oidc.issuer=http://id.test", "oidc.client.id=alone", "schema.registry.url=user:s3cret@host"):
         output = run(binary(), "check", "--data-dir", node.data_dir, "--set", f"millrace.console.{setting}", status=1)
         check(f"{setting.split('=')[0]} must" in output and "s3cret" not in output, output)
 
