@@ -604,7 +604,7 @@ fn a_log_that_ends_below_the_leaders_first_record_starts_over() {
 /// The follower led in epoch 2 and committed nothing. The leader of epoch 1 came back, and has deleted the point of divergence.
 #[test]
 fn a_long_log_that_diverges_below_the_leaders_first_record_starts_over() {
-    let extent = |start, end, epochs: [(i32, i64); 2]| crate::lane::LogExtent {
+    let extent = |start, end, epochs: [(i32, i64); 2]| LogExtent {
         start: Offset(start),
         end: Offset(end),
         epochs: epochs.map(|(epoch, start)| (LeaderEpoch(epoch), Offset(start))).into(),

@@ -70,6 +70,7 @@ pub(crate) enum MirrorState {
     /// Copying has ended for good. The leaders abort open transactions and report their ends.
     Sealing {
         id: u64,
+        is_planned: bool,
     },
 }
 
@@ -88,6 +89,8 @@ pub(crate) struct Promoted {
     /// Records that the source was known to have beyond the copy; `None` if its end was unknown.
     pub(crate) lag_records: Option<i64>,
     pub(crate) aborted_transactions: usize,
+    /// As in [`Mirror`], after a planned promotion. Groups can then still be moved.
+    pub(crate) source_id: Option<[u8; 16]>,
 }
 
 impl Mirror {

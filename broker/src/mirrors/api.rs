@@ -49,6 +49,8 @@ impl Command {
 pub(crate) struct Outcome {
     /// How many topics the command applies to.
     pub(crate) topics: usize,
+    /// The first of them, in a dry run.
+    pub(crate) names: Vec<String>,
     /// What cannot be copied, and why.
     pub(crate) problems: Vec<String>,
 }
@@ -88,6 +90,7 @@ pub(crate) struct TopicStatus {
     pub(crate) error: Option<String>,
     pub(crate) cancelled_promotion: Option<String>,
     pub(crate) missed: Option<String>,
+    pub(crate) throttled_by_source: bool,
     /// The link has denied writes at the source.
     pub(crate) fenced: bool,
     pub(crate) promotion_offsets: Vec<i64>,
@@ -119,6 +122,8 @@ impl TopicState {
 pub(crate) struct GroupStatus {
     pub(crate) group: String,
     pub(crate) state: GroupState,
+    /// Why it is not `copied`, if that is no error.
+    pub(crate) note: Option<String>,
     pub(crate) error: Option<String>,
 }
 
@@ -154,9 +159,9 @@ impl Pattern {
         }
         let compile = |text: &str| RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build();
         let whole = compile(text).and_then(|_| compile(&format!("^(?:{text})$")));
-        whole
-            .map(|it| Self(Some(it)))
-            .map_err(|error| refused(format!("{text} is not a regular expression: {error}")))
+        whole.map(|it| Self(Some(it))).map_err(|error| {
+            refused(format!("{text} is not a regular expression, such as 'orders|logs.*': {error}"))
+        })
     }
 
     pub(crate) fn matches(&self, name: &str) -> bool {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api::{LinkStatus, Query};
 use super::{Links, control};
-use crate::coordination::groups::copied_offsets::CopiedOffsets;
+use crate::coordination::groups::copied_offsets::{CopiedOffsets, LocalUse};
 use crate::metadata::ControllerError;
 use crate::partitions::{brokers, groups};
 use crate::peers::Traffic;
@@ -41,8 +41,8 @@ pub(super) enum Call {
     Status(Query),
 }
 
-/// How many of the topics the group uses in this cluster, or the name of an error code.
-pub(super) type Stored = Result<usize, String>;
+/// An error is the name of its code.
+pub(super) type Stored = Result<LocalUse, String>;
 
 fn encode(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("it is plain data").into()

@@ -73,7 +73,10 @@ impl<E: Effects> Handle<E> {
         // An open broker without users ignores names, as Mosquitto does without a password file.
         let is_checked = if allows_anonymous && security.is_open() {
             let users = Arc::clone(&self.shard.image().access().users);
-            let checks_unknown = users.names().next().is_some()
+            // Users with tags come from the management API. An import of definitions must not lock out the MQTT clients of an open broker.
+            let checks_unknown = users
+                .names()
+                .any(|name| users.account(name).and_then(|it| it.value(security::Account::TAGS)).is_none())
                 && self.certified == Principal::ANONYMOUS
                 && !self.shard.config().mqtt_allows_unknown_users();
             is_guest || users.contains(&user) || (checks_unknown && !user.is_empty())

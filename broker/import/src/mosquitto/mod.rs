@@ -39,7 +39,10 @@ impl Mosquitto {
                 let lines = files.read_lines(&path)?;
                 // The defaults for an empty configuration would admit anonymous clients to all topics.
                 if lines.is_empty() && path == *named {
-                    return Err(Error::of(&path, "it has no entries"));
+                    return Err(Error::of(
+                        &path,
+                        "it has no entries, only comments or empty lines; leave it out",
+                    ));
                 }
                 match option_for(&lines) {
                     Some(key) if given.contains_key(key) => {

@@ -169,16 +169,27 @@ impl LinkArgs {
             Verb::Delete(Name { name }) => ("delete", name, Command::Delete),
             Verb::Resync { name, topics, .. } => ("resync", name, Command::Resync { topics: topics.clone() }),
         };
-        let outcome = execute(&mut self.remote.connect()?, name, &command)
-            .with_context(|| format!("cannot {what} link {name}"))?;
+        let mut client = self.remote.connect()?;
+        if matches!(command, Command::Delete) {
+            warn_of_losses(&status(&mut client, name, false)?.topics);
+        }
+        let Outcome { topics, names, problems } =
+            execute(&mut client, name, &command).with_context(|| format!("cannot {what} link {name}"))?;
         if self.remote.json {
             return print_json(
-                &json!({"link": name, "topics": outcome.topics, "problems": outcome.problems}),
+                &json!({"link": name, "topics": topics, "names": names, "problems": problems}),
             );
         }
+        let result = match &command {
+            Command::Create(options) | Command::Alter(options) if options.dry_run => {
+                "nothing changed (dry run)".to_owned()
+            }
+            _ => format!("{}ed", what.trim_end_matches('e')),
+        };
         print_all([
-            Table::list(&["link", "topics"], [vec![json!(name), json!(outcome.topics)]]),
-            Table::list(&["problem"], outcome.problems.iter().map(|it| vec![json!(it)])),
+            Table::list(&["link", "topics", "result"], [vec![json!(name), json!(topics), json!(result)]]),
+            Table::list(&["topic"], names.iter().map(|it| vec![json!(it)])),
+            Table::list(&["problem"], problems.iter().map(|it| vec![json!(it)])),
         ])
     }
 
@@ -194,7 +205,8 @@ impl LinkArgs {
         let topics = link.topics.iter().map(|it| {
             let late =
                 (it.late_records > 0).then(|| format!("the source has {} more records", it.late_records));
-            let problem = it.error.clone().or(late).or_else(|| it.missed.clone());
+            let throttled = it.throttled_by_source.then(|| "a quota at the source slows the link".to_owned());
+            let problem = it.error.clone().or(late).or(throttled).or_else(|| it.missed.clone());
             vec![
                 json!(it.topic),
                 json!(it.state),
@@ -208,7 +220,9 @@ impl LinkArgs {
             Table::list(&["topic", "state", "lag_records", "lag_seconds", "problem"], topics),
             Table::list(
                 &["group", "offsets", "problem"],
-                link.groups.iter().map(|it| vec![json!(it.group), json!(it.state), json!(it.error)]),
+                link.groups.iter().map(|it| {
+                    vec![json!(it.group), json!(it.state), json!(it.error.as_ref().or(it.note.as_ref()))]
+                }),
             ),
             Table::list(&["missing_user"], link.missing_users.iter().map(|it| vec![json!(it)])),
             Table::list(&["problem"], link.errors.iter().map(|it| vec![json!(it)])),
@@ -223,11 +237,20 @@ impl LinkArgs {
         timeout_ms: u32,
     ) -> anyhow::Result<()> {
         let (pattern, mut client) = (Pattern::new(topics.as_deref())?, self.remote.connect()?);
-        let earlier = status(&mut client, name, false)?
-            .topics
-            .into_iter()
-            .filter(|it| it.state == TopicState::Promoted);
-        let earlier: BTreeSet<String> = earlier.map(|it| it.topic).collect();
+        let mut before = status(&mut client, name, false)?.topics;
+        before.retain(|it| pattern.matches(&it.topic));
+        if let (Command::Promote { .. }, Some(it)) =
+            (command, before.iter().find(|it| it.state == TopicState::Skipped))
+        {
+            bail!(
+                "topic {} has no mirror: {}; or leave it out with --topics",
+                it.topic,
+                it.error.as_deref().unwrap_or_default()
+            );
+        }
+        warn_of_losses(&before);
+        let earlier: BTreeSet<String> =
+            before.into_iter().filter(|it| it.state == TopicState::Promoted).map(|it| it.topic).collect();
         execute(&mut client, name, command)?;
         let deadline = Instant::now() + Duration::from_millis(timeout_ms.into()) + SETTLING_TIME;
         let topics = loop {
@@ -248,6 +271,11 @@ impl LinkArgs {
             );
             std::thread::sleep(POLL_PAUSE);
         };
+        self.report(topics, command)
+    }
+
+    /// Print the promoted topics, and fail if one is left.
+    fn report(&self, topics: Vec<TopicStatus>, command: &Command) -> anyhow::Result<()> {
         let (promoted, others): (Vec<_>, Vec<_>) =
             topics.into_iter().partition(|it| it.state == TopicState::Promoted);
         if !promoted.is_empty() {
@@ -270,6 +298,9 @@ impl LinkArgs {
                 (_, TopicState::Stopped, Some(reason)) => {
                     bail!("topic {} has stopped: {reason}", topic.topic)
                 }
+                (_, TopicState::Skipped, Some(reason)) if matches!(command, Command::Promote { .. }) => {
+                    bail!("topic {} has no mirror: {reason}", topic.topic)
+                }
                 (.., error) => note(format_args!(
                     "topic {} is not promoted: {}",
                     topic.topic,
@@ -278,6 +309,21 @@ impl LinkArgs {
             }
         }
         Ok(())
+    }
+}
+
+fn warn_of_losses(topics: &[TopicStatus]) {
+    for it in topics {
+        let stopped = it
+            .error
+            .as_ref()
+            .filter(|_| it.state == TopicState::Stopped)
+            .map(|reason| format!("it has stopped: {reason}"));
+        let late = (it.late_records > 0)
+            .then(|| format!("the source has {} records that were not copied", it.late_records));
+        for loss in [stopped, late, it.missed.clone()].into_iter().flatten() {
+            note(format_args!("warning: topic {}: {loss}", it.topic));
+        }
     }
 }
 
@@ -321,6 +367,9 @@ fn execute(client: &mut Client, name: &str, command: &Command) -> anyhow::Result
             if code == model::ErrorCode::InvalidConfig.code() =>
         {
             bail!(message)
+        }
+        Err(error) if !matches!(error, client::Error::Refused { .. } | client::Error::Protocol(_)) => {
+            Err(error).context("the outcome is unknown, so see `millrace link status`")
         }
         outcome => Ok(outcome?),
     }

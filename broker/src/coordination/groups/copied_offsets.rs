@@ -36,16 +36,25 @@ pub(crate) struct CopiedOffset {
     pub(crate) metadata: String,
 }
 
+/// Whether a group uses a copied topic in this cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum LocalUse {
+    None,
+    Used,
+    /// It does, but is further at the source.
+    Overtaken,
+}
+
 type Changed = Vec<(String, i32, CommittedOffset)>;
 
 impl GroupCoordinator {
-    /// Store the offsets of the mirrors that the group does not use here, and return how many it does use. The token gets a [`Response::Heartbeat`].
-    pub(crate) fn copy_offsets(&mut self, token: RequestToken, copied: &CopiedOffsets) -> usize {
+    /// Store the offsets of the mirrors that the group does not use here. The token gets a [`Response::Heartbeat`].
+    pub(crate) fn copy_offsets(&mut self, token: RequestToken, copied: &CopiedOffsets) -> LocalUse {
         let (changes, used_here) = match self.changes_for(copied) {
             Ok(found) => found,
             Err(error) => {
                 self.context.reply(token, Response::Heartbeat(Some(error)));
-                return 0;
+                return LocalUse::None;
             }
         };
         let (group, append) = (copied.group.clone(), self.context.next_append());
@@ -64,7 +73,7 @@ impl GroupCoordinator {
         used_here
     }
 
-    fn changes_for(&mut self, copied: &CopiedOffsets) -> Result<(Changed, usize), GroupError> {
+    fn changes_for(&mut self, copied: &CopiedOffsets) -> Result<(Changed, LocalUse), GroupError> {
         let (group, now_ms) = (&copied.group, self.context.now.wall_ms);
         match (copied.is_share_group, self.modern_group(GroupKind::Share, group).is_ok()) {
             (true, false) => {
@@ -74,22 +83,31 @@ impl GroupCoordinator {
             (false, true) => return Err(GroupError::InconsistentGroupProtocol),
             _ => {}
         }
-        let (config, mut changes, mut used_here) = (&self.context.config, Vec::new(), 0);
+        let (config, mut changes, mut used_here) = (&self.context.config, Vec::new(), LocalUse::None);
         let is_settled = self.offsets.last_staged(group).is_none();
         for (id, offsets) in &copied.topics {
             // The metadata may lag here.
             let topic = config.image.topic_by_id(Uuid(*id)).ok_or(GroupError::CoordinatorNotAvailable)?;
-            let mirror =
-                topic.mirror().filter(|it| it.copies()).ok_or(GroupError::CoordinatorNotAvailable)?;
-            let since_ms = if mirror.is_adopted { mirror.since_ms } else { i64::MIN };
-            if self.uses_here(group, (&topic.name, topic.id), since_ms) {
-                used_here += 1;
+            let stored = |partition| {
+                self.offsets.latest((group, &topic.name, partition)).filter(|it| it.is_in(topic.id))
+            };
+            let uses_since = |ms| self.uses_here(group, (&topic.name, topic.id), ms);
+            let is_local = match topic.mirror() {
+                Some(mirror) if !mirror.copies() => return Err(GroupError::CoordinatorNotAvailable),
+                Some(mirror) => uses_since(if mirror.is_adopted { mirror.since_ms } else { i64::MIN }),
+                // After a promotion, offsets that were deleted here stay deleted.
+                None => uses_since(i64::MIN) || offsets.iter().all(|it| stored(it.partition).is_none()),
+            };
+            if is_local {
+                let is_overtaken = topic.mirror().is_some()
+                    && offsets
+                        .iter()
+                        .any(|it| stored(it.partition).is_some_and(|own| own.offset < it.offset));
+                used_here = used_here.max(if is_overtaken { LocalUse::Overtaken } else { LocalUse::Used });
                 continue;
             }
             for CopiedOffset { partition, offset, metadata } in offsets.iter().cloned() {
-                let stored =
-                    self.offsets.latest((group, &topic.name, partition)).filter(|it| it.is_in(topic.id));
-                match stored.filter(|it| it.leader_epoch == COPIED_EPOCH) {
+                match stored(partition).filter(|it| it.leader_epoch == COPIED_EPOCH) {
                     // It is written again long before it would expire.
                     Some(it)
                         if is_settled

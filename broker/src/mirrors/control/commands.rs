@@ -23,11 +23,14 @@ use crate::shard::services::ShardServices;
 const SOURCE_TIME: Duration = Duration::from_secs(10);
 const FOLLOW_UP_TIME: Duration = Duration::from_secs(3);
 
+const NO_TOPICS: &str =
+    "no topic of the source matches (write a|b for several), or the link may not describe any";
+
 const NAME_BYTES_MAX: usize = 64;
 const SOURCE_BYTES_MAX: usize = 4_096;
 const THROTTLE_MIN: u64 = 1_024;
-/// The outcome has to fit one string of a response.
-const PROBLEMS_BYTES_MAX: usize = 28_000;
+/// The two lists of an outcome have to fit one string of a response.
+const LIST_BYTES_MAX: usize = 15_000;
 
 pub(crate) async fn execute<E: Effects>(
     shard: &Rc<ShardServices<E>>,
@@ -78,10 +81,12 @@ async fn run<E: Effects>(
                 Promotion { id, deadline_ms: keeper.now_ms() + i64::from(timeout_ms), fences: fence };
             keeper.begin(topics.as_deref(), MirrorState::Promoting(promotion)).await?
         }
-        Command::Failover { topics } => keeper.begin(topics.as_deref(), MirrorState::Sealing { id }).await?,
+        Command::Failover { topics } => {
+            keeper.begin(topics.as_deref(), MirrorState::Sealing { id, is_planned: false }).await?
+        }
         Command::Resync { topics } => Box::pin(resync(shard, keeper.link, security, &topics)).await?,
     };
-    Ok(Outcome { topics, problems: Vec::new() })
+    Ok(Outcome { topics, ..Outcome::default() })
 }
 
 fn apply(link: &mut Link, security: &mut Settings, options: &Options) -> anyhow::Result<()> {
@@ -126,13 +131,10 @@ async fn define<E: Effects>(
         let unreadable = topics.iter().filter(|it| !layout.topics[&it.name].is_readable);
         problems
             .extend(unreadable.map(|it| format!("topic {}: the link lacks the Read permission", it.name)));
-        problems.extend(
-            topics
-                .is_empty()
-                .then(|| "no topic of the source matches, or the link may not describe any".to_owned()),
-        );
+        problems.extend(topics.is_empty().then(|| NO_TOPICS.to_owned()));
     }
     let count = if needs_source { topics.len() } else { shard.image().mirrors(&keeper.link.name).count() };
+    let names = shortened(topics.iter().filter(|_| options.dry_run).map(|it| it.name.clone()).collect());
     if options.dry_run {
         let checked = within(
             &shard.effects,
@@ -157,7 +159,7 @@ async fn define<E: Effects>(
     problems.extend(
         keeper.findings.take().topics.into_iter().map(|(topic, problem)| format!("topic {topic}: {problem}")),
     );
-    Ok(Outcome { topics: count, problems: shortened(problems) })
+    Ok(Outcome { topics: count, names, problems: shortened(problems) })
 }
 
 /// Delete mirrors, so that the link creates them again.
@@ -210,7 +212,7 @@ fn shortened(mut problems: Vec<String>) -> Vec<String> {
     let mut bytes = 0;
     let too_many = problems.iter().position(|it| {
         bytes += serde_json::json!(it).to_string().len() + 1;
-        bytes > PROBLEMS_BYTES_MAX
+        bytes > LIST_BYTES_MAX
     });
     if let Some(at) = too_many {
         let left_out = problems.split_off(at).len();

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 use futures_util::future::join_all;
-use model::{ErrorCode, NodeId};
+use model::{ErrorCode, NodeId, PartitionId};
 use runtime::Effects;
 
 use super::Keeper;
-use super::watch::Reports;
-use crate::coordination::groups::copied_offsets::CopiedOffsets;
+use crate::coordination::groups::copied_offsets::{CopiedOffsets, LocalUse};
 use crate::metadata::GROUP_TOPIC;
 use crate::mirrors::api::{GroupState, GroupStatus, Pattern};
 use crate::mirrors::calls::{Call, Stored, ask};
@@ -21,11 +20,14 @@ use crate::partitions::internal_topics;
 
 pub(super) const GROUPS_AT_ONCE: usize = 100;
 
+const OVERTAKEN: &str = "it is further at the source; delete the group here to copy its offsets again";
+
 /// One pass over the source's groups.
 struct Pass {
     /// The mirrors' ids, by name.
     topics: BTreeMap<String, [u8; 16]>,
-    reports: Reports,
+    /// How far each partition has the source's records.
+    ends: BTreeMap<([u8; 16], i32), i64>,
     /// It is the last one for these topics.
     is_final: bool,
 }
@@ -52,27 +54,52 @@ impl<E: Effects> Keeper<E> {
     /// Returns the groups that were found, and whether all of the source's brokers have responded.
     async fn pass(&self, only: Option<&[&str]>) -> anyhow::Result<(Vec<GroupStatus>, anyhow::Result<()>)> {
         let image = self.shard.image();
-        let mirrors = image.mirrors(&self.link.name).filter(|(topic, it)| {
-            it.copies() && only.is_none_or(|it| it.binary_search(&&*topic.name).is_ok())
-        });
-        let mirrors: Vec<_> = mirrors.collect();
+        let mut sources: Vec<_> = image
+            .mirrors(&self.link.name)
+            .filter(|(_, it)| it.copies())
+            .map(|(topic, it)| (topic, it.source_id))
+            .collect();
+        // A group that is moved after the promotion must not repeat what it has read since.
+        let promoted = image
+            .promoted(&self.link.name)
+            .into_iter()
+            .filter_map(|(name, it)| Some((image.topic(&name)?, it.source_id?)));
+        let promoted: Vec<_> = promoted
+            .filter(|(topic, _)| topic.mirror().is_none() && topic.promotion_offset(PartitionId(0)).is_some())
+            .collect();
+        sources.extend(&promoted);
+        sources.retain(|(topic, _)| only.is_none_or(|it| it.binary_search(&&*topic.name).is_ok()));
         let (mut groups, mut outcome) = (Vec::new(), Ok(()));
-        if mirrors.is_empty() {
+        if sources.is_empty() {
             return Ok((groups, outcome));
         }
         let layout = self
             .source
-            .layout(Some(&Vec::from_iter(mirrors.iter().map(|(topic, _)| &*topic.name))), false)
+            .layout(Some(&Vec::from_iter(sources.iter().map(|(topic, _)| &*topic.name))), false)
             .await?;
         // The offsets of a topic that was created again mean nothing in the mirror.
-        let same = mirrors.iter().filter(|(topic, mirror)| {
+        sources.retain(|(topic, id)| {
             layout
                 .topics
                 .get(&*topic.name)
-                .is_none_or(|it| it.id.is_zero() || [[0; 16], it.id.0].contains(&mirror.source_id))
+                .is_none_or(|it| it.id.is_zero() || [[0; 16], it.id.0].contains(id))
         });
-        let topics = same.map(|(topic, _)| (topic.name.to_string(), topic.id.0)).collect();
-        let pass = Pass { topics, reports: self.reports().await, is_final: only.is_some() };
+        let topics = sources.iter().map(|(topic, _)| (topic.name.to_string(), topic.id.0)).collect();
+        let mut ends: BTreeMap<_, _> = self
+            .reports()
+            .await
+            .into_iter()
+            .filter(|(_, it)| it.is_compared)
+            .map(|(key, it)| (key, it.committed))
+            .collect();
+        for (topic, _) in promoted {
+            ends.extend(
+                topic
+                    .partition_ids()
+                    .filter_map(|id| Some(((topic.id.0, id.0), topic.promotion_offset(id)?.0))),
+            );
+        }
+        let pass = Pass { topics, ends, is_final: only.is_some() };
         for copied in
             join_all(layout.brokers.values().map(|broker| Box::pin(self.copy_from(broker, &pass)))).await
         {
@@ -107,7 +134,7 @@ impl<E: Effects> Keeper<E> {
                             .or_default()
                             .push(capped);
                     }
-                    Err(error) => statuses.push(status(group.id.clone(), Err(describe(&error)))),
+                    Err(error) => statuses.push(failed(group.id.clone(), describe(&error))),
                 }
             }
             statuses.extend(
@@ -119,14 +146,23 @@ impl<E: Effects> Keeper<E> {
         Ok(statuses)
     }
 
-    async fn store(&self, coordinator: NodeId, groups: Vec<(CopiedOffsets, GroupState)>) -> Vec<GroupStatus> {
+    async fn store(
+        &self,
+        coordinator: NodeId,
+        groups: Vec<(CopiedOffsets, GroupStatus)>,
+    ) -> Vec<GroupStatus> {
         let call = Call::Offsets(groups.iter().map(|(offsets, _)| offsets.clone()).collect());
         let stored: Vec<Stored> = ask(&self.shard, coordinator, &call)
             .await
             .unwrap_or_else(|error| vec![Err(describe(&error)); groups.len()]);
-        let statuses = groups.into_iter().zip(stored).map(|((offsets, state), stored)| {
-            let state = stored.map(|used_here| if used_here > 0 { GroupState::Local } else { state });
-            status(offsets.group, state.map_err(|error| format!("cannot store them here: {error}")))
+        let statuses = groups.into_iter().zip(stored).map(|((_, status), stored)| match stored {
+            Ok(LocalUse::None) => status,
+            Ok(used) => GroupStatus {
+                state: GroupState::Local,
+                note: (used == LocalUse::Overtaken).then(|| OVERTAKEN.to_owned()),
+                ..status
+            },
+            Err(error) => failed(status.group, format!("cannot store them here: {error}")),
         });
         statuses.collect()
     }
@@ -139,12 +175,12 @@ impl Pass {
         group: &Group,
         found: Option<GroupOffsets>,
         read_ms: i64,
-    ) -> anyhow::Result<(CopiedOffsets, GroupState)> {
+    ) -> anyhow::Result<(CopiedOffsets, GroupStatus)> {
         let found = match found.context("the source's response lacks the group")? {
             Err(refusal) if refusal.0 == ErrorCode::GroupIdNotFound.code() => Vec::new(),
             found => found?,
         };
-        let (mut topics, mut is_behind) = (Vec::new(), false);
+        let (mut topics, mut note) = (Vec::new(), None);
         for (id, name, partitions) in found
             .into_iter()
             .filter_map(|(name, partitions)| Some((*self.topics.get(&name)?, name, partitions)))
@@ -152,27 +188,37 @@ impl Pass {
             let mut offsets = Vec::new();
             for copied in partitions {
                 let mut copied = copied?;
-                match self.reports.get(&(id, copied.partition)).filter(|it| it.is_compared) {
-                    _ if copied.offset < 0 => {}
-                    Some(report) => {
-                        is_behind |= copied.offset > report.committed;
-                        copied.offset = cap(copied.offset, report.committed);
+                let (partition, offset) = (copied.partition, copied.offset);
+                match self.ends.get(&(id, partition)) {
+                    _ if offset < 0 => {}
+                    Some(end) => {
+                        if offset > *end {
+                            note = Some(format!(
+                                "its offset in {name}-{partition} is {offset}, and the copy ends at {end}"
+                            ));
+                        }
+                        copied.offset = cap(offset, *end);
                         offsets.push(copied);
                     }
-                    None if self.is_final => bail!("{name}-{} is not being mirrored", copied.partition),
-                    None => is_behind = true,
+                    None if self.is_final => bail!("{name}-{partition} is not being mirrored"),
+                    None => note = Some(format!("{name}-{partition} is not being mirrored")),
                 }
             }
             topics.push((id, offsets));
         }
-        let state = match (group.has_members, is_behind) {
+        let state = match (group.has_members, note.is_some()) {
             (true, _) => GroupState::Active,
             (false, true) => GroupState::Behind,
             (false, false) => GroupState::Copied,
         };
         Ok((
             CopiedOffsets { group: group.id.clone(), is_share_group: group.is_share_group, read_ms, topics },
-            state,
+            GroupStatus {
+                group: group.id.clone(),
+                state,
+                error: None,
+                note: note.filter(|_| !group.has_members),
+            },
         ))
     }
 }
@@ -184,6 +230,6 @@ fn cap(offset: i64, high_watermark: i64) -> i64 {
     offset.min(high_watermark)
 }
 
-fn status(group: String, state: Result<GroupState, String>) -> GroupStatus {
-    GroupStatus { group, state: *state.as_ref().unwrap_or(&GroupState::Failed), error: state.err() }
+const fn failed(group: String, error: String) -> GroupStatus {
+    GroupStatus { group, state: GroupState::Failed, error: Some(error), note: None }
 }

@@ -67,7 +67,9 @@ impl<E: Effects> Keeper<E> {
     /// Seal the topics, which are sorted, or say what keeps them from it.
     async fn attempt(&self, promotion: Promotion, topics: &[&str], quiet: &mut Quiet) -> anyhow::Result<()> {
         if promotion.fences {
-            self.fence(promotion, topics).await.context("cannot fence the source")?;
+            self.fence(promotion, topics)
+                .await
+                .context("cannot fence the source (without --fence, stop the producers yourself)")?;
         }
         let (seen, clock) = (self.observe(promotion, topics).await?, self.shard.effects.clock());
         let ends = quiet.check(seen, clock.now())?;
@@ -81,7 +83,7 @@ impl<E: Effects> Keeper<E> {
         self.note("copy quotas", self.copy_quotas().await);
         self.copy_final_offsets(topics).await?;
         quiet.check(self.observe(promotion, topics).await?, clock.now())?;
-        self.end(promotion, &MirrorState::Sealing { id: promotion.id }, None).await
+        self.end(promotion, &MirrorState::Sealing { id: promotion.id, is_planned: true }, None).await
     }
 
     async fn fence(&self, promotion: Promotion, topics: &[&str]) -> anyhow::Result<()> {
@@ -103,6 +105,11 @@ impl<E: Effects> Keeper<E> {
 
     async fn observe(&self, promotion: Promotion, topics: &[&str]) -> anyhow::Result<Observation> {
         let layout = self.source.layout(Some(&[topics, &[GROUP_TOPIC]].concat()), false).await?;
+        for topic in topics {
+            layout
+                .topic(topic)
+                .with_context(|| format!("leave {topic} out with --topics, or use `link failover`"))?;
+        }
         if promotion.fences {
             let unfenced = try_join_all(
                 layout.brokers.values().map(|broker| self.source.unfenced(Some(broker), topics)),

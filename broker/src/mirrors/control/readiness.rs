@@ -83,6 +83,8 @@ pub(super) fn sealed(
         reports_of(topic, reports).map(|it| it.filter(|it| it.is_sealed)).collect::<Option<_>>()?;
     let promoted = Promoted {
         owns_fence: mirror.owns_fence,
+        source_id: matches!(mirror.state, MirrorState::Sealing { is_planned: true, .. })
+            .then_some(mirror.source_id),
         lag_records: lag_records(topic, reports),
         aborted_transactions: all.iter().map(|it| it.aborted).sum(),
     };
@@ -137,9 +139,10 @@ pub(super) fn check_caught_up(report: Option<&Progress>, end: Offset) -> anyhow:
         "{}",
         report.error.as_deref().unwrap_or("it has not been fetched yet")
     );
+    let cause = if report.is_throttled { ", and a quota at the source slows the link" } else { "" };
     ensure!(
         report.committed == end.0,
-        "the mirror is at offset {}, and the source at {end}",
+        "the mirror is at offset {}, and the source at {end}{cause}",
         report.committed
     );
     ensure!(

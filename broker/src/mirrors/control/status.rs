@@ -133,12 +133,15 @@ impl<E: Effects> Keeper<E> {
         TopicStatus {
             topic: topic.name.to_string(),
             state,
-            lag_records: lag_records(topic, reports)
-                .filter(|_| !matches!(state, TopicState::Paused | TopicState::Stopped)),
+            lag_records: lag_records(topic, reports).filter(|_| {
+                !matches!(state, TopicState::Paused | TopicState::Stopped)
+                    && reports_of(topic, reports).flatten().all(|it| it.is_compared || it.error.is_none())
+            }),
             lag_seconds: reports_of(topic, reports).flatten().map(|it| it.lag_ms / 1_000).max(),
             error,
             cancelled_promotion: mirror.cancelled,
             missed: mirror.missed,
+            throttled_by_source: reports_of(topic, reports).flatten().any(|it| it.is_throttled),
             fenced: mirror.owns_fence,
             ..Default::default()
         }

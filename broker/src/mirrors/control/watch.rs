@@ -76,7 +76,7 @@ impl<E: Effects> Keeper<E> {
         self.change(&[], &mut |change| {
             let mut by_command = BTreeMap::<u64, Vec<_>>::new();
             for (topic, mirror) in change.image.mirrors(link) {
-                if let MirrorState::Sealing { id } = mirror.state {
+                if let MirrorState::Sealing { id, .. } = mirror.state {
                     by_command
                         .entry(id)
                         .or_default()

@@ -15,9 +15,6 @@ const OFFSET_MAX: i64 = 1 << 44;
 /// A source log that is shorter than the mirror for this long has lost records.
 const SHORTER_MS_MAX: i64 = 10_000;
 
-/// The first copy of a compacted topic may take this long, however short its `delete.retention.ms` is.
-const FIRST_COPY_MS: i64 = 60_000;
-
 /// Why a response cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -86,6 +83,8 @@ pub(super) struct Cursor {
     pub(super) source_end: Option<Offset>,
     /// When the mirror last had all of the source's records.
     caught_up_ms: Option<i64>,
+    /// When the mirror last had no records, and so none whose deletion it could miss.
+    empty_ms: Option<i64>,
     shorter_since_ms: Option<i64>,
 }
 
@@ -102,8 +101,9 @@ impl Cursor {
     }
 
     /// The time up to which the mirror has the source's records, as far as that is known.
-    pub(super) fn complete_until_ms(&self) -> Option<i64> {
-        self.caught_up_ms.max(self.last.as_ref().map(|it| it.timestamp_ms).filter(|it| *it >= 0))
+    pub(super) fn complete_until_ms(&self, now_ms: i64) -> Option<i64> {
+        self.caught_up_ms
+            .max(self.last.as_ref().map(|it| it.timestamp_ms).filter(|it| (0..=now_ms).contains(it)))
     }
 
     /// The source has responded, whether or not it has mentioned this partition.
@@ -181,6 +181,9 @@ impl Cursor {
         if plan.is_compacted && plan.skip_to.is_none() {
             self.check_tombstones(rules, now_ms)?;
         }
+        if self.last.is_none() || plan.skip_to.is_some() {
+            self.empty_ms = Some(now_ms);
+        }
         if end > self.end {
             (self.end, self.last, self.source_end) = (end, last, Some(end.max(source.end)));
         }
@@ -212,14 +215,10 @@ impl Cursor {
     /// The source has compacted records that the mirror lacks. It may have removed the tombstones and markers of records that the mirror has.
     fn check_tombstones(&self, rules: Rules, now_ms: i64) -> Result<(), Fault> {
         let Some(kept_ms) = rules.tombstone_ms.filter(|_| self.last.is_some()) else { return Ok(()) };
-        let first_copy_until = rules.since_ms.saturating_add(kept_ms.max(FIRST_COPY_MS));
-        if now_ms > first_copy_until
-            && self.complete_until_ms().is_none_or(|at| now_ms > at.saturating_add(kept_ms))
-        {
-            return Err(Fault::Stop(
-                "the mirror was behind for longer than delete.retention.ms, so it may lack deletions"
-                    .to_owned(),
-            ));
+        let safe_ms = self.complete_until_ms(now_ms).max(self.empty_ms).unwrap_or(0).max(rules.since_ms);
+        if now_ms > safe_ms.saturating_add(kept_ms) {
+            let problem = "the mirror was behind for longer than delete.retention.ms, so it may lack deletions; raise that at the source, and resync";
+            return Err(Fault::Stop(problem.to_owned()));
         }
         Ok(())
     }

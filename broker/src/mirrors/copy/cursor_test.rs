@@ -87,8 +87,8 @@ fn an_adoption_needs_the_last_batch_and_appends_nothing() {
 
 #[test]
 fn a_gap_after_a_long_lag_stops_a_compacted_mirror() {
-    let rules = Rules { tombstone_ms: Some(100_000), ..Rules::default() };
-    for (offsets, now_ms, stops) in [(7..9, 100_500, false), (7..9, 102_000, true), (5..9, 102_000, false)] {
+    let rules = Rules { tombstone_ms: Some(500), ..Rules::default() };
+    for (offsets, now_ms, stops) in [(7..9, 1_400, false), (7..9, 1_600, true), (5..9, 1_600, false)] {
         let records = batch(offsets, "b");
         assert_eq!(
             matches!(cursor().accept(Offset(0)..Offset(9), &records, rules, now_ms), Err(Fault::Stop(_))),

@@ -27,6 +27,8 @@ const SHORT_WAIT: Duration = Duration::from_millis(5);
 const FETCH_BYTES_MAX: usize = 16 << 20;
 const PARTITION_BYTES_MIN: usize = 1 << 20;
 const THROTTLE_WINDOW: Duration = Duration::from_millis(250);
+/// How long the status mentions the source's quota after a pause.
+const THROTTLE_REPORTED: Duration = Duration::from_secs(10);
 const THROTTLE_MAX: Duration = Duration::from_mins(5);
 
 pub(super) struct Lane<E: Effects> {
@@ -143,6 +145,11 @@ impl<E: Effects> Lane<E> {
         }
         session.responded(wanted, &response);
         let by_source = Duration::from_millis(response.throttle_ms.try_into().unwrap_or(0)).min(THROTTLE_MAX);
+        if !by_source.is_zero() {
+            members
+                .values()
+                .for_each(|it| it.throttled_until.set(clock.now() + by_source + THROTTLE_REPORTED));
+        }
         let by_link =
             self.throttle.as_ref().filter(|_| has_advanced).map_or(Duration::ZERO, |(rate, usage)| {
                 usage.record(

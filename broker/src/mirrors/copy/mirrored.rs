@@ -44,6 +44,8 @@ pub(crate) struct Progress {
     pub(crate) aborted: usize,
     pub(crate) error: Option<String>,
     pub(crate) must_stop: bool,
+    /// The source has lately applied a quota.
+    pub(crate) is_throttled: bool,
     pub(crate) missed: Option<Range<i64>>,
 }
 
@@ -65,6 +67,7 @@ pub(super) struct Mirrored<E: Effects> {
     is_trimming: Cell<bool>,
     missed: RefCell<Option<Range<i64>>>,
     aborted: Cell<usize>,
+    pub(super) throttled_until: Cell<Monotonic>,
 }
 
 impl<E: Effects> Mirrored<E> {
@@ -84,6 +87,7 @@ impl<E: Effects> Mirrored<E> {
             is_trimming: Cell::new(false),
             missed: RefCell::default(),
             aborted: Cell::new(0),
+            throttled_until: Cell::new(Monotonic(0)),
         })
     }
 
@@ -304,6 +308,7 @@ impl<E: Effects> Mirrored<E> {
         let is_sealed = matches!(*self.state.borrow(), MirrorState::Sealing { .. }) && self.seal();
         let (cursor, committed, fault) =
             (self.cursor.borrow(), self.partition.high_watermark(), self.fault.borrow().clone());
+        let must_stop = matches!(fault, Some(Fault::Stop(_)));
         let lacks_replicas =
             self.partition.is_under_min_isr().then(|| "too few replicas are in sync here".to_owned());
         Progress {
@@ -311,15 +316,16 @@ impl<E: Effects> Mirrored<E> {
             partition: self.partition.name.partition.0,
             epoch: self.epoch.0,
             committed: committed.0,
-            source_end: cursor.source_end.map(|end| end.0),
+            source_end: cursor.source_end.map(|end| end.0).filter(|_| !must_stop),
             lag_ms: now_ms
-                .saturating_sub(cursor.complete_until_ms().unwrap_or(self.rules.get().since_ms))
+                .saturating_sub(cursor.complete_until_ms(now_ms).unwrap_or(self.rules.get().since_ms))
                 .max(0),
             is_compared: cursor.is_compared,
             has_open_transaction: self.partition.last_stable_offset() < committed,
             is_sealed,
             aborted: self.aborted.get(),
-            must_stop: matches!(fault, Some(Fault::Stop(_))),
+            is_throttled: self.partition.effects.clock().now() < self.throttled_until.get(),
+            must_stop,
             error: fault.map(|(Fault::Retry(text) | Fault::Stop(text))| text).or(lacks_replicas),
             missed: self.missed.borrow().clone(),
         }

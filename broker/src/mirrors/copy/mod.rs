@@ -93,9 +93,9 @@ fn wanted<E: Effects>(shard: &ShardServices<E>, image: &MetadataImage, link: &Li
         let partitions: Vec<_> =
             led.map(|(id, _)| id).filter(|id| shard.owner(topic.id, *id) == shard.index).collect();
         let mirror = partitions.first().and_then(|_| topic.mirror()).filter(|it| it.link == link.name)?;
-        let config = shard.replicas.topic_config(topic);
+        let is_compacted = shard.replicas.topic_config(topic).cleanup_compact;
         let tombstone_ms =
-            config.compaction.delete_retention_ms.try_into().ok().filter(|_| config.cleanup_compact);
+            topic.configs.get("delete.retention.ms").and_then(|it| it.parse().ok()).filter(|_| is_compacted);
         Some(Wanted { topic: topic.id, mirror, tombstone_ms, partitions })
     });
     mirrors.collect()

@@ -114,7 +114,7 @@ impl<E: Effects> Connection<E> {
                 .await
                 .context("it accepts connections, but does not respond")?
         };
-        opened.await.with_context(|| format!("cannot connect to {broker}"))
+        opened.await.with_context(|| format!("source broker {broker}"))
     }
 
     pub(crate) fn must_log_in_again(&self, source: &Source<E>) -> bool {

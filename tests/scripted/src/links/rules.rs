@@ -248,3 +248,47 @@ fn a_link_connects_only_to_allowed_hosts_and_never_to_itself() {
         new.until_topic("error", "allowed.hosts").await;
     });
 }
+
+#[test]
+fn a_new_mirror_that_may_have_missed_a_tombstone_stops() {
+    in_world(11, async |world| {
+        let (old, new) = linked(&world, 1).await;
+        for (key, value) in [
+            ("cleanup.policy", "compact"),
+            ("segment.ms", "500"),
+            ("min.cleanable.dirty.ratio", "0"),
+            ("delete.retention.ms", "500"),
+        ] {
+            old.alter(TOPIC, key, value).await.unwrap();
+        }
+        pause(&world, 6_000).await;
+        set_paused(&new, true).await;
+        fill(&old, 5..8).await;
+        pause(&world, 3_000).await;
+        set_paused(&new, false).await;
+        assert_eq!(new.until_topic("error", "delete.retention.ms").await["state"], "stopped");
+    });
+}
+
+#[test]
+fn a_group_can_move_after_the_promotion() {
+    in_world(12, async |world| {
+        let (old, new) = linked(&world, 1).await;
+        new.commit("early", 1, "").await;
+        for group in ["early", "late"] {
+            old.commit(group, 2, "").await;
+        }
+        pause(&world, 6_000).await;
+        assert!(new.status().await["groups"][0]["note"].to_string().contains("further at the source"));
+        promote(&new).await;
+        fill(&new, 0..2).await;
+        for group in ["early", "late"] {
+            old.commit(group, 12, "").await;
+        }
+        pause(&world, 6_000).await;
+        assert_eq!(
+            (new.committed("early").await.unwrap().0, new.committed("late").await.unwrap().0),
+            (1, 10)
+        );
+    });
+}

@@ -31,7 +31,12 @@ pub(super) async fn describe<E: Effects>(
     access.require(Operation::Describe, THE_CLUSTER).map_err(denied)?;
     let mut links = mirrors::status(shard, serde_json::from_str(query).map_err(|_| malformed())?).await?;
     for link in &mut links {
+        let count = link.topics.len();
         link.topics.retain(|it| access.may(Operation::Describe, (ResourceType::Topic, &it.topic)));
+        if link.topics.len() < count {
+            // A note may name a hidden topic.
+            link.groups.iter_mut().for_each(|it| it.note = None);
+        }
         link.groups.retain(|it| access.may(Operation::Describe, (ResourceType::Group, &it.group)));
     }
     Ok(pieces(&serde_json::to_string(&links).expect("a status is plain data")))
