@@ -391,9 +391,9 @@ impl PartitionRecord {
         mut isr: BTreeSet<NodeId>,
         config: ReplicaConfig,
     ) -> bool {
-        let Some(best) = reports.values().max_by_key(|report| (report.view, report.log_end)) else {
-            return false;
-        };
+        // Of equal logs, one in the ISR wins: a leader that has withdrawn for a full disk must not be elected again.
+        let rank = |it: &&RecoveryReport| (it.view, it.log_end, isr.contains(&it.node));
+        let Some(best) = reports.values().max_by_key(rank) else { return false };
         isr.insert(best.node);
         self.set_isr(isr, config);
         self.cancel_hand_over(config);

@@ -277,3 +277,22 @@ fn a_rolled_back_directory_is_no_copy_but_may_be_elected() {
         assert_eq!(record.leader, Some(last.node));
     }
 }
+
+#[test]
+fn a_leader_that_withdrew_is_elected_again_only_with_a_longer_log() {
+    let config = config(2).by_majority(3);
+    for (leader, lead) in [(0, 0), (1, 0), (2, 0), (0, 1), (2, 1)] {
+        let replicas = (0..3).map(|node| (NodeId(node), directory(node))).collect();
+        let mut record = PartitionRecord::new(replicas, NodeId(leader), config);
+        record.withdraw(NodeId(leader), &brokers(&[]), config);
+        let reports = [0, 1, 2].map(|node| RecoveryReport {
+            node: NodeId(node),
+            directory: directory(node),
+            epoch: record.leader_epoch,
+            view: LeaderEpoch(0),
+            log_end: Offset(if node == leader { 5 + lead } else { 5 }),
+        });
+        assert!(record.recover(&reports, config));
+        assert_eq!(record.leader == Some(NodeId(leader)), lead > 0, "leader {leader}, {lead} ahead");
+    }
+}
