@@ -91,7 +91,7 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             "cordoned.log.dirs" | "millrace.quorum.votes" => UpdateMode::PerBroker,
             "millrace.broker.draining" | "millrace.partition.shards" => UpdateMode::PerBroker,
             "default.replication.factor" | "millrace.disk.timeout.ms" => UpdateMode::ClusterWide,
-            "millrace.scrub.period.ms" => UpdateMode::ClusterWide,
+            "millrace.scrub.period.ms" | "millrace.link.sync.interval.ms" => UpdateMode::ClusterWide,
             "millrace.commit.interval.max.us" | "millrace.partition.moves.enable" => UpdateMode::ClusterWide,
             "millrace.connection.moves.enable" | "millrace.stop.checkpoints.max" => UpdateMode::ClusterWide,
             "millrace.amqp.channel.max"
