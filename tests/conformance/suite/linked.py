@@ -39,6 +39,8 @@ class Site:
             "listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config": f"{SCRAM};", "listener.name.sasl_ssl.ssl.client.auth": "required",
             **self.stores("broker.jks"), "connections.max.reauth.ms": 5_000, "authorizer.class.name": AUTHORIZER, "super.users": "User:ANONYMOUS",
             **single, "transaction.state.log.min.isr": 1, "share.coordinator.state.topic.min.isr": 1, "group.initial.rebalance.delay.ms": 0,
+            # Otherwise a killed Kafka forgets the DeleteRecords of its last minute.
+            "log.flush.start.offset.checkpoint.interval.ms": 500, "log.initial.task.delay.ms": 0,
             "log.retention.ms": 86_400_000 + len(name), "millrace.link.sync.interval.ms": 500, "millrace.audit.log": home / f"{name}.audit",
         }), self.address)
 
