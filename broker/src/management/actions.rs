@@ -95,7 +95,9 @@ impl<E: Effects> Actor<E> {
         }
         let table = topology::current(&self.shard).await?;
         let mut author = self.user.author_of(&self.shard, &table, &change)?;
-        if matches!(&change, Change::PutPolicy { spec, .. } if Policy::needs_backtracking(&spec.pattern)) {
+        if matches!(change.parameter(), Some((.., Some(_))))
+            || matches!(&change, Change::PutPolicy { spec, .. } if Policy::needs_backtracking(&spec.pattern))
+        {
             super::users::ensure_new_records(&self.shard).await?;
         }
         // An import repeats everything, and must not undo a revocation.

@@ -52,6 +52,9 @@ impl RoutingTable {
         if let Some(route) = OwnedRoute::of(&record) {
             return self.set_maker(route);
         }
+        if self.apply_parameter(&record) {
+            return;
+        }
         match record {
             Record::Version(version) => self.version = version,
             Record::Vhost { vhost, spec } => {
@@ -91,7 +94,7 @@ impl RoutingTable {
     }
 
     /// A virtual host, which is created if it is missing.
-    fn vhost_mut(&mut self, name: &Name) -> &mut Vhost {
+    pub(crate) fn vhost_mut(&mut self, name: &Name) -> &mut Vhost {
         if !self.vhosts.contains_key(name) {
             self.bytes += VHOST_BYTES;
             self.vhosts.insert_mut(name.clone(), Vhost::new(name.clone(), VhostSpec::default()));
@@ -105,7 +108,7 @@ impl RoutingTable {
         host.queues().for_each(|queue| self.remove_queue(vhost, &queue.name));
         host.declared_exchanges().for_each(|exchange| self.remove_exchange(vhost, &exchange.name));
         host.policies.iter().for_each(|policy| self.remove_policy(vhost, policy.kind, &policy.name));
-        self.bytes -= vhost_bytes(&host.spec);
+        self.bytes -= vhost_bytes(&host.spec) + host.parameters().map(|it| it.bytes()).sum::<usize>();
         self.vhosts.remove_mut(vhost);
     }
 

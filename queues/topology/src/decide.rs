@@ -179,6 +179,9 @@ impl<'a> Draft<'a> {
     fn change(&mut self, change: &Change) -> Step {
         let before = self.before;
         let host = |name: &Name| before.existing_vhost(name);
+        if let Some((vhost, component, name, value)) = change.parameter() {
+            return self.set_parameter(host(vhost)?, component, name, value);
+        }
         match change {
             Change::PutVhost { vhost, spec } => self.put_vhost(vhost, spec),
             Change::DeleteVhost { vhost } => {
@@ -226,6 +229,7 @@ impl<'a> Draft<'a> {
     }
 
     fn delete_vhost(&mut self, host: &Vhost) -> Step {
+        host.parameters().try_for_each(|it| self.set_parameter(host, &it.component, &it.name, None))?;
         self.remove_bindings(&host.name, host.bindings())?;
         self.remove_queues(host.queues())?;
         host.declared_exchanges().try_for_each(|exchange| self.remove_exchange(host, &exchange.name))?;

@@ -17,6 +17,7 @@ pub mod mqtt;
 pub mod mutant;
 pub mod names;
 mod ownership;
+mod parameter;
 mod policy;
 mod policy_pattern;
 mod queue_arguments;
@@ -39,6 +40,7 @@ pub use definitions::{
 pub use error::{Error, ErrorKind};
 pub use exchange::Exchange;
 pub use ownership::{Author, MAKERS_MAX, Maker, OwnedRoute, Rights, RouteId};
+pub use parameter::Parameter;
 pub use policy::Policy;
 pub use queue_arguments::max_age_ms;
 pub use record::{FormatError, Key, Record, decode, encode};

@@ -209,6 +209,7 @@ fn records_of(host: &Vhost) -> impl Iterator<Item = Record> {
     [Record::Vhost { vhost: vhost(), spec: host.spec.clone() }]
         .into_iter()
         .chain(policies)
+        .chain(host.parameters().map(|it| it.record(&host.name)))
         .chain(exchanges)
         .chain(host.queues().map(|queue| Record::Queue(Queue::clone(queue))))
         .chain(

@@ -7,7 +7,8 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use crate::hashing::{Map, new_map};
 use crate::routes::Route;
 use crate::{
-    Binding, Destination, Exchange, ExchangeSpec, Name, OwnedRoute, Owner, Policy, Queue, RouteId, VhostSpec,
+    Binding, Destination, Exchange, ExchangeSpec, Name, OwnedRoute, Owner, Parameter, Policy, Queue, RouteId,
+    VhostSpec,
 };
 
 /// The exchanges that every virtual host has without a record: name, type, and whether it is internal.
@@ -35,6 +36,8 @@ pub struct Vhost {
     /// Highest priority first, then by name.
     pub(crate) policies: Arc<Vec<Arc<Policy>>>,
     pub(crate) owned: RedBlackTreeMapSync<RouteId, Arc<OwnedRoute>>,
+    /// By their stored names.
+    pub(crate) parameters: RedBlackTreeMapSync<Name, Arc<Parameter>>,
 }
 
 impl Vhost {
@@ -47,7 +50,8 @@ impl Vhost {
         }
         let (queues, routes) = (new_map(), RedBlackTreeSetSync::new_sync());
         let (policies, owned) = (Arc::default(), RedBlackTreeMapSync::new_sync());
-        Self { name, spec: Arc::new(spec), exchanges, queues, routes, policies, owned }
+        let parameters = RedBlackTreeMapSync::new_sync();
+        Self { name, spec: Arc::new(spec), exchanges, queues, routes, policies, owned, parameters }
     }
 
     /// The exchange with this name.

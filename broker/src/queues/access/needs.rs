@@ -30,6 +30,15 @@ impl<'a> Request<'a> {
     /// `None` if it needs no permission.
     pub(super) fn of(change: &'a Change, table: &'a RoutingTable, image: &MetadataImage) -> Option<Self> {
         let administrator = || vec![Need::Role(Role::Administrator)];
+        if let Some((vhost, component, name, value)) = change.parameter() {
+            let [put, delete] = match component {
+                "shovel" => ["shovel.put", "shovel.delete"],
+                "mqtt-bridge" => ["mqtt-bridge.put", "mqtt-bridge.delete"],
+                _ => ["parameter.put", "parameter.delete"],
+            };
+            let action = if value.is_some() { put } else { delete };
+            return Some(Self { action, vhost, name, needs: administrator() });
+        }
         let of_policy = |vhost, kind: &_| match kind {
             ::topology::PolicyKind::User => vec![Need::Role(Role::PolicyMaker(vhost))],
             ::topology::PolicyKind::Operator => administrator(),
