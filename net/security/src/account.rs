@@ -55,9 +55,39 @@ impl Account {
         self.tags().is_some_and(|tags| !tags.into_iter().any(admits))
     }
 
+    /// The value of a limit, unless it is missing or negative.
+    #[must_use]
+    pub fn limit(&self, limit: UserLimit) -> Option<u64> {
+        self.value(limit.name())?.parse().ok()
+    }
+
     /// All topic permissions.
     pub fn topic_permissions(&self) -> impl Iterator<Item = &TopicPermission> {
         self.topics.values().map(|it| &**it)
+    }
+}
+
+/// What can be limited for a user, over all brokers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UserLimit {
+    /// Its AMQP and MQTT connections.
+    Connections,
+    /// Its AMQP channels.
+    Channels,
+}
+
+impl UserLimit {
+    /// All of them.
+    pub const ALL: [Self; 2] = [Self::Connections, Self::Channels];
+
+    /// RabbitMQ's name for it, which is also the key of its attribute.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Connections => "max-connections",
+            Self::Channels => "max-channels",
+        }
     }
 }
 

@@ -20,7 +20,7 @@ pub mod proxy;
 pub mod sasl;
 pub mod tls;
 
-pub use account::{Account, TopicPermission};
+pub use account::{Account, TopicPermission, UserLimit};
 pub use audit::AuditLog;
 pub use audit_reader::AuditPosition;
 pub use authority::{Authority, Issued};
