@@ -326,6 +326,7 @@ impl<'a> Draft<'a> {
         if naming == Naming::Server {
             queue_arguments::check_server_named(kind)?;
         }
+        host.check_queue_limit(name)?;
         let place = self.place_queue(owner);
         let target = match kind {
             QueueKind::Stream => self.unused_topic(&host.name, name)?,

@@ -13,6 +13,7 @@ mod definitions;
 mod error;
 mod exchange;
 mod hashing;
+mod limit;
 pub mod mqtt;
 pub mod mutant;
 pub mod names;
@@ -39,6 +40,7 @@ pub use definitions::{
 };
 pub use error::{Error, ErrorKind};
 pub use exchange::Exchange;
+pub use limit::VhostLimit;
 pub use ownership::{Author, MAKERS_MAX, Maker, OwnedRoute, Rights, RouteId};
 pub use parameter::Parameter;
 pub use policy::Policy;

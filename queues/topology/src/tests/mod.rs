@@ -10,6 +10,7 @@ mod fan_out;
 mod filters;
 mod log;
 mod ownership;
+mod parameters;
 mod policies;
 mod routing;
 mod subscriptions;
