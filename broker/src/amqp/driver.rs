@@ -33,7 +33,7 @@ pub(super) struct Driver<E: Effects> {
     watched: Option<Watched>,
     deadlines: Deadlines,
     /// This connection's share of the gauges.
-    counted: [usize; 4],
+    counted: [usize; 5],
 }
 
 impl<E: Effects> Drive<E> for Driver<E> {
@@ -120,7 +120,7 @@ impl<E: Effects> Driver<E> {
             handshake: Some(Box::pin(Rc::clone(&services).handshake_overdue())),
             watched: None,
             deadlines: Deadlines::default(),
-            counted: [0; 4],
+            counted: [0; 5],
             services,
         }
     }
@@ -165,12 +165,13 @@ impl<E: Effects> Driver<E> {
         }
         if !protocol.is_open() {
             self.watched = None;
+            self.services.admission.take();
             self.deadlines.unmute();
         }
     }
 
     /// Update quotas and gauges.
-    fn account(&mut self, protocol: &Connection, now: Monotonic) {
+    fn account(&mut self, protocol: &mut Connection, now: Monotonic) {
         let Services { shard, handle, counters, unsent, .. } = &*self.services;
         unsent.set(&handle.status, protocol.unsent_bytes());
         handle.status.reply_bytes.set(protocol.waiting_bytes().1.try_into().unwrap_or(u32::MAX));
@@ -180,10 +181,26 @@ impl<E: Effects> Driver<E> {
         self.deadlines.throttle(now, user.published(shard, published), user.delivered(shard, delivered));
         counters.published_bytes.update(|total| total + published as u64);
         counters.delivered_bytes.update(|total| total + delivered as u64);
+        counters.traffic.update(|total| total + protocol.take_traffic());
 
         let ((channels, consumers), is_open) = (protocol.counts(), protocol.is_open());
-        let counts = [is_open.into(), channels, consumers, (is_open && protocol.is_blocked()).into()];
-        let gauges = [&counters.connections, &counters.channels, &counters.consumers, &counters.blocked];
+        if let Some((_, share)) = &mut *self.services.admission.borrow_mut() {
+            share.set(channels.saturating_sub(self.services.opening_channels.get()) as u64);
+        }
+        let counts = [
+            is_open.into(),
+            channels,
+            consumers,
+            (is_open && protocol.is_blocked()).into(),
+            protocol.publishers(),
+        ];
+        let gauges = [
+            &counters.connections,
+            &counters.channels,
+            &counters.consumers,
+            &counters.blocked,
+            &counters.publishers,
+        ];
         for ((gauge, old), new) in gauges.into_iter().zip(replace(&mut self.counted, counts)).zip(counts) {
             gauge.update(|total| total + new as u64 - old as u64);
         }

@@ -30,7 +30,7 @@ impl Handle {
     pub(super) fn new<E: Effects>(shard: &ShardServices<E>, session: Session) -> Self {
         let config = shard.config();
         let settings = Settings {
-            cluster_name: shard.identity.cluster_id.clone(),
+            cluster_name: shard.image().cluster_name().unwrap_or_else(|| shard.identity.cluster_id.clone()),
             has_certificate: *session.user() != Principal::ANONYMOUS,
             heartbeat_s: config.amqp_heartbeat_seconds().try_into().unwrap_or(u16::MAX),
             channel_max: config.amqp_channel_max().try_into().unwrap_or(u16::MAX),

@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use queue_types::{BlockReason, Delivery, EntryId, Envelope, Message, Settlement, TableView};
 use runtime::{Clock, Effects};
+use security::UserLimit;
 
 use super::consumers::StreamConsumer;
 use super::requests::{Cancel, Outcome, Services, refused};
@@ -20,6 +21,7 @@ use crate::metadata::RECOVERY_LEVEL;
 use crate::queues::access::Right;
 use crate::queues::connection::PublishRun;
 use crate::queues::gateway::{Confirm, Consumer, Event};
+use crate::queues::limits;
 use crate::queues::topology::{self, View};
 
 pub(super) struct BrokerHost<E: Effects> {
@@ -292,6 +294,18 @@ impl<E: Effects> Host for BrokerHost<E> {
         let (services, cancels) = (Rc::clone(&self.services), take(&mut self.cancels));
         self.requests.push(Box::pin(async move { (channel, services.run(request, cancels).await) }));
         self.has_new_work = true;
+    }
+
+    fn check_new_channel(&mut self, channel: u16) -> bool {
+        let services = Rc::clone(&self.services);
+        let Ok(user) = services.user() else { return false };
+        let Some(limit) = limits::user_limit(&services.shard, user.name(), UserLimit::Channels) else {
+            return false;
+        };
+        services.opening_channels.update(|count| count + 1);
+        self.requests.push(Box::pin(async move { (channel, services.admit_channel(limit).await) }));
+        self.has_new_work = true;
+        true
     }
 
     fn consumer_tag(&mut self) -> String {

@@ -18,6 +18,7 @@ use crate::metrics::AmqpCounters;
 use crate::queues::access::{self, Credentials, Denied, LoginError, Role, User};
 use crate::queues::connection::{Served, Status, Unsent};
 use crate::queues::gateway::{Client, FlushScope, QueueError, ReplyAddress, Transaction};
+use crate::queues::limits::{self, Admission, Share};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
 
@@ -36,6 +37,10 @@ pub(super) struct Services<E: Effects> {
     pub(super) next_stream: Cell<u64>,
     pub(super) replies: RefCell<Vec<ReplyAddress>>,
     pub(super) unsent: Rc<Unsent>,
+    /// While the connection is open, what it and its channels count toward limits.
+    pub(super) admission: RefCell<Option<(Admission, Share)>>,
+    /// The channels whose limit is being checked.
+    pub(super) opening_channels: Cell<usize>,
 }
 
 impl<E: Effects> Services<E> {
@@ -54,6 +59,8 @@ impl<E: Effects> Services<E> {
             next_stream: Cell::new(0),
             replies: RefCell::default(),
             unsent: shard.extension(Unsent::default),
+            admission: RefCell::default(),
+            opening_channels: Cell::new(0),
         }
     }
 
@@ -81,7 +88,7 @@ impl<E: Effects> Services<E> {
         match request {
             Request::Login { mechanism, credentials } => Box::pin(self.log_in(mechanism, credentials)).await,
             Request::UpdateSecret(secret) => Box::pin(self.update_secret(secret)).await,
-            Request::OpenVhost(vhost) => self.open_vhost(vhost).await,
+            Request::OpenVhost(vhost) => Box::pin(self.open_vhost(vhost)).await,
             Request::Topology(definition) => Box::pin(self.define(definition)).await,
             Request::Consume(subscription) => Box::pin(self.consume(subscription)).await,
             Request::Get { queue } => self.get(&queue).await,
@@ -141,11 +148,22 @@ impl<E: Effects> Services<E> {
     async fn open_vhost(&self, vhost: String) -> Outcome {
         let allowed = self.user()?.check_role(&self.shard, Role::Member(&vhost));
         allowed.map_err(|Denied(text)| Code::NotAllowed.because(text))?;
-        if self.table().await?.vhost(&vhost).is_none() {
+        let (table, user) = (self.table().await?, self.user()?.name());
+        if table.vhost(&vhost).is_none() {
             return Err(Code::NotAllowed.because(format!("vhost {vhost} not found")));
         }
+        let admission = limits::admit_connection(&self.shard, table, &vhost, user).await;
+        let admission = admission.map_err(|text| Code::NotAllowed.because(text))?;
+        self.admission.replace(Some((admission, limits::channel_share(&self.shard, user))));
         self.handle.vhost.get_or_init(|| vhost);
         Ok(Response::Done)
+    }
+
+    /// The driver counts the channel in the turn in which this completes.
+    pub(super) async fn admit_channel(&self, limit: u64) -> Outcome {
+        let outcome = limits::admit_channel(&self.shard, self.user()?.name(), limit).await;
+        self.opening_channels.update(|count| count - 1);
+        outcome.map(|()| Response::Done).map_err(|text| Code::NotAllowed.because(text))
     }
 
     async fn commit(

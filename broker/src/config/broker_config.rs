@@ -112,6 +112,7 @@ typed_settings! {
     metadata_snapshot_interval: Duration = "metadata.log.max.snapshot.interval.ms" by milliseconds;
     metrics_lags_max: usize = "millrace.metrics.lags.max" by usize;
     metrics_partitions_max: usize = "millrace.metrics.partitions.max" by usize;
+    has_rabbitmq_metrics: bool = "millrace.metrics.rabbitmq.enable" by boolean;
     metrics_queues_max: usize = "millrace.metrics.queues.max" by usize;
     move_bytes_per_s: u64 = "replica.alter.log.dirs.io.max.bytes.per.second" by u64;
     moves_connections: bool = "millrace.connection.moves.enable" by boolean;

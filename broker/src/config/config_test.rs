@@ -103,6 +103,7 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             | "millrace.mqtt.session.backlog.bytes"
             | "millrace.mqtt.session.backlog.messages"
             | "millrace.mqtt.session.expiry.max.seconds"
+            | "millrace.metrics.rabbitmq.enable"
             | "millrace.metrics.queues.max" => UpdateMode::ClusterWide,
             "durability"
             | "millrace.quorum.voters"

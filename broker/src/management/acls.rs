@@ -23,8 +23,17 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
 impl<E: Effects> Actor<E> {
     pub(super) async fn access_rules(&self) -> Result<AccessRules> {
         self.require(&Need::Administrator)?;
-        // Even an empty change completes only when this broker has the controller's metadata.
-        self.submit(AclChange::default()).await?;
+        self.catch_up().await?;
+        self.local_access_rules()
+    }
+
+    /// Even an empty change completes only when this broker has the controller's metadata.
+    pub(super) async fn catch_up(&self) -> Result<()> {
+        self.submit(AclChange::default()).await
+    }
+
+    pub(super) fn local_access_rules(&self) -> Result<AccessRules> {
+        self.require(&Need::Administrator)?;
         let image = self.shard.image();
         Ok(AccessRules {
             authorizer: self.shard.current.guard.security.authorizer.clone(),

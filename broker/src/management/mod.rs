@@ -3,7 +3,9 @@
 mod acls;
 mod actions;
 mod cluster;
+mod consumption;
 mod files;
+mod global_parameters;
 mod mqtt;
 mod queries;
 mod resources;

@@ -11,7 +11,7 @@ use queue_types::{Peeked, QueueRef, StoreId};
 use runtime::{Clock, Effects, yield_now};
 use serde::{Deserialize, Serialize};
 
-use super::{Shard, files, mqtt, resources, storage};
+use super::{Shard, consumption, files, mqtt, resources, storage};
 use crate::config::QueueProtocol;
 use crate::listeners::listener::QueueAddresses;
 use crate::listeners::listener::Started;
@@ -56,6 +56,8 @@ pub(super) enum Query {
     FailedRead(StoreId),
     /// The answer is a `BTreeMap<String, u64>` with figures about disk space and descriptors.
     Resources,
+    /// For a store, with whether to read messages. The answer is a `Vec<(f64, Option<u64>)>`.
+    Consumption(Vec<QueueRef>, bool),
 }
 
 impl Query {
@@ -102,6 +104,9 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: &[u8]) -> Option<Bytes> {
         Query::RemoveDirectory(name) => encode(&files::remove(shard, &name).await),
         Query::FailedRead(id) => encode(&store::failed_read(shard, id)?),
         Query::Resources => encode(&resources::measure(shard).await),
+        Query::Consumption(queues, reads_heads) => {
+            encode(&consumption::measure(shard, queues, reads_heads).await)
+        }
         Query::Node => encode(&node_state(shard).await),
         Query::Connections(filter) => {
             let lists = shard.call_all(move |shard| describe(shard, filter)).await;

@@ -1,13 +1,13 @@
 //! The disk space and file descriptors of a broker, under RabbitMQ's field names.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use runtime::{Clock, Disk, Effects};
 
 use super::Shard;
+use crate::metrics::descriptors;
 
 /// A disk that hangs must not hold up the list of nodes.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,11 +25,4 @@ pub(super) async fn measure<E: Effects>(shard: &Shard<E>) -> BTreeMap<&'static s
         ("fd_total", total),
     ];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
-}
-
-/// How many are open, and their limit.
-fn descriptors() -> Option<(u64, u64)> {
-    let limits = fs::read_to_string("/proc/self/limits").ok()?;
-    let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    Some((fs::read_dir("/proc/self/fd").ok()?.count() as u64, limit.split_whitespace().next()?.parse().ok()?))
 }

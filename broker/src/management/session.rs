@@ -7,18 +7,18 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ::management::{
-    AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Context, DelayedMqtt, Error, Holder,
-    LoginSettings, MqttClient, Need, NodeState, QueueState, Removal, Result, Session, StorageUsage,
+    AccessRules, AclChange, ConnectionFilter, ConnectionInfo, Consumption, Context, DelayedMqtt, Error,
+    Holder, LoginSettings, MqttClient, Need, NodeState, QueueState, Removal, Result, Session, StorageUsage,
     UserChange,
 };
 use ::topology::{Binding, Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
 use queue_types::mqtt::{MqttCommand, MqttOutcome};
-use queue_types::{Delivery, Message, Peeked, Settlement, Target};
+use queue_types::{Delivery, Message, Peeked, QueueRef, Settlement, Target};
 use runtime::{Clock, Effects, Injector, injector};
 
 use super::actions::Actor;
-use super::{Shard, Task, cluster};
+use super::{Shard, Task, cluster, consumption};
 use crate::queues::access::{self, Credentials, LoginError, Role};
 use crate::queues::routes::Verdicts;
 use crate::queues::topology;
@@ -153,6 +153,41 @@ impl<E: Effects> Session for ShardSession<E> {
 
     fn change_users(&self, users: Vec<UserChange>, acls: AclChange) -> Result<()> {
         self.run(async move |actor| actor.change_users(users, acls).await)
+    }
+
+    fn local_access_rules(&self) -> Result<AccessRules> {
+        self.run(async move |actor| actor.local_access_rules())
+    }
+
+    fn global_parameters(&self) -> Result<BTreeMap<String, String>> {
+        self.run(async move |actor| actor.global_parameters().await)
+    }
+
+    fn set_global_parameter(&self, name: &str, value: Option<String>) -> Result<()> {
+        let name = name.to_owned();
+        self.run(async move |actor| actor.set_global_parameter(name, value).await)
+    }
+
+    fn cluster_name(&self) -> Result<String> {
+        let name = self.run(async move |actor| Ok(actor.shard.image().cluster_name()))?;
+        Ok(name.unwrap_or_else(|| self.context.cluster.clone()))
+    }
+
+    fn certificate_lifetimes(&self) -> Result<BTreeMap<String, i64>> {
+        self.run(async move |actor| {
+            let now_s = actor.shard.effects.clock().unix_ms() / 1000;
+            let listeners = actor.shard.current.guard.security.listeners.iter();
+            let with_tls = listeners.filter_map(|(name, it)| Some((name, it.server.tls.as_ref()?)));
+            Ok(with_tls.map(|(name, tls)| (name.to_lowercase(), tls.expires_unix_s() - now_s)).collect())
+        })
+    }
+
+    fn consumption(
+        &self,
+        queues: Vec<QueueRef>,
+        reads_heads: bool,
+    ) -> Result<BTreeMap<QueueRef, Consumption>> {
+        self.run(async move |actor| Ok(consumption::gather(&actor.shard, queues, reads_heads).await))
     }
 
     fn remove(&self, queue: &Arc<Queue>, removal: Removal) -> Result<u64> {

@@ -142,8 +142,10 @@ impl AccessChange {
                 max_ms: it.max_timestamp,
             }),
             Wire::RemoveDelegationToken(it) => Self::RemoveToken(it.token_id.clone()),
-            Wire::Config(it) if it.resource_type == EntryKind::User as i8 => Self::Entry(Entry {
-                kind: EntryKind::User,
+            Wire::Config(it) => Self::Entry(Entry {
+                kind: [EntryKind::User, EntryKind::GlobalParameter]
+                    .into_iter()
+                    .find(|kind| *kind as i8 == it.resource_type)?,
                 name: it.resource_name.clone(),
                 key: it.name.clone(),
                 value: it.value.clone(),

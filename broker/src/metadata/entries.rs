@@ -9,6 +9,8 @@ pub(crate) enum EntryKind {
     Link = 118,
     /// The attributes of a user: see [`security::Account`].
     User = 119,
+    /// RabbitMQ's global parameters. The name is empty, the key is the parameter's name, and the value is JSON.
+    GlobalParameter = 120,
 }
 
 /// Resource types from this one on are Millrace's.
@@ -28,6 +30,13 @@ impl Entry {
     pub(super) fn into_record(self) -> Wire {
         let Self { kind, name, key, value } = self;
         Wire::Config(ConfigRecord { resource_type: kind as i8, resource_name: name, name: key, value })
+    }
+}
+
+impl super::MetadataImage {
+    /// The name that the cluster was given through the management API.
+    pub(crate) fn cluster_name(&self) -> Option<String> {
+        serde_json::from_str(&self.entry(EntryKind::GlobalParameter, "", "cluster_name")?).ok()
     }
 }
 

@@ -34,6 +34,13 @@ impl ProcessStats {
     }
 }
 
+/// How many file descriptors are open, and their limit.
+pub(crate) fn descriptors() -> Option<(u64, u64)> {
+    let limits = fs::read_to_string("/proc/self/limits").ok()?;
+    let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    Some((fs::read_dir("/proc/self/fd").ok()?.count() as u64, limit.split_whitespace().next()?.parse().ok()?))
+}
+
 fn resident_bytes(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;

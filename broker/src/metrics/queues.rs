@@ -25,6 +25,9 @@ pub(crate) struct AmqpCounters {
     pub(crate) delivered: Cell<u64>,
     pub(crate) delivered_bytes: Cell<u64>,
     pub(crate) replies_dropped: Cell<u64>,
+    /// These two are reported only under RabbitMQ's names.
+    pub(crate) publishers: Cell<u64>,
+    pub(crate) traffic: Cell<::amqp::server::Traffic>,
     pub(crate) channel_errors: Cell<u64>,
     pub(crate) connection_errors: Cell<u64>,
 }
@@ -79,6 +82,7 @@ pub(crate) struct QueueMetrics {
     pub(crate) stores_serving: u64,
     pub(crate) stores_loading: u64,
     pub(crate) stores_blocked: u64,
+    pub(crate) stores_lacking_memory: u64,
     pub(crate) store_reloads: u64,
     pub(crate) losses: u64,
     pub(crate) queues: u64,
@@ -102,10 +106,11 @@ pub(crate) struct NamedQueue {
     pub(crate) vhost: Arc<str>,
     pub(crate) name: Arc<str>,
     pub(crate) stats: QueueStats,
+    pub(crate) utilisation: f64,
 }
 
 /// The name, type, description and value of a metric.
-type Metric<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
+pub(super) type Metric<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
 
 #[rustfmt::skip]
 const OF_SHARDS: &[Metric<QueueMetrics>] = &[
@@ -211,10 +216,7 @@ pub(super) fn render(shards: &[QueueMetrics]) -> String {
             out.sample(name, &[("topic", &topic)], sum);
         }
     }
-    let mut queues: Vec<_> = shards.iter().flat_map(|it| &*it.named).collect();
-    queues.sort_by_key(|&it| (&it.vhost, &it.name));
-    // A queue that was declared again can be on two shards' lists for a moment.
-    queues.dedup_by_key(|&mut it| (&it.vhost, &it.name));
+    let queues = named(shards);
     for (suffix, kind, help, value) in OF_QUEUES {
         let (total, each) = (format!("millrace_queues_{suffix}"), format!("millrace_queue_{suffix}"));
         // A sum of counters would fall whenever a queue is deleted or its store moves.
@@ -230,6 +232,15 @@ pub(super) fn render(shards: &[QueueMetrics]) -> String {
     out.finish()
 }
 
+/// The queues that are reported by name, in order.
+pub(super) fn named(shards: &[QueueMetrics]) -> Vec<&NamedQueue> {
+    let mut queues: Vec<_> = shards.iter().flat_map(|it| &*it.named).collect();
+    queues.sort_by_key(|&it| (&it.vhost, &it.name));
+    // A queue that was declared again can be on two shards' lists for a moment.
+    queues.dedup_by_key(|&mut it| (&it.vhost, &it.name));
+    queues
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,7 +248,7 @@ mod tests {
     #[test]
     fn shards_are_summed_and_a_queue_is_listed_once() {
         let stats = QueueStats { ready: 3, ..QueueStats::default() };
-        let named = [NamedQueue { vhost: "/".into(), name: "a\"\n".into(), stats }].into();
+        let named = [NamedQueue { vhost: "/".into(), name: "a\"\n".into(), stats, utilisation: 0.0 }].into();
         let shards =
             vec![QueueMetrics { totals: stats, stores_blocked: 1, named, ..QueueMetrics::default() }; 2];
         let text = render(&shards);

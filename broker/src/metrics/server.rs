@@ -11,6 +11,7 @@ use super::gate::AdminGate;
 use super::health::Assessment;
 use super::process::ProcessStats;
 use super::queues;
+use super::rabbitmq::{self, Endpoint};
 use super::render::render_page;
 use super::shard_stats::StatsSource;
 use super::stats_board::StatsBoard;
@@ -83,6 +84,13 @@ impl Pages {
         published.unwrap_or_else(|| Arc::new(Assessment::of_stats(0, &self.stats.snapshot())))
     }
 
+    fn rabbitmq(&self, endpoint: Endpoint) -> Option<String> {
+        let board = self.board.as_ref()?;
+        let node = board.rabbitmq()?;
+        board.note_scrape();
+        Some(rabbitmq::render(endpoint, &node, &self.stats.snapshot(), &board.queues()))
+    }
+
     fn metrics(&self) -> String {
         let (version, ready) = (env!("CARGO_PKG_VERSION"), self.readiness.is_ready());
         let (shards, extras) = (self.stats.snapshot(), self.stats.extras());
@@ -91,6 +99,7 @@ impl Pages {
             + &queues::render(&self.board.as_ref().map(|board| board.queues()).unwrap_or_default())
             + &balancer.as_deref().map(super::balancer::render).unwrap_or_default()
             + &self.board.as_ref().map(|board| super::links::render(&board.links())).unwrap_or_default()
+            + &self.rabbitmq(Endpoint::Aggregated).unwrap_or_default()
             + &self.assessment().render(ready);
         self.board.iter().for_each(|board| board.note_scrape());
         body
@@ -106,13 +115,17 @@ impl Site for Pages {
     fn page(&self, path: &str) -> Page {
         let ready = self.readiness.is_ready();
         let text = |(status, body): (u16, String)| Page::text(status, body);
+        let metrics =
+            |body| Page { status: 200, content_type: "text/plain; version=0.0.4; charset=utf-8", body };
+        let by_queue = |endpoint| {
+            let is_off = || Page::text(404, "Not found; set millrace.metrics.rabbitmq.enable=true.\n");
+            self.rabbitmq(endpoint).map_or_else(is_off, metrics)
+        };
         match path {
             "/" => Page::text(200, INDEX),
-            "/metrics" => Page {
-                status: 200,
-                content_type: "text/plain; version=0.0.4; charset=utf-8",
-                body: self.metrics(),
-            },
+            "/metrics" => metrics(self.metrics()),
+            "/metrics/per-object" => by_queue(Endpoint::PerObject),
+            "/metrics/detailed" => by_queue(Endpoint::Detailed),
             "/health/live" => Page::text(200, "live\n"),
             "/health/ready" => text(self.assessment().ready(ready)),
             "/health/accepting" => text(self.assessment().accepting(ready)),

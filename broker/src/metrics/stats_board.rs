@@ -7,6 +7,7 @@ use std::time::Instant;
 use super::health::Assessment;
 use super::links::LinkStats;
 use super::queues::QueueMetrics;
+use super::rabbitmq;
 use super::shard_stats::{ShardExtras, ShardStats, StatsSource};
 use crate::metadata::AccessImage;
 
@@ -21,6 +22,7 @@ pub struct StatsBoard {
     links: Mutex<Vec<LinkStats>>,
     /// Locked only to copy the pointer.
     assessment: Mutex<Option<(Arc<Assessment>, Instant)>>,
+    rabbitmq: Mutex<Option<Arc<rabbitmq::Node>>>,
     scrapes: AtomicU64,
     /// Locked only to copy a few pointers.
     access: Mutex<KnownAccess>,
@@ -48,6 +50,7 @@ impl StatsBoard {
             balancer: Mutex::default(),
             links: Mutex::default(),
             assessment: Mutex::default(),
+            rabbitmq: Mutex::default(),
             scrapes: AtomicU64::new(0),
             access: Mutex::default(),
         }
@@ -92,6 +95,17 @@ impl StatsBoard {
 
     pub(super) fn links(&self) -> Vec<LinkStats> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Replace what RabbitMQ's metrics say about the node, unless it is being read. `None` turns them off.
+    pub(crate) fn publish_rabbitmq(&self, node: Option<rabbitmq::Node>) {
+        if let Ok(mut slot) = self.rabbitmq.try_lock() {
+            *slot = node.map(Arc::new);
+        }
+    }
+
+    pub(super) fn rabbitmq(&self) -> Option<Arc<rabbitmq::Node>> {
+        self.rabbitmq.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replace the balancer's status, unless it is being read.

@@ -205,6 +205,7 @@ impl<E: Effects> Driver<E> {
             host.cancel_login(protocol);
         }
         if protocol.has_ended() && !handle.has_ended.replace(true) {
+            handle.admission.set(None);
             self.deadlines.unmute();
             self.deadlines.throttle(now, LEAVE_WAIT_MAX, Duration::ZERO);
         }

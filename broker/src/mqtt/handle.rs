@@ -18,6 +18,7 @@ use crate::listeners::session::Session;
 use crate::queues::access::User;
 use crate::queues::connection::{Served, Status};
 use crate::queues::gateway::Client;
+use crate::queues::limits::Admission;
 use crate::queues::registry::{self, ConnectionInfo, MqttClient};
 use crate::shard::services::ShardServices;
 use crate::transport::slow_arrivals::Arrival;
@@ -40,6 +41,7 @@ pub(super) struct Handle<E: Effects> {
     /// The client is a web page that must log in with a password.
     pub(super) is_foreign_page: Cell<bool>,
     pub(super) user: OnceCell<User>,
+    pub(super) admission: Cell<Option<Admission>>,
     pub(super) mechanism: Cell<Mechanism>,
     pub(super) is_blocked: Cell<bool>,
     /// The protocol takes no more input.
@@ -71,6 +73,7 @@ impl<E: Effects> Handle<E> {
             certified: session.user().clone(),
             is_foreign_page: Cell::new(false),
             user: OnceCell::new(),
+            admission: Cell::new(None),
             mechanism: Cell::new(Mechanism::Anonymous),
             is_blocked: Cell::new(false),
             has_ended: Cell::new(false),

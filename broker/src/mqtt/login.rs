@@ -12,6 +12,7 @@ use security::Principal;
 use super::handle::Handle;
 use super::{VHOST, refused};
 use crate::queues::access::{self, Credentials, LoginError, Role};
+use crate::queues::limits;
 
 const NEEDS_LOGIN: &str = "this broker needs a user name and password, or a client certificate";
 const FOREIGN_PAGE: &str =
@@ -64,6 +65,15 @@ impl<E: Effects> Handle<E> {
         self.mechanism.set(mechanism);
         let user = self.user.get_or_init(|| user.with_client_id(Arc::clone(&login.client_id)));
         Ok(user.check_role(shard, Role::Member(VHOST))?)
+    }
+
+    /// Count the connection toward the limits of its user and its virtual host.
+    pub(super) async fn admit(&self) -> Result<(), Error> {
+        let admission =
+            limits::admit_connection(&self.shard, self.shared.view.newest(), VHOST, self.user()?.name())
+                .await;
+        self.admission.set(Some(admission.map_err(|text| Reason::QUOTA_EXCEEDED.because(text))?));
+        Ok(())
     }
 
     fn credentials(&self, user: String, password: Vec<u8>) -> (Mechanism, Credentials) {

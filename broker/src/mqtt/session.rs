@@ -86,6 +86,7 @@ impl<E: Effects> Handle<E> {
         Box::pin(self.log_in(&mut login)).await?;
         ensure_bridges(shard).await.map_err(|error| Reason::SERVER_UNAVAILABLE.because(error.to_string()))?;
         Box::pin(gateway::ensure_stores(shard)).await.map_err(refused)?;
+        Box::pin(self.admit()).await?;
         if let Some((message, _)) = &login.will
             && let Some((will, _)) = Message::mqtt(message)
             && let Err(error) = self.authorize_publish(&String::from_utf8_lossy(will.topic), message)

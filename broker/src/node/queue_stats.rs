@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use queue_types::StoreId;
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
-use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard};
+use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard, rabbitmq};
 use crate::queues::connection::Unsent;
 use crate::queues::{feeds, gateway, losses, pipes, store, topology, wall_clock};
 use crate::shard::services::ShardServices;
@@ -25,6 +25,9 @@ pub(super) struct QueuePublisher {
 impl QueuePublisher {
     /// It publishes nothing until queues are in use.
     pub(super) async fn publish<E: Effects>(&mut self, shard: &Rc<ShardServices<E>>, board: &StatsBoard) {
+        if shard.index == 0 {
+            board.publish_rabbitmq(shard.config().has_rabbitmq_metrics().then(|| rabbitmq_node(shard)));
+        }
         let amqp = shard.existing_extension::<AmqpCounters>();
         let mqtt = shard.existing_extension::<MqttCounters>();
         if amqp.is_none() && mqtt.is_none() && store::count(&shard.image()) == 0 {
@@ -47,6 +50,7 @@ impl QueuePublisher {
             stores_serving: stores.serving,
             stores_loading: stores.loading,
             stores_blocked: stores.blocked,
+            stores_lacking_memory: stores.lacking_memory,
             store_reloads: stores.reloads,
             losses: losses::count(shard),
             queues: stores.queues,
@@ -66,6 +70,17 @@ impl QueuePublisher {
     }
 }
 
+fn rabbitmq_node<E: Effects>(shard: &Rc<ShardServices<E>>) -> rabbitmq::Node {
+    rabbitmq::Node {
+        id: shard.identity.node_id,
+        cluster_id: shard.identity.cluster_id.clone(),
+        now_ms: shard.effects.clock().unix_ms(),
+        disk_reserve_bytes: shard.config().disk_reserve_bytes(),
+        image: shard.image(),
+        table: Rc::unwrap_or_clone(topology::view(shard).newest()),
+    }
+}
+
 /// The queues with the most messages. Exclusive queues are left out, because their names change with every connection.
 async fn longest<E: Effects>(shard: &Rc<ShardServices<E>>, count: usize) -> Arc<[NamedQueue]> {
     if count == 0 {
@@ -80,8 +95,14 @@ async fn longest<E: Effects>(shard: &Rc<ShardServices<E>>, count: usize) -> Arc<
     }
     let table = topology::view(shard).newest();
     let named = all.into_iter().take(count).filter_map(|(queue, stats)| {
+        let utilisation = store::utilisation(shard, queue).unwrap_or(0.0);
         let queue = table.queue_by_id(queue.id).filter(|it| it.kind != queue_types::QueueKind::Hidden)?;
-        Some(NamedQueue { vhost: Arc::clone(&queue.vhost), name: Arc::clone(&queue.name), stats })
+        Some(NamedQueue {
+            vhost: Arc::clone(&queue.vhost),
+            name: Arc::clone(&queue.name),
+            stats,
+            utilisation,
+        })
     });
     named.collect()
 }

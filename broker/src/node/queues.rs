@@ -23,6 +23,7 @@ pub(super) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     crate::queues::feeds::start(shard);
     pipes::register(shard, Service::Management, crate::management::answer_peer);
     pipes::register(shard, Service::Console, crate::console::answer_peer);
+    pipes::register(shard, Service::Limits, crate::queues::limits::answer_peer);
     pipes::register(shard, Service::Streams, |shard, _, request| {
         Box::pin(streams::answer_peer(shard, request))
     });

@@ -6,6 +6,7 @@ pub(crate) mod connection;
 pub(crate) mod dependencies;
 pub(crate) mod feeds;
 pub(crate) mod gateway;
+pub(crate) mod limits;
 pub(crate) mod losses;
 pub(crate) mod pipes;
 pub(crate) mod registry;

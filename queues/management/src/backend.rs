@@ -66,6 +66,11 @@ pub trait Session: Send {
     /// The rules with every change that any broker has confirmed. Only for administrators.
     fn access_rules(&self) -> Result<AccessRules>;
 
+    /// The rules as this broker has them, which needs no controller. Only for administrators.
+    fn local_access_rules(&self) -> Result<AccessRules> {
+        self.access_rules()
+    }
+
     /// Change ACLs, and audit that. Only for administrators.
     fn change_acls(&self, change: AclChange) -> Result<()>;
 
@@ -77,6 +82,35 @@ pub trait Session: Send {
     /// Change users and ACLs in one step, and audit that. Only for administrators.
     fn change_users(&self, _users: Vec<UserChange>, _acls: AclChange) -> Result<()> {
         Err(Error::not_found())
+    }
+
+    /// The global parameters, as JSON texts. Only for administrators.
+    fn global_parameters(&self) -> Result<BTreeMap<String, String>> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Set or delete a global parameter, and audit that. Only for administrators.
+    fn set_global_parameter(&self, _name: &str, _value: Option<String>) -> Result<()> {
+        Err(Error::not_found())
+    }
+
+    /// The name that the cluster was given, or else its id.
+    fn cluster_name(&self) -> Result<String> {
+        Ok(self.context().cluster.clone())
+    }
+
+    /// For each TLS listener of this broker, the seconds until its certificate expires.
+    fn certificate_lifetimes(&self) -> Result<BTreeMap<String, i64>> {
+        Err(Error::not_found())
+    }
+
+    /// How the consumers of these queues keep up. A queue is missing if its leader did not respond.
+    fn consumption(
+        &self,
+        _queues: Vec<QueueRef>,
+        _reads_heads: bool,
+    ) -> Result<BTreeMap<QueueRef, Consumption>> {
+        Ok(BTreeMap::new())
     }
 
     /// Remove messages from a queue, and return their number.
@@ -227,6 +261,16 @@ pub struct QueueState {
     pub in_sync: Vec<i32>,
     /// `None` if its leader did not respond.
     pub stats: Option<QueueStats>,
+}
+
+/// How the consumers of a queue keep up.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Consumption {
+    /// The share of the recent time in which no message had to wait for a consumer. It is 0 without consumers.
+    pub utilisation: f64,
+    /// The `timestamp` property of the oldest message, if that was read and has one.
+    pub head_timestamp: Option<u64>,
 }
 
 /// A broker. One that did not respond has only its id.

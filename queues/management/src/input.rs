@@ -22,6 +22,18 @@ pub(crate) fn object<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     parse(if body.trim_ascii().is_empty() { b"{}" } else { body }, 0)
 }
 
+/// The field `value` of a request.
+pub(crate) fn value_field(body: &[u8]) -> Result<Json> {
+    object::<Map<String, Json>>(body)?
+        .remove("value")
+        .ok_or_else(|| Error::bad_request("the request has no field value"))
+}
+
+/// RabbitMQ may export an object as a list of pairs.
+pub(crate) fn pairs_as_object(json: Json) -> Json {
+    Vec::<(String, Json)>::deserialize(&json).map_or(json, Json::from_iter)
+}
+
 /// Parse an object whose fields are lists of objects.
 pub(crate) fn document<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     parse(body, 2)

@@ -8,10 +8,12 @@ mod backend;
 mod browser;
 mod call;
 mod clients;
+mod components;
 mod definitions;
 pub mod embedded;
 mod input;
 mod json;
+mod limits;
 mod listing;
 mod permissions;
 mod rates;
@@ -24,8 +26,8 @@ mod url;
 
 pub use accounts::{LoginSettings, UserChange};
 pub use backend::{
-    AccessRules, AclChange, Backend, ConnectionFilter, Context, Holder, Login, Need, NodeState, QueueState,
-    Removal, Session,
+    AccessRules, AclChange, Backend, ConnectionFilter, Consumption, Context, Holder, Login, Need, NodeState,
+    QueueState, Removal, Session,
 };
 pub use browser::BrowserGuard;
 pub use clients::{ChannelInfo, ConnectionInfo, ConsumerInfo, MqttClient};

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use queue_types::{QueueId, QueueStats};
 use serde_json::{Value as Json, json};
@@ -61,6 +61,16 @@ impl Figures {
 
     pub(crate) fn to_json(self) -> Json {
         merge(self.gauges(), json!({"message_stats": self.counters()}))
+    }
+}
+
+/// Add the `samples` that `lengths_age` asks for to a queue. No history is kept, so each length has only the current one.
+pub(crate) fn add_length_samples(queue: &mut Json) {
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * 1000;
+    for name in GAUGES {
+        if let Some(length) = queue[name].as_u64() {
+            queue[format!("{name}_details")]["samples"] = json!([{"sample": length, "timestamp": now_ms}]);
+        }
     }
 }
 

@@ -61,6 +61,10 @@ impl Error {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason)
     }
 
+    pub(crate) fn not_implemented(reason: &str) -> Self {
+        Self::new(StatusCode::NOT_IMPLEMENTED, "not_implemented", reason)
+    }
+
     pub(crate) fn into_reply(self) -> Reply {
         let mut reply = with_status(self.status, &json!({"error": self.name, "reason": self.reason}));
         if self.name == LOGIN_FAILED {

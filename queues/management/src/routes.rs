@@ -2,11 +2,12 @@
 
 use crate::Result;
 use crate::call::Call;
+use crate::components::NO_FEDERATION;
 use crate::definitions::{export, import, import_mosquitto};
 use crate::reply::Reply;
 use crate::resources::{
-    bindings, cluster, connections, exchanges, health, messages, mqtt, permissions, policies, queues,
-    storage, topic_permissions, users, vhosts,
+    bindings, cluster, connections, exchanges, global_parameters, health, limits, messages, mqtt, parameters,
+    permissions, policies, queues, storage, topic_permissions, users, vhosts,
 };
 use topology::PolicyKind::{Operator, User};
 
@@ -22,6 +23,8 @@ const ROUTES: &[Route] = &[
     ("GET", "nodes", cluster::nodes),
     ("GET", "nodes/NAME", cluster::node),
     ("GET", "feature-flags", cluster::feature_flags),
+    ("PUT", "feature-flags/NAME/enable", cluster::enable_feature_flag),
+    ("GET", "deprecated-features", cluster::deprecated_features),
     ("GET", "whoami", users::whoami),
     ("GET", "users", |call| users::list(call, false)),
     ("GET", "users/without-permissions", |call| users::list(call, true)),
@@ -42,8 +45,25 @@ const ROUTES: &[Route] = &[
     ("GET", "permissions/VHOST/USER", permissions::show),
     ("PUT", "permissions/VHOST/USER", permissions::put),
     ("DELETE", "permissions/VHOST/USER", permissions::delete),
-    ("GET", "parameters", nothing),
-    ("GET", "vhost-limits", nothing),
+    ("GET", "parameters", parameters::list),
+    ("GET", "parameters/COMPONENT", parameters::list),
+    ("GET", "parameters/COMPONENT/VHOST", parameters::list),
+    ("GET", "parameters/COMPONENT/VHOST/NAME", parameters::show),
+    ("PUT", "parameters/COMPONENT/VHOST/NAME", parameters::put),
+    ("DELETE", "parameters/COMPONENT/VHOST/NAME", parameters::delete),
+    ("GET", "global-parameters", global_parameters::list),
+    ("GET", "global-parameters/NAME", global_parameters::show),
+    ("PUT", "global-parameters/NAME", global_parameters::put),
+    ("DELETE", "global-parameters/NAME", global_parameters::delete),
+    ("PUT", "cluster-name", global_parameters::put_cluster_name),
+    ("GET", "vhost-limits", limits::of_vhosts),
+    ("GET", "vhost-limits/VHOST", limits::of_vhosts),
+    ("PUT", "vhost-limits/VHOST/NAME", limits::put_for_vhost),
+    ("DELETE", "vhost-limits/VHOST/NAME", limits::delete_for_vhost),
+    ("GET", "user-limits", limits::of_users),
+    ("GET", "user-limits/USER", limits::of_users),
+    ("PUT", "user-limits/USER/NAME", limits::put_for_user),
+    ("DELETE", "user-limits/USER/NAME", limits::delete_for_user),
     ("GET", "aliveness-test/VHOST", health::aliveness),
     ("GET", "healthchecks/node", health::in_service),
     ("GET", "healthchecks/node/NAME", health::in_service),
@@ -55,6 +75,7 @@ const ROUTES: &[Route] = &[
     ("GET", "health/checks/node-is-quorum-critical", health::quorum_critical),
     ("GET", "health/checks/port-listener/PORT", health::port_listener),
     ("GET", "health/checks/protocol-listener/NAME", health::protocol_listener),
+    ("GET", "health/checks/certificate-expiration/COUNT/UNIT", health::certificate_expiration),
     ("GET", "vhosts", vhosts::list),
     ("GET", "vhosts/VHOST", vhosts::show),
     ("PUT", "vhosts/VHOST", vhosts::put),
@@ -69,9 +90,9 @@ const ROUTES: &[Route] = &[
     ("POST", "exchanges/VHOST/EXCHANGE/publish", messages::publish),
     ("GET", "exchanges/VHOST/SOURCE/bindings/source", bindings::list),
     ("GET", "exchanges/VHOST/EXCHANGE/bindings/destination", bindings::list),
-    ("GET", "queues", queues::list),
-    ("GET", "queues/detailed", queues::list),
-    ("GET", "queues/VHOST", queues::list),
+    ("GET", "queues", |call| queues::list(call, false)),
+    ("GET", "queues/detailed", |call| queues::list(call, true)),
+    ("GET", "queues/VHOST", |call| queues::list(call, false)),
     ("GET", "queues/VHOST/QUEUE", queues::show),
     ("PUT", "queues/VHOST/QUEUE", queues::put),
     ("DELETE", "queues/VHOST/QUEUE", queues::delete),
@@ -127,11 +148,6 @@ const ROUTES: &[Route] = &[
     ("POST", "definitions/VHOST", import),
 ];
 
-/// The list of a kind of object that cannot exist here.
-fn nothing(call: &Call<'_>) -> Result<Reply> {
-    call.respond(serde_json::json!([]))
-}
-
 /// The routes for a path, with the values of their parameters.
 pub(crate) fn matching(segments: &[String]) -> impl Iterator<Item = (&'static Route, Parameters)> {
     ROUTES.iter().filter_map(|route| Some((route, admin::url::match_route(route.1, segments)?)))
@@ -144,10 +160,8 @@ pub(crate) fn unsupported(segments: &[String]) -> Option<&'static str> {
         _ => segments.first()?,
     };
     Some(match subject.as_str() {
-        "parameters" | "global-parameters" | "shovels" | "federation-links" => {
-            "runtime parameters, shovels and federation are not supported"
-        }
-        "vhost-limits" | "user-limits" => "limits per virtual host or user are not supported",
+        "federation-links" => NO_FEDERATION,
+        "shovels" => "shovels are not supported",
         _ => return None,
     })
 }

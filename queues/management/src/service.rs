@@ -70,7 +70,7 @@ impl Management {
 
 fn unrouted(segments: &[String]) -> Result<Reply> {
     if let Some(reason) = routes::unsupported(segments) {
-        return Err(Error::new(StatusCode::NOT_IMPLEMENTED, "not_implemented", reason));
+        return Err(Error::not_implemented(reason));
     }
     let allowed = routes::matching(segments).map(|(route, _)| route.0).collect::<Vec<_>>().join(", ");
     if allowed.is_empty() {

@@ -33,7 +33,7 @@ const ADVICE: [(&str, &str); 6] = [
     ("cluster_formation.", "--join"),
     ("disk_free_limit", "docs/operations/full-disk.md"),
     ("mqtt.allow_anonymous", "millrace.mqtt.allow.anonymous"),
-    ("prometheus.", "millrace.admin.listen"),
+    ("prometheus.", "millrace.admin.listen and millrace.metrics.rabbitmq.enable"),
     ("total_memory_", "millrace.memory.per.shard.bytes"),
     ("vm_memory_", "millrace.memory.per.shard.bytes"),
 ];

@@ -49,6 +49,8 @@ pub(crate) enum Service {
     Shares,
     /// Only for brokers that support `millrace.version` 4.
     Console,
+    /// Only for brokers that support `millrace.version` 5, which all do once a limit is set.
+    Limits,
 }
 
 /// Why a call has no response. It may have run all the same.

@@ -20,14 +20,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use queue_engine::Now;
-use queue_types::{QueueStats, Sender, StoreId, ToStore};
+use queue_types::{QueueRef, QueueStats, Sender, StoreId, ToStore};
 use runtime::{Clock, Effects};
 
 pub(crate) use self::creation::{count, ensure, ensure_for_share_groups, is_ensured, leader, owner};
 use self::handle::Handle;
 pub(crate) use self::outage::{OUTAGE_INTERVAL, store_outage, topology_outage};
 pub(crate) use self::statistics::{
-    all_queue_stats, delayed_mqtt, failed_read, peek, queue_stats, shares, stats, visit_feeds, visit_holdings,
+    all_queue_stats, delayed_mqtt, failed_read, head_timestamp, peek, queue_stats, shares, stats,
+    utilisation, visit_feeds, visit_holdings,
 };
 use crate::queues::pipes::{self, Service};
 use crate::queues::wall_clock;
@@ -53,6 +54,8 @@ struct Stores {
     has_loaded: Cell<bool>,
     reloads: Cell<u64>,
     totals: Cell<QueueStats>,
+    /// For a queue with consumers, one bit for each of its latest samples: whether messages were waiting. Zero is left out.
+    backlog_samples: RefCell<BTreeMap<QueueRef, u16>>,
 }
 
 impl Stores {

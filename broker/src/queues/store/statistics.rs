@@ -1,12 +1,14 @@
 //! Sizes, counters and messages of a shard's queues, for management and metrics.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use queue_engine::{Holding, MqttStats, Store};
 use queue_types::mqtt::is_mqtt;
 use queue_types::{
-    Catalog, FeedKey, FeedStatus, Peeked, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus, StoreId,
+    BlockReason, Catalog, FeedKey, FeedStatus, Peeked, QueueId, QueueRef, QueueStats, ShareKey, ShareStatus,
+    StoreId,
 };
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects, yield_now};
@@ -33,6 +35,8 @@ pub(crate) struct StoreStats {
     pub(crate) loading: u64,
     /// Stores that take no publishes.
     pub(crate) blocked: u64,
+    /// Those among them that are short of memory.
+    pub(crate) lacking_memory: u64,
     /// How often a store has failed.
     pub(crate) reloads: u64,
     pub(crate) queues: u64,
@@ -66,6 +70,7 @@ pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> StoreStats {
         sum.mqtt_delayed_bytes += delayed_bytes;
         sum.serving += 1;
         sum.blocked += u64::from(stats.blocked.is_some());
+        sum.lacking_memory += u64::from(stats.blocked == Some(BlockReason::Memory));
         sum.transfers += stats.transfers;
         sum.feed_routed += stats.feed_routed;
         sum.feed_dropped += stats.feed_dropped;
@@ -128,11 +133,37 @@ pub(crate) async fn peek<E: Effects>(
     count: usize,
     are_delayed: bool,
 ) -> Result<Vec<Peeked>, NotLed> {
+    let start = if are_delayed { Store::peek_delayed } else { Store::peek };
+    run_peek(shard, queue, &|machine, token| start(machine, token, queue.id, count)).await
+}
+
+/// The earlier `timestamp` property of a queue's first unacknowledged message and its first ready one.
+pub(crate) async fn head_timestamp<E: Effects>(
+    shard: &ShardServices<E>,
+    queue: QueueRef,
+) -> Result<Option<u64>, NotLed> {
+    let heads = run_peek(shard, queue, &|machine, token| machine.peek_heads(token, queue.id)).await?;
+    Ok(heads.iter().filter_map(|it| it.delivery.message.properties().timestamp).min())
+}
+
+/// The share of the latest samples in which no message waited for the queue's consumers, or 0 if it has none.
+pub(crate) fn utilisation<E: Effects>(shard: &ShardServices<E>, queue: QueueRef) -> Option<f64> {
+    let samples = match queue_stats(shard, queue)?.consumers {
+        0 => u16::MAX,
+        _ => shard.existing_extension::<Stores>()?.backlog_samples.borrow().get(&queue).copied().unwrap_or(0),
+    };
+    Some(f64::from(samples.count_zeros()) / f64::from(u16::BITS))
+}
+
+async fn run_peek<E: Effects>(
+    shard: &ShardServices<E>,
+    queue: QueueRef,
+    start: &dyn Fn(&mut Store, u64),
+) -> Result<Vec<Peeked>, NotLed> {
     let handle = shard.extension(Stores::default).get(queue.store);
     let handle = handle.filter(|it| it.peeks.borrow().len() < PEEKS_MAX).ok_or(NotLed)?;
     let token = handle.peeks.borrow().last_key_value().map_or(0, |(last, _)| last + 1);
-    let start = if are_delayed { Store::peek_delayed } else { Store::peek };
-    handle.input(|machine| start(machine, token, queue.id, count)).ok_or(NotLed)?;
+    handle.input(|machine| start(machine, token)).ok_or(NotLed)?;
     let (reply, messages) = oneshot::channel();
     handle.peeks.borrow_mut().insert(token, reply);
     messages.await.map_err(|_| NotLed)
@@ -145,11 +176,20 @@ pub(crate) fn failed_read<E: Effects>(shard: &ShardServices<E>, store: StoreId) 
     (shard.effects.clock().now() < at + FAILED_READ_AGE_MAX).then_some(cause)
 }
 
-/// Keep [`StoreStats::totals`] current until the stores stop.
+/// Keep [`StoreStats::totals`] and the samples for [`utilisation`] current until the stores stop.
 pub(super) async fn keep_totals<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) {
     while !stores.has_stopped(&shard) {
-        let mut totals = QueueStats::default();
-        visit_queues(&stores, &mut |_, stats| add(&mut totals, &stats)).await;
+        let (mut totals, mut backlogs) = (QueueStats::default(), BTreeMap::new());
+        let mut sample = |queue, stats: QueueStats| {
+            add(&mut totals, &stats);
+            if stats.consumers > 0 {
+                let earlier = stores.backlog_samples.borrow().get(&queue).copied().unwrap_or(0);
+                let samples = (earlier << 1) | u16::from(stats.ready > 0);
+                backlogs.extend((samples != 0).then_some((queue, samples)));
+            }
+        };
+        visit_queues(&stores, &mut sample).await;
+        stores.backlog_samples.replace(backlogs);
         stores.totals.set(totals);
         // Two steps that cancel out must be noticed even if this shard reads no record between them.
         wall_clock::read(&shard);

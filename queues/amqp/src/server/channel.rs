@@ -69,6 +69,7 @@ pub(super) struct Channel {
     pub(super) backlog: BytesMut,
     pub(super) content: Option<Box<Content>>,
     pub(super) used: Destinations,
+    pub(super) has_published: bool,
     /// The latest wait for credit that included one of its publishes.
     pub(super) credit_wait: Option<u64>,
     pub(super) confirms: Option<Confirms>,
@@ -166,18 +167,29 @@ impl Channel {
                 Err(Code::ChannelError.because("second 'channel.open' seen"))
             }
             (State::Open, _) => self.run(shared, host, method),
-            _ => self.run_while_not_open(shared, method),
+            _ => self.run_while_not_open(shared, host, method),
         };
         outcome.map(|()| Receipt::Taken).map_err(|error| error.during(self.method))
     }
 
-    fn run_while_not_open(&mut self, shared: &mut Shared, method: Method<'_>) -> Result<(), Exception> {
+    fn run_while_not_open(
+        &mut self,
+        shared: &mut Shared,
+        host: &mut dyn Host,
+        method: Method<'_>,
+    ) -> Result<(), Exception> {
         match (self.state, method) {
             (State::Closed, Method::ChannelOpen) => {
                 shared.channels_opened += 1;
+                shared.traffic.channels_opened += 1;
                 let id = ChannelId(shared.channels_opened << 16 | u64::from(self.id.number()));
-                *self = Self { id, state: State::Open, ..Self::default() };
-                self.reply(shared, &Method::ChannelOpenOk);
+                *self = Self { id, state: State::Open, method: self.method, ..Self::default() };
+                if host.check_new_channel(id.number()) {
+                    shared.requests += 1;
+                    self.pending = Some(Box::new(Pending::Reply(Method::ChannelOpenOk)));
+                } else {
+                    self.reply(shared, &Method::ChannelOpenOk);
+                }
             }
             (State::Closed, _) => return Err(Code::ChannelError.because("expected 'channel.open'")),
             (_, Method::ChannelClose { .. }) => self.reply(shared, &Method::ChannelCloseOk),
@@ -189,7 +201,11 @@ impl Channel {
 
     fn run(&mut self, shared: &mut Shared, host: &mut dyn Host, method: Method<'_>) -> Result<(), Exception> {
         match method {
-            Method::BasicAck { tag, multiple } => self.settle(host, tag, multiple, Settlement::Ack)?,
+            Method::BasicAck { tag, multiple } => {
+                let before = self.unacked.len();
+                self.settle(host, tag, multiple, Settlement::Ack)?;
+                shared.traffic.acked += (before - self.unacked.len()) as u64;
+            }
             Method::BasicNack { tag, multiple, requeue } => {
                 self.settle(
                     host,
@@ -308,7 +324,10 @@ impl Channel {
             (Pending::Get { no_ack }, Response::Got { source, delivery, messages }) => {
                 self.send_got(shared, source, &delivery, no_ack, count(messages));
             }
-            (Pending::Get { .. }, _) => self.reply(shared, &Method::BasicGetEmpty),
+            (Pending::Get { .. }, _) => {
+                shared.traffic.got_nothing += 1;
+                self.reply(shared, &Method::BasicGetEmpty);
+            }
             (Pending::Commit { .. }, _) => self.reply(shared, &Method::TxCommitOk),
             (Pending::FlushForClose, _) => {
                 let flush =
@@ -345,6 +364,7 @@ impl Channel {
     /// Drop unfinished publishes, and return the deliveries that the client holds.
     pub(super) fn release(&mut self, shared: &mut Shared, host: &mut dyn Host, how: Settlement) {
         self.confirms = None;
+        shared.publishers -= usize::from(take(&mut self.has_published));
         shared.content_bytes -= self.content.take().map_or(0, |content| content.bytes());
         if let Some(transaction) = self.transaction.take()
             && !planted(Mutant::ForgetsUncommittedAcks)

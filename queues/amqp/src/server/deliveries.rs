@@ -164,6 +164,7 @@ impl Channel {
         let method = Method::BasicDeliver { consumer_tag, tag, redelivered, exchange, routing_key };
         shared.out.method(self.id.number(), &method);
         let (source, no_ack) = (Rc::clone(&consumer.source), consumer.subscription.no_ack);
+        shared.traffic.consumed[usize::from(no_ack)] += 1;
         self.hand_over(shared, source, delivery, no_ack);
         if !no_ack {
             self.note_served(shared, origin);
@@ -183,6 +184,7 @@ impl Channel {
         let (tag, redelivered) = (self.last_tag + 1, delivery.redelivered);
         self.reply(shared, &Method::BasicGetOk { tag, redelivered, exchange, routing_key, messages });
         self.used.add_origin(source.origin);
+        shared.traffic.got[usize::from(no_ack)] += 1;
         self.hand_over(shared, Rc::new(source), delivery, no_ack);
     }
 
@@ -206,6 +208,7 @@ impl Channel {
         let count = (source.counts_deliveries && delivery.redelivered).then_some(delivery.failures);
         self.send_content(shared, message, count);
         self.last_tag += 1;
+        shared.traffic.redelivered += u64::from(delivery.redelivered);
         if no_ack {
             return shared.unsent.push((source.origin, *entry));
         }

@@ -46,6 +46,10 @@ pub trait Host {
     fn cancel(&mut self, origin: Origin);
     /// Start a request, and call [`super::Connection::complete`] later. A channel has one at a time.
     fn request(&mut self, channel: u16, request: Request);
+    /// Start to check whether a channel may open, and call [`super::Connection::complete`] later. Returns false if it needs no check.
+    fn check_new_channel(&mut self, _channel: u16) -> bool {
+        false
+    }
     /// A unique tag for a consumer that has none.
     fn consumer_tag(&mut self) -> String;
     /// Report that the server closes a channel, or the connection if `channel` is 0.

@@ -19,6 +19,7 @@ mod reservations;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod traffic;
 mod transaction;
 mod unacked;
 
@@ -38,6 +39,7 @@ use self::gets::Gets;
 pub use self::handshake::Peer;
 pub use self::host::*;
 use self::timers::Heartbeats;
+pub use self::traffic::Traffic;
 use crate::{Exception, FRAME_MAX, Method, Output};
 
 /// The pseudo-queue of direct reply-to.
@@ -145,6 +147,8 @@ struct Shared {
     /// No consumer timeout passes before this.
     timeout_check_ms: Option<u64>,
     channels_opened: u64,
+    publishers: usize,
+    traffic: Traffic,
     requests: usize,
     content_bytes: usize,
     transaction_bytes: usize,
@@ -194,6 +198,18 @@ impl Connection {
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         (self.channels.len(), self.shared.consumers.len())
+    }
+
+    /// The number of open channels that have published.
+    #[must_use]
+    pub const fn publishers(&self) -> usize {
+        self.shared.publishers
+    }
+
+    /// What the connection has done since the last call.
+    #[inline]
+    pub fn take_traffic(&mut self) -> Traffic {
+        take(&mut self.shared.traffic)
     }
 
     /// The bytes of incomplete messages and open transactions. An announced size counts for nothing.

@@ -161,6 +161,10 @@ impl Channel {
             message = Message::new(&Envelope { properties: &properties, ..*envelope }, message.parts().1);
         }
         let is_returned = mandatory && shared.route.targets.is_empty();
+        shared.publishers += usize::from(!std::mem::replace(&mut self.has_published, true));
+        shared.traffic.routed += shared.route.targets.len() as u64;
+        shared.traffic.returned += u64::from(is_returned);
+        shared.traffic.awaiting_confirm += u64::from(self.confirms.is_some());
         if let Some(transaction) = &mut self.transaction {
             return transaction.publish(shared, message, is_returned);
         }

@@ -67,6 +67,13 @@ impl Store {
         self.start_peek(token, queue, count, Some(search));
     }
 
+    /// The same for the first unacknowledged message and the first ready one.
+    pub fn peek_heads(&mut self, token: u64, queue: QueueId) {
+        let unacked = self.queues.get(&queue).and_then(|it| it.open.values().next()).map(|open| open.entry);
+        self.start_peek(token, queue, 1 + usize::from(unacked.is_some()), None);
+        self.peeks.last_mut().expect("it was just added").entries.extend(unacked);
+    }
+
     fn start_peek(&mut self, token: u64, queue: QueueId, count: usize, search: Option<TimerSearch>) {
         self.peeks.push(Peek {
             token,

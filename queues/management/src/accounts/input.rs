@@ -9,6 +9,8 @@ use serde_json::Value as Json;
 use crate::input::short;
 use crate::{Error, Result};
 
+/// The `password_hash` of a user that has a password. It is not Base64, so RabbitMQ refuses it instead of replacing a password with it.
+pub(crate) const HIDDEN_HASH: &str = "(hidden)";
 const PASSWORD_BYTES_MAX: usize = 1024;
 const PATTERN_BYTES_MAX: usize = 2048;
 
@@ -42,6 +44,11 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
 }
 
 impl UserInput {
+    /// Whether it comes from an export of Millrace, which has no passwords.
+    pub(crate) fn has_hidden_password(&self) -> bool {
+        self.password_hash == HIDDEN_HASH && self.password.is_null()
+    }
+
     /// `None` if it has neither field. The length of a hash identifies its algorithm.
     pub(crate) fn password(&self) -> Result<Option<Password>> {
         let [password, hash] = [&self.password, &self.password_hash].map(|field| match field {
@@ -52,9 +59,9 @@ impl UserInput {
             ))),
         });
         match (password?, hash?) {
-            (None, None) => Ok(None),
+            (None, None) | (None | Some(""), Some(HIDDEN_HASH)) => Ok(None),
             (None | Some(""), hash) => Password::hashed(hash.unwrap_or_default().trim()).map(Some),
-            (Some(password), None | Some("")) => Ok(Some(Password::Plain(password.to_owned()))),
+            (Some(password), None | Some("" | HIDDEN_HASH)) => Ok(Some(Password::Plain(password.to_owned()))),
             _ => Err(Error::bad_request("give either password or password_hash")),
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use security::sasl::ScramCredential;
 
-pub(crate) use self::input::{Password, TopicInput, UserInput, check_name};
+pub(crate) use self::input::{HIDDEN_HASH, Password, TopicInput, UserInput, check_name};
 pub(crate) use self::plan::{Plan, allowing};
 
 /// The change of one user.

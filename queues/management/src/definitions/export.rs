@@ -7,7 +7,8 @@ use super::{OPERATOR_POLICY, is_reserved};
 use crate::call::Call;
 use crate::json::{ArrayWriter, merge};
 use crate::reply::{self, Reply};
-use crate::resources::{bindings, cluster, exchanges, policies, queues, vhosts};
+use crate::resources::global_parameters::GlobalParameters;
+use crate::resources::{bindings, cluster, exchanges, parameters, policies, queues, users, vhosts};
 use crate::{Need, Result};
 
 fn without(field: &str, mut json: Json) -> Json {
@@ -38,7 +39,7 @@ pub(crate) fn export(call: &Call<'_>) -> Result<Reply> {
         }),
         false => json!({
             "rabbitmq_definition_format": "cluster", "vhosts": all.iter().copied().map(vhosts::definition).collect::<Json>(),
-            "users": [], "permissions": [], "topic_permissions": [], "global_parameters": [],
+            "permissions": [], "topic_permissions": [],
         }),
     };
     let head = merge(merge(head, cluster::product()), json!({"rabbit_version": cluster::RABBITMQ_VERSION}));
@@ -51,6 +52,8 @@ pub(crate) fn export(call: &Call<'_>) -> Result<Reply> {
             json!({"component": OPERATOR_POLICY, "vhost": vhost.name, "name": policy.name, "value": value}),
         )
     }))?;
+    let rows = parameters::visible(call)?.into_iter();
+    out.extend(rows.map(|(vhost, parameter)| scoped(parameters::definition(vhost, parameter))))?;
     out.next_array("policies");
     let rows = policies::visible(call, PolicyKind::User)?.into_iter();
     out.extend(rows.map(|(vhost, policy)| scoped(policies::definition(vhost, policy))))?;
@@ -65,5 +68,13 @@ pub(crate) fn export(call: &Call<'_>) -> Result<Reply> {
     let rows =
         bindings::selected(call)?.into_iter().filter(|(vhost, binding)| exports_binding(vhost, binding));
     out.extend(rows.map(|(vhost, binding)| scoped(bindings::definition(vhost, &binding))))?;
+    if !is_single {
+        out.next_array("global_parameters");
+        out.extend(GlobalParameters::read(call)?.definitions())?;
+        out.next_array("users");
+        if !call.flag("skip_users")? {
+            out.extend(users::definitions(&call.session.local_access_rules()?))?;
+        }
+    }
     Ok(reply::encoded(out.finish()))
 }

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use topology::{Change, Destination, Name, Policy, PolicyKind, PolicySpec, RoutingTable};
 
+use super::parameters::{Encoded, GlobalParameter, Parameter};
 use super::report::{Note, Report};
 use super::users::{Options, UserSections};
 use super::{OPERATOR_POLICY, UnknownFields, is_reserved, policies};
@@ -29,7 +30,7 @@ use crate::resources::vhosts::VhostInput;
 use crate::{AccessRules, Error, Need, Result, Session};
 
 /// Changes in flight, which share commits.
-const CHANGES_AT_ONCE: usize = 256;
+pub(super) const CHANGES_AT_ONCE: usize = 256;
 const QUEUE_TYPE: &str = "x-queue-type";
 
 #[derive(Deserialize)]
@@ -43,9 +44,10 @@ struct Definitions {
     users: Section<UserInput>,
     permissions: Section<Patterns>,
     topic_permissions: Section<TopicInput>,
-    global_parameters: Section<()>,
+    global_parameters: Section<GlobalParameter>,
     /// The export of one virtual host has its properties here.
     metadata: Option<VhostInput>,
+    limits: Option<Encoded>,
     #[serde(flatten)]
     unknown: UnknownFields,
 }
@@ -60,7 +62,7 @@ pub(super) struct Item<T> {
     #[serde(flatten)]
     pub(super) fields: T,
     #[serde(flatten)]
-    unknown: UnknownFields,
+    pub(super) unknown: UnknownFields,
 }
 
 #[derive(Deserialize)]
@@ -98,29 +100,6 @@ enum DestinationType {
     Exchange,
 }
 
-#[derive(Deserialize)]
-struct Parameter {
-    component: String,
-    value: ParameterValue,
-}
-
-/// Only operator policies are kept. Other values may hold passwords.
-#[derive(Deserialize)]
-#[serde(from = "Json")]
-struct ParameterValue(Option<PolicyInput>);
-
-impl From<Json> for ParameterValue {
-    /// RabbitMQ may export a parameter's objects as lists of pairs.
-    fn from(value: Json) -> Self {
-        let as_object = |json: Json| Vec::<(String, Json)>::deserialize(&json).map_or(json, Json::from_iter);
-        let mut value = as_object(value);
-        if let Some(definition) = value.get_mut("definition") {
-            *definition = as_object(definition.take());
-        }
-        Self(serde_json::from_value(value).ok())
-    }
-}
-
 impl<T> Item<T> {
     pub(super) fn note(&self, kind: &'static str, reason: &str) -> Note {
         Note {
@@ -140,6 +119,22 @@ impl Definitions {
             permissions: self.permissions.take().unwrap_or_default(),
             topic_permissions: self.topic_permissions.take().unwrap_or_default(),
         }
+    }
+
+    /// Take the runtime parameters and the limits of virtual hosts, and leave the operator policies.
+    fn take_parameters(&mut self, has_target: bool) -> Vec<Item<Parameter>> {
+        let vhosts = self.vhosts.iter_mut().flatten().filter(|_| !has_target);
+        let limits = vhosts
+            .map(|it| (Some(it.name.clone()), it.fields.limits.take()))
+            .chain([(None, self.limits.take())]);
+        let listed = self
+            .parameters
+            .get_or_insert_default()
+            .extract_if(.., |it| it.fields.component != OPERATOR_POLICY);
+        let all = limits.filter_map(|(vhost, limits)| Parameter::of_limits(vhost, limits)).chain(listed);
+        // RabbitMQ exports limits in both forms. The last item with a key applies.
+        let keyed = all.map(|it| ((it.vhost.clone(), it.fields.component.clone(), it.name.clone()), it));
+        BTreeMap::from_iter(keyed).into_values().collect()
     }
 
     fn has_policies(&self) -> bool {
@@ -197,16 +192,16 @@ fn reason_to_skip_queue(name: &str) -> Option<&'static str> {
     }
 }
 
-struct Import<C> {
+pub(super) struct Import<C> {
     /// The request, or nothing in a preview.
-    call: C,
+    pub(super) call: C,
     /// The virtual host of the path, which replaces those in the file.
     target: Option<Name>,
-    report: Report,
+    pub(super) report: Report,
 }
 
 impl<C> Import<C> {
-    fn vhost_of(&self, named: Option<&str>) -> Result<Name> {
+    pub(super) fn vhost_of(&self, named: Option<&str>) -> Result<Name> {
         let no_vhost = || Error::bad_request("it has no vhost; name the virtual host to import into");
         short("the virtual host name", self.target.as_deref().or(named).ok_or_else(no_vhost)?)
     }
@@ -268,23 +263,18 @@ impl<C> Import<C> {
     fn check_policies(
         &mut self,
         policies: Section<PolicyInput>,
-        parameters: Section<Parameter>,
+        operator_policies: Section<Parameter>,
     ) -> Vec<ReadyPolicy> {
         let policies = policies.into_iter().flatten();
         let mut ready: Vec<_> =
             policies.filter_map(|item| self.check_policy(PolicyKind::User, item)).collect();
-        for mut item in parameters.into_iter().flatten() {
-            match (&*item.fields.component, item.fields.value.0.take()) {
-                (OPERATOR_POLICY, Some(fields)) => {
+        for item in operator_policies.into_iter().flatten() {
+            match item.fields.to_policy() {
+                Some(fields) => {
                     let policy = Item { vhost: item.vhost, name: item.name, fields, unknown: item.unknown };
                     ready.extend(self.check_policy(PolicyKind::Operator, policy));
                 }
-                (OPERATOR_POLICY, None) => {
-                    self.fail_policy(item.note("parameter", ""), "its value is not a policy")
-                }
-                (component, _) => {
-                    self.report.skip(item.note("parameter", &format!("{component} is not supported")))
-                }
+                None => self.fail_policy(item.note("parameter", ""), "its value is not a policy"),
             }
         }
         ready
@@ -378,22 +368,34 @@ impl Import<&Call<'_>> {
         })
     }
 
+    fn user_options(&self) -> Result<Options<'_>> {
+        let mut settings = self.call.session.login_settings()?;
+        if self.call.flag("skip_users")? {
+            settings.obstacle = Some("users and permissions are imported only with --users".to_owned());
+        }
+        Ok(Options {
+            settings,
+            target: self.target.as_deref(),
+            local_users: self.call.query.get("local_users").map_or("guest", String::as_str),
+            is_strict: self.call.flag("strict")?,
+        })
+    }
+
     fn run(&mut self, mut file: Definitions) -> Result<()> {
         // A policy of one virtual host would apply to the queues of the others, and could delete their messages.
-        if self.target.is_some() && file.has_policies() && file.has_several_vhosts() {
+        let mixes_vhosts = self.target.is_some() && file.has_several_vhosts();
+        if mixes_vhosts && file.has_policies() {
             return Err(Error::bad_request(
                 "the file has several virtual hosts, whose queues and policies would be mixed in one; import it without naming a virtual host",
             ));
         }
         let rules = self.call.session.access_rules()?;
-        let options = Options {
-            settings: self.call.session.login_settings()?,
-            target: self.target.as_deref(),
-            local_users: self.call.query.get("local_users").map_or("guest", String::as_str),
-            is_strict: self.call.flag("strict")?,
-        };
-        let (plan, of_users) = file.take_users().plan(&rules, &options)?;
+        let (plan, of_users) = file.take_users().plan(&rules, &self.user_options()?)?;
+        let parameters = file.take_parameters(self.target.is_some());
         let policies = self.check_policies(file.policies, file.parameters);
+        let reason = mixes_vhosts.then_some("the file has several virtual hosts, and the import is into one");
+        let parameters = self.sift("parameter", Some(parameters), |_| reason);
+        let parameters = self.check_parameters(&self.call.context().table, &parameters);
         if self.report.failed_count > 0 {
             return Ok(());
         }
@@ -429,10 +431,11 @@ impl Import<&Call<'_>> {
         self.apply_policies(policies)?;
         plan.apply(self.call.session)?;
         self.report.append(of_users);
-        self.sift("global parameter", file.global_parameters, |_| {
-            Some("global parameters are not supported")
-        });
-        Ok(())
+        // They come last, so that a limit does not refuse the queues of its own file.
+        self.apply_parameters(&parameters)?;
+        let reason = self.target.is_some().then_some("the import is into one virtual host");
+        let globals = self.sift("global parameter", file.global_parameters, |_| reason);
+        self.apply_global_parameters(&globals)
     }
 }
 
@@ -495,7 +498,9 @@ pub fn preview(file: &[u8], local_users: &str) -> Result<Json> {
         file.take_users().plan(&rules, &Options { local_users, is_strict: true, ..Options::default() })?;
     // The export of one virtual host names none in its policies.
     let mut import = Import { call: (), target: Some("/".into()), report };
+    let parameters = file.take_parameters(false);
     import.check_policies(file.policies, file.parameters);
+    import.check_parameters(&RoutingTable::default(), &parameters);
     import.skip_fields(&Note { kind: "section", ..Note::default() }, &file.unknown.0);
     match import.report.failed.first() {
         Some(Note { kind, name, reason, .. }) => {

@@ -3,6 +3,7 @@
 mod export;
 mod import;
 mod mosquitto;
+mod parameters;
 mod permissions;
 mod policies;
 mod report;
@@ -13,6 +14,7 @@ pub(crate) use export::export;
 pub(crate) use import::import;
 pub use import::{load, preview};
 pub(crate) use mosquitto::import as import_mosquitto;
+pub(crate) use parameters::Encoded;
 pub(crate) use unknown_fields::UnknownFields;
 
 /// Why a broker refuses users with restricted rights.

@@ -60,6 +60,16 @@ impl Report {
         self.failed.extend((self.failed_count <= NOTES_MAX).then_some(note));
     }
 
+    /// Record the outcome for an object whose refusal does not fail the import.
+    pub(super) fn record_optional(&mut self, note: Note, outcome: Result<bool>) -> Result<()> {
+        match outcome {
+            Ok(has_changed) => self.count(has_changed),
+            Err(error) if error.status.is_server_error() => return Err(error),
+            Err(Error { reason, .. }) => self.skip(Note { reason, ..note }),
+        }
+        Ok(())
+    }
+
     /// A `note` that has a reason says how an object that already exists differs from the file.
     pub(super) fn record(&mut self, note: Note, outcome: Result<bool>) -> Result<()> {
         match outcome {

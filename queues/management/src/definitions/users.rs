@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use security::acl::{Operation, QueueResource, revocation};
-use serde_json::Value as Json;
 
 use super::NOT_ENFORCED;
 use super::import::Item;
@@ -13,7 +12,7 @@ use crate::accounts::{Password, Plan, TopicInput, UserInput, allowing, check_nam
 use crate::input::short;
 use crate::permissions::patterns::Patterns;
 use crate::permissions::{Permissions, conflict};
-use crate::{AccessRules, Error, LoginSettings, Result};
+use crate::{AccessRules, Error, LoginSettings, Result, limits};
 
 const SOURCE: &str = "rabbitmq";
 
@@ -137,6 +136,9 @@ impl Planner<'_, '_> {
 
     fn user(&mut self, item: &Item<UserInput>) -> Result<()> {
         let (user, settings, tags) = (&*item.name, &self.options.settings, item.fields.tags()?);
+        if item.fields.has_hidden_password() && settings.obstacle.is_none() && self.options.target.is_none() {
+            return self.exported_user(item);
+        }
         self.admit(user)?;
         let is_unsafe = !self.plan.is_enforced() && !settings.is_open && !is_administrator(item);
         if let Some(cause) = self.plan.collision(SOURCE, user, settings).or(is_unsafe.then_some(NOT_ENFORCED))
@@ -156,9 +158,22 @@ impl Planner<'_, '_> {
         if tags.contains(&"impersonator") {
             self.report.skip(item.note("user", "the tag impersonator has no effect"));
         }
-        if matches!(&item.fields.limits, Json::Object(limits) if !limits.is_empty()) {
-            self.report.skip(item.note("user", "limits is left out: it is not supported"));
+        self.limits(item);
+        Ok(())
+    }
+
+    fn limits(&mut self, item: &Item<UserInput>) {
+        if let Err(error) = limits::set_for_user(&mut self.plan, &item.name, item.fields.limits.clone()) {
+            self.report.skip(item.note("user", &format!("limits is left out: {}", error.reason)));
         }
+    }
+
+    /// Nothing shows that the user in an export is the one with that name here, so it gets only the limits.
+    fn exported_user(&mut self, item: &Item<UserInput>) -> Result<()> {
+        if !self.rules.users.contains(&item.name) && !self.options.settings.configured.contains(&item.name) {
+            return Err(conflict("the file does not have its password; create the user, and import again"));
+        }
+        self.limits(item);
         Ok(())
     }
 

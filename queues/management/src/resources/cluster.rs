@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use super::{connections, exchanges, queues};
 use crate::call::Call;
 use crate::json::merge;
-use crate::reply::Reply;
+use crate::reply::{self, Reply};
 use crate::{Error, Need, NodeState, Result};
 
 /// Tools choose their features by this version.
@@ -18,6 +18,13 @@ const FEATURE_FLAGS: [(&str, &str); 5] = [
     ("quorum_queue", "Quorum queues"),
     ("stream_queue", "Stream queues"),
     ("virtual_host_metadata", "Descriptions and tags on virtual hosts"),
+];
+/// Features that RabbitMQ has deprecated, and whether clients can use them here.
+const DEPRECATED_FEATURES: [(&str, &str, bool); 4] = [
+    ("classic_queue_mirroring", "The policy keys ha-*", false),
+    ("global_qos", "One prefetch limit for all consumers of a channel", true),
+    ("ram_node_type", "Nodes that keep their metadata only in memory", false),
+    ("transient_nonexcl_queues", "Queues that are neither durable nor exclusive", true),
 ];
 
 pub(crate) fn node_name(id: i32) -> String {
@@ -68,7 +75,7 @@ pub(crate) fn overview(call: &Call<'_>) -> Result<Reply> {
         }
     }
     let overview = json!({
-        "cluster_name": context.cluster, "node": node_name(context.node), "listeners": listeners, "contexts": contexts,
+        "cluster_name": call.session.cluster_name()?, "node": node_name(context.node), "listeners": listeners, "contexts": contexts,
         "management_version": RABBITMQ_VERSION, "erlang_version": "", "erlang_full_version": "",
         "rates_mode": "basic", "disable_stats": false, "statistics_db_event_queue": 0, "default_queue_type": "classic",
         "exchange_types": EXCHANGE_TYPES.map(|name| json!({"name": name, "description": name, "enabled": true})),
@@ -83,7 +90,7 @@ pub(crate) fn version(call: &Call<'_>) -> Result<Reply> {
 }
 
 pub(crate) fn name(call: &Call<'_>) -> Result<Reply> {
-    call.respond(json!({"name": call.context().cluster}))
+    call.respond(json!({"name": call.session.cluster_name()?}))
 }
 
 fn render_node(node: &NodeState) -> Json {
@@ -134,4 +141,23 @@ pub(crate) fn feature_flags(call: &Call<'_>) -> Result<Reply> {
         })
     };
     call.list(FEATURE_FLAGS.to_vec(), |flag| flag.0.into(), render)
+}
+
+/// All known flags are always enabled.
+pub(crate) fn enable_feature_flag(call: &Call<'_>) -> Result<Reply> {
+    call.session.require(Need::Administrator)?;
+    let is_known = FEATURE_FLAGS.iter().any(|(name, _)| call.parameter("NAME") == Some(name));
+    is_known.then(reply::no_content).ok_or_else(|| Error::bad_request("unsupported"))
+}
+
+pub(crate) fn deprecated_features(call: &Call<'_>) -> Result<Reply> {
+    let render = |&(name, description, works): &(&str, &str, bool)| {
+        let (state, phase) =
+            if works { ("permitted", "permitted_by_default") } else { ("denied", "removed") };
+        json!({
+            "name": name, "desc": description, "state": state, "deprecation_phase": phase,
+            "provided_by": "millrace", "doc_url": "",
+        })
+    };
+    call.list(DEPRECATED_FEATURES.to_vec(), |feature| feature.0.into(), render)
 }

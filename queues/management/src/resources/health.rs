@@ -63,3 +63,19 @@ pub(crate) fn protocol_listener(call: &Call<'_>) -> Result<Reply> {
         json!({"reason": "No active listener", "missing": missing, "protocols": protocols}),
     ))
 }
+
+pub(crate) fn certificate_expiration(call: &Call<'_>) -> Result<Reply> {
+    let count: u32 =
+        call.name("COUNT").parse().map_err(|_| Error::bad_request("the time must be a whole number"))?;
+    let days = match &*call.name("UNIT") {
+        "days" => 1,
+        "weeks" => 7,
+        "months" => 30,
+        "years" => 365,
+        _ => return Err(Error::bad_request("the unit must be days, weeks, months or years")),
+    };
+    let (node, mut listeners) = (node_name(call.context().node), call.session.certificate_lifetimes()?);
+    listeners.retain(|_, seconds| *seconds < i64::from(count) * days * 86_400);
+    let expired: Json = listeners.keys().map(|name| json!({"node": node, "protocol": name})).collect();
+    Ok(verdict(listeners.is_empty(), json!({"reason": "Certificates expiring", "expired": expired})))
+}

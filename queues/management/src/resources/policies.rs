@@ -62,14 +62,25 @@ pub(crate) fn show(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
     call.respond(definition(vhost, vhost.policy(kind, &call.name("NAME")).ok_or_else(Error::not_found)?))
 }
 
+/// Runtime parameters are stored under such names, and must not be changed without their validation.
+fn is_reserved(kind: PolicyKind, name: &str) -> bool {
+    kind == PolicyKind::Operator && name.starts_with('\0')
+}
+
 pub(crate) fn put(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
     let (vhost, name) = (call.vhost()?, call.name("NAME"));
     let spec = input::object::<PolicyInput>(call.body)?.into_spec();
     let name = input::short("the policy name", &name)?;
+    if is_reserved(kind, &name) {
+        return Err(Error::bad_request("the name must not start with a zero byte"));
+    }
     call.change(Change::PutPolicy { vhost: vhost.name.clone(), kind, name: name.clone(), spec })?;
     Ok(reply::created(vhost.policy(kind, &name).is_none()))
 }
 
 pub(crate) fn delete(call: &Call<'_>, kind: PolicyKind) -> Result<Reply> {
+    if is_reserved(kind, &call.name("NAME")) {
+        return Err(Error::not_found());
+    }
     call.delete(Change::DeletePolicy { vhost: call.vhost()?.name.clone(), kind, name: call.name("NAME") })
 }

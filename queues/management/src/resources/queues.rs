@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use queue_types::QueueKind;
+use queue_types::{QueueKind, Target};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use topology::{Change, Name, Naming, PolicyKind, Queue, QueueSpec, RoutingTable, Vhost};
@@ -13,9 +13,12 @@ use crate::call::Call;
 use crate::input::{self, Fields, Loose};
 use crate::json::{merge, table};
 use crate::listing::{BATCH, Columns};
-use crate::rates::Figures;
+use crate::rates::{self, Figures};
 use crate::reply::{self, Reply};
-use crate::{Error, Need, QueueState, Removal, Result};
+use crate::{Consumption, Error, Need, QueueState, Removal, Result};
+
+/// It needs a read of a message, so plain lists leave it out, as in RabbitMQ.
+const HEAD_TIMESTAMP: &str = "head_message_timestamp";
 
 #[derive(Deserialize)]
 pub(crate) struct QueueInput {
@@ -102,15 +105,46 @@ fn measure(call: &Call<'_>, queues: &[&Arc<Queue>]) -> Result<Vec<(QueueState, F
     call.rates.measure(call.session, queues, !call.flag("disable_stats")? && Columns::of(call).any(has_rates))
 }
 
-fn render(call: &Call<'_>, queues: &[&Arc<Queue>]) -> Result<Vec<Json>> {
+fn render(call: &Call<'_>, queues: &[&Arc<Queue>], reads_heads: bool) -> Result<Vec<Json>> {
     let rows = queues.iter().map(|queue| settings(&call.context().table, queue));
     if call.flag("disable_stats")? && !call.flag("enable_queue_totals")? {
         return Ok(rows.collect());
     }
-    Ok(rows
-        .zip(measure(call, queues)?)
-        .map(|(row, (state, figures))| merge(row, status(&state, figures)))
-        .collect())
+    let measured = rows.zip(measure(call, queues)?);
+    let mut rows =
+        Vec::from_iter(measured.map(|(row, (state, figures))| merge(row, status(&state, figures))));
+    if call.option("lengths_age").is_some() {
+        rows.iter_mut().for_each(rates::add_length_samples);
+    }
+    if !call.flag("disable_stats")? {
+        add_consumption(call, queues, &mut rows, reads_heads)?;
+    }
+    Ok(rows)
+}
+
+fn add_consumption(
+    call: &Call<'_>,
+    queues: &[&Arc<Queue>],
+    rows: &mut [Json],
+    reads_heads: bool,
+) -> Result<()> {
+    let running = Vec::from_iter(queues.iter().zip(rows).filter_map(|(queue, row)| match queue.target {
+        Target::Queue(stored) if row["state"] == "running" => Some((stored, row)),
+        _ => None,
+    }));
+    let needs_leader = |row: &Json| row["consumers"] != 0 || (reads_heads && row["messages"] != 0);
+    let asked = running.iter().filter(|(_, row)| needs_leader(row)).map(|(queue, _)| *queue).collect();
+    let mut answers = call.session.consumption(asked, reads_heads)?;
+    for (queue, row) in running {
+        let answer = if needs_leader(row) { answers.remove(&queue) } else { Some(Consumption::default()) };
+        let Some(Consumption { utilisation, head_timestamp }) = answer else { continue };
+        row["consumer_utilisation"] = utilisation.into();
+        row["consumer_capacity"] = utilisation.into();
+        if reads_heads {
+            row[HEAD_TIMESTAMP] = head_timestamp.into();
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn visible<'a>(call: &Call<'_>, vhosts: &[&'a Vhost]) -> Result<Vec<&'a Arc<Queue>>> {
@@ -128,15 +162,18 @@ pub(crate) fn totals(call: &Call<'_>, queues: &[&Arc<Queue>]) -> Result<Figures>
     Ok(total)
 }
 
-pub(crate) fn list(call: &Call<'_>) -> Result<Reply> {
+pub(crate) fn list(call: &Call<'_>, is_detailed: bool) -> Result<Reply> {
+    let is_named = |option| call.option(option).is_some_and(|it| it.contains(HEAD_TIMESTAMP));
+    let reads_heads =
+        is_named("columns") || is_named("sort") || (is_detailed && call.option("columns").is_none());
     call.list_in_batches(visible(call, &call.vhosts()?)?, |queue| (*queue.name).into(), &|batch| {
-        render(call, batch)
+        render(call, batch, reads_heads)
     })
 }
 
 pub(crate) fn show(call: &Call<'_>) -> Result<Reply> {
     let queue = call.queue()?;
-    let mut json = render(call, &[queue])?.remove(0);
+    let mut json = render(call, &[queue], Columns::of(call).any(|field| field == HEAD_TIMESTAMP))?.remove(0);
     // No store counts the consumers of a stream.
     let is_stream = queue.kind == QueueKind::Stream;
     let has_consumers = is_stream || json["consumers"].as_u64() > Some(0);

@@ -8,11 +8,11 @@ use security::{Account, Principal};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use crate::accounts::{Password, Plan, UserInput, allowing, check_name};
+use crate::accounts::{HIDDEN_HASH, Password, Plan, UserInput, allowing, check_name};
 use crate::call::Call;
 use crate::permissions::{Permissions, conflict};
 use crate::reply::{self, Reply};
-use crate::{AccessRules, Error, Need, Result, input};
+use crate::{AccessRules, Error, Need, Result, input, limits};
 
 pub(crate) fn whoami(call: &Call<'_>) -> Result<Reply> {
     let tag = match call.session.permits(vec![Need::Administrator, Need::Monitor])?[..] {
@@ -35,10 +35,26 @@ fn tags<'a>(rules: &'a AccessRules, user: &str) -> Vec<&'a str> {
     }
 }
 
-/// It never has a hash.
+/// The users that have tags or limits, for an export.
+pub(crate) fn definitions(rules: &AccessRules) -> impl Iterator<Item = Json> {
+    rules.users.accounts().filter_map(|(user, account)| {
+        let limits = limits::of_user(Some(account));
+        ((account.tags().is_some() && rules.users.contains(user)) || !limits.is_empty()).then(|| {
+            json!({"name": user, "tags": tags(rules, user), "limits": limits, "password_hash": HIDDEN_HASH})
+        })
+    })
+}
+
+pub(crate) fn exists(call: &Call<'_>, rules: &AccessRules, user: &str) -> Result<bool> {
+    Ok(rules.users.contains(user) || call.session.login_settings()?.configured.contains(user))
+}
+
+/// It never has a hash, but shows whether the user has a password.
 fn render(rules: &AccessRules, user: &str) -> Json {
+    let has_password = rules.users.imported_hash(user).is_none_or(|it| it.has_password());
     json!({
-        "name": user, "tags": tags(rules, user), "limits": {}, "password_hash": "",
+        "name": user, "tags": tags(rules, user), "limits": limits::of_user(rules.users.account(user)),
+        "password_hash": if has_password { HIDDEN_HASH } else { "" },
         "hashing_algorithm": "rabbit_password_hashing_sha256",
         "scram": rules.users.contains(user) && rules.users.imported_hash(user).is_none(),
     })
@@ -82,6 +98,7 @@ pub(crate) fn put(call: &Call<'_>) -> Result<Reply> {
         None => plan.set_password(&user, &Password::hashed("")?),
     }
     plan.set_tags(&user, &tags);
+    limits::set_for_user(&mut plan, &user, input.limits.clone())?;
     plan.apply(call.session).map(|()| reply::created(!exists))
 }
 

@@ -6,7 +6,7 @@ use topology::{Change, Vhost, VhostSpec};
 
 use super::queues;
 use crate::call::Call;
-use crate::definitions::UnknownFields;
+use crate::definitions::{Encoded, UnknownFields};
 use crate::json::merge;
 use crate::reply::{self, Reply};
 use crate::{Result, input};
@@ -17,6 +17,8 @@ pub(crate) struct VhostInput {
     tags: Option<Tags>,
     #[serde(alias = "defaultqueuetype")]
     default_queue_type: Option<String>,
+    /// Only an import reads it.
+    pub(crate) limits: Option<Encoded>,
     /// Definitions files have the same fields in here.
     metadata: Option<Box<Self>>,
     #[serde(flatten)]
@@ -31,7 +33,7 @@ enum Tags {
 }
 
 impl VhostInput {
-    /// The fields that have no effect, such as `limits`.
+    /// The fields that have no effect, such as `protected_from_deletion`.
     pub(crate) fn unknown_fields(&self) -> Vec<String> {
         let inner = self.metadata.iter().flat_map(|metadata| &metadata.unknown.0);
         self.unknown.0.iter().chain(inner).cloned().collect()
