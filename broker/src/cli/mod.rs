@@ -37,6 +37,7 @@ pub use remote::connection::ConnectionArgs;
 pub use remote::import::ImportArgs;
 pub use remote::link::LinkArgs;
 pub use remote::queue::StorageArgs;
+pub use remote::queue::{PolicyArgs, VhostArgs};
 pub use remote::quota::QuotaArgs;
 pub use remote::support_bundle::SupportBundleArgs;
 pub use remote::{Remote, group::GroupArgs, settings::SettingsCommand, topic::TopicArgs};
@@ -215,6 +216,10 @@ pub enum MoreCommands {
     SupportBundle(SupportBundleArgs),
     /// Show what takes the disk space of each broker, and how to free it.
     Storage(StorageArgs),
+    /// List, create and delete virtual hosts.
+    Vhost(VhostArgs),
+    /// List, set and delete the policies of queues and exchanges.
+    Policy(PolicyArgs),
 }
 
 impl MoreCommands {
@@ -233,6 +238,8 @@ impl MoreCommands {
             Self::Link(args) => args.run(),
             Self::Queue(args) => args.run(),
             Self::Exchange(args) => args.run(),
+            Self::Vhost(args) => args.run(),
+            Self::Policy(args) => args.run(),
             Self::Mqtt(args) => args.run(),
             Self::Quota(args) => args.run(),
             Self::SupportBundle(args) => args.run(),

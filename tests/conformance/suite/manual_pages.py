@@ -94,7 +94,7 @@ SPECIAL = {
         "describe later": Step(then="millrace exchange describe later --json | grep -E '\"delayed\": ?1'"),
         "peek mail.dead": Step(repeat=True),
         "queue redrive": Step(then="millrace queue peek mail | grep first"),
-        "queue import": Step(then="millrace queue describe orders --json | grep -E '\"policy\": ?\"cap\"'"),
+        "policy set": Step(then="millrace queue describe orders --json | grep -E '\"policy\": ?\"cap\"'"),
     }),
     "docs/guide/scheduling.md": Page({"create reminders-later": Step(keeps_running=True)}),
     "docs/guide/streams.md": Page({

@@ -1,4 +1,4 @@
-//! Imports RabbitMQ's `definitions.json`.
+//! Imports and exports RabbitMQ's `definitions.json`.
 
 use std::fs::File;
 use std::io;
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::api::{Api, Refused, cells, items};
 use super::common::print_details;
 use super::publish::read_limited;
+use crate::cli::remote::print_json;
 use crate::cli::remote::table::Table;
 
 fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
@@ -18,10 +19,14 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
     if file == "-" { read_limited(io::stdin(), mib_max) } else { read_limited(File::open(file)?, mib_max) }
 }
 
-pub(super) fn import(api: &Api, file: &Path) -> anyhow::Result<()> {
+pub(super) fn export(api: &Api, with_users: bool) -> anyhow::Result<()> {
+    print_json(&api.get(&format!("{}?skip_users={}", api.collection("definitions"), !with_users))?)
+}
+
+pub(super) fn import(api: &Api, file: &Path, with_users: bool) -> anyhow::Result<()> {
     let text = read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let report = match api.send(Method::POST, &format!("{}?report=true", api.collection("definitions")), text)
-    {
+    let path = format!("{}?report=true&skip_users={}", api.collection("definitions"), !with_users);
+    let report = match api.send(Method::POST, &path, text) {
         Ok((_, report)) => report,
         Err(error) => {
             match error.downcast_ref::<Refused>().filter(|refused| refused.body["failed"].is_array()) {

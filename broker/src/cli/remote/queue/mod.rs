@@ -5,8 +5,10 @@ mod common;
 mod definitions;
 mod exchange;
 mod mqtt;
+mod policy;
 mod publish;
 mod storage;
+mod vhost;
 
 use std::path::PathBuf;
 
@@ -19,8 +21,10 @@ use self::api::{Api, ApiArgs, cells, items};
 use self::common::{BindArgs, Field, field, milliseconds};
 pub use self::exchange::ExchangeArgs;
 pub use self::mqtt::MqttArgs;
+pub use self::policy::PolicyArgs;
 use self::publish::MessageArgs;
 pub use self::storage::StorageArgs;
+pub use self::vhost::VhostArgs;
 use super::print_json;
 use super::table::{SIZE, Table};
 
@@ -86,11 +90,18 @@ enum Verb {
     /// Delete a queue with its messages and bindings.
     Delete(DeleteArgs),
     /// Print the virtual hosts, exchanges, queues, bindings and policies as RabbitMQ's definitions.json.
-    Export,
+    Export {
+        /// Also print the tags and limits of users. Passwords are never exported.
+        #[arg(long)]
+        users: bool,
+    },
     /// Create the objects of a definitions.json, and list what cannot be taken over. Safe to repeat.
     Import {
         /// The file, or - for standard input.
         file: PathBuf,
+        /// Also create the users, with their passwords, permissions and limits.
+        #[arg(long)]
+        users: bool,
     },
 }
 
@@ -174,8 +185,8 @@ impl QueueArgs {
                 );
                 Table::list(&["deleted", "messages"], common::deleted(outcome, *if_exists)?)
             }
-            Verb::Export => return print_json(&api.get(&api.collection("definitions"))?),
-            Verb::Import { file } => return definitions::import(api, file),
+            Verb::Export { users } => return definitions::export(api, *users),
+            Verb::Import { file, users } => return definitions::import(api, file, *users),
         })
     }
 }
