@@ -85,6 +85,8 @@ class AmqpBroker(Build):
 class RabbitMq(AmqpBroker):
     """`binary` is the conda environment. Erlang distribution uses `port`, and the cluster has an epmd of its own."""
 
+    plugins = "rabbitmq_management"
+
     @contextlib.contextmanager
     def cluster(self, size: int) -> Iterator[list[Self]]:
         epmd_port = str(self.port + PORTS - 1)
@@ -105,7 +107,7 @@ class RabbitMq(AmqpBroker):
                  "management.tcp.ip = 127.0.0.1", f"management.tcp.port = {self.amqp_port + 1}"]
         lines += [f"cluster_formation.classic_config.nodes.{number} = {node}" for number, node in enumerate(nodes, 1)]
         (self.dir / "rabbitmq.conf").write_text("\n".join([*lines, ""]))
-        (self.dir / "plugins").write_text("[rabbitmq_management].\n")
+        (self.dir / "plugins").write_text(f"[{self.plugins}].\n")
         (self.dir / ".erlang.cookie").touch(0o600)
         (self.dir / ".erlang.cookie").write_text(cookie)
         return {

@@ -55,13 +55,13 @@ class MqttBroker(Build):
 
 
 class Mosquitto(MqttBroker):
-    """`binary` is the conda environment."""
+    """`binary` is the conda environment, and `settings` are further lines of its file."""
 
     def start(self, topic: None = None) -> None:
         lines = [f"listener {self.mqtt_port} 127.0.0.1", "allow_anonymous true", f"user {getpass.getuser()}", "persistence true",
                  f"persistence_location {self.dir}/", "set_tcp_nodelay true", "max_inflight_messages 1000", "connection_messages false"]
         configuration = self.dir / "mosquitto.conf"
-        configuration.write_text("\n".join([*lines, ""]))
+        configuration.write_text("\n".join([*lines, *self.settings, ""]))
         with open(f"{self.dir}.log", "a") as log:
             self.process = subprocess.Popen(["taskset", "-c", self.cores, self.binary / "sbin/mosquitto", "-c", configuration],
                                             stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)

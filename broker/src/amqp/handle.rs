@@ -13,6 +13,7 @@ use crate::queues::access::User;
 use crate::queues::connection::Status;
 use crate::queues::registry::{self, ChannelInfo, ConnectionInfo, ConsumerInfo};
 use crate::shard::services::ShardServices;
+use crate::transport::IN_PROCESS;
 use crate::transport::slow_arrivals::Arrival;
 
 pub(super) struct Handle {
@@ -38,10 +39,14 @@ impl Handle {
             message_bytes_max: config.amqp_message_bytes_max(),
             transaction_bytes_max: config.amqp_transaction_bytes_max(),
         };
+        let mut protocol = Connection::new(settings);
+        if *session.listener == *IN_PROCESS {
+            protocol.trust_user_ids();
+        }
         Self {
             status: Status::new(session.connection_id, shard.effects.clock()),
             session,
-            protocol: RefCell::new(Connection::new(settings)),
+            protocol: RefCell::new(protocol),
             user: OnceCell::new(),
             vhost: OnceCell::new(),
             close_reason: Cell::new(None),

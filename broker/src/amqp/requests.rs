@@ -21,6 +21,7 @@ use crate::queues::gateway::{Client, FlushScope, QueueError, ReplyAddress, Trans
 use crate::queues::limits::{self, Admission, Share};
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
+use crate::transport::IN_PROCESS;
 
 pub(super) type Outcome = Result<Response, Exception>;
 /// The cancellation of a consumer, in progress.
@@ -122,6 +123,7 @@ impl<E: Effects> Services<E> {
         };
         let session = &self.handle.session;
         let credentials = match credentials {
+            _ if *session.listener == *IN_PROCESS => Credentials::Broker,
             Some((user, password)) => {
                 Credentials::Password { user, password: String::from_utf8(password).map_err(|_| refusal())? }
             }

@@ -5,7 +5,7 @@ use storage::dump_log::SECRET;
 
 use crate::config::is_secret;
 use crate::metadata::CLUSTER_METADATA;
-use crate::metadata::{GROUP_TOPIC, TRANSACTION_TOPIC};
+use crate::metadata::{GROUP_TOPIC, TOPOLOGY_TOPIC, TRANSACTION_TOPIC};
 
 /// A record in words, if it is of an internal topic.
 #[must_use]
@@ -14,6 +14,12 @@ pub fn describe(topic: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Option
         GROUP_TOPIC => GroupRecord::decode(key?, value).map(|record| format!("{record:?}")),
         TRANSACTION_TOPIC => TransactionRecord::decode(key?, value).map(|record| format!("{record:?}")),
         CLUSTER_METADATA => MetadataRecord::decode(value?).map(|record| without_secrets(&record)),
+        TOPOLOGY_TOPIC => {
+            let record = topology::Record::from_log(key?, value).ok()?;
+            return record
+                .parameter()
+                .map(|(component, name)| format!("Parameter({component}, name: {name:?}) {SECRET}"));
+        }
         _ => return None,
     };
     Some(told.unwrap_or_else(|error| format!("cannot decode: {error}")))

@@ -36,6 +36,7 @@ pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_clus
 pub use remote::connection::ConnectionArgs;
 pub use remote::import::ImportArgs;
 pub use remote::link::LinkArgs;
+pub use remote::queue::ShovelArgs;
 pub use remote::queue::StorageArgs;
 pub use remote::queue::{PolicyArgs, VhostArgs};
 pub use remote::quota::QuotaArgs;
@@ -206,9 +207,11 @@ pub enum MoreCommands {
     Queue(QueueArgs),
     /// List, declare and bind exchanges, and publish to them.
     Exchange(ExchangeArgs),
+    /// Move messages between the queues of this cluster and of other AMQP brokers.
+    Shovel(ShovelArgs),
     /// List, change and explain ACLs.
     Acl(AclArgs),
-    /// List and delete MQTT sessions, retained messages and delayed messages.
+    /// List and delete MQTT sessions, retained messages and delayed messages, and manage bridges.
     Mqtt(MqttArgs),
     /// List, set and remove client quotas.
     Quota(QuotaArgs),
@@ -240,6 +243,7 @@ impl MoreCommands {
             Self::Exchange(args) => args.run(),
             Self::Vhost(args) => args.run(),
             Self::Policy(args) => args.run(),
+            Self::Shovel(args) => args.run(),
             Self::Mqtt(args) => args.run(),
             Self::Quota(args) => args.run(),
             Self::SupportBundle(args) => args.run(),

@@ -22,9 +22,9 @@ use crate::logging::LineLimit;
 use crate::metadata::AccessImage;
 use crate::mutant::{Mutant, planted};
 use crate::shard::services::ShardServices;
-use crate::transport::Transport;
 use crate::transport::connection_end::DISCARD_TIME_MAX;
 use crate::transport::slow_arrivals::{Arrival, too_slow};
+use crate::transport::{IN_PROCESS, InProcess, Transport};
 
 /// What the connections of a shard have in common, whatever their transport. For what is seldom done.
 pub(crate) trait OpenConnection {
@@ -305,6 +305,28 @@ impl Connections {
         session.login.replace(login);
         shard.stats.connected();
         self.serve::<P, E, T>(shard, Admitted { transport, session, slot, received });
+    }
+
+    /// Serve a connection of the broker to itself. No limit refuses it.
+    pub(crate) fn add_in_process<P: Protocol, E: Effects>(
+        self: &Rc<Self>,
+        shard: &Rc<ShardServices<E>>,
+        transport: InProcess,
+    ) {
+        // Operators tell connections apart by their addresses. These are in the range for discarding, which no client can have.
+        let address = |number: u64| {
+            SocketAddr::new(std::net::Ipv6Addr::from_bits(0x100 << 112 | u128::from(number)).into(), 0)
+        };
+        let own = u64::from(shard.identity.node_id.0.cast_unsigned()) << 16 | shard.index as u64;
+        let (addresses, slot) = ([own, self.next_id.get()].map(address), self.slots.take(Kind::InterBroker));
+        self.add_admitted::<P, E, _>(
+            shard,
+            (transport, Login::default()),
+            &IN_PROCESS.into(),
+            addresses,
+            slot,
+            &[],
+        );
     }
 
     pub(super) fn next_id(&self) -> u64 {

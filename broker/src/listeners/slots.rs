@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     Client,
     /// It has identified itself as a broker, on a listener that also serves clients.
     Broker,
-    /// It arrived on a separate inter-broker listener.
+    /// It arrived on a separate inter-broker listener, or comes from this broker itself.
     InterBroker,
     /// It is over a limit for clients, and may still turn out to be a broker.
     Unidentified,

@@ -8,6 +8,7 @@ mod files;
 mod global_parameters;
 mod mqtt;
 mod queries;
+mod relays;
 mod resources;
 mod session;
 mod startup;

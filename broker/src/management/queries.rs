@@ -8,10 +8,11 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use model::NodeId;
 use queue_types::{Peeked, QueueRef, StoreId};
+use relay::RelayId;
 use runtime::{Clock, Effects, yield_now};
 use serde::{Deserialize, Serialize};
 
-use super::{Shard, consumption, files, mqtt, resources, storage};
+use super::{Shard, consumption, files, mqtt, relays, resources, storage};
 use crate::config::QueueProtocol;
 use crate::listeners::listener::QueueAddresses;
 use crate::listeners::listener::Started;
@@ -58,6 +59,10 @@ pub(super) enum Query {
     Resources,
     /// For a store, with whether to read messages. The answer is a `Vec<(f64, Option<u64>)>`.
     Consumption(Vec<QueueRef>, bool),
+    /// The answer is a `String` with the JSON of a `Vec<(RelayId, relay::Status)>`.
+    Relays,
+    /// The answer is `true`.
+    RestartRelay(RelayId),
 }
 
 impl Query {
@@ -107,6 +112,8 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: &[u8]) -> Option<Bytes> {
         Query::Consumption(queues, reads_heads) => {
             encode(&consumption::measure(shard, queues, reads_heads).await)
         }
+        Query::Relays => encode(&relays::of_broker(shard).await),
+        Query::RestartRelay(id) => encode(&relays::restart_here(shard, id).await),
         Query::Node => encode(&node_state(shard).await),
         Query::Connections(filter) => {
             let lists = shard.call_all(move |shard| describe(shard, filter)).await;

@@ -15,6 +15,7 @@ use ::topology::{Binding, Change, Name, Queue};
 use futures_util::future::{LocalBoxFuture, join_all};
 use queue_types::mqtt::{MqttCommand, MqttOutcome};
 use queue_types::{Delivery, Message, Peeked, QueueRef, Settlement, Target};
+use relay::RelayId;
 use runtime::{Clock, Effects, Injector, injector};
 
 use super::actions::Actor;
@@ -259,6 +260,14 @@ impl<E: Effects> Session for ShardSession<E> {
 
     fn cancel_delayed_mqtt(&self) -> Result<u64> {
         self.run(async move |actor| actor.cancel_delayed_mqtt().await)
+    }
+
+    fn relays(&self) -> Result<Vec<(RelayId, relay::Status)>> {
+        self.run(async move |actor| actor.relays().await)
+    }
+
+    fn restart_relay(&self, id: RelayId) -> Result<()> {
+        self.run(async move |actor| actor.restart_relay(id).await)
     }
 
     fn storage_usage(&self) -> Result<StorageUsage> {

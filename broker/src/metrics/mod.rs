@@ -16,6 +16,7 @@ mod process;
 mod queues;
 pub(crate) mod rabbitmq;
 mod recent;
+mod relays;
 mod render;
 mod server;
 mod shard_stats;

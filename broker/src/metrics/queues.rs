@@ -91,6 +91,7 @@ pub(crate) struct QueueMetrics {
     /// Only shard 0 reports the routing table.
     pub(crate) topology_bytes: u64,
     pub(crate) topology_budget_bytes: u64,
+    pub(crate) relays: Arc<[(relay::RelayId, relay::Status)]>,
     pub(crate) transfers: u64,
     pub(crate) clock_steps: u64,
     pub(crate) feed_routed: u64,
@@ -206,6 +207,7 @@ pub(super) fn render(shards: &[QueueMetrics]) -> String {
         out.family(name, *kind, help);
         out.sample(name, &[], shards.iter().map(value).sum::<u64>());
     }
+    super::relays::render(&mut out, shards);
     for (name, kind, help, value) in OF_FEEDS {
         let mut sums = BTreeMap::<&str, u64>::new();
         for (topic, size) in shards.iter().flat_map(|it| &*it.feeds.topics) {

@@ -154,8 +154,13 @@ fn families() -> Vec<String> {
         config.security(),
     );
     let feeds = crate::metrics::FeedMetrics { topics: [Default::default()].into(), ..Default::default() };
-    let queues =
-        crate::metrics::QueueMetrics { named: [Default::default()].into(), feeds, ..Default::default() };
+    let relays = [((relay::Kind::Shovel, "/".into(), "s".into()), Default::default())].into();
+    let queues = crate::metrics::QueueMetrics {
+        named: [Default::default()].into(),
+        feeds,
+        relays,
+        ..Default::default()
+    };
     let text = text + &crate::metrics::queues::render(&[queues]);
     let text = text + &crate::metrics::balancer::render(&Default::default());
     let text = text + &crate::metrics::links::render(&[Default::default()]);

@@ -13,6 +13,7 @@ use super::handle::Handle;
 use super::{VHOST, refused};
 use crate::queues::access::{self, Credentials, LoginError, Role};
 use crate::queues::limits;
+use crate::transport::IN_PROCESS;
 
 const NEEDS_LOGIN: &str = "this broker needs a user name and password, or a client certificate";
 const FOREIGN_PAGE: &str =
@@ -44,6 +45,11 @@ impl<E: Effects> Handle<E> {
         shard.replicas.up_to_date().await;
         let (mechanism, credentials) = self
             .credentials(login.user.take().unwrap_or_default(), login.password.take().unwrap_or_default());
+        if login.client_id.starts_with(relay::Kind::BRIDGE_SESSION_PREFIX)
+            && !matches!(credentials, Credentials::Broker)
+        {
+            return Err(Reason::CLIENT_ID_INVALID.because("this client id is reserved for a bridge"));
+        }
         let refusal = match credentials {
             Credentials::Unacceptable(cause) => Reason::NOT_AUTHORIZED.because(cause),
             _ => Reason::BAD_CREDENTIALS.because("the login was refused; the broker's log has the reason"),
@@ -77,6 +83,9 @@ impl<E: Effects> Handle<E> {
     }
 
     fn credentials(&self, user: String, password: Vec<u8>) -> (Mechanism, Credentials) {
+        if *self.shared.listener == *IN_PROCESS {
+            return (Mechanism::Anonymous, Credentials::Broker);
+        }
         let (security, allows_anonymous) =
             (&self.shard.current.guard.security, self.shard.config().mqtt_allows_anonymous());
         let is_guest = password == b"guest" && security.guest() == Some(&user);

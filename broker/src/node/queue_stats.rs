@@ -9,7 +9,7 @@ use runtime::{Clock, Effects};
 
 use crate::metrics::{AmqpCounters, MqttCounters, NamedQueue, QueueMetrics, StatsBoard, rabbitmq};
 use crate::queues::connection::Unsent;
-use crate::queues::{feeds, gateway, losses, pipes, store, topology, wall_clock};
+use crate::queues::{feeds, gateway, losses, pipes, relays, store, topology, wall_clock};
 use crate::shard::services::ShardServices;
 
 /// A shard with more queues than this looks at them only once after each scrape.
@@ -58,6 +58,7 @@ impl QueuePublisher {
             memory_budget_bytes: config.queue_memory_bytes() as u64,
             topology_bytes: once(topology::view(shard).newest().bytes()),
             topology_budget_bytes: once(config.topology_memory_bytes()),
+            relays: relays::statuses(shard).into(),
             transfers: stores.transfers,
             clock_steps: if shard.index == 0 { wall_clock::steps(shard) } else { 0 },
             feed_routed: stores.feed_routed,

@@ -11,7 +11,7 @@ use crate::listeners::listener::listen_for;
 use crate::mqtt::Mqtt;
 use crate::node::shard::Shard;
 use crate::queues::pipes::{self, Service};
-use crate::queues::{gateway, store, streams, topology};
+use crate::queues::{gateway, relays, store, streams, topology};
 use crate::shard::services::ShardServices;
 
 /// Call it once on every shard. A broker without an AMQP listener still hosts stores for the others.
@@ -27,6 +27,16 @@ pub(super) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     pipes::register(shard, Service::Streams, |shard, _, request| {
         Box::pin(streams::answer_peer(shard, request))
     });
+}
+
+/// Call it once on every shard. Relays reach this cluster through the front ends, with or without their listeners.
+pub(super) fn start_relays<E: Effects>(shard: &Shard<E>) {
+    let (services, connections) = (Rc::clone(&shard.services), Rc::clone(&shard.connections));
+    let accept = move |kind, transport| match kind {
+        relay::Kind::Shovel => connections.add_in_process::<Amqp, E>(&services, transport),
+        _ => connections.add_in_process::<Mqtt, E>(&services, transport),
+    };
+    shard.services.effects.spawn(relays::supervise(Rc::clone(&shard.services), Rc::new(accept)));
 }
 
 /// Serve AMQP or MQTT on all shards, and return the bound address.
@@ -54,7 +64,12 @@ pub(super) async fn listen<E: Effects>(
 
 /// Close the AMQP and MQTT connections while the broker is still a member of its cluster, so that their acknowledgements can commit.
 pub(super) async fn close_clients<E: Effects>(shard: &Rc<Shard<E>>) {
-    shard.call_all(|shard| async move { shard.connections.drain_queue_clients(&shard.services).await }).await;
+    shard
+        .call_all(|shard| async move {
+            relays::stop(&shard.services).await;
+            shard.connections.drain_queue_clients(&shard.services).await
+        })
+        .await;
     shard.services.call_all(|shard| async move { gateway::stop(&shard).await }).await;
 }
 

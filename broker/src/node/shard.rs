@@ -137,6 +137,7 @@ impl<E: Effects> Shard<E> {
         shard.services.current.set_connections(Rc::<Connections>::downgrade(&shard.connections));
         shard.services.effects.spawn(Calls::serve(Rc::clone(&shard)));
         super::queues::start(&shard.services);
+        super::queues::start_relays(&shard);
         shard.services.effects.spawn(crate::mirrors::run(Rc::clone(&shard.services)));
         shard.services.effects.spawn(repair::run(Rc::clone(&shard.services)));
         if index == 0 {

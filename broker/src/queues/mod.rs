@@ -10,6 +10,7 @@ pub(crate) mod limits;
 pub(crate) mod losses;
 pub(crate) mod pipes;
 pub(crate) mod registry;
+pub(crate) mod relays;
 pub(crate) mod routes;
 mod scratch;
 pub(crate) mod sharer;

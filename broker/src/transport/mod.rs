@@ -3,6 +3,8 @@
 
 mod channel;
 pub(crate) mod connection_end;
+mod in_process;
+pub(crate) mod outgoing;
 pub mod request_memory;
 pub mod slow_arrivals;
 mod tls;
@@ -13,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use runtime::{DetachedStream, Disk, Effects};
 
 pub use self::channel::Channel;
+pub(crate) use self::in_process::{IN_PROCESS, InProcess};
 pub use self::tls::Encryption;
 
 /// The name of [`Channel`] in earlier releases.

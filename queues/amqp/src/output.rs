@@ -45,6 +45,11 @@ impl Output {
         self.parts_bytes + self.tail.len()
     }
 
+    /// Split bodies into frames of at most this size, or of AMQP's minimum.
+    pub fn set_frame_max(&mut self, bytes: u32) {
+        self.frame_max = bytes.max(4096);
+    }
+
     /// Append bytes that are not a frame.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.tail.extend_from_slice(bytes);

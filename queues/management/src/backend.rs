@@ -161,6 +161,16 @@ pub trait Session: Send {
         Err(Error::not_found())
     }
 
+    /// The shovels and MQTT bridges that the reachable brokers run. Only for monitors.
+    fn relays(&self) -> Result<Vec<(relay::RelayId, relay::Status)>> {
+        Ok(Vec::new())
+    }
+
+    /// Stop one of them, and start it again. Only for administrators.
+    fn restart_relay(&self, _id: relay::RelayId) -> Result<()> {
+        Err(Error::not_found())
+    }
+
     /// What takes the disk space of all brokers. Only for monitors.
     fn storage_usage(&self) -> Result<StorageUsage> {
         Err(Error::not_found())

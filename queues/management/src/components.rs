@@ -1,16 +1,26 @@
 //! The kinds of runtime parameter. The routes under `/api/parameters` and the import and export of definitions all use this table.
 
+use relay::Kind::{Bridge, Shovel};
 use serde_json::Value as Json;
 use topology::{Change, Name, Parameter, Vhost, VhostLimit};
 
 use crate::input::short;
+use crate::resources::relays;
 use crate::{Error, Result, limits};
 
-const COMPONENTS: &[Component] = &[Component {
-    name: VhostLimit::COMPONENT,
-    validate: limits::validate_parameter,
-    display: |value| value,
-}];
+const COMPONENTS: &[Component] = &[
+    Component {
+        name: Shovel.component(),
+        validate: |it| relays::validate(Shovel, it),
+        display: |it| Shovel.without_secrets(it),
+    },
+    Component {
+        name: Bridge.component(),
+        validate: |it| relays::validate(Bridge, it),
+        display: |it| Bridge.without_secrets(it),
+    },
+    Component { name: VhostLimit::COMPONENT, validate: limits::validate_parameter, display: |value| value },
+];
 
 pub(crate) const NO_FEDERATION: &str = "federation is not supported";
 
@@ -25,6 +35,7 @@ pub(crate) struct Component {
 
 /// A new value for a parameter.
 pub(crate) struct Proposal<'a> {
+    pub(crate) vhost: &'a str,
     /// The parameter's name.
     pub(crate) name: &'a str,
     pub(crate) value: Json,
@@ -50,12 +61,13 @@ impl Component {
     ) -> Result<Change> {
         short("the parameter name", name)?;
         let old = current.and_then(|it| it.parameter(self.name, name)).map(|it| stored_value(it));
-        let value = (self.validate)(Proposal { name, value, old, is_import }).map_err(Error::bad_request)?;
+        let value = (self.validate)(Proposal { vhost: &vhost, name, value, old, is_import })
+            .map_err(Error::bad_request)?;
         Ok(Change::put_parameter(vhost, self.name, name, value.to_string()))
     }
 }
 
-fn stored_value(parameter: &Parameter) -> Json {
+pub(crate) fn stored_value(parameter: &Parameter) -> Json {
     serde_json::from_str(&parameter.value).unwrap_or_default()
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use queue_types::{NESTING_MAX, Table, Value};
+use queue_types::{Table, Value};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
@@ -135,37 +135,15 @@ impl TryFrom<Option<Json>> for Fields {
         match json {
             None => Ok(Self::default()),
             Some(Json::Array(items)) if items.is_empty() => Ok(Self::default()),
-            Some(Json::Object(fields)) => table(fields, 1).map(Self),
+            Some(Json::Object(fields)) => relay::table_from_json(fields).map(Self),
             Some(_) => Err("expected an object"),
         }
     }
 }
 
-fn table(fields: Map<String, Json>, level: usize) -> std::result::Result<Table, &'static str> {
-    if fields.keys().any(|name| u8::try_from(name.len()).is_err()) {
-        return Err("a field name is longer than 255 bytes");
-    }
-    fields.into_iter().map(|(name, json)| Ok((name, value(json, level)?))).collect()
-}
-
-fn value(json: Json, level: usize) -> std::result::Result<Value, &'static str> {
-    Ok(match json {
-        Json::Null => Value::Void,
-        Json::Bool(flag) => flag.into(),
-        Json::Number(number) if number.is_f64() => Value::F64(number.as_f64().unwrap_or_default()),
-        Json::Number(number) => number.as_i64().ok_or("an integer is out of range")?.into(),
-        Json::String(text) => text.into(),
-        _ if level == NESTING_MAX => return Err("fields are nested more than 16 levels deep"),
-        Json::Array(items) => Value::Array(
-            items.into_iter().map(|item| value(item, level + 1)).collect::<std::result::Result<_, _>>()?,
-        ),
-        Json::Object(fields) => table(fields, level + 1)?.into(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use queue_types::TableView;
+    use queue_types::{NESTING_MAX, TableView};
 
     use super::*;
 

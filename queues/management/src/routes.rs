@@ -7,8 +7,9 @@ use crate::definitions::{export, import, import_mosquitto};
 use crate::reply::Reply;
 use crate::resources::{
     bindings, cluster, connections, exchanges, global_parameters, health, limits, messages, mqtt, parameters,
-    permissions, policies, queues, storage, topic_permissions, users, vhosts,
+    permissions, policies, queues, relays, storage, topic_permissions, users, vhosts,
 };
+use relay::Kind::{Bridge, Shovel};
 use topology::PolicyKind::{Operator, User};
 
 /// A method, a path and a handler. Segments in capitals are parameters.
@@ -140,6 +141,19 @@ const ROUTES: &[Route] = &[
     ("GET", "mqtt/delayed", mqtt::delayed),
     ("DELETE", "mqtt/delayed", mqtt::cancel_delayed),
     ("POST", "mqtt/import", import_mosquitto),
+    ("GET", "mqtt/bridges", |call| relays::list(call, Bridge)),
+    ("GET", "mqtt/bridges/NAME", |call| relays::show(call, Bridge)),
+    ("PUT", "mqtt/bridges/NAME", relays::put_bridge),
+    ("DELETE", "mqtt/bridges/NAME", |call| relays::delete(call, Bridge)),
+    ("POST", "mqtt/bridges/NAME/pause", |call| relays::set_paused(call, Bridge, true)),
+    ("POST", "mqtt/bridges/NAME/resume", |call| relays::set_paused(call, Bridge, false)),
+    ("GET", "shovels", |call| relays::list(call, Shovel)),
+    ("GET", "shovels/VHOST", |call| relays::list(call, Shovel)),
+    ("GET", "shovels/vhost/VHOST/NAME", |call| relays::show(call, Shovel)),
+    ("DELETE", "shovels/vhost/VHOST/NAME", |call| relays::delete(call, Shovel)),
+    ("DELETE", "shovels/vhost/VHOST/NAME/restart", |call| relays::restart(call, Shovel)),
+    ("POST", "shovels/vhost/VHOST/NAME/pause", |call| relays::set_paused(call, Shovel, true)),
+    ("POST", "shovels/vhost/VHOST/NAME/resume", |call| relays::set_paused(call, Shovel, false)),
     ("GET", "storage", storage::list),
     ("DELETE", "storage/BROKER/NAME", storage::remove),
     ("GET", "definitions", export),
@@ -161,7 +175,6 @@ pub(crate) fn unsupported(segments: &[String]) -> Option<&'static str> {
     };
     Some(match subject.as_str() {
         "federation-links" => NO_FEDERATION,
-        "shovels" => "shovels are not supported",
         _ => return None,
     })
 }

@@ -77,6 +77,14 @@ impl Change {
     }
 }
 
+impl Record {
+    /// The component and the name of the parameter that it stores, if it stores one.
+    #[must_use]
+    pub fn parameter(&self) -> Option<(&str, &str)> {
+        if let Self::Policy { kind, name, .. } = self { split(*kind, name) } else { None }
+    }
+}
+
 impl Vhost {
     /// The parameter with this name.
     #[must_use]

@@ -78,12 +78,13 @@ SPECIAL = {
         "--dry-run": Step(given=FILES_TO_IMPORT),
         "millrace serve": ready(keeps_running=True),
         "mosquitto_pub": Step(prints=("devices/hall/temperature 21.5",)),
+        **dict.fromkeys(("bridge create", "bridge delete"), Step(skip="queues/migrations runs it")),
     }, starts_broker=True),
     "docs/guide/migrating-from-rabbitmq.md": Page({
-        "curl": Step(skip="it needs RabbitMQ; a fixture stands in for the export"),
+        **dict.fromkeys(("curl", "--password-stdin", "--until-empty"), Step(skip="queues/migrations runs it")),
         "--dry-run": Step(given=FILES_TO_IMPORT),
         "millrace serve": ready(keeps_running=True),
-        "--profile": Step(then="curl -sf -u ops:old-secret http://127.0.0.1:15672/api/queues/shop/orders"),
+        "definitions.json --profile": Step(then="curl -sf -u ops:old-secret http://127.0.0.1:15672/api/queues/shop/orders"),
     }, starts_broker=True),
     "docs/guide/mqtt.md": Page({
         "sensors/kitchen": Step(keeps_running=True),

@@ -69,6 +69,7 @@ mod quorum;
 mod reassignment;
 mod recompression;
 mod records;
+mod relays;
 mod reopening;
 mod replay;
 mod replicated;

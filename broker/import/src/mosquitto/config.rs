@@ -132,7 +132,7 @@ fn translate_general(setting: &Setting, out: &mut Translation) -> Result<()> {
             out.note(setting, "is not needed: Millrace always stores messages")
         }
         key if is_in(BRIDGE, key) || has_prefix(BRIDGE_PREFIXES, key) => {
-            out.note(setting, "has no equivalent: Millrace does not connect to other MQTT brokers");
+            out.note(setting, "is not imported: define the bridge with `millrace mqtt bridge create`");
         }
         key if is_in(OTHER, key) || has_prefix(OTHER_PREFIXES, key) => out.note(setting, NO_EQUIVALENT),
         // A misspelled acl_file would otherwise grant every topic.

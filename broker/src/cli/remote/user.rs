@@ -85,7 +85,7 @@ fn note(text: &str) {
     let _unread = writeln!(std::io::stderr(), "note: {text}");
 }
 
-fn read_password() -> anyhow::Result<String> {
+pub(super) fn read_password() -> anyhow::Result<String> {
     let mut line = String::new();
     std::io::stdin()
         .lock()

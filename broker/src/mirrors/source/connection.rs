@@ -1,7 +1,6 @@
 //! One connection to a broker of the source, with one request in flight.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -13,15 +12,13 @@ use net::protocol::sasl_authenticate::SaslAuthenticateRequest;
 use net::protocol::sasl_handshake::SaslHandshakeRequest;
 use net::protocol::{ApiKey, Decode, Encode, EncodeError, Reader, Request, Segment, encode_request};
 use runtime::sync::Permit;
-use runtime::{Clock, Effects, Monotonic, Net};
+use runtime::{Clock, Effects, Monotonic};
 use security::sasl::SaslClient;
 
-use super::{Address, OtherCluster, Refusal, Source, allowed_hosts};
+use super::{Address, OtherCluster, Refusal, Source};
 use crate::mirrors::within;
-use crate::transport::{Channel, Transport};
+use crate::transport::{Channel, Transport, outgoing};
 
-/// For the lookup, and for each address of a name.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// For TLS, the versions, the login and the cluster id together.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long the source may send nothing while a response is due.
@@ -97,7 +94,8 @@ impl<E: Effects> Connection<E> {
     pub(crate) async fn open(source: &Source<E>, broker: &Address) -> anyhow::Result<Self> {
         let effects = &source.effects;
         let opened = async {
-            let (security, stream) = (source.security().await?, connect(source, broker).await?);
+            let security = source.security().await?;
+            let stream = outgoing::connect(effects, &source.allowed_hosts, &broker.host, broker.port).await?;
             let greeted = Box::pin(async {
                 let channel = match &security.tls {
                     Some(tls) => Channel::connect(effects.clone(), stream, tls, &broker.host)
@@ -257,28 +255,4 @@ impl<E: Effects> Drop for Connection<E> {
     fn drop(&mut self) {
         self.channel.abort();
     }
-}
-
-async fn connect<E: Effects>(
-    source: &Source<E>,
-    Address { host, port }: &Address,
-) -> anyhow::Result<<E::Net as Net>::Stream> {
-    let effects = &source.effects;
-    let addresses = match host.parse::<IpAddr>() {
-        Ok(ip) => vec![SocketAddr::new(ip, *port)],
-        Err(_) => within(effects, CONNECT_TIMEOUT, effects.net().resolve(host, *port))
-            .await
-            .context("the DNS lookup timed out")??,
-    };
-    let mut error = anyhow!("the host is not in millrace.link.allowed.hosts");
-    for address in
-        addresses.into_iter().filter(|it| allowed_hosts::allows(&source.allowed_hosts, host, it.ip()))
-    {
-        error = match within(effects, CONNECT_TIMEOUT, effects.net().connect(address)).await {
-            Some(Ok(stream)) => return Ok(stream),
-            Some(Err(error)) => error.into(),
-            None => anyhow!("the connection attempt timed out"),
-        };
-    }
-    Err(error)
 }

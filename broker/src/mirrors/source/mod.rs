@@ -1,7 +1,6 @@
 //! A Kafka client for a link's source. It runs on a shard, and so in the simulator too. Nothing that the source sends is trusted.
 
 pub(super) mod access;
-mod allowed_hosts;
 mod connection;
 pub(super) mod groups;
 pub(super) mod topics;

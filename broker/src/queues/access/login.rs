@@ -66,7 +66,7 @@ pub(crate) enum Credentials {
     Verified(Principal),
     /// A user that is logged in to the console. The login is not audited again.
     Resumed(Principal),
-    /// The broker itself, when it loads definitions. No ACL restricts it.
+    /// The broker itself, when it loads definitions or runs a relay. No ACL restricts it.
     Broker,
     /// Nothing, where the protocol's settings allow that.
     Anonymous,

@@ -82,6 +82,9 @@ kinds! {
     /// A follower has stopped copying because its disk is full. The subject is the partition or the directory.
     ReplicaOutOfSpace = "replica_out_of_space", Warning, Degraded, "replicas that stopped copying for lack of space",
         "The partitions have one copy less. Add space, lower the retention of the largest topics, or move partitions away. Copying resumes by itself.";
+    /// A shovel or an MQTT bridge has not been able to forward for a while. It is the subject.
+    RelayFailing = "relay_failing", Warning, Threshold, "a shovel or an MQTT bridge that cannot forward",
+        "Its messages wait at their source. See `millrace shovel list` and `millrace mqtt bridge list`, and remove the cause or pause it.";
     /// A directory or a replica is older than what the cluster knows of it, and is catching up. The subject is either.
     RolledBack = "rolled_back", Warning, Degraded, "data that went back in time",
         "The data was restored from an older copy, and counts neither as a replica nor as a vote until it has caught up. Keep the other brokers running until then.";

@@ -130,6 +130,7 @@ pub struct Connection {
 struct Shared {
     settings: Settings,
     peer: Peer,
+    trusts_user_ids: bool,
     now_ms: u64,
     out: Output,
     /// No-ack deliveries in `out`.
@@ -169,6 +170,11 @@ impl Connection {
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self { shared: Shared { settings, ..Shared::default() }, ..Self::default() }
+    }
+
+    /// Accept any `user_id`, because the client forwards the messages of others.
+    pub const fn trust_user_ids(&mut self) {
+        self.shared.trusts_user_ids = true;
     }
 
     /// What the handshake has established.

@@ -242,7 +242,9 @@ fn check<'a>(
         .map_err(|error| Code::FrameError.because(format!("cannot decode message properties: {error}")))?;
     let ttl_ms = properties.expiration.map(parse_expiration).transpose()?;
     let user = &shared.peer.user;
-    if let Some(claimed) = properties.user_id.filter(|claimed| *claimed != user.as_bytes()) {
+    if let Some(claimed) =
+        properties.user_id.filter(|claimed| *claimed != user.as_bytes() && !shared.trusts_user_ids)
+    {
         let claimed = String::from_utf8_lossy(claimed);
         let text = format!("user_id property set to '{claimed}' but authenticated user was '{user}'");
         return Err(Code::PreconditionFailed.because(text));

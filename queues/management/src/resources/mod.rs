@@ -13,6 +13,7 @@ pub(crate) mod parameters;
 pub(crate) mod permissions;
 pub(crate) mod policies;
 pub(crate) mod queues;
+pub(crate) mod relays;
 pub(crate) mod storage;
 pub(crate) mod topic_permissions;
 pub(crate) mod users;

@@ -4,5 +4,6 @@
 mod bad_sources;
 mod requests;
 mod rules;
+pub(crate) mod seeds;
 mod simulation;
-mod site;
+pub(crate) mod site;

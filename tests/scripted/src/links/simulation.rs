@@ -2,7 +2,6 @@
 //! The invariants are those of docs/internals/links.md. `LINK_SEEDS=FIRST..END` selects other seeds, and `LINK_LOG=1` shows the logs.
 
 use std::cell::{Cell, RefCell};
-use std::panic::catch_unwind;
 
 use broker::{LinkMutant as Mutant, plant_in_links as plant};
 use fastrand::Rng;
@@ -12,7 +11,8 @@ use runtime::Clock;
 use serde_json::json;
 
 use super::requests::{Read, numbered};
-use super::site::Site;
+use super::seeds::{check_noticed, check_seeds};
+use super::site::{Site, disturb};
 use crate::harness::in_world;
 use crate::quorum::pause;
 
@@ -28,9 +28,6 @@ struct Run {
 }
 
 fn run(seed: u64) {
-    if std::env::var_os("LINK_LOG").is_some() {
-        let _set_before = tracing_subscriber::fmt().with_test_writer().without_time().try_init();
-    }
     in_world(seed, async |world| {
         let mut rng = Rng::with_seed(seed);
         let settings = [
@@ -82,36 +79,9 @@ impl Run {
         pause(&self.old.world, self.below(ms) as u64).await;
     }
 
-    fn any_node(&self) -> (&Site, usize) {
-        let site = [&self.old, &self.new][self.below(2)];
-        (site, self.below(site.names.len()))
-    }
-
     async fn disturb(&self) {
-        let world = &self.old.world;
         for _ in (0..12).take_while(|_| !self.is_promoted.get()) {
-            self.pause_below(2_500).await;
-            let ((site, node), (other_site, other)) = (self.any_node(), self.any_node());
-            let (name, other, ms) = (&site.names[node], &other_site.names[other], self.below(3_000) as u64);
-            match self.below(6) {
-                0 => site.restart(node, ms).await,
-                1 => {
-                    world.kill(name);
-                    pause(world, ms).await;
-                    site.start_node(node);
-                }
-                2 => {
-                    world.suspend(name);
-                    pause(world, ms).await;
-                    world.resume(name);
-                }
-                3 => world.reset_connections(name, other),
-                _ => {
-                    other_site.names.iter().filter(|it| *it != name).for_each(|it| world.partition(it, name));
-                    pause(world, ms).await;
-                    world.heal();
-                }
-            }
+            disturb([&self.old, &self.new], &self.rng, 3_000).await;
         }
     }
 
@@ -233,12 +203,7 @@ impl Run {
 
 #[test]
 fn the_invariants_hold() {
-    let chosen = std::env::var("LINK_SEEDS").unwrap_or_else(|_| "0..24".to_owned());
-    let (first, end) = chosen.split_once("..").unwrap();
-    let failed: Vec<u64> = (first.parse().unwrap()..end.parse().unwrap())
-        .filter(|seed| catch_unwind(|| run(*seed)).is_err())
-        .collect();
-    assert_eq!(failed, [0; 0], "the seeds that fail");
+    check_seeds("LINK", "0..24", run);
 }
 
 #[test]
@@ -253,17 +218,6 @@ fn planted_bugs_break_them() {
         (Mutant::ReplacesLocalCommit, "was replaced"),
     ] {
         plant(Some(mutant));
-        let notices = |seed: &u64| {
-            catch_unwind(|| run(*seed)).is_err_and(|it| {
-                it.downcast_ref::<String>()
-                    .map(String::as_str)
-                    .or(it.downcast_ref::<&str>().copied())
-                    .is_some_and(|it| it.contains(expected))
-            })
-        };
-        println!(
-            "{mutant:?}: seed {}",
-            (0..100).find(notices).unwrap_or_else(|| panic!("{mutant:?} goes unnoticed"))
-        );
+        check_noticed(&mutant, expected, run);
     }
 }

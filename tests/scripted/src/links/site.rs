@@ -1,32 +1,38 @@
 //! A simulated cluster whose brokers can be restarted, and a client that tries them in turn.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use broker::config::BrokerConfig;
-use broker::node::simulated;
+use broker::node::{simulated, simulated_operator};
+use broker::shard::services::ShardServices;
+use fastrand::Rng;
 use net::protocol::{Decode, Encode, Request, Response};
-use runtime::sim::SimWorld;
+use runtime::sim::{SimEffects, SimWorld};
+use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
+use topology::Change;
 
 use crate::harness::Client;
 use crate::quorum::pause;
 
 const LOGIN: &str = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="node" password="p" user_node="p";"#;
 
-pub(super) struct Site {
-    pub(super) world: SimWorld,
-    pub(super) names: Vec<String>,
-    pub(super) addresses: Vec<SocketAddr>,
+pub(crate) struct Site {
+    pub(crate) world: SimWorld,
+    pub(crate) names: Vec<String>,
+    pub(crate) addresses: Vec<SocketAddr>,
     settings: BTreeMap<String, String>,
     starts: Cell<usize>,
+    first_shards: Rc<RefCell<BTreeMap<usize, Weak<ShardServices<SimEffects>>>>>,
 }
 
 impl Site {
-    pub(super) fn start(world: &SimWorld, name: &str, size: usize, settings: &[(&str, &str)]) -> Self {
+    pub(crate) fn start(world: &SimWorld, name: &str, size: usize, settings: &[(&str, &str)]) -> Self {
         let names: Vec<_> = (1..=size).map(|id| format!("{name}-{id}")).collect();
         let (factor, majority) = (size.to_string(), (size / 2 + 1).to_string());
         let usual = [
@@ -57,6 +63,7 @@ impl Site {
                 .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
                 .collect(),
             starts: Cell::new(0),
+            first_shards: Rc::default(),
         };
         (0..size).for_each(|node| site.start_node(node));
         site
@@ -77,11 +84,13 @@ impl Site {
             .chain((0..self.starts.get() % 2).map(|_| effects.shard()))
             .collect();
         let (config, ip) = (BrokerConfig::from_static(settings).unwrap(), effects.net().ip());
+        let first_shards = Rc::clone(&self.first_shards);
         effects.spawn(async move {
-            let _running =
+            let (shard, _) =
                 simulated::start(shards, config, ip, usize::MAX, join, |error| panic!("{error:#}"))
                     .await
                     .unwrap();
+            first_shards.borrow_mut().insert(node, Rc::downgrade(&shard.services));
             std::future::pending::<()>().await;
         });
     }
@@ -112,8 +121,21 @@ impl Site {
         response?
     }
 
+    /// Change the queue topology, as the management API would.
+    pub(crate) async fn change(&self, change: Change) {
+        let attempt = async |node| {
+            let shard = self.first_shards.borrow().get(&node)?.upgrade()?;
+            let (change, (sender, outcome)) = (change.clone(), oneshot::channel());
+            shard.effects.clone().spawn(async move {
+                _ = sender.send(simulated_operator::change_topology(&shard, change).await)
+            });
+            outcome.await.ok()?.then_some(())
+        };
+        self.until("a change of the topology", attempt).await;
+    }
+
     /// Try the brokers in turn until `attempt` succeeds.
-    pub(super) async fn until<T>(&self, what: &str, mut attempt: impl AsyncFnMut(usize) -> Option<T>) -> T {
+    pub(crate) async fn until<T>(&self, what: &str, mut attempt: impl AsyncFnMut(usize) -> Option<T>) -> T {
         let deadline = self.world.clock().now() + Duration::from_mins(3);
         loop {
             for node in 0..self.names.len() {
@@ -123,6 +145,37 @@ impl Site {
             }
             assert!(self.world.clock().now() < deadline, "{} does not get to: {what}", self.names[0]);
             pause(&self.world, 150).await;
+        }
+    }
+}
+
+/// After a pause, cause one fault in or between two clusters, and end it within `ms_max`.
+pub(crate) async fn disturb(sites: [&Site; 2], rng: &RefCell<Rng>, ms_max: usize) {
+    let (world, below) = (&sites[0].world, |bound: usize| rng.borrow_mut().usize(..bound));
+    let any_node = || {
+        let site = sites[below(2)];
+        (site, below(site.names.len()))
+    };
+    pause(world, below(2_500) as u64).await;
+    let ((site, node), (other_site, other)) = (any_node(), any_node());
+    let (name, other, ms) = (&site.names[node], &other_site.names[other], below(ms_max) as u64);
+    match below(6) {
+        0 => site.restart(node, ms).await,
+        1 => {
+            world.kill(name);
+            pause(world, ms).await;
+            site.start_node(node);
+        }
+        2 => {
+            world.suspend(name);
+            pause(world, ms).await;
+            world.resume(name);
+        }
+        3 => world.reset_connections(name, other),
+        _ => {
+            other_site.names.iter().filter(|it| *it != name).for_each(|it| world.partition(it, name));
+            pause(world, ms).await;
+            world.heal();
         }
     }
 }

@@ -7,6 +7,7 @@ mod exchange;
 mod mqtt;
 mod policy;
 mod publish;
+mod relay;
 mod storage;
 mod vhost;
 
@@ -23,6 +24,7 @@ pub use self::exchange::ExchangeArgs;
 pub use self::mqtt::MqttArgs;
 pub use self::policy::PolicyArgs;
 use self::publish::MessageArgs;
+pub use self::relay::shovel::ShovelArgs;
 pub use self::storage::StorageArgs;
 pub use self::vhost::VhostArgs;
 use super::print_json;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::api::{Api, ApiArgs, cells, is_not_found, items};
 use super::common::{confirm, print_details};
+use super::relay::bridge::BridgeArgs;
 use crate::cli::remote::note;
 use crate::cli::remote::table::{SIZE, Table};
 
@@ -49,6 +50,8 @@ enum Verb {
     },
     /// Show how many delayed messages wait, how much disk space they take, and the first that are due.
     Delayed(DelayedArgs),
+    /// Create, list, pause and delete bridges to other MQTT brokers.
+    Bridge(BridgeArgs),
     /// Delete a session with its subscriptions and messages. Its client is disconnected, and its will is published.
     DeleteSession {
         /// The client id.
@@ -139,6 +142,7 @@ impl MqttArgs {
                 let rows = range.rows(api, &path, "topic,qos,payload_bytes,expires_in_ms")?;
                 Table::list(&["topic", "qos", SIZE, "expires_in_ms"], rows)
             }
+            Verb::Bridge(args) => return args.run(api),
             Verb::Delayed(args) => return args.run(api),
             Verb::DeleteSession { client_id, yes } => {
                 confirm(*yes, || Ok(Some(format!("the subscriptions and messages of client {client_id}"))))?;

@@ -1,0 +1,147 @@
+//! Runs shovels and MQTT bridges. A hash of a relay's name selects a store, and the shard that leads that store runs it.
+//! docs/internals/relays.md describes the design.
+
+mod connections;
+mod runner;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::topology::{Parameter, RoutingTable};
+use relay::{Kind, RelayId, Status};
+use runtime::{Clock, Effects};
+
+use self::runner::{Order, Runner};
+use crate::queues::{gateway, store, topology};
+use crate::shard::services::ShardServices;
+use crate::transport::InProcess;
+
+/// How often a shard looks for changed leaders, while the cluster has relays.
+const TICK: Duration = Duration::from_millis(200);
+/// A review reads all virtual hosts and parameters, so the pause after it grows with their number.
+const PAUSE_PER_ENTRY: Duration = Duration::from_micros(10);
+/// A broker that is cut off from its cluster for this long stops its relays, because another one has taken over.
+const ISOLATION_MAX: Duration = Duration::from_secs(5);
+/// The relays of a shard divide this fraction of its memory, within the bounds for each direction.
+const MEMORY_SHARE: usize = 16;
+const WINDOW_BYTES_MIN: usize = 64 << 10;
+const WINDOW_BYTES_MAX: usize = 16 << 20;
+
+/// Serves the other end of a connection with this broker's AMQP or MQTT front end.
+pub(crate) type Accept = Rc<dyn Fn(Kind, InProcess)>;
+
+/// The relays of one shard, including the paused ones.
+#[derive(Default)]
+struct Relays {
+    runners: RefCell<BTreeMap<RelayId, Rc<Runner>>>,
+    is_stopped: Cell<bool>,
+}
+
+/// Keep this shard's relays in step with the topology and the stores' leaders, until the broker stops.
+pub(crate) async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, accept: Accept) {
+    let (relays, view, clock) =
+        (shard.extension(Relays::default), topology::view(&shard), shard.effects.clock());
+    // The table of the last review at which this broker was up to date.
+    let (mut reviewed, mut current_at) = (None::<Rc<RoutingTable>>, clock.now());
+    while !shard.stopping() && !relays.is_stopped.get() {
+        let table = view.newest();
+        let mut wanted: BTreeMap<_, _> = defined(&table).collect();
+        let (count, is_unused) = (wanted.len() + table.vhosts().count(), wanted.is_empty());
+        let is_current = if is_unused { view.is_current(&shard) } else { view.routable(&shard).is_some() };
+        wanted.retain(|id, _| {
+            (is_current || clock.now().since(current_at) < ISOLATION_MAX) && is_here(&shard, id)
+        });
+        relays.retire(&table, &wanted);
+        if is_current {
+            for (id, parameter) in wanted {
+                relays.runners.borrow_mut().entry(id).or_insert_with_key(|id| {
+                    let has_predecessor =
+                        reviewed.as_ref().is_none_or(|table| find(table, id) == Some(parameter));
+                    Runner::start(&shard, &accept, id, parameter, has_predecessor)
+                });
+            }
+            (reviewed, current_at) = (Some(Rc::clone(&table)), clock.now());
+        }
+        let pause = PAUSE_PER_ENTRY * u32::try_from(count).unwrap_or(u32::MAX);
+        if pause >= Duration::from_millis(1) {
+            clock.sleep(pause).await;
+        }
+        if !Rc::ptr_eq(&table, &view.newest()) {
+            continue;
+        }
+        if is_unused && relays.runners.borrow().is_empty() {
+            view.changed().await;
+        } else {
+            clock.finish_by(clock.now() + TICK, pin!(view.changed())).await;
+        }
+    }
+}
+
+/// Stop this shard's relays for good, and wait until they have settled their messages.
+pub(crate) async fn stop<E: Effects>(shard: &ShardServices<E>) {
+    let relays = shard.extension(Relays::default);
+    relays.is_stopped.set(true);
+    relays.runners.borrow().values().for_each(|runner| runner.order(Order::Stop));
+    while relays.runners.borrow().values().any(|runner| !runner.has_ended()) {
+        shard.effects.clock().sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Start a relay again, if this shard runs it.
+pub(crate) fn restart<E: Effects>(shard: &ShardServices<E>, id: &RelayId) {
+    shard.extension(Relays::default).runners.borrow().get(id).inspect(|runner| runner.order(Order::Stop));
+}
+
+/// The relays of this shard.
+pub(crate) fn statuses<E: Effects>(shard: &ShardServices<E>) -> Vec<(RelayId, Status)> {
+    let describe = |(id, runner): (&RelayId, &Rc<Runner>)| {
+        let mut status = runner.status.borrow().clone();
+        status.node = Some(shard.identity.node_id.0);
+        (id.clone(), status)
+    };
+    shard.extension(Relays::default).runners.borrow().iter().map(describe).collect()
+}
+
+impl Relays {
+    /// Stop the runners that are not wanted as they are. A successor starts only after its predecessor has ended.
+    fn retire(&self, table: &RoutingTable, wanted: &BTreeMap<RelayId, &Arc<Parameter>>) {
+        self.runners.borrow_mut().retain(|id, runner| {
+            if wanted.get(id) != Some(&&runner.parameter) {
+                runner.order(if find(table, id).is_some() { Order::Stop } else { Order::Delete });
+            }
+            !runner.has_ended()
+        });
+    }
+
+    fn window_bytes<E: Effects>(&self, shard: &ShardServices<E>) -> usize {
+        let share =
+            shard.config().memory_per_shard_bytes() / MEMORY_SHARE / self.runners.borrow().len().max(1);
+        share.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX)
+    }
+}
+
+fn defined(table: &RoutingTable) -> impl Iterator<Item = (RelayId, &Arc<Parameter>)> {
+    table.vhosts().flat_map(|vhost| {
+        vhost
+            .parameters()
+            .filter_map(|it| Some(((Kind::of(&it.component)?, vhost.name.clone(), it.name.clone()), it)))
+    })
+}
+
+fn find<'a>(table: &'a RoutingTable, (kind, vhost, name): &RelayId) -> Option<&'a Arc<Parameter>> {
+    table.vhost(vhost)?.parameter(kind.component(), name)
+}
+
+fn is_here<E: Effects>(shard: &ShardServices<E>, (kind, vhost, name): &RelayId) -> bool {
+    // A bridge runs beside its local session.
+    let key = [if *kind == Kind::Bridge { Kind::BRIDGE_SESSION_PREFIX } else { vhost }, name].concat();
+    let image = shard.image();
+    gateway::store_for(&image, key.as_bytes()).is_some_and(|store| {
+        store::leader(&image, store).is_some_and(|(node, _)| node == shard.identity.node_id)
+            && store::owner(shard, store) == Some(shard.index)
+    })
+}

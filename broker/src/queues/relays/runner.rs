@@ -1,0 +1,212 @@
+//! The task of one relay, from its definition to its end, and what it reports.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use ::topology::{Change, Parameter};
+use futures_util::FutureExt;
+use futures_util::task::AtomicWaker;
+use relay::{Context, Definition, Kind, Relay, State, Status};
+use runtime::{Clock, Effects, Monotonic};
+
+use super::connections::Connections;
+use super::{Accept, RelayId, Relays, find};
+use crate::health::{Kind as Problem, Raised};
+use crate::queues::topology;
+use crate::shard::services::ShardServices;
+
+/// How long a deleted bridge tries to end its sessions.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// A relay that cannot forward for this long is a problem of the cluster. It also logs at most one failure and one drop in this time.
+const FAILING_AFTER: Duration = Duration::from_secs(30);
+const DELETE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the supervisor wants. A later variant overrides an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Order {
+    Run,
+    Stop,
+    Delete,
+}
+
+pub(super) struct Runner {
+    id: RelayId,
+    pub(super) parameter: Arc<Parameter>,
+    pub(super) status: RefCell<Status>,
+    order: Cell<Order>,
+    waker: AtomicWaker,
+    has_ended: Cell<bool>,
+}
+
+/// What has been logged and raised about a relay.
+#[derive(Default)]
+struct Reported {
+    failing_since: Option<Monotonic>,
+    /// When a failure and a drop were last logged.
+    logged_at: [Option<Monotonic>; 2],
+    problem: Option<Raised>,
+}
+
+impl Runner {
+    pub(super) fn start<E: Effects>(
+        shard: &Rc<ShardServices<E>>,
+        accept: &Accept,
+        id: &RelayId,
+        parameter: &Arc<Parameter>,
+        has_predecessor: bool,
+    ) -> Rc<Self> {
+        let runner = Rc::new(Self {
+            id: id.clone(),
+            parameter: Arc::clone(parameter),
+            status: RefCell::default(),
+            order: Cell::new(Order::Run),
+            waker: AtomicWaker::new(),
+            has_ended: Cell::new(false),
+        });
+        let (config, mut context) = (shard.config(), Context::default());
+        context.message_bytes_max = if id.0 == Kind::Shovel {
+            config.amqp_message_bytes_max()
+        } else {
+            config.mqtt_packet_bytes_max()
+        };
+        (context.cluster, context.has_predecessor) = (shard.identity.cluster_id.clone(), has_predecessor);
+        let (this, here, accept) = (Rc::clone(&runner), Rc::clone(shard), Rc::clone(accept));
+        shard.effects.spawn(async move {
+            Box::pin(this.run(&here, &accept, &context)).await;
+            this.has_ended.set(true);
+        });
+        runner
+    }
+
+    pub(super) fn order(&self, order: Order) {
+        self.order.update(|earlier| earlier.max(order));
+        self.waker.wake();
+    }
+
+    pub(super) const fn has_ended(&self) -> bool {
+        self.has_ended.get()
+    }
+
+    async fn run<E: Effects>(&self, shard: &Rc<ShardServices<E>>, accept: &Accept, context: &Context) {
+        let ((kind, vhost, name), mut reported) = (&self.id, Reported::default());
+        let definition =
+            match Definition::parse(*kind, vhost, name, &self.parameter.value.parse().unwrap_or_default()) {
+                Ok(definition) => definition,
+                Err(error) => {
+                    self.report(shard, &mut reported, Status::idle(State::Terminated, Some(error)));
+                    return self.stopped().await;
+                }
+            };
+        if definition.is_paused {
+            self.status.replace(Status::idle(State::Paused, None));
+        } else if self.drive(shard, accept, Relay::new(&definition, context), Some(&mut reported)).await {
+            self.delete_definition(shard).await;
+        }
+        self.stopped().await;
+        if let Some(relay) =
+            Relay::clean_up(&definition, context).filter(|_| self.order.get() == Order::Delete)
+        {
+            let clock = shard.effects.clock();
+            if clock
+                .finish_by(clock.now() + CLEAN_UP_TIMEOUT, Box::pin(self.drive(shard, accept, relay, None)))
+                .await
+                .is_none()
+            {
+                tracing::warn!(
+                    relay = self.title(),
+                    "a deleted bridge could not end both of its sessions; they remain until they expire"
+                );
+            }
+        }
+    }
+
+    async fn stopped(&self) {
+        poll_fn(|context| {
+            self.waker.register(context.waker());
+            if self.order.get() == Order::Run { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+    }
+
+    /// Step a relay until it ends, and return whether it is complete. One that cleans up neither reports nor takes orders.
+    async fn drive<E: Effects>(
+        &self,
+        shard: &ShardServices<E>,
+        accept: &Accept,
+        relay: Relay,
+        mut reported: Option<&mut Reported>,
+    ) -> bool {
+        let (clock, relays, relay) =
+            (shard.effects.clock(), shard.extension(Relays::default), &RefCell::new(relay));
+        let accept = |end| accept(self.id.0, end);
+        let (mut connections, mut tick) =
+            (Connections::new(shard, &accept, relay), Box::pin(clock.sleep(Duration::ZERO)));
+        poll_fn(|context| {
+            self.waker.register(context.waker());
+            if reported.is_some() && self.order.get() != Order::Run {
+                relay.borrow_mut().stop();
+            }
+            relay.borrow_mut().advance(clock.now().as_millis(), clock.unix_ms(), relays.window_bytes(shard));
+            connections.poll(context);
+            let relay = relay.borrow();
+            reported.iter_mut().for_each(|reported| self.report(shard, reported, relay.status()));
+            while tick.poll_unpin(context).is_ready() {
+                tick.set(clock.sleep(Duration::from_millis(relay.tick_ms())));
+            }
+            if relay.has_ended() { Poll::Ready(relay.is_complete()) } else { Poll::Pending }
+        })
+        .await
+    }
+
+    async fn delete_definition<E: Effects>(&self, shard: &Rc<ShardServices<E>>) {
+        let ((kind, vhost, name), messages) = (&self.id, self.status.borrow().counts.sent);
+        tracing::info!(relay = self.title(), messages, "the shovel is complete, and is deleted");
+        while find(&topology::view(shard).newest(), &self.id) == Some(&self.parameter)
+            && Box::pin(topology::change_for(
+                shard,
+                Change::delete_parameter(vhost.clone(), kind.component(), name),
+                None,
+            ))
+            .await
+            .is_err()
+            && self.order.get() == Order::Run
+        {
+            shard.effects.clock().sleep(DELETE_RETRY_PAUSE).await;
+        }
+    }
+
+    fn report<E: Effects>(&self, shard: &ShardServices<E>, reported: &mut Reported, status: Status) {
+        let (now, old) = (shard.effects.clock().now(), self.status.take());
+        let mut may_log = |line: usize| {
+            reported.logged_at[line].take_if(|at| now.since(*at) >= FAILING_AFTER);
+            reported.logged_at[line].is_none() && reported.logged_at[line].replace(now).is_none()
+        };
+        if status.reason.is_some() && may_log(0) {
+            tracing::warn!(relay = self.title(), reason = status.reason, "cannot forward messages");
+        }
+        if status.counts.dropped > old.counts.dropped && may_log(1) {
+            let reason = status.last_drop.as_deref().unwrap_or("messages at QoS 0 are not held");
+            tracing::warn!(relay = self.title(), reason, total = status.counts.dropped, "dropping messages");
+        }
+        reported.failing_since = status.reason.as_ref().map(|_| reported.failing_since.unwrap_or(now));
+        let is_failing = status.state == State::Terminated
+            || reported.failing_since.is_some_and(|it| now.since(it) >= FAILING_AFTER);
+        reported.problem.take_if(|_| status.reason != old.reason);
+        if let (true, None, Some(reason)) = (is_failing, &reported.problem, &status.reason) {
+            reported.problem =
+                Some(shard.replicas.problems().raise_scoped(Problem::RelayFailing, &*self.title(), reason));
+        }
+        self.status.replace(status);
+    }
+
+    fn title(&self) -> String {
+        match &self.id {
+            (Kind::Shovel, vhost, name) => format!("shovel {name} in vhost {vhost}"),
+            (_, _, name) => format!("MQTT bridge {name}"),
+        }
+    }
+}

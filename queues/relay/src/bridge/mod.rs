@@ -1,0 +1,260 @@
+//! An MQTT bridge: a persistent session in this cluster, one at the remote broker, and a window for each direction.
+//!
+//! Acknowledgements share a connection with the messages of the other direction, so two full windows could wait for each other.
+//! The local connection is therefore read whenever it owes a response. If its messages then overflow their window, the bridge
+//! leaves them unacknowledged, and later reconnects to get them again.
+
+mod client;
+mod direction;
+mod rules;
+
+use bytes::{Buf, Bytes, BytesMut};
+use mqtt::{Publish, RetainHandling, Version};
+
+use self::client::{Client, Dialect, Event, Session};
+use self::direction::{Direction, has_passed};
+pub(crate) use self::rules::{Rules, note_removed_filters};
+use crate::machine::{Machine, Phase, Turn};
+use crate::mutant::{Mutant, planted};
+use crate::window::WINDOW_MAX;
+use crate::{Context, Definition, End, Endpoint, Kind, Result, Status};
+
+const LOCAL: End = 0;
+const REMOTE: End = 1;
+/// The local Receive Maximum after an overflow, which only large messages cause.
+const SMALL_WINDOW: u16 = 32;
+/// How often a refused subscription is tried again.
+const RESUBSCRIBE_MS: u64 = 10_000;
+
+pub(crate) struct Bridge {
+    rules: Rules,
+    /// Its entry in the hop list.
+    id: String,
+    client_ids: [String; 2],
+    dialect: Dialect,
+    message_bytes_max: usize,
+    clients: [Option<Client>; 2],
+    /// By the end that the messages come from.
+    directions: [Direction; 2],
+    /// When all subscriptions of an end were last sent, and whether the broker has answered them.
+    subscribed: [(u64, bool); 2],
+    /// The local session has delivered its retained messages to an earlier remote session, or an earlier run.
+    has_spent_retained: bool,
+    is_remote_session_new: bool,
+    has_overflowed: bool,
+    /// For a deleted bridge, whether each of its sessions has been ended.
+    ended_sessions: Option<[bool; 2]>,
+}
+
+impl Bridge {
+    pub(crate) fn new(rules: &Rules, definition: &Definition, context: &Context) -> Self {
+        // With its prefix, this is the longest client id that every broker must accept.
+        let id = format!(
+            "{:015x}",
+            queue_types::publisher_id(&format!("{}/{}", context.cluster, definition.name)) >> 4
+        );
+        let remote_id = rules.client_id.clone().unwrap_or_else(|| format!("millrace{id}"));
+        Self {
+            rules: rules.clone(),
+            id,
+            client_ids: [format!("{}{}", Kind::BRIDGE_SESSION_PREFIX, definition.name), remote_id],
+            dialect: rules.dialect.unwrap_or(Dialect::Five),
+            message_bytes_max: context.message_bytes_max,
+            clients: [None, None],
+            directions: [Direction::new(), Direction::new()],
+            subscribed: [(0, false); 2],
+            has_spent_retained: false,
+            is_remote_session_new: false,
+            has_overflowed: false,
+            ended_sessions: None,
+        }
+    }
+
+    /// A bridge that only connects with a clean start, and is then complete.
+    pub(crate) fn ending_sessions(self) -> Self {
+        Self { ended_sessions: Some([false; 2]), ..self }
+    }
+
+    fn on_connected(&mut self, now_ms: u64, end: End, is_present: bool) {
+        let Some(client) = &mut self.clients[end] else { return };
+        if let Some(ended) = &mut self.ended_sessions {
+            ended[end] = true;
+            return client.close();
+        }
+        self.directions[end].window.forget(|message| is_present && message.qos > 0);
+        // Before MQTT 5, every SUBSCRIBE repeats the retained messages.
+        if !is_present || !self.subscribed[end].1 || client.version == Version::V5 {
+            client.subscribe(&self.rules.sides[end], RetainHandling::IfNew);
+            self.subscribed[end] = (now_ms, false);
+        }
+        match end {
+            LOCAL => self.has_spent_retained = is_present,
+            _ => self.is_remote_session_new |= !is_present,
+        }
+    }
+
+    /// Only an explicit refusal lowers the version: a proxy also closes connections while its broker restarts.
+    fn fall_back(&mut self) -> Result {
+        let next = match (self.rules.dialect, self.dialect) {
+            (None, Dialect::Five) => Dialect::Flagged,
+            (None, Dialect::Flagged) => Dialect::Plain,
+            _ => return Err("the broker does not support this version of MQTT".to_owned()),
+        };
+        self.rules.check_echo(next)?;
+        self.dialect = next;
+        self.clients[REMOTE].iter_mut().for_each(Client::close);
+        Ok(())
+    }
+
+    fn on_publish(&mut self, turn: Turn, end: End, publish: &Publish<'_>) {
+        let is_target_away = !self.clients[1 - end].as_ref().is_some_and(Client::is_connected);
+        let direction = &mut self.directions[end];
+        let overflows = end == LOCAL && direction.window.bytes() >= 2 * turn.bytes_max;
+        if publish.qos > 0 && end == LOCAL && (overflows || self.has_overflowed) {
+            self.has_overflowed = true;
+            return;
+        }
+        match self.rules.map(end, publish.topic).filter(|_| !has_passed(publish, &self.id)) {
+            None => direction.pass((publish.qos > 0).then_some(publish.id)),
+            Some(_) if publish.qos == 0 && (overflows || (is_target_away && !publish.retain)) => {
+                direction.dropped += 1
+            }
+            Some(topic) => direction.take(turn.now_ms, publish, topic, &self.id),
+        }
+    }
+
+    /// Repeat the subscriptions of a ready connection if one was refused, or to get the retained messages for a new remote session.
+    fn review_subscriptions(&mut self, now_ms: u64, end: End) {
+        let is_remote_ready = self.phase(REMOTE) == Phase::Ready;
+        let Some(client) =
+            self.clients[end].as_mut().filter(|it| it.phase() == Phase::Ready && it.is_writable())
+        else {
+            return;
+        };
+        let (subscribed_ms, is_answered) = &mut self.subscribed[end];
+        *is_answered = client.refused.is_none();
+        if end == LOCAL && is_remote_ready {
+            if self.is_remote_session_new && self.has_spent_retained {
+                client.subscribe(&self.rules.sides[end], RetainHandling::Always);
+            }
+            (self.is_remote_session_new, self.has_spent_retained) = (false, true);
+        }
+        if client.refused.is_some()
+            && client.version == Version::V5
+            && now_ms >= *subscribed_ms + RESUBSCRIBE_MS
+        {
+            (client.refused, *subscribed_ms) = (None, now_ms);
+            client.subscribe(&self.rules.sides[end], RetainHandling::IfNew);
+        }
+    }
+}
+
+impl Machine for Bridge {
+    /// The remote broker waits for the local session, so that its messages at QoS 0 have somewhere to go.
+    fn wants_connection(&self, end: End) -> bool {
+        self.ended_sessions
+            .map_or(end == LOCAL || self.clients[LOCAL].as_ref().is_some_and(Client::is_connected), |ended| {
+                !ended[end]
+            })
+    }
+
+    fn open(&mut self, turn: Turn, end: End, endpoint: &Endpoint) {
+        let session = Session {
+            dialect: if end == LOCAL { Dialect::Five } else { self.dialect },
+            client_id: &self.client_ids[end],
+            is_clean: self.ended_sessions.is_some() || planted(Mutant::StartsClean),
+            receive_max: if end == LOCAL && std::mem::take(&mut self.has_overflowed) {
+                SMALL_WINDOW
+            } else {
+                WINDOW_MAX
+            },
+        };
+        self.clients[end] = Some(Client::new(turn.now_ms, endpoint, &session));
+    }
+
+    fn close(&mut self, turn: Turn, end: End, cause: Option<&str>) {
+        self.clients[end] = None;
+        self.directions[end].window.lose_source();
+        self.directions[1 - end].window.lose_target(turn.now_ms, cause.unwrap_or_default());
+    }
+
+    fn phase(&self, end: End) -> Phase {
+        self.clients[end].as_ref().map_or(Phase::Closed, Client::phase)
+    }
+
+    fn wants_input(&self, turn: Turn, end: End) -> bool {
+        self.directions[end].window.bytes() < turn.bytes_max
+            || self.phase(end) == Phase::Closing
+            || (end == LOCAL
+                && (!self.clients[LOCAL].as_ref().is_some_and(Client::is_connected)
+                    || self.directions[REMOTE].window.has_in_flight()))
+    }
+
+    fn receive(&mut self, turn: Turn, end: End, input: &mut BytesMut) -> Result {
+        let mut rest = &input[..];
+        // Local messages have passed a limit already, and one from AMQP or Kafka may be larger.
+        let bytes_max = if end == LOCAL { usize::MAX } else { self.message_bytes_max };
+        while let Some(client) = &mut self.clients[end] {
+            client.liveness.heard(turn.now_ms);
+            match client.next(&mut rest, bytes_max)? {
+                None => break,
+                Some(Event::Connected(is_present)) => self.on_connected(turn.now_ms, end, is_present),
+                Some(Event::Unsupported) => self.fall_back()?,
+                Some(Event::Publish(publish)) => self.on_publish(turn, end, &publish),
+                Some(Event::Acknowledged(id, reason)) => {
+                    self.directions[1 - end].settle(turn.now_ms, id, reason)
+                }
+                Some(Event::Oversized(id)) => {
+                    self.directions[end].note_drop(
+                        "a message of the remote broker exceeds millrace.mqtt.packet.max.bytes".to_owned(),
+                    );
+                    self.directions[end].pass(id);
+                }
+            }
+        }
+        input.advance(input.len() - rest.len());
+        Ok(())
+    }
+
+    fn advance(&mut self, turn: Turn, end: End) -> Result {
+        self.review_subscriptions(turn.now_ms, end);
+        self.directions[end].acknowledge(self.clients[end].as_mut().filter(|it| it.is_connected()));
+        let is_reading = self.wants_input(turn, end);
+        let Some(client) = &mut self.clients[end] else { return Ok(()) };
+        let starts_again = end == LOCAL
+            && self.has_overflowed
+            && self.directions[LOCAL].window.bytes() < turn.bytes_max
+            && !self.directions[LOCAL].window.has_tags();
+        if !turn.is_stopping && !starts_again {
+            self.directions[1 - end].publish(turn.now_ms, client);
+        } else if self.directions.iter().all(|it| !it.window.has_in_flight()) {
+            client.close();
+        }
+        client.run_timers(turn.now_ms, is_reading)
+    }
+
+    fn take_output(&mut self, end: End) -> Vec<Bytes> {
+        self.clients[end]
+            .iter_mut()
+            .filter(|it| !it.output.is_empty())
+            .map(|it| std::mem::take(&mut it.output).into())
+            .collect()
+    }
+
+    fn is_complete(&self) -> bool {
+        self.ended_sessions == Some([true; 2])
+    }
+
+    fn report(&self, status: &mut Status) {
+        let ([outward, inward], counts) = (&self.directions, &mut status.counts);
+        (counts.sent, counts.received) = (outward.window.confirmed, inward.window.confirmed);
+        (counts.pending, counts.dropped) =
+            ((outward.window.count() + inward.window.count()) as u64, outward.dropped + inward.dropped);
+        status.last_drop = outward.last_drop.clone().or_else(|| inward.last_drop.clone());
+        let refused = self.clients.iter().flatten().find_map(|it| it.refused.as_deref());
+        status.reason = status
+            .reason
+            .take()
+            .or_else(|| outward.window.refusal().or(inward.window.refusal()).or(refused).map(str::to_owned));
+    }
+}

@@ -1,0 +1,123 @@
+use mqtt::{Ack, Packet, Properties, Publish, Reason, Version};
+use serde_json::json;
+
+use super::{BYTES_MAX, Rig};
+use crate::{End, Kind, State};
+
+const LOCAL: End = 0;
+const REMOTE: End = 1;
+
+fn new() -> Rig {
+    Rig::new(Kind::Bridge, &json!({"remote": "mqtt://hub", "in": "#", "out": "#"}))
+}
+
+fn running() -> Rig {
+    let mut rig = new();
+    for end in [LOCAL, REMOTE] {
+        rig.accept(end);
+    }
+    assert_eq!(rig.relay.status().state, State::Running);
+    rig
+}
+
+impl Rig {
+    fn packet(&mut self, end: End, packet: &Packet<'_>) {
+        let mut bytes = Vec::new();
+        packet.encode(Version::V5, &mut bytes);
+        self.feed(end, &bytes);
+    }
+
+    fn accept(&mut self, end: End) {
+        self.packet(
+            end,
+            &Packet::ConnAck { session_present: true, reason: Reason::SUCCESS, properties: Properties::NONE },
+        );
+        self.packet(end, &Packet::SubAck { id: 60_001, properties: Properties::NONE, reasons: &[1] });
+    }
+
+    fn publish(&mut self, end: End, id: u16, topic: &str, bytes: usize) {
+        self.packet(
+            end,
+            &Packet::Publish(Publish { qos: 1, id, topic, payload: &vec![0; bytes], ..Publish::default() }),
+        );
+    }
+
+    fn answer(&mut self, end: End, id: u16, reason: Reason) {
+        self.packet(end, &Packet::PubAck(Ack { reason, ..id.into() }));
+    }
+
+    /// The topics and the acknowledged ids that the bridge has sent since the last call, and a dot for DISCONNECT.
+    fn sent_to(&mut self, end: End) -> String {
+        let bytes = self.relay.take_output(end).concat();
+        let mut rest = &bytes[..];
+        let describe = |packet| match packet {
+            Packet::Publish(publish) => publish.topic.to_owned(),
+            Packet::PubAck(ack) => ack.id.to_string(),
+            Packet::Disconnect { .. } => ".".to_owned(),
+            _ => String::new(),
+        };
+        std::iter::from_fn(|| Packet::read(&mut rest, Version::V5, usize::MAX).unwrap())
+            .map(describe)
+            .collect()
+    }
+}
+
+#[test]
+fn a_denied_message_is_held_and_an_invalid_one_is_reported() {
+    let mut rig = running();
+    rig.publish(LOCAL, 7, "a", 1);
+    rig.publish(LOCAL, 8, "b", 1);
+    rig.answer(REMOTE, 1, Reason::NOT_AUTHORIZED);
+    rig.wait(100);
+    assert_eq!(
+        [rig.sent_to(REMOTE), rig.sent_to(LOCAL), rig.reason()],
+        ["aa", "", "a message for a is refused: Not authorized"]
+    );
+    rig.answer(REMOTE, 2, Reason::SUCCESS);
+    rig.answer(REMOTE, 3, Reason::TOPIC_NAME_INVALID);
+    assert_eq!((&*rig.sent_to(LOCAL), rig.relay.status().counts.dropped), ("78", 1));
+    rig.check_damaged_replays(new);
+}
+
+#[test]
+fn an_oversized_message_is_skipped_and_counted() {
+    let mut rig = running();
+    rig.publish(REMOTE, 5, "large", 3 * BYTES_MAX);
+    rig.publish(REMOTE, 6, "small", 1);
+    assert_eq!(
+        (&*rig.sent_to(LOCAL), &*rig.sent_to(REMOTE), rig.relay.status().counts.dropped),
+        ("small", "5", 1)
+    );
+}
+
+#[test]
+fn two_full_windows_do_not_wait_for_each_other() {
+    let mut rig = running();
+    rig.publish(REMOTE, 9, "i", BYTES_MAX - 50);
+    for id in 1..=3 {
+        assert!(rig.relay.wants_input(LOCAL) && !rig.relay.wants_input(REMOTE));
+        rig.publish(LOCAL, id, "o", BYTES_MAX);
+    }
+    assert_eq!(rig.relay.status().counts.pending, 3);
+    rig.answer(LOCAL, 1, Reason::SUCCESS);
+    (1..=2).for_each(|id| rig.answer(REMOTE, id, Reason::SUCCESS));
+    assert_eq!(rig.sent_to(LOCAL), "i12.");
+    rig.relay.lose(LOCAL, "closed".to_owned());
+    rig.wait(0);
+    rig.accept(LOCAL);
+    rig.publish(LOCAL, 3, "again", 1);
+    assert_eq!([rig.sent_to(REMOTE), rig.reason()], ["o9oagain", ""]);
+}
+
+#[test]
+fn only_a_refusal_lowers_the_version_and_never_into_a_loop() {
+    let mut rig = new();
+    rig.accept(LOCAL);
+    rig.relay.lose(REMOTE, "closed".to_owned());
+    for level in [5, 0x84, 0x84] {
+        rig.wait(1_000);
+        assert_eq!(rig.relay.take_output(REMOTE).concat()[8], level);
+        rig.feed(REMOTE, &[0x20, 2, 0, 1]);
+    }
+    assert!(rig.reason().contains("overlap"));
+}

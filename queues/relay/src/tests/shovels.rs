@@ -1,0 +1,146 @@
+use amqp::{FRAME_MAX, Frame, LongString, Method, Output};
+use queue_types::TableView;
+use serde_json::json;
+
+use super::{BYTES_MAX, Rig};
+use crate::{End, Kind, State};
+
+const SOURCE: End = 0;
+const TARGET: End = 1;
+
+fn new() -> Rig {
+    Rig::new(
+        Kind::Shovel,
+        &json!({"src-uri": "amqp://a", "src-queue": "q", "dest-uri": "amqp://b", "dest-exchange": "x"}),
+    )
+}
+
+fn running() -> Rig {
+    let mut rig = new();
+    rig.greet(TARGET, &[Method::ConfirmSelectOk]);
+    rig.greet(
+        SOURCE,
+        &[
+            Method::QueueDeclareOk { queue: "q", messages: 9, consumers: 0 },
+            Method::BasicConsumeOk { consumer_tag: "" },
+        ],
+    );
+    assert_eq!(rig.relay.status().state, State::Running);
+    rig
+}
+
+impl Rig {
+    fn send(&mut self, end: End, method: Method<'_>, body: Option<&[u8]>) {
+        let mut out = Output::default();
+        out.method((method.id().0 != 10).into(), &method);
+        body.inspect(|body| out.content(1, &[], body, None));
+        self.feed(end, &out.take().concat());
+    }
+
+    fn greet(&mut self, end: End, then: &[Method<'_>]) {
+        let (properties, none) = (TableView::default(), LongString::default());
+        let start =
+            Method::ConnectionStart { major: 0, minor: 9, properties, mechanisms: none, locales: none };
+        let tune = Method::ConnectionTune { channel_max: 0, frame_max: 0, heartbeat: 0 };
+        self.relay.take_output(end);
+        [start, tune, Method::ConnectionOpenOk, Method::ChannelOpenOk]
+            .iter()
+            .chain(then)
+            .for_each(|it| self.send(end, *it, None));
+    }
+
+    fn deliver(&mut self, tag: u64, body: &[u8]) {
+        self.send(
+            SOURCE,
+            Method::BasicDeliver {
+                consumer_tag: "",
+                tag,
+                redelivered: false,
+                exchange: b"",
+                routing_key: b"k",
+            },
+            Some(body),
+        );
+    }
+
+    fn confirm(&mut self, tag: u64) {
+        self.send(TARGET, Method::BasicAck { tag, multiple: true }, None);
+    }
+
+    /// The bodies and the acknowledged tags that the shovel has sent since the last call.
+    fn sent(&mut self) -> String {
+        let bytes = [TARGET, SOURCE].map(|end| self.relay.take_output(end).concat()).concat();
+        let (mut rest, mut text) = (&bytes[..], String::new());
+        while let Some(frame) = Frame::read(&mut rest, FRAME_MAX).unwrap() {
+            match (frame.kind, Method::decode(frame.payload)) {
+                (Frame::BODY, _) => text += str::from_utf8(frame.payload).unwrap(),
+                (Frame::METHOD, Ok(Method::BasicAck { tag, .. })) => text += &tag.to_string(),
+                _ => {}
+            }
+        }
+        text
+    }
+}
+
+#[test]
+fn only_the_returned_message_is_repeated_and_it_holds_back_later_ones() {
+    let mut rig = running();
+    (1..).zip([b"a", b"b", b"c", b"d"]).for_each(|(tag, body)| rig.deliver(tag, body));
+    rig.confirm(1);
+    assert_eq!(rig.sent(), "abc1");
+    rig.send(
+        TARGET,
+        Method::BasicReturn { code: 312, text: "", exchange: b"x", routing_key: b"k" },
+        Some(b"b"),
+    );
+    rig.confirm(3);
+    rig.wait(100);
+    assert_eq!((&*rig.sent(), rig.reason().contains("no binding")), ("b", true));
+    rig.confirm(4);
+    assert_eq!((&*rig.sent(), &*rig.reason()), ("d3", ""));
+    rig.check_damaged_replays(new);
+}
+
+#[test]
+fn a_failing_target_does_not_use_up_the_delivery_limit() {
+    let mut rig = running();
+    rig.deliver(1, b"a");
+    let fail = |rig: &mut Rig| {
+        rig.send(
+            TARGET,
+            Method::ChannelClose { code: 404, text: b"no exchange", class: 60, method: 40 },
+            None,
+        );
+        rig.wait(5_000);
+        rig.greet(TARGET, &[Method::ConfirmSelectOk]);
+        assert_eq!((&*rig.sent(), &*rig.reason()), ("a", "amqp://b: no exchange (404)"));
+    };
+    fail(&mut rig);
+    assert_eq!(rig.attempt(SOURCE), Some(1));
+    rig.relay.lose(SOURCE, "consumer timeout".to_owned());
+    fail(&mut rig);
+    assert_eq!(rig.attempt(SOURCE), None);
+    rig.confirm(1);
+    assert_eq!(rig.attempt(SOURCE), Some(2));
+}
+
+#[test]
+fn a_source_that_ignores_the_prefetch_is_not_read() {
+    let mut rig = running();
+    (1..100).for_each(|tag| rig.deliver(tag, b""));
+    assert!(!rig.relay.wants_input(SOURCE) && rig.relay.wants_input(TARGET));
+}
+
+#[test]
+fn an_oversized_message_halts_the_shovel_and_stays_unacknowledged() {
+    let mut rig = running();
+    (1..).zip([&b"a"[..], &vec![b'b'; BYTES_MAX + 1], b"c"]).for_each(|(tag, body)| rig.deliver(tag, body));
+    rig.confirm(1);
+    assert_eq!(rig.sent(), "a1");
+    rig.relay.lose(SOURCE, String::new());
+    rig.wait(10_000);
+    assert_eq!(
+        (rig.relay.status().state, rig.attempt(SOURCE), rig.relay.has_ended()),
+        (State::Terminated, None, false)
+    );
+}
