@@ -85,9 +85,12 @@ pub(crate) fn answer_peer<E: Effects>(
 
 async fn answer<E: Effects>(shard: &Shard<E>, request: &[u8]) -> Option<Bytes> {
     Some(match postcard::from_bytes(request).ok()? {
-        Query::Stats(queues) => encode(
-            &queues.into_iter().map(|queue| store::queue_stats(shard, queue)).collect::<Option<Vec<_>>>()?,
-        ),
+        Query::Stats(queues) => {
+            // The store of exclusive queues starts with its first use, which may be this one.
+            store::is_serving(shard, queues.first()?.store).then_some(())?;
+            let stats = queues.into_iter().map(|queue| store::queue_stats(shard, queue));
+            encode(&stats.collect::<Option<Vec<_>>>()?)
+        }
         Query::Peek(queue, count) => {
             let messages = within_limit(store::peek(shard, queue, count, false).await.ok()?);
             encode(&Vec::from_iter(messages.into_iter().map(|it| it.delivery)))

@@ -228,6 +228,12 @@ impl<E: Effects> Session for ShardSession<E> {
         self.run(async move |actor| Ok(cluster::nodes(&actor.shard, only_local).await))
     }
 
+    fn members(&self) -> Result<Vec<(i32, bool)>> {
+        self.run(async move |actor| {
+            Ok(actor.shard.image().brokers().map(|it| (it.id.0, !it.is_fenced)).collect())
+        })
+    }
+
     fn node_resources(&self, nodes: Vec<i32>) -> Result<Vec<BTreeMap<String, u64>>> {
         self.run(async move |actor| Ok(cluster::resources(&actor.shard, nodes).await))
     }

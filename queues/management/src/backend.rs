@@ -137,6 +137,11 @@ pub trait Session: Send {
     /// All brokers, or only this one.
     fn nodes(&self, only_local: bool) -> Result<Vec<NodeState>>;
 
+    /// The id of each broker, and whether the controller counts it as alive. No broker is asked.
+    fn members(&self) -> Result<Vec<(i32, bool)>> {
+        Ok(vec![(self.context().node, true)])
+    }
+
     /// The disk space and descriptors of each of these brokers, by RabbitMQ's field names.
     fn node_resources(&self, nodes: Vec<i32>) -> Result<Vec<BTreeMap<String, u64>>> {
         Ok(vec![BTreeMap::new(); nodes.len()])

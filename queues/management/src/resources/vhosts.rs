@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use topology::{Change, Vhost, VhostSpec};
 
+use super::cluster::node_name;
 use super::queues;
 use crate::call::Call;
 use crate::definitions::{Encoded, UnknownFields};
@@ -70,7 +71,12 @@ pub(crate) fn definition(vhost: &Vhost) -> Json {
 }
 
 fn render(call: &Call<'_>, vhost: &Vhost) -> Result<Json> {
-    let json = merge(definition(vhost), json!({"tracing": false, "protected_from_deletion": false}));
+    let state = |(id, is_alive)| (node_name(id), if is_alive { "running" } else { "nodedown" });
+    let states: Json = call.session.members()?.into_iter().map(state).collect();
+    let json = merge(
+        definition(vhost),
+        json!({"tracing": false, "cluster_state": states, "protected_from_deletion": false}),
+    );
     Ok(merge(json, queues::totals(call, &queues::visible(call, &[vhost])?)?.to_json()))
 }
 
