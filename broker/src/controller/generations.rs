@@ -26,11 +26,7 @@ use super::small_file::SmallFile;
 use super::{Admitted, Controller, ControllerHost};
 use crate::metadata::{QuorumMember, Snapshot};
 use crate::peers::RequestLine;
-
-/// Exchanges the statuses of two nodes.
-pub(crate) const GENERATIONS_API_KEY: i16 = -10;
-/// Fetches a snapshot from any node that has the metadata log up to the position in the request.
-pub(crate) const SNAPSHOT_API_KEY: i16 = -11;
+use crate::peers::api_keys::{GENERATIONS_API_KEY, SNAPSHOT_API_KEY};
 
 /// Why a node neither runs nor starts.
 pub(crate) const DIVERGED: &str = "this node has metadata that the rest of its cluster has lost: another node was restored from an \

@@ -13,7 +13,7 @@ use client::cluster::Diagnosis;
 use runtime::Effects;
 
 pub(crate) use self::metadata::cluster_stats;
-pub(crate) use self::nodes::{HEALTH_API_KEY, Question, answer_node, ask, of_cluster};
+pub(crate) use self::nodes::{Question, answer_node, ask, of_cluster};
 pub(crate) use self::support::MetricsSource;
 pub(crate) use self::targets::{MissingTargets, kept_dead_letters};
 use crate::health::Kind;

@@ -17,11 +17,9 @@ use runtime::{Clock, Effects};
 
 use super::{Census, assess, support};
 use crate::partitions::scrub;
+use crate::peers::api_keys::HEALTH_API_KEY;
 use crate::peers::{Dialer, RequestLine};
 use crate::shard::services::ShardServices;
-
-/// Not a Kafka API.
-pub(crate) const HEALTH_API_KEY: i16 = -14;
 
 const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(2);
 const SUPPORT_TIMEOUT: Duration = Duration::from_secs(8);

@@ -10,13 +10,11 @@ use bytes::Bytes;
 use net::protocol::alter_configs::AlterConfigsRequest;
 use net::protocol::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use net::protocol::{ApiKey, ErrorCode, RequestHeader, Segment, decode_message};
-use replication::link::{LeaderReply, LeaderRequest, RECORDS_API_KEY, RECORDS_API_VERSION, decode, encode};
+use replication::link::{LeaderReply, LeaderRequest, RECORDS_API_VERSION, decode, encode};
 use runtime::{Clock, Effects};
 use security::Principal;
 
 use super::dispatch::{Handled, dispatch_here};
-use crate::controller::balancing::BALANCER_API_KEY;
-use crate::controller::generations::{GENERATIONS_API_KEY, SNAPSHOT_API_KEY};
 use crate::kafka::handlers::configs::config_resources::TYPE_BROKER_LOGGER;
 use crate::kafka::handlers::configs::connections::TYPE_CONNECTIONS;
 use crate::kafka::handlers::configs::scheduled::TYPE_SCHEDULED;
@@ -25,8 +23,12 @@ use crate::kafka::reply::{ExternalPart, Reply};
 use crate::kafka::request::RequestContext;
 use crate::listeners::session::Session;
 use crate::partitions::leader_calls::answer_broker;
-use crate::partitions::repair::peers::{self, COPY_API_KEY, VERIFY_API_KEY};
-use crate::shard::access_changes::{self, ACCESS_API_KEY};
+use crate::partitions::repair::peers;
+use crate::peers::api_keys::{
+    ACCESS_API_KEY, BALANCER_API_KEY, COPY_API_KEY, GENERATIONS_API_KEY, HEALTH_API_KEY, LINKS_API_KEY,
+    RECORDS_API_KEY, SNAPSHOT_API_KEY, VERIFY_API_KEY,
+};
+use crate::shard::access_changes;
 use crate::shard::controller_requests::{FRAME_SIZE_BYTES, response_to};
 use crate::shard::services::ShardServices;
 
@@ -198,10 +200,8 @@ async fn answer_own_api<E: Effects>(
         (key @ (COPY_API_KEY | VERIFY_API_KEY), 0) => {
             (responds, Box::pin(peers::answer(shard, key, body)).await)
         }
-        (crate::diagnosis::HEALTH_API_KEY, 0) => {
-            whole(Box::pin(crate::diagnosis::answer_node(shard, body)).await)
-        }
-        (crate::mirrors::API_KEY, 0) => whole(Box::pin(crate::mirrors::answer_node(shard, &body)).await),
+        (HEALTH_API_KEY, 0) => whole(Box::pin(crate::diagnosis::answer_node(shard, body)).await),
+        (LINKS_API_KEY, 0) => whole(Box::pin(crate::mirrors::answer_node(shard, &body)).await),
         (ACCESS_API_KEY, 0) => whole(Box::pin(access_changes::answer(shard, body)).await),
         (BALANCER_API_KEY, 0) => whole(
             shard

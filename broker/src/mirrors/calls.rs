@@ -17,14 +17,12 @@ use crate::coordination::groups::copied_offsets::{CopiedOffsets, LocalUse};
 use crate::metadata::ControllerError;
 use crate::partitions::{brokers, groups};
 use crate::peers::Traffic;
+use crate::peers::api_keys::LINKS_API_KEY;
 use crate::shard::controller_requests::response_to;
 use crate::shard::services::ShardServices;
 
-/// In a [`LeaderRequest::Client`].
-pub(crate) const API_KEY: i16 = -15;
-
 const REQUEST: LeaderRequest = LeaderRequest::Client {
-    api_key: API_KEY,
+    api_key: LINKS_API_KEY,
     api_version: 0,
     correlation_id: 0,
     client_id: None,

@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures_util::future::{AbortHandle, LocalBoxFuture, abortable};
 use runtime::{Clock, Effects};
 
-pub(crate) use self::calls::{API_KEY, answer_node, status};
+pub(crate) use self::calls::{answer_node, status};
 pub(crate) use self::control::{execute, stats};
 use crate::metadata::EntryKind;
 use crate::shard::services::ShardServices;

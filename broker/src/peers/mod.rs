@@ -15,6 +15,7 @@ use security::sasl::SaslServer;
 
 use crate::transport::{Channel, Transport};
 
+pub(crate) mod api_keys;
 mod dial;
 mod dialer;
 mod login;

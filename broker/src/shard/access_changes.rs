@@ -13,9 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::controller_requests::response_to;
 use super::services::ShardServices;
 use crate::metadata::{AccessChange, AccessImage, ControllerError};
-
-/// Only brokers that support `millrace.version` 5 know it.
-pub(crate) const ACCESS_API_KEY: i16 = -17;
+use crate::peers::api_keys::ACCESS_API_KEY;
 
 /// Which of the changes the controller makes.
 #[derive(Serialize, Deserialize)]

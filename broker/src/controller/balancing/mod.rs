@@ -22,12 +22,9 @@ use runtime::{Clock, Effects};
 
 use super::{Asked, Controller, ControllerHost};
 use crate::metadata::{ControllerError, MetadataImage};
+use crate::peers::api_keys::BALANCER_API_KEY;
 use changes::{Perform, Performed};
 pub(crate) use changes::{is_supported, stored_moves};
-
-/// The body begins with an `Option<NodeId>`. With an id, that broker's [`balancer::Report`] follows, and the response is its copy
-/// rate as an `Option<u64>`. Without, the response is the status as a list of [`balancer::Entry`].
-pub(crate) const BALANCER_API_KEY: i16 = -3;
 
 /// How often the runner checks whether a step is due.
 const TICK: Duration = Duration::from_millis(250);

@@ -18,10 +18,8 @@ use storage::{Copied, Log, Replicas};
 
 use crate::partitions::brokers::ask_on;
 use crate::peers::Traffic;
+use crate::peers::api_keys::{COPY_API_KEY, VERIFY_API_KEY};
 use crate::shard::services::ShardServices;
-
-pub(crate) const COPY_API_KEY: i16 = -12;
-pub(crate) const VERIFY_API_KEY: i16 = -13;
 
 /// Bytes that one request verifies.
 const VERIFIED_BYTES: u64 = 4 << 20;
