@@ -19,12 +19,14 @@ use super::carried::CarriedRecords;
 use super::client_quotas::ClientQuotas;
 use super::error::ControllerError;
 use super::features::{Feature, MILLRACE_VERSION, QUEUES_LEVEL};
+use super::mirrors::Mirror;
 use super::partition::PartitionImage;
 use super::queue_topics::{QUEUE_TOPIC, is_queue_topic};
 use super::records::{self, LogRecord, MetadataRecord};
 use super::removed_topics::RemovedTopics;
 use super::replica_counts::ReplicaCounts;
 use super::topic_name::is_internal;
+use crate::config::mirrors::MIRROR;
 use crate::config::{BrokerConfig, GroupSettings, Scope, Settings};
 
 /// One topic as the metadata has it.
@@ -76,6 +78,8 @@ pub struct MetadataImage {
     topics: RedBlackTreeMapSync<Arc<str>, Arc<TopicImage>>,
     names: HashTrieMapSync<TopicId, Arc<str>, MapSeed>,
     alike: AlikeNames,
+    /// The decoded [`MIRROR`] setting of each topic that has one.
+    pub(super) mirrors: RedBlackTreeMapSync<Arc<str>, Mirror>,
     removed: RemovedTopics,
     replica_counts: ReplicaCounts,
     brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerImage>>,
@@ -335,6 +339,7 @@ impl MetadataImage {
             assert_eq!(self.names.get(&topic.id), Some(name), "the id leads elsewhere");
             assert!(!self.was_removed(topic.id), "{name} was removed");
             assert_eq!(topic.internal, is_internal(name) || topic.is_for_queues(), "{name}");
+            assert_eq!(self.mirrors.get(name), topic.mirror().as_ref(), "{name}");
             assert!(!topic.partitions.is_empty(), "{name} has no partitions");
             topic.partitions.iter().for_each(PartitionImage::check_invariants);
         }
@@ -456,6 +461,7 @@ impl ImageBuilder {
                     }
                     self.image.topics.remove_mut(&name);
                     self.image.alike.remove(&name);
+                    self.image.mirrors.remove_mut(&name);
                 }
                 self.image.removed.insert(*topic_id);
             }
@@ -471,9 +477,7 @@ impl ImageBuilder {
                 }
             }
             MetadataRecord::TopicConfig { topic, key, value } => {
-                if let Some(topic) = self.image.topics.get_mut(topic.as_str()) {
-                    set(&mut Arc::make_mut(topic).configs, &mut self.image.bytes, key, value.as_deref());
-                }
+                self.set_topic_config(topic, key, value.as_deref())
             }
             MetadataRecord::BrokerConfig { node, key, value } => {
                 let configs = self.image.broker_configs.entry(*node).or_default();
@@ -493,6 +497,17 @@ impl ImageBuilder {
             }
             MetadataRecord::ProducerIds { next } => {
                 self.image.next_producer_id = self.image.next_producer_id.max(*next);
+            }
+        }
+    }
+
+    fn set_topic_config(&mut self, topic: &str, key: &str, value: Option<&str>) {
+        let Some(topic) = self.image.topics.get_mut(topic) else { return };
+        set(&mut Arc::make_mut(topic).configs, &mut self.image.bytes, key, value);
+        if key == MIRROR {
+            self.image.mirrors.remove_mut(&topic.name);
+            if let Some(mirror) = topic.mirror() {
+                self.image.mirrors.insert_mut(Arc::clone(&topic.name), mirror);
             }
         }
     }

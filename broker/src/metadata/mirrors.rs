@@ -159,8 +159,18 @@ impl MetadataImage {
     pub(crate) fn mirrors<'a>(
         &'a self,
         link: &'a str,
-    ) -> impl Iterator<Item = (&'a Arc<TopicImage>, Mirror)> {
-        self.topics().filter_map(move |topic| Some((topic, topic.mirror().filter(|it| it.link == link)?)))
+    ) -> impl Iterator<Item = (&'a Arc<TopicImage>, &'a Mirror)> {
+        self.all_mirrors().filter(move |(_, it)| it.link == link)
+    }
+
+    /// The mirrors of all links, in order of name.
+    pub(crate) fn all_mirrors(&self) -> impl Iterator<Item = (&Arc<TopicImage>, &Mirror)> {
+        self.mirrors.iter().filter_map(|(name, mirror)| Some((self.topic(name)?, mirror)))
+    }
+
+    /// Unlike [`TopicImage::mirror`], this decodes nothing.
+    pub(crate) fn mirror(&self, topic: &str) -> Option<&Mirror> {
+        self.mirrors.get(topic)
     }
 
     /// The topics that a link has promoted, also those that were deleted since. It does not mirror them again.

@@ -92,14 +92,15 @@ impl GroupCoordinator {
                 self.offsets.latest((group, &topic.name, partition)).filter(|it| it.is_in(topic.id))
             };
             let uses_since = |ms| self.uses_here(group, (&topic.name, topic.id), ms);
-            let is_local = match topic.mirror() {
+            let mirror = config.image.mirror(&topic.name);
+            let is_local = match mirror {
                 Some(mirror) if !mirror.copies() => return Err(GroupError::CoordinatorNotAvailable),
                 Some(mirror) => uses_since(if mirror.is_adopted { mirror.since_ms } else { i64::MIN }),
                 // After a promotion, offsets that were deleted here stay deleted.
                 None => uses_since(i64::MIN) || offsets.iter().all(|it| stored(it.partition).is_none()),
             };
             if is_local {
-                let is_overtaken = topic.mirror().is_some()
+                let is_overtaken = mirror.is_some()
                     && offsets
                         .iter()
                         .any(|it| stored(it.partition).is_some_and(|own| own.offset < it.offset));

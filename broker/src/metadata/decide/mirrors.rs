@@ -140,7 +140,7 @@ impl<'a> LinkChange<'a> {
         for (topic, before) in self.image.mirrors(&self.link.name) {
             let mut mirror = before.clone();
             update(topic, &mut mirror);
-            if mirror != before {
+            if mirror != *before {
                 self.set_setting(&topic.name, MIRROR, json(&mirror));
             }
         }
@@ -211,7 +211,7 @@ impl<'a> LinkChange<'a> {
     }
 
     fn follow_existing(&mut self, topic: &TopicImage, source: &SourceTopic) -> Result<(), ControllerError> {
-        let mirror = match topic.mirror() {
+        let mirror = match self.image.mirror(&topic.name) {
             Some(mirror) if mirror.link == self.link.name => mirror,
             Some(other) => return Err(refused(format!("link {} mirrors a topic of this name", other.link))),
             None if topic.partitions.len() > source.partitions => {

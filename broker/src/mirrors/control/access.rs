@@ -73,10 +73,8 @@ impl<E: Effects> Keeper<E> {
 
 /// The topics that any link may have fenced. Several links can have the same source.
 fn fenced(image: &MetadataImage) -> Vec<String> {
-    let mirrors = image
-        .topics()
-        .filter(|topic| topic.mirror().is_some_and(|it| it.owns_fence))
-        .map(|topic| topic.name.to_string());
+    let mirrors =
+        image.all_mirrors().filter(|(_, it)| it.owns_fence).map(|(topic, _)| topic.name.to_string());
     let promoted = image.links().flat_map(|link| image.promoted(&link.name)).filter(|(_, it)| it.owns_fence);
     mirrors.chain(promoted.map(|(topic, _)| topic)).collect()
 }

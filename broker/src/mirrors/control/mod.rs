@@ -1,6 +1,6 @@
 //! What runs beside the active controller for each link. Each kind of work is a task of its own, so one that fails delays no other.
 //!
-//! Everything that must outlast a controller is in the metadata, so its successor goes on from there.
+//! Everything that must outlast a controller is in the metadata, so its successor continues from there.
 
 mod access;
 mod commands;
@@ -14,7 +14,7 @@ mod watch;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures_util::future::LocalBoxFuture;
 use runtime::{Clock, Effects, Monotonic};
@@ -32,8 +32,19 @@ use crate::metadata::{ControllerError, MetadataImage, TopicImage};
 use crate::metrics::links::LinkStats;
 use crate::shard::services::ShardServices;
 
-/// By the link's name.
-pub(super) type Keepers<E> = BTreeMap<String, (Rc<Keeper<E>>, Vec<Task>)>;
+/// The keepers of all links.
+pub(super) struct Keepers<E: Effects> {
+    /// By the link's name.
+    running: BTreeMap<String, (Rc<Keeper<E>>, Vec<Task>)>,
+    /// The metadata that they match.
+    seen: Weak<MetadataImage>,
+}
+
+impl<E: Effects> Default for Keepers<E> {
+    fn default() -> Self {
+        Self { running: BTreeMap::new(), seen: Weak::new() }
+    }
+}
 
 /// One revision of a link. Lives on shard 0 of the active controller.
 pub(super) struct Keeper<E: Effects> {
@@ -61,16 +72,22 @@ struct Findings {
 
 /// Have a keeper for each link while this shard has the active controller.
 pub(super) fn reconcile<E: Effects>(keepers: &mut Keepers<E>, shard: &Rc<ShardServices<E>>) {
-    let (image, mut before) = (shard.image(), std::mem::take(keepers));
     if shard.controller.as_ref().is_none_or(|it| !it.leads()) {
+        *keepers = Keepers::default();
         return;
     }
+    let image = shard.image();
+    if keepers.seen.ptr_eq(&Arc::downgrade(&image)) {
+        return;
+    }
+    keepers.seen = Arc::downgrade(&image);
+    let mut before = std::mem::take(&mut keepers.running);
     for link in image.links() {
         let kept = before.remove(&link.name).filter(|(keeper, _)| keeper.link == link);
         let name = link.name.clone();
         let running =
             kept.unwrap_or_else(|| Rc::new(Keeper::new(shard, link, image.link_security(&name))).start());
-        keepers.insert(name, running);
+        keepers.running.insert(name, running);
     }
 }
 

@@ -31,7 +31,7 @@ impl<E: Effects> Keeper<E> {
                     MirrorState::Promoting(promotion) => {
                         promotions.entry(promotion).or_default().push(&topic.name)
                     }
-                    _ if has_stale_fence(&mirror) => cancelled.push(&*topic.name),
+                    _ if has_stale_fence(mirror) => cancelled.push(&*topic.name),
                     _ => {}
                 }
             }

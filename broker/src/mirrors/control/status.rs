@@ -29,7 +29,13 @@ pub(super) type Alerts = BTreeMap<(Kind, Subject), Raised>;
 /// The figures of the links that this shard controls.
 pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> Vec<LinkStats> {
     let Some(links) = Links::of(shard) else { return Vec::new() };
-    links.keepers.borrow().values().filter_map(|(keeper, _)| keeper.findings.borrow().stats.clone()).collect()
+    links
+        .keepers
+        .borrow()
+        .running
+        .values()
+        .filter_map(|(keeper, _)| keeper.findings.borrow().stats.clone())
+        .collect()
 }
 
 /// `None` unless this shard has the active controller.
@@ -37,7 +43,8 @@ pub(crate) async fn status<E: Effects>(shard: Rc<ShardServices<E>>, query: Query
     shard.controller.as_ref()?.leads_with_quorum().await.then_some(())?;
     let links = Links::of(&shard)?;
     super::reconcile(&mut links.keepers.borrow_mut(), &shard);
-    let mut keepers: Vec<_> = links.keepers.borrow().values().map(|(keeper, _)| Rc::clone(keeper)).collect();
+    let mut keepers: Vec<_> =
+        links.keepers.borrow().running.values().map(|(keeper, _)| Rc::clone(keeper)).collect();
     drop(links);
     keepers.retain(|it| query.link.as_ref().is_none_or(|name| *name == it.link.name));
     Some(join_all(keepers.iter().map(|keeper| Box::pin(keeper.current_status(query.refresh)))).await)
@@ -83,8 +90,9 @@ impl<E: Effects> Keeper<E> {
                 ..Default::default()
             })
         });
-        let mirrors =
-            image.mirrors(&link.name).map(|(topic, mirror)| self.mirror_status(topic, mirror, reports));
+        let mirrors = image
+            .mirrors(&link.name)
+            .map(|(topic, mirror)| self.mirror_status(topic, mirror.clone(), reports));
         let topics: BTreeMap<_, _> =
             skipped.chain(promoted).chain(mirrors).map(|it| (it.topic.clone(), it)).collect();
         LinkStatus {

@@ -80,7 +80,7 @@ impl<E: Effects> Keeper<E> {
                     by_command
                         .entry(id)
                         .or_default()
-                        .push(readiness::sealed(topic, &mirror, reports).map(|it| (topic, it)));
+                        .push(readiness::sealed(topic, mirror, reports).map(|it| (topic, it)));
                 }
             }
             let mut partitions = 0;
