@@ -70,6 +70,10 @@ pub(crate) fn hold_as_feature(config: &BrokerConfig) -> Option<(String, i16, i16
     config.holds_version().then(|| (VERSION_HOLD.to_owned(), 0, 1))
 }
 
+/// The controller adds this to the features of a registration during an upgrade from 0.1.0. The level alone does not show where an
+/// upgrade began, because a cluster of 0.2.0 can have level 1 too.
+pub(super) const FROM_FIRST_RELEASE: &str = "millrace.upgraded.from.0.1.0";
+
 const SHARE_VERSION: &str = "share.version";
 
 /// The level of [`SHARE_VERSION`] with dead-letter topics (KIP-1191).
@@ -184,9 +188,13 @@ impl MetadataImage {
         self.has_level(level) || self.brokers().all(|broker| supports(broker, level))
     }
 
-    /// Whether a registered broker runs 0.1.0.
-    pub(crate) fn has_broker_of_first_release(&self) -> bool {
+    /// Whether a registered broker runs 0.1.0, or the upgrade from that release is held so that a broker can go back.
+    pub(crate) fn expects_first_release(&self) -> bool {
+        let is_listed = |name| self.brokers().flat_map(|it| &it.features).any(|it| it.name == name);
+        let has_first_level =
+            || FEATURES.iter().any(|it| it.name == MILLRACE_VERSION && self.level_of(it) < QUEUES_LEVEL);
         !self.supports_level(QUEUES_LEVEL)
+            || (has_first_level() && is_listed(FROM_FIRST_RELEASE) && is_listed(VERSION_HOLD))
     }
 
     /// Whether a broker is registered and supports this level of [`MILLRACE_VERSION`].

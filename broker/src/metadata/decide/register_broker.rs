@@ -16,6 +16,8 @@ use super::draining::DRAINING;
 use super::partition_changes::PartitionChanges;
 use super::update_features::require_level;
 use super::{Command, Decision, Facts};
+use crate::metadata::broker::SupportedFeature;
+use crate::metadata::features::{FROM_FIRST_RELEASE, VERSION_HOLD};
 use crate::metadata::{RECOVERY_LEVEL, all_features};
 
 /// A registration lists each directory that was rolled back as a feature with this prefix, which an older controller ignores.
@@ -66,6 +68,7 @@ impl Command for RegisterBroker {
         }
         check_directories(image, broker.id, &broker.directories)?;
         check_features(image, &broker)?;
+        note_upgrade(image, &mut broker);
         if let Some(before) = before.filter(|_| is_same) {
             // It says more of itself, and goes on.
             (broker.epoch, broker.is_fenced, broker.is_leaving) =
@@ -115,6 +118,16 @@ fn take_back(
     let is_there = directories.contains(&directory);
     let directory = if is_there { directory } else { replacements.next().unwrap_or(directory) };
     record.register(node, directory, has_all && is_there, brokers, config);
+}
+
+/// Keep on record that the cluster comes from 0.1.0, for as long as a broker may go back.
+fn note_upgrade(image: &MetadataImage, broker: &mut BrokerImage) {
+    broker.features.retain(|it| it.name != FROM_FIRST_RELEASE);
+    let is_held =
+        image.brokers().flat_map(|it| &it.features).chain(&broker.features).any(|it| it.name == VERSION_HOLD);
+    if is_held && !broker.features.is_empty() && image.expects_first_release() {
+        broker.features.push(SupportedFeature { name: FROM_FIRST_RELEASE.to_owned(), min: 0, max: 1 });
+    }
 }
 
 /// Check that a broker understands what the cluster uses.

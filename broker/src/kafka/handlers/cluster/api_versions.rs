@@ -89,10 +89,12 @@ pub async fn handle<E: Effects>(
     response
 }
 
-/// Brokers of 0.1.0 lack the SASL APIs. While there is one, listeners without SASL omit them too: librdkafka's share consumer can fail
-/// fatally when its coordinator moves to a broker that lists fewer of them.
+/// Brokers of 0.1.0 lack the SASL APIs. While there is one, or one may return, listeners without SASL omit them too.
+///
+/// librdkafka marks a ShareGroupHeartbeat as needing every feature of the coordinator that it was built for, including these APIs. If the
+/// request is then sent to a broker that lists fewer, the share consumer fails fatally.
 fn lists_sasl<E: Effects>(shard: &ShardServices<E>, listener: &str) -> bool {
-    !shard.image().has_broker_of_first_release()
+    !shard.image().expects_first_release()
         || shard.current.guard.security.listeners.get(listener).is_some_and(|it| it.server.sasl.is_some())
 }
 
