@@ -1,6 +1,8 @@
 //! What the nodes of this cluster ask each other about links. The bodies are JSON, so that a later release can add fields.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -14,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::api::{LinkStatus, Query};
 use super::{Links, control};
 use crate::coordination::groups::copied_offsets::{CopiedOffsets, LocalUse};
+use crate::coordination::groups::{GroupCoordinator, ListRequest, Request};
 use crate::metadata::ControllerError;
 use crate::partitions::{brokers, groups};
 use crate::peers::Traffic;
@@ -35,6 +38,10 @@ pub(super) enum Call {
     Progress(String),
     /// To a coordinator. It returns a [`Stored`] for each group.
     Offsets(Vec<CopiedOffsets>),
+    /// To a coordinator. It returns the groups that have only copied offsets, or `None` if it is not ready.
+    CopiedGroups,
+    /// To a coordinator. It deletes the groups' copied offsets in these mirrors, and returns whether that has succeeded.
+    DeleteCopied { groups: Vec<String>, topics: BTreeSet<String> },
     /// To the active controller.
     Status(Query),
 }
@@ -98,6 +105,10 @@ pub(crate) async fn answer_node<E: Effects>(
             shard.effects.compute(move || encode(&all.concat())).await.unwrap_or_default()
         }
         Ok(Call::Offsets(all)) => encode(&join_all(all.into_iter().map(|it| store(shard, it))).await),
+        Ok(Call::CopiedGroups) => encode(&copied_groups(shard).await),
+        Ok(Call::DeleteCopied { groups, topics }) => {
+            encode(&delete_copied(shard, &groups, Arc::new(topics)).await)
+        }
         Ok(Call::Status(query)) => match shard.call(0, |shard| control::status(shard, query)).await {
             Some(links) => encode(&links),
             None => return (LeaderReply::NotController, Bytes::new()),
@@ -113,4 +124,32 @@ async fn store<E: Effects>(shard: &Rc<ShardServices<E>>, offsets: CopiedOffsets)
     })
     .await;
     stored.map_err(|error| groups::group_error_code(error).name().to_owned())
+}
+
+async fn copied_groups<E: Effects>(shard: &Rc<ShardServices<E>>) -> Option<Vec<String>> {
+    let of_shards = shard.call_all(|shard| async move {
+        let mut copied = Vec::new();
+        for listed in shard.coordinators.groups.ask_all(&Request::List(ListRequest::default())).await {
+            for group in listed.into_list().ok()?.into_iter().filter(|it| it.protocol_type.is_empty()) {
+                if groups::inspect(&shard, &group.group_id, GroupCoordinator::is_only_copied).await.ok()? {
+                    copied.push(group.group_id);
+                }
+                runtime::yield_now().await;
+            }
+        }
+        Some(copied)
+    });
+    Some(Option::<Vec<_>>::from_iter(of_shards.await)?.concat())
+}
+
+async fn delete_copied<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    ids: &[String],
+    topics: Arc<BTreeSet<String>>,
+) -> bool {
+    let deletions = ids.iter().map(|id| {
+        let (group, topics) = (id.clone(), Arc::clone(&topics));
+        groups::call(shard, id, move |groups, token| groups.delete_copied(token, &group, &topics))
+    });
+    join_all(deletions).await.iter().all(Result::is_ok)
 }

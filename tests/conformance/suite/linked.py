@@ -92,7 +92,7 @@ def block(page, text):
     return found[0]
 
 
-def follow(page, text, home, profile="", source=""):
+def follow(page, text, home, profile="", source="", status=0):
     """Runs the block of a page that has this text, with the profiles in `home`."""
     script = f'cd {home}; millrace() {{ {binary().resolve()} "$@"; }}\n' + block(page, text).text.replace("kafka1:9092", source)
-    return run("env", f"XDG_CONFIG_HOME={home}", f"MILLRACE_PROFILE={profile}", "bash", "-ec", script)
+    return run("env", f"XDG_CONFIG_HOME={home}", f"MILLRACE_PROFILE={profile}", "bash", "-ec", script, status=status)

@@ -116,7 +116,7 @@ struct Definition {
     /// Make existing topics mirrors, if the source has their last batches unchanged.
     #[arg(long)]
     adopt: bool,
-    /// Change nothing, and list missing permissions, name clashes and whatever cannot be copied.
+    /// Change nothing, and list missing permissions, name clashes and whatever cannot be copied. Exits with 1 if there are any.
     #[arg(long)]
     dry_run: bool,
 }
@@ -173,19 +173,22 @@ impl LinkArgs {
         if matches!(command, Command::Delete) {
             warn_of_losses(&status(&mut client, name, false)?.topics);
         }
-        let Outcome { topics, names, problems } =
+        let outcome =
             execute(&mut client, name, &command).with_context(|| format!("cannot {what} link {name}"))?;
+        let is_dry_run = matches!(&command, Command::Create(it) | Command::Alter(it) if it.dry_run);
+        let done = format!("{}ed", what.trim_end_matches('e'));
+        self.print_outcome(name, if is_dry_run { "nothing changed (dry run)" } else { &done }, &outcome)?;
+        ensure!(!is_dry_run || outcome.problems.is_empty(), "the dry run has found problems");
+        Ok(())
+    }
+
+    fn print_outcome(&self, name: &str, result: &str, outcome: &Outcome) -> anyhow::Result<()> {
+        let Outcome { topics, names, problems } = outcome;
         if self.remote.json {
             return print_json(
                 &json!({"link": name, "topics": topics, "names": names, "problems": problems}),
             );
         }
-        let result = match &command {
-            Command::Create(options) | Command::Alter(options) if options.dry_run => {
-                "nothing changed (dry run)".to_owned()
-            }
-            _ => format!("{}ed", what.trim_end_matches('e')),
-        };
         print_all([
             Table::list(&["link", "topics", "result"], [vec![json!(name), json!(topics), json!(result)]]),
             Table::list(&["topic"], names.iter().map(|it| vec![json!(it)])),
@@ -267,7 +270,7 @@ impl LinkArgs {
             };
             ensure!(
                 Instant::now() < deadline,
-                "{pending}; the cluster goes on by itself, see `millrace link status`"
+                "{pending}; the cluster continues in the background, so check `millrace link status`"
             );
             std::thread::sleep(POLL_PAUSE);
         };

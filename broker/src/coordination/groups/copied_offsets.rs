@@ -1,5 +1,7 @@
 //! Offsets that a link copies from its source. They never replace what a group has done in this cluster.
 
+use std::collections::BTreeSet;
+
 use model::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +12,7 @@ use super::group::State;
 use super::offset_store::{CommittedOffset, OFFSET_BYTES};
 use super::records;
 use crate::coordination::runner::RequestToken;
+use crate::metadata::mirrors::MirrorState;
 use crate::mutant::links::{Mutant, planted};
 
 /// Stored as the leader epoch of a copied offset. Clients get -1, because the source's epochs mean nothing here.
@@ -71,6 +74,47 @@ impl GroupCoordinator {
             Response::Heartbeat(None),
         );
         used_here
+    }
+
+    /// Whether a group has nothing but copied offsets, and has never had a member here.
+    pub(crate) fn is_only_copied(&self, group: &str) -> bool {
+        let is_unused = self.groups.get(group).is_some_and(|it| {
+            it.state == State::Empty && it.protocol_type.is_none() && it.pending_join.is_empty()
+        });
+        let mut offsets = self.offsets.latest_behind(group, None).peekable();
+        is_unused
+            && !self.modern.contains_key(group)
+            && !self.streams.contains_key(group)
+            && offsets.peek().is_some()
+            && offsets.all(|(topic, partition, it)| {
+                it.is_none_or(|it| it.leader_epoch == COPIED_EPOCH)
+                    && !self.offsets.has_pending(group, topic, partition)
+            })
+    }
+
+    /// Delete such a group's offsets in these mirrors, and the group if it has no others. The token gets a [`Response::Heartbeat`].
+    pub(crate) fn delete_copied(&mut self, token: RequestToken, group: &str, topics: &BTreeSet<String>) {
+        let image = &self.context.config.image;
+        let (deleted, kept): (Vec<_>, Vec<_>) = self
+            .offsets
+            .latest_of(group)
+            .map(|(topic, partition, _)| (group.to_owned(), topic.to_owned(), partition))
+            .partition(|(_, topic, _)| {
+                topics.contains(topic)
+                    && image.mirror(topic).is_some_and(|it| it.state == MirrorState::Mirroring)
+            });
+        if deleted.is_empty() || !self.is_only_copied(group) {
+            return self.acknowledge(token);
+        }
+        let append = if kept.is_empty() {
+            self.delete_group(group, false)
+        } else {
+            self.append_deletions(false, Vec::new(), deleted)
+        };
+        match self.context.under_way.get_mut(&append) {
+            Some(completion) => completion.reply = Some((token, Response::Heartbeat(None))),
+            None => self.acknowledge(token),
+        }
     }
 
     fn changes_for(&mut self, copied: &CopiedOffsets) -> Result<(Changed, LocalUse), GroupError> {

@@ -88,7 +88,7 @@ impl GroupCoordinator {
 
     /// Write the end of a group without members: its offsets first, itself last. If it `continues` the deletion before
     /// it, it fails with that.
-    fn delete_group(&mut self, id: &str, continues: bool) -> AppendToken {
+    pub(super) fn delete_group(&mut self, id: &str, continues: bool) -> AppendToken {
         let offsets = self.offsets.latest_of(id);
         let offsets: Vec<(String, String, i32)> =
             offsets.map(|(topic, partition, _)| (id.to_owned(), topic.to_owned(), partition)).collect();

@@ -4,6 +4,7 @@
 
 mod access;
 mod commands;
+mod deleted_groups;
 mod offsets;
 mod promotion;
 mod readiness;
@@ -62,6 +63,7 @@ struct Findings {
     /// Why a topic has no mirror, or lacks a setting.
     topics: BTreeMap<String, String>,
     groups: Vec<GroupStatus>,
+    copied: deleted_groups::CopiedGroups,
     missing_users: Vec<String>,
     late_records: BTreeMap<String, i64>,
     /// What each promotion waits for.
@@ -106,7 +108,7 @@ impl<E: Effects> Keeper<E> {
     fn start(self: Rc<Self>) -> (Rc<Self>, Vec<Task>) {
         let regular: [(&str, Work<E>); 6] = [
             ("copy topics", |it| Box::pin(it.copy_topics(None))),
-            ("copy group offsets", |it| Box::pin(it.copy_offsets())),
+            ("copy group offsets", |it| Box::pin(it.follow_groups())),
             ("copy ACLs", |it| Box::pin(it.copy_acls())),
             ("copy quotas", |it| Box::pin(it.copy_quotas())),
             ("compare users", |it| Box::pin(it.compare_users())),

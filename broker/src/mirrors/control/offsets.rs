@@ -35,7 +35,9 @@ struct Pass {
 impl<E: Effects> Keeper<E> {
     pub(super) async fn copy_offsets(&self) -> anyhow::Result<()> {
         let (groups, outcome) = self.pass(None).await?;
-        self.findings.borrow_mut().groups = groups;
+        let mut findings = self.findings.borrow_mut();
+        findings.copied.extend(&groups);
+        findings.groups = groups;
         outcome
     }
 

@@ -92,5 +92,13 @@ fn each_kind_of_damage_is_reported_and_passes() {
             pause(&world, 20_000).await;
             assert_eq!(new.read(0, 0).await, old.read(0, 0).await, "{error}");
         }
+        world.crash("proxy");
+        for _ in 0..10 {
+            pause(&world, 7_000).await;
+            let began = world.clock().now();
+            new.commit("local", 0, "").await;
+            assert_eq!(new.read(0, 0).await.end, 12);
+            assert!(world.clock().now().since(began) < Duration::from_millis(100), "a dead source");
+        }
     });
 }

@@ -139,6 +139,7 @@ fn offsets_are_copied_again_after_an_outage() {
         let (old, new) = linked(&world, 1).await;
         for (offset, copied) in [(4, 4), (1_000, 10), (2, 2)] {
             old.restart(0, 20_000).await;
+            assert!(offset == 4 || new.committed("g").await.is_some(), "an outage is no deletion");
             old.commit("g", offset, "note").await;
             new.until("the offset", async |_| {
                 new.committed("g").await.filter(|it| *it == (copied, -1, "note".to_owned()))
