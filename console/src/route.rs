@@ -11,6 +11,7 @@ use crate::{Call, Error, Reply, Result};
 const TABLES: &[&[Route]] = &[
     crate::cluster::ROUTES,
     crate::groups::ROUTES,
+    crate::links::ROUTES,
     crate::messages::ROUTES,
     crate::overview::ROUTES,
     crate::queues::ROUTES,

@@ -3,7 +3,9 @@
 mod backend;
 mod kafka;
 mod logins;
+mod mirrors;
 mod questions;
+mod queue_history;
 mod security;
 mod statistics;
 
@@ -20,6 +22,7 @@ use serde::de::DeserializeOwned;
 
 use self::questions::Asker;
 pub(crate) use self::questions::answer_peer;
+pub(crate) use self::queue_history::record_queues;
 pub(crate) use self::statistics::node_status;
 use crate::config::{ListenerKind, QueueProtocol};
 use crate::management;

@@ -8,7 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::console::{Error, KAFKA_SUBJECT, LOGIN_SUBJECT, Result, Rules, User};
+use ::console::statistics::QUEUE_HISTORY_SUBJECT;
+use ::console::{Error, KAFKA_SUBJECT, LOGIN_SUBJECT, MIRRORS_SUBJECT, Result, Rules, User};
 use ::security::Principal;
 use ::security::acl::{Action, Operation};
 use admin::http::StatusCode;
@@ -189,6 +190,8 @@ async fn answer<E: Effects>(shard: &Shard<E>, request: Bytes) -> Result<Vec<u8>>
     let answer = match subject {
         KAFKA_SUBJECT => Box::pin(super::kafka::answer(shard, &asker, question)).await,
         LOGIN_SUBJECT => Box::pin(super::logins::answer(shard, &asker, question)).await,
+        MIRRORS_SUBJECT => Box::pin(super::mirrors::answer(shard)).await,
+        QUEUE_HISTORY_SUBJECT => Box::pin(super::queue_history::answer(shard, &question)).await,
         "security" => Box::pin(super::security::answer(shard, &asker, question)).await,
         "statistics" => Box::pin(super::statistics::answer(shard, &asker, question)).await,
         _ => Err(unknown()),

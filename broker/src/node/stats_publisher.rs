@@ -110,6 +110,7 @@ pub async fn publish<E: Effects>(
     let mut traffic = TrafficTotals::default();
     let mut queues = super::queue_stats::QueuePublisher::default();
     shard.effects.spawn(crate::partitions::lag::watch(Rc::clone(&shard)));
+    shard.effects.spawn(crate::console::record_queues(Rc::clone(&shard)));
     if shard.index == 0 {
         shard.effects.spawn(watch_health(Rc::clone(&shard), Some(Arc::clone(&board))));
     }

@@ -5,7 +5,9 @@ mod consumers;
 mod dead_letters;
 mod depths;
 mod exchanges;
+mod history;
 mod messages;
+mod mirrored;
 mod mqtt;
 mod routing;
 mod storage;
@@ -28,6 +30,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::get("queues/dead-letters", dead_letters::list),
     Route::get("queues/scheduled", messages::scheduled),
     Route::get("queue", depths::show),
+    Route::get("queue/history", history::show),
     Route::put("queue", changes::declare_queue),
     Route::delete("queue", changes::delete_queue),
     Route::post("queue/purge", changes::purge),
@@ -41,6 +44,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::query("exchange/peek", messages::peek_exchange),
     Route::query("exchange/trace", routing::trace),
     Route::get("bindings", routing::bindings),
+    Route::get("bindings/mirrors", mirrored::list),
     Route::post("bindings", changes::bind),
     Route::delete("bindings", changes::unbind),
     Route::get("mqtt/clients", mqtt::clients),

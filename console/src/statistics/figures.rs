@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 /// Seconds between two points of a history.
-const STEP_S: i64 = 10;
+pub(super) const STEP_S: i64 = 10;
 /// Seconds that a history covers.
 pub(super) const SPAN_S: i64 = 3_600;
 

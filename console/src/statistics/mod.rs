@@ -3,6 +3,7 @@
 mod collected;
 mod figures;
 mod questions;
+mod queue_histories;
 mod recorder;
 mod view;
 
@@ -18,6 +19,8 @@ pub use self::questions::{
     BrokerLayout, Core, Disk, DiskLoad, LagHistory, Layout, NodeStatus, PartitionLayout, Question, Quorum,
     REPLICAS_MAX, Replica, TopicLags, Traffic,
 };
+pub(crate) use self::queue_histories::QueuePoint;
+pub use self::queue_histories::{QUEUE_HISTORY_SUBJECT, QueueHistories};
 pub use self::recorder::{Reading, Recorder, WINDOW};
 pub(crate) use self::view::View;
 use crate::{Background, Call, Result};

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::groups::{GroupLag, lag_by_topic};
 use crate::statistics::{self, TopicRow};
-use crate::{Call, Reply, Result, Route};
+use crate::{Call, Reply, Result, Route, links};
 pub(crate) use layout::Layout;
 
 pub(crate) const ROUTES: &[Route] = &[
@@ -30,6 +30,7 @@ pub(crate) const ROUTES: &[Route] = &[
 struct Listed {
     #[serde(flatten)]
     topic: TopicRow,
+    link: Option<String>,
     groups: usize,
     slowest_group: Option<GroupLag>,
 }
@@ -55,9 +56,11 @@ fn list(call: &Call<'_>) -> Result<Reply> {
     let page = listing.page(rows);
     // The list is still useful while no coordinator responds.
     let lags = lag_by_topic(call, &Vec::from_iter(page.items.iter().map(|it| &*it.name))).unwrap_or_default();
+    let mirrors = links::mirrors(call);
     Reply::json(&page.map(|topic| {
+        let link = mirrors.get(&topic.name).map(|it| it.link.clone());
         let groups = lags.get(&topic.name).map_or(&[][..], Vec::as_slice);
-        Listed { groups: groups.len(), slowest_group: groups.first().cloned(), topic }
+        Listed { link, groups: groups.len(), slowest_group: groups.first().cloned(), topic }
     }))
 }
 
@@ -70,6 +73,7 @@ fn show(call: &Call<'_>) -> Result<Reply> {
     };
     let mut topic = json!(row);
     topic["settings"] = json!(settings::main(call, name));
+    topic["link"] = json!(links::mirrors(call).get(name).map(|it| &it.link));
     Reply::json(&topic)
 }
 

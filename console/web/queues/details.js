@@ -40,18 +40,22 @@ function SettingsPane({ settings, facts = [] }) {
   </div>`;
 }
 
-/** The broker keeps no history for single queues. @param {Details} queue */
+/** The samples since the page was opened. @param {Details} queue */
 function useSamples(queue) {
   const [samples, setSamples] = useState(/** @type {(QueueRow & {time: number})[]} */ ([]));
   useEffect(() => setSamples((old) => [...old.slice(1 - SAMPLES_MAX), { ...queue, time: Date.now() }]), [queue]);
   return samples;
 }
 
-/** @param {{samples: ReturnType<typeof useSamples>}} props */
-function Charts({ samples }) {
+/** The brokers' history, continued by the page's own samples. @param {{queue: Named, recent: ReturnType<typeof useSamples>}} props */
+function Charts({ queue: { vhost, name }, recent }) {
+  /** @type {typeof recent} */
+  const history = useApi("queue/history", { vhost, name }, { every: 10_000 }).data?.items ?? [];
+  const end = history.at(-1)?.time ?? 0;
+  const samples = [...history, ...recent.filter(({ time }) => time > end)];
   /** @param {string} label @param {keyof Load} key */
   const line = (label, key) => ({ label, values: samples.map((sample) => sample[key] ?? null) });
-  const shared = { times: samples.map(({ time }) => time), height: 220, hint: "since you opened this page" };
+  const shared = { times: samples.map(({ time }) => time), height: 220, hint: history.length ? "up to the last hour" : "since you opened this page" };
   return html`<div class="grid">
     <${Chart} title="Depth" ...${shared} format=${format.count} series=${[line("Ready", "ready"), line("Unacked", "unacked"), line("Scheduled", "delayed")]} />
     <${Chart} title="Rates" ...${shared} format=${format.rate}
@@ -84,7 +88,7 @@ function QueueBody({ queue, tab }) {
     isReadable(queue) && { id: "scheduled", label: "Scheduled", count: delayed, content: html`<${Peek} kind="queue" vhost=${vhost} name=${name} delayed total=${delayed} />` },
     { id: "consumers", label: "Consumers", count: queue.consumers, content: html`<${Consumers} vhost=${vhost} queue=${name} />` },
     { id: "bindings", label: "Bindings", content: html`<${Bindings} vhost=${vhost} queue=${name} />` },
-    queue.type !== "stream" && { id: "charts", label: "Charts", content: html`<${Charts} samples=${samples} />` },
+    queue.type !== "stream" && { id: "charts", label: "Charts", content: html`<${Charts} queue=${queue} recent=${samples} />` },
     { id: "settings", label: "Settings", content: html`<${SettingsPane} settings=${queue.settings} facts=${facts} />` },
   ];
   return html`

@@ -4,8 +4,8 @@ import { DELAYED_TYPE, hrefOf, textOf } from "./common.js";
 import { layOut } from "./graph-layout.js";
 
 /** @import { Cell } from "./graph-layout.js" */
-/** @typedef {{kind: string, name: string, exists: boolean, type?: string}} Vertex */
-/** @typedef {{kind: string, source: Vertex, destination: Vertex, id: string | null, routing_key: string | null, arguments: object | null}} Edge */
+/** @typedef {{kind: string, name: string, exists: boolean, type?: string, href?: string, caption?: string}} Vertex */
+/** @typedef {{kind: string, source: Vertex, destination: Vertex, id: string | null, routing_key: string | null, arguments: object | null, label?: string}} Edge */
 /** @typedef {{from: string, to: string, rules: Set<string>, isFallback: boolean, isTaken: boolean}} Arrow */
 
 const BOX = { width: 150, height: 42 };
@@ -15,13 +15,14 @@ const MARGIN = 4;
 const LABEL_WIDTH = 140;
 
 /** When a message takes this way. @param {Edge} edge */
-export function ruleOf({ kind, routing_key, arguments: fields }) {
+export function ruleOf({ kind, routing_key, arguments: fields, label }) {
+  if (label) return label;
   if (kind !== "binding") return kind === "alternate" ? "if unroutable" : "dead letters";
   return [routing_key, ...Object.entries(fields ?? {}).map(([key, value]) => `${key}=${textOf(value)}`)].filter(Boolean).join(" ");
 }
 
 /** @param {Vertex} vertex */
-const idOf = ({ kind, name }) => `${kind} ${name}`;
+const idOf = ({ kind, name, caption }) => JSON.stringify([kind, name, caption]);
 
 /** One arrow stands for all edges between two boxes. @param {Edge[]} edges @param {Edge[]} taken */
 function arrowsOf(edges, taken) {
@@ -30,7 +31,7 @@ function arrowsOf(edges, taken) {
   for (const edge of [...edges, ...taken]) {
     const [from, to] = [edge.source, edge.destination].map(idOf);
     const key = JSON.stringify([from, to]);
-    const arrow = arrows.get(key) ?? { from, to, rules: new Set(), isFallback: edge.kind !== "binding", isTaken: false };
+    const arrow = arrows.get(key) ?? { from, to, rules: new Set(), isFallback: !["binding", "remote"].includes(edge.kind), isTaken: false };
     if (taken.includes(edge) && !arrow.isTaken) Object.assign(arrow, { isTaken: true, rules: new Set() });
     arrow.rules.add(ruleOf(edge));
     arrows.set(key, arrow);
@@ -70,11 +71,13 @@ function Label({ arrow, x, y }) {
 }
 
 /** @param {{vhost: string, vertex: Vertex, cell: Cell, isTaken: boolean}} props */
-function Box({ vhost, vertex: { kind, name, exists, type }, cell, isTaken }) {
+function Box({ vhost, vertex: { kind, name, exists, type, href, caption }, cell, isTaken }) {
   const { x, y } = centreOf(cell);
-  return html`<a class=${classes("graph-box", kind, isTaken && "taken", !exists && "bad")} href=${hrefOf(kind, { vhost, name })} title=${visible(name)}
+  const note = caption ? visible(caption) : `${exists ? (type === DELAYED_TYPE ? "delayed" : (type ?? "")) : "missing"} ${kind}`;
+  return html`<a class=${classes("graph-box", kind, isTaken && "taken", !exists && "bad")} href=${href ?? hrefOf(kind, { vhost, name })}
+    title=${caption ? `${visible(name)} (${note})` : visible(name)}
     style=${{ left: `${x}px`, top: `${y}px`, width: `${BOX.width}px`, height: `${BOX.height}px` }}>
-    <b class="clip">${visible(name)}</b><span class="clip muted">${exists ? (type === DELAYED_TYPE ? "delayed" : type) : "missing"} ${kind}</span>
+    <b class="clip">${visible(name)}</b><span class="clip muted">${note}</span>
   </a>`;
 }
 

@@ -1,4 +1,5 @@
 // Bindings as a picture and a table, and "where would this routing key go".
+import { useRemoteEdges } from "../links/edges.js";
 import { Button, Card, Empty, Field, format, html, Loaded, Name, Notice, PagedTable, request, usePoll, useQuery, useState } from "../ui/index.js";
 import { Bind, Unbind } from "./actions.js";
 import { DEFAULT_EXCHANGE, hrefOf, NameField, Section, tableOf } from "./common.js";
@@ -13,6 +14,9 @@ const PAGE_SIZE = 25;
 
 /** @param {{vhost: string, queue?: string, exchange?: string, trace?: Trace}} props */
 export function Bindings({ vhost, queue, exchange, trace }) {
+  const [{ q = "" }] = useQuery();
+  const remote = useRemoteEdges({ vhost, queue, exchange })
+    .filter(({ source, destination, label }) => [source.name, destination.name, label].some((text) => text?.toLowerCase().includes(q.toLowerCase())));
   const link = (/** @type {Vertex} */ { kind, name }) => html`<${Name} value=${name} href=${hrefOf(kind, { vhost, name })} />`;
   /** @type {import("../ui/index.js").Column<Edge>[]} */
   const columns = [
@@ -22,8 +26,13 @@ export function Bindings({ vhost, queue, exchange, trace }) {
     { key: "unbind", label: "", render: (edge) => html`<${Unbind} vhost=${vhost} edge=${edge} />` },
   ];
   /** @param {{items: Edge[], fallbacks: Edge[], total: number}} page */
-  const picture = ({ items, fallbacks, total }) => html`<${Graph} vhost=${vhost} edges=${[...items, ...fallbacks]} taken=${trace?.steps}
-    note=${total > items.length && `This shows ${items.length} of ${format.count(total)} bindings. Filter or page the table to see others.`} />`;
+  const picture = ({ items, fallbacks, total }) => {
+    const notes = [
+      total > items.length && `This shows ${items.length} of ${format.count(total)} bindings. Filter or page the table to see others.`,
+      remote.length > PAGE_SIZE && `Only ${PAGE_SIZE} routes of links, shovels and bridges are shown.`,
+    ];
+    return html`<${Graph} vhost=${vhost} edges=${[...remote.slice(0, PAGE_SIZE), ...items, ...fallbacks]} taken=${trace?.steps} note=${notes.filter(Boolean).join(" ")} />`;
+  };
   const empty = html`<${Empty} title="No bindings">
     A binding sends matching messages from an exchange to a queue. The default exchange needs none: it delivers to the queue that the routing key names.
   <//>`;

@@ -10,7 +10,7 @@ import { Settings } from "./settings.js";
  * @import { Column } from "../ui/index.js"
  * @typedef {{bytes: number, disk_bytes: number, records: number, records_in: number, bytes_in: number, bytes_out: number}} Traffic
  * @typedef {Traffic & {name: string, internal: boolean, partitions: number, replication_factor: number, under_replicated: number,
- *   offline: number, settings?: Record<string, string> | null}} Topic
+ *   offline: number, link: string | null, settings?: Record<string, string> | null}} Topic
  * @typedef {{group: string, kind: string, lag: number}} GroupLag
  */
 
@@ -22,9 +22,12 @@ function Health({ topic: { name, offline, under_replicated } }) {
   </a>`;
 }
 
+/** @param {{link: string | null}} props */
+const Mirror = ({ link }) => link && html`<a href=${path`/links/${link}`}><${Badge} tone="info" title=${`A read-only mirror of the link ${link}`}>Mirror<//></a>`;
+
 /** @type {Column<Topic & {groups: number, slowest_group: GroupLag | null}>[]} */
 const COLUMNS = [
-  { key: "name", label: "Topic", sort: true, render: ({ name }) => html`<${Name} value=${name} href=${path`/topics/${name}`} />` },
+  { key: "name", label: "Topic", sort: true, render: ({ name, link }) => html`<${Name} value=${name} href=${path`/topics/${name}`} /> <${Mirror} link=${link} />` },
   { key: "health", label: "Health", sort: true, render: (topic) => html`<${Health} topic=${topic} />` },
   { key: "partitions", label: "Partitions", num: true, sort: true, wide: true },
   { key: "replication_factor", label: "Replicas", num: true, sort: true, wide: true },
@@ -85,7 +88,7 @@ function TopicPage({ name, tab = "messages" }) {
   const result = useApi(path`topics/${name}`);
   const [topic, base, Tab] = [result.data, path`/topics/${name}`, TABS.get(tab)];
   const [target, exchange] = [topic?.settings?.["millrace.deliver.to"], topic?.settings?.["millrace.deliver.to.exchange"]];
-  const badges = topic && html`<${Health} topic=${topic} />${topic.internal && html`<${Badge}>Internal<//>`}
+  const badges = topic && html`<${Health} topic=${topic} /><${Mirror} link=${topic.link} />${topic.internal && html`<${Badge}>Internal<//>`}
     ${topic.settings?.["cleanup.policy"]?.includes("compact") && html`<${Badge} tone="info">Compacted<//>`}`;
   const subtitle = target ? html`Delivers to the topic <${Name} value=${target} href=${path`/topics/${target}`} />`
     : exchange && html`Delivers to the exchange <${Name} value=${exchange} />`;
@@ -97,7 +100,7 @@ function TopicPage({ name, tab = "messages" }) {
     { label: "Settings", href: `${base}/settings` },
   ];
   return html`<${Page} title=${name} crumbs=${[["Topics", "/topics"]]} badges=${badges} subtitle=${subtitle}
-    actions=${topic && html`<${Purge} topic=${topic} /><${DeleteTopic} topic=${topic} />`}>
+    actions=${topic && html`${!topic.link && html`<${Purge} topic=${topic} />`}<${DeleteTopic} topic=${topic} />`}>
     <${Loaded} result=${result}>
       ${() => html`<${Figures} topic=${topic} /><${Tabs} tabs=${tabs} />
         ${Tab ? html`<${Tab} key=${name} topic=${topic} />` : html`<${Empty} title="This page does not exist" />`}`}

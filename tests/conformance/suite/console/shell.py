@@ -153,7 +153,7 @@ def the_menu_and_the_theme_on_a_phone(ui):
     ui.look("not-found")
     ui.page.set_viewport_size(PHONE)
     menu = ui.page.get_by_role("navigation", name="Main")
-    for label in ("Overview", "Topics", "Groups", "Queues", "MQTT", "Cluster", "Security"):
+    for label in ("Overview", "Topics", "Groups", "Queues", "MQTT", "Links", "Cluster", "Security"):
         expect(menu).to_be_hidden()
         ui.click("Menu")
         menu.get_by_role("link", name=label).click()
