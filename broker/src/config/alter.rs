@@ -8,7 +8,7 @@ use super::definitions::Definitions;
 use super::error::{ConfigError, ConfigErrorKind};
 use super::layers::{Layers, Settings};
 use super::topic_config::check_together;
-use super::value;
+use super::{tls_stores, value};
 
 /// What to do with a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,7 +100,11 @@ pub fn alter_broker(
     current: &BTreeMap<String, String>,
     changes: &[Alteration],
 ) -> Result<BTreeMap<String, String>, ConfigError> {
-    for change in changes {
+    check_distinct(changes)?;
+    let is_for_store =
+        |it: &Alteration| scope == BrokerScope::ThisBroker && tls_stores::parse_key(&it.name).is_some();
+    let (of_stores, changes): (Vec<_>, Vec<_>) = changes.iter().cloned().partition(is_for_store);
+    for change in &changes {
         let definition = match Definitions::find(Scope::Broker, &change.name) {
             None if change.op == AlterOp::Delete => continue,
             _ => Definitions::require(Scope::Broker, &change.name)?,
@@ -110,6 +114,9 @@ pub fn alter_broker(
             Err(ConfigError::new(ConfigErrorKind::ReadOnly, message))
         };
         match (definition.mode, scope) {
+            _ if tls_stores::is_store_setting(definition.name) => {
+                return refuse(&format!("set listener.name.NAME.{} for one broker", definition.name));
+            }
             (UpdateMode::ReadOnly, _) => return refuse("it can be set only at startup (--set, --config)"),
             (UpdateMode::PerBroker, BrokerScope::AllBrokers) => {
                 return refuse("it can be set only per broker");
@@ -121,7 +128,8 @@ pub fn alter_broker(
             _ => {}
         }
     }
-    let altered = apply(Scope::Broker, &broker.layers, current, changes)?;
+    let mut altered = apply(Scope::Broker, &broker.layers, current, &changes)?;
+    of_stores.iter().try_for_each(|change| tls_stores::alter(&mut altered, change))?;
     super::address_limits::check_change(broker, current, &altered)?;
     Ok(altered)
 }
@@ -133,12 +141,8 @@ fn apply(
     changes: &[Alteration],
 ) -> Result<Settings, ConfigError> {
     let mut altered = current.clone();
-    let mut seen = BTreeSet::new();
+    check_distinct(changes)?;
     for change in changes {
-        if !seen.insert(change.name.as_str()) {
-            let message = format!("Error due to duplicate config keys: {}", change.name);
-            return Err(ConfigError::new(ConfigErrorKind::InvalidRequest, message));
-        }
         if change.op == AlterOp::Delete {
             // Also for unknown keys: what a newer version stored must be removable.
             altered.remove(&change.name);
@@ -161,6 +165,13 @@ fn apply(
         altered.insert(definition.name.to_owned(), text);
     }
     Ok(altered)
+}
+
+fn check_distinct(changes: &[Alteration]) -> Result<(), ConfigError> {
+    let mut seen = BTreeSet::new();
+    let Some(repeated) = changes.iter().find(|it| !seen.insert(it.name.as_str())) else { return Ok(()) };
+    let message = format!("Error due to duplicate config keys: {}", repeated.name);
+    Err(ConfigError::new(ConfigErrorKind::InvalidRequest, message))
 }
 
 fn edit_list(

@@ -548,7 +548,9 @@ fn adopt_old_names(settings: &mut Settings) -> Result<(), ConfigError> {
 
 fn usable(settings: &BTreeMap<String, String>, allowed: impl Fn(UpdateMode) -> bool) -> Settings {
     let mut usable = Settings::new();
-    for (key, text) in settings.iter().filter(|(key, _)| !key.starts_with(balancer::MOVE_PREFIX)) {
+    let read_elsewhere = [balancer::MOVE_PREFIX, super::tls_stores::STORED_PREFIX];
+    for (key, text) in settings.iter().filter(|(key, _)| !read_elsewhere.iter().any(|it| key.starts_with(it)))
+    {
         let parsed = Definitions::require(Scope::Broker, key).and_then(|row| {
             value::parse(row, text)?;
             Ok(row)

@@ -152,6 +152,7 @@ fn unknown(what: &str, name: &str, rows: impl Iterator<Item = &'static Definitio
 
 /// Whether the value of a key must not be shown. A key that is not known may be a misspelled secret one.
 pub(crate) fn is_secret(name: &str) -> bool {
+    let name = name.strip_prefix(super::tls_stores::STORED_PREFIX).unwrap_or(name);
     Definitions::require(Scope::Broker, name)
         .map_or_else(|_| is_security(name) || name.contains("password"), |row| row.sensitive)
 }

@@ -6,6 +6,7 @@ use super::broker_config::BrokerConfig;
 use super::definition::{Definition, Scope, UpdateMode, ValueType};
 use super::definitions::Definitions;
 use super::layers::{ConfigSource, Found};
+use super::tls_stores;
 use super::topic_definitions::STREAM_RETENTION;
 use super::value::normalised;
 
@@ -113,6 +114,21 @@ pub fn describe_broker_defaults(
         Some(entry(definition, found, definition.mode == UpdateMode::ReadOnly))
     };
     Definitions::broker().filter(|row| wanted(row, keys)).filter_map(describe).collect()
+}
+
+/// The store settings among a broker's dynamic ones. Each comes with its key, which names a listener.
+pub(crate) fn describe_stores(
+    dynamic: &BTreeMap<String, String>,
+    keys: Option<&[&str]>,
+) -> Vec<(String, ConfigEntry)> {
+    let asked = tls_stores::stored(dynamic)
+        .filter(|(key, _)| keys.is_none_or(|keys| keys.is_empty() || keys.contains(key)));
+    let described = asked.filter_map(|(key, text)| {
+        let (_, definition) = tls_stores::parse_key(key)?;
+        let found = Found { name: definition.name, text, factor: 1, source: ConfigSource::DynamicBroker };
+        Some((key.to_owned(), entry(definition, vec![found], false)))
+    });
+    described.collect()
 }
 
 fn wanted(definition: &Definition, keys: Option<&[&str]>) -> bool {

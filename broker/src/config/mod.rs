@@ -44,6 +44,7 @@ mod security_definitions;
 mod sources;
 mod stored_broker_definitions;
 mod subscription;
+pub(crate) mod tls_stores;
 mod topic_config;
 mod topic_definitions;
 mod typed_value;
@@ -57,6 +58,7 @@ pub use cores::parse as parse_cores;
 pub use definition::{Definition, Effect, Importance, Reason, Rule, Scope, Synonym, UpdateMode, ValueType};
 pub use definitions::Definitions;
 pub(crate) use definitions::is_secret;
+pub(crate) use describe::describe_stores;
 pub use describe::{
     ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
 };

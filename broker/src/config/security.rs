@@ -3,6 +3,7 @@
 
 mod admin_port;
 mod queue_ports;
+mod reloads;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +14,6 @@ use std::time::{Duration, UNIX_EPOCH};
 use security::acl::Authorizer;
 use security::sasl::delegation::TokenIssuer;
 use security::sasl::{Mechanism, SaslServer};
-use security::tls::{TlsClient, TlsServer};
 use security::{AuditLog, ClientSecurity, ConfiguredUser, Properties, SecurityProtocol, ServerSecurity};
 
 use super::broker_config::BrokerConfig;
@@ -47,6 +47,7 @@ pub(crate) struct Security {
     pub(crate) token_issuer: Option<Arc<TokenIssuer>>,
     pub(crate) token_check_interval: Duration,
     pub(crate) audit: Option<Arc<AuditLog>>,
+    reloads: reloads::Reloads,
     pub(crate) failed_logins: AtomicU64,
     pub(crate) denials: AtomicU64,
 }
@@ -199,25 +200,6 @@ impl Security {
             let refusal = tls.refusal_by_nodes().filter(|_| has_peers).or_else(|| tls.refusal_by_clients());
             Some((&**name, kept.or_else(|| Some(refusal?.to_string()))?))
         })
-    }
-
-    /// Read the stores whose files have changed, and log the outcome. It blocks.
-    pub(crate) fn reload(&self) {
-        for (listener, dialing) in &self.dialing {
-            let tls = self.listeners.get(listener).and_then(|it| it.server.tls.as_ref());
-            let server = tls.map(TlsServer::reload);
-            // Both roles use the same files, so they keep the old ones together.
-            let client = dialing.iter().flatten().find_map(|it| it.tls.as_ref());
-            let client =
-                client.filter(|_| tls.is_none_or(|it| it.refused_reload().is_none())).map(TlsClient::reload);
-            match server.or(client) {
-                Some(Ok(true)) => tracing::info!(listener, "reloaded the TLS stores"),
-                Some(Err(error)) => {
-                    tracing::warn!(listener, %error, "cannot reload the TLS stores; the previous ones stay in use")
-                }
-                Some(Ok(false)) | None => {}
-            }
-        }
     }
 }
 

@@ -77,6 +77,9 @@ impl<E: Effects> ShardServices<E> {
     fn apply_broker_configs(&self, image: &MetadataImage) {
         let own = image.broker_configs(Some(self.identity.node_id));
         let config = BrokerConfig::with_dynamic(&self.config(), &image.broker_configs(None), &own);
+        if self.index == 0 {
+            self.config().security().use_stores(own);
+        }
         if let Some(config) = config {
             self.tell_overridden(&config);
             self.logs.reconfigure(&config.to_log_manager_options(self.placement.shards()));

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use runtime::Effects;
 
-use crate::config::{BrokerConfig, Security};
+use crate::config::{BrokerConfig, Security, Settings, tls_stores};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -21,17 +22,38 @@ pub(super) fn start(config: &BrokerConfig, addresses: &[SocketAddr]) -> anyhow::
     }
     if security.needs_watching() {
         // Two threads, so that a slow issuer does not delay a new certificate.
-        let jobs: [(_, fn(&Security)); 2] =
-            [("certificates", Security::reload), ("oauth-keys", Security::refresh_keys)];
+        let jobs: [(_, fn(&Security)); 2] = [
+            ("certificates", |it| {
+                it.wait_for_reload(RELOAD_INTERVAL);
+                it.reload();
+            }),
+            ("oauth-keys", |it| {
+                std::thread::sleep(RELOAD_INTERVAL);
+                it.refresh_keys();
+            }),
+        ];
         for (name, job) in jobs {
             let security = Arc::clone(&security);
             std::thread::Builder::new().name(name.into()).spawn(move || {
                 loop {
-                    std::thread::sleep(RELOAD_INTERVAL);
                     job(&security);
                 }
             })?;
         }
+    }
+    Ok(())
+}
+
+/// Load the stores that this broker's `dynamic` settings name, before it serves a client with those of its configuration file.
+pub(super) async fn load_dynamic_stores(
+    effects: &impl Effects,
+    config: &BrokerConfig,
+    dynamic: Settings,
+) -> anyhow::Result<()> {
+    if tls_stores::stored(&dynamic).next().is_some() {
+        let security = Arc::clone(config.security());
+        security.use_stores(dynamic);
+        effects.compute(move || security.reload()).await?;
     }
     Ok(())
 }

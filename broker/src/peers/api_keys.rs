@@ -21,3 +21,5 @@ pub(crate) const HEALTH_API_KEY: i16 = -14;
 pub(crate) const LINKS_API_KEY: i16 = -15;
 /// Takes changes to users and ACLs to the controller. Only brokers that support `millrace.version` 5 know it.
 pub(crate) const ACCESS_API_KEY: i16 = -17;
+/// Has a broker try the TLS stores that a change of its settings names.
+pub(crate) const TLS_STORES_API_KEY: i16 = -20;

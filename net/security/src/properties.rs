@@ -31,6 +31,15 @@ impl Properties {
         self.0.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
+    /// These settings, with `overrides` in place of their own values.
+    pub(crate) fn with(&self, overrides: &Self) -> Self {
+        self.iter().chain(overrides.iter()).collect()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.0.iter()
+    }
+
     pub(crate) fn is_set_to_empty(&self, key: &str) -> bool {
         self.0.contains_key(key) && self.get(key).is_none()
     }

@@ -140,6 +140,7 @@ SPECIAL = {
     "docs/operations/security/running-cluster.md": Page(continues=NEW_CLUSTER),
     "docs/operations/security/tls.md": Page({
         "s_client": Step(repeat=True, then="millrace topic list"),
+        "kafka-configs.sh": Step(skip="security/certificates makes these changes"),
         "listeners=SSL": Step(append_to="server.properties", given="export KEYSTORE_PASSWORD=s3cret\n"
                               "openssl pkcs12 -export -in etc/broker.pem -out etc/broker.p12 -passout env:KEYSTORE_PASSWORD"),
     }, continues=NEW_CLUSTER),

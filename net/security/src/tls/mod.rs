@@ -130,7 +130,27 @@ impl TlsServer {
     /// # Errors
     /// The new files cannot be used, or peers would refuse them, so the old stores stay. It is reported once for each change.
     pub fn reload(&self) -> Result<bool, Error> {
-        self.current.reload(check_renewal)
+        self.reload_with(&Properties::default())
+    }
+
+    /// The same with `overrides` in place of the settings that it was loaded with.
+    ///
+    /// # Errors
+    /// As [`Self::reload`].
+    pub fn reload_with(&self, overrides: &Properties) -> Result<bool, Error> {
+        self.current.reload(overrides, check_renewal)
+    }
+
+    /// Check that [`Self::reload_with`] would succeed, and change nothing.
+    ///
+    /// # Errors
+    /// Why it would not.
+    pub fn check_reload(&self, overrides: &Properties) -> Result<(), Error> {
+        // A listener without client authentication would load with an unusable trust store.
+        if overrides.iter().any(|(key, _)| key.starts_with("ssl.truststore.")) {
+            stores::trusted(&self.current.properties.with(overrides))?;
+        }
+        self.current.try_with(overrides, check_renewal).map(drop)
     }
 
     /// Why the stores in use are not those in the files.
@@ -295,7 +315,23 @@ impl TlsClient {
     /// # Errors
     /// The new files cannot be used.
     pub fn reload(&self) -> Result<bool, Error> {
-        self.0.reload(|_, _| Ok(()))
+        self.reload_with(&Properties::default())
+    }
+
+    /// The same with `overrides` in place of the settings that it was loaded with.
+    ///
+    /// # Errors
+    /// As [`Self::reload`].
+    pub fn reload_with(&self, overrides: &Properties) -> Result<bool, Error> {
+        self.0.reload(overrides, |_, _| Ok(()))
+    }
+
+    /// Check that [`Self::reload_with`] would succeed, and change nothing.
+    ///
+    /// # Errors
+    /// Why it would not.
+    pub fn check_reload(&self, overrides: &Properties) -> Result<(), Error> {
+        self.0.try_with(overrides, |_, _| Ok(())).map(drop)
     }
 }
 

@@ -1,4 +1,4 @@
-//! A value that is built from store files, and built again when their content changes.
+//! A value that is built from store files, and built again when their content or their settings change.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,6 +6,9 @@ use ring::digest::{Context, SHA256};
 
 use super::stores::FILES;
 use crate::{Error, Properties};
+
+/// Gets the old value and the new one.
+type Check<T> = fn(&T, &T) -> Result<(), Error>;
 
 pub(super) struct Reloading<T> {
     pub(super) properties: Properties,
@@ -41,16 +44,23 @@ impl<T: Clone> Reloading<T> {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// `check` gets the old value and the new one.
-    pub(super) fn reload(&self, check: fn(&T, &T) -> Result<(), Error>) -> Result<bool, Error> {
-        let (now, mut last) =
-            (fingerprint(&self.properties), self.last.lock().unwrap_or_else(PoisonError::into_inner));
+    /// Build the value that a reload would use.
+    pub(super) fn try_with(&self, overrides: &Properties, check: Check<T>) -> Result<T, Error> {
+        let new = (self.build)(&self.properties.with(overrides))?;
+        check(&self.get(), &new).map(|()| new)
+    }
+
+    pub(super) fn reload(&self, overrides: &Properties, check: Check<T>) -> Result<bool, Error> {
+        let (now, mut last) = (
+            fingerprint(&self.properties.with(overrides)),
+            self.last.lock().unwrap_or_else(PoisonError::into_inner),
+        );
         // Files that have failed are tried again, because a certificate may have become valid since.
         let is_same = now == last.0;
         if is_same && last.1 {
             return Ok(false);
         }
-        let built = (self.build)(&self.properties).and_then(|new| check(&self.get(), &new).map(|()| new));
+        let built = self.try_with(overrides, check);
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = built.as_ref().err().cloned();
         *last = (now, built.is_ok());
         match built {
@@ -65,6 +75,7 @@ impl<T: Clone> Reloading<T> {
 /// The content is compared, because times are unreliable where files are replaced through symbolic links.
 fn fingerprint(properties: &Properties) -> Vec<u8> {
     let mut hash = Context::new(&SHA256);
+    properties.iter().for_each(|(key, value)| hash.update(format!("{key}={value}\0").as_bytes()));
     FILES
         .iter()
         .filter_map(|key| properties.file(key).ok().flatten())

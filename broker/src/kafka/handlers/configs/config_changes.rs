@@ -10,9 +10,9 @@ use serde_json::json;
 use super::config_resources::{
     Resource, TYPE_BROKER, TYPE_BROKER_LOGGER, TYPE_GROUP, TYPE_TOPIC, authorize, resource,
 };
-use super::loggers;
+use super::{loggers, store_trial};
 use crate::config::delivery::DELIVERY_OWNER;
-use crate::config::{AlterOp, Alteration};
+use crate::config::{AlterOp, Alteration, is_secret};
 use crate::kafka::access::Access;
 use crate::kafka::request::RequestContext;
 use crate::metadata::ControllerError;
@@ -39,8 +39,9 @@ pub(crate) async fn alter<E: Effects>(
     let (ConfigChange::Incremental(changes) | ConfigChange::Replace(changes)) = &change;
     let set = changes.iter().map(|it| (&*it.name, it.value.as_deref().filter(|_| it.op != AlterOp::Delete)));
     let owner = if kind == TYPE_TOPIC { access.deliveries(name, set)? } else { None };
-    // Secret settings cannot be changed this way, so none is among the values of a change that succeeds.
-    let audited = changes.iter().map(|it| json!({"name": it.name, "operation": it.op.name(), "value": it.value.as_ref().filter(|_| it.op != AlterOp::Delete)}));
+    let is_shown =
+        |it: &Alteration| it.op != AlterOp::Delete && !(kind == TYPE_BROKER && is_secret(&it.name));
+    let audited = changes.iter().map(|it| json!({"name": it.name, "operation": it.op.name(), "value": it.value.as_ref().filter(|_| is_shown(it))}));
     let details = json!({"resource_type": type_name(kind), "resource": name, "changes": Vec::from_iter(audited), "replaces_all": matches!(change, ConfigChange::Replace(_))});
     let (ConfigChange::Incremental(changes) | ConfigChange::Replace(changes)) = &mut change;
     changes.extend(owner.map(|it| Alteration {
@@ -103,6 +104,9 @@ async fn apply<E: Effects>(
             }
         },
     };
+    if let Some(node) = of {
+        Box::pin(store_trial::check(shard, node, &change)).await?;
+    }
     let command = AlterBrokerConfigs { node: of, change };
     change_metadata(shard, command, validate_only).await
 }

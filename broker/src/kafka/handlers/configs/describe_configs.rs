@@ -26,7 +26,8 @@ use super::routes::{self, TYPE_ROUTES};
 use super::scheduled::{self, TYPE_SCHEDULED};
 use super::scrub::{self, TYPE_SCRUB};
 use crate::config::{
-    ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_topic,
+    ConfigEntry, describe_broker, describe_broker_defaults, describe_resource, describe_stores,
+    describe_topic,
 };
 use crate::kafka::access::Access;
 use crate::kafka::answer_room::AnswerRoom;
@@ -220,7 +221,7 @@ fn describe<E: Effects>(
     image: &MetadataImage,
     resource: Resource,
     keys: Option<&[&str]>,
-    convert: impl FnMut(ConfigEntry) -> DescribeConfigsResourceResult,
+    convert: impl Fn(ConfigEntry) -> DescribeConfigsResourceResult,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ControllerError> {
     let config = shard.config();
     let entries = match resource {
@@ -236,7 +237,15 @@ fn describe<E: Effects>(
                 return Err(ControllerError::new(ErrorCode::UnknownTopicOrPartition, message));
             }
         },
-        Resource::ThisBroker => describe_broker(&config, keys),
+        Resource::ThisBroker => {
+            let stores = describe_stores(&image.broker_configs(Some(shard.identity.node_id)), keys);
+            let stores = stores.into_iter().map(|(name, entry)| {
+                let mut result = convert(entry);
+                result.synonyms.iter_mut().for_each(|it| it.name.clone_from(&name));
+                DescribeConfigsResourceResult { name, ..result }
+            });
+            return Ok(describe_broker(&config, keys).into_iter().map(&convert).chain(stores).collect());
+        }
         Resource::AllBrokers => describe_broker_defaults(&image.broker_configs(None), keys),
         Resource::Loggers => return Ok(loggers::describe(&shard.loggers, keys)),
         Resource::Named(resource) => {

@@ -18,3 +18,4 @@ pub(crate) mod loggers;
 mod routes;
 pub(crate) mod scheduled;
 pub(crate) mod scrub;
+pub(crate) mod store_trial;
