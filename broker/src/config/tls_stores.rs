@@ -11,7 +11,7 @@ use super::error::{ConfigError, ConfigErrorKind};
 use super::layers::Settings;
 use super::security_definitions::of_listener;
 
-pub(super) const STORED_PREFIX: &str = "millrace.tls.";
+pub(crate) const STORED_PREFIX: &str = "millrace.tls.";
 
 pub(super) fn is_store_setting(name: &str) -> bool {
     ["ssl.keystore.", "ssl.truststore.", "ssl.key.password"].iter().any(|start| name.starts_with(start))

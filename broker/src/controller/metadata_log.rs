@@ -30,12 +30,13 @@ use storage::{CutCommitted, Log, StorageError};
 
 use super::generations::{Generations, members_of};
 use super::in_flight::{ChangeEnd, Place};
+use super::logged_settings::LoggedSettings;
 use super::membership::Admitted;
 use super::quorum_runner::{Decided, Found, QuorumRunner, epoch_of, voter_of};
 use super::quorum_state::{KnownBallot, QUORUM_STATE_FILE, read_ballot};
 use super::small_file::SmallFile;
 use super::snapshots::{SnapshotRetention, Snapshots};
-use crate::config::{BrokerConfig, millis};
+use crate::config::{BrokerConfig, Settings, millis};
 use crate::metadata::{
     ControllerError, ImageBuilder, LaterRelease, MetadataImage, MetadataRecord, QuorumMember, Snapshot,
     SnapshotId, VoterRecords, abort_transaction, encode_batch, is_term_start,
@@ -65,6 +66,12 @@ impl<E: Effects> super::Controller<E> {
         LogProgress { leader: self.log.quorum.live_leader(), ..self.log_progress() }
     }
 
+    /// This node's dynamic settings. After a start, they include the logged changes that are not known to be committed yet.
+    pub(crate) fn newest_own_settings(&self) -> Settings {
+        let logged = self.log.own_settings.ahead_of(self.in_flight.borrow().committed_end().place);
+        logged.cloned().unwrap_or_else(|| self.image().broker_configs(Some(self.me.node_id)))
+    }
+
     /// Write `quorum-state` again if it has changed on disk. Return the bytes verified, and 1 if it was damaged.
     pub(crate) async fn verify_quorum_state(&self) -> anyhow::Result<(u64, u64)> {
         self.log.quorum.verify_state_file().await
@@ -80,6 +87,7 @@ pub(super) struct MetadataLog<E: Effects> {
     voters: RefCell<VoterRecords>,
     /// The log has others join behind its snapshot, which counts as soon as it is committed again.
     has_others: bool,
+    own_settings: LoggedSettings,
     /// Bytes of changes since the last snapshot, and when that was.
     bytes_since_snapshot: Cell<u64>,
     last_snapshot: Cell<Monotonic>,
@@ -135,6 +143,7 @@ impl<E: Effects> MetadataLog<E> {
         learn_recent_listeners(&dialer, &entries);
         let has_others = !entries.is_empty();
         let Snapshot { image, voters, last_timestamp, .. } = snapshot;
+        let own_settings = LoggedSettings::read(me.node_id, &image, place, &entries);
         let members = members_with(&voters, &me)?;
         let file = SmallFile::new(snapshots.dir().join(QUORUM_STATE_FILE));
         let start = match is_alone(&members, &me) && !has_others {
@@ -167,6 +176,7 @@ impl<E: Effects> MetadataLog<E> {
             snapshots,
             voters: RefCell::new(voters),
             has_others,
+            own_settings,
             bytes_since_snapshot: Cell::new(bytes),
             is_taking_snapshot: Cell::new(false),
             writing_snapshot: Mutex::new(()),
@@ -587,7 +597,7 @@ fn learn_recent_listeners(dialer: &Dialer, entries: &[Entry]) {
     }
 }
 
-fn place_behind(before: Place, batch: &RecordBatch<'_>) -> Place {
+pub(super) fn place_behind(before: Place, batch: &RecordBatch<'_>) -> Place {
     Place { index: before.index + 1, term: term_of(batch.leader_epoch()).max(1), end: batch.next_offset() }
 }
 

@@ -15,6 +15,7 @@ mod expired_tokens;
 pub(crate) mod generations;
 mod in_flight;
 mod leases;
+mod logged_settings;
 mod membership;
 mod metadata_log;
 mod observers;

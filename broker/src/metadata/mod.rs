@@ -41,8 +41,8 @@ pub use image::{ImageBuilder, MetadataImage, TopicImage};
 pub use partition::PartitionImage;
 pub(crate) use queue_topics::{QUEUE_TOPIC, TOPOLOGY_TOPIC, is_queue_topic, new_queue_topics};
 pub use records::MetadataRecord;
-pub(crate) use records::registrations_in;
 pub(crate) use records::{abort_transaction, encode_batch};
+pub(crate) use records::{registrations_in, settings_in};
 pub use snapshot::{Snapshot, SnapshotId};
 pub use topic_name::{
     CLUSTER_METADATA, GROUP_TOPIC, INTERNAL_TOPICS, TRANSACTION_TOPIC, is_internal, is_reserved,

@@ -281,6 +281,19 @@ pub(crate) fn registrations_in(batch: &RecordBatch<'_>) -> Vec<Arc<BrokerImage>>
     brokers
 }
 
+/// The changes to one broker's dynamic settings in a batch, as far as it can be read.
+pub(crate) fn settings_in(batch: &RecordBatch<'_>, broker: NodeId) -> Vec<(String, Option<String>)> {
+    let mut found = Vec::new();
+    let _reported_when_applied = decode_batch(batch, |record, _| {
+        if let LogRecord::Change(MetadataRecord::BrokerConfig { node, key, value }) = record
+            && node == Some(broker)
+        {
+            found.push((key, value));
+        }
+    });
+    found
+}
+
 /// Pass every record of a batch to `apply`, with its bytes.
 ///
 /// # Errors

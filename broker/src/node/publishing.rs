@@ -61,6 +61,9 @@ impl<E: Effects> ShardServices<E> {
         if delta.broker_configs().next().is_some() {
             self.apply_broker_configs(&image);
         }
+        if let Some(controller) = &self.controller {
+            self.config().security().use_stores(controller.newest_own_settings());
+        }
         let before = self.image();
         let is_new = |(topic, partition)| before.partition(PartitionKey { topic, partition }).is_none();
         let has_other_partitions = delta.removed_topics().next().is_some() || delta.partitions().any(is_new);
@@ -77,9 +80,6 @@ impl<E: Effects> ShardServices<E> {
     fn apply_broker_configs(&self, image: &MetadataImage) {
         let own = image.broker_configs(Some(self.identity.node_id));
         let config = BrokerConfig::with_dynamic(&self.config(), &image.broker_configs(None), &own);
-        if self.index == 0 {
-            self.config().security().use_stores(own);
-        }
         if let Some(config) = config {
             self.tell_overridden(&config);
             self.logs.reconfigure(&config.to_log_manager_options(self.placement.shards()));

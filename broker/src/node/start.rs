@@ -146,8 +146,7 @@ async fn open_first<E: Effects>(
     let has_joined = admitted.is_some();
     let metadata = MetadataStart { effects, config, me: &shared.identity, logs: &logs };
     let controller = Box::pin(metadata.load(admitted, stop)).await?;
-    let own = controller.image().broker_configs(Some(node_id));
-    super::securing::load_dynamic_stores(effects, config, own).await?;
+    super::securing::load_dynamic_stores(effects, config, controller.newest_own_settings()).await?;
     if has_joined {
         forget_joining(effects, config.metadata_log_dir()).await;
     }

@@ -8,7 +8,7 @@ use net::protocol::describe_configs::DescribeConfigsResourceResult as Setting;
 use serde_json::json;
 
 use super::{Remote, Table, group, note, one_line, require_topic, suggestion};
-use crate::config::{Definitions, Scope, without_unit};
+use crate::config::{Definitions, Scope, is_secret, without_unit};
 
 /// What to do with them.
 #[derive(Debug, Subcommand)]
@@ -202,7 +202,11 @@ pub(super) fn alter(
         .chain(unset.iter().map(|key| (&**key, None)))
         .collect();
     client.alter_configs(scope as i8, name, &changes)?;
-    Ok(Table::list(&["key", "value"], changes.iter().map(|(key, value)| vec![json!(key), json!(value)])))
+    let rows = changes.iter().map(|&(key, value)| {
+        let is_hidden = scope == Scope::Broker && is_secret(key);
+        vec![json!(key), json!(value.map(|it| if is_hidden { "[secret hidden]" } else { it }))]
+    });
+    Ok(Table::list(&["key", "value"], rows))
 }
 
 /// The settings with values such as `7d` and `1GiB` replaced by the plain numbers that brokers take.

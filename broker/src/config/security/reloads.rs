@@ -30,10 +30,12 @@ impl Security {
         self.reloads.wanted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Request a reload with these dynamic settings of this broker.
+    /// Request a reload if the dynamic settings of this broker have changed.
     pub(crate) fn use_stores(&self, dynamic: Settings) {
-        self.wanted().dynamic = dynamic;
-        self.request_reload();
+        if self.wanted().dynamic != dynamic {
+            self.wanted().dynamic = dynamic;
+            self.request_reload();
+        }
     }
 
     pub(crate) fn request_reload(&self) {

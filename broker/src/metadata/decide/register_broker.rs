@@ -16,6 +16,7 @@ use super::draining::DRAINING;
 use super::partition_changes::PartitionChanges;
 use super::update_features::require_level;
 use super::{Command, Decision, Facts};
+use crate::config::tls_stores::STORED_PREFIX;
 use crate::metadata::broker::SupportedFeature;
 use crate::metadata::features::{FROM_FIRST_RELEASE, VERSION_HOLD};
 use crate::metadata::{RECOVERY_LEVEL, all_features};
@@ -244,7 +245,9 @@ impl Command for UnregisterBroker {
         }
         let mut records = vec![MetadataRecord::RemoveBroker { id, epoch: broker.epoch }];
         // The id may be given to another broker.
-        for key in [DRAINING, "cordoned.log.dirs"] {
+        let own = image.broker_configs(Some(id));
+        let stores = own.keys().map(String::as_str).filter(|key| key.starts_with(STORED_PREFIX));
+        for key in [DRAINING, "cordoned.log.dirs"].into_iter().chain(stores) {
             if image.broker_config(Some(id), key).is_some() {
                 records.push(MetadataRecord::BrokerConfig {
                     node: Some(id),
