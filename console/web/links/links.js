@@ -49,7 +49,7 @@ const problemsOf = ({ error, late_records, throttled_by_source, missed, cancelle
 /** @type {Column<Topic>[]} */
 const TOPIC_COLUMNS = [
   { key: "topic", label: "Topic", sort: true, render: ({ topic, state }) => html`<${Name} value=${topic} href=${state !== "skipped" && path`/topics/${topic}`} />` },
-  { key: "state", label: "State", sort: true, render: ({ state }) => html`<${State} state=${state} />` },
+  { key: "state", label: "State", sort: true, render: ({ state, error }) => html`<${State} state=${state} isFailing=${Boolean(error)} />` },
   { key: "lag_records", label: "Lag in records", num: true, sort: true },
   { key: "lag_seconds", label: "Lag in time", num: true, sort: true, wide: true, render: lagTime },
   { key: "problem", label: "Problem", sort: true, render: (topic) => problemsOf(topic).map((text) => html`<${Problem} text=${text} />`) },

@@ -1,5 +1,5 @@
 // Requests to the management API. It has no previews, so the page writes the equivalent command.
-import { PATH_PREFIX, session } from "../ui/index.js";
+import { session } from "../ui/index.js";
 
 /** Quotes a word for bash and zsh. @param {string} text */
 export function quote(text) {
@@ -15,9 +15,10 @@ export function apiPath(...segments) {
   return `/api/${segments.filter((it) => it !== undefined).map(encodeURIComponent).join("/")}`;
 }
 
-/** A change for an Action. @param {string} method @param {string} url @param {unknown} [body] */
-export function apiChange(method, url, body) {
-  const user = session.value?.login_required ? quote(session.value.user ?? "") : "guest:guest";
-  const data = body ? ` -H 'Content-Type: application/json' -d ${quote(JSON.stringify(body))}` : "";
-  return { method, url, body, command: `curl -u ${user} -X ${method} ${quote(location.origin + PATH_PREFIX + url)}${data}` };
+/** A `millrace` command. Options without a value are left out. @param {string} verb @param {Record<string, unknown>} options @param {string[]} words */
+export function commandOf(verb, options, ...words) {
+  const given = Object.entries(options).filter(([, value]) => value != null && value !== false);
+  const flags = given.map(([name, value]) => (value === true ? `--${name}` : `--${name}=${quote(String(value))}`));
+  const separator = words.some((word) => word.startsWith("-")) && "--";
+  return ["millrace", verb, ...flags, session.value?.queue_command_options, separator, ...words.map(quote)].filter(Boolean).join(" ");
 }

@@ -1,7 +1,7 @@
 // Policies and operator policies.
 import { Action, Empty, Field, html, Loaded, Name, PagedTable, Segmented, useApi, useQuery, visible } from "../ui/index.js";
 import { pairsOf, Section, tableOf, textOf } from "./common.js";
-import { apiChange, apiPath } from "./management.js";
+import { apiPath, commandOf } from "./management.js";
 
 /** @typedef {import("./common.js").Named & {pattern: string, "apply-to": string, priority: number, definition: Record<string, unknown>}} Policy */
 
@@ -10,6 +10,9 @@ const KEYS = [
   "message-ttl", "expires", "max-length", "max-length-bytes", "overflow", "delivery-limit", "dead-letter-exchange", "dead-letter-routing-key",
   "alternate-exchange",
 ];
+
+/** @param {string} collection @param {string} vhost */
+const optionsOf = (collection, vhost) => ({ operator: collection !== "policies", vhost });
 
 /** Without `policy`, it adds one. @param {{collection: string, vhost: string, policy?: Policy, existing?: Policy[]}} props */
 function SavePolicy({ collection, vhost, policy, existing }) {
@@ -20,7 +23,10 @@ function SavePolicy({ collection, vhost, policy, existing }) {
     if (Object.values(definition).some((it) => typeof it === "number" && it > Number.MAX_SAFE_INTEGER)) {
       throw new Error("A browser would round a number in this definition. Use the management API.");
     }
-    return name ? apiChange("PUT", apiPath(collection, vhost, name), { pattern, "apply-to": scope, priority: Number(priority), definition }) : null;
+    if (!name) return null;
+    const fields = { "apply-to": scope, priority: Number(priority) };
+    const command = commandOf("policy set", { ...optionsOf(collection, vhost), ...fields }, name, pattern, ...pairsOf(definition).map((pair) => pair.join("=")));
+    return { method: "PUT", url: apiPath(collection, vhost, name), body: { pattern, ...fields, definition }, command };
   };
   return html`<${Action} label=${policy ? "Edit" : "Add policy"} title=${policy && "Edit policy"} submit="Save" small=${Boolean(policy)}
     kind=${policy ? "" : "primary"} done="Policy saved" request=${request}
@@ -52,7 +58,9 @@ const columns = (collection) => [
     render: (policy) => html`<${SavePolicy} collection=${collection} vhost=${policy.vhost} policy=${policy} />
       <${Action} small label="Delete" title=${`Delete the policy ${visible(policy.name)}`} done="Policy deleted"
         danger="Its queues and exchanges get the matching policy with the next priority, if there is one."
-        request=${() => apiChange("DELETE", apiPath(collection, policy.vhost, policy.name))} />`,
+        request=${() => ({
+          method: "DELETE", url: apiPath(collection, policy.vhost, policy.name), command: commandOf("policy delete", optionsOf(collection, policy.vhost), policy.name),
+        })} />`,
   },
 ];
 

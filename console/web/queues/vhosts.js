@@ -2,7 +2,7 @@
 import { Action, Field, html, Loaded, Name, navigate, PagedTable, useApi, useQuery, withQuery } from "../ui/index.js";
 import { Section } from "./common.js";
 import { Export, Import } from "./definitions.js";
-import { apiChange, apiPath } from "./management.js";
+import { apiPath, commandOf } from "./management.js";
 
 /** @typedef {{name: string, description: string, tags: string[], default_queue_type: string}} Vhost */
 
@@ -11,7 +11,9 @@ function SaveVhost({ vhost, existing }) {
   /** @param {import("../ui/index.js").Values} values */
   const request = ({ name, description, tags, default_queue_type }) => {
     if (existing?.some((it) => it.name === name)) throw new Error("A virtual host with this name exists. Edit it instead.");
-    return name ? apiChange("PUT", apiPath("vhosts", name), { description, tags, default_queue_type }) : null;
+    if (!name) return null;
+    const command = commandOf(vhost ? "vhost set" : "vhost create", { description, "default-queue-type": default_queue_type }, name);
+    return { method: "PUT", url: apiPath("vhosts", name), body: { description, tags, default_queue_type }, command };
   };
   return html`<${Action} label=${vhost ? "Edit" : "Add virtual host"} title=${vhost && "Edit virtual host"} submit="Save" small=${Boolean(vhost)}
     kind=${vhost ? "" : "primary"} done="Virtual host saved" request=${request} initial=${vhost ?? { default_queue_type: "classic" }}>
@@ -33,7 +35,8 @@ const COLUMNS = [
     render: (vhost) => html`<${SaveVhost} vhost=${vhost} />
       <${Action} small label="Delete" title="Delete virtual host" done="Virtual host deleted" confirm=${vhost.name}
         danger="This deletes all its queues with their messages, and its exchanges, bindings and policies."
-        request=${() => apiChange("DELETE", apiPath("vhosts", vhost.name))} onDone=${() => navigate("/vhosts")} />`,
+        request=${() => ({ method: "DELETE", url: apiPath("vhosts", vhost.name), command: commandOf("vhost delete", {}, vhost.name) })}
+        onDone=${() => navigate("/vhosts")} />`,
   },
 ];
 

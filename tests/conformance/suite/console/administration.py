@@ -25,10 +25,10 @@ def virtual_hosts_and_policies(ui):
     url = f"/api/policies/{in_vhost}/{urllib.parse.quote(name, safe='')}"
     with ui.behind_proxy():
         ui.open("/vhosts")
-        ui.act("Add virtual host", {"Name": "cancelled"}, submit=False, program="curl")
+        ui.act("Add virtual host", {"Name": "cancelled"}, submit=False)
         ui.act("Add virtual host", {"Name": ".."}, error="cannot use the names")
-        ui.act("Add virtual host", {"Name": vhost, "Description": HOSTILE[0]}, program="curl")
-        ui.act("Edit", {"Default queue type": "quorum"}, within=ui.row(HOSTILE[0]), program="curl")
+        ui.act("Add virtual host", {"Name": vhost, "Description": HOSTILE[0]})
+        ui.act("Edit", {"Default queue type": "quorum"}, within=ui.row(HOSTILE[0]))
         ui.see("quorum", ui.row(HOSTILE[0]))
         ui.act("Add virtual host", {"Name": vhost}, error="exists")
         until_status(ui, "/api/vhosts/cancelled", 404)
@@ -37,21 +37,21 @@ def virtual_hosts_and_policies(ui):
         ui.open(f"/policies?vhost={in_vhost}")
         ui.act("Add policy", {"Name": name, "Pattern": "^a", "Definition": {"colour": "red"}}, error="colour")
         fields = {"Name": name, "Pattern": "^orders", "Definition": definition | {"dead-letter-routing-key": '"7"'}}
-        ui.act("Add policy", fields, look="policies-add", program="curl")
-        command = ui.act("Edit", {"Priority": 55}, program="curl")
+        ui.act("Add policy", fields, look="policies-add")
+        command = ui.act("Edit", {"Priority": 55})
         ui.see("55", ui.row("^orders"))
         ui.look("policies")
-        ui.act("Delete", program="curl")
+        ui.act("Delete")
         until_status(ui, url, 404)
-        ui.site.shell(command.replace("-u 'admin'", f"--noproxy '*' -u 'admin:{ui.site.passwords['admin']}'"))
+        ui.site.shell(command.replace(ui.proxy.url, ui.site.nodes[0].url))
         policy = until_status(ui, url, 200)
         check_equal((policy["priority"], policy["definition"]), (55, definition), "the policy from the command")
         ui.open(f"/policies?vhost={in_vhost}&kind=operator")
-        ui.act("Add policy", {"Name": "cap", "Pattern": ".*", "Definition": {"max-length": 5}}, program="curl")
+        ui.act("Add policy", {"Name": "cap", "Pattern": ".*", "Definition": {"max-length": 5}})
         until_status(ui, f"/api/operator-policies/{in_vhost}/cap", 200)
 
         ui.open("/vhosts")
-        ui.act("Delete", within=ui.row(HOSTILE[0]), program="curl")
+        ui.act("Delete", within=ui.row(HOSTILE[0]))
         until_status(ui, f"/api/vhosts/{in_vhost}", 404)
 
 
@@ -70,7 +70,7 @@ def import_and_export(ui):
         exported = download.value.path().read_bytes()
         check_equal([it["arguments"]["x-max-length-bytes"] for it in json.loads(exported)["queues"]], [2**53 + 1], "the exported queues")
         check("--vhost='moved'" in upload(ui, exported, result="Unchanged"), "the command imports into another virtual host")
-        ui.act("Delete", program="curl")
+        ui.act("Delete")
 
 
 @case(on="secured")

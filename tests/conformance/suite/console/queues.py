@@ -300,6 +300,7 @@ def a_hundred_thousand_queues(ui):
     for first in range(0, 100_000, 5000):
         import_queues(ui, [f"q{at:05}" for at in range(first, first + 5000)])
     ui.site.cli("queue", "publish", "q77777", "needle")
+    until("the history of the only long queue", lambda: [it for it in ui.site.api("GET", "queue/history?name=q77777")[1]["items"] if it.get("ready")], 60, 0.5)
     return ui.visit_large_lists({
         "/queues": "1–50 of 100,000", "/queues?page=2000": "q99999", "/queues?sort=-ready": "q77777", "/queues?q=5432": "q54321",
         "/queues/q77777": "needle", "/routing?from=amq.topic&key=q77777": "25 of 100,000", "/dead-letters": "No dead-letter"})

@@ -116,7 +116,7 @@ class User:
             else:
                 control.fill(str(value))
 
-    def act(self, label, fields=None, *, within=None, error=None, result=None, submit=True, look=None, program="millrace"):
+    def act(self, label, fields=None, *, within=None, error=None, result=None, submit=True, look=None):
         """Goes through an action's dialog, and returns the command that it showed. With no label, the dialog is already open."""
         if label:
             self.click(label, within)
@@ -125,7 +125,7 @@ class User:
         for phrase in self.dialog.locator(".phrase").all_text_contents():
             self.fill({f"Type {phrase} to confirm": phrase}, self.dialog)
         command = "".join(self.dialog.locator(".equivalent code").all_text_contents())
-        if not error and f"{program} " not in command:
+        if not error and "millrace " not in command:
             check(False, f"the dialog shows no command: {self.dialog.inner_text()}")
         if look:
             self.look(look)
