@@ -61,6 +61,9 @@ impl<E: Effects> ShardServices<E> {
         if delta.broker_configs().next().is_some() {
             self.apply_broker_configs(&image);
         }
+        if let Some(controller) = &self.controller {
+            self.config().security().use_stores(controller.newest_own_settings());
+        }
         let before = self.image();
         let is_new = |(topic, partition)| before.partition(PartitionKey { topic, partition }).is_none();
         let has_other_partitions = delta.removed_topics().next().is_some() || delta.partitions().any(is_new);
