@@ -61,17 +61,11 @@ impl Translation {
         self.set(&format!("listener.name.{listener}.ssl.{key}"), value);
     }
 
-    /// Millrace reads the key and the certificate from one file.
     pub(crate) fn key_store(&mut self, listener: &str, certificate: &Setting, key: &str) {
-        let mut store = certificate.value.clone();
-        if key != store {
-            store.push_str(".with-key.pem");
-            self.note(
-                certificate,
-                &format!("must be in one file with its key: cat {key} {} > {store}", certificate.value),
-            );
+        self.set_tls(listener, "keystore.location", &certificate.value);
+        if key != certificate.value {
+            self.set_tls(listener, "key.location", key);
         }
-        self.set_tls(listener, "keystore.location", &store);
     }
 
     /// Name a client after the common name of its certificate.

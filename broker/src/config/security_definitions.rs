@@ -48,6 +48,7 @@ pub(super) static SECURITY: &[Definition] = &[
     Definition::broker("ssl.client.auth", String, "none", "Whether clients must present a certificate: required, requested or none. A SASL_SSL listener uses it only with its own prefix.").high(),
     Definition::broker("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", "The TLS versions. Older ones are skipped.").low(),
     Definition::broker("ssl.endpoint.identification.algorithm", String, "https", "Empty turns off the check that another node's certificate matches its host name.").low(),
+    Definition::broker("ssl.key.location", String, "", "A PEM file with the broker's private key, if ssl.keystore.location has only the certificates. It is read again when it changes.").null(),
     Definition::broker("ssl.key.password", String, "", "The password of an encrypted PEM key, or of the key in a JKS store.").secret(),
     Definition::stored_broker("ssl.keymanager.algorithm", String, "SunX509", NoJvm),
     Definition::broker("ssl.keystore.certificate.chain", String, "", "The broker's certificate chain in PEM, instead of a key store file.").secret(),

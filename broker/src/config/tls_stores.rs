@@ -14,7 +14,7 @@ use super::security_definitions::of_listener;
 pub(crate) const STORED_PREFIX: &str = "millrace.tls.";
 
 pub(super) fn is_store_setting(name: &str) -> bool {
-    ["ssl.keystore.", "ssl.truststore.", "ssl.key.password"].iter().any(|start| name.starts_with(start))
+    ["ssl.keystore.", "ssl.truststore.", "ssl.key."].iter().any(|start| name.starts_with(start))
 }
 
 /// The listener and the row of a key such as `listener.name.NAME.ssl.keystore.location`.
