@@ -16,7 +16,7 @@ const FAMILIES: [Family; 5] = [
     ("millrace_relay_sent_total", Counter, "Messages that a shovel has moved, or that a bridge has sent to its remote broker.", |it| it.counts.sent),
     ("millrace_relay_received_total", Counter, "Messages that a bridge has taken from its remote broker.", |it| it.counts.received),
     ("millrace_relay_pending_messages", Gauge, "Messages that a shovel or a bridge holds until its target confirms them.", |it| it.counts.pending),
-    ("millrace_relay_dropped_total", Counter, "Messages that a bridge has given up.", |it| it.counts.dropped),
+    ("millrace_relay_dropped_total", Counter, "Messages that a shovel or a bridge has given up.", |it| it.counts.dropped),
 ];
 
 pub(super) fn render(out: &mut Exposition, shards: &[QueueMetrics]) {

@@ -75,6 +75,9 @@ impl<E: Effects> Handle<E> {
 
     /// Count the connection toward the limits of its user and its virtual host.
     pub(super) async fn admit(&self) -> Result<(), Error> {
+        if *self.shared.listener == *IN_PROCESS {
+            return Ok(());
+        }
         let admission =
             limits::admit_connection(&self.shard, self.shared.view.newest(), VHOST, self.user()?.name())
                 .await;

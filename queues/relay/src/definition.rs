@@ -79,6 +79,11 @@ impl Kind {
                     uri.clone_from(known);
                 }
             }
+            for field in ["ca", "certificate"] {
+                if let Some(Json::String(pem)) = value.get_mut(tls_key).and_then(|tls| tls.get_mut(field)) {
+                    *pem = without_keys(pem);
+                }
+            }
             let is_same = value[uri_key] == old[uri_key]
                 && value[tls_key]["certificate"] == old[tls_key]["certificate"];
             if let (true, Some(key), Some(Json::Object(tls))) =
@@ -176,4 +181,13 @@ fn uris<'a>(value: &'a mut Json, key: &str) -> impl Iterator<Item = &'a mut Stri
         None => &mut [],
     };
     items.iter_mut().filter_map(|item| if let Json::String(uri) = item { Some(uri) } else { None })
+}
+
+/// Certificates are displayed, and their file may also have the private key.
+fn without_keys(pem: &str) -> String {
+    const BEGIN: &str = "-----BEGIN ";
+    let blocks = pem.split(BEGIN).filter(|block| !block.contains("PRIVATE KEY"));
+    let kept = Vec::from_iter(blocks).join(BEGIN);
+    // An empty `ca` would select the system's certificates.
+    if kept.trim().is_empty() && !pem.is_empty() { "no certificate".to_owned() } else { kept }
 }

@@ -29,7 +29,7 @@ pub struct Counts {
     pub received: u64,
     /// Held at present.
     pub pending: u64,
-    /// Given up by a bridge.
+    /// Given up, because they cannot be delivered.
     pub dropped: u64,
 }
 
@@ -46,6 +46,8 @@ pub struct Status {
     pub reason: Option<String>,
     /// Why it last gave up a message above QoS 0.
     pub last_drop: Option<String>,
+    /// The version of MQTT that a bridge speaks to its remote broker.
+    pub protocol: Option<String>,
     /// Its messages.
     pub counts: Counts,
 }

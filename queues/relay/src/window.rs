@@ -42,6 +42,8 @@ pub(crate) struct Window<M> {
     allowance: u16,
     refusal: Option<Refusal>,
     pub(crate) confirmed: u64,
+    pub(crate) dropped: u64,
+    pub(crate) last_drop: Option<String>,
 }
 
 impl<M> Window<M> {
@@ -55,6 +57,8 @@ impl<M> Window<M> {
             allowance: 1,
             refusal: None,
             confirmed: 0,
+            dropped: 0,
+            last_drop: None,
         }
     }
 
@@ -87,6 +91,11 @@ impl<M> Window<M> {
 
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.as_ref().map(|it| &*it.cause)
+    }
+
+    /// The message that holds back the others.
+    pub(crate) fn refused(&self) -> Option<&M> {
+        self.held[self.find(self.refusal.as_ref()?.sequence)?].message.as_ref()
     }
 
     /// Add a delivery. Without a message, it is only acknowledged in its turn.
@@ -141,6 +150,11 @@ impl<M> Window<M> {
     /// A message is not to be sent again. Returns whether it was in flight.
     pub(crate) fn give_up(&mut self, number: u64) -> bool {
         self.in_flight.remove(&number).map(|sequence| self.finish(sequence)).is_some()
+    }
+
+    /// Count a message that is given up.
+    pub(crate) fn note_drop(&mut self, cause: String) {
+        (self.dropped, self.last_drop) = (self.dropped + 1, Some(cause));
     }
 
     /// A message has to be sent again.

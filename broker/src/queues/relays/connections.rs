@@ -88,7 +88,12 @@ async fn connect<E: Effects>(shard: &ShardServices<E>, remote: Remote) -> anyhow
     let security = effects.compute(move || ClientSecurity::from_portable(&settings)).await??;
     let tls = security.tls.ok_or_else(|| anyhow!("the TLS settings are missing"))?;
     let channel = Box::pin(Channel::connect(effects, stream, &tls, &remote.server_name)).await;
-    channel.map(Socket).map_err(|error| anyhow!("TLS failed: {}", security::tls::describe(&error)))
+    channel.map(Socket).map_err(|error| {
+        anyhow!(
+            "TLS failed: {}; check the port, the host name and --ca-file",
+            error.to_string().trim_start_matches("TLS: ")
+        )
+    })
 }
 
 /// Each side yields after it has touched the relay, which gives the relay and other tasks a turn.

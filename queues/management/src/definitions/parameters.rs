@@ -84,7 +84,22 @@ impl<C> Import<C> {
                 component.change((vhost, current), &item.name, value, true)
             });
             match change {
-                Ok(change) => ready.push((item.note("parameter", ""), change)),
+                Ok(change) => {
+                    if change
+                        .parameter()
+                        .and_then(|it| it.3?.parse::<Json>().ok())
+                        .is_some_and(|it| it["paused"] == true)
+                    {
+                        self.report.adapt(item.note(
+                            "parameter",
+                            &format!(
+                                "it is paused; start it with `millrace {} resume`",
+                                item.fields.component.replace('-', " ")
+                            ),
+                        ));
+                    }
+                    ready.push((item.note("parameter", ""), change));
+                }
                 Err(error) => self.report.skip(item.note("parameter", &error.reason)),
             }
         }

@@ -25,7 +25,7 @@ pub(super) struct Report {
     pub(super) failed_count: usize,
     pub(super) skipped: Vec<Note>,
     pub(super) failed: Vec<Note>,
-    /// What was added to policies or changed in them.
+    /// What was added to policies and parameters, or changed in them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     adapted: Vec<Note>,
 }

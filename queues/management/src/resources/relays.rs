@@ -21,7 +21,17 @@ pub(crate) fn validate(kind: Kind, proposal: Proposal<'_>) -> std::result::Resul
         Vec::from_iter(definition.remotes().filter_map(|it| it.tls.as_ref()).filter(|it| it.len() > 1));
     settings.dedup();
     let unusable = settings.into_iter().find_map(|it| ClientSecurity::from_portable(it).err());
-    unusable.map_or(Ok(value), |error| Err(format!("the certificates cannot be used: {error}")))
+    let Some(error) = unusable else { return Ok(value) };
+    // The cause names Kafka's settings, which a definition does not have.
+    let names = [
+        ("ssl.keystore.certificate.chain", "certificate"),
+        ("ssl.keystore.key", "key"),
+        ("ssl.truststore.certificates", "ca"),
+        ("ssl.key.password", "a decrypted copy"),
+    ];
+    Err(names.iter().fold(format!("the TLS settings cannot be used: {error}"), |text, (setting, name)| {
+        text.replace(setting, name)
+    }))
 }
 
 pub(crate) fn list(call: &Call<'_>, kind: Kind) -> Result<Reply> {
@@ -105,7 +115,7 @@ fn statuses(call: &Call<'_>, kind: Kind) -> Result<Vec<Json>> {
 
 fn describe(kind: Kind, vhost: &str, parameter: &Parameter, reported: Option<Status>) -> Json {
     let definition = Definition::parse(kind, vhost, &parameter.name, &stored_value(parameter)).ok();
-    let Status { node, state, reason, last_drop, counts, .. } =
+    let Status { node, state, reason, last_drop, protocol, counts, .. } =
         reported.unwrap_or_else(|| match &definition {
             Some(definition) if definition.is_paused => Status::idle(State::Paused, None),
             _ => Status::idle(
@@ -116,12 +126,15 @@ fn describe(kind: Kind, vhost: &str, parameter: &Parameter, reported: Option<Sta
     let mut row = match kind {
         Kind::Shovel => json!({"vhost": vhost, "forwarded": counts.sent}),
         _ => {
-            json!({"sent": counts.sent, "received": counts.received, "dropped": counts.dropped, "last_drop": last_drop})
+            json!({"sent": counts.sent, "received": counts.received, "protocol": protocol})
         }
     };
     if let Some(reason) = reason {
         row["reason"] = reason.into();
     }
-    let common = json!({"name": parameter.name, "node": node.map(super::cluster::node_name), "state": state, "pending": counts.pending});
+    let common = json!({
+        "name": parameter.name, "node": node.map(super::cluster::node_name), "state": state,
+        "pending": counts.pending, "dropped": counts.dropped, "last_drop": last_drop,
+    });
     merge(merge(row, common), definition.map_or_else(|| json!({}), |it| it.describe()))
 }

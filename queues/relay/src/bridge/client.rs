@@ -15,6 +15,7 @@ pub(super) const PUBLISH_ID_MAX: u16 = 60_000;
 /// MQTT 3.1.1 does not announce how many publishes a broker takes at once. This is what hosted services allow.
 const PLAIN_WINDOW: u16 = 100;
 const CONNACK: u8 = 0x20;
+const PUBACK: u8 = 0x40;
 const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
 /// The variants of the protocol, from the best to the worst.
@@ -30,11 +31,17 @@ impl FromStr for Dialect {
     type Err = ();
 
     fn from_str(text: &str) -> std::result::Result<Self, ()> {
-        [("5", Self::Five), ("3.1.1-bridge", Self::Flagged), ("3.1.1", Self::Plain)]
-            .into_iter()
-            .find(|it| it.0 == text)
-            .map(|it| it.1)
-            .ok_or(())
+        [Self::Five, Self::Flagged, Self::Plain].into_iter().find(|it| it.name() == text).ok_or(())
+    }
+}
+
+impl Dialect {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Five => "5",
+            Self::Flagged => "3.1.1-bridge",
+            Self::Plain => "3.1.1",
+        }
     }
 }
 
@@ -176,6 +183,7 @@ impl Client {
         loop {
             let skipped = if self.is_connected() { self.skipped_bytes.min(input.len()) } else { input.len() };
             (*input, self.skipped_bytes) = (&input[skipped..], self.skipped_bytes.saturating_sub(skipped));
+            let start = *input;
             match Packet::read(input, self.version, bytes_max) {
                 Ok(None) => return Ok(None),
                 Ok(Some(Packet::Publish(publish))) if publish.qos < 2 => {
@@ -191,10 +199,16 @@ impl Client {
                     "the broker has sent an unexpected packet; its session may have subscriptions at QoS 2"
                         .to_owned(),
                 ),
-                Err(error) if error.reason == Reason::PACKET_TOO_LARGE && input[0] >> 4 == 3 => {
+                Err(error) if error.reason == Reason::PACKET_TOO_LARGE && start[0] >> 4 == 3 => {
                     return Ok(self.skip_publish(input));
                 }
-                Err(error) => return Err(format!("the broker has sent a malformed packet: {}", error.text)),
+                Err(error) => {
+                    // Mosquitto refuses with codes that the standard does not allow in a PUBACK.
+                    let &[PUBACK, 3..0x80, high, low, code @ 0x80..=0xFF, ..] = start else {
+                        return Err(format!("the broker has sent a malformed packet: {}", error.text));
+                    };
+                    return Ok(Some(Event::Acknowledged(u16::from_be_bytes([high, low]), Reason(code))));
+                }
             }
         }
     }

@@ -8,6 +8,13 @@ use crate::window::Window;
 
 /// The user property that names each bridge that a message has passed.
 const HOP: &str = "millrace-via";
+/// No retry could change these.
+const FINAL_REFUSALS: [Reason; 4] = [
+    Reason::TOPIC_NAME_INVALID,
+    Reason::PAYLOAD_FORMAT_INVALID,
+    Reason::IMPLEMENTATION_SPECIFIC,
+    Reason::PACKET_TOO_LARGE,
+];
 
 pub(super) struct Message {
     topic: String,
@@ -22,8 +29,6 @@ pub(super) struct Message {
 pub(super) struct Direction {
     pub(super) window: Window<Message>,
     last_id: u16,
-    pub(super) dropped: u64,
-    pub(super) last_drop: Option<String>,
 }
 
 /// Whether a message has passed the bridge with this id.
@@ -33,7 +38,7 @@ pub(super) fn has_passed(publish: &Publish<'_>, bridge: &str) -> bool {
 
 impl Direction {
     pub(super) const fn new() -> Self {
-        Self { window: Window::new(), last_id: 0, dropped: 0, last_drop: None }
+        Self { window: Window::new(), last_id: 0 }
     }
 
     /// Hold a message for the other broker, where it gets this topic.
@@ -41,7 +46,8 @@ impl Direction {
         let id = (publish.qos > 0).then_some(publish.id);
         if !(1..=u16::MAX.into()).contains(&topic.len()) || topic.split('/').nth(topic::LEVELS_MAX).is_some()
         {
-            self.note_drop(format!("the topic {:.80} is invalid with the other prefix", publish.topic));
+            self.window
+                .note_drop(format!("the topic {:.80} is invalid with the other prefix", publish.topic));
             return self.pass(id);
         }
         let (mut properties, mut expires_ms) = (Vec::with_capacity(publish.properties.0.len() + 40), None);
@@ -73,9 +79,11 @@ impl Direction {
         }
     }
 
-    /// Count a message that no retry could deliver.
-    pub(super) fn note_drop(&mut self, cause: String) {
-        (self.dropped, self.last_drop) = (self.dropped + 1, Some(cause));
+    /// Names the message that holds back the others. Before MQTT 5, a broker can refuse one only by closing the connection.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        self.window.refused().map(|it| {
+            format!("; the next message is for {:.80}, and has {} bytes", it.topic, it.payload.len())
+        })
     }
 
     pub(super) fn publish(&mut self, now_ms: u64, target: &mut Client) {
@@ -114,7 +122,7 @@ impl Direction {
                     target.packet_bytes_max
                 );
                 target.output.truncate(start);
-                self.note_drop(cause);
+                self.window.note_drop(cause);
                 self.window.skip();
             } else if qos == 0 {
                 self.window.confirmed += 1;
@@ -135,13 +143,12 @@ impl Direction {
         let topic =
             self.window.in_flight().find(|it| it.0 == number).and_then(|it| it.1).map_or("", |it| &it.topic);
         let cause = format!("a message for {topic:.80} is refused: {}", reason.name());
-        if !matches!(
-            reason,
-            Reason::TOPIC_NAME_INVALID | Reason::PAYLOAD_FORMAT_INVALID | Reason::IMPLEMENTATION_SPECIFIC
-        ) {
+        let is_reserved = reason == Reason::NOT_AUTHORIZED
+            && matches!(topic.split('/').next(), Some("$SYS" | "$share" | "$delayed"));
+        if !is_reserved && !FINAL_REFUSALS.contains(&reason) {
             self.window.refuse(now_ms, number, &cause);
         } else if self.window.give_up(number) {
-            self.note_drop(cause);
+            self.window.note_drop(cause);
         }
     }
 

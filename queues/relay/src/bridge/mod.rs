@@ -25,6 +25,17 @@ const REMOTE: End = 1;
 const SMALL_WINDOW: u16 = 32;
 /// How often a refused subscription is tried again.
 const RESUBSCRIBE_MS: u64 = 10_000;
+/// A deferred subscription waits for the outgoing backlog within these bounds.
+const DEFERRAL_MS: [u64; 2] = [1_000, 60_000];
+
+/// The state of the subscriptions at one end, with the time at which it began.
+#[derive(Clone, Copy)]
+enum Subscriptions {
+    /// The session probably has them. Before MQTT 5, repeating them also repeats the retained messages, which the backlog may still change.
+    Deferred(u64),
+    Sent(u64),
+    Granted,
+}
 
 pub(crate) struct Bridge {
     rules: Rules,
@@ -36,8 +47,7 @@ pub(crate) struct Bridge {
     clients: [Option<Client>; 2],
     /// By the end that the messages come from.
     directions: [Direction; 2],
-    /// When all subscriptions of an end were last sent, and whether the broker has answered them.
-    subscribed: [(u64, bool); 2],
+    subscriptions: [Subscriptions; 2],
     /// The local session has delivered its retained messages to an earlier remote session, or an earlier run.
     has_spent_retained: bool,
     is_remote_session_new: bool,
@@ -62,7 +72,7 @@ impl Bridge {
             message_bytes_max: context.message_bytes_max,
             clients: [None, None],
             directions: [Direction::new(), Direction::new()],
-            subscribed: [(0, false); 2],
+            subscriptions: [Subscriptions::Deferred(0); 2],
             has_spent_retained: false,
             is_remote_session_new: false,
             has_overflowed: false,
@@ -82,11 +92,14 @@ impl Bridge {
             return client.close();
         }
         self.directions[end].window.forget(|message| is_present && message.qos > 0);
-        // Before MQTT 5, every SUBSCRIBE repeats the retained messages.
-        if !is_present || !self.subscribed[end].1 || client.version == Version::V5 {
-            client.subscribe(&self.rules.sides[end], RetainHandling::IfNew);
-            self.subscribed[end] = (now_ms, false);
-        }
+        self.subscriptions[end] = match self.subscriptions[end] {
+            _ if !is_present || client.version == Version::V5 => {
+                client.subscribe(&self.rules.sides[end], RetainHandling::IfNew);
+                Subscriptions::Sent(now_ms)
+            }
+            Subscriptions::Granted => Subscriptions::Granted,
+            _ => Subscriptions::Deferred(now_ms),
+        };
         match end {
             LOCAL => self.has_spent_retained = is_present,
             _ => self.is_remote_session_new |= !is_present,
@@ -117,13 +130,13 @@ impl Bridge {
         match self.rules.map(end, publish.topic).filter(|_| !has_passed(publish, &self.id)) {
             None => direction.pass((publish.qos > 0).then_some(publish.id)),
             Some(_) if publish.qos == 0 && (overflows || (is_target_away && !publish.retain)) => {
-                direction.dropped += 1
+                direction.window.dropped += 1
             }
             Some(topic) => direction.take(turn.now_ms, publish, topic, &self.id),
         }
     }
 
-    /// Repeat the subscriptions of a ready connection if one was refused, or to get the retained messages for a new remote session.
+    /// Repeat the subscriptions of a ready connection if they were deferred or refused, or to get the retained messages for a new remote session.
     fn review_subscriptions(&mut self, now_ms: u64, end: End) {
         let is_remote_ready = self.phase(REMOTE) == Phase::Ready;
         let Some(client) =
@@ -131,19 +144,26 @@ impl Bridge {
         else {
             return;
         };
-        let (subscribed_ms, is_answered) = &mut self.subscribed[end];
-        *is_answered = client.refused.is_none();
         if end == LOCAL && is_remote_ready {
             if self.is_remote_session_new && self.has_spent_retained {
                 client.subscribe(&self.rules.sides[end], RetainHandling::Always);
             }
             (self.is_remote_session_new, self.has_spent_retained) = (false, true);
         }
-        if client.refused.is_some()
-            && client.version == Version::V5
-            && now_ms >= *subscribed_ms + RESUBSCRIBE_MS
-        {
-            (client.refused, *subscribed_ms) = (None, now_ms);
+        let is_due = match self.subscriptions[end] {
+            Subscriptions::Deferred(since_ms) => {
+                now_ms >= since_ms + DEFERRAL_MS[usize::from(self.directions[LOCAL].window.count() > 0)]
+            }
+            Subscriptions::Sent(since_ms) if client.refused.is_some() => {
+                client.version == Version::V5 && now_ms >= since_ms + RESUBSCRIBE_MS
+            }
+            _ => {
+                self.subscriptions[end] = Subscriptions::Granted;
+                false
+            }
+        };
+        if is_due {
+            (client.refused, self.subscriptions[end]) = (None, Subscriptions::Sent(now_ms));
             client.subscribe(&self.rules.sides[end], RetainHandling::IfNew);
         }
     }
@@ -205,7 +225,7 @@ impl Machine for Bridge {
                     self.directions[1 - end].settle(turn.now_ms, id, reason)
                 }
                 Some(Event::Oversized(id)) => {
-                    self.directions[end].note_drop(
+                    self.directions[end].window.note_drop(
                         "a message of the remote broker exceeds millrace.mqtt.packet.max.bytes".to_owned(),
                     );
                     self.directions[end].pass(id);
@@ -248,9 +268,13 @@ impl Machine for Bridge {
     fn report(&self, status: &mut Status) {
         let ([outward, inward], counts) = (&self.directions, &mut status.counts);
         (counts.sent, counts.received) = (outward.window.confirmed, inward.window.confirmed);
-        (counts.pending, counts.dropped) =
-            ((outward.window.count() + inward.window.count()) as u64, outward.dropped + inward.dropped);
-        status.last_drop = outward.last_drop.clone().or_else(|| inward.last_drop.clone());
+        (counts.pending, counts.dropped) = (
+            (outward.window.count() + inward.window.count()) as u64,
+            outward.window.dropped + inward.window.dropped,
+        );
+        status.last_drop = outward.window.last_drop.clone().or_else(|| inward.window.last_drop.clone());
+        status.protocol = self.clients[REMOTE].as_ref().map(|_| self.dialect.name().to_owned());
+        status.reason.iter_mut().for_each(|reason| reason.extend(outward.obstacle()));
         let refused = self.clients.iter().flatten().find_map(|it| it.refused.as_deref());
         status.reason = status
             .reason

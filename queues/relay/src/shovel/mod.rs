@@ -150,7 +150,7 @@ impl Machine for Shovel {
             match (end, &mut self.source, &mut self.target) {
                 (SOURCE, Some(source), _) => source.handle(turn, &self.rules, &mut self.progress, event)?,
                 (TARGET, _, Some(target)) => {
-                    target.handle(turn.now_ms, &self.rules.target, &mut self.progress.window, event)?
+                    target.handle(turn.now_ms, &self.rules, &mut self.progress.window, event)?
                 }
                 _ => {}
             }
@@ -197,13 +197,16 @@ impl Machine for Shovel {
     fn report(&self, status: &mut Status) {
         let window = &self.progress.window;
         (status.counts.sent, status.counts.pending) = (window.confirmed, window.count() as u64);
+        (status.counts.dropped, status.last_drop) = (window.dropped, window.last_drop.clone());
         let blocked = self
             .target
             .as_ref()
             .and_then(|it| it.client.blocked.as_ref())
             .map(|why| format!("the target blocks publishers: {why}"));
         if self.phase(TARGET) == Phase::Ready {
-            status.reason = blocked.or(window.refusal().map(str::to_owned)).or(status.reason.take());
+            status.reason = blocked
+                .or(window.refusal().or_else(|| self.source.as_ref()?.problem()).map(str::to_owned))
+                .or(status.reason.take());
         }
         if let Some(Outcome::Halted(cause)) = &self.progress.outcome {
             (status.state, status.reason) = (State::Terminated, Some(cause.clone()));

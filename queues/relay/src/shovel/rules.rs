@@ -10,6 +10,8 @@ use crate::fields::Fields;
 use crate::window::WINDOW_MAX;
 use crate::{Endpoint, Result};
 
+const STREAM_OFFSET: &str = "x-stream-offset";
+
 #[derive(Clone)]
 pub(crate) struct Rules {
     pub(super) source: Place,
@@ -70,12 +72,15 @@ impl Rules {
             .unwrap_or(Until::Deleted);
         // Every mode gets the guarantee of the strongest.
         let mode = fields.name("ack-mode")?;
+        let consumer_arguments = fields.table("src-consumer-args")?;
         let problem = if !matches!(mode.as_deref(), None | Some("on-confirm" | "on-publish" | "no-ack")) {
             "ack-mode must be on-confirm, on-publish or no-ack"
         } else if source.queue.is_none() && source.exchange.is_none() {
             "src-queue or src-exchange is missing"
         } else if source.queue.is_none() && matches!(until, Until::Empty | Until::QueueLength) {
             "a shovel that ends with its queue needs src-queue"
+        } else if until == Until::Empty && consumer_arguments.get(STREAM_OFFSET).is_some() {
+            "a stream never becomes empty; set src-delete-after to queue-length"
         } else if target.queue.is_some() && target.exchange.is_some() {
             "dest-queue and dest-exchange exclude each other"
         } else if is_one_vhost && matches!(until, Until::Deleted | Until::Empty) && target.feeds(&source) {
@@ -84,10 +89,16 @@ impl Rules {
             let prefetch =
                 fields.parsed::<u32>("src-prefetch-count", "a number")?.and_then(|it| u16::try_from(it).ok());
             let prefetch = prefetch.filter(|it| (1..WINDOW_MAX).contains(it)).unwrap_or(WINDOW_MAX);
-            let (consumer_arguments, rewrite) = (fields.table("src-consumer-args")?, Rewrite::read(fields)?);
+            let rewrite = Rewrite::read(fields)?;
             return Ok(Self { source, target, consumer_arguments, prefetch, until, rewrite });
         };
         Err(problem.to_owned())
+    }
+
+    /// Whether it looks at the queue when it is idle. That takes a new consumer, which would read a stream again.
+    pub(super) fn ends_when_empty(&self) -> bool {
+        matches!(self.until, Until::Empty | Until::QueueLength)
+            && self.consumer_arguments.get(STREAM_OFFSET).is_none()
     }
 
     pub(crate) fn describe(&self, ends: [&Endpoint; 2]) -> Json {

@@ -24,6 +24,7 @@ use crate::mutant::{Mutant, planted};
 const CONSUMER_TAG: &str = "millrace-shovel";
 /// The time without a delivery after which the queue's length is checked, and the pause between checks for a predecessor.
 const PAUSE_MS: u64 = 400;
+const IDLE_ROUNDS_MAX: u8 = 3;
 /// A broker notices a dead connection within this many heartbeat timeouts.
 const TIMEOUTS_UNTIL_NOTICED: u64 = 4;
 
@@ -47,6 +48,8 @@ pub(super) struct Source {
     /// It has been a consumer, so a count of zero does not stem from a queue that is still starting.
     has_consumed: bool,
     is_leaving: bool,
+    /// How often it has subscribed since the last delivery.
+    idle_rounds: u8,
 }
 
 impl Source {
@@ -58,6 +61,7 @@ impl Source {
             active_ms: now_ms,
             has_consumed: false,
             is_leaving: false,
+            idle_rounds: 0,
         }
     }
 
@@ -67,6 +71,10 @@ impl Source {
 
     pub(super) const fn awaits_response(&self) -> bool {
         !matches!(self.step, Step::Waiting | Step::Consuming | Step::Cancelled)
+    }
+
+    pub(super) fn problem(&self) -> Option<&'static str> {
+        (self.idle_rounds > IDLE_ROUNDS_MAX).then_some("the source queue is not empty, but delivers nothing; it may be a stream, or have another active consumer")
     }
 
     /// Whether the broker may hold messages for it.
@@ -104,7 +112,8 @@ impl Source {
             }
             (Step::Cancelling, Event::Method(Method::BasicCancelOk { .. })) => self.step = Step::Cancelled,
             (Step::Consuming | Step::Cancelling | Step::Cancelled, Event::Message(Some(tag), message)) => {
-                take(turn, rules, progress, tag, message)
+                self.idle_rounds = 0;
+                take(turn, rules, progress, tag, message);
             }
             // Reconnecting would return the message again and again, until the source drops it at its delivery limit.
             (_, Event::Oversized(bytes)) => {
@@ -170,7 +179,7 @@ impl Source {
             nowait: false,
             arguments,
         });
-        self.step = Step::Subscribing;
+        (self.step, self.idle_rounds) = (Step::Subscribing, self.idle_rounds.saturating_add(1));
         Ok(())
     }
 
@@ -182,9 +191,7 @@ impl Source {
         let is_idle = turn.now_ms >= self.active_ms + PAUSE_MS && progress.window.count() == 0;
         // A cancel that precedes the acknowledgements keeps the broker from sending messages that would only be returned.
         let has_enough = turn.is_stopping || !progress.wants_messages();
-        if self.step == Step::Consuming
-            && (has_enough || (is_idle && matches!(rules.until, Until::Empty | Until::QueueLength)))
-        {
+        if self.step == Step::Consuming && (has_enough || (is_idle && rules.ends_when_empty())) {
             self.client.send(&Method::BasicCancel { consumer_tag: CONSUMER_TAG, nowait: false });
             self.step = Step::Cancelling;
         }

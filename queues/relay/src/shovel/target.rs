@@ -6,7 +6,7 @@ use amqp::Method;
 
 use super::client::{CHANNEL, Client, Event, Message};
 use super::lookup::Lookup;
-use super::rules::Place;
+use super::rules::Rules;
 use crate::Result;
 use crate::machine::Phase;
 use crate::window::{WINDOW_MAX, Window};
@@ -48,10 +48,11 @@ impl Target {
     pub(super) fn handle(
         &mut self,
         now_ms: u64,
-        place: &Place,
+        rules: &Rules,
         window: &mut Window<Message>,
         event: Event<'_>,
     ) -> Result {
+        let place = &rules.target;
         match (&mut self.step, event) {
             (Step::Lookup(lookup), event) => {
                 if lookup.step(&mut self.client, place, place.queue.as_deref(), event)?.is_some() {
@@ -82,6 +83,10 @@ impl Target {
             (Step::Publishing, Event::Message(None, _)) if place.queue.is_some() => {
                 return Err("the target queue does not exist".to_owned());
             }
+            // Between two exchanges a shovel acts as a binding. No durable queue could keep the messages that would wait for this one.
+            (Step::Publishing, Event::Message(None, message)) if rules.source.queue.is_none() => {
+                window.note_drop(unroutable(&message))
+            }
             (Step::Publishing, Event::Message(None, message)) => self.note_return(window, &message),
             (_, event) => return Err(event.into_error()),
         }
@@ -102,9 +107,7 @@ impl Target {
                 .filter(|(_, message)| !is_known || is_alike(*message))
                 .map(|(number, _)| number),
         );
-        let [exchange, key] = [&returned.exchange, &returned.key].map(|it| String::from_utf8_lossy(it));
-        self.return_cause =
-            format!("the target has no binding for exchange '{exchange}' and routing key '{key}'");
+        self.return_cause = unroutable(returned);
     }
 
     pub(super) fn publish(&mut self, now_ms: u64, window: &mut Window<Message>) {
@@ -123,4 +126,9 @@ impl Target {
             window.sent(self.published);
         }
     }
+}
+
+fn unroutable(message: &Message) -> String {
+    let [exchange, key] = [&message.exchange, &message.key].map(|it| String::from_utf8_lossy(it));
+    format!("the target has no binding for exchange '{exchange}' and routing key '{key}'")
 }

@@ -121,3 +121,37 @@ fn only_a_refusal_lowers_the_version_and_never_into_a_loop() {
     }
     assert!(rig.reason().contains("overlap"));
 }
+
+#[test]
+fn a_message_that_no_permission_could_admit_blocks_nothing() {
+    let mut rig = Rig::new(
+        Kind::Bridge,
+        &json!({"remote": "mqtt://hub", "in": "#", "out": "#", "remote_prefix": "p/"}),
+    );
+    rig.accept(LOCAL);
+    rig.accept(REMOTE);
+    for (end, topic, reason) in
+        [(REMOTE, "p/$SYS/x", Reason::NOT_AUTHORIZED), (LOCAL, "large", Reason::PACKET_TOO_LARGE)]
+    {
+        rig.publish(end, 5, topic, 1);
+        rig.answer(1 - end, 1, reason);
+    }
+    let status = rig.relay.status();
+    assert_eq!((status.counts.dropped, status.counts.pending, status.reason), (2, 0, None));
+}
+
+#[test]
+fn before_mqtt_5_retained_messages_are_fetched_after_the_backlog() {
+    let mut rig = Rig::new(
+        Kind::Bridge,
+        &json!({"remote": "mqtt://hub", "in": "#", "out": "#", "protocol": "3.1.1-bridge"}),
+    );
+    rig.accept(LOCAL);
+    rig.publish(LOCAL, 1, "a", 1);
+    rig.relay.take_output(REMOTE);
+    rig.feed(REMOTE, &[0x20, 2, 1, 0]);
+    rig.wait(2_000);
+    assert_eq!(rig.relay.take_output(REMOTE).concat(), b"\x32\x06\0\x01a\0\x01\0");
+    rig.answer(REMOTE, 1, Reason::SUCCESS);
+    assert_eq!(rig.relay.take_output(REMOTE).concat()[0], 0x82);
+}

@@ -41,6 +41,11 @@ fn errors_name_the_field_and_no_secret() {
         (Shovel, json!({"dest-exchange": "x"}), "exclude each other"),
         (Shovel, json!({"src-protocol": "amqp10"}), "AMQP 1.0"),
         (Shovel, json!({"delete-after": -1}), "src-delete-after must be"),
+        (
+            Shovel,
+            json!({"delete-after": "empty", "src-consumer-args": {"x-stream-offset": "first"}}),
+            "never becomes empty",
+        ),
         (Bridge, json!({"in": "a/#/b"}), "whole levels"),
         (Bridge, json!({"in": "$SYS/#"}), "local prefix"),
         (Bridge, json!({"in": "+/b", "protocol": "3.1.1"}), "overlap"),
@@ -75,4 +80,13 @@ fn removed_filters_are_remembered_until_they_return() {
     let second = Bridge.replacing(with(first.clone(), &json!({"in": "a"})), Some(first.clone()), false);
     assert_eq!(second["removed_in"], json!(["p/b"]));
     assert_eq!(Bridge.replacing(first.clone(), Some(second), false), first);
+}
+
+#[test]
+fn a_key_among_the_certificates_is_not_displayed() {
+    let [key, certificate] =
+        ["EC PRIVATE KEY", "CERTIFICATE"].map(|it| format!("-----BEGIN {it}-----\nAA\n-----END {it}-----\n"));
+    let tls = json!({"ca": format!("{certificate}{key}"), "certificate": format!("{key}{certificate}"), "key": key});
+    let shown = Bridge.without_secrets(Bridge.replacing(json!({"tls": tls}), None, false));
+    assert_eq!(shown["tls"], json!({"ca": certificate, "certificate": certificate}));
 }

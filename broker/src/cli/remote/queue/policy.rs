@@ -49,7 +49,7 @@ struct SetArgs {
     /// A regular expression for the names that it applies to, such as ^orders.
     pattern: String,
     /// Its settings, such as max-length=1000.
-    #[arg(required = true, value_name = "KEY=VALUE", value_parser = field)]
+    #[arg(required = true, value_name = "KEY=VALUE", value_parser = setting)]
     definition: Vec<Field>,
     /// The kind of object that it applies to.
     #[arg(long, value_name = "KIND", default_value = "all")]
@@ -95,13 +95,28 @@ impl SetArgs {
             "pattern": self.pattern, "apply-to": self.apply_to, "priority": self.priority,
             "definition": object(&self.definition, []),
         });
-        // RabbitMQ's validation errors have several lines.
+        // RabbitMQ's validation errors have several lines, and Erlang's quotes.
         let (status, _) = api.send(Method::PUT, path, policy.to_string().into()).map_err(|error| {
-            anyhow!("{}", api.explain(error, None).to_string().trim().replace("\n\n", ": "))
+            anyhow!(
+                "{}",
+                api.explain(error, None)
+                    .to_string()
+                    .trim()
+                    .replace("\n\n", ": ")
+                    .replace("<<\"", "'")
+                    .replace("\">>", "'")
+            )
         })?;
         Ok(Table::list(
             &["policy", "created"],
             [vec![json!(self.name), json!(status == StatusCode::CREATED)]],
         ))
     }
+}
+
+/// The name of an exchange or a routing key stays text, even if it looks like a number.
+fn setting(text: &str) -> Result<Field, &'static str> {
+    let (key, value) = field(text)?;
+    let is_name = key.ends_with("-exchange") || key.ends_with("-routing-key");
+    Ok((key, if is_name && !value.is_string() { value.to_string().into() } else { value }))
 }

@@ -26,8 +26,10 @@ enum Verb {
     /// List the virtual hosts with their limits.
     List,
     /// Create a virtual host, or change the given properties of an existing one.
-    #[command(visible_alias = "set", alias = "declare")]
+    #[command(alias = "declare")]
     Create(CreateArgs),
+    /// Change the given properties of a virtual host that exists.
+    Set(CreateArgs),
     /// Delete a virtual host with all its queues, messages, exchanges and policies.
     Delete {
         /// The virtual host.
@@ -70,6 +72,8 @@ impl VhostArgs {
         api.print(&match &self.verb {
             Verb::List => list(api)?,
             Verb::Create(args) => args.run(api)?,
+            Verb::Set(args) if find(api, &args.name)?.is_none() => bail!(missing(&args.name)),
+            Verb::Set(args) => args.run(api).map(|_| Table::list(&["changed"], [vec![json!(args.name)]]))?,
             Verb::Delete { name, if_exists, yes } => {
                 confirm(*yes, || {
                     Ok(find(api, name)?
@@ -79,7 +83,7 @@ impl VhostArgs {
                     Ok(_) => Some(vec![json!(name)]),
                     Err(error) if !is_not_found(&error) => return Err(error),
                     Err(_) if *if_exists => None,
-                    Err(_) => bail!("virtual host {name} does not exist; see `millrace vhost list`"),
+                    Err(_) => bail!(missing(name)),
                 };
                 Table::list(&["deleted"], row)
             }
@@ -111,6 +115,10 @@ impl CreateArgs {
         }
         Ok(Table::list(&["vhost", "created"], [vec![json!(self.name), json!(status == StatusCode::CREATED)]]))
     }
+}
+
+fn missing(name: &str) -> String {
+    format!("virtual host {name} does not exist; see `millrace vhost list`")
 }
 
 fn path(name: &str) -> String {

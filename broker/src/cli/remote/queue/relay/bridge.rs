@@ -85,10 +85,9 @@ impl CreateArgs {
 }
 
 fn table(bridges: &[Value]) -> Table {
-    let rows =
-        bridges.iter().map(|it| cells(it, "name,state,remote,in,out,received,sent,pending,dropped,reason"));
-    Table::list(
-        &["name", "state", "remote", "in", "out", "received", "sent", "pending", "dropped", "error"],
-        rows,
-    )
+    const FIELDS: &str =
+        "name,state,remote,protocol,in,out,local_prefix,remote_prefix,received,sent,pending,dropped,reason";
+    #[rustfmt::skip]
+    const COLUMNS: &[&str] = &["name", "state", "remote", "protocol", "in", "out", "local_prefix", "remote_prefix", "received", "sent", "pending", "dropped", "error"];
+    Table::list(COLUMNS, bridges.iter().map(|it| cells(it, FIELDS)))
 }

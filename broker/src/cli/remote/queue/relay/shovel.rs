@@ -40,14 +40,14 @@ struct CreateArgs {
     #[arg(long, value_name = "URI")]
     to: Option<String>,
     /// The queue to put them into. It is declared if it is missing.
-    #[arg(long, value_name = "NAME", required_unless_present = "to_exchange", conflicts_with_all = ["to_exchange", "to_key"])]
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["to_exchange", "to_key"], conflicts_with_all = ["to_exchange", "to_key"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     to_queue: Option<String>,
     /// The exchange to publish them to.
     #[arg(long, value_name = "NAME")]
     to_exchange: Option<String>,
     /// The routing key for that exchange [default: each message's own]
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", requires = "to_exchange")]
     to_key: Option<String>,
     /// Delete the shovel when the source queue is empty.
     #[arg(long)]
@@ -108,12 +108,12 @@ fn table(shovels: &[Value]) -> Table {
         [
             cells(it, "vhost,name,state"),
             vec![place(it, "src"), place(it, "dest")],
-            cells(it, "forwarded,pending,reason"),
+            cells(it, "forwarded,pending,dropped,reason"),
         ]
         .concat()
     };
     Table::list(
-        &["vhost", "name", "state", "from", "to", "forwarded", "pending", "error"],
+        &["vhost", "name", "state", "from", "to", "forwarded", "pending", "dropped", "error"],
         shovels.iter().map(row),
     )
 }
