@@ -23,6 +23,9 @@ export function endOf(shovel, side) {
 /** @param {Vertex} source @param {Vertex} destination @param {string} label @returns {Edge} */
 const edge = (source, destination, label) => ({ kind: "remote", source, destination, label, id: null, routing_key: null, arguments: null });
 
+/** A box is too narrow for the scheme and the user. @param {string} [uri] */
+const hostOf = (uri) => uri?.replace(/^\w+:\/\/([^/@]*@)?/, "");
+
 /** @param {Status} status */
 const isFailing = ({ state, reason }) => state === "terminated" || (state === "starting" && Boolean(reason));
 
@@ -32,7 +35,7 @@ function shovelEdges(shovel, shown) {
   const href = withQuery("/shovels", { q: shovel.name });
   const [from, to] = ends.map(({ kind, name, vhost, place }) => (vhost === shown && name
     ? { kind, name, exists: true }
-    : { kind: "remote", name: name ?? "original exchange", exists: !isFailing(shovel), href, caption: vhost ? `virtual host ${vhost}` : place }));
+    : { kind: "remote", name: name ?? "original exchange", exists: !isFailing(shovel), href, caption: vhost ? `virtual host ${vhost}` : hostOf(place) }));
   const label = `${shovel.state === "running" ? "" : `${shovel.state} `}shovel ${shovel.name}`;
   return ends.some(({ vhost }) => vhost === shown) ? [edge(from, to, label)] : [];
 }
