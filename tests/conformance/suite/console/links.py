@@ -66,7 +66,7 @@ def a_link_and_its_mirrors(ui):
     until("the mark is gone", lambda: ui.site.api("GET", "topics/mirrored")[1]["link"] is None, 30)
 
 
-@case(on="secured")
+@case(on="secured", full=True)
 def shovels_and_bridges(ui):
     with other_broker() as other, ui.behind_proxy():
         for site in (other, ui.site):
