@@ -53,7 +53,7 @@ pub(super) static SECURITY: &[Definition] = &[
     Definition::stored_broker("ssl.keymanager.algorithm", String, "SunX509", NoJvm),
     Definition::broker("ssl.keystore.certificate.chain", String, "", "The broker's certificate chain in PEM, instead of a key store file.").secret(),
     Definition::broker("ssl.keystore.key", String, "", "The broker's private key in PEM, instead of a key store file.").secret(),
-    Definition::broker("ssl.keystore.location", String, "", "The file with the broker's key and certificate chain. It is read again when it changes.").null().high(),
+    Definition::broker("ssl.keystore.location", String, "", "The file with the broker's key and certificate chain. It is read again when it changes. With a listener's prefix, the store settings can be changed for one broker at run time.").null().high(),
     Definition::broker("ssl.keystore.password", String, "", "The password of a PKCS12 or JKS key store.").secret(),
     Definition::broker("ssl.keystore.type", String, "JKS", "PEM, PKCS12 and JKS are recognized by their content, whatever this says.").low(),
     Definition::broker("ssl.principal.mapping.rules", String, "DEFAULT", "How the subject of a client certificate becomes a user name."),

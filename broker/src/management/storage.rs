@@ -52,6 +52,11 @@ impl<E: Effects> Actor<E> {
                 )),
             }
         }
+        if !self.permits(&Need::Administrator) {
+            for inventory in usage.brokers.iter_mut().map(|it| &mut it.1).chain([&mut usage.stores]) {
+                inventory.hide_topics(&|topic| self.user.may_describe_topic(shard, topic));
+            }
+        }
         Ok(usage)
     }
 

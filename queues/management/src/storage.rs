@@ -152,6 +152,20 @@ impl Inventory {
         }
     }
 
+    /// Count the owners that reveal a hidden topic among the others of their kind.
+    pub fn hide_topics(&mut self, is_visible: &dyn Fn(&str) -> bool) {
+        use UsageKind::{Deleted, ScheduledRecords, SetAside, Topic, UnknownTopic, WaitingForTopic};
+        for (owner, size) in std::mem::take(&mut self.0) {
+            let is_hidden = owner.name.as_deref().is_some_and(|name| match owner.kind {
+                Topic | ScheduledRecords | WaitingForTopic => !is_visible(name),
+                // Their directories are named after topics.
+                Deleted | SetAside | UnknownTopic => true,
+                _ => false,
+            });
+            self.count(if is_hidden { Owner { name: None, others: true, ..owner } } else { owner }, size);
+        }
+    }
+
     pub(crate) fn largest_first(self) -> Vec<(Owner, Size)> {
         let mut rows = Vec::from_iter(self.0);
         rows.sort_by_key(|(_, size)| Reverse(size.bytes));

@@ -345,6 +345,10 @@ impl User {
         });
     }
 
+    pub(crate) fn may_describe_topic<E: Effects>(&self, shard: &ShardServices<E>, topic: &str) -> bool {
+        self.allows(&shard.current.guard, Operation::Describe, (ResourceType::Topic, topic))
+    }
+
     fn check_topic<E: Effects>(
         &self,
         shard: &ShardServices<E>,

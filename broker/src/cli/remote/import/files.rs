@@ -93,6 +93,8 @@ impl FileArgs {
                 let [kind, name, reason] =
                     ["kind", "name", "reason"].map(|it| note[it].as_str().unwrap_or_default());
                 let vhost = note["vhost"].as_str().map(|it| format!(" in {it}")).unwrap_or_default();
+                // The name is that of the policy, and the reason names the key.
+                let kind = if kind == "policy key" { "a key of policy" } else { kind };
                 format!("{list} {kind} '{name}'{vhost}: {reason}")
             }));
         }
