@@ -5,7 +5,7 @@
 //! | `Lookup` | the queue's counts | `Waiting` if an earlier connection may hold messages; complete if nothing is left; else `Subscribing` |
 //! | `Waiting` | a pause | `Lookup` |
 //! | `Subscribing` | `consume-ok` | `Consuming` |
-//! | `Consuming` | an idle time, if the shovel ends with its queue | `Cancelling` |
+//! | `Consuming` | the last confirm before a stop; an idle time, if the shovel ends with its queue | `Cancelling` |
 //! | `Cancelling` | `cancel-ok` | `Cancelled` |
 //! | `Cancelled` | the last acknowledgement | `ClosingChannel`, which returns whatever was still reserved for the consumer |
 //! | `ClosingChannel` | `close-ok` | `Lookup`, or the connection's close |
@@ -189,8 +189,15 @@ impl Source {
             return;
         }
         let is_idle = turn.now_ms >= self.active_ms + PAUSE_MS && progress.window.count() == 0;
-        // A cancel that precedes the acknowledgements keeps the broker from sending messages that would only be returned.
         let has_enough = turn.is_stopping || !progress.wants_messages();
+        // A successor starts once the consumer is gone, so the cancel waits for the confirms. The acknowledgements wait for the cancel,
+        // or the broker would send further messages.
+        if self.step == Step::Consuming
+            && has_enough
+            && progress.window.confirmed_tags().count() < progress.window.count()
+        {
+            return;
+        }
         if self.step == Step::Consuming && (has_enough || (is_idle && rules.ends_when_empty())) {
             self.client.send(&Method::BasicCancel { consumer_tag: CONSUMER_TAG, nowait: false });
             self.step = Step::Cancelling;

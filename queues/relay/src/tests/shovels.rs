@@ -67,7 +67,7 @@ impl Rig {
         self.send(TARGET, Method::BasicAck { tag, multiple: true }, None);
     }
 
-    /// The bodies and the acknowledged tags that the shovel has sent since the last call.
+    /// The bodies and the acknowledged tags that the shovel has sent since the last call, and a dot for its cancel.
     fn sent(&mut self) -> String {
         let bytes = [TARGET, SOURCE].map(|end| self.relay.take_output(end).concat()).concat();
         let (mut rest, mut text) = (&bytes[..], String::new());
@@ -75,6 +75,7 @@ impl Rig {
             match (frame.kind, Method::decode(frame.payload)) {
                 (Frame::BODY, _) => text += str::from_utf8(frame.payload).unwrap(),
                 (Frame::METHOD, Ok(Method::BasicAck { tag, .. })) => text += &tag.to_string(),
+                (Frame::METHOD, Ok(Method::BasicCancel { .. })) => text += ".",
                 _ => {}
             }
         }
@@ -136,11 +137,23 @@ fn an_oversized_message_halts_the_shovel_and_stays_unacknowledged() {
     let mut rig = running();
     (1..).zip([&b"a"[..], &vec![b'b'; BYTES_MAX + 1], b"c"]).for_each(|(tag, body)| rig.deliver(tag, body));
     rig.confirm(1);
-    assert_eq!(rig.sent(), "a1");
+    assert_eq!(rig.sent(), "a.1");
     rig.relay.lose(SOURCE, String::new());
     rig.wait(10_000);
     assert_eq!(
         (rig.relay.status().state, rig.attempt(SOURCE), rig.relay.has_ended()),
         (State::Terminated, None, false)
     );
+}
+
+#[test]
+fn a_stopping_shovel_stays_a_consumer_while_it_holds_unconfirmed_messages() {
+    let mut rig = running();
+    rig.deliver(1, b"a");
+    rig.deliver(2, b"b");
+    rig.relay.stop();
+    rig.confirm(1);
+    assert_eq!(rig.sent(), "ab");
+    rig.confirm(2);
+    assert_eq!(rig.sent(), ".2");
 }

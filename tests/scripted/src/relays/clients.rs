@@ -25,7 +25,6 @@ struct Socket {
     effects: SimEffects,
     stream: <<SimEffects as Effects>::Net as Net>::Stream,
     input: BytesMut,
-    silence_max: Duration,
 }
 
 impl Socket {
@@ -37,10 +36,7 @@ impl Socket {
                 return Some(self.input.split_to(self.input.len() - rest.len()).freeze());
             }
             let (count, bytes) = clock
-                .finish_by(
-                    clock.now() + self.silence_max,
-                    pin!(self.stream.recv(BytesMut::with_capacity(4096))),
-                )
+                .finish_by(clock.now() + SILENCE_MAX, pin!(self.stream.recv(BytesMut::with_capacity(4096))))
                 .await?;
             count.ok().filter(|it| *it > 0)?;
             self.input.extend_from_slice(&bytes);
@@ -130,14 +126,11 @@ impl Site {
     }
 
     /// Consume until this many different numbers have arrived.
-    pub(super) async fn dequeue(&self, count: u32, are_faults_over: bool) -> Vec<u32> {
+    pub(super) async fn dequeue(&self, count: u32) -> Vec<u32> {
         let attempt = async |node, numbers: &mut Vec<u32>| {
             let (mut socket, arguments) = (self.channel(node).await?, TableView::default());
             socket.call(Method::BasicQos { prefetch_size: 0, prefetch_count: 2, global: false }).await?;
-            // A second consumer would overtake the messages that the first returns.
-            if are_faults_over {
-                socket.silence_max = COLLECT_TIME_MAX;
-            }
+            // A second consumer would overtake the messages of the first.
             socket
                 .call(Method::BasicConsume {
                     queue: "q",
@@ -232,7 +225,7 @@ impl Site {
             .finish_by(clock.now() + Duration::from_millis(300), pin!(effects.net().connect(address)))
             .await?
             .ok()?;
-        Some(Socket { effects, stream, input: BytesMut::new(), silence_max: SILENCE_MAX })
+        Some(Socket { effects, stream, input: BytesMut::new() })
     }
 
     async fn channel(&self, node: usize) -> Option<Socket> {

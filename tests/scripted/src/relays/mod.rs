@@ -97,10 +97,10 @@ impl Run {
         host.change(Change::put_parameter("/".into(), "shovel", "s", definition.to_string())).await;
         let traffic = join(self.disturb(), self.load(async |numbers| source.enqueue(numbers).await));
         let arrivals = if refuses {
-            join(traffic, target.dequeue(MESSAGES, false)).await.1
+            join(traffic, target.dequeue(MESSAGES)).await.1
         } else {
             traffic.await;
-            target.dequeue(MESSAGES, true).await
+            target.dequeue(MESSAGES).await
         };
         check_arrivals(&arrivals, !refuses);
     }
