@@ -75,6 +75,11 @@ def copying(target: Broker, topic: str, records: int, *other_pids: int) -> dict[
     return {"MB/s": megabytes / seconds, "CPU for each GB, s": 1000 * cpu / megabytes}
 
 
+def until_caught_up(target: Broker, link: str) -> None:
+    while [it["lag_records"] for it in millrace(target, f"link status {link}")["topics"]] != [0]:
+        time.sleep(0.2)
+
+
 def mirror_maker(source: Broker, target: Broker) -> list[str]:
     kinds = ("", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.", "status.storage.", "config.storage.")
     settings = {"clusters": "a,b", "a.bootstrap.servers": source.bootstrap, "b.bootstrap.servers": target.bootstrap, "a->b.enabled": "true",
@@ -146,6 +151,7 @@ def latency(build: Build, source: Build, options: argparse.Namespace, table: Tab
             with build.fresh():
                 build.create("latency", 6)
                 millrace(build, f"link create live --source {source.bootstrap} --topics live")
+                until_caught_up(build, "live")
                 added = statistics.quantiles(added_ms(build, source), n=100)
                 alone = latency_ms(build, 2)["p99"]
                 millrace(build, f"link create old --source {source.bootstrap} --topics old --throttle 50000000")
@@ -161,8 +167,7 @@ def promotion(build: Build, source: Build, options: argparse.Namespace, table: T
         for command in ("promote l", "failover l --accept-data-loss") * options.repeats:
             with build.fresh():
                 millrace(build, f"link create l --source {source.bootstrap}")
-                while [it["lag_records"] for it in millrace(build, "link status l")["topics"]] != [0]:
-                    time.sleep(0.2)
+                until_caught_up(build, "l")
                 began = time.monotonic()
                 millrace(build, f"link {command}")
                 table.add(f"1,000 partitions: {command.split()[0]}, s", build.name, time.monotonic() - began)
