@@ -202,8 +202,14 @@ impl Source {
             self.client.send(&Method::BasicCancel { consumer_tag: CONSUMER_TAG, nowait: false });
             self.step = Step::Cancelling;
         }
+        // While messages flow, no acknowledgement lets in more than are wanted. RabbitMQ can put those back out of order.
+        let is_flowing = self.step == Step::Consuming && turn.now_ms < self.active_ms + PAUSE_MS;
+        let limit = progress
+            .remaining
+            .filter(|_| is_flowing)
+            .map_or(u64::MAX, |it| it.saturating_sub(rules.prefetch.into()));
         let tags = std::iter::from_fn(|| progress.window.next_acknowledgement());
-        if let Some((tag, count)) = tags.zip(1..).last() {
+        if let Some((count, tag)) = (1..=limit).zip(tags).last() {
             self.client.send(&Method::BasicAck { tag, multiple: true });
             (progress.remaining, self.active_ms) =
                 (progress.remaining.map(|it| it.saturating_sub(count)), turn.now_ms);

@@ -16,7 +16,10 @@ fn new() -> Rig {
 }
 
 fn running() -> Rig {
-    let mut rig = new();
+    connected(new())
+}
+
+fn connected(mut rig: Rig) -> Rig {
     rig.greet(TARGET, &[Method::ConfirmSelectOk]);
     rig.greet(
         SOURCE,
@@ -156,4 +159,15 @@ fn a_stopping_shovel_stays_a_consumer_while_it_holds_unconfirmed_messages() {
     assert_eq!(rig.sent(), "ab");
     rig.confirm(2);
     assert_eq!(rig.sent(), ".2");
+}
+
+#[test]
+fn a_counting_shovel_lets_in_no_more_than_it_moves() {
+    let definition = json!({"src-uri": "amqp://a", "src-queue": "q", "dest-uri": "amqp://b", "delete-after": 3, "prefetch-count": 2});
+    let mut rig = connected(Rig::new(Kind::Shovel, &definition));
+    for (tag, expected) in [(1, "m1"), (2, "m"), (3, "m.3")] {
+        rig.deliver(tag, b"m");
+        rig.confirm(tag);
+        assert_eq!(rig.sent(), expected);
+    }
 }
