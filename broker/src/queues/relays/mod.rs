@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::topology::{Parameter, RoutingTable};
+use queue_types::StoreId;
 use relay::{Kind, RelayId, Status};
 use runtime::{Clock, Effects};
 
@@ -38,6 +39,8 @@ pub(crate) type Accept = Rc<dyn Fn(Kind, InProcess)>;
 #[derive(Default)]
 struct Relays {
     runners: RefCell<BTreeMap<RelayId, Rc<Runner>>>,
+    /// A runner has ended, and may need a successor.
+    has_ended_runner: Cell<bool>,
     is_stopped: Cell<bool>,
 }
 
@@ -52,8 +55,10 @@ pub(crate) async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, accept: A
         let mut wanted: BTreeMap<_, _> = defined(&table).collect();
         let (count, is_unused) = (wanted.len() + table.vhosts().count(), wanted.is_empty());
         let is_current = if is_unused { view.is_current(&shard) } else { view.routable(&shard).is_some() };
+        let stores = led_stores(&shard);
         wanted.retain(|id, _| {
-            (is_current || clock.now().since(current_at) < ISOLATION_MAX) && is_here(&shard, id)
+            (is_current || clock.now().since(current_at) < ISOLATION_MAX)
+                && store_of(&shard, id).is_some_and(|it| stores.contains(&it))
         });
         relays.retire(&table, &wanted);
         if is_current {
@@ -75,8 +80,18 @@ pub(crate) async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, accept: A
         }
         if is_unused && relays.runners.borrow().is_empty() {
             view.changed().await;
-        } else {
+            continue;
+        }
+        loop {
             clock.finish_by(clock.now() + TICK, pin!(view.changed())).await;
+            let is_unchanged = is_current
+                && view.is_current(&shard)
+                && Rc::ptr_eq(&table, &view.newest())
+                && led_stores(&shard) == stores;
+            if !is_unchanged || relays.has_ended_runner.take() || shard.stopping() {
+                break;
+            }
+            current_at = clock.now();
         }
     }
 }
@@ -99,7 +114,7 @@ pub(crate) fn restart<E: Effects>(shard: &ShardServices<E>, id: &RelayId) {
 /// The relays of this shard.
 pub(crate) fn statuses<E: Effects>(shard: &ShardServices<E>) -> Vec<(RelayId, Status)> {
     let describe = |(id, runner): (&RelayId, &Rc<Runner>)| {
-        let mut status = runner.status.borrow().clone();
+        let mut status = runner.status();
         status.node = Some(shard.identity.node_id.0);
         (id.clone(), status)
     };
@@ -136,12 +151,17 @@ fn find<'a>(table: &'a RoutingTable, (kind, vhost, name): &RelayId) -> Option<&'
     table.vhost(vhost)?.parameter(kind.component(), name)
 }
 
-fn is_here<E: Effects>(shard: &ShardServices<E>, (kind, vhost, name): &RelayId) -> bool {
+fn store_of<E: Effects>(shard: &ShardServices<E>, (kind, vhost, name): &RelayId) -> Option<StoreId> {
     // A bridge runs beside its local session.
     let key = [if *kind == Kind::Bridge { Kind::BRIDGE_SESSION_PREFIX } else { vhost }, name].concat();
+    gateway::store_for(&shard.image(), key.as_bytes())
+}
+
+fn led_stores<E: Effects>(shard: &ShardServices<E>) -> Vec<StoreId> {
     let image = shard.image();
-    gateway::store_for(&image, key.as_bytes()).is_some_and(|store| {
+    let is_led = |&store: &StoreId| {
         store::leader(&image, store).is_some_and(|(node, _)| node == shard.identity.node_id)
             && store::owner(shard, store) == Some(shard.index)
-    })
+    };
+    (0..store::count(&image)).map(StoreId::Shared).filter(is_led).collect()
 }

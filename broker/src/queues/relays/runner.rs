@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use runtime::{Clock, Effects, Monotonic};
 use super::connections::Connections;
 use super::{Accept, RelayId, Relays, find};
 use crate::health::{Kind as Problem, Raised};
+use crate::logging::LineLimit;
 use crate::queues::topology;
 use crate::shard::services::ShardServices;
 
@@ -36,19 +37,28 @@ pub(super) enum Order {
 pub(super) struct Runner {
     id: RelayId,
     pub(super) parameter: Arc<Parameter>,
-    pub(super) status: RefCell<Status>,
+    /// The relay, while it forwards.
+    relay: RefCell<Weak<RefCell<Relay>>>,
+    /// The status at the last report.
+    status: RefCell<Status>,
     order: Cell<Order>,
     waker: AtomicWaker,
     has_ended: Cell<bool>,
 }
 
 /// What has been logged and raised about a relay.
-#[derive(Default)]
 struct Reported {
     failing_since: Option<Monotonic>,
-    /// When a failure and a drop were last logged.
-    logged_at: [Option<Monotonic>; 2],
+    failure_lines: LineLimit,
+    drop_lines: LineLimit,
     problem: Option<Raised>,
+}
+
+impl Default for Reported {
+    fn default() -> Self {
+        let [failure_lines, drop_lines] = [(); 2].map(|()| LineLimit::new(1, FAILING_AFTER));
+        Self { failing_since: None, failure_lines, drop_lines, problem: None }
+    }
 }
 
 impl Runner {
@@ -62,6 +72,7 @@ impl Runner {
         let runner = Rc::new(Self {
             id: id.clone(),
             parameter: Arc::clone(parameter),
+            relay: RefCell::default(),
             status: RefCell::default(),
             order: Cell::new(Order::Run),
             waker: AtomicWaker::new(),
@@ -78,6 +89,7 @@ impl Runner {
         shard.effects.spawn(async move {
             Box::pin(this.run(&here, &accept, &context)).await;
             this.has_ended.set(true);
+            here.extension(Relays::default).has_ended_runner.set(true);
         });
         runner
     }
@@ -85,6 +97,10 @@ impl Runner {
     pub(super) fn order(&self, order: Order) {
         self.order.update(|earlier| earlier.max(order));
         self.waker.wake();
+    }
+
+    pub(super) fn status(&self) -> Status {
+        self.relay.borrow().upgrade().map_or_else(|| self.status.borrow().clone(), |it| it.borrow().status())
     }
 
     pub(super) const fn has_ended(&self) -> bool {
@@ -141,7 +157,10 @@ impl Runner {
         mut reported: Option<&mut Reported>,
     ) -> bool {
         let (clock, relays, relay) =
-            (shard.effects.clock(), shard.extension(Relays::default), &RefCell::new(relay));
+            (shard.effects.clock(), shard.extension(Relays::default), &Rc::new(RefCell::new(relay)));
+        if reported.is_some() {
+            self.relay.replace(Rc::downgrade(relay));
+        }
         let accept = |end| accept(self.id.0, end);
         let (mut connections, mut tick) =
             (Connections::new(shard, &accept, relay), Box::pin(clock.sleep(Duration::ZERO)));
@@ -153,9 +172,13 @@ impl Runner {
             relay.borrow_mut().advance(clock.now().as_millis(), clock.unix_ms(), relays.window_bytes(shard));
             connections.poll(context);
             let relay = relay.borrow();
-            reported.iter_mut().for_each(|reported| self.report(shard, reported, relay.status()));
+            let mut is_report_due = relay.has_ended();
             while tick.poll_unpin(context).is_ready() {
                 tick.set(clock.sleep(Duration::from_millis(relay.tick_ms())));
+                is_report_due = true;
+            }
+            if is_report_due && let Some(reported) = &mut reported {
+                self.report(shard, reported, relay.status());
             }
             if relay.has_ended() { Poll::Ready(relay.is_complete()) } else { Poll::Pending }
         })
@@ -181,14 +204,10 @@ impl Runner {
 
     fn report<E: Effects>(&self, shard: &ShardServices<E>, reported: &mut Reported, status: Status) {
         let (now, old) = (shard.effects.clock().now(), self.status.take());
-        let mut may_log = |line: usize| {
-            reported.logged_at[line].take_if(|at| now.since(*at) >= FAILING_AFTER);
-            reported.logged_at[line].is_none() && reported.logged_at[line].replace(now).is_none()
-        };
-        if status.reason.is_some() && may_log(0) {
+        if status.reason.is_some() && reported.failure_lines.next(now).is_some() {
             tracing::warn!(relay = self.title(), reason = status.reason, "cannot forward messages");
         }
-        if status.counts.dropped > old.counts.dropped && may_log(1) {
+        if status.counts.dropped > old.counts.dropped && reported.drop_lines.next(now).is_some() {
             let reason = status.last_drop.as_deref().unwrap_or("messages at QoS 0 are not held");
             tracing::warn!(relay = self.title(), reason, total = status.counts.dropped, "dropping messages");
         }
