@@ -154,11 +154,10 @@ impl<E: Effects> Services<E> {
         if table.vhost(&vhost).is_none() {
             return Err(Code::NotAllowed.because(format!("vhost {vhost} not found")));
         }
-        if *self.handle.session.listener != *IN_PROCESS {
-            let admission = limits::admit_connection(&self.shard, table, &vhost, user).await;
-            let admission = admission.map_err(|text| Code::NotAllowed.because(text))?;
-            self.admission.replace(Some((admission, limits::channel_share(&self.shard, user))));
-        }
+        let listener = &self.handle.session.listener;
+        let admission = limits::admit_connection(&self.shard, table, listener, &vhost, user).await;
+        let admission = admission.map_err(|text| Code::NotAllowed.because(text))?;
+        self.admission.replace(admission.map(|it| (it, limits::channel_share(&self.shard, user))));
         self.handle.vhost.get_or_init(|| vhost);
         Ok(Response::Done)
     }

@@ -75,13 +75,10 @@ impl<E: Effects> Handle<E> {
 
     /// Count the connection toward the limits of its user and its virtual host.
     pub(super) async fn admit(&self) -> Result<(), Error> {
-        if *self.shared.listener == *IN_PROCESS {
-            return Ok(());
-        }
+        let (table, user) = (self.shared.view.newest(), self.user()?.name());
         let admission =
-            limits::admit_connection(&self.shard, self.shared.view.newest(), VHOST, self.user()?.name())
-                .await;
-        self.admission.set(Some(admission.map_err(|text| Reason::QUOTA_EXCEEDED.because(text))?));
+            limits::admit_connection(&self.shard, table, &self.shared.listener, VHOST, user).await;
+        self.admission.set(admission.map_err(|text| Reason::QUOTA_EXCEEDED.because(text))?);
         Ok(())
     }
 

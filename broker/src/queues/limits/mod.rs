@@ -20,6 +20,7 @@ pub(crate) use self::tally::Share;
 use self::tally::{Stage, Subject, Tallies};
 use super::pipes::{self, Place, Service};
 use crate::shard::services::ShardServices;
+use crate::transport::IN_PROCESS;
 
 /// The clients of a broker that takes longer are not counted.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -34,13 +35,17 @@ pub(crate) struct Admission {
     _shares: [Share; 2],
 }
 
-/// The error is RabbitMQ's text for the client.
+/// Returns `None` for a relay's connection, which is neither limited nor counted. The error is RabbitMQ's text for the client.
 pub(crate) async fn admit_connection<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     table: Rc<RoutingTable>,
+    listener: &str,
     vhost: &str,
     user: &str,
-) -> Result<Admission, String> {
+) -> Result<Option<Admission>, String> {
+    if listener == IN_PROCESS {
+        return Ok(None);
+    }
     let vhost_limit = table.vhost(vhost).and_then(|it| it.limit(VhostLimit::Connections));
     drop(table);
     // The user comes first, so that one over its limit takes no places from the others in the virtual host.
@@ -54,7 +59,7 @@ pub(crate) async fn admit_connection<E: Effects>(
                 "access to vhost '{vhost}' refused for user '{user}': connection limit ({limit}) is reached"
             )
         })?;
-    Ok(Admission { _shares: [of_user, of_vhost] })
+    Ok(Some(Admission { _shares: [of_user, of_vhost] }))
 }
 
 /// A connection's share of its user's channels, which starts at 0.
