@@ -30,12 +30,22 @@ impl VhostLimit {
     }
 }
 
+/// The parsed value of the parameter.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Limits([Option<u64>; VhostLimit::ALL.len()]);
+
+impl Limits {
+    pub(crate) fn parse(json: &str) -> Self {
+        let fields: serde_json::Value = json.parse().unwrap_or_default();
+        Self(VhostLimit::ALL.map(|limit| fields[limit.name()].as_u64()))
+    }
+}
+
 impl Vhost {
     /// The value of a limit, unless it is missing or negative.
     #[must_use]
-    pub fn limit(&self, limit: VhostLimit) -> Option<u64> {
-        let parameter = self.parameter(VhostLimit::COMPONENT, VhostLimit::PARAMETER)?;
-        parameter.value.parse::<serde_json::Value>().ok()?[limit.name()].as_u64()
+    pub const fn limit(&self, limit: VhostLimit) -> Option<u64> {
+        self.limits.0[limit as usize]
     }
 
     pub(crate) fn check_queue_limit(&self, new_queue: &str) -> Result<(), Error> {

@@ -9,7 +9,10 @@ use queue_types::Table;
 
 use crate::checks::{check_name, check_size};
 use crate::decide::{Draft, Step};
-use crate::{Change, Error, ErrorKind, Key, Name, PolicyKind, PolicySpec, Record, RoutingTable, Vhost};
+use crate::limit::Limits;
+use crate::{
+    Change, Error, ErrorKind, Key, Name, PolicyKind, PolicySpec, Record, RoutingTable, Vhost, VhostLimit,
+};
 
 /// The `apply_to` of a record that holds a parameter. No policy can have it.
 const SCOPE: &str = "parameter";
@@ -118,6 +121,10 @@ impl RoutingTable {
                 Parameter { component: component.into(), name: name.into(), value: value.clone() };
             self.bytes += parameter.bytes();
             self.vhost_mut(vhost).parameters.insert_mut(stored.clone(), Arc::new(parameter));
+        }
+        if (component, name) == (VhostLimit::COMPONENT, VhostLimit::PARAMETER) && self.vhost(vhost).is_some()
+        {
+            self.vhost_mut(vhost).limits = value.map(|it| Limits::parse(it)).unwrap_or_default();
         }
         true
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::hashing::{Map, new_map};
+use crate::limit::Limits;
 use crate::routes::Route;
 use crate::{
     Binding, Destination, Exchange, ExchangeSpec, Name, OwnedRoute, Owner, Parameter, Policy, Queue, RouteId,
@@ -38,6 +39,7 @@ pub struct Vhost {
     pub(crate) owned: RedBlackTreeMapSync<RouteId, Arc<OwnedRoute>>,
     /// By their stored names.
     pub(crate) parameters: RedBlackTreeMapSync<Name, Arc<Parameter>>,
+    pub(crate) limits: Limits,
 }
 
 impl Vhost {
@@ -50,8 +52,8 @@ impl Vhost {
         }
         let (queues, routes) = (new_map(), RedBlackTreeSetSync::new_sync());
         let (policies, owned) = (Arc::default(), RedBlackTreeMapSync::new_sync());
-        let parameters = RedBlackTreeMapSync::new_sync();
-        Self { name, spec: Arc::new(spec), exchanges, queues, routes, policies, owned, parameters }
+        let (parameters, limits) = (RedBlackTreeMapSync::new_sync(), Limits::default());
+        Self { name, spec: Arc::new(spec), exchanges, queues, routes, policies, owned, parameters, limits }
     }
 
     /// The exchange with this name.

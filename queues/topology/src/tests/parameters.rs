@@ -90,4 +90,8 @@ fn the_queue_limit_refuses_only_new_queues() {
     broker.run("release; queue c");
     put(broker, "limits", r#"{"max-queues": -1}"#).unwrap();
     broker.run("queue d");
+    put(broker, "limits", r#"{"max-queues": 1}"#).unwrap();
+    assert_eq!(replay(broker.log.clone()).vhost("/").unwrap().limit(VhostLimit::Queues), Some(1));
+    assert!(delete(broker, "limits"));
+    broker.run("queue e");
 }
