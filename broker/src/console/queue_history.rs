@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ::console::Result;
-use ::console::statistics::QueueHistories;
+use ::console::statistics::{QueueHistories, QueueSample};
 use runtime::{Clock, Effects};
 
 use super::{Shard, decode, encode, off_shard};
@@ -31,13 +31,23 @@ impl Histories {
 pub(crate) async fn record_queues<E: Effects>(shard: Shard<E>) {
     let clock = shard.effects.clock();
     let (mut sampled, mut is_used) = (clock.now(), false);
+    // The buffer is reused, so the shard allocates nothing while the number of queues is stable.
+    let mut queues = Vec::new();
     while !shard.stopping() {
         let (now, unix_s) = (clock.now(), clock.unix_ms() / 1_000);
         is_used |= store::stats(&shard).queues > 0;
         if is_used {
-            let (queues, histories) = (store::all_queue_stats(&shard).await, Histories::of(&shard));
-            let record = move || histories.lock().record(unix_s, now.since(sampled), &queues);
-            let _leaves_a_gap = shard.effects.compute(record).await;
+            store::visit_queue_stats(&shard, &mut |queue, it| queues.push(QueueSample::new(queue, &it)))
+                .await;
+            let histories = Histories::of(&shard);
+            let record = move || {
+                histories.lock().record(unix_s, now.since(sampled), &queues);
+                queues.shrink_to(2 * queues.len());
+                queues.clear();
+                queues
+            };
+            // A failure leaves a gap in the charts.
+            queues = shard.effects.compute(record).await.unwrap_or_default();
         }
         sampled = now;
         // The margin keeps a sample in its step if the two clocks drift.

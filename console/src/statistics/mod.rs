@@ -20,7 +20,7 @@ pub use self::questions::{
     REPLICAS_MAX, Replica, TopicLags, Traffic,
 };
 pub(crate) use self::queue_histories::QueuePoint;
-pub use self::queue_histories::{QUEUE_HISTORY_SUBJECT, QueueHistories};
+pub use self::queue_histories::{QUEUE_HISTORY_SUBJECT, QueueHistories, QueueSample};
 pub use self::recorder::{Reading, Recorder, WINDOW};
 pub(crate) use self::view::View;
 use crate::{Background, Call, Result};

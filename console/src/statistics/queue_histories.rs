@@ -39,6 +39,25 @@ struct Tracked {
     weight: u64,
 }
 
+/// The part of a queue's statistics that its history needs.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct QueueSample {
+    queue: QueueRef,
+    depths: [u32; 3],
+    counters: [u64; 3],
+}
+
+impl QueueSample {
+    /// Take it from the statistics.
+    #[must_use]
+    pub fn new(queue: QueueRef, stats: &QueueStats) -> Self {
+        let depths =
+            [stats.ready, stats.unacked, stats.delayed].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+        Self { queue, depths, counters: [stats.published, stats.delivered, stats.acked] }
+    }
+}
+
 /// The histories of one shard.
 #[derive(Debug, Default)]
 pub struct QueueHistories {
@@ -49,15 +68,15 @@ pub struct QueueHistories {
 
 impl QueueHistories {
     /// Add a sample of all queues, which was taken `elapsed` after the last one.
-    pub fn record(&mut self, unix_s: i64, elapsed: Duration, queues: &[(QueueRef, QueueStats)]) {
+    pub fn record(&mut self, unix_s: i64, elapsed: Duration, queues: &[QueueSample]) {
         self.tracked.retain(|_, it| it.history.end() > Some(unix_s - SPAN_S));
         self.tracked.values_mut().for_each(|it| it.weight -= it.weight.div_ceil(FADING));
         let mut others = Vec::new();
-        for (queue, stats) in queues {
-            let point = self.point(*queue, stats, elapsed);
-            match self.tracked.get_mut(queue) {
+        for sample in queues {
+            let point = self.point(sample, elapsed);
+            match self.tracked.get_mut(&sample.queue) {
                 Some(tracked) => tracked.add(unix_s, point),
-                None => others.push((*queue, point)),
+                None => others.push((sample.queue, point)),
             }
             if others.len() == 8 * QUEUES_MAX {
                 keep_heaviest(&mut others);
@@ -65,23 +84,21 @@ impl QueueHistories {
         }
         keep_heaviest(&mut others);
         self.admit(unix_s, others);
-        let used = queues.iter().map(|(queue, it)| (*queue, counters(it))).filter(|(_, it)| *it != [0; 3]);
+        let used = queues.iter().map(|it| (it.queue, it.counters)).filter(|(_, it)| *it != [0; 3]);
         self.counters = used.collect();
         self.counters.sort_unstable();
     }
 
-    fn point(&self, queue: QueueRef, stats: &QueueStats, elapsed: Duration) -> QueuePoint {
-        let found = self.counters.binary_search_by_key(&queue, |it| it.0);
-        let (before, now) = (found.map_or([0; 3], |at| self.counters[at].1), counters(stats));
+    fn point(&self, sample: &QueueSample, elapsed: Duration) -> QueuePoint {
+        let found = self.counters.binary_search_by_key(&sample.queue, |it| it.0);
+        let (before, now) = (found.map_or([0; 3], |at| self.counters[at].1), sample.counters);
         let flows = std::array::from_fn(|at| {
             // The counters restart when a store gets a new leader.
             let count = now[at].checked_sub(before[at]).unwrap_or(now[at]);
             let ms = elapsed.as_millis().max(1);
             u32::try_from((u128::from(count) * 10_000 + ms / 2) / ms).unwrap_or(u32::MAX)
         });
-        let depths =
-            [stats.ready, stats.unacked, stats.delayed].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
-        QueuePoint { depths, flows }
+        QueuePoint { depths: sample.depths, flows }
     }
 
     /// A queue displaces one that is gone, or has less than half its weight. Similar queues would otherwise keep displacing each other.
@@ -114,10 +131,6 @@ impl Tracked {
     }
 }
 
-const fn counters(stats: &QueueStats) -> [u64; 3] {
-    [stats.published, stats.delivered, stats.acked]
-}
-
 fn weight(point: &QueuePoint) -> u64 {
     point.depths.into_iter().chain(point.flows).map(u64::from).sum()
 }
@@ -137,12 +150,12 @@ mod tests {
     fn a_long_and_a_busy_queue_get_histories_among_100_000() {
         let queue = |id| QueueRef { store: StoreId::Shared(0), id: QueueId(id) };
         let stats = QueueStats { ready: 1, ..QueueStats::default() };
-        let mut all = Vec::from_iter((0..100_000).map(|id| (queue(id), stats)));
+        let mut all = Vec::from_iter((0..100_000).map(|id| QueueSample::new(queue(id), &stats)));
         let (mut histories, step) = (QueueHistories::default(), Duration::from_secs(10));
         for time in [0, 10, 20] {
             histories.record(time, step, &all);
-            all[70_000].1.ready += 50;
-            all[90_000].1.published += 30;
+            all[70_000].depths[0] += 50;
+            all[90_000].counters[0] += 30;
         }
         let history = |id| &histories.tracked[&queue(id)].history;
         assert_eq!((histories.tracked.len(), history(100).times()), (QUEUES_MAX, vec![0, 10, 20]));

@@ -28,7 +28,7 @@ use self::handle::Handle;
 pub(crate) use self::outage::{OUTAGE_INTERVAL, store_outage, topology_outage};
 pub(crate) use self::statistics::{
     all_queue_stats, delayed_mqtt, failed_read, head_timestamp, peek, queue_stats, shares, stats,
-    utilisation, visit_feeds, visit_holdings,
+    utilisation, visit_feeds, visit_holdings, visit_queue_stats,
 };
 use crate::queues::pipes::{self, Service};
 use crate::queues::wall_clock;

@@ -122,8 +122,16 @@ pub(crate) fn shares<E: Effects>(
 /// All queues of this shard that have been used.
 pub(crate) async fn all_queue_stats<E: Effects>(shard: &Rc<ShardServices<E>>) -> Vec<(QueueRef, QueueStats)> {
     let mut all = Vec::new();
-    visit_queues(&shard.extension(Stores::default), &mut |queue, stats| all.push((queue, stats))).await;
+    visit_queue_stats(shard, &mut |queue, stats| all.push((queue, stats))).await;
     all
+}
+
+/// Visit the same queues without collecting them. Other tasks run in between.
+pub(crate) async fn visit_queue_stats<E: Effects>(
+    shard: &ShardServices<E>,
+    visit: &mut dyn FnMut(QueueRef, QueueStats),
+) {
+    visit_queues(&shard.extension(Stores::default), visit).await;
 }
 
 /// The next ready or delayed messages of a queue, which stay in it.
