@@ -16,6 +16,8 @@ pub(crate) struct Turn {
     pub(crate) bytes_max: usize,
     /// The relay is to settle the messages in flight, and close its connections.
     pub(crate) is_stopping: bool,
+    /// The stop has no time left to wait for confirms.
+    pub(crate) is_overdue: bool,
 }
 
 /// The state of one connection.

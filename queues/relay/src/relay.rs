@@ -13,6 +13,8 @@ const RECONNECT_PAUSE_MIN_MS: u64 = 100;
 const STABLE_AFTER_MS: u64 = 10_000;
 /// How long a stop waits for confirms and for the brokers' farewells.
 const STOP_TIMEOUT_MS: u64 = 5_000;
+/// The last part of that time is for the farewells alone.
+const FAREWELL_MS: u64 = 1_000;
 /// A longer cause is truncated. The other broker chooses a part of it.
 const CAUSE_BYTES_MAX: usize = 400;
 
@@ -81,7 +83,8 @@ impl Relay {
     /// Run timers and fill the output. Call it after every other call that changes something, and after [`Self::tick_ms`].
     /// A source is not read while its messages take `bytes_max`.
     pub fn advance(&mut self, now_ms: u64, unix_ms: i64, bytes_max: usize) {
-        self.turn = Turn { now_ms, unix_ms, bytes_max, ..self.turn };
+        let is_overdue = self.stop_by_ms.is_some_and(|it| now_ms + FAREWELL_MS >= it);
+        self.turn = Turn { now_ms, unix_ms, bytes_max, is_overdue, ..self.turn };
         // What one connection sends or skips can allow an acknowledgement on the other.
         for end in [0, 1, 0] {
             let side = &mut self.sides[end];

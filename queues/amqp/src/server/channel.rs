@@ -252,7 +252,12 @@ impl Channel {
                 self.reply(shared, &Method::ChannelFlowOk { active: true })
             }
             Method::ChannelFlow { .. } => return Err(Code::NotImplemented.because("active=false")),
-            Method::ChannelClose { .. } => self.begin_close(shared, host, Pending::FlushForClose),
+            Method::ChannelClose { code, .. } => {
+                // An operator has stopped the consumer, which says nothing about its messages.
+                let is_forced = code == Code::ConnectionForced as u16;
+                let how = if is_forced { Settlement::Requeue } else { Settlement::Fail };
+                self.begin_close(shared, host, how, Pending::FlushForClose);
+            }
             Method::AccessRequest => self.reply(shared, &Method::AccessRequestOk { ticket: 1 }),
             _ => self.define(shared, host, method)?,
         }
@@ -352,12 +357,12 @@ impl Channel {
         host.report(number, exception);
         let (code, text, (class, method)) = (exception.code as u16, exception.to_string(), exception.method);
         shared.out.method(number, &Method::ChannelClose { code, text: text.as_bytes(), class, method });
-        self.begin_close(shared, host, Pending::Nothing);
+        self.begin_close(shared, host, Settlement::Fail, Pending::Nothing);
     }
 
-    fn begin_close(&mut self, shared: &mut Shared, host: &mut dyn Host, then: Pending) {
+    fn begin_close(&mut self, shared: &mut Shared, host: &mut dyn Host, how: Settlement, then: Pending) {
         self.cancel_consumers(shared, host);
-        self.release(shared, host, Settlement::Fail);
+        self.release(shared, host, how);
         self.request(shared, host, Request::AwaitCancels, then);
     }
 

@@ -164,7 +164,7 @@ impl Machine for Shovel {
         match (end, &mut self.source, &mut self.target) {
             (SOURCE, Some(source), _) => {
                 source.advance(turn, &self.rules, &mut self.progress);
-                if is_drained {
+                if is_drained || turn.is_overdue {
                     source.leave(&self.progress);
                 }
                 source.client.run_timers(turn.now_ms, is_reading, source.awaits_response())

@@ -10,7 +10,7 @@
 //! | `Cancelled` | the last acknowledgement | `ClosingChannel`, which returns whatever was still reserved for the consumer |
 //! | `ClosingChannel` | `close-ok` | `Lookup`, or the connection's close |
 
-use amqp::{Method, TableBuf};
+use amqp::{Code, Method, TableBuf};
 use queue_types::TableView;
 
 use super::client::{Client, Event, Message};
@@ -254,8 +254,10 @@ impl Source {
         self.is_leaving
     }
 
+    /// With this code, Millrace does not count the returned messages toward their delivery limit. RabbitMQ ignores it.
     fn close_channel(&mut self) {
-        self.client.send(&Method::ChannelClose { code: 200, text: b"", class: 0, method: 0 });
+        let code = Code::ConnectionForced as u16;
+        self.client.send(&Method::ChannelClose { code, text: b"", class: 0, method: 0 });
         self.step = Step::ClosingChannel;
     }
 }

@@ -171,3 +171,21 @@ fn a_counting_shovel_lets_in_no_more_than_it_moves() {
         assert_eq!(rig.sent(), expected);
     }
 }
+
+#[test]
+fn a_stuck_shovel_returns_its_messages_with_a_forced_close() {
+    for is_refused in [true, false] {
+        let mut rig = running();
+        rig.deliver(1, b"a");
+        if is_refused {
+            rig.send(TARGET, Method::BasicNack { tag: 1, multiple: false, requeue: false }, None);
+        }
+        rig.sent();
+        rig.relay.stop();
+        rig.wait(if is_refused { 0 } else { 4_000 });
+        let bytes = rig.relay.take_output(SOURCE).concat();
+        let frame = Frame::read(&mut &bytes[..], FRAME_MAX).unwrap().unwrap();
+        assert!(matches!(Method::decode(frame.payload), Ok(Method::ChannelClose { code: 320, .. })));
+        assert!(!rig.relay.has_ended());
+    }
+}
