@@ -27,7 +27,7 @@ pub struct Counts {
     pub sent: u64,
     /// Taken from a bridge's remote broker.
     pub received: u64,
-    /// Held at present.
+    /// Held at present. A bridge's unfinished copy of the retained messages counts as one more.
     pub pending: u64,
     /// Given up, because they cannot be delivered.
     pub dropped: u64,

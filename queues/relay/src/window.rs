@@ -75,6 +75,11 @@ impl<M> Window<M> {
         self.held.iter().any(|it| it.tag.is_some())
     }
 
+    /// The messages that the target has not confirmed.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &M> {
+        self.held.iter().filter_map(|it| it.message.as_ref())
+    }
+
     pub(crate) fn has_in_flight(&self) -> bool {
         !self.in_flight.is_empty()
     }

@@ -12,6 +12,10 @@ use crate::{Endpoint, Result};
 
 /// Publishes take the packet ids up to this one, and subscriptions those above it.
 pub(super) const PUBLISH_ID_MAX: u16 = 60_000;
+/// Enough packet ids for the current and the removed filters of one side.
+const SUBSCRIBE_IDS: u16 = 1_000;
+const MARK_ID: u16 = u16::MAX - 1;
+const UNSUBSCRIBE_ID: u16 = u16::MAX;
 /// MQTT 3.1.1 does not announce how many publishes a broker takes at once. This is what hosted services allow.
 const PLAIN_WINDOW: u16 = 100;
 const CONNACK: u8 = 0x20;
@@ -62,6 +66,8 @@ pub(super) enum Event<'a> {
     /// A message over the size limit, with its packet id. It is skipped.
     Oversized(Option<u16>),
     Acknowledged(u16, Reason),
+    /// The response to [`Client::unsubscribe`], with whether the subscription is known to have existed.
+    Unsubscribed(bool),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +150,10 @@ impl Client {
 
     /// Each filter has its own packet, because some brokers take only a few in one.
     pub(super) fn subscribe(&mut self, side: &Side, retain_handling: RetainHandling) {
-        let (properties, mut ids) = (Properties::NONE, PUBLISH_ID_MAX + 1..);
+        // The previous call may still wait for its responses, so calls take turns with two ranges of ids.
+        let is_taken = self.subscribing.last().is_some_and(|it| it.0 <= PUBLISH_ID_MAX + SUBSCRIBE_IDS);
+        let (properties, mut ids) =
+            (Properties::NONE, PUBLISH_ID_MAX + 1 + u16::from(is_taken) * SUBSCRIBE_IDS..);
         let options = Options { qos: 1, no_local: true, retain_as_published: true, retain_handling };
         for (filter, id) in side.filters.iter().zip(&mut ids) {
             self.send(&Packet::Subscribe { id, properties, filters: vec![(filter, options)] });
@@ -153,6 +162,22 @@ impl Client {
         for (filter, id) in side.removed.iter().filter(|it| !side.filters.contains(it)).zip(ids) {
             self.send(&Packet::Unsubscribe { id, properties, filters: vec![filter] });
         }
+    }
+
+    /// Add a subscription that only records a fact in the session.
+    pub(super) fn mark(&mut self, filter: &str) {
+        let options = Options {
+            qos: 1,
+            no_local: true,
+            retain_as_published: true,
+            retain_handling: RetainHandling::Never,
+        };
+        let filters = vec![(filter, options)];
+        self.send(&Packet::Subscribe { id: MARK_ID, properties: Properties::NONE, filters });
+    }
+
+    pub(super) fn unsubscribe(&mut self, filters: Vec<&str>) {
+        self.send(&Packet::Unsubscribe { id: UNSUBSCRIBE_ID, properties: Properties::NONE, filters });
     }
 
     /// The broker closes the socket once it has read all that precedes DISCONNECT.
@@ -191,6 +216,9 @@ impl Client {
                 }
                 Ok(Some(Packet::PubAck(ack))) => return Ok(Some(Event::Acknowledged(ack.id, ack.reason))),
                 Ok(Some(Packet::SubAck { id, reasons, .. })) => self.note_subscribed(id, reasons),
+                Ok(Some(Packet::UnsubAck { id: UNSUBSCRIBE_ID, reasons, .. })) => {
+                    return Ok(Some(Event::Unsubscribed(reasons == [Reason::SUCCESS.0])));
+                }
                 Ok(Some(Packet::PingResp | Packet::UnsubAck { .. })) => {}
                 Ok(Some(Packet::Disconnect { reason, properties })) => {
                     return Err(format!("the broker has disconnected: {}", explain(reason, properties)));

@@ -19,7 +19,7 @@ const FINAL_REFUSALS: [Reason; 4] = [
 pub(super) struct Message {
     topic: String,
     pub(super) qos: u8,
-    retain: bool,
+    pub(super) retain: bool,
     /// Without the expiry, which runs on while the bridge holds the message.
     properties: Vec<u8>,
     expires_ms: Option<u64>,

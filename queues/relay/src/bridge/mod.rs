@@ -6,6 +6,7 @@
 
 mod client;
 mod direction;
+mod retained;
 mod rules;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -13,6 +14,8 @@ use mqtt::{Publish, RetainHandling, Version};
 
 use self::client::{Client, Dialect, Event, Session};
 use self::direction::{Direction, has_passed};
+use self::retained::{BURST, RetainedCopy, Stage};
+use self::rules::marker;
 pub(crate) use self::rules::{Rules, note_removed_filters};
 use crate::machine::{Machine, Phase, Turn};
 use crate::mutant::{Mutant, planted};
@@ -31,7 +34,7 @@ const DEFERRAL_MS: [u64; 2] = [1_000, 60_000];
 /// The state of the subscriptions at one end, with the time at which it began.
 #[derive(Clone, Copy)]
 enum Subscriptions {
-    /// The session probably has them. Before MQTT 5, repeating them also repeats the retained messages, which the backlog may still change.
+    /// Before MQTT 5, sending them also fetches the retained messages, which the backlog may still change.
     Deferred(u64),
     Sent(u64),
     Granted,
@@ -48,9 +51,10 @@ pub(crate) struct Bridge {
     /// By the end that the messages come from.
     directions: [Direction; 2],
     subscriptions: [Subscriptions; 2],
-    /// The local session has delivered its retained messages to an earlier remote session, or an earlier run.
-    has_spent_retained: bool,
-    is_remote_session_new: bool,
+    copy: RetainedCopy,
+    /// What the local connection has last made of the marker: subscribed to it, or unsubscribed.
+    is_marked: Option<bool>,
+    has_small_window: bool,
     has_overflowed: bool,
     /// For a deleted bridge, whether each of its sessions has been ended.
     ended_sessions: Option<[bool; 2]>,
@@ -73,8 +77,9 @@ impl Bridge {
             clients: [None, None],
             directions: [Direction::new(), Direction::new()],
             subscriptions: [Subscriptions::Deferred(0); 2],
-            has_spent_retained: false,
-            is_remote_session_new: false,
+            copy: RetainedCopy::default(),
+            is_marked: None,
+            has_small_window: false,
             has_overflowed: false,
             ended_sessions: None,
         }
@@ -93,16 +98,70 @@ impl Bridge {
         }
         self.directions[end].window.forget(|message| is_present && message.qos > 0);
         self.subscriptions[end] = match self.subscriptions[end] {
-            _ if !is_present || client.version == Version::V5 => {
-                client.subscribe(&self.rules.sides[end], RetainHandling::IfNew);
+            _ if client.version == Version::V5 => {
+                client.subscribe(&self.rules.sides[end], RetainHandling::Never);
                 Subscriptions::Sent(now_ms)
             }
-            Subscriptions::Granted => Subscriptions::Granted,
+            Subscriptions::Granted if is_present => Subscriptions::Granted,
             _ => Subscriptions::Deferred(now_ms),
         };
-        match end {
-            LOCAL => self.has_spent_retained = is_present,
-            _ => self.is_remote_session_new |= !is_present,
+        let may_have_backlog = is_present == (end == LOCAL);
+        // A broker that keeps no sessions would start a flood again at each of its connections.
+        let starts =
+            !is_present && self.copy.stage != Stage::Backlog && (end == LOCAL || !self.copy.is_flooding());
+        if starts {
+            self.copy.enter(Stage::Backlog);
+        }
+        if may_have_backlog && (starts || end == LOCAL) {
+            self.copy.prolong(now_ms);
+        }
+    }
+
+    fn on_marker(&mut self, now_ms: u64, has_existed: bool) {
+        if self.copy.stage == Stage::Unknown {
+            self.copy.enter(if has_existed { Stage::Done } else { Stage::Backlog });
+            self.copy.prolong(now_ms);
+        }
+    }
+
+    /// Keep the marker in the local session exactly while the copy is done. The first removal shows whether it was there.
+    fn update_marker(&mut self) {
+        let is_done = self.copy.stage == Stage::Done;
+        if let Some(client) = self.clients[LOCAL].as_mut().filter(|it| it.is_connected())
+            && self.is_marked.replace(is_done) != Some(is_done)
+        {
+            let marker = marker(&self.rules.sides);
+            if is_done { client.mark(&marker) } else { client.unsubscribe(vec![&marker]) }
+        }
+    }
+
+    fn copy_retained(&mut self, turn: Turn) {
+        let Turn { now_ms, bytes_max, .. } = turn;
+        while let Some(end) = self.copy.source() {
+            let (side, window) = (&self.rules.sides[end], &self.directions[end].window);
+            let is_joined = self.clients.iter().all(|it| it.as_ref().is_some_and(Client::is_connected));
+            let Some(client) = self.clients[end].as_mut().filter(|_| is_joined && !turn.is_stopping) else {
+                return self.copy.suspend(now_ms);
+            };
+            if self.copy.begin(now_ms) {
+                client.subscribe(side, RetainHandling::Always);
+                self.subscriptions[end] = Subscriptions::Sent(now_ms);
+            }
+            let is_copying = self.copy.stage != Stage::Backlog;
+            let awaits_response = is_copying && client.phase() != Phase::Ready && !self.copy.has_topics();
+            if awaits_response || window.count() >= BURST || window.bytes() >= bytes_max {
+                self.copy.prolong(now_ms);
+            }
+            if is_copying && window.refusal().is_some() {
+                self.copy.suspend(now_ms);
+            }
+            // A side without filters has nothing to wait for.
+            let time_ms = if side.filters.is_empty() { u64::MAX } else { now_ms };
+            let holds_retained = || window.messages().any(|it| it.retain);
+            let Some(stage) = self.copy.next(time_ms, client.version == Version::V5, holds_retained) else {
+                return;
+            };
+            self.copy.enter(stage);
         }
     }
 
@@ -120,6 +179,9 @@ impl Bridge {
     }
 
     fn on_publish(&mut self, turn: Turn, end: End, publish: &Publish<'_>) {
+        if !self.copy.admit(turn.now_ms, end, publish) {
+            return;
+        }
         let is_target_away = !self.clients[1 - end].as_ref().is_some_and(Client::is_connected);
         let direction = &mut self.directions[end];
         let overflows = end == LOCAL && direction.window.bytes() >= 2 * turn.bytes_max;
@@ -136,23 +198,18 @@ impl Bridge {
         }
     }
 
-    /// Repeat the subscriptions of a ready connection if they were deferred or refused, or to get the retained messages for a new remote session.
+    /// Repeat the subscriptions of a ready connection if they were deferred or refused.
     fn review_subscriptions(&mut self, now_ms: u64, end: End) {
-        let is_remote_ready = self.phase(REMOTE) == Phase::Ready;
         let Some(client) =
             self.clients[end].as_mut().filter(|it| it.phase() == Phase::Ready && it.is_writable())
         else {
             return;
         };
-        if end == LOCAL && is_remote_ready {
-            if self.is_remote_session_new && self.has_spent_retained {
-                client.subscribe(&self.rules.sides[end], RetainHandling::Always);
-            }
-            (self.is_remote_session_new, self.has_spent_retained) = (false, true);
-        }
         let is_due = match self.subscriptions[end] {
             Subscriptions::Deferred(since_ms) => {
-                now_ms >= since_ms + DEFERRAL_MS[usize::from(self.directions[LOCAL].window.count() > 0)]
+                let has_backlog =
+                    self.directions[LOCAL].window.count() > 0 || self.copy.stage == Stage::Backlog;
+                now_ms >= since_ms + DEFERRAL_MS[usize::from(has_backlog)]
             }
             Subscriptions::Sent(since_ms) if client.refused.is_some() => {
                 client.version == Version::V5 && now_ms >= since_ms + RESUBSCRIBE_MS
@@ -179,14 +236,17 @@ impl Machine for Bridge {
     }
 
     fn open(&mut self, turn: Turn, end: End, endpoint: &Endpoint) {
+        if end == LOCAL {
+            (self.has_small_window, self.is_marked) = (std::mem::take(&mut self.has_overflowed), None);
+        }
         let session = Session {
             dialect: if end == LOCAL { Dialect::Five } else { self.dialect },
             client_id: &self.client_ids[end],
             is_clean: self.ended_sessions.is_some() || planted(Mutant::StartsClean),
-            receive_max: if end == LOCAL && std::mem::take(&mut self.has_overflowed) {
-                SMALL_WINDOW
-            } else {
-                WINDOW_MAX
+            receive_max: match end {
+                LOCAL if self.has_small_window => SMALL_WINDOW,
+                LOCAL => WINDOW_MAX,
+                _ => self.copy.remote_receive_max(),
             },
         };
         self.clients[end] = Some(Client::new(turn.now_ms, endpoint, &session));
@@ -194,6 +254,10 @@ impl Machine for Bridge {
 
     fn close(&mut self, turn: Turn, end: End, cause: Option<&str>) {
         self.clients[end] = None;
+        // A copy that overflows even the small window would start again forever.
+        if !(end == LOCAL && self.has_overflowed && self.has_small_window) {
+            self.copy.lose(end);
+        }
         self.directions[end].window.lose_source();
         self.directions[1 - end].window.lose_target(turn.now_ms, cause.unwrap_or_default());
     }
@@ -219,6 +283,10 @@ impl Machine for Bridge {
             match client.next(&mut rest, bytes_max)? {
                 None => break,
                 Some(Event::Connected(is_present)) => self.on_connected(turn.now_ms, end, is_present),
+                Some(Event::Unsubscribed(has_existed)) if end == LOCAL => {
+                    self.on_marker(turn.now_ms, has_existed)
+                }
+                Some(Event::Unsubscribed(_)) => {}
                 Some(Event::Unsupported) => self.fall_back()?,
                 Some(Event::Publish(publish)) => self.on_publish(turn, end, &publish),
                 Some(Event::Acknowledged(id, reason)) => {
@@ -237,6 +305,8 @@ impl Machine for Bridge {
     }
 
     fn advance(&mut self, turn: Turn, end: End) -> Result {
+        self.copy_retained(turn);
+        self.update_marker();
         self.review_subscriptions(turn.now_ms, end);
         self.directions[end].acknowledge(self.clients[end].as_mut().filter(|it| it.is_connected()));
         let is_reading = self.wants_input(turn, end);
@@ -245,7 +315,12 @@ impl Machine for Bridge {
             && self.has_overflowed
             && self.directions[LOCAL].window.bytes() < turn.bytes_max
             && !self.directions[LOCAL].window.has_tags();
-        if !turn.is_stopping && !starts_again {
+        if end == REMOTE && self.copy.is_flooding() && !turn.is_stopping {
+            let [outward, inward] = self.directions.each_ref().map(|it| &it.window);
+            if self.copy.may_close(turn.now_ms, outward.has_in_flight()) && !inward.has_tags() {
+                client.close();
+            }
+        } else if !turn.is_stopping && !starts_again {
             self.directions[1 - end].publish(turn.now_ms, client);
         } else if self.directions.iter().all(|it| !it.window.has_in_flight()) {
             client.close();
@@ -269,7 +344,8 @@ impl Machine for Bridge {
         let ([outward, inward], counts) = (&self.directions, &mut status.counts);
         (counts.sent, counts.received) = (outward.window.confirmed, inward.window.confirmed);
         (counts.pending, counts.dropped) = (
-            (outward.window.count() + inward.window.count()) as u64,
+            (outward.window.count() + inward.window.count()) as u64
+                + u64::from(self.copy.stage != Stage::Done),
             outward.window.dropped + inward.window.dropped,
         );
         status.last_drop = outward.window.last_drop.clone().or_else(|| inward.window.last_drop.clone());

@@ -122,20 +122,32 @@ impl Side {
 
 /// Record the subscriptions of the `old` definition that the new one lacks. They stay in the sessions until the bridge removes them.
 pub(crate) fn note_removed_filters(value: &mut Json, old: &Json) {
-    for end in [LOCAL, REMOTE] {
-        let read = |value: &Json| Side::read(&mut Fields::of(value)?, end);
-        let (Ok(new), Ok(old)) = (read(value), read(old)) else { continue };
+    let (Ok(new), Ok(mut old)) = (read_sides(value), read_sides(old)) else { return };
+    let [new_marker, old_marker] = [&new, &old].map(marker);
+    old[LOCAL].filters.push(old_marker);
+    for (end, (new, old)) in new.into_iter().zip(old).enumerate() {
         let removed: Vec<_> = old
             .filters
             .into_iter()
             .chain(old.removed)
-            .filter(|it| !new.filters.contains(it))
+            .filter(|it| !new.filters.contains(it) && *it != new_marker)
             .take(LIST_MAX)
             .collect();
         if !removed.is_empty() || !new.removed.is_empty() {
             value[FIELDS[end][2]] = removed.into();
         }
     }
+}
+
+fn read_sides(value: &Json) -> Result<[Side; 2]> {
+    let fields = &mut Fields::of(value)?;
+    Ok([Side::read(fields, LOCAL)?, Side::read(fields, REMOTE)?])
+}
+
+/// The filter that the local session has once the retained messages have been copied with these filters and prefixes.
+pub(super) fn marker(sides: &[Side; 2]) -> String {
+    let mapping = sides.each_ref().map(|side| format!("{}\t{}", side.prefix, side.filters.join("\t")));
+    format!("$millrace/copied/{:016x}", queue_types::publisher_id(&mapping.join("\n")))
 }
 
 /// Whether some topic matches both filters.

@@ -1,4 +1,4 @@
-use mqtt::{Ack, Packet, Properties, Publish, Reason, Version};
+use mqtt::{Ack, Packet, Properties, Publish, Reason, RetainHandling, Version};
 use serde_json::json;
 
 use super::{BYTES_MAX, Rig};
@@ -28,6 +28,25 @@ impl Rig {
     }
 
     fn accept(&mut self, end: End) {
+        self.resume(end);
+        if end == LOCAL {
+            self.answer_marker(Reason::SUCCESS);
+        }
+    }
+
+    fn answer_marker(&mut self, reason: Reason) {
+        self.packet(
+            LOCAL,
+            &Packet::UnsubAck { id: u16::MAX, properties: Properties::NONE, reasons: &[reason.0] },
+        );
+    }
+
+    fn retain(&mut self, end: End, id: u16) {
+        let topic = &format!("t{id}");
+        self.packet(end, &Packet::Publish(Publish { qos: 1, id, topic, retain: true, ..Publish::default() }));
+    }
+
+    fn resume(&mut self, end: End) {
         self.packet(
             end,
             &Packet::ConnAck { session_present: true, reason: Reason::SUCCESS, properties: Properties::NONE },
@@ -46,13 +65,17 @@ impl Rig {
         self.packet(end, &Packet::PubAck(Ack { reason, ..id.into() }));
     }
 
-    /// The topics and the acknowledged ids that the bridge has sent since the last call, and a dot for DISCONNECT.
+    /// The topics and the acknowledged ids that the bridge has sent since the last call, a dot for DISCONNECT,
+    /// and a question mark for a request for the retained messages.
     fn sent_to(&mut self, end: End) -> String {
         let bytes = self.relay.take_output(end).concat();
         let mut rest = &bytes[..];
         let describe = |packet| match packet {
             Packet::Publish(publish) => publish.topic.to_owned(),
             Packet::PubAck(ack) => ack.id.to_string(),
+            Packet::Subscribe { filters, .. } if filters[0].1.retain_handling != RetainHandling::Never => {
+                "?".to_owned()
+            }
             Packet::Disconnect { .. } => ".".to_owned(),
             _ => String::new(),
         };
@@ -154,4 +177,62 @@ fn before_mqtt_5_retained_messages_are_fetched_after_the_backlog() {
     assert_eq!(rig.relay.take_output(REMOTE).concat(), b"\x32\x06\0\x01a\0\x01\0");
     rig.answer(REMOTE, 1, Reason::SUCCESS);
     assert_eq!(rig.relay.take_output(REMOTE).concat()[0], 0x82);
+}
+
+/// A bridge whose sessions lack the marker, and that has asked for the remote retained messages.
+fn copying() -> Rig {
+    let mut rig = new();
+    rig.resume(LOCAL);
+    rig.answer_marker(Reason::NO_SUBSCRIPTION_EXISTED);
+    rig.resume(REMOTE);
+    rig.wait(1_000);
+    assert_eq!([rig.sent_to(LOCAL), rig.sent_to(REMOTE)], ["", "?"]);
+    rig
+}
+
+#[test]
+fn local_retained_messages_are_read_after_the_remote_ones_are_stored() {
+    let mut rig = copying();
+    rig.retain(REMOTE, 1);
+    rig.wait(2_000);
+    assert_eq!(rig.sent_to(LOCAL), "t1");
+    rig.answer(LOCAL, 1, Reason::SUCCESS);
+    assert_eq!((&*rig.sent_to(LOCAL), rig.relay.status().counts.pending), ("?", 1));
+    rig.retain(LOCAL, 2);
+    rig.answer(REMOTE, 1, Reason::SUCCESS);
+    rig.wait(1_000);
+    assert!(String::from_utf8_lossy(&rig.relay.take_output(LOCAL).concat()).contains("$millrace/copied/"));
+    assert_eq!(rig.relay.status().counts.pending, 0);
+}
+
+#[test]
+fn an_interrupted_copy_starts_again() {
+    let mut rig = copying();
+    rig.relay.lose(REMOTE, "closed".to_owned());
+    rig.wait(2_000);
+    rig.resume(REMOTE);
+    assert_eq!([rig.sent_to(LOCAL), rig.sent_to(REMOTE)], ["", "?"]);
+}
+
+#[test]
+fn a_copy_that_fills_the_window_is_repeated_and_nothing_overtakes_omitted_messages() {
+    let mut rig = copying();
+    let copy = |rig: &mut Rig, ids: std::ops::RangeInclusive<u16>| {
+        for id in ids {
+            rig.retain(REMOTE, id);
+            rig.answer(LOCAL, id, Reason::SUCCESS);
+        }
+        [LOCAL, REMOTE].map(|end| rig.sent_to(end))
+    };
+    copy(&mut rig, 1..=1_000);
+    rig.wait(1_000);
+    assert_eq!(rig.sent_to(REMOTE), ".");
+    rig.relay.lose(REMOTE, "closed".to_owned());
+    rig.wait(0);
+    let receive_max = mqtt::Property::list(&[mqtt::Property::ReceiveMaximum(60_000)]);
+    assert!(rig.relay.take_output(REMOTE).concat().windows(3).any(|it| it == receive_max));
+    rig.resume(REMOTE);
+    assert_eq!(rig.sent_to(REMOTE), "?");
+    copy(&mut rig, 1_001..=1_200);
+    assert_eq!(copy(&mut rig, 5_000..=5_000), ["", "."]);
 }

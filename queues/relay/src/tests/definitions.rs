@@ -79,7 +79,11 @@ fn removed_filters_are_remembered_until_they_return() {
     let first = json!({"in": ["a", "b"], "remote_prefix": "p/"});
     let second = Bridge.replacing(with(first.clone(), &json!({"in": "a"})), Some(first.clone()), false);
     assert_eq!(second["removed_in"], json!(["p/b"]));
-    assert_eq!(Bridge.replacing(first.clone(), Some(second), false), first);
+    let third = Bridge.replacing(first.clone(), Some(second.clone()), false);
+    assert!(third["removed_in"].is_null());
+    // Each removes the marker of the other's retained copy, and not its own.
+    assert!(third["removed_out"] != second["removed_out"] && third["removed_out"][1].is_null());
+    assert_eq!(Bridge.replacing(first, Some(third.clone()), true), third);
 }
 
 #[test]
