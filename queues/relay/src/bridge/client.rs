@@ -55,6 +55,8 @@ pub(super) struct Session<'a> {
     pub(super) client_id: &'a str,
     pub(super) is_clean: bool,
     pub(super) receive_max: u16,
+    /// The largest packet to send, unless the broker announces less.
+    pub(super) packet_bytes_max: usize,
 }
 
 pub(super) enum Event<'a> {
@@ -108,7 +110,7 @@ impl Client {
             refused: None,
             skipped_bytes: 0,
             window: if session.dialect == Dialect::Plain { PLAIN_WINDOW } else { WINDOW_MAX },
-            packet_bytes_max: usize::MAX,
+            packet_bytes_max: session.packet_bytes_max,
             can_retain: true,
             output: Vec::new(),
             liveness: Liveness::new(now_ms, endpoint.heartbeat_s),
@@ -266,7 +268,9 @@ impl Client {
         for property in properties.iter() {
             match property {
                 Property::ReceiveMaximum(count) => self.window = count,
-                Property::MaximumPacketSize(bytes) => self.packet_bytes_max = bytes as usize,
+                Property::MaximumPacketSize(bytes) => {
+                    self.packet_bytes_max = self.packet_bytes_max.min(bytes as usize)
+                }
                 Property::RetainAvailable(can_retain) => self.can_retain = can_retain,
                 Property::ServerKeepAlive(seconds @ 1..) => self.liveness.period_s = seconds,
                 Property::MaximumQos(0) => return Err("the broker does not support QoS 1".to_owned()),

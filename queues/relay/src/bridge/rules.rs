@@ -1,6 +1,7 @@
 //! The fields of an MQTT bridge, and how it maps topics.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 
 use mqtt::topic;
 use serde_json::{Value as Json, json};
@@ -21,6 +22,8 @@ pub(crate) struct Rules {
     pub(super) client_id: Option<String>,
     /// `None` for the best that the remote broker accepts.
     pub(super) dialect: Option<Dialect>,
+    /// The largest packet for the remote broker.
+    pub(super) packet_bytes_max: Option<NonZeroUsize>,
 }
 
 /// What a bridge takes from one broker.
@@ -38,6 +41,7 @@ impl Rules {
             sides: [Side::read(fields, LOCAL)?, Side::read(fields, REMOTE)?],
             client_id: fields.name("client_id")?,
             dialect: fields.parsed("protocol", "5, 3.1.1-bridge or 3.1.1")?,
+            packet_bytes_max: fields.parsed("max_packet_size", "a positive number of bytes")?,
         };
         if rules.sides.iter().all(|side| side.filters.is_empty()) {
             return Err("a bridge needs a filter for in or for out".to_owned());

@@ -236,3 +236,46 @@ fn a_copy_that_fills_the_window_is_repeated_and_nothing_overtakes_omitted_messag
     copy(&mut rig, 1_001..=1_200);
     assert_eq!(copy(&mut rig, 5_000..=5_000), ["", "."]);
 }
+
+/// Send a large and a small message to an MQTT 3 broker that closes the connection at some packets, which it sees with their sizes.
+/// Returns how many are sent and dropped.
+fn forward_with_closes(limit: Option<u32>, closes: impl Fn(&Packet<'_>, usize) -> bool) -> (u64, u64) {
+    let definition =
+        json!({"remote": "mqtt://hub", "out": "#", "protocol": "3.1.1", "max_packet_size": limit});
+    let mut rig = Rig::new(Kind::Bridge, &definition);
+    rig.accept(LOCAL);
+    rig.publish(LOCAL, 1, "large", 35_000);
+    rig.publish(LOCAL, 2, "small", 1);
+    for _ in 0..300 {
+        let bytes = rig.relay.take_output(REMOTE).concat();
+        let (mut rest, mut left) = (&bytes[..], bytes.len());
+        while let Some(packet) = Packet::read(&mut rest, Version::V311, usize::MAX).unwrap() {
+            if closes(&packet, std::mem::replace(&mut left, rest.len()) - rest.len()) {
+                rig.relay.lose(REMOTE, "closed".to_owned());
+                break;
+            }
+            match packet {
+                Packet::Connect(_) => rig.feed(REMOTE, &[0x20, 2, 1, 0]),
+                Packet::Publish(it) => rig.feed(REMOTE, &[[0x40, 2], it.id.to_be_bytes()].concat()),
+                Packet::Unsubscribe { id, .. } => rig.feed(REMOTE, &[[0xB0, 2], id.to_be_bytes()].concat()),
+                _ => {}
+            }
+        }
+        rig.wait(100);
+    }
+    let counts = rig.relay.status().counts;
+    (counts.sent, counts.dropped)
+}
+
+#[test]
+fn before_mqtt_5_a_message_is_dropped_only_if_its_size_closes_the_connection() {
+    const BYTES: usize = 35_013;
+    assert_eq!(forward_with_closes(None, |_, bytes| bytes > BYTES), (2, 0));
+    assert_eq!(forward_with_closes(None, |_, bytes| bytes >= BYTES), (1, 1));
+    assert_eq!(
+        forward_with_closes(None, |it, bytes| bytes > BYTES || matches!(it, Packet::Publish(_))),
+        (0, 0)
+    );
+    assert_eq!(forward_with_closes(None, |it, _| !matches!(it, Packet::Connect(_))), (0, 0));
+    assert_eq!(forward_with_closes(Some(1_000), |_, _| false), (1, 1));
+}

@@ -46,6 +46,9 @@ struct CreateArgs {
     /// The version of MQTT [default: the first of these that the other broker does not refuse]
     #[arg(long, value_name = "VERSION", value_parser = ["5", "3.1.1-bridge", "3.1.1"])]
     protocol: Option<String>,
+    /// Drop outgoing messages with larger packets. Before MQTT 5, a broker cannot announce its limit.
+    #[arg(long, value_name = "BYTES")]
+    max_packet_size: Option<u32>,
     #[command(flatten)]
     creation: Creation,
 }
@@ -79,6 +82,7 @@ impl CreateArgs {
             ("local_prefix", json!(self.local_prefix)),
             ("client_id", json!(self.client_id)),
             ("protocol", json!(self.protocol)),
+            ("max_packet_size", json!(self.max_packet_size)),
         ];
         Ok(object(&[], options))
     }
