@@ -94,19 +94,6 @@ impl<M> Window<M> {
         })
     }
 
-    /// The sequence and the message that is in flight, if there is exactly one.
-    pub(crate) fn alone_in_flight(&self) -> Option<(u64, &M)> {
-        let sequence = *self.in_flight.values().next().filter(|_| self.in_flight.len() == 1)?;
-        Some((sequence, self.held[self.find(sequence)?].message.as_ref()?))
-    }
-
-    /// Give up a message that is not in flight, and return it.
-    pub(crate) fn remove(&mut self, sequence: u64) -> Option<M> {
-        let message = self.find(sequence).and_then(|at| self.held[at].message.take());
-        self.finish(sequence);
-        message
-    }
-
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.as_ref().map(|it| &*it.cause)
     }

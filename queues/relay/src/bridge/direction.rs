@@ -3,7 +3,6 @@
 use mqtt::{Packet, Properties, Property, Publish, Reason, topic};
 
 use super::client::{Client, PUBLISH_ID_MAX};
-use super::size_probe::Suspect;
 use crate::mutant::{Mutant, planted};
 use crate::window::Window;
 
@@ -83,23 +82,8 @@ impl Direction {
     /// Names the message that holds back the others. Before MQTT 5, a broker can refuse one only by closing the connection.
     pub(super) fn obstacle(&self) -> Option<String> {
         self.window.refused().map(|it| {
-            format!("; the next message is for {:.80}, and has {} bytes", it.topic, it.payload.len())
+            format!("; the next message is for {:.80}, and has {} bytes (if that is too large, set --max-packet-size)", it.topic, it.payload.len())
         })
-    }
-
-    /// The message that may have made a broker without MQTT 5 close the connection.
-    pub(super) fn suspect(&self) -> Option<Suspect> {
-        let (sequence, message) = self.window.alone_in_flight()?;
-        // The length of the topic and the packet id take two bytes each.
-        Some(Suspect { sequence, bytes: 4 + message.topic.len() + message.payload.len() })
-    }
-
-    pub(super) fn drop_oversized(&mut self, Suspect { sequence, bytes }: Suspect) {
-        if let Some(Message { topic, .. }) = self.window.remove(sequence) {
-            self.window.note_drop(format!(
-                "a message for {topic:.80} is too large: its target closes the connection at {bytes} bytes"
-            ));
-        }
     }
 
     pub(super) fn publish(&mut self, now_ms: u64, target: &mut Client) {

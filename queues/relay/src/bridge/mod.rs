@@ -8,7 +8,6 @@ mod client;
 mod direction;
 mod retained;
 mod rules;
-mod size_probe;
 
 use bytes::{Buf, Bytes, BytesMut};
 use mqtt::{Publish, RetainHandling, Version};
@@ -18,7 +17,6 @@ use self::direction::{Direction, has_passed};
 use self::retained::{BURST, RetainedCopy, Stage};
 use self::rules::marker;
 pub(crate) use self::rules::{Rules, note_removed_filters};
-use self::size_probe::SizeProbe;
 use crate::machine::{Machine, Phase, Turn};
 use crate::mutant::{Mutant, planted};
 use crate::window::WINDOW_MAX;
@@ -53,7 +51,6 @@ pub(crate) struct Bridge {
     /// By the end that the messages come from.
     directions: [Direction; 2],
     subscriptions: [Subscriptions; 2],
-    size_probe: SizeProbe,
     copy: RetainedCopy,
     /// What the local connection has last made of the marker: subscribed to it, or unsubscribed.
     is_marked: Option<bool>,
@@ -80,7 +77,6 @@ impl Bridge {
             clients: [None, None],
             directions: [Direction::new(), Direction::new()],
             subscriptions: [Subscriptions::Deferred(0); 2],
-            size_probe: SizeProbe::default(),
             copy: RetainedCopy::default(),
             is_marked: None,
             has_small_window: false,
@@ -267,13 +263,6 @@ impl Machine for Bridge {
         if !(end == LOCAL && self.has_overflowed && self.has_small_window) {
             self.copy.lose(end);
         }
-        if end == REMOTE
-            && self.dialect != Dialect::Five
-            && cause.is_some()
-            && let Some(suspect) = self.size_probe.on_close(turn.now_ms, self.directions[LOCAL].suspect())
-        {
-            self.directions[LOCAL].drop_oversized(suspect);
-        }
         self.directions[end].window.lose_source();
         self.directions[1 - end].window.lose_target(turn.now_ms, cause.unwrap_or_default());
     }
@@ -302,7 +291,7 @@ impl Machine for Bridge {
                 Some(Event::Unsubscribed(has_existed)) if end == LOCAL => {
                     self.on_marker(turn.now_ms, has_existed)
                 }
-                Some(Event::Unsubscribed(_)) => self.size_probe.on_response(turn.now_ms, client),
+                Some(Event::Unsubscribed(_)) => {}
                 Some(Event::Unsupported) => self.fall_back()?,
                 Some(Event::Publish(publish)) => self.on_publish(turn, end, &publish),
                 Some(Event::Acknowledged(id, reason)) => {
@@ -337,9 +326,7 @@ impl Machine for Bridge {
                 client.close();
             }
         } else if !turn.is_stopping && !starts_again {
-            if end == LOCAL || self.size_probe.advance(client) {
-                self.directions[1 - end].publish(turn.now_ms, client);
-            }
+            self.directions[1 - end].publish(turn.now_ms, client);
         } else if self.directions.iter().all(|it| !it.window.has_in_flight()) {
             client.close();
         }

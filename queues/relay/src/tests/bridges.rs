@@ -268,14 +268,8 @@ fn forward_with_closes(limit: Option<u32>, closes: impl Fn(&Packet<'_>, usize) -
 }
 
 #[test]
-fn before_mqtt_5_a_message_is_dropped_only_if_its_size_closes_the_connection() {
-    const BYTES: usize = 35_013;
-    assert_eq!(forward_with_closes(None, |_, bytes| bytes > BYTES), (2, 0));
-    assert_eq!(forward_with_closes(None, |_, bytes| bytes >= BYTES), (1, 1));
-    assert_eq!(
-        forward_with_closes(None, |it, bytes| bytes > BYTES || matches!(it, Packet::Publish(_))),
-        (0, 0)
-    );
-    assert_eq!(forward_with_closes(None, |it, _| !matches!(it, Packet::Connect(_))), (0, 0));
-    assert_eq!(forward_with_closes(Some(1_000), |_, _| false), (1, 1));
+fn before_mqtt_5_an_oversized_message_is_held_until_the_limit_is_set() {
+    assert_eq!(forward_with_closes(None, |_, _| false), (2, 0));
+    assert_eq!(forward_with_closes(None, |_, bytes| bytes > 1_000), (0, 0));
+    assert_eq!(forward_with_closes(Some(1_000), |_, bytes| bytes > 1_000), (1, 1));
 }
