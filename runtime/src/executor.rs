@@ -21,6 +21,8 @@ use crossbeam::queue::SegQueue;
 
 use crate::sleep::SleepFlag;
 use crate::spinner::Spinner;
+use crate::time::Monotonic;
+use crate::time_slices::TimeSlices;
 use crate::uring::clock;
 
 /// Polls of one turn, after which the driver has its turn even if more tasks are ready.
@@ -74,6 +76,11 @@ struct Local {
     shared: Arc<Shared>,
     tasks: RefCell<Tasks>,
     ready: RefCell<VecDeque<Arc<Task>>>,
+    /// The wakers of the yields in the current poll.
+    yielded: RefCell<Vec<Waker>>,
+    /// Those of earlier yields, which wait for a later turn.
+    paused: RefCell<Vec<Waker>>,
+    slices: RefCell<TimeSlices>,
     stats: RefCell<ExecutorStats>,
     stall_threshold: Duration,
 }
@@ -186,6 +193,9 @@ impl Executor {
                 shared,
                 tasks: RefCell::default(),
                 ready: RefCell::default(),
+                yielded: RefCell::default(),
+                paused: RefCell::default(),
+                slices: RefCell::default(),
                 stats: RefCell::default(),
                 stall_threshold,
             }),
@@ -219,20 +229,34 @@ impl Executor {
     pub fn run_ready(&self) -> usize {
         let _entered = self.enter();
         self.take_inbox();
-        let mut polls = 0;
-        let mut started = None;
+        let (local, mut polls, mut started) = (&*self.local, 0, clock::now());
+        if local.slices.borrow_mut().begin_turn(started, !local.ready.borrow().is_empty()) {
+            local.paused.borrow_mut().drain(..).for_each(Waker::wake);
+        }
         while polls < POLLS_PER_TURN {
-            let Some(task) = self.local.ready.borrow_mut().pop_front() else { break };
-            let started = started.get_or_insert_with(clock::now);
+            let Some(task) = local.ready.borrow_mut().pop_front() else { break };
             if let Some(site) = self.poll(&task) {
                 polls += 1;
                 // The end of one poll is the beginning of the next: one look at the clock for each.
                 let now = clock::now();
-                self.count_poll(now.since(*started), site);
-                *started = now;
+                self.count_poll(now.since(started), site);
+                self.schedule_yields(started, now);
+                started = now;
             }
         }
         polls
+    }
+
+    fn schedule_yields(&self, started: Monotonic, now: Monotonic) {
+        let mut yielded = self.local.yielded.borrow_mut();
+        if yielded.is_empty() {
+            return;
+        }
+        if self.local.slices.borrow_mut().note_yield(started, now) {
+            yielded.drain(..).for_each(Waker::wake);
+        } else {
+            self.local.paused.borrow_mut().append(&mut yielded);
+        }
     }
 
     /// Poll one task; `None` if it has ended before.
@@ -285,7 +309,9 @@ impl Executor {
     /// Whether a task waits to be polled.
     #[must_use]
     pub fn has_ready(&self) -> bool {
-        !self.local.ready.borrow().is_empty() || !self.local.shared.inbox.is_empty()
+        !self.local.ready.borrow().is_empty()
+            || !self.local.paused.borrow().is_empty()
+            || !self.local.shared.inbox.is_empty()
     }
 
     /// Drop all tasks. Tasks that are spawned by their destructors are dropped as well.
@@ -306,6 +332,7 @@ impl Executor {
         }
         self.take_inbox();
         self.local.ready.borrow_mut().clear();
+        self.local.paused.take();
     }
 
     /// Make wakes on this thread take the short way while the guard lives.
@@ -418,7 +445,7 @@ fn park(executor: &Executor, driver: &mut impl Driver, spinner: &mut Spinner) {
 /// Looks for work between two looks at the clock.
 const LOOKS: usize = 8;
 
-/// Give the other ready tasks a turn.
+/// Give the other ready tasks a turn. After a time slice of such work, the shard also submits and completes I/O first.
 pub async fn yield_now() {
     let mut yielded = false;
     std::future::poll_fn(|context| {
@@ -426,7 +453,10 @@ pub async fn yield_now() {
             return Poll::Ready(());
         }
         yielded = true;
-        context.waker().wake_by_ref();
+        CURRENT.with_borrow(|current| match current {
+            Some(local) => local.yielded.borrow_mut().push(context.waker().clone()),
+            None => context.waker().wake_by_ref(),
+        });
         Poll::Pending
     })
     .await;

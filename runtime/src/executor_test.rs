@@ -196,3 +196,24 @@ fn stalls_are_counted() {
     assert_eq!((stats.polls, stats.stalls), (1, 1));
     assert!(stats.stall_site.contains("stalls_are_counted"), "{}", stats.stall_site);
 }
+
+fn work_for(time: Duration) {
+    let end = clock::now() + time;
+    while clock::now() < end {}
+}
+
+#[test]
+fn the_driver_gets_a_turn_between_two_pieces_of_long_work() {
+    let (executor, _) = machine();
+    executor.spawn(async {
+        for _ in 0..5 {
+            work_for(Duration::from_micros(250));
+            yield_now().await;
+        }
+    });
+    assert_eq!(executor.run_ready(), 1);
+    while executor.has_ready() {
+        executor.run_ready();
+    }
+    assert_eq!(executor.stats().tasks, 0);
+}

@@ -36,6 +36,7 @@ mod spinner;
 pub mod stats;
 pub mod sync;
 pub mod time;
+mod time_slices;
 pub mod uring;
 mod waker_cell;
 

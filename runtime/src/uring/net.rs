@@ -17,7 +17,7 @@ use super::fd::{Descriptor, check, own};
 use super::features::Feature;
 use super::file::is_transient;
 use super::payload::{ACCEPT_FLAGS, Header, Parts, Payload};
-use super::reactor::{Operation, Outcome, Reactor};
+use super::reactor::{Operation, Outcome, Reactor, Sleep};
 use crate::effects::{DetachedStream, ListenOptions, Listener, Net, Stream};
 use crate::time::Monotonic;
 
@@ -281,6 +281,11 @@ impl Stream for UringStream {
             header: Box::new(Header::default()),
         };
         while sent < total {
+            if sent > 0
+                && let Some(end) = connection.reactor.head_start_end()
+            {
+                Sleep::new(&connection.reactor, end).await;
+            }
             if let Payload::Send { done, .. } = &mut payload {
                 *done = sent;
             }

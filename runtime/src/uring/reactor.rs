@@ -32,6 +32,10 @@ use crate::time::Monotonic;
 /// The most bytes of one send while the shard has small commits.
 const SEND_PIECE_BYTES: usize = 128 << 10;
 
+/// After the start of a commit of at most so many bytes, the pieces of a large send wait for this long.
+const SMALL_COMMIT_BYTES: usize = 16 << 10;
+const HEAD_START: Duration = Duration::from_micros(150);
+
 /// How long a shard that ends waits for the kernel to finish its operations.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
@@ -158,6 +162,13 @@ impl Reactor {
         let (began, commit_bytes) = self.last_commit.get();
         let piece = SEND_PIECE_BYTES.max(commit_bytes);
         if bytes > piece && clock::now().since(began) < RECENT { piece } else { bytes }
+    }
+
+    /// Until when the next piece of a large send waits, if at all. The kernel workers of a commit may need the shard's core, and
+    /// Linux lets a busy shard keep it for milliseconds.
+    pub(super) fn head_start_end(&self) -> Option<Monotonic> {
+        let (began, commit_bytes) = self.last_commit.get();
+        Some(began + HEAD_START).filter(|end| commit_bytes <= SMALL_COMMIT_BYTES && clock::now() < *end)
     }
 
     /// Have the ring itself hold files, see [`crate::Effects::hold_open`].
