@@ -26,7 +26,12 @@ const WAIT_MS: i32 = 500;
 const SHORT_WAIT: Duration = Duration::from_millis(5);
 const FETCH_BYTES_MAX: usize = 16 << 20;
 const PARTITION_BYTES_MIN: usize = 1 << 20;
-const THROTTLE_WINDOW: Duration = Duration::from_millis(250);
+/// The bounds on how far a lane may run ahead of a throttle.
+const WINDOW_MIN: Duration = Duration::from_millis(20);
+const WINDOW_MAX: Duration = Duration::from_millis(250);
+/// The bounds on the time that one fetch takes of a throttle's rate.
+const BURST_MIN: Duration = Duration::from_micros(2500);
+const BURST_MAX: Duration = Duration::from_millis(64);
 /// How long the status mentions the source's quota after a pause.
 const THROTTLE_REPORTED: Duration = Duration::from_secs(10);
 const THROTTLE_MAX: Duration = Duration::from_mins(5);
@@ -41,6 +46,8 @@ pub(super) struct Lane<E: Effects> {
     pub(super) joining: RefCell<Vec<Rc<Mirrored<E>>>>,
     /// Those that have joined or are joining. The lane has ended when it is 0.
     pub(super) size: Cell<usize>,
+    /// How long the last fetch took.
+    pub(super) round_trip: Cell<Duration>,
 }
 
 type Members<E> = BTreeMap<Key, Rc<Mirrored<E>>>;
@@ -125,6 +132,7 @@ impl<E: Effects> Lane<E> {
                 &Outgoing { api: ApiKey::Fetch, versions: version..=version, encode: &encode },
             )
             .await?;
+        self.round_trip.set(clock.now().since(began));
         let response: Fetched<'_> = frame.read()?;
         if ![ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch]
             .map(ErrorCode::code)
@@ -152,10 +160,11 @@ impl<E: Effects> Lane<E> {
         }
         let by_link =
             self.throttle.as_ref().filter(|_| has_advanced).map_or(Duration::ZERO, |(rate, usage)| {
+                let window = (2 * self.round_trip.get()).clamp(WINDOW_MIN, WINDOW_MAX);
                 usage.record(
                     clock.now(),
                     frame.size() as f64,
-                    &Rate { per_second: *rate as f64, window: THROTTLE_WINDOW, delay_max: THROTTLE_MAX },
+                    &Rate { per_second: *rate as f64, window, delay_max: THROTTLE_MAX },
                 )
             });
         drop(frame);
@@ -168,7 +177,7 @@ impl<E: Effects> Lane<E> {
     }
 
     fn limits(&self, partitions: usize, is_any_held: bool) -> Limits {
-        let throttled = self.throttle.as_ref().and_then(|(rate, _)| usize::try_from(rate / 16).ok());
+        let throttled = self.throttle.as_ref().map(|(rate, _)| throttled_bytes(*rate, self.round_trip.get()));
         let bytes =
             (self.source.memory_bytes / LANES).min(throttled.unwrap_or(usize::MAX)).clamp(1, FETCH_BYTES_MAX);
         let [bytes, partition_bytes] = [bytes, (bytes / partitions).max(PARTITION_BYTES_MIN)]
@@ -223,5 +232,22 @@ impl<E: Effects> Lane<E> {
             }
         }
         Ok(())
+    }
+}
+
+/// The smallest fetch with which one lane reaches `rate`. Larger ones would reach the shard and its disk in bursts, and delay local clients.
+fn throttled_bytes(rate: u64, round_trip: Duration) -> usize {
+    let burst = (2 * round_trip).clamp(BURST_MIN, BURST_MAX);
+    usize::try_from(u128::from(rate) * burst.as_micros() / 1_000_000).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_throttled_fetch_grows_with_the_round_trip() {
+        let bytes = [0, 10, 500].map(|ms| throttled_bytes(50_000_000, Duration::from_millis(ms)));
+        assert_eq!(bytes, [125_000, 1_000_000, 3_200_000]);
     }
 }

@@ -87,6 +87,7 @@ impl<E: Effects> Router<E> {
                 source: Rc::clone(&self.source),
                 broker: broker.clone(),
                 throttle: self.link.throttle.map(|rate| (rate, self.shard.replicas.link_usage(self.link.id))),
+                round_trip: Cell::default(),
                 joining: RefCell::default(),
                 size: Cell::new(0),
             });
