@@ -42,6 +42,15 @@ struct BatchSpan {
 }
 
 impl<E: Effects> Log<E> {
+    /// Whether a consumer at `from` has nothing to read below `up_to`. If so, this counts as its read.
+    pub fn note_caught_up(&self, from: Offset, up_to: Offset) -> bool {
+        let is_caught_up = from >= up_to && self.check_range(from).is_ok();
+        if is_caught_up {
+            self.consumed_ms.set(Some(self.shard.now_ms()));
+        }
+        is_caught_up
+    }
+
     /// Read like [`Log::read_within`], but leave out batches without records. A compacted log never returns file ranges, because
     /// they cannot be filtered.
     ///

@@ -1,7 +1,11 @@
 //! Reads the partitions of a fetch that one shard owns.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::Poll;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use model::{Compression, ErrorCode, LeaderEpoch, Offset};
 use runtime::{Clock, Effects};
@@ -30,17 +34,35 @@ pub(crate) async fn read_all<E: Effects>(
     // Fewer bytes than asked for are as good an answer.
     let mut left = limits.max_bytes.min(shard.fetch_memory.allowance_bytes());
     let mut total = 0;
+    // Most reads do not wait, and take turns in one allocation.
+    let mut spare = None::<Pin<Box<_>>>;
     while let Some(rest) = items.get(fetched.len()..).filter(|rest| !rest.is_empty()) {
-        let first = total == 0;
+        let (first, start, mut waiting) = (total == 0, fetched.len(), Vec::new());
         let together = if first { 1 } else { count_within(rest, left) };
-        let reads = rest[..together].iter().map(|item| {
-            let reading = Reading { bytes_left: left, first, limits, patience };
-            read_one(shard, item, reading)
-        });
-        for (answer, item) in join_all(reads).await.into_iter().zip(rest) {
+        poll_fn(|context| {
+            for item in &rest[..together] {
+                let new = || read_one(shard, item, Reading { bytes_left: left, first, limits, patience });
+                if let Some(spare) = &mut spare {
+                    Pin::set(spare, new());
+                }
+                let (place, mut read) = (fetched.len(), spare.take().unwrap_or_else(|| Box::pin(new())));
+                if let Poll::Ready(answer) = read.poll_unpin(context) {
+                    fetched.push(answer);
+                    spare = Some(read);
+                } else {
+                    fetched.push(Fetched::failed(item.slot, ErrorCode::None));
+                    waiting.push(read.map(move |answer| (place, answer)));
+                }
+            }
+            Poll::Ready(())
+        })
+        .await;
+        if !waiting.is_empty() {
+            join_all(waiting).await.into_iter().for_each(|(place, answer)| fetched[place] = answer);
+        }
+        for (answer, item) in fetched[start..].iter().zip(rest) {
             left = left.saturating_sub(if first { answer.bytes } else { answer.cost(item) });
             total += answer.bytes;
-            fetched.push(answer);
         }
     }
     fetched
@@ -121,6 +143,10 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
     }
     answer.diverging = diverging(log, item);
     if answer.diverging.is_some() {
+        return answer;
+    }
+    if log.note_caught_up(item.fetch_offset, up_to) {
+        partition.note_work(0);
         return answer;
     }
     add_records(shard, &partition, (item, up_to), reading, answer).await
