@@ -3,8 +3,6 @@
 //! docs/internals/storage-format.md has the byte tables. An entry starts at a page; its checksum covers all of it, so that an entry is there
 //! as a whole or not at all.
 
-use std::fmt::Write;
-
 use model::{Offset, TopicId, TopicPartition, Uuid};
 
 pub(super) const MAGIC: &[u8; 8] = b"MILLJRN1";
@@ -97,8 +95,6 @@ impl Entry<'_> {
 pub(crate) struct EntryBuilder {
     bytes: Vec<u8>,
     pieces: u32,
-    /// Of the last piece.
-    dir_name: String,
 }
 
 impl EntryBuilder {
@@ -138,16 +134,17 @@ impl EntryBuilder {
         length: usize,
         parts: impl Iterator<Item = impl AsRef<[u8]>>,
     ) {
-        self.dir_name.clear();
-        write!(self.dir_name, "{tp}").expect("strings take everything");
-        let name_length = u16::try_from(self.dir_name.len()).expect("directory names are short");
-        self.bytes.reserve(PIECE_HEADER_SIZE + self.dir_name.len() + length);
+        let mut digits = itoa::Buffer::new();
+        let dir_name = [&*tp.topic, "-", digits.format(tp.partition.0)];
+        let name_length =
+            u16::try_from(dir_name.map(str::len).iter().sum::<usize>()).expect("directory names are short");
+        self.bytes.reserve(PIECE_HEADER_SIZE + usize::from(name_length) + length);
         self.bytes.extend_from_slice(&topic_id.0);
         self.bytes.extend_from_slice(&base.0.to_be_bytes());
         self.bytes.extend_from_slice(&position.to_be_bytes());
         self.bytes.extend_from_slice(&u32::try_from(length).expect("pieces are small").to_be_bytes());
         self.bytes.extend_from_slice(&name_length.to_be_bytes());
-        self.bytes.extend_from_slice(self.dir_name.as_bytes());
+        dir_name.iter().for_each(|part| self.bytes.extend_from_slice(part.as_bytes()));
         let start = self.bytes.len();
         parts.for_each(|part| self.bytes.extend_from_slice(part.as_ref()));
         assert_eq!(self.bytes.len() - start, length, "a piece is as long as it says");
