@@ -213,6 +213,17 @@ class BareLogs(BareBroker):
         return [*super().command(), "--keep-logs"]
 
 
+class BareDelivery(Broker):
+    """The bare broker, which also passes each synced batch to one consumer. It writes each byte once, and keeps no log."""
+
+    name = "bare-delivery"
+    partitions = 6
+
+    def command(self) -> list[str]:
+        return [str(self.tools.loadgen_bin), "null-broker", "--listen", self.bootstrap, "--partitions", str(self.partitions),
+                "--check-crc", "--deliver", "--sync-in", str(self.dir)]
+
+
 class Subject:
     """One column of the table: a broker and how its topics are configured."""
 

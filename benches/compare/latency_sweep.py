@@ -18,7 +18,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 
-from brokers import Broker, Kafka, Millrace
+from brokers import BareDelivery, Broker, Kafka, Millrace
 from latency_chart import chart
 from tools import Tools, add_arguments
 
@@ -28,6 +28,7 @@ TITLES = {
     "millrace": "Millrace, fsync",
     "unpaced": "Millrace, fsync, commit pacing off",
     "kafka": "Kafka, no fsync",
+    "bare": "bare broker, fsync",
     "device": "bare device, other core idle",
     "device-busy": "bare device, other core busy",
 }
@@ -71,7 +72,7 @@ def started(tools: Tools, subject: str, port: int) -> Iterator[Measure]:
     if subject.startswith("device"):
         yield functools.partial(device, tools, subject == "device-busy")
         return
-    broker = {"millrace": Millrace, "unpaced": Unpaced, "kafka": Kafka}[subject](tools, port)
+    broker = {"millrace": Millrace, "unpaced": Unpaced, "kafka": Kafka, "bare": BareDelivery}[subject](tools, port)
     with broker.fresh():
         yield functools.partial(end_to_end, tools, broker)
 

@@ -1,6 +1,7 @@
 """Measures links: catching up from Kafka beside MirrorMaker 2, a long round trip, latency, and the time of a promotion. Writes links.md.
 
-The source runs on the client's core, and the target on the broker's. MirrorMaker 2 writes to a second Kafka, and may use both cores.
+The source runs on the client's core, and the target on the broker's. In the row interference, the source gets the idle time of the
+broker's core instead, so that it does not delay the client. MirrorMaker 2 writes to a second Kafka, and may use both cores.
 Its rate is taken between 20 % and the end of each topic, after one topic as a warm-up. Needs java, mvn and kcat.
 """
 # The modules that bench-compare shares with this one have no annotations.
@@ -20,8 +21,9 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from brokers import Broker, Kafka
-from interference import latency_ms
+from brokers import BareDelivery, Broker, Kafka
+from interference import WARMUP_SECONDS, add_pair, bare_disk_work, latency_ms, make_idle, reading
+from limited_volume import add_volume_arguments, limited_volume
 from paired import Build, Table, benchmark, parser_for
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "tests" / "conformance"))
@@ -145,20 +147,38 @@ def added_ms(build: Build, source: Build) -> list[float]:
 
 def latency(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
     with as_source(source):
-        fill(source, "old", 6, 400_000)
         source.create("live", 1)
         for _ in range(options.repeats):
             with build.fresh():
-                build.create("latency", 6)
                 millrace(build, f"link create live --source {source.bootstrap} --topics live")
                 until_caught_up(build, "live")
                 added = statistics.quantiles(added_ms(build, source), n=100)
-                alone = latency_ms(build, 2)["p99"]
-                millrace(build, f"link create old --source {source.bootstrap} --topics old --throttle 50000000")
-                beside = latency_ms(build, 2)["p99"]
-            for title, value in (("Added at 3,000 records/s: p50, ms", added[49]), ("Added at 3,000 records/s: p99, ms", added[98]),
-                                 ("Local p99 alone, ms", alone), ("Local p99 beside a catch-up at 50 MB/s, relative", beside / alone)):
-                table.add(title, build.name, value)
+            table.add("Added at 3,000 records/s: p50, ms", build.name, added[49])
+            table.add("Added at 3,000 records/s: p99, ms", build.name, added[98])
+
+
+def interference(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
+    """Beside the bare broker, one program fetches as much from the same source, and another writes as much without syncing."""
+    bare, seconds, mb = BareDelivery(build.tools, build.port), 2, 50
+    volume = limited_volume(build.tools.work_dir, options.gib, options.iops, options.mib << 20) if options.volume else contextlib.nullcontext()
+    with volume, as_source(source):
+        fill(source, "old", 6, 400_000)
+        make_idle(source)
+        for _ in range(options.repeats):
+            with build.fresh():
+                build.create("latency", 6)
+                latency_ms(build, 1)
+                calm = latency_ms(build, seconds)
+                millrace(build, f"link create old --source {source.bootstrap} --topics old --throttle {mb * 1_000_000}")
+                began = time.monotonic()
+                add_pair(table, build.name, "catch-up", calm, latency_ms(build, seconds))
+                copied = sum(it["end"] for it in millrace(build, "topic describe old")) * RECORD_BYTES / 1e6
+                table.add("catch-up: rate reached, MB/s", build.name, copied / (time.monotonic() - began))
+            with bare.fresh():
+                calm = latency_ms(bare, seconds)
+                with bare_disk_work(build.tools, seconds, 0, mb, 0), reading(source, seconds + WARMUP_SECONDS, mb * 1000) as reached:
+                    add_pair(table, bare.name, "catch-up", calm, latency_ms(bare, seconds))
+                table.add("catch-up: rate reached, MB/s", bare.name, *reached)
 
 
 def promotion(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
@@ -173,13 +193,15 @@ def promotion(build: Build, source: Build, options: argparse.Namespace, table: T
                 table.add(f"1,000 partitions: {command.split()[0]}, s", build.name, time.monotonic() - began)
 
 
-ROWS = {"catch-up": catch_up, "round-trip": round_trip, "latency": latency, "promotion": promotion}
+ROWS = {"catch-up": catch_up, "round-trip": round_trip, "latency": latency, "interference": interference, "promotion": promotion}
 
 
 def main() -> None:
     parser = parser_for("bench links", __doc__)
     parser.add_argument("--only", nargs="+", choices=list(ROWS), default=list(ROWS))
     parser.add_argument("--records", type=int, default=600_000, help="in each topic that is caught up with")
+    parser.add_argument("--volume", action="store_true", help="use a simulated cloud volume for the row interference; needs root")
+    add_volume_arguments(parser)
     options = parser.parse_args()
     with benchmark(options, "links.md") as ((build, *_), table):
         for name in options.only:

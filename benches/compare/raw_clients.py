@@ -1,8 +1,9 @@
-"""What bench-security sends without loadgen: ACLs in bulk, and steady writes from a client that sleeps between them."""
+"""What benchmarks send without loadgen: ACLs in bulk, large ListOffsets requests, and steady writes from a client that sleeps between them."""
 import importlib
 import pathlib
 import random
 import ssl
+import struct
 import sys
 import time
 
@@ -11,6 +12,7 @@ wire = importlib.import_module("suite.wire")
 
 CREATE_ACLS, TOPIC, LITERAL, PREFIXED, ALL, ALLOW = 30, 2, 3, 4, 2, 3
 ACLS_PER_REQUEST = 1000
+LIST_OFFSETS, CONSUMER, LATEST = 2, -1, -1
 
 
 def create_acls(address: str, topic: str, count: int) -> None:
@@ -27,6 +29,16 @@ def create_acls(address: str, topic: str, count: int) -> None:
                 code, message = reply.int16(), reply.string()
                 if code:
                     raise SystemExit(f"CreateAcls failed with error {code}: {message}")
+
+
+def poll_end_offsets(address: str, topic: str, partitions: int, seconds: float) -> None:
+    """Ask for the end offsets of all partitions ten times a second."""
+    wanted = wire.array([struct.pack(">iq", index, LATEST) for index in range(partitions)])
+    end = time.monotonic() + seconds
+    with wire.Connection(address) as connection:
+        while time.monotonic() < end:
+            connection.request(LIST_OFFSETS, 1, struct.pack(">i", CONSUMER) + wire.array([wire.string(topic) + wanted]))
+            time.sleep(0.1)
 
 
 def steady_latencies(address: str, certificate: pathlib.Path, topic: str, rate: int, seconds: float) -> list[float]:

@@ -2,7 +2,7 @@
 
 The load is an idempotent producer with a linger time of 5 ms, which counts as latency, and 1 KB records spread evenly over the partitions.
 The subjects take turns on the same volume, after a warm-up at each load. A line of its own has the warm-up, in which broker and topic are new.
-Writes volume.{md,svg,jsonl}. Kafka needs java and mvn.
+The bare broker only overwrites one file durably and passes each batch on. Writes volume.{md,svg,jsonl}. Kafka needs java and mvn.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
@@ -15,13 +15,13 @@ import pathlib
 import statistics
 import sys
 
-from brokers import Broker, Kafka, Millrace
+from brokers import BareDelivery, Broker, Kafka, Millrace
 from latency_chart import chart
 from limited_volume import add_volume_arguments, limited_volume
 from tools import Tools, add_arguments
 
 HERE = pathlib.Path(__file__).resolve().parent
-TITLES = {"millrace": "Millrace, fsync", "baseline": "The --baseline build, fsync", "kafka": "Kafka, no fsync"}
+TITLES = {"millrace": "Millrace, fsync", "baseline": "The --baseline build, fsync", "kafka": "Kafka, no fsync", BareDelivery.name: "Bare broker, fsync"}
 WARMUP = ", warming up"
 LOADS = [(6, 5), (6, 50), (6, 80), (6, 0), (100, 50), (1000, 20), (1000, 50)]
 RECORD_BYTES = 1000
@@ -114,7 +114,7 @@ def main() -> None:
     if not options.no_build:
         tools.build(["millrace", "millrace-loadgen"])
     Baseline.binary = options.baseline
-    kinds = [Millrace, *([Baseline] if options.baseline else []), *([] if options.without_kafka else [Kafka])]
+    kinds = [Millrace, BareDelivery, *([Baseline] if options.baseline else []), *([] if options.without_kafka else [Kafka])]
     samples: dict[tuple[Load, str], list[Sample]] = collections.defaultdict(list)
     with contextlib.ExitStack() as stack, (tools.results / "volume.jsonl").open("w", buffering=1) as raw:
         if not options.real:
@@ -122,10 +122,11 @@ def main() -> None:
         stack.callback(write, tools, tools.environment(), samples)
         brokers = [kind(tools, options.port + 2 * index) for index, kind in enumerate(kinds)]
         for load in options.loads:
+            BareDelivery.partitions = load[0]
             with contextlib.ExitStack() as running:
                 for broker in brokers:
                     running.enter_context(broker.fresh())
-                    seconds = options.kafka_warmup if isinstance(broker, Kafka) else options.millrace_warmup
+                    seconds = {Kafka.name: options.kafka_warmup, BareDelivery.name: 1}.get(broker.name, options.millrace_warmup)
                     samples[load, TITLES[broker.name] + WARMUP].append(measure(tools, broker, load, 0, max(seconds, 1)))
                 for _ in range(options.repeats):
                     for broker in brokers:

@@ -364,6 +364,9 @@ pub(crate) struct NullBrokerArgs {
     /// Bytes of generated records per partition in a Fetch response, to measure the consumer's limit.
     #[arg(long, default_value = "1m", value_parser = parse_size)]
     pub(crate) fetch_bytes: usize,
+    /// Respond to fetches with the produced batches, each once and from memory, so that `e2e` works with one consumer.
+    #[arg(long, conflicts_with = "threads")]
+    pub(crate) deliver: bool,
     /// Sync requests to a temporary file of 32 MiB in this directory, with direct I/O, before acknowledging them. Fetches do not read it.
     #[arg(long, value_name = "DIR")]
     pub(crate) sync_in: Option<PathBuf>,

@@ -25,6 +25,8 @@ pub(crate) struct Conn {
     written: usize,
     /// Whether the poller watches for output; kept by whoever drives the connection.
     pub(crate) output_watched: bool,
+    /// The most bytes of one read.
+    pub(crate) read_bytes_max: usize,
 }
 
 /// What a read brought.
@@ -57,17 +59,26 @@ impl Conn {
     fn over(stream: Channel) -> Result<Self> {
         stream.socket.set_nodelay(true)?;
         stream.socket.set_nonblocking(true)?;
-        Ok(Self { stream, inbox: vec![0; INBOX_BYTES], start: 0, end: 0, written: 0, output_watched: false })
+        Ok(Self {
+            stream,
+            inbox: vec![0; INBOX_BYTES],
+            start: 0,
+            end: 0,
+            written: 0,
+            output_watched: false,
+            read_bytes_max: usize::MAX,
+        })
     }
 
     /// Read once into the inbox.
     pub(crate) fn receive(&mut self) -> Result<Received> {
         self.make_room()?;
-        match self.stream.read(&mut self.inbox[self.end..]) {
+        let limit = self.inbox.len().min(self.end.saturating_add(self.read_bytes_max));
+        match self.stream.read(&mut self.inbox[self.end..limit]) {
             Ok(0) => Ok(Received::Closed),
             Ok(count) => {
                 self.end += count;
-                Ok(if self.end == self.inbox.len() { Received::More } else { Received::Drained })
+                Ok(if self.end == limit { Received::More } else { Received::Drained })
             }
             Err(error) => match error.kind() {
                 ErrorKind::WouldBlock | ErrorKind::Interrupted => Ok(Received::Drained),

@@ -16,6 +16,9 @@ use crate::pacer::FetchPace;
 use crate::record;
 use crate::verify::Verifier;
 
+/// A paced consumer is background load. The kernel may not preempt its copy of a large read, which would delay a broker on the same core.
+const PACED_READ_BYTES: usize = 64 << 10;
+
 /// Settings of one connection.
 #[derive(Debug)]
 pub(crate) struct ConsumerSpec {
@@ -100,8 +103,12 @@ impl Consumer {
         for member in 0..spec.partitions.len() {
             groups[member % group_count].members.push(member);
         }
+        let mut conn = Conn::connect(spec.address)?;
+        if spec.pace.is_limited() {
+            conn.read_bytes_max = PACED_READ_BYTES;
+        }
         Ok(Self {
-            conn: Conn::connect(spec.address)?,
+            conn,
             positions: spec.partitions.iter().map(|range| range.start).collect(),
             groups,
             outstanding: VecDeque::new(),

@@ -54,6 +54,7 @@ mod round_trip_test;
 mod run;
 mod share;
 mod threaded_null_broker;
+mod undelivered;
 mod uniform_load;
 mod verify;
 mod wire;
@@ -169,7 +170,7 @@ fn null_broker(args: &NullBrokerArgs) -> Result<ExitCode> {
         hops: args.hop,
         followers: args.replicate_to.clone(),
     });
-    let spec = NullBrokerSpec { partitions, check_crc, fetch_bytes, store };
+    let spec = NullBrokerSpec { partitions, check_crc, fetch_bytes, delivers: args.deliver, store };
     if let Some(threads) = args.threads {
         let brokers = ThreadedNullBroker::start(resolve(&args.listen)?, &spec, threads)?;
         eprintln!("null broker on {}", brokers.address);

@@ -29,6 +29,7 @@ use crate::clock::{Nanos, SECOND};
 use crate::conn::{Conn, Poller, Received};
 use crate::fetch_request::{FETCH_KEY, FETCH_VERSION};
 use crate::produce_request::{PRODUCE_KEY, PRODUCE_VERSION};
+use crate::undelivered::Undelivered;
 use crate::wire::{self, Cursor};
 
 /// Settings of a null broker.
@@ -40,6 +41,8 @@ pub(crate) struct NullBrokerSpec {
     pub(crate) check_crc: bool,
     /// Bytes of records per partition in a Fetch response.
     pub(crate) fetch_bytes: usize,
+    /// Fetches get the produced batches instead, and wait for them.
+    pub(crate) delivers: bool,
     /// How to write requests before they are acknowledged.
     pub(crate) store: Option<StoreSpec>,
 }
@@ -60,6 +63,8 @@ struct Peer {
     conn: Conn,
     out: Vec<u8>,
     is_open: bool,
+    /// A Fetch request that waits for records.
+    fetch: Vec<u8>,
 }
 
 /// What requests read and change.
@@ -71,6 +76,7 @@ struct State {
     next_producer_id: i64,
     canned: BatchTemplate,
     store: Option<BareStore>,
+    undelivered: Option<Undelivered>,
 }
 
 impl NullBroker {
@@ -93,6 +99,7 @@ impl NullBroker {
             next_producer_id: 0,
             canned: BatchTemplate::new(&shape, &mut fastrand::Rng::with_seed(1)),
             store: spec.store.clone().map(BareStore::open).transpose()?,
+            undelivered: spec.delivers.then(|| Undelivered::new(spec.partitions as usize)),
             spec,
         };
         let (peers, ready) = (HashMap::new(), Vec::new());
@@ -134,6 +141,15 @@ impl NullBroker {
         if let Some(store) = &mut self.state.store {
             store.commit()?;
         }
+        // A fetch waits for records, or until a turn has timed out.
+        if self.state.undelivered.as_ref().is_some_and(|it| !it.is_empty() || ready.is_empty())
+            && let Some((&token, _)) = self.peers.iter().find(|(_, peer)| !peer.fetch.is_empty())
+        {
+            self.with_peer(token, |peer, state, _| {
+                state.fetch(&std::mem::take(&mut peer.fetch), &mut peer.out).map(|()| true)
+            });
+            ready.insert(0, token);
+        }
         for &token in &ready {
             self.with_peer(token, |peer, _, poller| peer.respond(poller, token));
         }
@@ -161,7 +177,7 @@ impl NullBroker {
     fn add(&mut self, stream: TcpStream) -> Result<()> {
         let conn = Conn::new(stream)?;
         self.poller.add(&conn, self.next_token)?;
-        self.peers.insert(self.next_token, Peer { conn, out: Vec::new(), is_open: true });
+        self.peers.insert(self.next_token, Peer { conn, out: Vec::new(), is_open: true, fetch: Vec::new() });
         self.next_token += 1;
         Ok(())
     }
@@ -190,7 +206,13 @@ impl Peer {
             let received = self.conn.receive()?;
             self.is_open = received != Received::Closed;
             while let Some(place) = self.conn.next_frame()? {
-                state.answer(self.conn.frame(place), &mut self.out)?;
+                let frame = self.conn.frame(place);
+                ensure!(self.fetch.is_empty(), "a request follows a fetch that is still waiting");
+                if state.undelivered.is_some() && frame.starts_with(&FETCH_KEY.to_be_bytes()) {
+                    self.fetch = frame.to_vec();
+                } else {
+                    state.answer(frame, &mut self.out)?;
+                }
             }
             if received != Received::More {
                 break;
@@ -213,7 +235,7 @@ impl State {
             (ApiVersionsRequest::KEY, _) => api_versions(frame, version, out),
             (MetadataRequest::KEY, 0..=9) => self.metadata(frame, version, out),
             (CreateTopicsRequest::KEY, 2..=7) => self.create_topics(frame, version, out),
-            (ListOffsetsRequest::KEY, 1..=7) => Self::list_offsets(frame, version, out),
+            (ListOffsetsRequest::KEY, 1..=7) => self.list_offsets(frame, version, out),
             (InitProducerIdRequest::KEY, 0..=4) => self.init_producer_id(frame, version, out),
             (FindCoordinatorRequest::KEY, 4) => self.find_coordinator(frame, version, out),
             (OffsetCommitRequest::KEY, 2..=9) => offset_commit(frame, version, out),
@@ -274,11 +296,14 @@ impl State {
             store.add_batch(index, records)?;
         }
         let base_offset = *next;
+        if let Some(undelivered) = &mut self.undelivered {
+            undelivered.add(index as usize, base_offset, records)?;
+        }
         *next += i64::from(batch.record_count);
         Ok((0, base_offset))
     }
 
-    fn fetch(&self, frame: &[u8], out: &mut Vec<u8>) -> Result<()> {
+    fn fetch(&mut self, frame: &[u8], out: &mut Vec<u8>) -> Result<()> {
         let (correlation, mut cursor) = hot_header(frame)?;
         cursor.take(4 * 4 + 1 + 4 + 4)?; // Replica, limits, isolation, session.
         let start = begin_response(out, correlation);
@@ -308,8 +333,8 @@ impl State {
         Ok(())
     }
 
-    /// One partition's answer: as many copies of the canned batch as fit.
-    fn put_records(&self, out: &mut Vec<u8>, index: u32, mut offset: i64, bytes_max: usize) {
+    /// One partition's answer: its undelivered batches, or as many copies of the canned batch as fit.
+    fn put_records(&mut self, out: &mut Vec<u8>, index: u32, mut offset: i64, bytes_max: usize) {
         let batch = self.canned.bytes();
         let copies = (bytes_max.min(self.spec.fetch_bytes) / batch.len()).max(1);
         out.extend_from_slice(&index.to_be_bytes());
@@ -319,6 +344,13 @@ impl State {
         out.extend_from_slice(&0i64.to_be_bytes());
         out.push(0); // No aborted transactions.
         out.extend_from_slice(&(-1i32).to_be_bytes());
+        if let Some(undelivered) = &mut self.undelivered {
+            undelivered.take(index as usize, |batches| {
+                wire::put_uvarint(out, wire::len_u32(batches.len()) + 1);
+                out.extend_from_slice(batches);
+            });
+            return out.push(0);
+        }
         wire::put_uvarint(out, wire::len_u32(copies * batch.len()) + 1);
         for _ in 0..copies {
             out.extend_from_slice(&offset.to_be_bytes());
@@ -361,13 +393,16 @@ impl State {
         encode::<CreateTopicsRequest>(&response, correlation, version, out)
     }
 
-    fn list_offsets(frame: &[u8], version: i16, out: &mut Vec<u8>) -> Result<()> {
+    fn list_offsets(&self, frame: &[u8], version: i16, out: &mut Vec<u8>) -> Result<()> {
         let (correlation, request) = decode::<ListOffsetsRequest>(frame, version)?;
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|asked| {
+                let next =
+                    usize::try_from(asked.partition_index).ok().and_then(|at| self.next_offsets.get(at));
+                let end = next.filter(|_| self.spec.delivers).map_or(ENDLESS, |next| *next);
                 list_offsets_response::ListOffsetsPartitionResponse::default()
                     .with_partition_index(asked.partition_index)
-                    .with_offset(if asked.timestamp == -1 { ENDLESS } else { 0 })
+                    .with_offset(if asked.timestamp == -1 { end } else { 0 })
             });
             list_offsets_response::ListOffsetsTopicResponse::default()
                 .with_name(topic.name)

@@ -98,6 +98,10 @@ impl FetchPace {
         Self { records_per_second, resume_at: 0 }
     }
 
+    pub(crate) fn is_limited(&self) -> bool {
+        self.records_per_second.is_some()
+    }
+
     /// Whether a fetch may be sent.
     pub(crate) fn is_due(&self, now: Nanos) -> bool {
         now >= self.resume_at

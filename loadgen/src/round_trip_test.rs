@@ -29,7 +29,16 @@ impl Served {
     }
 
     fn storing(store: Option<StoreSpec>) -> Self {
-        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 300_000, store };
+        Self::with(NullBrokerSpec {
+            partitions: 4,
+            check_crc: true,
+            fetch_bytes: 300_000,
+            delivers: false,
+            store,
+        })
+    }
+
+    fn with(spec: NullBrokerSpec) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let (tell, told) = std::sync::mpsc::channel();
@@ -52,6 +61,7 @@ impl Served {
         match Cli::parse_from(words).command {
             Command::Produce(args) => run::produce(&args).unwrap(),
             Command::Consume(args) => run::consume(&args).unwrap(),
+            Command::E2e(args) => run::end_to_end(&args).unwrap(),
             other => panic!("{other:?}"),
         }
     }
@@ -83,7 +93,7 @@ fn a_null_broker_that_syncs_acknowledges_everything() {
 fn threaded_null_brokers_replicate_every_connection() {
     let start = |followers| {
         let store = Some(StoreSpec { keeps_logs: true, followers, ..store() });
-        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 1, store };
+        let spec = NullBrokerSpec { partitions: 4, check_crc: true, fetch_bytes: 1, delivers: false, store };
         ThreadedNullBroker::start(SocketAddr::from(([127, 0, 0, 1], 0)), &spec, 3).unwrap()
     };
     let follower = start(Vec::new());
@@ -217,4 +227,20 @@ fn a_version_that_is_not_offered_is_a_clear_error() {
     assert!(error.contains("Produce versions 9-9") && error.contains("speaks 13"), "{error}");
     let error = control.require(60, "DescribeCluster", 0).unwrap_err().to_string();
     assert!(error.contains("does not offer DescribeCluster"), "{error}");
+}
+
+#[test]
+fn a_null_broker_that_delivers_passes_each_record_on_once() {
+    let served = Served::with(NullBrokerSpec {
+        partitions: 4,
+        check_crc: true,
+        fetch_bytes: 1,
+        delivers: true,
+        store: Some(store()),
+    });
+    for _ in 0..2 {
+        let report = served.loadgen("e2e --records 640 --batch-records 8");
+        assert!(report.is_clean(), "{}", report.table());
+        assert_eq!(report.meter.fetched.records, 640);
+    }
 }
