@@ -171,6 +171,7 @@ def interference(build: Build, source: Build, options: argparse.Namespace, table
                 calm = latency_ms(build, seconds)
                 millrace(build, f"link create old --source {source.bootstrap} --topics old --throttle {mb * 1_000_000}")
                 began = time.monotonic()
+                table.add("first seconds of the catch-up: p99, ms", build.name, latency_ms(build, seconds)["p99"])
                 add_pair(table, build.name, "catch-up", calm, latency_ms(build, seconds))
                 copied = sum(it["end"] for it in millrace(build, "topic describe old")) * RECORD_BYTES / 1e6
                 table.add("catch-up: rate reached, MB/s", build.name, copied / (time.monotonic() - began))

@@ -29,9 +29,10 @@ const PARTITION_BYTES_MIN: usize = 1 << 20;
 /// The bounds on how far a lane may run ahead of a throttle.
 const WINDOW_MIN: Duration = Duration::from_millis(20);
 const WINDOW_MAX: Duration = Duration::from_millis(250);
-/// The bounds on the time that one fetch takes of a throttle's rate.
-const BURST_MIN: Duration = Duration::from_micros(2500);
-const BURST_MAX: Duration = Duration::from_millis(64);
+/// A throttled fetch of at least this size bypasses the journal, so that its bytes are written once.
+const THROTTLED_BYTES_MIN: u128 = 208 << 10;
+/// But a throttle's rate is spread over at least so many fetches a second.
+const THROTTLED_FETCHES_MIN: u128 = 16;
 /// How long the status mentions the source's quota after a pause.
 const THROTTLE_REPORTED: Duration = Duration::from_secs(10);
 const THROTTLE_MAX: Duration = Duration::from_mins(5);
@@ -237,8 +238,9 @@ impl<E: Effects> Lane<E> {
 
 /// The smallest fetch with which one lane reaches `rate`. Larger ones would reach the shard and its disk in bursts, and delay local clients.
 fn throttled_bytes(rate: u64, round_trip: Duration) -> usize {
-    let burst = (2 * round_trip).clamp(BURST_MIN, BURST_MAX);
-    usize::try_from(u128::from(rate) * burst.as_micros() / 1_000_000).unwrap_or(usize::MAX)
+    let rate = u128::from(rate);
+    let needed = 2 * rate * round_trip.as_micros() / 1_000_000;
+    usize::try_from(needed.max(THROTTLED_BYTES_MIN).min(rate / THROTTLED_FETCHES_MIN)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -248,6 +250,7 @@ mod tests {
     #[test]
     fn a_throttled_fetch_grows_with_the_round_trip() {
         let bytes = [0, 10, 500].map(|ms| throttled_bytes(50_000_000, Duration::from_millis(ms)));
-        assert_eq!(bytes, [125_000, 1_000_000, 3_200_000]);
+        assert_eq!(bytes, [208 << 10, 1_000_000, 3_125_000]);
+        assert_eq!(throttled_bytes(16_000, Duration::ZERO), 1_000);
     }
 }
