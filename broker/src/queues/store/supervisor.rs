@@ -170,12 +170,14 @@ pub(super) fn limit_backlogs(config: &BrokerConfig, machine: &mut Store) {
     machine.set_session_backlog(config.mqtt_backlog_messages(), config.mqtt_backlog_bytes());
 }
 
-/// With too few replicas a store can neither load nor open a pipe, so its machine cannot tell new gateways that it is blocked.
+/// With too few replicas nothing commits, so the machine cannot report the block: its events wait for its earlier batches.
 fn report_missing_replicas<E: Effects>(shard: &Rc<ShardServices<E>>, handle: &Handle) {
-    let newcomers = handle.newcomers.take();
+    let mut unaware = handle.newcomers.take();
     let (senders, reason) = if led_partition(shard, handle.id).is_some_and(|it| it.is_under_min_isr()) {
-        handle.warned.borrow_mut().extend(&newcomers);
-        (newcomers, Some(BlockReason::Replicas))
+        let mut warned = handle.warned.borrow_mut();
+        handle.inspect(|machine| unaware.extend(machine.senders().filter(|it| !warned.contains(it))));
+        warned.extend(&unaware);
+        (unaware, Some(BlockReason::Replicas))
     } else {
         let reason = handle.inspect(|machine| machine.stats().blocked).flatten();
         (handle.warned.take(), reason.filter(|reason| *reason != BlockReason::Replicas))

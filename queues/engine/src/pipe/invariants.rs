@@ -34,8 +34,8 @@ impl<T> Pipe<T> {
         self.waiting.iter().for_each(|it| *waiting.entry(it.client()).or_default() += 1);
         same("the waiting commands of each client", &self.waiting_by_client, &waiting)?;
         require(
-            self.stalled.iter().all(|it| waiting.contains_key(it)),
-            "a stalled client has waiting commands",
+            self.stalled.is_subset(&self.affected()),
+            "a stalled client has commands that cannot proceed",
         )?;
         require(self.held.values().all(|&count| count > 0), "a client that holds the pipe has deliveries")
     }

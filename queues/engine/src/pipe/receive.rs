@@ -1,9 +1,11 @@
 //! Applies what a link reports to a pipe.
 
+use std::collections::BTreeSet;
+
 use queue_types::mqtt::{MqttCommand, MqttOutcome, is_session};
 use queue_types::{BlockReason, Command, FromStore, Outcome};
 
-use super::{Output, Phase, Pipe, Request, Waiting, credit_of};
+use super::{ClientId, Output, Phase, Pipe, Request, Waiting, credit_of};
 
 impl<T> Pipe<T> {
     /// Continue on a new link.
@@ -70,10 +72,26 @@ impl<T> Pipe<T> {
     /// A client learns of the end of a block when it is released.
     fn set_blocked(&mut self, reason: Option<BlockReason>) {
         self.blocked = reason;
+        self.release_unaffected();
         if reason.is_some() {
-            self.stalled.extend(self.waiting_by_client.keys());
+            self.stalled.extend(self.affected());
             self.outputs.extend(self.stalled.iter().map(|client| Output::Stalled(*client, reason)));
         }
+    }
+
+    /// The clients whose requests cannot proceed. A store with too few replicas does not even confirm the publishes that it has accepted.
+    pub(super) fn affected(&self) -> BTreeSet<ClientId> {
+        let mut clients: BTreeSet<_> = self.waiting_by_client.keys().copied().collect();
+        if self.blocked == Some(BlockReason::Replicas) {
+            clients
+                .extend(self.unanswered.iter().filter(|it| credit_of(&it.command) > 0).map(|it| it.client));
+        }
+        clients
+    }
+
+    fn release_unaffected(&mut self) {
+        let affected = self.affected();
+        self.outputs.extend(self.stalled.extract_if(.., |it| !affected.contains(it)).map(Output::Released));
     }
 
     fn answered(&mut self, through: u64, outcomes: Vec<(u64, Outcome)>) {
@@ -93,6 +111,9 @@ impl<T> Pipe<T> {
         while let Some(reached) = self.barriers.first_entry().filter(|it| *it.key() <= self.seen) {
             let barriers = reached.remove().into_iter();
             self.outputs.extend(barriers.map(|(client, token)| Output::Answered(client, token, None)));
+        }
+        if self.blocked == Some(BlockReason::Replicas) {
+            self.release_unaffected();
         }
     }
 

@@ -146,6 +146,20 @@ fn a_blocked_store_still_gets_acks() {
 }
 
 #[test]
+fn too_few_replicas_block_a_client_until_its_sent_publish_can_be_confirmed() {
+    for end in [FromStore::Blocked(None), FromStore::Blocked(Some(BlockReason::Disk)), answered(1)] {
+        let mut pipe = open();
+        pipe.push(1, TABLE, publish(1), None);
+        pipe.push(2, TABLE, GET, None);
+        pipe.take_frames(0);
+        pipe.receive(FromStore::Blocked(Some(BlockReason::Replicas)));
+        assert_eq!(pipe.take_outputs(), [Output::Stalled(1, Some(BlockReason::Replicas))]);
+        pipe.receive(end);
+        assert_eq!(pipe.take_outputs(), [Output::Released(1)]);
+    }
+}
+
+#[test]
 fn publishers_that_keep_reconnecting_to_a_stuck_store_leave_a_bounded_backlog() {
     for (blocked, is_linked, kept) in [(Some(BlockReason::Disk), true, 0), (None, false, 4), (None, true, 99)]
     {

@@ -131,6 +131,11 @@ impl Store {
         self.cx.blocked_by_runner = reason;
     }
 
+    /// The senders of the open pipes.
+    pub fn senders(&self) -> impl Iterator<Item = Sender> {
+        self.cx.common.pipes.open.values().map(|pipe| pipe.sender)
+    }
+
     /// Tell the store of the steps of the wall clock, so that they shorten no TTL.
     pub fn set_wall_time(&mut self, time: WallTime) {
         self.cx.wall = time;
