@@ -178,8 +178,12 @@ impl Client {
         self.send(&Packet::Subscribe { id: MARK_ID, properties: Properties::NONE, filters });
     }
 
-    pub(super) fn unsubscribe(&mut self, filters: Vec<&str>) {
-        self.send(&Packet::Unsubscribe { id: UNSUBSCRIBE_ID, properties: Properties::NONE, filters });
+    pub(super) fn unsubscribe(&mut self, filter: &str) {
+        self.send(&Packet::Unsubscribe {
+            id: UNSUBSCRIBE_ID,
+            properties: Properties::NONE,
+            filters: vec![filter],
+        });
     }
 
     /// The broker closes the socket once it has read all that precedes DISCONNECT.

@@ -10,7 +10,7 @@ mod retained;
 mod rules;
 
 use bytes::{Buf, Bytes, BytesMut};
-use mqtt::{Publish, RetainHandling, Version};
+use mqtt::{Publish, RetainHandling, Version, topic};
 
 use self::client::{Client, Dialect, Event, Session};
 use self::direction::{Direction, has_passed};
@@ -131,7 +131,7 @@ impl Bridge {
             && self.is_marked.replace(is_done) != Some(is_done)
         {
             let marker = marker(&self.rules.sides);
-            if is_done { client.mark(&marker) } else { client.unsubscribe(vec![&marker]) }
+            if is_done { client.mark(&marker) } else { client.unsubscribe(&marker) }
         }
     }
 
@@ -182,6 +182,14 @@ impl Bridge {
         if !self.copy.admit(turn.now_ms, end, publish) {
             return;
         }
+        let filters = || {
+            self.rules.sides[end]
+                .filters
+                .iter()
+                .filter(|it| topic::matches(it, publish.topic.as_bytes()))
+                .count()
+        };
+        let is_repeat = end == REMOTE && publish.retain && self.copy.is_repeat(publish, filters);
         let is_target_away = !self.clients[1 - end].as_ref().is_some_and(Client::is_connected);
         let direction = &mut self.directions[end];
         let overflows = end == LOCAL && direction.window.bytes() >= 2 * turn.bytes_max;
@@ -189,7 +197,7 @@ impl Bridge {
             self.has_overflowed = true;
             return;
         }
-        match self.rules.map(end, publish.topic).filter(|_| !has_passed(publish, &self.id)) {
+        match self.rules.map(end, publish.topic).filter(|_| !is_repeat && !has_passed(publish, &self.id)) {
             None => direction.pass((publish.qos > 0).then_some(publish.id)),
             Some(_) if publish.qos == 0 && (overflows || (is_target_away && !publish.retain)) => {
                 direction.window.dropped += 1

@@ -16,7 +16,8 @@
 //! Mosquitto queues all retained messages at once, and discards those beyond the Receive Maximum and its queue limit. It also omits
 //! packets while its socket is full, but keeps those messages in the session for the next connection.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use mqtt::Publish;
 
@@ -53,6 +54,12 @@ pub(super) enum Stage {
     Done,
 }
 
+/// A retained value, and how often it came: a broker sends it once for each matching filter.
+struct Fetched {
+    payload_hash: u64,
+    count: usize,
+}
+
 /// The stage of the copy, and what has happened in it.
 #[derive(Default)]
 pub(super) struct RetainedCopy {
@@ -61,6 +68,8 @@ pub(super) struct RetainedCopy {
     quiet_at_ms: u64,
     /// The hashes of the retained topics. Repeated changes of one topic do not prolong a stage.
     topics: BTreeSet<u64>,
+    /// What the first round has brought and the later ones have not repeated yet, by the hash of its topic.
+    fetched: BTreeMap<u64, Fetched>,
     resent: usize,
     /// The last packet id, and how many consecutive ids have led up to it.
     run: (u16, usize),
@@ -68,7 +77,10 @@ pub(super) struct RetainedCopy {
 
 impl RetainedCopy {
     pub(super) fn enter(&mut self, stage: Stage) {
-        *self = Self { stage, ..Self::default() };
+        let before = std::mem::replace(self, Self { stage, ..Self::default() });
+        if self.is_flooding() {
+            self.fetched = before.fetched;
+        }
     }
 
     /// The end whose messages the stage waits for.
@@ -142,6 +154,24 @@ impl RetainedCopy {
         true
     }
 
+    /// Note a remote retained message, and return whether the first round has forwarded it already. Forwarding it again would undo the
+    /// local changes since then. `filters` counts the matching filters.
+    pub(super) fn is_repeat(&mut self, publish: &Publish<'_>, filters: impl FnOnce() -> usize) -> bool {
+        let topic = queue_types::publisher_id(publish.topic);
+        let Stage::Inward(round) = self.stage else {
+            self.fetched.remove(&topic);
+            return false;
+        };
+        let payload_hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(publish.payload);
+        let known =
+            self.fetched.remove(&topic).filter(|it| it.payload_hash == payload_hash).map_or(0, |it| it.count);
+        let count = if round == Round::First { filters().min(known + 1) } else { known.saturating_sub(1) };
+        if count > 0 && self.fetched.len() < TOPICS_MAX {
+            self.fetched.insert(topic, Fetched { payload_hash, count });
+        }
+        round != Round::First && known > 0
+    }
+
     /// A broker may forget the rest of a copy when the connection ends, so the stage starts again.
     pub(super) fn lose(&mut self, end: End) {
         match self.stage {
@@ -172,7 +202,8 @@ impl RetainedCopy {
         if !is_quiet && now_ms < self.began_ms? + STAGE_MS_MAX {
             return None;
         }
-        let may_be_cut = (WINDOW_MAX.into()..WIDE_WINDOW.into()).contains(&self.topics.len());
+        let may_be_cut = (WINDOW_MAX.into()..WIDE_WINDOW.into())
+            .contains(&self.fetched.values().map(|it| it.count).sum::<usize>());
         Some(match self.stage {
             Stage::Backlog => Stage::Inward(Round::First),
             Stage::Inward(Round::First) if is_quiet && can_widen && may_be_cut => Stage::Closing(Round::Wide),

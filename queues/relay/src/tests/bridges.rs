@@ -237,6 +237,27 @@ fn a_copy_that_fills_the_window_is_repeated_and_nothing_overtakes_omitted_messag
     assert_eq!(copy(&mut rig, 5_000..=5_000), ["", "."]);
 }
 
+#[test]
+fn the_second_round_forwards_only_what_the_first_has_not() {
+    let mut rig = copying();
+    for id in 1..=1_000 {
+        rig.retain(REMOTE, id);
+        rig.answer(LOCAL, id, Reason::SUCCESS);
+    }
+    rig.wait(1_000);
+    rig.relay.lose(REMOTE, "closed".to_owned());
+    rig.wait(0);
+    rig.resume(REMOTE);
+    rig.sent_to(LOCAL);
+    let cases = [("t1", "", ""), ("t1", "", "t1"), ("t2", "new", "t2"), ("t2", "", "t2"), ("cut", "", "cut")];
+    for (id, (topic, payload, forwarded)) in (1..).zip(cases) {
+        let publish =
+            Publish { qos: 1, id, topic, payload: payload.as_bytes(), retain: true, ..Publish::default() };
+        rig.packet(REMOTE, &Packet::Publish(publish));
+        assert_eq!(rig.sent_to(LOCAL), forwarded, "message {id}");
+    }
+}
+
 /// Send a large and a small message to an MQTT 3 broker that closes the connection at some packets, which it sees with their sizes.
 /// Returns how many are sent and dropped.
 fn forward_with_closes(limit: Option<u32>, closes: impl Fn(&Packet<'_>, usize) -> bool) -> (u64, u64) {
