@@ -82,12 +82,18 @@ impl Names {
         let none = Dir::new();
         for dir in spellings(dir) {
             let (own, wanted) = (self.dirs.get(dir).unwrap_or(&none), other.dirs.get(dir).unwrap_or(&none));
-            if own == wanted {
-                continue;
+            // One pass over both, because a directory can have thousands of segments and is synced for each.
+            let (mut own, mut gone, mut new) = (own.iter().peekable(), Vec::new(), Vec::new());
+            for (name, entry) in wanted {
+                let mut old = None;
+                while old.is_none()
+                    && let Some((own_name, own_entry)) = own.next_if(|it| it.0 <= name)
+                {
+                    if own_name == name { old = Some(own_entry) } else { gone.push(dir.join(own_name)) }
+                }
+                new.extend((old != Some(entry)).then_some((name, entry)));
             }
-            let gone = own.keys().filter(|name| !wanted.contains_key(*name));
-            let new = wanted.iter().filter(|(name, entry)| own.get(*name) != Some(entry));
-            let (gone, new): (Vec<_>, Vec<_>) = (gone.map(|name| dir.join(name)).collect(), new.collect());
+            gone.extend(own.map(|(name, _)| dir.join(name)));
             gone.iter().for_each(|path| self.remove_tree(path));
             new.into_iter().for_each(|(name, entry)| self.insert(&dir.join(name), *entry));
         }

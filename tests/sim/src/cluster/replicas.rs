@@ -110,8 +110,10 @@ async fn compare(
         if start == 0 && !is_compacted && first.producers != other.producers {
             return Err(format!("{leader} knows of {:?}, {node} of {:?}", first.producers, other.producers));
         }
-        let (here, there) = (first.newest(), other.newest());
-        if is_compacted && here != there {
+        if is_compacted
+            && let (here, there) = (first.newest(), other.newest())
+            && here != there
+        {
             let keys = here.keys().chain(there.keys());
             let differs = keys.filter(|key| here.get(*key) != there.get(*key));
             let told = differs.map(|key| {
