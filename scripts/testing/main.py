@@ -102,6 +102,12 @@ def row(name: str, result: Result) -> str:
     return f"{name:20} {result.seconds:5.0f} s {result.cpu_seconds:5.0f} s of CPU  {result.verdict}"
 
 
+def failed_cases(log: pathlib.Path) -> list[str]:
+    """The first failures of a step. The tail of its log may show only their consequences."""
+    lines = log.read_text(errors="replace").splitlines()
+    return [line[:200] for line in lines if line.startswith("FAIL ") or line.endswith("... FAILED")][:5]
+
+
 def wait_for_other_runs() -> None:
     """Runs in one checkout share their ports and directories. The lock lasts until this process ends."""
     LOGS.mkdir(parents=True, exist_ok=True)
@@ -156,6 +162,9 @@ def main() -> int:
             print(f"{step.name:20} passed earlier, on {(passed / step.name).read_text()}")
     results = [run.results[step.name] for step in steps]
     print(*(row(step.name, result) for step, result in zip(steps, results, strict=True)), sep="\n")
+    for name, result in run.results.items():
+        if result.verdict.startswith("FAILED"):
+            print(f"{name}: {result.failed} failed", *failed_cases(LOGS / f"{name}.log"), sep="\n  ")
     print(f"{run.clock().strip()} in all, with {sum(it.cpu_seconds for it in results) / 60:.0f} minutes of CPU")
     failed = sum(result.failed for result in results)
     skipped = sum(result.skipped for result in results)
