@@ -6,6 +6,7 @@ import pathlib
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import time
 
@@ -13,6 +14,15 @@ HERE = pathlib.Path(__file__).resolve().parent
 STOP_SECONDS_MAX = 60
 # Both brokers look for old segments this often, so that a short run sees them deleted.
 RETENTION_CHECK_MS = 1000
+
+
+def wait_until_free(port: int) -> None:
+    """The kernel closes the listener of a killed process a little later if it used io_uring."""
+    for _ in range(500):
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return
+        time.sleep(0.01)
+    raise SystemExit(f"port {port} is in use; choose another with --port")
 
 
 class Broker:
@@ -42,6 +52,7 @@ class Broker:
 
     def start(self, topic=None):
         """Starts the process; milliseconds until the first Metadata answer (and until `topic` has its leaders)."""
+        wait_until_free(self.port)
         log = open(self.tools.work_dir / f"{self.name}.log", "a")
         environment = dict(os.environ, **self.environment())
         since = time.time_ns()
@@ -52,11 +63,16 @@ class Broker:
         probe = ["probe", "--bootstrap", self.bootstrap, "--since-ns", str(since), "--timeout", "240"]
         if topic:
             probe += ["--topic", topic]
-        try:
-            return float(self.tools.loadgen_text(probe))
-        except subprocess.CalledProcessError:
-            self.kill()
-            raise SystemExit(f"{self.name} does not answer; see {log.name}")
+        command = ["taskset", "-c", self.tools.client_core, str(self.tools.loadgen_bin), *probe]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as asking:
+            while asking.poll() is None and self.process.poll() is None:
+                time.sleep(0.02)
+            if asking.returncode == 0:
+                return float(asking.stdout.read())
+            asking.kill()
+        self.kill()
+        # The log may be on a volume that is removed at the exit.
+        raise SystemExit(f"{self.name} does not answer; {log.name} ends with:\n{pathlib.Path(log.name).read_text(errors='replace')[-1000:]}")
 
     def stop(self):
         """Asks for a clean end, and insists after a while."""

@@ -39,7 +39,8 @@ def limited_volume(directory: pathlib.Path, gib: int, operations: int, bytes_per
         raise SystemExit("a simulated volume needs the blkio controller of cgroup v1; use --real with a --work-dir on a real volume")
     with contextlib.ExitStack() as stack:
         with tempfile.NamedTemporaryFile(dir="/dev/shm") as image:
-            subprocess.run(["fallocate", "-l", f"{gib}G", image.name], check=True)
+            # The first touch of a page is slow in a virtual machine. With fallocate, that would happen during the measured writes.
+            subprocess.run(["dd", "if=/dev/zero", f"of={image.name}", "bs=1M", f"count={gib << 10}", "status=none"], check=True)
             device = subprocess.check_output(["losetup", "--find", "--show", image.name], text=True).strip()
         stack.callback(subprocess.run, ["losetup", "-d", device], check=False)
         block = pathlib.Path("/sys/block", pathlib.Path(device).name)

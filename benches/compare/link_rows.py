@@ -177,7 +177,9 @@ def interference(build: Build, source: Build, options: argparse.Namespace, table
                 table.add("catch-up: rate reached, MB/s", build.name, copied / (time.monotonic() - began))
             with bare.fresh():
                 calm = latency_ms(bare, seconds)
-                with bare_disk_work(build.tools, seconds, 0, mb, 0), reading(source, seconds + WARMUP_SECONDS, mb * 1000) as reached:
+                both = 2 * (seconds + WARMUP_SECONDS)
+                with bare_disk_work(build.tools, both, 0, mb, 0), reading(source, both, mb * 1000) as reached:
+                    table.add("first seconds of the catch-up: p99, ms", bare.name, latency_ms(bare, seconds)["p99"])
                     add_pair(table, bare.name, "catch-up", calm, latency_ms(bare, seconds))
                 table.add("catch-up: rate reached, MB/s", bare.name, *reached)
 

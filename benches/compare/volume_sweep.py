@@ -3,6 +3,9 @@
 The load is an idempotent producer with a linger time of 5 ms, which counts as latency, and 1 KB records spread evenly over the partitions.
 The subjects take turns on the same volume, after a warm-up at each load. A line of its own has the warm-up, in which broker and topic are new.
 The bare broker only overwrites one file durably and passes each batch on. Writes volume.{md,svg,jsonl}. Kafka needs java and mvn.
+
+Millrace's cache grows throughout such short runs. --cache-growth shows what the page faults cost, with two more subjects: Millrace with a
+cache of 128 MiB, which the warm-up fills, and the bare broker beside a program that touches new memory at the rate of the load.
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
@@ -15,13 +18,15 @@ import pathlib
 import statistics
 import sys
 
+from background import in_background
 from brokers import BareDelivery, Broker, Kafka, Millrace
 from latency_chart import chart
 from limited_volume import add_volume_arguments, limited_volume
 from tools import Tools, add_arguments
 
 HERE = pathlib.Path(__file__).resolve().parent
-TITLES = {"millrace": "Millrace, fsync", "baseline": "The --baseline build, fsync", "kafka": "Kafka, no fsync", BareDelivery.name: "Bare broker, fsync"}
+TITLES = {"millrace": "Millrace, fsync", "baseline": "The --baseline build, fsync", "kafka": "Kafka, no fsync", BareDelivery.name: "Bare broker, fsync",
+          "full-cache": "Millrace, fsync, full cache", "bare-growing": "Bare broker, fsync, growing memory"}
 WARMUP = ", warming up"
 LOADS = [(6, 5), (6, 50), (6, 80), (6, 0), (100, 50), (1000, 20), (1000, 50)]
 RECORD_BYTES = 1000
@@ -40,6 +45,17 @@ class Baseline(Millrace):
         return [self.binary, *super().command()[1:]]
 
 
+class FullCache(Millrace):
+    name = "full-cache"
+
+    def command(self) -> list[str]:
+        return [*super().command(), "--set", f"millrace.read.cache.bytes.per.shard={128 << 20}"]
+
+
+class BareGrowing(BareDelivery):
+    name = "bare-growing"
+
+
 def device_writes(directory: pathlib.Path) -> tuple[int, int]:
     """The operations and bytes written to the directory's device so far."""
     number = os.stat(directory).st_dev
@@ -52,8 +68,10 @@ def measure(tools: Tools, broker: Broker, load: Load, warmup: float, seconds: fl
     rate = ["--rate", mb * 1_000_000 // RECORD_BYTES] if mb else []
     producer = ["--linger-ms", 5, "--batch-bytes", 1_000_000, "--keys", "sequential", "--idempotent", "--in-flight", 5]
     before = device_writes(tools.work_dir)
-    report = tools.loadgen("e2e", broker, ["--topic", "volume", "--partitions", partitions, "--record-size", RECORD_BYTES, *rate, *producer,
-                                           "--warmup", warmup, "--duration", seconds])
+    growth = in_background("bare_cache.py", warmup + seconds, mb, prefix=["taskset", "-c", tools.broker_core])
+    with growth if isinstance(broker, BareGrowing) and mb else contextlib.nullcontext():
+        report = tools.loadgen("e2e", broker, ["--topic", "volume", "--partitions", partitions, "--record-size", RECORD_BYTES, *rate, *producer,
+                                               "--warmup", warmup, "--duration", seconds])
     if "failed" in report:
         raise SystemExit(f"{broker.name} at {load}: {report['failed']}")
     # What a broker leaves in the page cache counts too.
@@ -93,6 +111,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--loads", type=load_of, nargs="+", metavar="PARTITIONS:MB", default=LOADS,
                         help="0 MB/s is as much as possible")
     parser.add_argument("--without-kafka", action="store_true")
+    parser.add_argument("--cache-growth", action="store_true")
     parser.add_argument("--baseline", help="also measure this millrace binary")
     parser.add_argument("--real", action="store_true", help="use the device of --work-dir as it is")
     add_volume_arguments(parser)
@@ -115,6 +134,7 @@ def main() -> None:
         tools.build(["millrace", "millrace-loadgen"])
     Baseline.binary = options.baseline
     kinds = [Millrace, BareDelivery, *([Baseline] if options.baseline else []), *([] if options.without_kafka else [Kafka])]
+    kinds += [FullCache, BareGrowing] if options.cache_growth else []
     samples: dict[tuple[Load, str], list[Sample]] = collections.defaultdict(list)
     with contextlib.ExitStack() as stack, (tools.results / "volume.jsonl").open("w", buffering=1) as raw:
         if not options.real:
@@ -126,7 +146,7 @@ def main() -> None:
             with contextlib.ExitStack() as running:
                 for broker in brokers:
                     running.enter_context(broker.fresh())
-                    seconds = {Kafka.name: options.kafka_warmup, BareDelivery.name: 1}.get(broker.name, options.millrace_warmup)
+                    seconds = {Kafka.name: options.kafka_warmup, BareDelivery.name: 1, BareGrowing.name: 1}.get(broker.name, options.millrace_warmup)
                     samples[load, TITLES[broker.name] + WARMUP].append(measure(tools, broker, load, 0, max(seconds, 1)))
                 for _ in range(options.repeats):
                     for broker in brokers:
