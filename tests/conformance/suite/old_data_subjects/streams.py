@@ -1,20 +1,26 @@
 """A streams group with a topology, a changelog topic, a member that owns a task, and a committed offset."""
-from ..cluster import until
+from ..acl_matrix import errors
 from ..report import check_equal
-from ..streams_groups.members import Group, Member, settle, succeed
+from ..schemas import call
+from ..streams_groups.members import Group, Member, settle
 
 GROUP = "application"
-GROUP_ID_NOT_FOUND = 69
+# COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
+COORDINATOR_ERRORS = {14, 15, 16}
 SUBTOPOLOGY = {"SourceTopics": ["lines"], "StateChangelogTopics": [{"Name": "application-changelog"}]}
 
 
-def group_of(site):
-    """The group, at its coordinator."""
-    def loaded():
-        groups = [Group(connection, GROUP) for connection in site.brokers.connections]
-        return next((group for group in groups if group.describe()["ErrorCode"] in (0, GROUP_ID_NOT_FOUND)), None)
-    succeed(site.brokers.any, "FindCoordinator", 3, Key=GROUP)
-    return until("the group's coordinator", loaded)
+class MovingGroup(Group):
+    """Follows its coordinator, which moves to the preferred replica ten seconds after the brokers start."""
+
+    def __init__(self, brokers):
+        super().__init__(brokers.any, GROUP)
+        self.brokers = brokers
+        brokers.start_coordinator(GROUP)
+
+    def ask_coordinator(self, api, version, **fields):
+        responses = (call(connection, api, version, **fields) for connection in self.brokers.attempts(api))
+        return next(it for it in responses if COORDINATOR_ERRORS.isdisjoint(errors(it)))
 
 
 def described(group):
@@ -25,7 +31,7 @@ def described(group):
 
 def write(site):
     site.create_topic("lines")
-    member = Member(group_of(site), "member")
+    member = Member(MovingGroup(site.brokers), "member")
     check_equal(member.join(SUBTOPOLOGY)["ErrorCode"], 0, "the error code of the join")
     site.note_topic("application-changelog")
     settle(member)
@@ -35,7 +41,7 @@ def write(site):
 
 
 def verify(site, stored):
-    member = Member(group_of(site), "member")
+    member = Member(MovingGroup(site.brokers), "member")
     check_equal(described(member.group), stored["group"], "the streams group")
     member.epoch, member.tasks = stored["epoch"], dict(stored["tasks"])
     check_equal(member.confirm()["ErrorCode"], 0, "the error code of the old member's heartbeat")
@@ -45,4 +51,4 @@ def verify(site, stored):
     site.brokers.commit(GROUP, "lines", stored["offset"], member.name, member.epoch)
 
 
-LOSSES = {"the member": lambda site: Member(group_of(site), "member").leave()}
+LOSSES = {"the member": lambda site: Member(MovingGroup(site.brokers), "member").leave()}

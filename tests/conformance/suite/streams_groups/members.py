@@ -37,11 +37,14 @@ class Group:
     def __init__(self, connection, name):
         self.connection, self.name = connection, name
 
+    def ask_coordinator(self, api, version, **fields):
+        return call(self.connection, api, version, **fields)
+
     def call(self, api, version, **fields):
-        return call(self.connection, api, version, GroupId=self.name, **fields)
+        return self.ask_coordinator(api, version, GroupId=self.name, **fields)
 
     def describe(self, version=1, **fields):
-        return call(self.connection, "StreamsGroupDescribe", version, GroupIds=[self.name], **fields)["Groups"][0]
+        return self.ask_coordinator("StreamsGroupDescribe", version, GroupIds=[self.name], **fields)["Groups"][0]
 
     def listed(self, **filters):
         return [it for it in call(self.connection, "ListGroups", 5, **filters)["Groups"] if it["GroupId"] == self.name]
