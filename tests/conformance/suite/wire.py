@@ -2,6 +2,7 @@
 
 Only non-flexible versions are used, because they are the simplest bytes that say the thing.
 """
+import functools
 import socket
 import struct
 import time
@@ -335,9 +336,30 @@ def _crc_table():
 
 
 CRC_TABLE = _crc_table()
+CRC_LOOP_BYTES_MAX = 128
+
+
+@functools.cache
+def _crc_shifts(head_bytes):
+    """The terms of x^(8 * head_bytes + 32) modulo the polynomial, as shifts of a little-endian number."""
+    remainder = crc32c(bytes(head_bytes + 4), 1 << 31) ^ 0xFFFFFFFF
+    return [bit + 1 for bit in range(32) if remainder >> bit & 1]
+
+
+def _crc_fold(data, state):
+    """A few bytes with the same checksum from state 0. Operations on one large integer are much faster than a loop over bytes."""
+    number, size = int.from_bytes(data, "little") ^ state, len(data)
+    while size > CRC_LOOP_BYTES_MAX:
+        head_bytes = 1 << (size - 4).bit_length() - 2
+        head, number = number & (1 << 8 * head_bytes) - 1, number >> 8 * head_bytes
+        number ^= functools.reduce(int.__xor__, (head << shift for shift in _crc_shifts(head_bytes)))
+        size -= head_bytes
+    return number.to_bytes(size, "little")
 
 
 def crc32c(data, state=0xFFFFFFFF):
+    if len(data) > CRC_LOOP_BYTES_MAX:
+        data, state = _crc_fold(data, state), 0
     table = CRC_TABLE
     for byte in data:
         state = table[(state ^ byte) & 0xFF] ^ (state >> 8)
