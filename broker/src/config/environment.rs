@@ -134,7 +134,7 @@ fn meaning(prefix: &str, name: &str, value: &str) -> Meaning {
         return Meaning::Doubtful(format!("{key} {reason}"));
     }
     let suggested = |key: &str| {
-        nearest(key, Definitions::broker().map(|row| row.name)).filter(|known| is_typo(key, known))
+        nearest(key, Definitions::broker().map(|row| row.name).filter(|known| is_typo(key, known)))
     };
     match suggested(&key).or_else(|| suggested(&own)) {
         Some(known) => Meaning::Doubtful(format!("there is no setting {key} (did you mean {known}?)")),

@@ -14,7 +14,9 @@ pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> O
 
 /// Whether one name becomes the other by at most two edits.
 pub(super) fn is_typo(name: &str, known: &str) -> bool {
-    name.len() <= NAME_LENGTH_MAX && osa_distance(name, known) <= 2
+    name.len() <= NAME_LENGTH_MAX
+        && name.chars().count().abs_diff(known.len()) <= 2
+        && osa_distance(name, known) <= 2
 }
 
 /// Longer names get no suggestion; Kafka's longest key has 62 characters.
