@@ -15,7 +15,7 @@ use super::actions::Actor;
 use super::session::timed_out;
 use crate::metadata::decide::access::create_acls;
 use crate::metadata::{AccessChange, AccessImage, ControllerError};
-use crate::shard::controller_requests::change_acls_elsewhere;
+use crate::shard::controller_requests::{across_elections, change_acls_elsewhere};
 
 /// Shorter than the timeout of a call, so that a change is audited before the call is dropped.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,7 +77,11 @@ impl<E: Effects> Actor<E> {
     }
 }
 
-async fn commit<E: Effects>(
+async fn commit<E: Effects>(shard: &Shard<E>, change: AclChange) -> std::result::Result<(), ControllerError> {
+    across_elections(shard, || Box::pin(commit_once(shard, change.clone()))).await
+}
+
+async fn commit_once<E: Effects>(
     shard: &Shard<E>,
     AclChange { added, removed }: AclChange,
 ) -> std::result::Result<(), ControllerError> {

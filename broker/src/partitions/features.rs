@@ -8,7 +8,7 @@ use runtime::{Clock, Effects};
 
 use crate::metadata::decide::{FeatureUpdate, UpdateFeatures};
 use crate::metadata::{BRIDGES_LEVEL, ControllerError};
-use crate::shard::controller_requests::upgrade_elsewhere;
+use crate::shard::controller_requests::{across_elections, upgrade_elsewhere};
 use crate::shard::services::ShardServices;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +26,11 @@ pub(crate) async fn ensure_level<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     level: i16,
 ) -> Result<(), ControllerError> {
-    if shard.image().has_level(level) { Ok(()) } else { Box::pin(raise(shard, level)).await }
+    if shard.image().has_level(level) {
+        Ok(())
+    } else {
+        across_elections(shard, || Box::pin(raise(shard, level))).await
+    }
 }
 
 async fn raise<E: Effects>(shard: &Rc<ShardServices<E>>, level: i16) -> Result<(), ControllerError> {

@@ -10,7 +10,7 @@ use runtime::Effects;
 use security::sasl::ScramHash;
 use serde::{Deserialize, Serialize};
 
-use super::controller_requests::response_to;
+use super::controller_requests::{across_elections, response_to};
 use super::services::ShardServices;
 use crate::metadata::{AccessChange, AccessImage, ControllerError};
 use crate::peers::api_keys::ACCESS_API_KEY;
@@ -42,6 +42,10 @@ pub(crate) async fn commit<E: Effects>(
     let records = changes.into_iter().map(|change| change.into_record().encode(0).map_err(malformed));
     let request: Request = (condition, records.collect::<Result<_, _>>()?);
     let body = Bytes::from(postcard::to_stdvec(&request).map_err(malformed)?);
+    across_elections(shard, || Box::pin(commit_once(shard, body.clone()))).await
+}
+
+async fn commit_once<E: Effects>(shard: &Rc<ShardServices<E>>, body: Bytes) -> Result<(), ControllerError> {
     let header = LeaderRequest::Client {
         api_key: ACCESS_API_KEY,
         api_version: 0,

@@ -2,8 +2,10 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use net::protocol::create_acls::{AclCreation, CreateAclsRequest};
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use net::protocol::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
@@ -18,7 +20,7 @@ use net::protocol::{
 };
 use replication::lane::PartitionKey;
 use replication::link::{Alteration, LeaderReply, LeaderRequest};
-use runtime::Effects;
+use runtime::{Clock, Effects};
 use security::acl::Acl;
 
 use crate::controller::{Asked, Controller};
@@ -32,6 +34,27 @@ const VERSION: i16 = 7;
 const DESCRIBE_QUORUM_TIMEOUT_MS: i32 = 4_000;
 
 const PROBE_TIMEOUT_MS: i32 = 1_000;
+
+/// Shorter than one attempt's wait for an active controller, so an attempt that found none is not repeated.
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Repeat an idempotent change if the controller steps down before committing it. Only Kafka's clients do that themselves.
+pub(crate) async fn across_elections<'a, E: Effects>(
+    shard: &ShardServices<E>,
+    attempt: impl Fn() -> LocalBoxFuture<'a, Result<(), ControllerError>>,
+) -> Result<(), ControllerError> {
+    let clock = shard.effects.clock();
+    let deadline = clock.now() + RETRY_PERIOD;
+    loop {
+        let outcome = attempt().await;
+        let was_interrupted = outcome.as_ref().is_err_and(|error| error.code == ErrorCode::NotController);
+        if !was_interrupted || clock.now() >= deadline || shard.stopping() {
+            return outcome;
+        }
+        clock.sleep(RETRY_PAUSE).await;
+    }
+}
 
 /// Have the active controller answer; complete when all shards know what it knew then.
 pub(crate) async fn response_to<E: Effects>(

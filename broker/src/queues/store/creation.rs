@@ -13,6 +13,7 @@ use crate::metadata::{
     ControllerError, MetadataImage, PartitionImage, QUEUE_TOPIC, TOPOLOGY_TOPIC, new_queue_topics,
 };
 use crate::partitions::topic_creation;
+use crate::shard::controller_requests::across_elections;
 use crate::shard::services::ShardServices;
 
 /// How long new topics may take to reach this shard's metadata.
@@ -25,7 +26,7 @@ const MIN_ISR: &str = "min.insync.replicas";
 /// # Errors
 /// A broker is too old, a user's topic has one of the names, or there is no controller. The message is meant for the client.
 pub(crate) async fn ensure<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ControllerError> {
-    create(shard, false).await?;
+    across_elections(shard, || Box::pin(create(shard, false))).await?;
     for name in [QUEUE_TOPIC, TOPOLOGY_TOPIC] {
         if !has_own_min_isr(&shard.image(), name) {
             Box::pin(crate::queues::streams::configure(shard, name, vec![(MIN_ISR, "2".to_owned())])).await?;

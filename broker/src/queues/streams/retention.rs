@@ -12,7 +12,7 @@ use super::arguments::{Retention, retention};
 use crate::config::{AlterOp, Alteration, STREAM_RETENTION};
 use crate::metadata::decide::{AlterTopicConfigs, ConfigChange};
 use crate::metadata::{ControllerError, MetadataImage, TopicImage};
-use crate::shard::controller_requests::configure_elsewhere;
+use crate::shard::controller_requests::{across_elections, configure_elsewhere};
 use crate::shard::services::ShardServices;
 
 type Settings = Vec<(&'static str, String)>;
@@ -73,6 +73,14 @@ pub(crate) async fn apply_policies<E: Effects>(
 
 /// Set some settings of a topic.
 pub(crate) async fn configure<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    topic: &str,
+    settings: Settings,
+) -> Result<(), ControllerError> {
+    across_elections(shard, || Box::pin(configure_once(shard, topic, settings.clone()))).await
+}
+
+async fn configure_once<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     topic: &str,
     settings: Settings,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ::topology::{Error, ErrorKind};
 use futures_util::{StreamExt, stream};
-use model::{ErrorCode, PartitionId};
+use model::{ErrorCode, PartitionId, TopicId};
 use queue_types::{Message, Table};
 use replication::lane::PartitionKey;
 use runtime::{Clock, Effects};
@@ -22,7 +22,7 @@ use crate::metadata::{
 };
 use crate::partitions::topic_creation;
 use crate::queues::{store, topology};
-use crate::shard::controller_requests::delete_elsewhere;
+use crate::shard::controller_requests::{across_elections, delete_elsewhere};
 use crate::shard::services::ShardServices;
 
 /// A broker can learn of a stream before it learns of its topic.
@@ -74,12 +74,17 @@ pub(crate) async fn create<E: Effects>(
         assignment: TopicAssignment::Count { partitions: 1, replication_factor },
         configs: configs.map(|(key, value)| (key.to_owned(), Some(value))).collect(),
     };
-    match topic_creation::create(shard, vec![new]).await.pop() {
-        Some(Err(error)) if error.code != ErrorCode::TopicAlreadyExists => {
-            Err(failure("create", topic, &error))
-        }
+    match across_elections(shard, || Box::pin(create_once(shard, new.clone()))).await {
+        Err(error) if error.code != ErrorCode::TopicAlreadyExists => Err(failure("create", topic, &error)),
         _ => Ok(()),
     }
+}
+
+async fn create_once<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    topic: NewTopic,
+) -> Result<(), ControllerError> {
+    topic_creation::create(shard, vec![topic]).await.into_iter().collect()
 }
 
 /// Delete the topic of a stream, if a stream has created it.
@@ -89,19 +94,24 @@ pub(crate) async fn delete<E: Effects>(shard: &Rc<ShardServices<E>>, topic: &str
     };
     let outcome = if !shard.config().delete_topic_enable() {
         Err(ControllerError::new(ErrorCode::TopicDeletionDisabled, "delete.topic.enable is false"))
-    } else if let Some(outcome) = delete_elsewhere(shard, id, DELETE_TIMEOUT_MS).await {
-        outcome
     } else {
-        let deleted =
-            shard.call_controller_within(DELETE_TIMEOUT_MS, move |shard, controller, deadline| async move {
-                controller.change(&shard, DeleteTopics { ids: vec![id] }, false, Some(deadline)).await
-            });
-        deleted.await.unwrap_or_else(|| Err(ControllerError::timed_out()))
+        across_elections(shard, || Box::pin(delete_once(shard, id))).await
     };
     match outcome {
         Err(error) if error.code != ErrorCode::UnknownTopicId => Err(failure("delete", topic, &error)),
         _ => Ok(()),
     }
+}
+
+async fn delete_once<E: Effects>(shard: &Rc<ShardServices<E>>, id: TopicId) -> Result<(), ControllerError> {
+    if let Some(outcome) = delete_elsewhere(shard, id, DELETE_TIMEOUT_MS).await {
+        return outcome;
+    }
+    let deleted =
+        shard.call_controller_within(DELETE_TIMEOUT_MS, move |shard, controller, deadline| async move {
+            controller.change(&shard, DeleteTopics { ids: vec![id] }, false, Some(deadline)).await
+        });
+    deleted.await.unwrap_or_else(|| Err(ControllerError::timed_out()))
 }
 
 fn failure(verb: &str, topic: &str, error: &ControllerError) -> Error {
