@@ -1,4 +1,4 @@
-"""Runs the Rust tests of one area from the programs that build-unit and build-sim have compiled: units.py AREA [--ignored] [TEXT...].
+"""Runs the Rust tests of one area from the programs that build-tests has compiled: units.py AREA [--ignored] [TEXT...].
 
 `cargo test` can select tests only by package, and it compiles shared crates again for each selection.
 """
@@ -17,8 +17,7 @@ from table import Table
 
 def programs() -> Iterator[tuple[pathlib.Path, str]]:
     """Yields the manifest and the executable of each test program."""
-    builds = (TARGET / name for name in ("unit-tests.json", "simulated-tests.json"))
-    for line in (line for build in builds if build.exists() for line in build.read_text().splitlines()):
+    for line in (TARGET / "rust-tests.json").read_text().splitlines():
         message = json.loads(line)
         if message["reason"] == "compiler-artifact" and message["profile"]["test"]:
             yield pathlib.Path(message["manifest_path"]), message["executable"]

@@ -1,5 +1,6 @@
 //! Judges the codec of `net` by others: byte for byte against the `kafka-protocol` crate, against bytes that Apache
 //! Kafka's own classes have read and written, and against a dialogue recorded with an Apache Kafka broker.
+//! It also compares the broker with its manual, and with the Rust paths of earlier releases.
 //!
 //! The tests are in `tests/`, the recorded bytes in `fixtures/`: lines of text, `#` begins a comment.
 #![forbid(unsafe_code)]

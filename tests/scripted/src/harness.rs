@@ -7,14 +7,13 @@ use std::rc::Rc;
 
 use broker::config::BrokerConfig;
 use broker::node::shard::Shard;
-use broker::node::simulated;
-use broker::node::stop::take_down;
 use broker::shard::services::ShardServices;
 use bytes::{BufMut, Bytes, BytesMut};
 use net::FrameDecoder;
 use net::protocol::{Decode, Encode, Request, Response, Segment, decode_response_frame, encode_request};
 use runtime::sim::{SimEffects, SimWorld};
 use runtime::{Effects, Net, Stream};
+use sim_tests::instances::{self, take_down};
 
 /// A running broker; dropping it does not stop it.
 pub(crate) struct Broker {
@@ -93,7 +92,7 @@ impl Broker {
         let others: Vec<_> = (1..shards).map(|_| effects.shard()).collect();
         let effects = iter::once(effects).chain(others).collect();
         let fail = |error| panic!("a shard does not start: {error:#}");
-        let (node, bound) = simulated::start(effects, config, ip, descriptors, join, fail).await?;
+        let (node, bound) = instances::start(effects, config, ip, descriptors, join, Rc::new(fail)).await?;
         let shard = Rc::clone(&node.services);
         Ok(Self { node, shard, address: bound[0] })
     }

@@ -4,7 +4,7 @@
 use std::pin::pin;
 use std::rc::Rc;
 
-use broker::kafka::dispatch::{Handled, dispatch};
+use broker::kafka::dispatch::Handled;
 use broker::kafka::request::RequestContext;
 use broker::listeners::session::Session;
 use bytes::Bytes;
@@ -46,6 +46,7 @@ use net::protocol::{
 };
 use runtime::sim::SimEffects;
 use runtime::yield_now;
+use sim_tests::instances::dispatch;
 
 use crate::codes::UNKNOWN_TOPIC_OR_PARTITION;
 use crate::groups::{find, joining};

@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::kafka::dispatch::dispatch;
 use broker::kafka::request::RequestContext;
 use broker::listeners::session::Session;
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use net::protocol::list_transactions::ListTransactionsRequest;
 use net::protocol::metadata::{MetadataRequest, MetadataRequestTopic};
 use net::protocol::{Encode, Request, RequestHeader, Segment, encode_request};
 use runtime::{Clock, Effects};
+use sim_tests::instances::dispatch;
 
 use crate::groups::{find, joining};
 use crate::harness::{Broker, Client, in_world};

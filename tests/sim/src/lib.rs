@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+#[doc(hidden)]
+pub mod instances;
 mod invariants;
 mod oracle;
 mod scenarios;

@@ -8,13 +8,14 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use broker::config::BrokerConfig;
-use broker::node::{simulated, simulated_operator};
+use broker::node::simulated_operator;
 use broker::shard::services::ShardServices;
 use fastrand::Rng;
 use net::protocol::{Decode, Encode, Request, Response};
 use runtime::sim::{SimEffects, SimWorld};
 use runtime::sync::oneshot;
 use runtime::{Clock, Effects};
+use sim_tests::instances;
 use topology::Change;
 
 use crate::harness::Client;
@@ -87,7 +88,7 @@ impl Site {
         let first_shards = Rc::clone(&self.first_shards);
         effects.spawn(async move {
             let (shard, _) =
-                simulated::start(shards, config, ip, usize::MAX, join, |error| panic!("{error:#}"))
+                instances::start(shards, config, ip, usize::MAX, join, Rc::new(|error| panic!("{error:#}")))
                     .await
                     .unwrap();
             first_shards.borrow_mut().insert(node, Rc::downgrade(&shard.services));

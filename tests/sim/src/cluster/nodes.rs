@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use broker::config::BrokerConfig;
 use broker::node::shard::Shard;
-use broker::node::simulated;
 pub(crate) use broker::node::simulated::READ_CACHE_BYTES;
-use broker::node::stop::take_down;
 use model::NodeId;
 use runtime::sim::{OpKind, SimEffects};
 use runtime::{Clock, Effects};
@@ -18,6 +16,7 @@ use storage::LogDir;
 use super::rot::Rot;
 use super::stage::Stage;
 use super::{progress, rule};
+use crate::instances::{self, take_down};
 
 /// One broker over all its lives.
 pub(crate) struct Node {
@@ -287,7 +286,8 @@ impl Node {
         let node = Rc::clone(self);
         // The process ends, since the others would wait for this shard.
         let fail = move |error| drop(node.life.replace(Life::Ended(format!("{error:#}"))));
-        let started = simulated::start(shards, config, ip, self.descriptors(), self.join.clone(), fail).await;
+        let started =
+            instances::start(shards, config, ip, self.descriptors(), self.join.clone(), Rc::new(fail)).await;
         started.map(|(shard, _)| shard).map_err(|error| format!("{error:#}"))
     }
 

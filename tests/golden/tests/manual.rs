@@ -8,7 +8,7 @@ use broker::kafka::handlers::offered;
 use clap::Command;
 
 fn page(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference").join(name)
 }
 
 /// Append the help of `command` and of every command below it.
@@ -36,14 +36,17 @@ fn the_command_reference_is_the_help_of_every_command() {
     let mut command = without_variable_values(broker::cli::command()).name("millrace");
     command.build();
     let mut text = "# Command line\n\nThe help text of every command. A test compares this page with the code; regenerate it with\n\
-        `UPDATE_MANUAL=1 cargo test --test manual`.\n"
+        `UPDATE_MANUAL=1 cargo test --workspace --test manual`.\n"
         .to_owned();
     describe(&mut text, "millrace", &mut command);
     if std::env::var_os("UPDATE_MANUAL").is_some() {
         std::fs::write(page("command-line.md"), &text).unwrap();
     }
     let committed = std::fs::read_to_string(page("command-line.md")).unwrap();
-    assert!(committed == text, "command-line.md is out of date: UPDATE_MANUAL=1 cargo test --test manual");
+    assert!(
+        committed == text,
+        "command-line.md is out of date: UPDATE_MANUAL=1 cargo test --workspace --test manual"
+    );
 }
 
 #[test]
