@@ -77,6 +77,12 @@ class Broker:
         return [str(binary()), "serve", "--data-dir", str(self.data_dir), "--listen", self.address,
                 "--admin-listen", self.admin_address, "--cores", self.cores, *settings, *self.arguments]
 
+    def outcome(self, verb):
+        """The exit status and the output of `millrace VERB` with this broker's options."""
+        program, _, *options = self.command()
+        done = subprocess.run([*self.prefix, program, verb, *options], capture_output=True, text=True, timeout=60, check=False)
+        return done.returncode, done.stdout + done.stderr
+
     def spawn(self):
         """Starts the process and waits for nothing; returns when that was."""
         command, started = [*self.prefix, *self.command()], time.monotonic()
