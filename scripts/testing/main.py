@@ -12,6 +12,7 @@ import fcntl
 import os
 import pathlib
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -103,9 +104,10 @@ def row(name: str, result: Result) -> str:
 
 
 def failed_cases(log: pathlib.Path) -> list[str]:
-    """The first failures of a step. The tail of its log may show only their consequences."""
-    lines = log.read_text(errors="replace").splitlines()
-    return [line[:200] for line in lines if line.startswith("FAIL ") or line.endswith("... FAILED")][:5]
+    """The first failures of a step, with their explanations. The tail of its log may show only their consequences."""
+    pattern = r"^FAIL .*(?:\n .*){0,3}|^.*\.\.\. FAILED$|^thread .* panicked at .*\n.*"
+    failures: list[str] = re.findall(pattern, log.read_text(errors="replace"), re.MULTILINE)
+    return [line[:200] for failure in failures[:4] for line in failure.splitlines()]
 
 
 def wait_for_other_runs() -> None:
