@@ -6,6 +6,9 @@ use model::{NodeId, Offset};
 
 use crate::{Action, Millis, PartitionReplica, ReplicationError, Role};
 
+/// How long a member that `min.insync.replicas` needs may lag. It is Kafka's default for every member.
+const NEEDED_BEHIND_MS_MAX: u64 = 30_000;
+
 /// How long a replica may lag before its leader wants another ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LagLimits {
@@ -105,9 +108,12 @@ impl PartitionReplica {
         self.note_caught_up(now);
         let replicas =
             self.record.replicas.keys().copied().filter(|node| *node == self.node || !fenced.contains(node));
-        let mut wanted: BTreeSet<NodeId> =
+        let candidates: Vec<NodeId> =
             replicas.filter(|node| !self.record.has_left(*node, self.config)).collect();
-        wanted.retain(|node| *node == self.node || self.belongs(*node, limits, now));
+        let (mut wanted, lagging): (BTreeSet<NodeId>, _) =
+            candidates.into_iter().partition(|node| *node == self.node || self.belongs(*node, limits, now));
+        let missing = self.config.min_insync_replicas().saturating_sub(wanted.len());
+        wanted.extend(self.still_needed(lagging, missing, now));
         if wanted == *self.proposal.as_ref().unwrap_or(&self.record.isr) {
             actions.extend(self.unanswered());
             return Ok(());
@@ -141,6 +147,20 @@ impl PartitionReplica {
                 lag.heard(self.log_end, false, self.log_end, now);
             }
         }
+    }
+
+    /// The lagging members that stay, because the ISR would be `missing` so many. Removing them would turn slow writes into errors.
+    ///
+    /// Only those with the longest logs stay, so no record is committed without them. Equal logs all stay, since any may finish first.
+    fn still_needed(&self, mut lagging: BTreeSet<NodeId>, missing: usize, now: Millis) -> BTreeSet<NodeId> {
+        let is_recent = |lag: &Lag| now.since(lag.caught_up_at) <= NEEDED_BEHIND_MS_MAX;
+        lagging.retain(|node| self.record.isr.contains(node) && self.lags.get(node).is_some_and(is_recent));
+        if lagging.len() < missing {
+            return BTreeSet::new();
+        }
+        let log_end = |node: NodeId| self.progress(node).map(|progress| progress.log_end);
+        let ahead_of = |node: NodeId| lagging.iter().filter(|other| log_end(**other) > log_end(node)).count();
+        lagging.iter().copied().filter(|node| ahead_of(*node) < missing).collect()
     }
 
     /// Whether a follower should be in the ISR.
@@ -264,6 +284,40 @@ mod tests {
         }
         let (at, isr) = asked.unwrap();
         assert!(isr == [0] && at > 3_000, "{isr:?} at {at}");
+    }
+
+    /// Both followers lack three records, and the topic needs two replicas in sync.
+    fn with_slow_followers() -> Leader {
+        let mut leader = Leader::new(&[0, 1, 2]);
+        leader.replica.config = ReplicaConfig::new(2, crate::Durability::QuorumFsync);
+        (0..3).for_each(|_| leader.append());
+        leader.hear(1, 3, 0);
+        leader.hear(2, 3, 0);
+        leader
+    }
+
+    #[test]
+    fn members_that_the_minimum_needs_stay_for_30_seconds() {
+        let mut leader = with_slow_followers();
+        assert_eq!([600, 2_100, 30_000].map(|now| leader.review(now)), [None, None, None]);
+        assert_eq!(leader.review(30_001), Some(vec![0]));
+    }
+
+    #[test]
+    fn a_slow_member_leaves_once_another_is_ahead() {
+        for lacks in [0, 2] {
+            let mut leader = with_slow_followers();
+            leader.hear(2, lacks, 3_000);
+            assert_eq!(leader.review(4_000), Some(vec![0, 2]));
+        }
+    }
+
+    #[test]
+    fn a_fenced_member_does_not_stay_for_the_minimum() {
+        let mut leader = with_slow_followers();
+        let review = Input::ReviewIsr { limits: LIMITS, fenced: BTreeSet::from([NodeId(1), NodeId(2)]) };
+        leader.replica.step(review, Millis(600)).unwrap();
+        assert_eq!(leader.replica.proposal, Some(BTreeSet::from([NodeId(0)])));
     }
 
     #[test]
