@@ -44,6 +44,7 @@ class Tools:
         self.loadgen_bin = pathlib.Path(options.loadgen or self.release / "loadgen")
         self.appender_bin = pathlib.Path(options.appender or self.release / "dsync_appender")
         self.millrace = pathlib.Path(options.millrace or self.release / "millrace")
+        self.is_other_binary = bool(options.millrace)
         self.profile = options.profile
         self.broker_core = options.broker_core
         self.client_core = options.client_core
@@ -83,11 +84,12 @@ class Tools:
         models = [line.split(":")[1].strip() for line in pathlib.Path("/proc/cpuinfo").read_text().splitlines()
                   if line.startswith("model name")]
         file_system = output("stat", "-f", "-c", "%T", str(self.work_dir))
+        source = "the binary from --millrace" if self.is_other_binary else f"Millrace at commit {output('git', 'describe', '--always', '--dirty')}"
         self.rest()
         device = paced_device.describe(self.work_dir)
         self.rest()
         return (f"{len(models)} x {models[0] if models else 'unknown CPU'}, Linux {os.uname().release}, "
-                f"{file_system}, Millrace at commit {output('git', 'rev-parse', '--short', 'HEAD')}, "
+                f"{file_system}, {source}, "
                 f"load before the run {os.getloadavg()[0]:.1f}. {device}")
 
     def loadgen_text(self, arguments):
