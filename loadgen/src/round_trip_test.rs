@@ -241,6 +241,7 @@ fn a_null_broker_that_delivers_passes_each_record_on_once() {
     for _ in 0..2 {
         let report = served.loadgen("e2e --records 640 --batch-records 8");
         assert!(report.is_clean(), "{}", report.table());
-        assert_eq!(report.meter.fetched.records, 640);
+        // The measured window ends with the last acknowledgement, which can precede the last fetch.
+        assert_eq!(report.meter.received_records_in_all, 640);
     }
 }
