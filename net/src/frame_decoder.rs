@@ -95,17 +95,19 @@ impl FrameDecoder {
     }
 
     /// Lend the buffer to receive into, with [`FrameDecoder::wanted`] bytes of room, but not much more than `room_max`.
+    /// While a very large frame arrives, the buffer may have less free space.
     #[must_use]
     pub fn take_buffer(&mut self, room_max: usize) -> BytesMut {
         let wanted = self.wanted().min(room_max);
+        let grows_again =
+            self.next_frame_bytes().is_some_and(|size| self.buffer.len() + wanted < SIZE_BYTES + size);
         let mut buffer = std::mem::take(&mut self.buffer);
         let room = buffer.capacity() - buffer.len();
         if self.frame_bytes >= LARGE_FRAME_BYTES {
-            if room < wanted {
+            // A frame that must grow again fills its buffer first. Otherwise every receive would copy all of it.
+            if room < wanted && (room == 0 || !grows_again) {
                 // Exactly as much as is wanted: what else a receive would bring belongs to the next frame.
-                let mut exact = BytesMut::with_capacity(buffer.len() + wanted);
-                exact.extend_from_slice(&buffer);
-                buffer = exact;
+                buffer = with_exact_space(buffer, wanted);
             }
         } else if wanted > self.read_bytes || room < self.read_bytes / 4 {
             // Else a nearly full buffer is used up first: it saves an allocation for small requests. Not when a large
@@ -161,6 +163,18 @@ impl FrameDecoder {
     fn whole_frame(&self) -> Result<Option<usize>, FrameError> {
         Ok(self.announced_size()?.filter(|size| self.buffer.len() - SIZE_BYTES >= *size))
     }
+}
+
+fn with_exact_space(buffer: BytesMut, space: usize) -> BytesMut {
+    if buffer.len() >= UNSEEN_BYTES_MAX {
+        // The allocator can extend a large block without a copy.
+        let mut bytes = Vec::from(buffer);
+        bytes.reserve_exact(space);
+        return Bytes::from(bytes).into();
+    }
+    let mut exact = BytesMut::with_capacity(buffer.len() + space);
+    exact.extend_from_slice(&buffer);
+    exact
 }
 
 /// What begins with these bytes, if they are told apart: the most common mistakes of a client's settings.
@@ -273,6 +287,26 @@ mod tests {
                 // The first frames teach the size.
                 assert!(seen <= 2 || frame.as_ptr() == start.wrapping_add(4), "frame {seen} was moved");
             }
+        }
+    }
+
+    #[test]
+    fn a_very_large_frame_grows_its_buffer_only_a_few_times() {
+        let content = Vec::from_iter(0..251).repeat(24_000);
+        let (wire, mut decoder) = (frame(&content), FrameDecoder::new(100 << 20, 64 << 10));
+        for piece in [60_000, 60_000, 1_460, usize::MAX] {
+            let (mut rest, mut capacities) = (&wire[..], Vec::new());
+            while !rest.is_empty() {
+                let mut buffer = decoder.take_buffer(usize::MAX);
+                capacities.push(buffer.capacity());
+                capacities.dedup();
+                assert!(capacities.len() <= 6, "in pieces of {piece}: {capacities:?}");
+                let count = (buffer.capacity() - buffer.len()).min(rest.len()).min(piece);
+                assert!(count > 0);
+                buffer.extend_from_slice(rest.split_off(..count).unwrap());
+                decoder.received(buffer);
+            }
+            assert!(decoder.next_frame().unwrap().unwrap() == content);
         }
     }
 
