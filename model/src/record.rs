@@ -132,9 +132,23 @@ pub(crate) fn varlong(body: &mut &[u8]) -> Result<i64, RecordError> {
     Err(RecordError("varint too long"))
 }
 
+const fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)).cast_unsigned()
+}
+
+/// The bytes that [`put_varlong`] appends.
+pub(crate) const fn varlong_size(value: i64) -> usize {
+    (zigzag(value) | 1).ilog2() as usize / 7 + 1
+}
+
+/// The bytes that [`put_nullable`] appends.
+pub(crate) fn nullable_size(bytes: Option<&[u8]>) -> usize {
+    bytes.map_or(1, |bytes| varlong_size(i64::try_from(bytes.len()).unwrap_or(i64::MAX)) + bytes.len())
+}
+
 /// Append the zigzag form of `value`.
 pub(crate) fn put_varlong(out: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    let mut rest = zigzag(value);
     while rest >= 0x80 {
         out.push(u8::try_from(rest & 0x7f).unwrap_or(0) | 0x80);
         rest >>= 7;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::record::{put_nullable, put_varlong};
+use crate::record::{nullable_size, put_nullable, put_varlong, varlong_size};
 use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, RecordBatch, Sequence};
 
 /// Collects records and lays a checked batch of message format 2 around them, uncompressed.
@@ -74,18 +74,22 @@ impl RecordBatchBuilder {
             self.base_timestamp = timestamp;
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
-        let mut body = vec![0];
-        put_varlong(&mut body, timestamp - self.base_timestamp);
-        put_varlong(&mut body, i64::from(self.count));
-        put_nullable(&mut body, key);
-        put_nullable(&mut body, value);
-        put_varlong(&mut body, i64::try_from(headers.len()).unwrap_or(i64::MAX));
-        for (key, value) in headers {
-            put_nullable(&mut body, Some(key.as_bytes()));
-            put_nullable(&mut body, *value);
-        }
-        put_varlong(&mut self.records, i64::try_from(body.len()).unwrap_or(i64::MAX));
-        self.records.extend_from_slice(&body);
+        let (timestamp_delta, offset_delta) = (timestamp - self.base_timestamp, i64::from(self.count));
+        let header_count = i64::try_from(headers.len()).unwrap_or(i64::MAX);
+        let header_fields = || headers.iter().flat_map(|(key, value)| [Some(key.as_bytes()), *value]);
+        let numbers = [timestamp_delta, offset_delta, header_count].map(varlong_size);
+        let fields = [key, value].into_iter().chain(header_fields()).map(nullable_size);
+        let size = 1 + fields.chain(numbers).sum::<usize>();
+        let (out, length) = (&mut self.records, i64::try_from(size).unwrap_or(i64::MAX));
+        out.reserve(varlong_size(length) + size);
+        put_varlong(out, length);
+        out.push(0);
+        put_varlong(out, timestamp_delta);
+        put_varlong(out, offset_delta);
+        put_nullable(out, key);
+        put_nullable(out, value);
+        put_varlong(out, header_count);
+        header_fields().for_each(|field| put_nullable(out, field));
         self.count += 1;
         self
     }
@@ -164,6 +168,22 @@ mod tests {
                 Record { offset: Offset(41), timestamp: 990, key: None, value: None, headers },
             ]
         );
+    }
+
+    #[test]
+    fn record_lengths_are_right_at_each_varint_boundary() {
+        for size in [0, 63, 64, 8191, 8192] {
+            let (text, delta) = ("x".repeat(size), i64::try_from(size).unwrap());
+            let bytes = Some(text.as_bytes());
+            let timestamps = [0, delta, -delta - 1, i64::MAX, i64::MIN].repeat(14);
+            let add = |batch: RecordBatchBuilder, at: &i64| {
+                batch.record_with_headers(*at, bytes, bytes, &[(&text, bytes), ("", None)])
+            };
+            let built = timestamps.iter().fold(RecordBatchBuilder::new(Offset::ZERO), add).build();
+            let records = Vec::from_iter(RecordBatch::parse(&built).unwrap().iter().map(Result::unwrap));
+            assert_eq!(Vec::from_iter(records.iter().map(|it| it.timestamp)), timestamps);
+            assert!(records.iter().all(|it| it.value == bytes && it.headers[0].key == text));
+        }
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use model::{ErrorCode, Offset, RecordBatchBuilder};
 use replication::lane::PartitionKey;
 use replication::link::{RecordsOperation, RecordsReply, RecordsRequest};
@@ -12,6 +14,9 @@ use crate::partitions::append_sequence::{AppendSequence, Retry, Stamp};
 use crate::partitions::leader_calls::{call_leader, error_of, retry_pauses};
 use crate::partitions::transactions::new_producer_id;
 use crate::shard::services::ShardServices;
+
+/// A larger batch is built on another thread, because the copy and the checksum would stall the shard.
+const INLINE_BYTES_MAX: usize = 2 << 20;
 
 /// An idempotent producer for one partition. It has one batch in flight, so its user collects the next one meanwhile.
 #[derive(Debug)]
@@ -55,13 +60,13 @@ pub async fn append<E: Effects>(
 ) -> Result<Offset, AppendFailure> {
     let (clock, numbers, mut next_pause) = (shard.effects.clock(), &mut appender.numbers, retry_pauses());
     let request = RecordsRequest { key: appender.key, operation: RecordsOperation::Append };
-    let mut stamped = None;
+    let (records, mut stamped) = (Arc::new(records), None);
     loop {
         let batch = match stamped.take() {
             Some(batch) => batch,
             None => {
-                let Stamp { producer, sequence } = Box::pin(next_stamp(shard, numbers, deadline)).await?;
-                records.clone().producer(producer.id, producer.epoch, sequence).build()
+                let stamp = Box::pin(next_stamp(shard, numbers, deadline)).await?;
+                build(&shard.effects, Arc::clone(&records), stamp).await
             }
         };
         let (code, message) =
@@ -80,6 +85,15 @@ pub async fn append<E: Effects>(
         stamped = (retry == Retry::SameBatch).then_some(batch);
         clock.sleep_until(retry_at).await;
     }
+}
+
+async fn build<E: Effects>(effects: &E, records: Arc<RecordBatchBuilder>, stamp: Stamp) -> Bytes {
+    let (Stamp { producer, sequence }, size) = (stamp, records.size());
+    let job = move || (*records).clone().producer(producer.id, producer.epoch, sequence).build();
+    if size <= INLINE_BYTES_MAX {
+        return job();
+    }
+    Box::pin(effects.compute(job)).await.expect("building a batch does not panic")
 }
 
 /// Begin a batch, with a new producer id if one is needed.

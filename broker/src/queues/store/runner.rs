@@ -198,6 +198,10 @@ impl<E: Effects> Runner<E> {
             match &self.log {
                 StoreLog::Local(log) => log.append(&mut out.batches).await,
                 StoreLog::Shared(log) => {
+                    // The machine has just copied a large message, and the log copies it again.
+                    if out.batches.iter().any(|batch| batch.bytes.len() > 2 * TURN_BYTES) {
+                        yield_now().await;
+                    }
                     log.append(&out.batches, || self.is_wanted()).await?;
                     out.batches.clear();
                     // The append is a change too, but needs no turn. The checks below see all others.
