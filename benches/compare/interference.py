@@ -129,7 +129,7 @@ def latency_ms(build: Broker, seconds: float) -> dict[str, float]:
 
 
 def add_pair(table: Table, subject: str, kind: str, calm: dict[str, float], beside: dict[str, float]) -> None:
-    for label, figures in (("alone", calm), (kind, beside)):
+    for label, figures in ((f"before {kind}", calm), (kind, beside)):
         for name, value in figures.items():
             table.add(f"{label}: {name}, ms", subject, value)
     for name in ("p99", "produce p99"):
