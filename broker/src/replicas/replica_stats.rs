@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use model::{NodeId, Offset};
 use replication::Role;
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
 use super::partition::Partition;
 use super::replica_state::Transition;
+use crate::logging::LineLimit;
 use crate::metrics::{FollowerStats, ReplicationStats};
 
 /// Counters of one shard.
@@ -20,6 +21,16 @@ pub struct ReplicaStats {
     elections: Cell<u64>,
     /// Lanes on which partitions of this shard follow: those that are down, and those that are up.
     lanes: [Cell<u64>; 2],
+    isr_lines: IsrLines,
+}
+
+/// One slow broker changes the ISR of thousands of partitions, so only some changes are logged.
+struct IsrLines(LineLimit);
+
+impl Default for IsrLines {
+    fn default() -> Self {
+        Self(LineLimit::new(10, Duration::from_secs(10)))
+    }
 }
 
 impl ReplicaStats {
@@ -43,6 +54,13 @@ impl ReplicaStats {
         partition.look_at_replica(|replica| {
             add_if(&self.isr_shrinks, !isr_before.is_subset(replica.isr()));
             add_if(&self.isr_expands, !replica.isr().is_subset(isr_before));
+            if replica.isr() != isr_before
+                && let Some(left_out) = self.isr_lines.0.next(partition.effects.clock().now())
+            {
+                let [from, to] =
+                    [isr_before, replica.isr()].map(|isr| Vec::from_iter(isr.iter().map(|it| it.0)));
+                tracing::info!(partition = %partition.name, ?from, ?to, left_out, "ISR changed");
+            }
         });
         add_if(&self.elections, transition == Transition::Elected);
     }
