@@ -6,7 +6,7 @@ use model::{NodeId, Offset};
 
 use crate::{Action, Millis, PartitionReplica, ReplicationError, Role};
 
-/// How long a member that `min.insync.replicas` needs may lag. It is Kafka's default for every member.
+/// How long a needed member may lag. It is Kafka's default for every member.
 const NEEDED_BEHIND_MS_MAX: u64 = 30_000;
 
 /// How long a replica may lag before its leader wants another ISR.
@@ -96,6 +96,19 @@ impl PartitionReplica {
         })
     }
 
+    /// Let the members that a partition needs lag for 30 s, whatever the [`LagLimits`] are. One large batch can delay all followers at once.
+    pub const fn keep_needed_members(&mut self) {
+        self.keeps_needed_members = true;
+    }
+
+    /// With fewer members, writes would fail, or would be acknowledged with one copy of three or more.
+    fn needed_members(&self) -> usize {
+        if !self.keeps_needed_members {
+            return 0;
+        }
+        self.config.min_insync_replicas().max(if self.record.replicas.len() >= 3 { 2 } else { 1 })
+    }
+
     /// Look at how everybody keeps up, and ask for another ISR if that is due; else ask again for what has not been answered.
     pub(crate) fn review_isr(
         &mut self,
@@ -112,7 +125,7 @@ impl PartitionReplica {
             replicas.filter(|node| !self.record.has_left(*node, self.config)).collect();
         let (mut wanted, lagging): (BTreeSet<NodeId>, _) =
             candidates.into_iter().partition(|node| *node == self.node || self.belongs(*node, limits, now));
-        let missing = self.config.min_insync_replicas().saturating_sub(wanted.len());
+        let missing = self.needed_members().saturating_sub(wanted.len());
         wanted.extend(self.still_needed(lagging, missing, now));
         if wanted == *self.proposal.as_ref().unwrap_or(&self.record.isr) {
             actions.extend(self.unanswered());
@@ -149,7 +162,7 @@ impl PartitionReplica {
         }
     }
 
-    /// The lagging members that stay, because the ISR would be `missing` so many. Removing them would turn slow writes into errors.
+    /// The lagging members that stay, because the ISR would be `missing` so many.
     ///
     /// Only those with the longest logs stay, so no record is committed without them. Equal logs all stay, since any may finish first.
     fn still_needed(&self, mut lagging: BTreeSet<NodeId>, missing: usize, now: Millis) -> BTreeSet<NodeId> {
@@ -290,6 +303,7 @@ mod tests {
     fn with_slow_followers() -> Leader {
         let mut leader = Leader::new(&[0, 1, 2]);
         leader.replica.config = ReplicaConfig::new(2, crate::Durability::QuorumFsync);
+        leader.replica.keep_needed_members();
         (0..3).for_each(|_| leader.append());
         leader.hear(1, 3, 0);
         leader.hear(2, 3, 0);
@@ -301,6 +315,24 @@ mod tests {
         let mut leader = with_slow_followers();
         assert_eq!([600, 2_100, 30_000].map(|now| leader.review(now)), [None, None, None]);
         assert_eq!(leader.review(30_001), Some(vec![0]));
+    }
+
+    #[test]
+    fn the_last_follower_of_three_replicas_stays_for_30_seconds() {
+        let mut leader = with_slow_followers();
+        leader.replica.config = CONFIG;
+        assert_eq!(leader.review(2_100), None);
+        leader.hear(2, 2, 2_200);
+        assert_eq!(leader.review(3_000), Some(vec![0, 2]));
+        leader.grant(&[0, 2], 3_000);
+        assert_eq!([30_000, 33_000].map(|now| leader.review(now)), [None, Some(vec![0])]);
+    }
+
+    #[test]
+    fn strict_limits_remove_needed_members_too() {
+        let mut leader = with_slow_followers();
+        leader.replica.keeps_needed_members = false;
+        assert_eq!(leader.review(600), Some(vec![0]));
     }
 
     #[test]

@@ -54,6 +54,7 @@ pub struct PartitionReplica {
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     /// How those who follow have kept up in this epoch.
     pub(crate) lags: BTreeMap<NodeId, Lag>,
+    pub(crate) keeps_needed_members: bool,
     /// Everybody that the controller has been asked to let in since the newest record.
     pub(crate) asked: BTreeSet<NodeId>,
     /// The ISR asked for last, until a newer record comes.
@@ -124,6 +125,7 @@ impl PartitionReplica {
             cutting: None,
             progress: BTreeMap::new(),
             lags: BTreeMap::new(),
+            keeps_needed_members: false,
             asked: BTreeSet::new(),
             proposal: None,
             settled: None,

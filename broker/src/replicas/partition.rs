@@ -230,8 +230,11 @@ impl<E: Effects> Partition<E> {
     }
 
     /// Ask for the ISR that followers deserve, if this node leads; say whether time alone will not change that.
-    pub(super) fn review(&self, limits: LagLimits, fenced: &BTreeSet<NodeId>) -> bool {
+    pub(super) fn review(&self, limits: LagLimits, is_strict: bool, fenced: &BTreeSet<NodeId>) -> bool {
         if self.leads() {
+            if !is_strict {
+                self.state.borrow_mut().keep_needed_members();
+            }
             let fenced = self.look_at_replica(|it| {
                 it.record().replicas.keys().copied().filter(|node| fenced.contains(node)).collect()
             });

@@ -185,6 +185,10 @@ impl ReplicaState {
         &self.replica
     }
 
+    pub(super) const fn keep_needed_members(&mut self) {
+        self.replica.keep_needed_members();
+    }
+
     /// Whether the log can take what a leader sends.
     pub(super) const fn can_follow(&self) -> bool {
         self.fault.is_none()

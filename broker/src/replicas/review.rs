@@ -35,6 +35,7 @@ impl<E: Effects> ReplicaManager<E> {
     pub async fn review(self: Rc<Self>, limits: LagLimits) {
         // Of each replica that cannot be used, in which epoch that was found.
         let (mut fenced, mut unusable) = (BTreeSet::new(), BTreeMap::new());
+        let is_strict = self.config().is_set("replica.lag.time.max.ms");
         while !self.is_stopping() {
             let is_fenced: BTreeSet<NodeId> =
                 self.image().brokers().filter(|it| !it.is_active()).map(|it| it.id).collect();
@@ -48,7 +49,7 @@ impl<E: Effects> ReplicaManager<E> {
                     let is_at_rest = match self.hosted(key.topic, key.partition).filter(|it| it.is_usable()) {
                         Some(partition) => {
                             unusable.remove(key);
-                            partition.review(limits, &fenced)
+                            partition.review(limits, is_strict, &fenced)
                         }
                         None => self.withdraw(*key, &mut unusable),
                     };

@@ -69,23 +69,25 @@ fn a_member_of_the_isr_that_cannot_be_reached_is_waited_for_until_it_has_left() 
 }
 
 #[test]
-fn a_write_waits_for_slow_followers_that_the_minimum_needs() {
-    in_world(2, async |world| {
-        let mut cluster = Cluster::start_with(world, 1, 2).await;
-        cluster.pass(MOMENT).await;
-        let mut client = cluster.client(1).await;
-        for follower in [2, 3] {
-            cluster.world.suspend(&name(follower));
-        }
-        send_produce(&mut client, "t", &[0], -1, &batch("x")).await.unwrap();
-        cluster.pass(Duration::from_millis(1_500)).await;
-        assert_eq!(cluster.record.isr.len(), 3);
-        cluster.world.resume(&name(3));
-        cluster.pass(Duration::from_secs(2)).await;
-        assert_eq!((produced(&mut client).await, cluster.record.isr.len()), (Some(vec![(0, 0)]), 2));
-        cluster.world.resume(&name(2));
-        cluster.heal().await;
-    });
+fn a_write_waits_for_one_of_two_slow_followers() {
+    for min_isr in [1, 2] {
+        in_world(2, async |world| {
+            let mut cluster = Cluster::start_with(world, 1, min_isr).await;
+            cluster.pass(MOMENT).await;
+            let mut client = cluster.client(1).await;
+            for follower in [2, 3] {
+                cluster.world.suspend(&name(follower));
+            }
+            send_produce(&mut client, "t", &[0], -1, &batch("x")).await.unwrap();
+            cluster.pass(Duration::from_millis(1_500)).await;
+            assert_eq!(cluster.record.isr.len(), 3);
+            cluster.world.resume(&name(3));
+            cluster.pass(Duration::from_secs(2)).await;
+            assert_eq!((produced(&mut client).await, cluster.record.isr.len()), (Some(vec![(0, 0)]), 2));
+            cluster.world.resume(&name(2));
+            cluster.heal().await;
+        });
+    }
 }
 
 /// A record that only its leader has is not acknowledged to acks=all; when another leads, the old leader cuts it off and takes what
