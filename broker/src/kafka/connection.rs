@@ -523,7 +523,7 @@ const ANSWER_WANTED_CHECK: Duration = Duration::from_millis(200);
 /// Why the reader stopped before the client closed.
 #[derive(Debug, thiserror::Error)]
 enum ReadEnd {
-    #[error(transparent)]
+    #[error("{0}{setting}", setting = if matches!(.0, FrameError::TooLarge { .. }) { " (socket.request.max.bytes)" } else { "" })]
     Frame(#[from] FrameError),
     #[error(transparent)]
     Request(#[from] CloseReason),

@@ -21,7 +21,8 @@ pub struct ReplicaStats {
     elections: Cell<u64>,
     /// Lanes on which partitions of this shard follow: those that are down, and those that are up.
     lanes: [Cell<u64>; 2],
-    isr_lines: IsrLines,
+    /// For users' topics, and for internal ones.
+    isr_lines: [IsrLines; 2],
 }
 
 /// One slow broker changes the ISR of thousands of partitions, so only some changes are logged.
@@ -54,12 +55,15 @@ impl ReplicaStats {
         partition.look_at_replica(|replica| {
             add_if(&self.isr_shrinks, !isr_before.is_subset(replica.isr()));
             add_if(&self.isr_expands, !replica.isr().is_subset(isr_before));
+            let lines = &self.isr_lines[usize::from(partition.name.topic.starts_with("__"))].0;
             if replica.isr() != isr_before
-                && let Some(left_out) = self.isr_lines.0.next(partition.effects.clock().now())
+                && let Some(left_out) = lines.next(partition.effects.clock().now())
             {
                 let [from, to] =
                     [isr_before, replica.isr()].map(|isr| Vec::from_iter(isr.iter().map(|it| it.0)));
-                tracing::info!(partition = %partition.name, ?from, ?to, left_out, "ISR changed");
+                if replica.is_under_min_isr() {
+ tracing::warn!(partition = %partition.name, ?from, ?to, left_out, "ISR changed, and is below min.insync.replicas");
+} else { tracing::info!(partition = %partition.name, ?from, ?to, left_out, "ISR changed"); }
             }
         });
         add_if(&self.elections, transition == Transition::Elected);
