@@ -143,7 +143,7 @@ impl AccessChange {
             }),
             Wire::RemoveDelegationToken(it) => Self::RemoveToken(it.token_id.clone()),
             Wire::Config(it) => Self::Entry(Entry {
-                kind: [EntryKind::User, EntryKind::GlobalParameter]
+                kind: [EntryKind::User, EntryKind::GlobalParameter, EntryKind::SealingKey]
                     .into_iter()
                     .find(|kind| *kind as i8 == it.resource_type)?,
                 name: it.resource_name.clone(),

@@ -11,6 +11,8 @@ pub(crate) enum EntryKind {
     User = 119,
     /// RabbitMQ's global parameters. The name is empty, the key is the parameter's name, and the value is JSON.
     GlobalParameter = 120,
+    /// A key that encrypts secrets outside the metadata. The name is empty, and the key and the value are random texts.
+    SealingKey = 121,
 }
 
 /// Resource types from this one on are Millrace's.

@@ -18,6 +18,7 @@ mod properties;
 pub mod properties_file;
 pub mod proxy;
 pub mod sasl;
+mod sealing;
 pub mod tls;
 
 pub use account::{Account, TopicPermission, UserLimit};
@@ -30,6 +31,7 @@ pub use one_step::{ConfiguredUser, Proof};
 pub use principal::Principal;
 pub use profile::Profile;
 pub use properties::{Error, Properties};
+pub use sealing::SealingKey;
 
 /// The value that `-DNAME=VALUE` gives a system property, among the options of a Java program.
 #[must_use]

@@ -14,8 +14,10 @@ use runtime::{Clock, Effects};
 
 use super::calls::{RETRY_PAUSE, call, log_key, unless_metadata};
 use super::leadership::{Leadership, members};
+use super::secrets;
 use crate::coordination::runner::{CoordinatorLog, LoadError};
 use crate::health::Kind;
+use crate::metadata::MetadataImage;
 use crate::queues::losses;
 use crate::queues::pipes::Place;
 use crate::replicas::Partition;
@@ -72,7 +74,7 @@ async fn load<E: Effects>(
     term: Term,
     used: TableVersion,
 ) -> Option<RoutingTable> {
-    let table = match replay(log).await {
+    let table = match replay(log, &shard.image()).await {
         Ok(table) => table,
         Err(error) => {
             wait_after(shard, log, error).await;
@@ -110,11 +112,11 @@ async fn wait_after<E: Effects>(shard: &ShardServices<E>, log: &Partition<E>, er
     }
 }
 
-async fn replay(log: &impl CoordinatorLog) -> Result<RoutingTable, LoadError> {
+async fn replay(log: &impl CoordinatorLog, image: &MetadataImage) -> Result<RoutingTable, LoadError> {
     let (mut table, mut result) = (RoutingTable::default(), Ok(()));
     let replayed = log.replay(|batch| {
         if result.is_ok() && !batch.is_control() {
-            result = apply_batch(&mut table, &batch)
+            result = apply_batch(&mut table, &batch, image)
                 .map_err(|error| LoadError::Record(batch.base_offset(), error.to_string()));
         }
     });
@@ -122,11 +124,16 @@ async fn replay(log: &impl CoordinatorLog) -> Result<RoutingTable, LoadError> {
     result.map(|()| table)
 }
 
-fn apply_batch(table: &mut RoutingTable, batch: &RecordBatch<'_>) -> anyhow::Result<()> {
+fn apply_batch(
+    table: &mut RoutingTable,
+    batch: &RecordBatch<'_>,
+    image: &MetadataImage,
+) -> anyhow::Result<()> {
     let bytes = storage::unpacked_records(batch)?;
     for record in RecordIter::new(&bytes, batch.record_count(), batch.base_offset(), batch.base_timestamp()) {
         let record = record?;
-        table.apply(Record::from_log(record.key.unwrap_or_default(), record.value)?);
+        let record = Record::from_log(record.key.unwrap_or_default(), record.value)?;
+        table.apply(secrets::open(record, secrets::keys(image)));
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use runtime::sync::Notify;
 use runtime::{Clock, Effects, yield_now};
 
 use super::calls::{CALL_TIMEOUT, RETRY_PAUSE, call, retry};
-use super::following;
+use super::{following, secrets};
 use crate::coordination::runner::{CoordinatorLog, LogRecord};
 use crate::metadata::MetadataImage;
 use crate::mutant::{Mutant, planted};
@@ -103,6 +103,9 @@ impl<E: Effects> Leadership<E> {
         change: &Change,
         author: Option<&Author>,
     ) -> Reply {
+        if secrets::ensure_key(&self.shard, change).await.is_err() {
+            return retry("the controller has not stored the key for the secrets of relays");
+        }
         if !self.leader.borrow_mut().admit(gateway, number) {
             return retry("a later request has overtaken this one");
         }
@@ -173,8 +176,12 @@ impl<E: Effects> Leadership<E> {
     }
 
     fn append(&self, records: &[Record]) -> bool {
-        let records: Vec<_> =
-            records.iter().map(Record::to_log).map(|(key, value)| LogRecord { key, value }).collect();
+        let image = self.shard.image();
+        let encode = |record| {
+            let (key, value) = secrets::seal(record, secrets::keys(&image))?.to_log();
+            Some(LogRecord { key, value })
+        };
+        let Some(records) = records.iter().map(encode).collect::<Option<Vec<_>>>() else { return false };
         let (epoch, now_ms) = (LeaderEpoch(self.term.epoch), self.shard.effects.clock().unix_ms());
         self.appended.notify_one();
         CoordinatorLog::append(&self.log, &records, None, epoch, now_ms).is_ok()

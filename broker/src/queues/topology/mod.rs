@@ -7,6 +7,7 @@ mod changes;
 mod election;
 mod following;
 mod leadership;
+mod secrets;
 mod view;
 
 use std::rc::Rc;
