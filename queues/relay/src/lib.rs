@@ -27,8 +27,11 @@ pub use status::{Counts, State, Status};
 /// An error is a clause for the operator. It never contains a secret.
 pub type Result<T = ()> = std::result::Result<T, String>;
 
-/// One of a relay's two connections: 0 or 1.
+/// One of a relay's connections. Messages move between 0 and 1, and a bridge reads its cluster's retained messages over 2.
 pub type End = usize;
+
+/// The most connections of a relay.
+pub const ENDS_MAX: usize = 3;
 
 /// A relay's kind, virtual host and name.
 pub type RelayId = (Kind, std::sync::Arc<str>, std::sync::Arc<str>);

@@ -11,4 +11,8 @@ model::mutants! {
     IgnoresHops,
     /// A bridge discards its sessions whenever it connects.
     StartsClean,
+    /// A bridge does not copy the retained messages again after a lost connection.
+    CopiesOnce,
+    /// A bridge copies a retained message that this cluster has already.
+    CopiesEqualValues,
 }

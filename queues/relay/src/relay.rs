@@ -1,4 +1,4 @@
-//! Keeps the two connections of a shovel or a bridge. Each is replaced on its own, so an outage of one broker returns nothing to the other.
+//! Keeps the connections of a shovel or a bridge. Each is replaced on its own, so an outage of one broker returns nothing to the other.
 
 use bytes::{Bytes, BytesMut};
 
@@ -45,7 +45,7 @@ struct Side {
 /// A running shovel or bridge.
 pub struct Relay {
     machine: Box<dyn Machine>,
-    sides: [Side; 2],
+    sides: Vec<Side>,
     pause_max_ms: u64,
     turn: Turn,
     stop_by_ms: Option<u64>,
@@ -70,7 +70,9 @@ impl Relay {
     }
 
     fn with(machine: Box<dyn Machine>, definition: &Definition) -> Self {
-        let sides = definition.ends.clone().map(|endpoints| Side { endpoints, ..Side::default() });
+        let survey = matches!(definition.rules, Rules::Bridge(_)).then(|| &definition.ends[0]);
+        let ends = definition.ends.iter().chain(survey).cloned();
+        let sides = ends.map(|endpoints| Side { endpoints, ..Side::default() }).collect();
         Self {
             machine,
             sides,
@@ -86,8 +88,8 @@ impl Relay {
         let is_overdue = self.stop_by_ms.is_some_and(|it| now_ms + FAREWELL_MS >= it);
         self.turn = Turn { now_ms, unix_ms, bytes_max, is_overdue, ..self.turn };
         // What one connection sends or skips can allow an acknowledgement on the other.
-        for end in [0, 1, 0] {
-            let side = &mut self.sides[end];
+        for end in [0, 2, 1, 0] {
+            let Some(side) = self.sides.get_mut(end) else { continue };
             if side.opened_ms.is_none()
                 && now_ms >= side.retry_at_ms
                 && !self.turn.is_stopping
@@ -110,7 +112,7 @@ impl Relay {
     /// The connection that must exist, with its number. When the number changes, the caller replaces the connection.
     #[must_use]
     pub fn connection(&self, end: End) -> Option<(usize, &Endpoint)> {
-        let side = &self.sides[end];
+        let side = self.sides.get(end)?;
         side.opened_ms.map(|_| (side.attempts, side.endpoint()))
     }
 

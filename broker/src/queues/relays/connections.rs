@@ -13,7 +13,7 @@ use anyhow::{anyhow, ensure};
 use bytes::BytesMut;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, select};
-use relay::{End, Relay, Remote};
+use relay::{ENDS_MAX, End, Relay, Remote};
 use runtime::{Effects, yield_now};
 use security::ClientSecurity;
 
@@ -31,7 +31,7 @@ pub(super) struct Connections<'a, E: Effects> {
     accept: &'a dyn Fn(InProcess),
     relay: &'a RefCell<Relay>,
     /// Each with its number.
-    open: [Option<(usize, LocalBoxFuture<'a, Failure>)>; 2],
+    open: [Option<(usize, LocalBoxFuture<'a, Failure>)>; ENDS_MAX],
 }
 
 impl<'a, E: Effects> Connections<'a, E> {
@@ -40,7 +40,7 @@ impl<'a, E: Effects> Connections<'a, E> {
         accept: &'a dyn Fn(InProcess),
         relay: &'a RefCell<Relay>,
     ) -> Self {
-        Self { shard, accept, relay, open: [None, None] }
+        Self { shard, accept, relay, open: Default::default() }
     }
 
     /// Wakes the task if the relay needs another turn.

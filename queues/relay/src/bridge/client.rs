@@ -12,8 +12,8 @@ use crate::{Endpoint, Result};
 
 /// Publishes take the packet ids up to this one, and subscriptions those above it.
 pub(super) const PUBLISH_ID_MAX: u16 = 60_000;
-/// Enough packet ids for the current and the removed filters of one side.
-const SUBSCRIBE_IDS: u16 = 1_000;
+/// Enough packet ids for several rounds of the current and the removed filters of one side.
+const SUBSCRIBE_IDS: u16 = 5_000;
 const MARK_ID: u16 = u16::MAX - 1;
 const UNSUBSCRIBE_ID: u16 = u16::MAX;
 /// MQTT 3.1.1 does not announce how many publishes a broker takes at once. This is what hosted services allow.
@@ -85,6 +85,7 @@ pub(super) struct Client {
     pub(super) version: Version,
     /// The subscriptions without a response, by their packet ids.
     subscribing: Vec<(u16, String)>,
+    subscribes: u16,
     /// A subscription that the broker has refused or has limited to QoS 0.
     pub(super) refused: Option<String>,
     skipped_bytes: usize,
@@ -107,6 +108,7 @@ impl Client {
             step: Step::Connecting,
             version,
             subscribing: Vec::new(),
+            subscribes: 0,
             refused: None,
             skipped_bytes: 0,
             window: if session.dialect == Dialect::Plain { PLAIN_WINDOW } else { WINDOW_MAX },
@@ -151,30 +153,32 @@ impl Client {
     }
 
     /// Each filter has its own packet, because some brokers take only a few in one.
-    pub(super) fn subscribe(&mut self, side: &Side, retain_handling: RetainHandling) {
-        // The previous call may still wait for its responses, so calls take turns with two ranges of ids.
-        let is_taken = self.subscribing.last().is_some_and(|it| it.0 <= PUBLISH_ID_MAX + SUBSCRIBE_IDS);
-        let (properties, mut ids) =
-            (Properties::NONE, PUBLISH_ID_MAX + 1 + u16::from(is_taken) * SUBSCRIBE_IDS..);
-        let options = Options { qos: 1, no_local: true, retain_as_published: true, retain_handling };
-        for (filter, id) in side.filters.iter().zip(&mut ids) {
-            self.send(&Packet::Subscribe { id, properties, filters: vec![(filter, options)] });
+    pub(super) fn subscribe(&mut self, filters: &[String], options: Options) {
+        for filter in filters {
+            let id = self.next_subscribe_id();
+            let filters = vec![(&**filter, options)];
+            self.send(&Packet::Subscribe { id, properties: Properties::NONE, filters });
             self.subscribing.push((id, filter.clone()));
         }
-        for (filter, id) in side.removed.iter().filter(|it| !side.filters.contains(it)).zip(ids) {
-            self.send(&Packet::Unsubscribe { id, properties, filters: vec![filter] });
+    }
+
+    /// Subscribe to what a bridge forwards, and remove the subscriptions of its earlier definitions.
+    pub(super) fn follow(&mut self, side: &Side, retain_handling: RetainHandling) {
+        self.subscribe(&side.filters, forwarding(retain_handling));
+        for filter in side.removed.iter().filter(|it| !side.filters.contains(it)) {
+            let id = self.next_subscribe_id();
+            self.send(&Packet::Unsubscribe { id, properties: Properties::NONE, filters: vec![filter] });
         }
+    }
+
+    const fn next_subscribe_id(&mut self) -> u16 {
+        self.subscribes = self.subscribes % SUBSCRIBE_IDS + 1;
+        PUBLISH_ID_MAX + self.subscribes
     }
 
     /// Add a subscription that only records a fact in the session.
     pub(super) fn mark(&mut self, filter: &str) {
-        let options = Options {
-            qos: 1,
-            no_local: true,
-            retain_as_published: true,
-            retain_handling: RetainHandling::Never,
-        };
-        let filters = vec![(filter, options)];
+        let filters = vec![(filter, forwarding(RetainHandling::Never))];
         self.send(&Packet::Subscribe { id: MARK_ID, properties: Properties::NONE, filters });
     }
 
@@ -309,6 +313,11 @@ impl Client {
             header.len() + header[1..].iter().rfold(0, |length, byte| length << 7 | usize::from(byte & 0x7F));
         Some(Event::Oversized((header[0] & 0b110 != 0).then_some(id)))
     }
+}
+
+/// The options of a subscription whose messages are forwarded.
+pub(super) const fn forwarding(retain_handling: RetainHandling) -> Options {
+    Options { qos: 1, no_local: true, retain_as_published: true, retain_handling }
 }
 
 fn explain(reason: Reason, properties: Properties<'_>) -> String {

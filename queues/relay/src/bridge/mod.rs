@@ -5,18 +5,21 @@
 //! leaves them unacknowledged, and later reconnects to get them again.
 
 mod client;
+mod copying;
 mod direction;
 mod retained;
 mod rules;
+mod survey;
+mod values;
 
 use bytes::{Buf, Bytes, BytesMut};
-use mqtt::{Publish, RetainHandling, Version, topic};
+use mqtt::{Publish, RetainHandling, Version};
 
 use self::client::{Client, Dialect, Event, Session};
-use self::direction::{Direction, has_passed};
-use self::retained::{BURST, RetainedCopy, Stage};
-use self::rules::marker;
+use self::direction::Direction;
+use self::retained::{RetainedCopy, Stage};
 pub(crate) use self::rules::{Rules, note_removed_filters};
+use self::survey::Survey;
 use crate::machine::{Machine, Phase, Turn};
 use crate::mutant::{Mutant, planted};
 use crate::window::WINDOW_MAX;
@@ -24,6 +27,8 @@ use crate::{Context, Definition, End, Endpoint, Kind, Result, Status};
 
 const LOCAL: End = 0;
 const REMOTE: End = 1;
+/// A second local connection, which exists during a [`Survey`].
+const SURVEY: End = 2;
 /// The local Receive Maximum after an overflow, which only large messages cause.
 const SMALL_WINDOW: u16 = 32;
 /// How often a refused subscription is tried again.
@@ -52,6 +57,7 @@ pub(crate) struct Bridge {
     directions: [Direction; 2],
     subscriptions: [Subscriptions; 2],
     copy: RetainedCopy,
+    survey: Option<Survey>,
     /// What the local connection has last made of the marker: subscribed to it, or unsubscribed.
     is_marked: Option<bool>,
     has_small_window: bool,
@@ -78,6 +84,7 @@ impl Bridge {
             directions: [Direction::new(), Direction::new()],
             subscriptions: [Subscriptions::Deferred(0); 2],
             copy: RetainedCopy::default(),
+            survey: None,
             is_marked: None,
             has_small_window: false,
             has_overflowed: false,
@@ -99,69 +106,24 @@ impl Bridge {
         self.directions[end].window.forget(|message| is_present && message.qos > 0);
         self.subscriptions[end] = match self.subscriptions[end] {
             _ if client.version == Version::V5 => {
-                client.subscribe(&self.rules.sides[end], RetainHandling::Never);
+                client.follow(&self.rules.sides[end], RetainHandling::Never);
                 Subscriptions::Sent(now_ms)
             }
             Subscriptions::Granted if is_present => Subscriptions::Granted,
+            // Their SUBACK may have been omitted.
+            Subscriptions::Sent(_) if is_present && self.copy.is_flooding() => Subscriptions::Granted,
             _ => Subscriptions::Deferred(now_ms),
         };
-        let may_have_backlog = is_present == (end == LOCAL);
         // A broker that keeps no sessions would start a flood again at each of its connections.
         let starts =
             !is_present && self.copy.stage != Stage::Backlog && (end == LOCAL || !self.copy.is_flooding());
+        self.copy.is_full |= !is_present;
         if starts {
             self.copy.enter(Stage::Backlog);
         }
-        if may_have_backlog && (starts || end == LOCAL) {
+        // Only a new local session is sure to have no backlog.
+        if is_present || (starts && end == REMOTE) {
             self.copy.prolong(now_ms);
-        }
-    }
-
-    fn on_marker(&mut self, now_ms: u64, has_existed: bool) {
-        if self.copy.stage == Stage::Unknown {
-            self.copy.enter(if has_existed { Stage::Done } else { Stage::Backlog });
-            self.copy.prolong(now_ms);
-        }
-    }
-
-    /// Keep the marker in the local session exactly while the copy is done. The first removal shows whether it was there.
-    fn update_marker(&mut self) {
-        let is_done = self.copy.stage == Stage::Done;
-        if let Some(client) = self.clients[LOCAL].as_mut().filter(|it| it.is_connected())
-            && self.is_marked.replace(is_done) != Some(is_done)
-        {
-            let marker = marker(&self.rules.sides);
-            if is_done { client.mark(&marker) } else { client.unsubscribe(&marker) }
-        }
-    }
-
-    fn copy_retained(&mut self, turn: Turn) {
-        let Turn { now_ms, bytes_max, .. } = turn;
-        while let Some(end) = self.copy.source() {
-            let (side, window) = (&self.rules.sides[end], &self.directions[end].window);
-            let is_joined = self.clients.iter().all(|it| it.as_ref().is_some_and(Client::is_connected));
-            let Some(client) = self.clients[end].as_mut().filter(|_| is_joined && !turn.is_stopping) else {
-                return self.copy.suspend(now_ms);
-            };
-            if self.copy.begin(now_ms) {
-                client.subscribe(side, RetainHandling::Always);
-                self.subscriptions[end] = Subscriptions::Sent(now_ms);
-            }
-            let is_copying = self.copy.stage != Stage::Backlog;
-            let awaits_response = is_copying && client.phase() != Phase::Ready && !self.copy.has_topics();
-            if awaits_response || window.count() >= BURST || window.bytes() >= bytes_max {
-                self.copy.prolong(now_ms);
-            }
-            if is_copying && window.refusal().is_some() {
-                self.copy.suspend(now_ms);
-            }
-            // A side without filters has nothing to wait for.
-            let time_ms = if side.filters.is_empty() { u64::MAX } else { now_ms };
-            let holds_retained = || window.messages().any(|it| it.retain);
-            let Some(stage) = self.copy.next(time_ms, client.version == Version::V5, holds_retained) else {
-                return;
-            };
-            self.copy.enter(stage);
         }
     }
 
@@ -182,22 +144,17 @@ impl Bridge {
         if !self.copy.admit(turn.now_ms, end, publish) {
             return;
         }
-        let filters = || {
-            self.rules.sides[end]
-                .filters
-                .iter()
-                .filter(|it| topic::matches(it, publish.topic.as_bytes()))
-                .count()
-        };
-        let is_repeat = end == REMOTE && publish.retain && self.copy.is_repeat(publish, filters);
-        let is_target_away = !self.clients[1 - end].as_ref().is_some_and(Client::is_connected);
-        let direction = &mut self.directions[end];
-        let overflows = end == LOCAL && direction.window.bytes() >= 2 * turn.bytes_max;
+        let is_target_away = !(self.clients[1 - end].as_ref().is_some_and(Client::is_connected)
+            || (end == LOCAL && self.copy.is_reconnecting()));
+        let overflows = end == LOCAL && self.directions[end].window.bytes() >= 2 * turn.bytes_max;
         if publish.qos > 0 && end == LOCAL && (overflows || self.has_overflowed) {
             self.has_overflowed = true;
             return;
         }
-        match self.rules.map(end, publish.topic).filter(|_| !is_repeat && !has_passed(publish, &self.id)) {
+        let topic =
+            self.rules.map(end, publish.topic).filter(|it| self.is_new(turn.now_ms, end, publish, it));
+        let direction = &mut self.directions[end];
+        match topic {
             None => direction.pass((publish.qos > 0).then_some(publish.id)),
             Some(_) if publish.qos == 0 && (overflows || (is_target_away && !publish.retain)) => {
                 direction.window.dropped += 1
@@ -215,8 +172,7 @@ impl Bridge {
         };
         let is_due = match self.subscriptions[end] {
             Subscriptions::Deferred(since_ms) => {
-                let has_backlog =
-                    self.directions[LOCAL].window.count() > 0 || self.copy.stage == Stage::Backlog;
+                let has_backlog = self.directions[LOCAL].window.count() > 0 || self.copy.is_preparing();
                 now_ms >= since_ms + DEFERRAL_MS[usize::from(has_backlog)]
             }
             Subscriptions::Sent(since_ms) if client.refused.is_some() => {
@@ -229,7 +185,7 @@ impl Bridge {
         };
         if is_due {
             (client.refused, self.subscriptions[end]) = (None, Subscriptions::Sent(now_ms));
-            client.subscribe(&self.rules.sides[end], RetainHandling::IfNew);
+            client.follow(&self.rules.sides[end], RetainHandling::IfNew);
         }
     }
 }
@@ -237,6 +193,9 @@ impl Bridge {
 impl Machine for Bridge {
     /// The remote broker waits for the local session, so that its messages at QoS 0 have somewhere to go.
     fn wants_connection(&self, end: End) -> bool {
+        if end == SURVEY {
+            return self.copy.is_surveying();
+        }
         self.ended_sessions
             .map_or(end == LOCAL || self.clients[LOCAL].as_ref().is_some_and(Client::is_connected), |ended| {
                 !ended[end]
@@ -244,6 +203,10 @@ impl Machine for Bridge {
     }
 
     fn open(&mut self, turn: Turn, end: End, endpoint: &Endpoint) {
+        if end == SURVEY {
+            self.survey = Some(Survey::new(turn.now_ms, endpoint, self.rules.inward_filters()));
+            return;
+        }
         if end == LOCAL {
             (self.has_small_window, self.is_marked) = (std::mem::take(&mut self.has_overflowed), None);
         }
@@ -266,21 +229,33 @@ impl Machine for Bridge {
     }
 
     fn close(&mut self, turn: Turn, end: End, cause: Option<&str>) {
+        if end == SURVEY {
+            self.survey = None;
+            return;
+        }
         self.clients[end] = None;
-        // A copy that overflows even the small window would start again forever.
-        if !(end == LOCAL && self.has_overflowed && self.has_small_window) {
-            self.copy.lose(end);
+        match cause {
+            Some(_) => self.copy.fail(end),
+            // A copy that overflows even the small window would start again forever.
+            None if end == LOCAL && self.has_overflowed && self.has_small_window => {}
+            None => self.copy.lose(end),
         }
         self.directions[end].window.lose_source();
         self.directions[1 - end].window.lose_target(turn.now_ms, cause.unwrap_or_default());
     }
 
     fn phase(&self, end: End) -> Phase {
-        self.clients[end].as_ref().map_or(Phase::Closed, Client::phase)
+        let client = if end == SURVEY {
+            self.survey.as_ref().map(|it| &it.client)
+        } else {
+            self.clients[end].as_ref()
+        };
+        client.map_or(Phase::Closed, Client::phase)
     }
 
     fn wants_input(&self, turn: Turn, end: End) -> bool {
-        self.directions[end].window.bytes() < turn.bytes_max
+        end == SURVEY
+            || self.directions[end].window.bytes() < turn.bytes_max
             || self.phase(end) == Phase::Closing
             || (end == LOCAL
                 && (!self.clients[LOCAL].as_ref().is_some_and(Client::is_connected)
@@ -291,7 +266,10 @@ impl Machine for Bridge {
         let mut rest = &input[..];
         // Local messages have passed a limit already, and one from AMQP or Kafka may be larger.
         let bytes_max = if end == LOCAL { usize::MAX } else { self.message_bytes_max };
-        while let Some(client) = &mut self.clients[end] {
+        if end == SURVEY {
+            self.receive_survey(turn.now_ms, &mut rest)?;
+        }
+        while let Some(Some(client)) = self.clients.get_mut(end) {
             client.liveness.heard(turn.now_ms);
             match client.next(&mut rest, bytes_max)? {
                 None => break,
@@ -318,6 +296,9 @@ impl Machine for Bridge {
     }
 
     fn advance(&mut self, turn: Turn, end: End) -> Result {
+        if end == SURVEY {
+            return self.advance_survey(turn);
+        }
         self.copy_retained(turn);
         self.update_marker();
         self.review_subscriptions(turn.now_ms, end);
@@ -342,8 +323,13 @@ impl Machine for Bridge {
     }
 
     fn take_output(&mut self, end: End) -> Vec<Bytes> {
-        self.clients[end]
-            .iter_mut()
+        let client = if end == SURVEY {
+            self.survey.as_mut().map(|it| &mut it.client)
+        } else {
+            self.clients[end].as_mut()
+        };
+        client
+            .into_iter()
             .filter(|it| !it.output.is_empty())
             .map(|it| std::mem::take(&mut it.output).into())
             .collect()

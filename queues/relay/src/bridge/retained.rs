@@ -1,13 +1,14 @@
-//! Orders the copy of the retained messages between the two brokers.
+//! Orders the copy of the retained messages between the two brokers, which follows each start and each lost connection.
 //!
 //! Two copies that cross would swap their values, so the remote broker's messages come first. They replace the local ones, and
 //! No Local then keeps those topics out of the outward copy. MQTT does not mark the end of a copy: a stage ends when it is quiet.
 //!
 //! | Stage | Waits for | Next |
 //! |---|---|---|
-//! | `Unknown` | whether the local session has the marker of a finished copy | `Done`, or `Backlog` |
-//! | `Backlog` | the outgoing messages, which may change what the remote broker retains | `Inward(First)` |
-//! | `Inward(First)` | the remote retained messages | `Closing(Wide)` if they have filled the window; else `Outward` |
+//! | `Unknown` | whether the local session has the marker of a finished copy | `Backlog` |
+//! | `Backlog` | the outgoing messages, which may change what the remote broker retains | `Survey` |
+//! | `Survey` | the local values of the incoming topics | `Inward(First)`; for many, `Closing(Wide)`; for too many, `Outward` |
+//! | `Inward(First)` | the remote retained messages | `Closing` if they were many; else `Outward` |
 //! | `Closing` | the end of the remote connection | `Inward` |
 //! | `Inward(Wide)` | the same messages, with a large Receive Maximum | `Closing(Resent)` |
 //! | `Inward(Resent)` | what the session sends again | `Closing(Resent)` if that was much; else `Outward` |
@@ -16,13 +17,14 @@
 //! Mosquitto queues all retained messages at once, and discards those beyond the Receive Maximum and its queue limit. It also omits
 //! packets while its socket is full, but keeps those messages in the session for the next connection.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::collections::BTreeSet;
 
 use mqtt::Publish;
 
+use super::values::{TOPICS_MAX, Value, Values};
 use super::{LOCAL, REMOTE};
 use crate::End;
+use crate::mutant::{Mutant, planted};
 use crate::window::WINDOW_MAX;
 
 /// The large Receive Maximum. It leaves packet ids for the messages in Mosquitto's queue.
@@ -33,8 +35,6 @@ const QUIET_MS: u64 = 1_000;
 const STAGE_MS_MAX: u64 = 60_000;
 /// This many messages at once are a backlog rather than live traffic.
 pub(super) const BURST: usize = 100;
-/// Beyond this many topics in a stage, every further one counts as new each time.
-const TOPICS_MAX: usize = 1 << 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Round {
@@ -48,28 +48,35 @@ pub(super) enum Stage {
     #[default]
     Unknown,
     Backlog,
+    Survey,
     Inward(Round),
     Closing(Round),
     Outward,
     Done,
 }
 
-/// A retained value, and how often it came: a broker sends it once for each matching filter.
-struct Fetched {
-    payload_hash: u64,
-    count: usize,
-}
-
-/// The stage of the copy, and what has happened in it.
+/// The stage of the copy, and what it has seen.
 #[derive(Default)]
 pub(super) struct RetainedCopy {
     pub(super) stage: Stage,
+    /// No copy has finished with these sessions and filters, so a value that the remote broker lacks was not deleted there.
+    pub(super) is_full: bool,
+    /// A connection was lost after the remote messages were requested, so another copy has to follow.
+    is_outdated: bool,
+    values: Values,
+    progress: Progress,
+}
+
+/// What has happened in one stage.
+#[derive(Default)]
+struct Progress {
     began_ms: Option<u64>,
     quiet_at_ms: u64,
+    is_surveyed: bool,
     /// The hashes of the retained topics. Repeated changes of one topic do not prolong a stage.
     topics: BTreeSet<u64>,
-    /// What the first round has brought and the later ones have not repeated yet, by the hash of its topic.
-    fetched: BTreeMap<u64, Fetched>,
+    /// How many messages the remote broker sends for those topics, at QoS 0 and above.
+    copies: [usize; 2],
     resent: usize,
     /// The last packet id, and how many consecutive ids have led up to it.
     run: (u16, usize),
@@ -77,19 +84,50 @@ pub(super) struct RetainedCopy {
 
 impl RetainedCopy {
     pub(super) fn enter(&mut self, stage: Stage) {
-        let before = std::mem::replace(self, Self { stage, ..Self::default() });
-        if self.is_flooding() {
-            self.fetched = before.fetched;
+        let stage = if stage == Stage::Outward && self.is_outdated { Stage::Backlog } else { stage };
+        if matches!(stage, Stage::Backlog | Stage::Done) {
+            (self.values, self.is_outdated) = (Values::default(), false);
         }
+        self.is_full &= stage != Stage::Done;
+        (self.stage, self.progress) = (stage, Progress::default());
     }
 
     /// The end whose messages the stage waits for.
     pub(super) const fn source(&self) -> Option<End> {
         match self.stage {
-            Stage::Backlog | Stage::Outward => Some(LOCAL),
+            Stage::Backlog | Stage::Survey | Stage::Outward => Some(LOCAL),
             Stage::Inward(_) => Some(REMOTE),
             Stage::Unknown | Stage::Closing(_) | Stage::Done => None,
         }
+    }
+
+    /// Whether it has not asked for the remote retained messages yet.
+    pub(super) const fn is_preparing(&self) -> bool {
+        matches!(self.stage, Stage::Unknown | Stage::Backlog | Stage::Survey)
+    }
+
+    pub(super) fn is_surveying(&self) -> bool {
+        self.stage == Stage::Survey && !self.progress.is_surveyed
+    }
+
+    /// Note a local value. It comes once for each matching filter, as it will from the remote broker.
+    pub(super) fn survey(&mut self, value: Value) {
+        self.progress.copies[usize::from(value.qos > 0)] += 1;
+        self.values.survey(value);
+    }
+
+    pub(super) const fn end_survey(&mut self) {
+        self.progress.is_surveyed = true;
+    }
+
+    /// Whether the stage also needs the values that the bridge has published at its source, to compare or to return them.
+    pub(super) fn reads_own_values(&self) -> bool {
+        self.stage != Stage::Outward || self.values.has_lost(self.is_full)
+    }
+
+    /// Whether the remote connection is missing only because the copy replaces it.
+    pub(super) const fn is_reconnecting(&self) -> bool {
+        self.is_flooding() && !self.is_outdated
     }
 
     pub(super) fn remote_receive_max(&self) -> u16 {
@@ -104,33 +142,37 @@ impl RetainedCopy {
     /// Whether to end the remote connection. The wait for acknowledgements is limited, because they may have been omitted.
     pub(super) fn may_close(&mut self, now_ms: u64, has_in_flight: bool) -> bool {
         matches!(self.stage, Stage::Closing(_))
-            && (!has_in_flight || now_ms >= *self.began_ms.get_or_insert(now_ms) + QUIET_MS)
+            && (!has_in_flight || now_ms >= *self.progress.began_ms.get_or_insert(now_ms) + QUIET_MS)
     }
 
     pub(super) fn has_topics(&self) -> bool {
-        !self.topics.is_empty()
+        !self.progress.topics.is_empty()
     }
 
     pub(super) const fn prolong(&mut self, now_ms: u64) {
-        self.quiet_at_ms = now_ms + QUIET_MS;
+        self.progress.quiet_at_ms = now_ms + QUIET_MS;
     }
 
     /// Start the stage's time unless it runs, and return whether to ask the source for its retained messages.
-    pub(super) const fn begin(&mut self, now_ms: u64) -> bool {
-        if self.began_ms.is_some() {
+    pub(super) fn begin(&mut self, now_ms: u64, source: End) -> bool {
+        if self.progress.began_ms.is_some() {
             return false;
         }
-        self.began_ms = Some(now_ms);
-        if !matches!(self.stage, Stage::Backlog) {
+        self.progress.began_ms = Some(now_ms);
+        if !self.is_preparing() {
             self.prolong(now_ms);
         }
-        matches!(self.stage, Stage::Inward(Round::First | Round::Wide) | Stage::Outward)
+        let asks = matches!(self.stage, Stage::Inward(Round::First | Round::Wide) | Stage::Outward);
+        if asks {
+            self.values.request(source);
+        }
+        asks
     }
 
     /// Note a message, and return whether to take it. Otherwise the next connection gets it again.
     pub(super) fn admit(&mut self, now_ms: u64, end: End, publish: &Publish<'_>) -> bool {
         if end == REMOTE && publish.qos > 0 && self.is_flooding() {
-            let (last_id, length) = self.run;
+            let (last_id, length) = self.progress.run;
             let is_next = publish.id == last_id % u16::MAX + 1;
             // After a gap, this message would overtake the omitted ones.
             if !is_next && length >= BURST {
@@ -139,48 +181,64 @@ impl RetainedCopy {
             if matches!(self.stage, Stage::Closing(_)) {
                 return false;
             }
-            self.run = (publish.id, if is_next { length + 1 } else { 1 });
-            self.resent += usize::from(publish.dup);
-        }
-        if publish.retain
-            && self.source() == Some(end)
-            && self.topics.insert(queue_types::publisher_id(publish.topic))
-        {
-            self.prolong(now_ms);
-            if self.topics.len() > TOPICS_MAX {
-                self.topics.pop_last();
+            self.progress.run = (publish.id, if is_next { length + 1 } else { 1 });
+            if publish.dup {
+                self.progress.resent += 1;
+                self.prolong(now_ms);
             }
         }
         true
     }
 
-    /// Note a remote retained message, and return whether the first round has forwarded it already. Forwarding it again would undo the
-    /// local changes since then. `filters` counts the matching filters.
-    pub(super) fn is_repeat(&mut self, publish: &Publish<'_>, filters: impl FnOnce() -> usize) -> bool {
-        let topic = queue_types::publisher_id(publish.topic);
-        let Stage::Inward(round) = self.stage else {
-            self.fetched.remove(&topic);
-            return false;
-        };
-        let payload_hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(publish.payload);
-        let known =
-            self.fetched.remove(&topic).filter(|it| it.payload_hash == payload_hash).map_or(0, |it| it.count);
-        let count = if round == Round::First { filters().min(known + 1) } else { known.saturating_sub(1) };
-        if count > 0 && self.fetched.len() < TOPICS_MAX {
-            self.fetched.insert(topic, Fetched { payload_hash, count });
+    /// Note a message with the retain flag, and return whether to forward it.
+    pub(super) fn compare(&mut self, now_ms: u64, end: End, value: Value, has_hops: bool) -> bool {
+        if self.source() == Some(end)
+            && !matches!(self.stage, Stage::Survey | Stage::Inward(Round::Resent))
+            && self.progress.topics.insert(value.topic)
+        {
+            self.prolong(now_ms);
+            self.progress.copies[usize::from(value.qos > 0)] += usize::from(value.filters);
+            if self.progress.topics.len() > TOPICS_MAX {
+                self.progress.topics.pop_last();
+            }
         }
-        round != Round::First && known > 0
+        if matches!(self.stage, Stage::Unknown | Stage::Backlog) {
+            return !value.has_passed;
+        }
+        if end == REMOTE {
+            return self.values.inward(value, self.stage != Stage::Survey, has_hops);
+        }
+        if self.stage == Stage::Outward {
+            return self.values.outward(value, self.is_full);
+        }
+        if !value.has_passed {
+            self.values.change(value, self.stage == Stage::Survey);
+        }
+        !value.has_passed
+    }
+
+    /// A connection has failed. Changes at QoS 0 are not queued meanwhile, and the broker may return with older data.
+    pub(super) fn fail(&mut self, end: End) {
+        match self.stage {
+            Stage::Unknown => {}
+            Stage::Done if planted(Mutant::CopiesOnce) => {}
+            _ if self.is_flooding() => {
+                self.is_outdated = true;
+                self.lose(end);
+            }
+            _ => self.enter(Stage::Backlog),
+        }
     }
 
     /// A broker may forget the rest of a copy when the connection ends, so the stage starts again.
     pub(super) fn lose(&mut self, end: End) {
         match self.stage {
             Stage::Closing(round) if end == REMOTE => self.enter(Stage::Inward(round)),
-            Stage::Inward(Round::First) if end == REMOTE => self.enter(Stage::Backlog),
             // The session has the messages, and no packet ids for a second copy.
             Stage::Inward(_) if end == REMOTE && self.has_topics() => {
                 self.enter(Stage::Inward(Round::Resent))
             }
+            Stage::Survey => {}
             stage if self.source() == Some(end) => self.enter(stage),
             _ => {}
         }
@@ -188,27 +246,37 @@ impl RetainedCopy {
 
     /// Time in which the stage cannot make progress does not count toward its limit.
     pub(super) fn suspend(&mut self, now_ms: u64) {
-        self.began_ms = self.began_ms.map(|_| now_ms);
+        self.progress.began_ms = self.progress.began_ms.map(|_| now_ms);
     }
 
-    /// The next stage, if this one is over. `can_widen` says whether the remote connection has a Receive Maximum.
+    /// The next stage, if this one is over. `can_widen` says whether the remote connection has a Receive Maximum, and
+    /// `is_subscribed` whether it gets live messages without a copy.
     pub(super) fn next(
         &self,
         now_ms: u64,
         can_widen: bool,
+        is_subscribed: bool,
         holds_retained: impl Fn() -> bool,
     ) -> Option<Stage> {
-        let is_quiet = now_ms >= self.quiet_at_ms && !holds_retained();
-        if !is_quiet && now_ms < self.began_ms? + STAGE_MS_MAX {
+        let is_quiet = now_ms >= self.progress.quiet_at_ms && !holds_retained();
+        if self.is_surveying() || (!is_quiet && now_ms < self.progress.began_ms? + STAGE_MS_MAX) {
             return None;
         }
-        let may_be_cut = (WINDOW_MAX.into()..WIDE_WINDOW.into())
-            .contains(&self.fetched.values().map(|it| it.count).sum::<usize>());
+        let [unqueued, queued] = self.progress.copies;
+        let is_many = |count: usize| count >= WINDOW_MAX.into();
+        let widens = can_widen && is_many(queued) && queued < WIDE_WINDOW.into();
         Some(match self.stage {
-            Stage::Backlog => Stage::Inward(Round::First),
-            Stage::Inward(Round::First) if is_quiet && can_widen && may_be_cut => Stage::Closing(Round::Wide),
+            Stage::Backlog => Stage::Survey,
+            Stage::Survey if widens => Stage::Closing(Round::Wide),
+            // They would fill Mosquitto's queue, which then discards live messages.
+            Stage::Survey if is_many(queued) && !self.is_full && is_subscribed => Stage::Outward,
+            Stage::Survey => Stage::Inward(Round::First),
+            Stage::Inward(Round::First) if is_quiet && widens => Stage::Closing(Round::Wide),
+            Stage::Inward(Round::First) if is_quiet && is_many(unqueued + queued) => {
+                Stage::Closing(Round::Resent)
+            }
             Stage::Inward(Round::Wide) => Stage::Closing(Round::Resent),
-            Stage::Inward(Round::Resent) if self.resent >= BURST => Stage::Closing(Round::Resent),
+            Stage::Inward(Round::Resent) if self.progress.resent >= BURST => Stage::Closing(Round::Resent),
             Stage::Inward(_) => Stage::Outward,
             _ => Stage::Done,
         })

@@ -73,14 +73,18 @@ impl Rules {
     /// The topic at the other end, if the bridge forwards this one.
     pub(super) fn map(&self, from: End, name: &str) -> Option<String> {
         let (source, prefix) = (&self.sides[from], &self.sides[1 - from].prefix);
-        if !source.filters.iter().any(|filter| topic::matches(filter, name.as_bytes())) {
-            return None;
-        }
+        source.matching(name).next()?;
         // `a/#` also matches `a`.
         let mapped = name
             .strip_prefix(&*source.prefix)
             .map_or_else(|| prefix.trim_end_matches('/').to_owned(), |rest| [prefix, rest].concat());
         Some(mapped)
+    }
+
+    /// The local filters for the topics that come from the remote broker.
+    pub(super) fn inward_filters(&self) -> Vec<String> {
+        let mapped = self.sides[REMOTE].patterns().map(|it| [&self.sides[LOCAL].prefix, it].concat());
+        mapped.filter(|it| topic::check_filter(it).is_ok() && !it.starts_with("$share/")).collect()
     }
 
     pub(crate) fn describe(&self, remote: &Endpoint) -> Json {
@@ -116,6 +120,11 @@ impl Side {
             }
         }
         Ok(side)
+    }
+
+    /// The filters that match a topic.
+    pub(super) fn matching(&self, name: &str) -> impl Iterator<Item = &String> {
+        self.filters.iter().filter(|filter| topic::matches(filter, name.as_bytes()))
     }
 
     /// The filters without the prefix.

@@ -4,49 +4,50 @@ use serde_json::json;
 use super::{BYTES_MAX, Rig};
 use crate::{End, Kind, State};
 
-const LOCAL: End = 0;
-const REMOTE: End = 1;
+pub(super) const LOCAL: End = 0;
+pub(super) const REMOTE: End = 1;
 
-fn new() -> Rig {
+pub(super) fn new() -> Rig {
     Rig::new(Kind::Bridge, &json!({"remote": "mqtt://hub", "in": "#", "out": "#"}))
 }
 
-fn running() -> Rig {
+pub(super) fn running() -> Rig {
     let mut rig = new();
     for end in [LOCAL, REMOTE] {
         rig.accept(end);
     }
+    rig.copy_nothing();
     assert_eq!(rig.relay.status().state, State::Running);
     rig
 }
 
 impl Rig {
-    fn packet(&mut self, end: End, packet: &Packet<'_>) {
+    pub(super) fn packet(&mut self, end: End, packet: &Packet<'_>) {
         let mut bytes = Vec::new();
         packet.encode(Version::V5, &mut bytes);
         self.feed(end, &bytes);
     }
 
-    fn accept(&mut self, end: End) {
+    pub(super) fn accept(&mut self, end: End) {
         self.resume(end);
         if end == LOCAL {
             self.answer_marker(Reason::SUCCESS);
         }
     }
 
-    fn answer_marker(&mut self, reason: Reason) {
+    pub(super) fn answer_marker(&mut self, reason: Reason) {
         self.packet(
             LOCAL,
             &Packet::UnsubAck { id: u16::MAX, properties: Properties::NONE, reasons: &[reason.0] },
         );
     }
 
-    fn retain(&mut self, end: End, id: u16) {
+    pub(super) fn retain(&mut self, end: End, id: u16) {
         let topic = &format!("t{id}");
         self.packet(end, &Packet::Publish(Publish { qos: 1, id, topic, retain: true, ..Publish::default() }));
     }
 
-    fn resume(&mut self, end: End) {
+    pub(super) fn resume(&mut self, end: End) {
         self.packet(
             end,
             &Packet::ConnAck { session_present: true, reason: Reason::SUCCESS, properties: Properties::NONE },
@@ -54,20 +55,20 @@ impl Rig {
         self.packet(end, &Packet::SubAck { id: 60_001, properties: Properties::NONE, reasons: &[1] });
     }
 
-    fn publish(&mut self, end: End, id: u16, topic: &str, bytes: usize) {
+    pub(super) fn publish(&mut self, end: End, id: u16, topic: &str, bytes: usize) {
         self.packet(
             end,
             &Packet::Publish(Publish { qos: 1, id, topic, payload: &vec![0; bytes], ..Publish::default() }),
         );
     }
 
-    fn answer(&mut self, end: End, id: u16, reason: Reason) {
+    pub(super) fn answer(&mut self, end: End, id: u16, reason: Reason) {
         self.packet(end, &Packet::PubAck(Ack { reason, ..id.into() }));
     }
 
     /// The topics and the acknowledged ids that the bridge has sent since the last call, a dot for DISCONNECT,
     /// and a question mark for a request for the retained messages.
-    fn sent_to(&mut self, end: End) -> String {
+    pub(super) fn sent_to(&mut self, end: End) -> String {
         let bytes = self.relay.take_output(end).concat();
         let mut rest = &bytes[..];
         let describe = |packet| match packet {
@@ -153,6 +154,7 @@ fn a_message_that_no_permission_could_admit_blocks_nothing() {
     );
     rig.accept(LOCAL);
     rig.accept(REMOTE);
+    rig.copy_nothing();
     for (end, topic, reason) in
         [(REMOTE, "p/$SYS/x", Reason::NOT_AUTHORIZED), (LOCAL, "large", Reason::PACKET_TOO_LARGE)]
     {
@@ -161,101 +163,6 @@ fn a_message_that_no_permission_could_admit_blocks_nothing() {
     }
     let status = rig.relay.status();
     assert_eq!((status.counts.dropped, status.counts.pending, status.reason), (2, 0, None));
-}
-
-#[test]
-fn before_mqtt_5_retained_messages_are_fetched_after_the_backlog() {
-    let mut rig = Rig::new(
-        Kind::Bridge,
-        &json!({"remote": "mqtt://hub", "in": "#", "out": "#", "protocol": "3.1.1-bridge"}),
-    );
-    rig.accept(LOCAL);
-    rig.publish(LOCAL, 1, "a", 1);
-    rig.relay.take_output(REMOTE);
-    rig.feed(REMOTE, &[0x20, 2, 1, 0]);
-    rig.wait(2_000);
-    assert_eq!(rig.relay.take_output(REMOTE).concat(), b"\x32\x06\0\x01a\0\x01\0");
-    rig.answer(REMOTE, 1, Reason::SUCCESS);
-    assert_eq!(rig.relay.take_output(REMOTE).concat()[0], 0x82);
-}
-
-/// A bridge whose sessions lack the marker, and that has asked for the remote retained messages.
-fn copying() -> Rig {
-    let mut rig = new();
-    rig.resume(LOCAL);
-    rig.answer_marker(Reason::NO_SUBSCRIPTION_EXISTED);
-    rig.resume(REMOTE);
-    rig.wait(1_000);
-    assert_eq!([rig.sent_to(LOCAL), rig.sent_to(REMOTE)], ["", "?"]);
-    rig
-}
-
-#[test]
-fn local_retained_messages_are_read_after_the_remote_ones_are_stored() {
-    let mut rig = copying();
-    rig.retain(REMOTE, 1);
-    rig.wait(2_000);
-    assert_eq!(rig.sent_to(LOCAL), "t1");
-    rig.answer(LOCAL, 1, Reason::SUCCESS);
-    assert_eq!((&*rig.sent_to(LOCAL), rig.relay.status().counts.pending), ("?", 1));
-    rig.retain(LOCAL, 2);
-    rig.answer(REMOTE, 1, Reason::SUCCESS);
-    rig.wait(1_000);
-    assert!(String::from_utf8_lossy(&rig.relay.take_output(LOCAL).concat()).contains("$millrace/copied/"));
-    assert_eq!(rig.relay.status().counts.pending, 0);
-}
-
-#[test]
-fn an_interrupted_copy_starts_again() {
-    let mut rig = copying();
-    rig.relay.lose(REMOTE, "closed".to_owned());
-    rig.wait(2_000);
-    rig.resume(REMOTE);
-    assert_eq!([rig.sent_to(LOCAL), rig.sent_to(REMOTE)], ["", "?"]);
-}
-
-#[test]
-fn a_copy_that_fills_the_window_is_repeated_and_nothing_overtakes_omitted_messages() {
-    let mut rig = copying();
-    let copy = |rig: &mut Rig, ids: std::ops::RangeInclusive<u16>| {
-        for id in ids {
-            rig.retain(REMOTE, id);
-            rig.answer(LOCAL, id, Reason::SUCCESS);
-        }
-        [LOCAL, REMOTE].map(|end| rig.sent_to(end))
-    };
-    copy(&mut rig, 1..=1_000);
-    rig.wait(1_000);
-    assert_eq!(rig.sent_to(REMOTE), ".");
-    rig.relay.lose(REMOTE, "closed".to_owned());
-    rig.wait(0);
-    let receive_max = mqtt::Property::list(&[mqtt::Property::ReceiveMaximum(60_000)]);
-    assert!(rig.relay.take_output(REMOTE).concat().windows(3).any(|it| it == receive_max));
-    rig.resume(REMOTE);
-    assert_eq!(rig.sent_to(REMOTE), "?");
-    copy(&mut rig, 1_001..=1_200);
-    assert_eq!(copy(&mut rig, 5_000..=5_000), ["", "."]);
-}
-
-#[test]
-fn the_second_round_forwards_only_what_the_first_has_not() {
-    let mut rig = copying();
-    for id in 1..=1_000 {
-        rig.retain(REMOTE, id);
-        rig.answer(LOCAL, id, Reason::SUCCESS);
-    }
-    rig.wait(1_000);
-    rig.relay.lose(REMOTE, "closed".to_owned());
-    rig.wait(0);
-    rig.resume(REMOTE);
-    rig.sent_to(LOCAL);
-    let cases = [("t1", "", ""), ("t1", "", "t1"), ("t2", "new", "t2"), ("t2", "", "t2"), ("cut", "", "cut")];
-    for (id, (topic, payload, forwarded)) in (1..).zip(cases) {
-        let publish =
-            Publish { qos: 1, id, topic, payload: payload.as_bytes(), retain: true, ..Publish::default() };
-        rig.packet(REMOTE, &Packet::Publish(publish));
-        assert_eq!(rig.sent_to(LOCAL), forwarded, "message {id}");
-    }
 }
 
 /// Send a large and a small message to an MQTT 3 broker that closes the connection at some packets, which it sees with their sizes.

@@ -2,19 +2,20 @@
 
 mod bridges;
 mod definitions;
+mod retained;
 mod shovels;
 
 use bytes::BytesMut;
 use serde_json::Value as Json;
 
-use crate::{Context, Definition, End, Kind, Relay};
+use crate::{Context, Definition, ENDS_MAX, End, Kind, Relay};
 
 const BYTES_MAX: usize = 20_000;
 
 struct Rig {
     relay: Relay,
     now_ms: u64,
-    inputs: [(usize, BytesMut); 2],
+    inputs: [(usize, BytesMut); ENDS_MAX],
     /// All that the brokers have sent.
     script: Vec<(End, Vec<u8>)>,
 }
@@ -64,10 +65,10 @@ impl Rig {
             let (mut rig, mut script) = (new(), self.script.clone());
             script[step].1[at] ^= mask;
             script.iter().for_each(|(end, bytes)| rig.feed(*end, bytes));
-            let before = [0, 1].map(|end| rig.attempt(end));
+            let before = [0, 1, 2].map(|end| rig.attempt(end));
             (0..100).for_each(|_| rig.wait(1000));
             assert!(
-                [0, 1].iter().all(|end| before[*end].is_none() || rig.attempt(*end) != before[*end]),
+                [0, 1, 2].iter().all(|end| before[*end].is_none() || rig.attempt(*end) != before[*end]),
                 "{step} {at} {mask}"
             );
         }

@@ -1,6 +1,6 @@
 //! AMQP and MQTT clients that publish and collect numbered messages, and start again with the next broker after any failure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::pin::pin;
@@ -177,7 +177,48 @@ impl Site {
         self.until("an MQTT publish", attempt).await;
     }
 
-    /// The same for a persistent session, which a count of 0 creates.
+    pub(super) async fn retain(&self, topic: &str, number: u32, qos: u8) {
+        let attempt = async |node| {
+            let (mut socket, payload) = (self.session(node, "").await?, &number.to_be_bytes());
+            socket
+                .send_packet(Packet::Publish(Publish {
+                    qos,
+                    id: 1,
+                    topic,
+                    payload,
+                    retain: true,
+                    ..Publish::default()
+                }))
+                .await?;
+            let is_acknowledged =
+                socket.packet(|it| matches!(it, Packet::PubAck(_)).then_some(())).await.is_some();
+            (is_acknowledged || qos == 0).then_some(())
+        };
+        self.until("a retained publish", attempt).await;
+    }
+
+    pub(super) async fn retained(&self) -> BTreeMap<String, u32> {
+        let attempt = async |node| {
+            let (mut socket, mut values) = (self.session(node, "").await?, BTreeMap::new());
+            let filters = vec![("#", Options::default())];
+            socket.send_packet(Packet::Subscribe { id: 1, properties: Properties::NONE, filters }).await?;
+            socket.packet(|it| matches!(it, Packet::SubAck { reasons: [0], .. }).then_some(())).await?;
+            let pick = |it: Packet<'_>| {
+                if let Packet::Publish(it) = it {
+                    Some((it.topic.to_owned(), number_in(it.payload)))
+                } else {
+                    None
+                }
+            };
+            while let Some((topic, number)) = socket.packet(pick).await {
+                values.insert(topic, number);
+            }
+            Some(values)
+        };
+        self.until("the retained messages", attempt).await
+    }
+
+    /// [`Self::dequeue`] for a persistent session, which a count of 0 creates.
     pub(super) async fn receive(&self, topic: &str, count: u32) -> Vec<u32> {
         let attempt = async |node, numbers: &mut Vec<u32>| {
             let mut socket = self.session(node, "reader").await?;

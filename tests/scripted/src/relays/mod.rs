@@ -43,11 +43,12 @@ fn run(seed: u64) {
         let sites =
             ["one", "two"].map(|name| Site::start(&world, name, rng.choice([1, 3]).unwrap(), &settings));
         let run = Run { sites, rng: RefCell::new(rng) };
-        match seed % 5 {
+        match seed % 6 {
             0 | 1 => Box::pin(run.shovel(false)).await,
             2 => Box::pin(run.shovel(true)).await,
             3 => Box::pin(run.bridge()).await,
-            _ => Box::pin(run.ring()).await,
+            4 => Box::pin(run.ring()).await,
+            _ => Box::pin(run.retained()).await,
         }
     });
 }
@@ -120,6 +121,40 @@ impl Run {
         check_arrivals(&remote.receive("out", MESSAGES).await, true);
     }
 
+    /// Each cluster changes its own retained topics: during the faults, and then at QoS 0 during an outage.
+    async fn retained(&self) {
+        let ([local, remote], world) = (&self.sites, &self.sites[0].world);
+        let protocol = if self.below(2) == 0 { "5" } else { "3.1.1-bridge" };
+        let definition = json!({"remote": uris(remote, "mqtt"), "in": "#", "out": "#", "protocol": protocol});
+        local.change(Change::put_parameter("/".into(), "mqtt-bridge", "b", definition.to_string())).await;
+        let changes = self.load(async |numbers| {
+            join(local.retain("out", numbers.end, 1), remote.retain("in", numbers.end, 1)).await;
+        });
+        join(self.disturb(), changes).await;
+        pause(world, 30_000).await;
+        local.receive("same", 0).await;
+        remote.retain("same", 1, 1).await;
+        pause(world, 3_000).await;
+        for name in &local.names {
+            remote.names.iter().for_each(|other| world.partition(name, other));
+        }
+        pause(world, 10_000).await;
+        join(local.retain("late-out", 2, 0), remote.retain("late-in", 3, 0)).await;
+        world.heal();
+        pause(world, 30_000).await;
+        for site in &self.sites {
+            let expected =
+                [("in", MESSAGES), ("late-in", 3), ("late-out", 2), ("out", MESSAGES), ("same", 1)];
+            assert_eq!(
+                site.retained().await,
+                expected.map(|it| (it.0.to_owned(), it.1)).into(),
+                "the retained values"
+            );
+        }
+        remote.retain("same", 2, 1).await;
+        assert_eq!(local.receive("same", 2).await, [1, 2], "an unchanged value was repeated");
+    }
+
     /// Each cluster sends everything to the other, so only the hop list ends the loop.
     async fn ring(&self) {
         let [one, two] = &self.sites;
@@ -140,7 +175,7 @@ impl Run {
 
 #[test]
 fn the_invariants_hold() {
-    check_seeds("RELAY", "0..15", run);
+    check_seeds("RELAY", "0..18", run);
 }
 
 #[test]
@@ -151,8 +186,10 @@ fn planted_bugs_break_them() {
         (Mutant::IgnoresRefusal, 2, "was lost"),
         (Mutant::StartsClean, 3, "was lost"),
         (Mutant::IgnoresHops, 4, "loops"),
+        (Mutant::CopiesOnce, 5, "retained values"),
+        (Mutant::CopiesEqualValues, 5, "repeated"),
     ] {
         plant(Some(mutant));
-        check_noticed(&mutant, expected, |number| run(5 * number + scenario));
+        check_noticed(&mutant, expected, |number| run(6 * number + scenario));
     }
 }
