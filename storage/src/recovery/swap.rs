@@ -44,7 +44,9 @@ pub(crate) async fn take_place<E: Effects>(
                 continue;
             }
             let path = dir.join(file_name(old, ending));
-            let renamed = dir.join(file_name(old, &format!("{ending}.deleted")));
+            // `BASE.log.deleted` says that retention has removed the segment, and would hide a loss of the new file.
+            let suffix = if old == base { "replaced.deleted" } else { "deleted" };
+            let renamed = dir.join(file_name(old, &format!("{ending}.{suffix}")));
             if rename_if_there(disk, &path, &renamed).await? {
                 shard.unlink_at(due, renamed);
             }

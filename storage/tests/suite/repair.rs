@@ -407,6 +407,30 @@ fn a_missing_first_segment_is_noticed_if_the_log_starts_inside_it() {
     });
 }
 
+#[test]
+fn a_missing_first_segment_is_noticed_whatever_is_left_beside_it() {
+    use runtime::{Disk, Effects};
+    // With the larger interval, the indexes are empty.
+    for (compact, index_interval_bytes) in [(false, 4096), (true, 100), (true, 4096)] {
+        in_world(None, async |world| {
+            let broker = start(world.node("a"), LogManagerOptions::default()).await.unwrap();
+            let config = LogConfig { index_interval_bytes, file_delete_delay_ms: 60_000, ..config(compact) };
+            let log = broker.log(0, &config).await;
+            write(&log, 0..RECORDS).await;
+            log.checkpoint().await.unwrap();
+            assert!(!compact || log.compact().await.unwrap());
+            broker.effects.disk().remove_file(segment(0).as_ref()).await.unwrap();
+            for start in 0..2 {
+                world.kill("a");
+                let (broker, log) = open(world, "a", compact).await;
+                let is_noticed = matches!(log.offline(), Some(StorageError::Missing { .. }));
+                assert!(is_noticed, "compact {compact}, interval {index_interval_bytes}, start {start}");
+                broker.stop().await;
+            }
+        });
+    }
+}
+
 /// A replica of which compaction has removed the even offsets below 10.
 async fn compacted(world: &SimWorld) -> SimLog {
     let (_, log) = filled(world, "b", true).await;
