@@ -4,17 +4,17 @@ use mqtt::{Options, Publish, RetainHandling, Version};
 
 use super::client::{Client, Dialect, forwarding};
 use super::direction::has_passed;
-use super::retained::{BURST, Stage};
+use super::retained::{BURST, Remote, Stage};
 use super::rules::marker;
-use super::values::Value;
+use super::values::{Value, Verdict};
 use super::{Bridge, LOCAL, REMOTE, Subscriptions};
-use crate::machine::{Phase, Turn};
+use crate::machine::{Machine, Phase, Turn};
 use crate::{End, Result};
 
 impl Bridge {
     pub(super) fn on_marker(&mut self, now_ms: u64, has_existed: bool) {
         if self.copy.stage == Stage::Unknown {
-            self.copy.is_full = !has_existed;
+            self.copy.values.is_full = !has_existed;
             self.copy.enter(Stage::Backlog);
             self.copy.prolong(now_ms);
         }
@@ -22,7 +22,7 @@ impl Bridge {
 
     /// Keep the marker in the local session unless a full copy is due. The first removal shows whether it was there.
     pub(super) fn update_marker(&mut self) {
-        let has_copied = self.copy.stage != Stage::Unknown && !self.copy.is_full;
+        let has_copied = self.copy.stage != Stage::Unknown && !self.copy.values.is_full;
         if let Some(client) = self.clients[LOCAL].as_mut().filter(|it| it.is_connected())
             && self.is_marked.replace(has_copied) != Some(has_copied)
         {
@@ -31,22 +31,22 @@ impl Bridge {
         }
     }
 
-    /// Whether to forward a message, which gets the topic `mapped` at the other end.
-    pub(super) fn is_new(&mut self, now_ms: u64, end: End, publish: &Publish<'_>, mapped: &str) -> bool {
+    /// Decide on a message, which gets the topic `mapped` at the other end.
+    pub(super) fn judge(&mut self, now_ms: u64, end: End, publish: &Publish<'_>, mapped: &str) -> Verdict {
         let has_passed = has_passed(publish, &self.id);
         if !publish.retain || self.copy.stage == Stage::Done {
-            return !has_passed;
+            return Verdict::forward_if(!has_passed);
         }
         let topic = if end == LOCAL { publish.topic } else { mapped };
         let filters = self.rules.sides[end].matching(publish.topic).count();
-        let value = Value::new(topic, publish, has_passed, filters);
-        self.copy.compare(now_ms, end, value, self.dialect == Dialect::Five)
+        let is_outgoing = self.rules.sides[LOCAL].matching(topic).next().is_some();
+        self.copy.compare(now_ms, end, Value::new(topic, publish, has_passed, filters, is_outgoing))
     }
 
     pub(super) fn receive_survey(&mut self, now_ms: u64, input: &mut &[u8]) -> Result {
         let Some(survey) = &mut self.survey else { return Ok(()) };
         while let Some(publish) = survey.next(now_ms, input)? {
-            self.copy.survey(Value::new(publish.topic, &publish, has_passed(&publish, &self.id), 1));
+            self.copy.survey(Value::new(publish.topic, &publish, has_passed(&publish, &self.id), 1, false));
         }
         Ok(())
     }
@@ -85,7 +85,7 @@ impl Bridge {
             }
             let is_copying = !self.copy.is_preparing();
             let awaits_response = is_copying && client.phase() != Phase::Ready && !self.copy.has_topics();
-            // Outgoing messages wait during a flood, so live traffic must not prolong that.
+            // Only the end of a flood recovers an omitted acknowledgement, so live traffic must not prolong it.
             let is_busy =
                 (window.count() >= BURST && !self.copy.is_flooding()) || window.bytes() >= bytes_max;
             if awaits_response || (is_busy && self.copy.stage != Stage::Survey) {
@@ -97,12 +97,12 @@ impl Bridge {
             // A side without filters has nothing to wait for.
             let time_ms = if side.filters.is_empty() { u64::MAX } else { now_ms };
             let holds_retained = || window.messages().any(|it| it.retain);
-            let is_subscribed = !matches!(self.subscriptions[REMOTE], Subscriptions::Deferred(_));
-            let Some(stage) =
-                self.copy.next(time_ms, self.dialect == Dialect::Five, is_subscribed, holds_retained)
-            else {
-                return;
+            let remote = Remote {
+                can_widen: self.dialect == Dialect::Five,
+                is_subscribed: !matches!(self.subscriptions[REMOTE], Subscriptions::Deferred(_)),
+                has_responded: self.phase(REMOTE) == Phase::Ready,
             };
+            let Some(stage) = self.copy.next(time_ms, remote, holds_retained) else { return };
             self.copy.enter(stage);
             if stage == Stage::Survey && self.rules.inward_filters().is_empty() {
                 self.copy.end_survey();

@@ -20,6 +20,7 @@ use self::direction::Direction;
 use self::retained::{RetainedCopy, Stage};
 pub(crate) use self::rules::{Rules, note_removed_filters};
 use self::survey::Survey;
+use self::values::Verdict;
 use crate::machine::{Machine, Phase, Turn};
 use crate::mutant::{Mutant, planted};
 use crate::window::WINDOW_MAX;
@@ -117,7 +118,7 @@ impl Bridge {
         // A broker that keeps no sessions would start a flood again at each of its connections.
         let starts =
             !is_present && self.copy.stage != Stage::Backlog && (end == LOCAL || !self.copy.is_flooding());
-        self.copy.is_full |= !is_present;
+        self.copy.values.is_full |= !is_present;
         if starts {
             self.copy.enter(Stage::Backlog);
         }
@@ -151,15 +152,18 @@ impl Bridge {
             self.has_overflowed = true;
             return;
         }
-        let topic =
-            self.rules.map(end, publish.topic).filter(|it| self.is_new(turn.now_ms, end, publish, it));
+        let judged =
+            self.rules.map(end, publish.topic).map(|it| (self.judge(turn.now_ms, end, publish, &it), it));
         let direction = &mut self.directions[end];
-        match topic {
-            None => direction.pass((publish.qos > 0).then_some(publish.id)),
+        match judged {
+            None | Some((Verdict::Skip, _)) => direction.pass((publish.qos > 0).then_some(publish.id)),
             Some(_) if publish.qos == 0 && (overflows || (is_target_away && !publish.retain)) => {
                 direction.window.dropped += 1
             }
-            Some(topic) => direction.take(turn.now_ms, publish, topic, &self.id),
+            Some((verdict, topic)) => {
+                let retain = publish.retain && verdict == Verdict::Forward;
+                direction.take(turn.now_ms, &Publish { retain, ..*publish }, topic, &self.id);
+            }
         }
     }
 
@@ -309,7 +313,7 @@ impl Machine for Bridge {
             && self.has_overflowed
             && self.directions[LOCAL].window.bytes() < turn.bytes_max
             && !self.directions[LOCAL].window.has_tags();
-        if end == REMOTE && self.copy.is_flooding() && !turn.is_stopping {
+        if end == REMOTE && matches!(self.copy.stage, Stage::Closing(_)) && !turn.is_stopping {
             let [outward, inward] = self.directions.each_ref().map(|it| &it.window);
             if self.copy.may_close(turn.now_ms, outward.has_in_flight()) && !inward.has_tags() {
                 client.close();

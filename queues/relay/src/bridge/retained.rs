@@ -7,12 +7,12 @@
 //! |---|---|---|
 //! | `Unknown` | whether the local session has the marker of a finished copy | `Backlog` |
 //! | `Backlog` | the outgoing messages, which may change what the remote broker retains | `Survey` |
-//! | `Survey` | the local values of the incoming topics | `Inward(First)`; for many, `Closing(Wide)`; for too many, `Outward` |
-//! | `Inward(First)` | the remote retained messages | `Closing` if they were many; else `Outward` |
+//! | `Survey` | the local values of the incoming topics | `Inward(First)`; for many, `Closing(Wide)`; for too many, `Done` |
+//! | `Inward(First)` | the remote retained messages | `Closing` if they were many, and may be incomplete; else `Outward` |
 //! | `Closing` | the end of the remote connection | `Inward` |
 //! | `Inward(Wide)` | the same messages, with a large Receive Maximum | `Closing(Resent)` |
 //! | `Inward(Resent)` | what the session sends again | `Closing(Resent)` if that was much; else `Outward` |
-//! | `Outward` | the local retained messages | `Done` |
+//! | `Outward` | the local retained messages | `Done`; after a swap, `Backlog` once more |
 //!
 //! Mosquitto queues all retained messages at once, and discards those beyond the Receive Maximum and its queue limit. It also omits
 //! packets while its socket is full, but keeps those messages in the session for the next connection.
@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use mqtt::Publish;
 
-use super::values::{TOPICS_MAX, Value, Values};
+use super::values::{TOPICS_MAX, Value, Values, Verdict};
 use super::{LOCAL, REMOTE};
 use crate::End;
 use crate::mutant::{Mutant, planted};
@@ -59,12 +59,23 @@ pub(super) enum Stage {
 #[derive(Default)]
 pub(super) struct RetainedCopy {
     pub(super) stage: Stage,
-    /// No copy has finished with these sessions and filters, so a value that the remote broker lacks was not deleted there.
-    pub(super) is_full: bool,
     /// A connection was lost after the remote messages were requested, so another copy has to follow.
     is_outdated: bool,
-    values: Values,
+    /// This copy follows another, to correct a swap.
+    is_correcting: bool,
+    pub(super) values: Values,
     progress: Progress,
+}
+
+/// The state of the remote connection.
+#[derive(Clone, Copy)]
+pub(super) struct Remote {
+    /// It has a Receive Maximum.
+    pub(super) can_widen: bool,
+    /// It gets live messages without a copy.
+    pub(super) is_subscribed: bool,
+    /// No SUBACK is missing.
+    pub(super) has_responded: bool,
 }
 
 /// What has happened in one stage.
@@ -84,11 +95,20 @@ struct Progress {
 
 impl RetainedCopy {
     pub(super) fn enter(&mut self, stage: Stage) {
-        let stage = if stage == Stage::Outward && self.is_outdated { Stage::Backlog } else { stage };
-        if matches!(stage, Stage::Backlog | Stage::Done) {
-            (self.values, self.is_outdated) = (Values::default(), false);
+        let stage = match stage {
+            Stage::Outward if self.is_outdated => Stage::Backlog,
+            Stage::Done if self.values.has_swap && !self.is_correcting => {
+                (self.is_correcting, self.values.is_full) = (true, false);
+                Stage::Backlog
+            }
+            other => other,
+        };
+        if stage == Stage::Backlog {
+            self.is_outdated = false;
+            self.values.restart();
+        } else if stage == Stage::Done {
+            (self.values, self.is_correcting) = (Values::in_step(), false);
         }
-        self.is_full &= stage != Stage::Done;
         (self.stage, self.progress) = (stage, Progress::default());
     }
 
@@ -122,7 +142,7 @@ impl RetainedCopy {
 
     /// Whether the stage also needs the values that the bridge has published at its source, to compare or to return them.
     pub(super) fn reads_own_values(&self) -> bool {
-        self.stage != Stage::Outward || self.values.has_lost(self.is_full)
+        self.stage != Stage::Outward || self.values.needs_remote_values()
     }
 
     /// Whether the remote connection is missing only because the copy replaces it.
@@ -139,10 +159,9 @@ impl RetainedCopy {
         matches!(self.stage, Stage::Closing(_) | Stage::Inward(Round::Wide | Round::Resent))
     }
 
-    /// Whether to end the remote connection. The wait for acknowledgements is limited, because they may have been omitted.
+    /// Whether `Closing` ends the remote connection now. The wait for acknowledgements is limited, because they may have been omitted.
     pub(super) fn may_close(&mut self, now_ms: u64, has_in_flight: bool) -> bool {
-        matches!(self.stage, Stage::Closing(_))
-            && (!has_in_flight || now_ms >= *self.progress.began_ms.get_or_insert(now_ms) + QUIET_MS)
+        !has_in_flight || now_ms >= *self.progress.began_ms.get_or_insert(now_ms) + QUIET_MS
     }
 
     pub(super) fn has_topics(&self) -> bool {
@@ -190,35 +209,24 @@ impl RetainedCopy {
         true
     }
 
-    /// Note a message with the retain flag, and return whether to forward it.
-    pub(super) fn compare(&mut self, now_ms: u64, end: End, value: Value, has_hops: bool) -> bool {
+    /// Note a message with the retain flag, and decide on it.
+    pub(super) fn compare(&mut self, now_ms: u64, end: End, value: Value) -> Verdict {
         if self.source() == Some(end)
             && !matches!(self.stage, Stage::Survey | Stage::Inward(Round::Resent))
             && self.progress.topics.insert(value.topic)
         {
             self.prolong(now_ms);
-            self.progress.copies[usize::from(value.qos > 0)] += usize::from(value.filters);
+            self.progress.copies[usize::from(value.qos > 0)] += usize::from(value.copies);
             if self.progress.topics.len() > TOPICS_MAX {
                 self.progress.topics.pop_last();
             }
         }
-        if matches!(self.stage, Stage::Unknown | Stage::Backlog) {
-            return !value.has_passed;
-        }
-        if end == REMOTE {
-            return self.values.inward(value, self.stage != Stage::Survey, has_hops);
-        }
-        if self.stage == Stage::Outward {
-            return self.values.outward(value, self.is_full);
-        }
-        if !value.has_passed {
-            self.values.change(value, self.stage == Stage::Survey);
-        }
-        !value.has_passed
+        self.values.judge(self.stage, end, value)
     }
 
     /// A connection has failed. Changes at QoS 0 are not queued meanwhile, and the broker may return with older data.
     pub(super) fn fail(&mut self, end: End) {
+        self.values.has_all_changes &= end == REMOTE;
         match self.stage {
             Stage::Unknown => {}
             Stage::Done if planted(Mutant::CopiesOnce) => {}
@@ -249,13 +257,11 @@ impl RetainedCopy {
         self.progress.began_ms = self.progress.began_ms.map(|_| now_ms);
     }
 
-    /// The next stage, if this one is over. `can_widen` says whether the remote connection has a Receive Maximum, and
-    /// `is_subscribed` whether it gets live messages without a copy.
+    /// The next stage, if this one is over.
     pub(super) fn next(
         &self,
         now_ms: u64,
-        can_widen: bool,
-        is_subscribed: bool,
+        remote: Remote,
         holds_retained: impl Fn() -> bool,
     ) -> Option<Stage> {
         let is_quiet = now_ms >= self.progress.quiet_at_ms && !holds_retained();
@@ -264,14 +270,17 @@ impl RetainedCopy {
         }
         let [unqueued, queued] = self.progress.copies;
         let is_many = |count: usize| count >= WINDOW_MAX.into();
-        let widens = can_widen && is_many(queued) && queued < WIDE_WINDOW.into();
+        let widens = remote.can_widen && is_many(queued) && queued < WIDE_WINDOW.into();
         Some(match self.stage {
             Stage::Backlog => Stage::Survey,
             Stage::Survey if widens => Stage::Closing(Round::Wide),
             // They would fill Mosquitto's queue, which then discards live messages.
-            Stage::Survey if is_many(queued) && !self.is_full && is_subscribed => Stage::Outward,
+            Stage::Survey if is_many(queued) && !self.values.is_full && remote.is_subscribed => Stage::Done,
             Stage::Survey => Stage::Inward(Round::First),
             Stage::Inward(Round::First) if is_quiet && widens => Stage::Closing(Round::Wide),
+            Stage::Inward(Round::First) if remote.has_responded && self.values.is_complete() => {
+                Stage::Outward
+            }
             Stage::Inward(Round::First) if is_quiet && is_many(unqueued + queued) => {
                 Stage::Closing(Round::Resent)
             }

@@ -44,7 +44,17 @@ impl Rig {
 
     pub(super) fn retain(&mut self, end: End, id: u16) {
         let topic = &format!("t{id}");
-        self.packet(end, &Packet::Publish(Publish { qos: 1, id, topic, retain: true, ..Publish::default() }));
+        self.packet(
+            end,
+            &Packet::Publish(Publish {
+                qos: 1,
+                id,
+                topic,
+                payload: b"x",
+                retain: true,
+                ..Publish::default()
+            }),
+        );
     }
 
     pub(super) fn resume(&mut self, end: End) {

@@ -40,10 +40,19 @@ impl Rig {
         );
     }
 
+    fn interrupt(&mut self, end: End) {
+        self.relay.lose(end, "closed".to_owned());
+        self.wait(1_000);
+    }
+
     fn survey(&mut self, values: &[&str]) {
+        self.survey_at(1, values);
+    }
+
+    fn survey_at(&mut self, qos: u8, values: &[impl AsRef<str>]) {
         self.wait(1_000);
         self.resume(SURVEY);
-        values.iter().for_each(|it| self.value(SURVEY, 1, it));
+        values.iter().for_each(|it| self.value(SURVEY, qos, it.as_ref()));
         self.grant(SURVEY, 2);
         self.grant(SURVEY, 3);
         assert!(self.sent_to(SURVEY).ends_with('.'));
@@ -89,7 +98,7 @@ fn after_an_outage_only_the_differences_are_forwarded() {
 #[test]
 fn a_live_message_with_the_same_value_is_forwarded() {
     let mut rig = reconnected(true, &["a=1*", "b=1", "c=1"]);
-    assert_eq!(rig.forwarded(REMOTE, &["a=1", "a=1", "b=1*", "c=1"]), "ac");
+    assert_eq!(rig.forwarded(REMOTE, &["a=1", "a=1", "b=1*", "c=1*", "c=1"]), "ac");
     rig.wait(1_000);
     assert_eq!(rig.forwarded(LOCAL, &["a=1", "b=1", "b=1"]), "ab");
 }
@@ -97,7 +106,7 @@ fn a_live_message_with_the_same_value_is_forwarded() {
 #[test]
 fn the_copy_does_not_undo_a_local_change() {
     let mut rig = reconnected(true, &["a=1*"]);
-    assert_eq!([rig.forwarded(LOCAL, &["a=2"]), rig.forwarded(REMOTE, &["a=1"])], ["a", ""]);
+    assert_eq!([rig.forwarded(LOCAL, &["a=2", "b=2"]), rig.forwarded(REMOTE, &["a=1", "b=1"])], ["ab", ""]);
 }
 
 #[test]
@@ -207,7 +216,8 @@ fn the_second_round_forwards_only_what_the_first_has_not() {
     rig.wait(0);
     rig.resume(REMOTE);
     rig.sent_to(LOCAL);
-    let cases = [("t1", "", ""), ("t1", "", "t1"), ("t2", "new", "t2"), ("t2", "", "t2"), ("cut", "", "cut")];
+    let cases =
+        [("t1", "x", ""), ("t1", "x", "t1"), ("t2", "new", "t2"), ("t2", "x", "t2"), ("cut", "x", "cut")];
     for (id, (topic, payload, forwarded)) in (1..).zip(cases) {
         let publish =
             Publish { qos: 1, id, topic, payload: payload.as_bytes(), retain: true, ..Publish::default() };
@@ -217,7 +227,7 @@ fn the_second_round_forwards_only_what_the_first_has_not() {
 }
 
 #[test]
-fn live_retained_messages_do_not_hold_back_the_outgoing_ones() {
+fn a_flood_neither_holds_back_live_messages_nor_waits_for_them() {
     let mut rig = copying();
     (0..1_000).for_each(|it| drop(rig.forwarded(REMOTE, &[&format!("t{it}=1")])));
     rig.wait(1_000);
@@ -226,9 +236,68 @@ fn live_retained_messages_do_not_hold_back_the_outgoing_ones() {
     rig.wait(0);
     rig.resume(REMOTE);
     rig.publish(LOCAL, 1, "out", 1);
+    assert_eq!(rig.sent_to(REMOTE), "out");
     for number in 0..5 {
         rig.value(REMOTE, 0, &format!("t{number}=2"));
         rig.wait(300);
     }
-    assert_eq!(rig.sent_to(REMOTE), "out");
+    assert!(rig.sent_to(LOCAL).contains('?'), "live messages prolong the flood");
+}
+
+#[test]
+fn a_complete_copy_at_qos_0_keeps_its_connection() {
+    for (count, closes) in [(1_001, ""), (1_000, ".")] {
+        let mut rig = running();
+        rig.interrupt(REMOTE);
+        rig.resume(REMOTE);
+        rig.survey_at(0, &Vec::from_iter((0..1_001).map(|it| format!("t{it}=1*"))));
+        [2, 3].into_iter().for_each(|it| rig.grant(REMOTE, it));
+        rig.sent_to(REMOTE);
+        (0..count).for_each(|it| rig.value(REMOTE, 0, &format!("t{it}=1")));
+        rig.wait(1_000);
+        assert_eq!(rig.sent_to(REMOTE), closes);
+    }
+}
+
+#[test]
+fn changes_that_cross_in_an_outage_end_with_the_local_one() {
+    let mut rig = running();
+    rig.interrupt(REMOTE);
+    rig.value(LOCAL, 0, "a=online");
+    rig.interrupt(REMOTE);
+    rig.resume(REMOTE);
+    rig.value(REMOTE, 0, "a=offline");
+    rig.survey(&["a=offline*"]);
+    assert_eq!(rig.forwarded(REMOTE, &["a=online*"]), "a");
+}
+
+#[test]
+fn a_change_that_crosses_the_copy_is_restored_by_another_copy() {
+    let mut rig = reconnected(true, &[]);
+    assert_eq!([rig.forwarded(REMOTE, &["a=1"]), rig.forwarded(LOCAL, &["a=2"])], ["a", "a"]);
+    rig.wait(1_000);
+    assert_eq!(rig.forwarded(LOCAL, &["a=1*"]), "");
+    rig.wait(1_000);
+    rig.survey(&["a=1*"]);
+    assert_eq!(rig.forwarded(REMOTE, &["a=2*"]), "a");
+}
+
+#[test]
+fn a_local_clients_value_stays_unless_only_the_remote_change_can_have_been_missed() {
+    const PLAIN: u8 = 0x32;
+    const RETAINED_AT_QOS_0: u8 = 0x31;
+    for (lost, local_qos, remote_qos, inward) in [
+        (REMOTE, 0, 0, Some(RETAINED_AT_QOS_0)),
+        (LOCAL, 1, 0, Some(RETAINED_AT_QOS_0)),
+        (LOCAL, 0, 0, None),
+        (REMOTE, 1, 1, Some(PLAIN)),
+    ] {
+        let mut rig = running();
+        rig.interrupt(lost);
+        rig.accept(lost);
+        rig.survey_at(local_qos, &["a=local"]);
+        rig.sent_to(LOCAL);
+        rig.value(REMOTE, remote_qos, "a=remote");
+        assert_eq!(rig.relay.take_output(LOCAL).concat().first().copied(), inward);
+    }
 }
