@@ -20,7 +20,7 @@ use crate::shard::StorageShard;
 use crate::{LogConfig, StorageError};
 
 /// The id of the metadata topic in every cluster, so its directory cannot belong to an earlier topic of that name.
-const METADATA_TOPIC_ID: [u8; 16] = 1_u128.to_be_bytes();
+pub(crate) const METADATA_TOPIC_ID: [u8; 16] = 1_u128.to_be_bytes();
 
 /// Open the log of `tp`, creating it if it is not there.
 pub(crate) async fn open<E: Effects>(

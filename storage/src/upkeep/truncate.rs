@@ -30,7 +30,7 @@ use crate::log::cuts::Cut;
 use crate::log::{Log, LogState};
 use crate::mutant::{Mutant, planted};
 use crate::producer::snapshot::BATCHES_ENDING;
-use crate::recovery::opening::list;
+use crate::recovery::opening::{METADATA_TOPIC_ID, list};
 use crate::recovery::side_files::SideFiles;
 use crate::recovery::{recover, segment_files};
 use crate::segment::scan::Scan;
@@ -212,25 +212,55 @@ impl<E: Effects> Log<E> {
 
     /// Where a log without anything at or above `offset` ends.
     async fn locate(&self, offset: Offset) -> Result<Cut, StorageError> {
+        if self.topic_id().0 == METADATA_TOPIC_ID {
+            self.check_kept_records(offset).await?;
+        }
         let (_, segment) = self.state.borrow().floor(offset).expect("the log starts at or below the offset");
         if offset == segment.base {
             return Ok(Cut { base: offset, position: 0, end: offset, reset: None });
         }
-        self.load_indexes(&segment).await?;
+        let (position, end) = self.scan_between(&segment, offset, offset).await?;
+        Ok(Cut { base: segment.base, position, end, reset: None })
+    }
+
+    /// Read what the recovery after a truncation to `end` will scan. Damage there would take the log offline, and a running node
+    /// cannot open its metadata log again. Before the truncation, it can still be repaired.
+    async fn check_kept_records(&self, end: Offset) -> Result<(), StorageError> {
+        let (from, segments) = {
+            let state = self.state.borrow();
+            let from =
+                state.snapshots.iter().map(|it| it.0).filter(|it| *it <= end).max().unwrap_or(Offset::ZERO);
+            let scanned =
+                state.segments.iter().filter(|it| it.next_offset() >= from && it.base < end && it.size() > 0);
+            (from, scanned.cloned().collect::<Vec<_>>())
+        };
+        for segment in segments {
+            self.scan_between(&segment, from.max(segment.base.plus(1)), end).await?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::scan_for`], from the last indexed batch before `from`.
+    async fn scan_between(
+        &self,
+        segment: &Rc<LogSegment<E>>,
+        from: Offset,
+        offset: Offset,
+    ) -> Result<(u64, Offset), StorageError> {
+        self.load_indexes(segment).await?;
         let indexed = {
             let state = segment.state.borrow();
             // The batch that it leads to stays, so that the scan meets the end of one that does.
-            state.indexes.as_ref().map(|indexes| indexes.offsets.lookup(Offset(offset.0 - 1)))
+            state.indexes.as_ref().map(|indexes| indexes.offsets.lookup(Offset(from.0 - 1)))
         };
         let by_index = match indexed.filter(|&(_, position)| position > 0) {
-            Some((last, position)) => self.scan_for(&segment, (position, Some(last)), offset).await.ok(),
+            Some((last, position)) => self.scan_for(segment, (position, Some(last)), offset).await.ok(),
             None => None,
         };
-        let (position, end) = match by_index {
-            Some(found) => found,
-            None => self.scan_for(&segment, (0, None), offset).await?,
-        };
-        Ok(Cut { base: segment.base, position, end, reset: None })
+        match by_index {
+            Some(found) => Ok(found),
+            None => self.scan_for(segment, (0, None), offset).await,
+        }
     }
 
     /// Where the first batch that reaches to `offset` starts, and the end of the one before it, by a scan from a batch on

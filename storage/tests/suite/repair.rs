@@ -8,11 +8,11 @@ use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, RecordBatchBuilder, 
 use runtime::IoClass;
 use runtime::sim::{OpKind, SimEffects, SimWorld};
 use storage::{
-    CompactionConfig, Copied, Log, LogConfig, LogManagerOptions, Mutant, ReadError, RepairError, Replicas,
-    StorageError, plant,
+    CompactionConfig, Copied, CutCommitted, Log, LogConfig, LogManagerOptions, Mutant, ReadError,
+    RepairError, Replicas, StorageError, plant,
 };
 
-use crate::support::{Broker, pause, read_all, start};
+use crate::support::{Broker, pause, read_all, start, tp};
 
 type SimLog = Rc<Log<SimEffects>>;
 
@@ -427,6 +427,26 @@ fn a_missing_first_segment_is_noticed_whatever_is_left_beside_it() {
                 assert!(is_noticed, "compact {compact}, interval {index_interval_bytes}, start {start}");
                 broker.stop().await;
             }
+        });
+    }
+}
+
+#[test]
+fn damage_does_not_take_a_truncated_metadata_log_offline() {
+    for (damaged, end) in (4..RECORDS).flat_map(|end| (0..end).map(move |damaged| (damaged, Offset(end)))) {
+        in_world(None, async |world| {
+            let (_b, intact) = filled(world, "b", false).await;
+            let broker = start(world.node("a"), LogManagerOptions::default()).await.unwrap();
+            let metadata = model::Uuid(1_u128.to_be_bytes());
+            let log = broker.manager.open_log(tp(0), metadata, config(false)).await.unwrap();
+            write(&log, 0..RECORDS).await;
+            log.checkpoint().await.unwrap();
+            flip(world, "a", damaged);
+            if log.truncate_to(end, CutCommitted::Allow).await.is_err() {
+                assert!(log.offline().is_none(), "damage at {damaged}, truncated to {end}");
+                log.repair(&Others(&[Some(&intact)])).await.unwrap();
+            }
+            assert_eq!(log.truncate_to(end, CutCommitted::Allow).await.unwrap(), end);
         });
     }
 }
