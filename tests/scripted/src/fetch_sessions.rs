@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use model::Uuid;
+use model::{ErrorCode, Uuid};
 use net::protocol::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use net::protocol::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use runtime::sim::{Fault, FaultKind, OpKind, SimEffects};
@@ -14,6 +14,8 @@ use crate::codes::{
     UNKNOWN_TOPIC_OR_PARTITION,
 };
 use crate::harness::{Broker, Client, in_world};
+use crate::quorum::cluster;
+use crate::reassignment::create_on;
 use crate::records::{create_topic, produce};
 
 /// How long the fetches of these tests may wait.
@@ -253,6 +255,20 @@ fn an_offset_out_of_range_is_told_once_and_never_keeps_the_broker_busy() {
         assert_eq!(consumer.fetch(&[]).await, (true, told.clone()), "it is known");
         assert_eq!(consumer.fetch(&[("t", id, 0, 8)]).await, (false, told), "another offset");
         assert_eq!(consumer.fetch(&[("t", id, 0, 0)]).await, (false, vec![(0, 0)]), "there are records");
+    });
+}
+
+#[test]
+fn a_client_that_asks_the_wrong_leader_again_neither_spins_nor_waits_long() {
+    in_world(85, async |world| {
+        let (brokers, clients) = (cluster(&world).await, world.node("client"));
+        let mut consumer = Consumer::new(&clients, &brokers[0], 12).await;
+        create_on(&mut consumer.client, "t", &[2]).await;
+        let refused = (false, vec![(0, ErrorCode::NotLeaderOrFollower.code())]);
+        assert_eq!(consumer.fetch(&[("t", Uuid::ZERO, 0, 0)]).await, refused);
+        let before = clients.clock().now();
+        assert_eq!(consumer.fetch(&[]).await, refused);
+        assert!((500..600).contains(&clients.clock().now().since(before).as_millis()));
     });
 }
 

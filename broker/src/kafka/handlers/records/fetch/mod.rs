@@ -53,6 +53,9 @@ const VERSION_HINTS: i16 = 12;
 /// From this version on it says where to find the leaders that it names (KIP-951).
 const VERSION_ENDPOINTS: i16 = 16;
 
+/// A client that asks the wrong leader again needs another response to look for the right one. This is the default of `fetch.max.wait.ms`.
+const WRONG_LEADER_WAIT_MAX: Duration = Duration::from_millis(500);
+
 /// `read_committed`.
 pub(crate) const READ_COMMITTED: i8 = 1;
 
@@ -128,6 +131,8 @@ pub async fn handle<E: Effects>(
         let again = matches!(scope, FetchScope::Incremental { .. });
         let near = brokers_near(shard, context, request.rack_id);
         let asked = Asked { wishes: &wishes, by_id, again, near: near.as_ref() };
+        let deadline =
+            if asked.has_wrong_leader() { deadline.min(now + WRONG_LEADER_WAIT_MAX) } else { deadline };
         let mut fetched =
             fetch_until(shard, &context.session, &Permitted { asked, access: &access }, limits, deadline)
                 .await;

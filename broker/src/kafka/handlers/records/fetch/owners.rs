@@ -100,6 +100,15 @@ impl Asked<'_> {
         }
     }
 
+    /// Whether the session's last response has sent the client to another leader or epoch for one of the partitions.
+    pub(super) fn has_wrong_leader(&self) -> bool {
+        use ErrorCode::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch};
+        let mut errors = self.wishes.iter().filter_map(|wish| wish.told);
+        errors.any(|it| {
+            matches!(it, Trouble::Error(NotLeaderOrFollower | FencedLeaderEpoch | UnknownLeaderEpoch))
+        })
+    }
+
     /// Whether the client has to hear at once that nobody has the partition of `slot`, since it does not know. Outside of
     /// a session the broker cannot tell what it knows: such a partition then waits with the others, if there are any, lest
     /// the client asks for it as fast as it can.
