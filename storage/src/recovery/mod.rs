@@ -569,6 +569,7 @@ impl<E: Effects> Recovery<'_, E> {
         }
         let log_end = last.next_offset();
         note_txn_indexes(&segments, entries, self.snapshot);
+        note_missing_aborts(&segments, entries, self.snapshot);
         let mut state = LogState::new(last, log_end, self.producers);
         state.segments = segments.into();
         let log_start = shard.dir.checkpoint(Checkpoint::LogStart, self.tp).unwrap_or(first);
@@ -615,6 +616,18 @@ fn note_txn_indexes<E: Effects>(segments: &[Rc<LogSegment<E>>], entries: &[DirEn
         match index {
             Some(_) => aborted.is_stored = entry.length > 0,
             None => aborted.has_witness = true,
+        }
+    }
+}
+
+/// The offsets of a missing segment file fall to the segment before it. If it had aborts, that segment's index lacks them, and counts as lost.
+fn note_missing_aborts<E: Effects>(segments: &[Rc<LogSegment<E>>], entries: &[DirEntry], snapshot: Offset) {
+    for base in with_ending(entries, txn_index::WITNESS_ENDING) {
+        let before = segments[..segments.partition_point(|it| it.base <= base)].last();
+        let Some(segment) = before.filter(|it| it.base < base && base < it.next_offset()) else { continue };
+        if entries.iter().any(|it| parse_file_name(&it.name, "index") == Some(base)) {
+            let mut aborted = segment.aborted.borrow_mut();
+            (aborted.unread_below, aborted.has_witness, aborted.is_stored) = (Some(snapshot), true, false);
         }
     }
 }

@@ -193,6 +193,10 @@ impl<E: Effects> Log<E> {
         let limit = if may_grow { Boundary { position: u64::MAX, offset } } else { walk.end };
         let patch = plan_patch(&mut walk, limit, &mut Donors::new(self, replicas)).await?;
         let patch = patch.ok_or(RepairError::Incompatible)?;
+        if walk.place.position + patch.len() as u64 > walk.file_length() {
+            // An offline log cannot rebuild its transaction index.
+            self.check_aborts_known(&segment, &patch).await.map_err(|_| RepairError::Incompatible)?;
+        }
         if !self.patch(&segment, walk.place.position, patch).await? {
             return Err(RepairError::Incompatible);
         }

@@ -208,7 +208,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Refuse batches of a missing segment file if they abort transactions. That segment's transaction index is not carried over.
-    async fn check_aborts_known(
+    pub(super) async fn check_aborts_known(
         self: &Rc<Self>,
         segment: &Rc<LogSegment<E>>,
         batches: &[u8],

@@ -540,6 +540,39 @@ fn abort(log: &SimLog, producer: ProducerId) {
 }
 
 #[test]
+fn the_aborts_of_a_missing_segment_are_never_left_out() {
+    use runtime::{Disk, Effects};
+    // The transaction begins in the first segment, and ends in the second, which is the last or not.
+    for (end, endings) in
+        [(6, &["log"][..]), (6, &["log", "index", "txnindex", "aborts"]), (RECORDS, &["log"])]
+    {
+        in_world(None, async |world| {
+            for name in ["a", "b"] {
+                let (broker, log) = open(world, name, false).await;
+                write(&log, 0..3).await;
+                abort(&log, ProducerId(1));
+                write(&log, 5..end).await;
+                broker.stop().await;
+                world.kill(name);
+            }
+            for ending in endings {
+                world.node("a").disk().remove_file(segment(4).replace("log", ending).as_ref()).await.ok();
+            }
+            let (_b, other) = open(world, "b", false).await;
+            for _ in 0..2 {
+                world.kill("a");
+                let (_a, log) = open(world, "a", false).await;
+                let aborted = log.aborted_transactions(Offset::ZERO, Offset::ZERO, Offset(4)).await;
+                let is_left_out = log.offline().is_none() && aborted.is_ok_and(|it| it.0.is_empty());
+                assert!(!is_left_out, "end {end}, without {endings:?}");
+                let repaired = log.repair(&Others(&[Some(&other)])).await;
+                assert!(matches!(repaired, Ok(()) | Err(RepairError::Incompatible)), "{repaired:?}");
+            }
+        });
+    }
+}
+
+#[test]
 fn a_damaged_transaction_index_does_not_block_the_repair_of_its_active_segment() {
     in_world(None, async |world| {
         let mut replicas = Vec::new();
