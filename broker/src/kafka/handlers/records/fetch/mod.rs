@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::{NodeId, PartitionId};
 use net::protocol::fetch::AbortedTransaction;
@@ -52,9 +51,6 @@ const VERSION_HINTS: i16 = 12;
 
 /// From this version on it says where to find the leaders that it names (KIP-951).
 const VERSION_ENDPOINTS: i16 = 16;
-
-/// A client that asks the wrong leader again needs another response to look for the right one. This is the default of `fetch.max.wait.ms`.
-const WRONG_LEADER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// `read_committed`.
 pub(crate) const READ_COMMITTED: i8 = 1;
@@ -120,7 +116,6 @@ pub async fn handle<E: Effects>(
         from_followers: !request.rack_id.is_empty()
             || [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_REPLICA),
     };
-    let deadline = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let access = Access::of(shard, context);
     let fetched = if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
         // Followers are served over lanes, not by Fetch.
@@ -131,8 +126,7 @@ pub async fn handle<E: Effects>(
         let again = matches!(scope, FetchScope::Incremental { .. });
         let near = brokers_near(shard, context, request.rack_id);
         let asked = Asked { wishes: &wishes, by_id, again, near: near.as_ref() };
-        let deadline =
-            if asked.has_wrong_leader() { deadline.min(now + WRONG_LEADER_WAIT_MAX) } else { deadline };
+        let deadline = now + asked.wait_max(request.max_wait_ms);
         let mut fetched =
             fetch_until(shard, &context.session, &Permitted { asked, access: &access }, limits, deadline)
                 .await;

@@ -1,6 +1,7 @@
 //! Which shard owns what a fetch asks for, and what is said about the partitions that no shard has.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{LeaderEpoch, NodeId, Offset, TopicId};
 use net::protocol::ErrorCode;
@@ -12,6 +13,9 @@ use crate::mesh::fan_out::ByShard;
 use crate::metadata::MetadataImage;
 pub use crate::partitions::read::item::Item;
 use crate::shard::services::ShardServices;
+
+/// A client that asks the wrong leader again needs another response to look for the right one. This is the default of `fetch.max.wait.ms`.
+const WRONG_LEADER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// What one request asks for.
 #[derive(Debug, Clone, Copy)]
@@ -100,8 +104,14 @@ impl Asked<'_> {
         }
     }
 
+    /// How long the fetch may wait for records.
+    pub(super) fn wait_max(&self, max_wait_ms: i32) -> Duration {
+        let wanted = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
+        if self.has_wrong_leader() { wanted.min(WRONG_LEADER_WAIT_MAX) } else { wanted }
+    }
+
     /// Whether the session's last response has sent the client to another leader or epoch for one of the partitions.
-    pub(super) fn has_wrong_leader(&self) -> bool {
+    fn has_wrong_leader(&self) -> bool {
         use ErrorCode::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch};
         let mut errors = self.wishes.iter().filter_map(|wish| wish.told);
         errors.any(|it| {
