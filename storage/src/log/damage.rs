@@ -184,14 +184,20 @@ impl<E: Effects> Log<E> {
 
     /// Check a batch's leader epoch, which lies outside its checksum, against the log's list of epochs.
     pub(crate) fn check_epoch(&self, batch: &RecordBatch<'_>) -> Result<(), BatchError> {
-        if !self.is_strict() || batch.record_count() == 0 || planted(Mutant::TrustsBatchEpoch) {
+        if !self.is_strict() || planted(Mutant::TrustsBatchEpoch) {
             return Ok(());
         }
-        match self.state.borrow().epochs.epoch_at(batch.base_offset()) {
-            Some(epoch) if epoch != batch.leader_epoch() => {
-                Err(BatchError::Inconsistent("the leader epoch is not the one of this offset"))
-            }
-            _ => Ok(()),
+        let (epochs, own) = (&self.state.borrow().epochs, batch.leader_epoch());
+        let is_wrong = if batch.record_count() == 0 {
+            // It may have no epoch, or that of the batch before it. A later one would stop or mislead a follower.
+            epochs.epoch_at(batch.last_offset()).is_some_and(|listed| own > listed)
+        } else {
+            epochs.epoch_of(batch.base_offset()..batch.next_offset()).is_some_and(|listed| own != listed)
+        };
+        if is_wrong {
+            Err(BatchError::Inconsistent("the leader epoch is not the one of this offset"))
+        } else {
+            Ok(())
         }
     }
 

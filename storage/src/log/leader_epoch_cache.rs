@@ -1,5 +1,7 @@
 //! Where each leader epoch of a log starts (KIP-101), for OffsetForLeaderEpoch and truncation.
 
+use std::ops::Range;
+
 use model::{LeaderEpoch, Offset};
 
 /// The epochs of one log.
@@ -48,6 +50,12 @@ impl LeaderEpochCache {
     pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let begun = self.epochs.partition_point(|&(_, start)| start <= offset);
         Some(self.epochs[begun.checked_sub(1)?].0)
+    }
+
+    /// The epoch of a batch with these offsets. The list begins at the log start, which may lie inside the batch.
+    pub(crate) fn epoch_of(&self, offsets: Range<Offset>) -> Option<LeaderEpoch> {
+        let &(first, start) = self.epochs.first()?;
+        self.epoch_at(offsets.start).or((start < offsets.end).then_some(first))
     }
 
     pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {

@@ -82,6 +82,6 @@ impl<E: Effects> Log<E> {
         let is_wrong = self.knows_all_epochs() && self.check_epoch(batch).is_err();
         let epochs = &self.state.borrow().epochs;
         let is_impossible = batch.leader_epoch().0 < 0 || Some(batch.leader_epoch()) > epochs.latest();
-        epochs.epoch_at(batch.base_offset()).filter(|_| is_wrong && is_impossible)
+        epochs.epoch_of(batch.base_offset()..batch.next_offset()).filter(|_| is_wrong && is_impossible)
     }
 }

@@ -88,7 +88,7 @@ impl<'a, E: Effects, R: Replicas> Donors<'a, E, R> {
                 break;
             }
             let end = offsets.end.min(wanted.end);
-            let epoch = self.log.state.borrow().epochs.epoch_at(due);
+            let epoch = self.log.state.borrow().epochs.epoch_of(due..end);
             let is_same =
                 epoch.is_none_or(|it| it == batch.leader_epoch()) || planted(Mutant::CopiesAnyEpoch);
             if is_same && offsets == (due..end) {

@@ -28,6 +28,7 @@ use crate::log::damage::{Boundary, Suspect};
 use crate::recovery::opening::list;
 use crate::recovery::segment_files;
 use crate::segment::LogSegment;
+use crate::segment::tail::to_u64;
 
 /// The other replicas of a log.
 pub trait Replicas {
@@ -193,7 +194,7 @@ impl<E: Effects> Log<E> {
         let limit = if may_grow { Boundary { position: u64::MAX, offset } } else { walk.end };
         let patch = plan_patch(&mut walk, limit, &mut Donors::new(self, replicas)).await?;
         let patch = patch.ok_or(RepairError::Incompatible)?;
-        if walk.place.position + patch.len() as u64 > walk.file_length() {
+        if walk.place.position + to_u64(patch.len()) > walk.file_length() {
             // An offline log cannot rebuild its transaction index.
             self.check_aborts_known(&segment, &patch).await.map_err(|_| RepairError::Incompatible)?;
         }

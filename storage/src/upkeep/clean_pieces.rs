@@ -60,6 +60,7 @@ impl<E: Effects> Log<E> {
                     let end = length + batch.size();
                     let is_last = position + to_u64(end) == segment.size();
                     check_gap(&batch, next, &bytes[end..], is_last.then(|| segment.next_offset()))?;
+                    self.check_epoch(&batch)?;
                     Ok((end, batch.next_offset()))
                 });
                 match checked {

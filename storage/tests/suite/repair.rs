@@ -249,6 +249,51 @@ fn an_impossible_epoch_of_an_only_copy_is_corrected_unless_the_log_is_of_kafka()
 }
 
 #[test]
+fn the_epoch_of_a_batch_that_spans_the_log_start_is_repaired() {
+    in_world(None, async |world| {
+        let ((_a, log), (_b, other)) = (open(world, "a", false).await, open(world, "b", false).await);
+        let batch = RecordBatchBuilder::new(Offset::ZERO).leader_epoch(LeaderEpoch(3));
+        let batch = batch.record(1_000, None, Some(b"deleted")).record(1_000, None, Some(b"kept")).build();
+        for log in [&log, &other] {
+            log.append_as_follower(&batch, LeaderEpoch(3), 1_000).unwrap();
+            follow(log, 4, "key", None).await;
+            log.advance_log_start(Offset(1)).await.unwrap();
+        }
+        assert!(world.disk("a").corrupt(segment(0), 14));
+        assert_eq!(scrub(&log).await.0, 1);
+        log.repair(&Others(&[Some(&other)])).await.unwrap();
+        assert_eq!(stored(world, "a"), stored(world, "b"));
+    });
+}
+
+#[test]
+fn compaction_does_not_hide_a_damaged_epoch_in_an_empty_batch() {
+    in_world(None, async |world| {
+        let ((_a, log), (_b, other)) = (filled(world, "a", true).await, filled(world, "b", true).await);
+        assert!(world.disk("a").corrupt(segment(0), 2 * BATCH_BYTES + 14));
+        assert!(matches!(log.compact().await, Err(StorageError::Corrupt { offset: Offset(2), .. })));
+        assert_eq!(scrub(&log).await.0, 1);
+        log.repair(&Others(&[Some(&other)])).await.unwrap();
+        assert!(log.compact().await.unwrap() && other.compact().await.unwrap());
+        assert_eq!(stored(world, "a"), stored(world, "b"));
+    });
+}
+
+#[test]
+fn a_raised_epoch_of_an_empty_batch_is_repaired() {
+    in_world(None, async |world| {
+        let (other, (_a, log)) = (compacted(world).await, filled(world, "a", true).await);
+        assert!(log.compact().await.unwrap());
+        let intact = stored(world, "a");
+        assert_eq!(model::RecordBatch::parse(&intact).unwrap().record_count(), 0);
+        assert!(world.disk("a").corrupt(segment(0), 14));
+        assert_eq!(scrub(&log).await.0, 1);
+        log.repair(&Others(&[Some(&other)])).await.unwrap();
+        assert_eq!(stored(world, "a"), intact);
+    });
+}
+
+#[test]
 fn negative_epochs_of_adjacent_batches_are_all_corrected() {
     for copied in 8..12 {
         in_world(None, async |world| {

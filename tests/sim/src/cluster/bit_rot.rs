@@ -63,8 +63,8 @@ struct Flip {
     path: PathBuf,
     position: usize,
     context: Vec<u8>,
-    /// The base offset of the batch, if it is in a partition. It need not be repaired once its records are deleted.
-    base: Option<Offset>,
+    /// The last offset of the batch, if it is in a partition. It need not be repaired once its records are deleted.
+    last: Option<Offset>,
 }
 
 /// Bytes of a file that may be damaged, and their name in [`BitRot::taken`].
@@ -115,7 +115,7 @@ impl BitRot {
             let is_there = |it: &&Flip| {
                 let disk = self.disk(it.broker);
                 let start = || checkpoint(&disk, it.path.parent()?, LOG_STARTS);
-                let is_deleted = it.base.is_some_and(|base| Some(base) < start());
+                let is_deleted = it.last.is_some_and(|last| Some(last) < start());
                 !is_deleted && context(&disk, &it.path, it.position) == it.context
             };
             let Flip { broker, path, position, .. } = flips.iter().find(is_there)?;
@@ -185,13 +185,13 @@ impl BitRot {
             let part = [0..RecordBatch::CRC_START, EPOCH_BYTES, 0..bytes.len()][rng.usize(0..3)].clone();
             let position = bytes.start + rng.usize(part) % bytes.len();
             let content = self.disk(broker).read(&path).unwrap_or_default();
-            let base = RecordBatch::parse(&content[bytes.start..]).ok().map(|batch| batch.base_offset());
+            let last = RecordBatch::parse(&content[bytes.start..]).ok().map(|batch| batch.last_offset());
             self.stage.disturb();
             self.change(broker, &path, position);
             self.taken.borrow_mut().insert(name);
             if matches!(ending_of(&path), "log" | "checkpoint") {
                 let context = context(&self.disk(broker), &path, position);
-                self.flips.borrow_mut().push(Flip { broker, path, position, context, base });
+                self.flips.borrow_mut().push(Flip { broker, path, position, context, last });
             }
             return;
         }
