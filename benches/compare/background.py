@@ -1,5 +1,6 @@
 """Runs a bare program beside a measurement."""
 import contextlib
+import os
 import pathlib
 import subprocess
 import sys
@@ -16,3 +17,10 @@ def in_background(script: str, *arguments: object, prefix: Sequence[object] = ()
         yield
     if work.returncode != 0:
         raise SystemExit(f"{script} failed")
+
+
+def set_idle(pid: int, is_idle: bool) -> None:
+    """Give a process only the idle time of its cores, or undo that."""
+    for thread in os.listdir(f"/proc/{pid}/task"):
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setscheduler(int(thread), os.SCHED_IDLE if is_idle else os.SCHED_OTHER, os.sched_param(0))

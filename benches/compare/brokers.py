@@ -58,7 +58,9 @@ class Broker:
         since = time.time_ns()
         self.process = subprocess.Popen(
             ["taskset", "-c", self.tools.broker_core, *self.command()],
-            stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment, start_new_session=True)
+            stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment,
+            # Not a new session: autogroups divide a core evenly between sessions, which would defeat SCHED_IDLE.
+            process_group=0)
         log.close()
         probe = ["probe", "--bootstrap", self.bootstrap, "--since-ns", str(since), "--timeout", "240"]
         if topic:

@@ -13,7 +13,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 
-from background import in_background
+from background import in_background, set_idle
 from brokers import BareDelivery, Broker, NullBroker
 from limited_volume import add_volume_arguments, limited_volume
 from paired import Build, Table, benchmark, parse_timed, parser_for
@@ -62,7 +62,7 @@ def cold_reader(build: Build, seconds: float, table: Table) -> Iterator[None]:
 def make_idle(broker: Broker) -> None:
     """Let a process use only the idle time of the broker's core, as the nearest thing to another machine."""
     subprocess.run(["taskset", "-acp", broker.tools.broker_core, str(broker.pid)], capture_output=True, check=False)
-    subprocess.run(["chrt", "--idle", "-ap", "0", str(broker.pid)], check=True)
+    set_idle(broker.pid, True)
 
 
 def bare_disk_work(tools: Tools, seconds: float, *rates: int) -> contextlib.AbstractContextManager[None]:

@@ -4,6 +4,9 @@ The load is an idempotent producer with a linger time of 5 ms, which counts as l
 The subjects take turns on the same volume, after a warm-up at each load. A line of its own has the warm-up, in which broker and topic are new.
 The bare broker only overwrites one file durably and passes each batch on. Writes volume.{md,svg,jsonl}. Kafka needs java and mvn.
 
+Subjects that wait for their turn are held back, because Millrace's checkpoints would use the volume, and the JVM's compiler the core.
+--pause measures a load that resumes: the subject first idles for so long, and Millrace truncates and closes its files meanwhile.
+
 Millrace's cache grows throughout such short runs. --cache-growth shows what the page faults cost, with two more subjects: Millrace with a
 cache of 128 MiB, which the warm-up fills, and the bare broker beside a program that touches new memory at the rate of the load.
 """
@@ -15,10 +18,13 @@ import contextlib
 import json
 import os
 import pathlib
+import signal
 import statistics
 import sys
+import time
+from collections.abc import Iterator
 
-from background import in_background
+from background import in_background, set_idle
 from brokers import BareDelivery, Broker, Kafka, Millrace
 from latency_chart import chart
 from limited_volume import add_volume_arguments, limited_volume
@@ -61,6 +67,20 @@ def device_writes(directory: pathlib.Path) -> tuple[int, int]:
     number = os.stat(directory).st_dev
     fields = pathlib.Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/stat").read_text().split()
     return int(fields[4]), int(fields[6]) * SECTOR_BYTES
+
+
+@contextlib.contextmanager
+def held_back(brokers: list[Broker]) -> Iterator[None]:
+    """A stopped Kafka would fence itself, so it gets the core's idle time instead. Only root can undo that."""
+    with contextlib.ExitStack() as stack:
+        for broker in brokers:
+            if not isinstance(broker, Kafka):
+                os.kill(broker.pid, signal.SIGSTOP)
+                stack.callback(os.kill, broker.pid, signal.SIGCONT)
+            elif os.geteuid() == 0:
+                set_idle(broker.pid, True)
+                stack.callback(set_idle, broker.pid, False)
+        yield
 
 
 def measure(tools: Tools, broker: Broker, load: Load, warmup: float, seconds: float) -> Sample:
@@ -118,11 +138,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--repeats", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3, help="the measured time of each run")
     parser.add_argument("--warmup", type=float, default=1.5, help="seconds before each run")
+    parser.add_argument("--pause", type=float, default=0, help="seconds without load before that")
     parser.add_argument("--kafka-warmup", type=float, default=20, help="further seconds at each load")
     parser.add_argument("--millrace-warmup", type=float, default=10, help="likewise")
     add_arguments(parser)
     options = parser.parse_args()
-    if min(options.repeats, options.seconds) <= 0:
+    if min(options.repeats, options.seconds) <= 0 or options.pause < 0:
         parser.error("repeats and times must be positive")
     return options
 
@@ -144,13 +165,16 @@ def main() -> None:
         for load in options.loads:
             BareDelivery.partitions = load[0]
             with contextlib.ExitStack() as running:
-                for broker in brokers:
-                    running.enter_context(broker.fresh())
+                for started, broker in enumerate(brokers):
                     seconds = {Kafka.name: options.kafka_warmup, BareDelivery.name: 1, BareGrowing.name: 1}.get(broker.name, options.millrace_warmup)
-                    samples[load, TITLES[broker.name] + WARMUP].append(measure(tools, broker, load, 0, max(seconds, 1)))
+                    with held_back(brokers[:started]):
+                        running.enter_context(broker.fresh())
+                        samples[load, TITLES[broker.name] + WARMUP].append(measure(tools, broker, load, 0, max(seconds, 1)))
                 for _ in range(options.repeats):
                     for broker in brokers:
-                        sample = measure(tools, broker, load, options.warmup, options.seconds)
+                        with held_back([other for other in brokers if other is not broker]):
+                            time.sleep(0 if isinstance(broker, BareDelivery) else options.pause)
+                            sample = measure(tools, broker, load, options.warmup, options.seconds)
                         samples[load, TITLES[broker.name]].append(sample)
                         for out in (raw, sys.stderr):
                             print(json.dumps({"subject": broker.name, "load": load, **sample}), file=out)
