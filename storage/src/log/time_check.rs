@@ -106,6 +106,10 @@ impl<E: Effects> Log<E> {
                 // What is not in the file yet may have the largest.
                 state.note_timestamp(largest.0, largest.1);
             }
+            // Sealing requires the largest timestamp in the index.
+            if let Some(indexes) = state.indexes.as_mut().filter(|_| !segment.is_sealed()) {
+                indexes.times.append_missed(largest.0, largest.1);
+            }
         }
         self.warn_of_times(segment);
         Ok(())
