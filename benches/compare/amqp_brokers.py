@@ -124,7 +124,7 @@ class RabbitMq(AmqpBroker):
         with open(f"{self.dir}.log", "a") as log:
             self.process = subprocess.Popen(
                 ["taskset", "-c", self.cores, self.binary / "lib/rabbitmq/sbin/rabbitmq-server"], cwd=self.dir,
-                stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=self.configure(), start_new_session=True)
+                stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=self.configure(), process_group=0)
 
     def queue_bytes(self) -> float:
         memory = self.api("GET", f"/nodes/rabbit{self.port}@localhost/memory")["memory"]

@@ -1,10 +1,11 @@
-"""Runs a bare program beside a measurement."""
+"""Controls what runs beside a measurement: bare programs, and brokers that wait for their turn."""
 import contextlib
 import os
 import pathlib
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+import warnings
+from collections.abc import Iterable, Iterator, Sequence
 
 
 @contextlib.contextmanager
@@ -24,3 +25,16 @@ def set_idle(pid: int, is_idle: bool) -> None:
     for thread in os.listdir(f"/proc/{pid}/task"):
         with contextlib.suppress(ProcessLookupError):
             os.sched_setscheduler(int(thread), os.SCHED_IDLE if is_idle else os.SCHED_OTHER, os.sched_param(0))
+
+
+@contextlib.contextmanager
+def idled(pids: Iterable[int]) -> Iterator[None]:
+    """Keep waiting brokers off the core. A JVM goes on compiling after its turn."""
+    with contextlib.ExitStack() as stack:
+        for pid in pids:
+            if os.geteuid() == 0:
+                set_idle(pid, True)
+                stack.callback(set_idle, pid, False)
+            else:
+                warnings.warn("without root, brokers that wait for their turn can slow the one that is measured", stacklevel=1)
+        yield

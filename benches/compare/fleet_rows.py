@@ -22,6 +22,7 @@ from typing import Any
 
 from amqp_brokers import CACHE, PORTS, RABBITMQ_VERSION, AmqpBroker, RabbitMq, conda_environment, until
 from amqp_loads import Figures
+from background import idled
 from brokers import Kafka
 from mqtt_rows import MOSQUITTO_VERSION, Mosquitto, MqttBroker
 from paired import Build, Table, benchmark, parse_timed, parser_for
@@ -50,7 +51,7 @@ class Relay(MqttBroker):
 def launch(broker: Build, port: int, *arguments: object) -> None:
     with open(f"{broker.dir}.log", "a") as log:
         broker.process = subprocess.Popen(["taskset", "-c", broker.cores, broker.binary, *map(str, arguments)],
-                                          stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
+                                          stdout=log, stderr=log, stdin=subprocess.DEVNULL, process_group=0)
     until(broker.name, lambda: socket.create_connection(("127.0.0.1", port)))
 
 
@@ -64,8 +65,12 @@ def fleet(broker: Build, seconds: float, *arguments: object) -> Figures:
 
 
 def in_turns(label: str, brokers: Sequence[Any], measure: Callable[[Any, float], Figures], table: Table, options: argparse.Namespace) -> None:
+    def alone(broker: Any) -> Figures:
+        with idled(other.pid for other in brokers if other is not broker):
+            return measure(broker, options.seconds)
+
     for repeat in range(options.repeats):
-        table.compare(label, {broker.name: measure(broker, options.seconds) for broker in brokers[::-1 if repeat % 2 else 1]})
+        table.compare(label, {broker.name: alone(broker) for broker in brokers[::-1 if repeat % 2 else 1]})
 
 
 def mqtt(builds: list[Build], table: Table, options: argparse.Namespace) -> None:

@@ -18,6 +18,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 
+from background import idled
 from brokers import BareDelivery, Broker, Kafka, Millrace
 from latency_chart import chart
 from tools import Tools, add_arguments
@@ -68,13 +69,16 @@ def device(tools: Tools, is_busy: bool, rate: int, seconds: float) -> Sample:
 
 
 @contextlib.contextmanager
-def started(tools: Tools, subject: str, port: int) -> Iterator[Measure]:
+def started(tools: Tools, subject: str, port: int, pids: dict[str, int]) -> Iterator[Measure]:
+    """A broker is listed in `pids` while it runs."""
     if subject.startswith("device"):
         yield functools.partial(device, tools, subject == "device-busy")
         return
     broker = {"millrace": Millrace, "unpaced": Unpaced, "kafka": Kafka, "bare": BareDelivery}[subject](tools, port)
     with broker.fresh():
+        pids[subject] = broker.pid
         yield functools.partial(end_to_end, tools, broker)
+        del pids[subject]
 
 
 def cpu_ticks() -> tuple[int, int]:
@@ -144,7 +148,8 @@ def main() -> None:
         # Also after a failure: what was measured until then is worth reading.
         stack.callback(write, tools, environment, samples)
         stacks = {subject: stack.enter_context(contextlib.ExitStack()) for subject in samples}
-        measures = {subject: own.enter_context(started(tools, subject, options.port + 2 * index))
+        pids: dict[str, int] = {}
+        measures = {subject: own.enter_context(started(tools, subject, options.port + 2 * index, pids))
                     for index, (subject, own) in enumerate(stacks.items())}
         for rate in sorted(set(options.rates)):
             if rate > (options.kafka_rate_max or rate) and measures.pop("kafka", None):
@@ -153,7 +158,8 @@ def main() -> None:
                 measures["kafka"](rate, options.kafka_warmup)
             for _ in range(options.repeats):
                 for subject, measure in measures.items():
-                    sample = with_steal(measure, rate, options.seconds)
+                    with idled(pid for other, pid in pids.items() if other != subject):
+                        sample = with_steal(measure, rate, options.seconds)
                     samples[subject][rate].append(sample)
                     for out in (raw, sys.stderr):
                         print(json.dumps({"subject": subject, "rate": rate, **sample}), file=out)

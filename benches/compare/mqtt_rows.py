@@ -64,7 +64,7 @@ class Mosquitto(MqttBroker):
         configuration.write_text("\n".join([*lines, *self.settings, ""]))
         with open(f"{self.dir}.log", "a") as log:
             self.process = subprocess.Popen(["taskset", "-c", self.cores, self.binary / "sbin/mosquitto", "-c", configuration],
-                                            stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
+                                            stdout=log, stderr=log, stdin=subprocess.DEVNULL, process_group=0)
         until(self.name, lambda: socket.create_connection(("127.0.0.1", self.mqtt_port)))
 
 

@@ -9,6 +9,7 @@ import pathlib
 import statistics
 import time
 
+from background import idled
 from brokers import RETENTION_CHECK_MS
 
 
@@ -54,7 +55,8 @@ class Bench:
             for repeat in range(self.repeats):
                 for subject in measured:
                     self.tools.rest()
-                    self.record(key, title, subject.key, repeat, function(self, subject, repeat))
+                    with idled({other.broker.pid for other in subjects} - {subject.broker.pid}):
+                        self.record(key, title, subject.key, repeat, function(self, subject, repeat))
 
     def warm_up(self, subject, function):
         """A cold JVM is several times slower, so Kafka first repeats the row without being measured."""

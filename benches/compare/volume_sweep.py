@@ -24,7 +24,7 @@ import sys
 import time
 from collections.abc import Iterator
 
-from background import in_background, set_idle
+from background import idled, in_background
 from brokers import BareDelivery, Broker, Kafka, Millrace
 from latency_chart import chart
 from limited_volume import add_volume_arguments, limited_volume
@@ -71,15 +71,12 @@ def device_writes(directory: pathlib.Path) -> tuple[int, int]:
 
 @contextlib.contextmanager
 def held_back(brokers: list[Broker]) -> Iterator[None]:
-    """A stopped Kafka would fence itself, so it gets the core's idle time instead. Only root can undo that."""
-    with contextlib.ExitStack() as stack:
+    """A stopped Kafka would fence itself, so it gets the core's idle time instead."""
+    with idled(it.pid for it in brokers if isinstance(it, Kafka)), contextlib.ExitStack() as stack:
         for broker in brokers:
             if not isinstance(broker, Kafka):
                 os.kill(broker.pid, signal.SIGSTOP)
                 stack.callback(os.kill, broker.pid, signal.SIGCONT)
-            elif os.geteuid() == 0:
-                set_idle(broker.pid, True)
-                stack.callback(set_idle, broker.pid, False)
         yield
 
 
