@@ -38,6 +38,8 @@ const CATCH_UP_ROOM_BYTES: u32 = 512 << 10;
 const REDIAL_PAUSE_MIN: Duration = Duration::from_millis(20);
 const REDIAL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+const INVALID_DATA_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The pause before a partition is attached again that was refused: its leader may not have heard yet that it leads.
 const ATTACH_PAUSE: Duration = Duration::from_millis(20);
 
@@ -143,7 +145,7 @@ impl<E: Effects, D: Dial<E>> Lane<E, D> {
     async fn run(self: Rc<Self>) {
         let clock = self.replicas.effects().clock().clone();
         let mut pause = REDIAL_PAUSE_MIN;
-        let mut state = None;
+        let (mut state, mut next_warning) = (None, clock.now());
         let mut note = |is_connected| {
             self.replicas.stats.note_lane(mem::replace(&mut state, is_connected), is_connected)
         };
@@ -167,7 +169,10 @@ impl<E: Effects, D: Dial<E>> Lane<E, D> {
             if self.changes.is_closed() || self.partitions.borrow().is_empty() {
                 continue;
             }
-            if pause == REDIAL_PAUSE_MIN {
+            if matches!(ended, LaneEnd::Records(_) | LaneEnd::Malformed(_)) && clock.now() >= next_warning {
+                next_warning = clock.now() + INVALID_DATA_WARNING_INTERVAL;
+                tracing::warn!(leader = %self.route.leader, reason = %ended, "a leader sent invalid data; reconnecting");
+            } else if pause == REDIAL_PAUSE_MIN {
                 tracing::info!(leader = %self.route.leader, reason = %ended, "the replication connection to a leader ended; reconnecting");
             } else {
                 tracing::debug!(leader = %self.route.leader, reason = %ended, "cannot replicate from the leader yet; retrying");
