@@ -43,7 +43,7 @@ impl<E: Effects> Log<E> {
         self.load_indexes(segment).await.map_err(ReadError::Storage)?;
         let (found, offset) = {
             let state = segment.state.borrow();
-            if state.times_wrong {
+            if state.times_wrong || !state.times_known {
                 return Ok(segment.base);
             }
             // The entry's batch itself may be the one, if it has just this timestamp.
@@ -105,10 +105,6 @@ impl<E: Effects> Log<E> {
             } else {
                 // What is not in the file yet may have the largest.
                 state.note_timestamp(largest.0, largest.1);
-            }
-            // Sealing requires the largest timestamp in the index.
-            if let Some(indexes) = state.indexes.as_mut().filter(|_| !segment.is_sealed()) {
-                indexes.times.append_missed(largest.0, largest.1);
             }
         }
         self.warn_of_times(segment);

@@ -444,6 +444,15 @@ impl SegmentState {
         }
     }
 
+    /// Replace a damaged time index by one entry with the largest timestamp, which is a valid sparse index. Only the writer of the index
+    /// files may call this, between two writes.
+    pub(crate) fn replace_wrong_time_index(&mut self) {
+        let Some(indexes) = self.indexes.as_mut().filter(|_| self.times_wrong) else { return };
+        indexes.times.clear();
+        (self.persisted.1, self.has_stale_entries, self.times_wrong) = (0, true, false);
+        self.finish_time_index();
+    }
+
     /// Count an index file as written if it holds exactly what the index has; say whether that is so.
     pub(crate) fn take_over(&mut self, ending: &str, file: &[u8]) -> bool {
         // A log that was stopped has it.
@@ -465,7 +474,7 @@ impl SegmentState {
         self.indexes.as_ref().is_none_or(|indexes| {
             let (timestamp, offset) = self.max_timestamp;
             let written = self.persisted == (indexes.offsets.len(), indexes.times.len());
-            written && !self.has_stale_entries && indexes.times.covers(timestamp, offset)
+            written && !self.has_stale_entries && !self.times_wrong && indexes.times.covers(timestamp, offset)
         })
     }
 

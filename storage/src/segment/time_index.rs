@@ -55,10 +55,9 @@ impl TimeIndex {
         }
     }
 
-    /// Add a largest timestamp that a damaged index has missed. If later offsets have entries, it is filed under the last of them. Its
-    /// [`TimesClaim`] then fails, so the index is not trusted after a restart either.
-    pub(crate) fn append_missed(&mut self, timestamp: i64, offset: Offset) {
-        self.maybe_append(timestamp, self.last().map_or(offset, |(_, last)| last.max(offset)));
+    /// Remove all entries.
+    pub(crate) fn clear(&mut self) {
+        self.entries.clear();
     }
 
     /// Whether the index says of the records up to `offset`, with the largest timestamp at that, all that it can say.
@@ -121,15 +120,5 @@ mod tests {
         bytes.extend_from_slice(&[0; 30]);
         assert_eq!(TimeIndex::parse(Offset(10), &bytes, Offset(100)), index);
         assert_eq!(TimeIndex::parse(Offset(10), &bytes, Offset(20)).len(), 1);
-    }
-
-    #[test]
-    fn a_missed_timestamp_before_the_last_entry_is_covered_and_stored() {
-        let mut index = TimeIndex::new(Offset(100));
-        index.maybe_append(10, Offset(109));
-        index.append_missed(20, Offset(105));
-        assert!(index.covers(20, Offset(105)));
-        let stored = TimeIndex::parse(Offset(100), &index.encode(0), Offset(110));
-        assert_eq!(stored.last(), Some((20, Offset(109))));
     }
 }

@@ -314,6 +314,7 @@ impl<E: Effects> Log<E> {
             // The log may stay as it is for long: then a clean stop has nothing left to write.
             active.state.borrow_mut().finish_time_index();
         }
+        active.state.borrow_mut().replace_wrong_time_index();
         let counts = index_counts(&active);
         self.write_epochs().await?;
         let high_watermark = self.high_watermark();
@@ -448,6 +449,7 @@ impl<E: Effects> Log<E> {
 
     /// Add what is new to the index files of a segment that is complete, and cut them to their length.
     pub(super) async fn write_indexes(&self, segment: &Rc<LogSegment<E>>) -> Result<(), StorageError> {
+        segment.state.borrow_mut().replace_wrong_time_index();
         segment.state.borrow().whole_indexes();
         self.write_index_entries(segment, index_counts(segment)).await?;
         self.cut_indexes(segment).await

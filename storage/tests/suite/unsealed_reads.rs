@@ -150,6 +150,35 @@ fn indexes_that_end_too_early_are_completed_from_the_data() {
     }
 }
 
+#[test]
+fn entries_that_follow_from_a_damaged_time_index_do_not_survive_a_restart() {
+    let world = SimWorld::new(1);
+    let config = LogConfig { index_interval_bytes: 1_000, segment_bytes: 1 << 20, ..config() };
+    // Appends, checks that each lookup finds the first record at 50, appends more, and stops.
+    let run = |before: &[i64], after: &[i64]| {
+        world.block_on(async {
+            let broker = start(world.node("a"), options(4)).await.unwrap();
+            let log = broker.log(0, &config).await;
+            for numbers in [before, after] {
+                for &number in numbers {
+                    fill(&log, number, 1).await;
+                }
+                let found = log.offset_for_timestamp(time(40), log.log_end_offset()).await.unwrap();
+                assert_eq!(found.map(|found| found.offset), Some(Offset(3)));
+            }
+            broker.stop().await;
+        });
+    };
+    run(&[1, 2, 3, 50, 4, 5, 6], &[]);
+    let name = format!("/data/{}/{:020}.timeindex", tp(0).dir_name(), 0);
+    let bytes = world.disk("a").read(&name).unwrap();
+    world.disk("a").set_content(&name, bytes[..bytes.len() - 12].to_vec());
+    run(&[20, 21], &[60, 61]);
+    run(&[], &[]);
+    assert_eq!(last_time(&world, 0), time(61));
+    world.end();
+}
+
 /// The power goes when a checkpoint has all of a segment, the log goes on in the next one, and the file is not cut yet.
 #[test]
 fn behind_a_power_cut_a_full_file_ends_with_its_batches() {
