@@ -188,7 +188,8 @@ fn spares_quick_clients_beside_slow_ones() -> bool {
 
 fn producer_beside_offset_commits() -> [Report; 2] {
     without_and_with(async |clients| {
-        join(clients.commits(12_000, 3 * SECOND), clients.open(100, 3 * SECOND)).await;
+        // The p99 of only a few hundred requests varies by more than the tests allow.
+        join(clients.commits(12_000, 10 * SECOND), clients.open(100, 10 * SECOND)).await;
     })
 }
 
