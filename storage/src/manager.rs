@@ -430,7 +430,7 @@ pub struct AppendTurn<E: Effects> {
 }
 
 impl<E: Effects> AppendTurn<E> {
-    /// Wait until the first of batches of these sizes may be appended, as far as memory goes, and drop cold cached chunks
+    /// Wait until the first of batches of these sizes may be appended, as far as memory and disk space go, and drop cold cached chunks
     /// to make room; say how many. Does not wait for a disk that takes no writes: the append then says so.
     pub async fn admitted(&mut self, batches: impl IntoIterator<Item = usize>) -> usize {
         self.admitted = None;
@@ -438,7 +438,7 @@ impl<E: Effects> AppendTurn<E> {
         let shard = &self.shard;
         let (count, bytes) = admitted_together(shard, batches);
         let clock = shard.effects.clock();
-        while !shard.has_memory_for(bytes)
+        while !(shard.has_memory_for(bytes) && shard.has_space_for_pending())
             && shard.disk_full.get().is_none()
             && !shard.dir.is_failed()
             && !shard.closing.get()

@@ -236,6 +236,18 @@ impl<E: Effects> StorageShard<E> {
         pending + to_u64(bytes.min(most / 2)) <= to_u64(most) && self.chunks.make_room(bytes)
     }
 
+    /// Whether the pending appends fit into this shard's part of the spare space. A check of the disk does not see them.
+    pub(crate) fn has_space_for_pending(&self) -> bool {
+        let stats = self.stats.borrow();
+        let pending = stats.durable_lag_bytes;
+        if pending <= SPACE_CREDIT_MIN {
+            return true;
+        }
+        let written_since_check = stats.bytes_appended.saturating_sub(pending + self.space_checked_at.get());
+        let writers = self.options().disk_sharers * to_u64(self.dir.device.shards());
+        pending * writers + written_since_check <= self.spare_space()
+    }
+
     /// Whether any shard is writing records to this directory's device.
     pub(crate) fn is_disk_busy(&self) -> bool {
         self.effects.disk().has_recent_commits(self.dir.path())

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use model::Offset;
-use runtime::sim::{OpKind, SimEffects, SimWorld};
+use runtime::sim::{Fault, FaultKind, OpKind, SimEffects, SimWorld};
 use runtime::{Clock, Effects};
 use storage::{AppendError, Log, LogConfig, LogManagerOptions};
 
@@ -269,6 +269,35 @@ fn a_small_write_that_found_no_space_is_repeated_within_the_reserve() {
         world.disk("a").set_capacity(Some(used(&world) + (4 << 20)));
         pause(&node, 2_000).await;
         assert!(log.durable_end() == Offset(1) && broker.manager.stats().disk_full);
+    });
+    world.end();
+}
+
+#[test]
+fn appends_that_outrun_a_slow_disk_leave_its_reserve() {
+    let world = SimWorld::new(3);
+    let node = world.node("a");
+    world.disk("a").set_capacity(Some(24 << 20));
+    world.block_on(async {
+        let options = LogManagerOptions { disk_reserve_bytes: 16 << 20, ..options() };
+        let broker = start(node.clone(), options).await.unwrap();
+        let log = broker.log(0, &LogConfig::default()).await;
+        world
+            .disk("a")
+            .inject(Fault::new(OpKind::Write, FaultKind::Slow(Duration::from_millis(200))).after(0, 1_000));
+        let (records, mut appended) = (batch(1, 1, 100_000, 1_000), 0);
+        loop {
+            broker.manager.admitted(records.len()).await;
+            match append(&log, &records) {
+                Err(AppendError::DiskFull { .. }) => break,
+                other => other.unwrap(),
+            };
+            appended += records.len();
+            assert!(appended < 11 << 20, "8 MiB were free above the reserve");
+            pause(&node, 1).await;
+        }
+        assert!(appended > 6 << 20, "only {appended} bytes were accepted");
+        log.flush().await.unwrap();
     });
     world.end();
 }
