@@ -29,7 +29,7 @@ def set_idle(pid: int, is_idle: bool) -> None:
 
 @contextlib.contextmanager
 def idled(pids: Iterable[int]) -> Iterator[None]:
-    """Keep waiting brokers off the core. A JVM goes on compiling after its turn."""
+    """Keep waiting brokers off the core. A JVM continues to compile after its turn."""
     with contextlib.ExitStack() as stack:
         for pid in pids:
             if os.geteuid() == 0:
