@@ -438,11 +438,8 @@ impl<E: Effects> AppendTurn<E> {
         let shard = &self.shard;
         let (count, bytes) = admitted_together(shard, batches);
         let clock = shard.effects.clock();
-        while !(shard.has_memory_for(bytes) && shard.has_space_for_pending())
-            && shard.disk_full.get().is_none()
-            && !shard.dir.is_failed()
-            && !shard.closing.get()
-        {
+        let fits = || shard.has_memory_for(bytes) && shard.has_space_for_pending();
+        while !fits() && shard.disk_full.get().is_none() && !shard.dir.is_failed() && !shard.closing.get() {
             // Chunks become evictable as writes complete, which is soon.
             journal::empty(shard);
             clock.sleep_until(clock.now() + Duration::from_millis(1)).await;
