@@ -20,11 +20,19 @@ def in_background(script: str, *arguments: object, prefix: Sequence[object] = ()
         raise SystemExit(f"{script} failed")
 
 
-def set_idle(pid: int, is_idle: bool) -> None:
-    """Give a process only the idle time of its cores, or undo that."""
-    for thread in os.listdir(f"/proc/{pid}/task"):
+def set_policies(pid: int, default: int, by_thread: dict[int, int]) -> dict[int, int]:
+    """Set the scheduling policy of each thread of a process, and return the previous ones."""
+    previous: dict[int, int] = {}
+    for thread in map(int, os.listdir(f"/proc/{pid}/task")):
         with contextlib.suppress(ProcessLookupError):
-            os.sched_setscheduler(int(thread), os.SCHED_IDLE if is_idle else os.SCHED_OTHER, os.sched_param(0))
+            previous[thread] = os.sched_getscheduler(thread)
+            os.sched_setscheduler(thread, by_thread.get(thread, default), os.sched_param(0))
+    return previous
+
+
+def set_idle(pid: int) -> dict[int, int]:
+    """Give a process only the idle time of its cores. Only root can restore the policies that this returns."""
+    return set_policies(pid, os.SCHED_IDLE, {})
 
 
 @contextlib.contextmanager
@@ -33,8 +41,8 @@ def idled(pids: Iterable[int]) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for pid in pids:
             if os.geteuid() == 0:
-                set_idle(pid, True)
-                stack.callback(set_idle, pid, False)
+                # Some of Millrace's threads use SCHED_BATCH.
+                stack.callback(set_policies, pid, os.SCHED_OTHER, set_idle(pid))
             else:
                 warnings.warn("without root, brokers that wait for their turn can slow the one that is measured", stacklevel=1)
         yield

@@ -62,7 +62,7 @@ def cold_reader(build: Build, seconds: float, table: Table) -> Iterator[None]:
 def make_idle(broker: Broker) -> None:
     """Let a process use only the idle time of the broker's core, as the nearest thing to another machine."""
     subprocess.run(["taskset", "-acp", broker.tools.broker_core, str(broker.pid)], capture_output=True, check=False)
-    set_idle(broker.pid, True)
+    set_idle(broker.pid)
 
 
 def bare_disk_work(tools: Tools, seconds: float, *rates: int) -> contextlib.AbstractContextManager[None]:
