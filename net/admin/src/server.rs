@@ -194,9 +194,9 @@ impl Server {
             let _context = runtime.enter();
             TcpListener::from_std(listener)?
         };
+        runtime.spawn_blocking(|| ());
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            runtime.spawn_blocking(|| ());
             runtime.spawn(accept(listener, Arc::new(service), connections, proxies));
             let _sender_dropped = runtime.block_on(stopped);
             if is_api {

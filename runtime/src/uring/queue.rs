@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use io_uring::{opcode, squeue};
+use io_uring::{opcode, squeue, types};
 
 use super::epoll::Poller;
 use super::features::Features;
@@ -23,16 +23,25 @@ pub(super) enum Queue {
     Epoll(Poller),
 }
 
+/// Start a worker in both of the kernel's pools before other threads can use up the process's limit. Each pool keeps its last worker.
+///
+/// Syncs run in the bounded pool. Reads and writes with `ASYNC` run in the unbounded one, which the kernel chooses before it looks
+/// up their file.
+fn reserve_workers(ring: &mut Ring) -> io::Result<()> {
+    let empty_read = opcode::Read::new(types::Fd(-1), std::ptr::null_mut(), 0).build();
+    for entry in [opcode::Nop::new().build(), empty_read] {
+        // SAFETY: the entry names no memory and no valid descriptor.
+        unsafe { ring.push(entry.flags(squeue::Flags::ASYNC).user_data(IGNORED)) };
+    }
+    ring.turn()
+}
+
 impl Queue {
     pub(super) fn new(backend: Backend, ring_entries: u32, features: Features) -> io::Result<Self> {
         match backend {
             Backend::IoUring => {
                 let mut ring = Ring::new(ring_entries, features)?;
-                // This starts a kernel worker before other threads can use up the process's limit. The kernel keeps the last one.
-                let entry = opcode::Nop::new().build().flags(squeue::Flags::ASYNC).user_data(IGNORED);
-                // SAFETY: the entry names no memory and no descriptor.
-                unsafe { ring.push(entry) };
-                ring.turn().map(|()| Self::Ring(ring))
+                reserve_workers(&mut ring).map(|()| Self::Ring(ring))
             }
             Backend::Epoll => Poller::new().map(Self::Epoll),
         }
