@@ -105,7 +105,7 @@ def row(name: str, result: Result) -> str:
 
 def failed_cases(log: pathlib.Path) -> list[str]:
     """The first failures of a step, with their explanations. The tail of its log may show only their consequences."""
-    pattern = r"^FAIL .*(?:\n .*){0,3}|^.*\.\.\. FAILED$|^thread .* panicked at .*\n.*"
+    pattern = r"^FAIL .*(?:\n(?!ok |FAIL |SKIP |\d+ passed).+){0,3}|^.*\.\.\. FAILED$|^thread .* panicked at .*\n.*"
     failures: list[str] = re.findall(pattern, log.read_text(errors="replace"), re.MULTILINE)
     return [line[:200] for failure in failures[:4] for line in failure.splitlines()]
 
