@@ -117,6 +117,8 @@ pub struct Controller<E: Effects> {
     applied: Notify,
     /// One broker is let in at a time.
     admitting: Mutex<()>,
+    /// Keeps requests in order of arrival while they wait for contact with the quorum.
+    contact_queue: Semaphore,
     /// For what clients and partitions want, and for heartbeats, which must not wait behind that.
     leader_line: RequestLine<E>,
     heartbeat_line: RequestLine<E>,
@@ -235,6 +237,7 @@ impl<E: Effects> Controller<E> {
             me,
             leader_line,
             heartbeat_line,
+            contact_queue: Semaphore::new(1),
             dialer,
             due_roles: RefCell::default(),
             has_due_roles: Notify::new(),

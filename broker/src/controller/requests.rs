@@ -78,6 +78,8 @@ impl<E: Effects> Controller<E> {
     /// An answer that changes nothing, such as "no such topic", is not confirmed by a commit, so it needs this check.
     pub(crate) async fn leads_with_quorum(&self) -> bool {
         let clock = self.effects.clock();
+        // A request that its own retry overtook would undo the client's later changes.
+        let _turn = self.contact_queue.acquire(1).await;
         while self.leads() && !self.log.quorum().contact().may_grant_leases(clock.now()) {
             clock.sleep(PAUSE).await;
         }

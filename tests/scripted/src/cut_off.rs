@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use model::NodeId;
 use net::protocol::ErrorCode;
 use net::protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -31,6 +31,7 @@ use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 
 use crate::elections::{client_of, cluster_with, record, set, write};
 use crate::harness::{Broker, Client, in_world};
+use crate::metadata::set_retention;
 use crate::quorum::{NAMES, pause};
 use crate::reassignment::{create_on, reassign, until_moved};
 use crate::records::produce;
@@ -335,6 +336,31 @@ fn a_cut_off_broker_does_not_answer_for_the_controller() {
             }];
             let describe = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
             assert_eq!(old.call(4, &describe).await.unwrap().results[0].error_code, NO_LEADER);
+        });
+    }
+}
+
+#[test]
+fn changes_that_wait_for_contact_with_the_quorum_keep_their_order() {
+    for cut_ms in [560, 577, 594] {
+        in_world(1222, async |world| {
+            let brokers = cluster_with(&world, &[1, 2, 3]).await;
+            // The followers still hear the controller, so they elect no other.
+            for follower in &NAMES[1..3] {
+                world.partition(follower, NAMES[0]);
+            }
+            let changes = (1..=8).map(async |number| {
+                let mut client = client_of(&world, &brokers[0]).await;
+                pause(&world, 500 + 6 * number).await;
+                set_retention(&mut client, "t", &number.to_string()).await
+            });
+            let repair = async {
+                pause(&world, cut_ms).await;
+                world.heal();
+            };
+            assert_eq!(join(join_all(changes), repair).await.0, [ErrorCode::None; 8]);
+            let image = brokers[0].shard.image();
+            assert_eq!(image.topic("t").unwrap().configs["retention.ms"], "8", "cut off for {cut_ms} ms");
         });
     }
 }
