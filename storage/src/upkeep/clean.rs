@@ -404,7 +404,7 @@ impl<E: Effects> Log<E> {
                 }
                 let Some((batches, next)) = self.next_batches(segment, place, pace).await? else { break };
                 let cleaned = self.aside(pace, batches.len(), move || {
-                    let mut out = Vec::new();
+                    let mut out = Vec::with_capacity(batches.len());
                     let cleaned = filter.add(&batches, &mut out);
                     (filter, cleaned.map(|()| out))
                 });

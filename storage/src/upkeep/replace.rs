@@ -68,28 +68,36 @@ impl<E: Effects> Replacement<E> {
                     .extend(EndMarker::of(&batch).filter(|it| !it.commits).map(|_| batch.last_offset()));
             }
         }
-        self.rest.extend_from_slice(&batches);
-        drop(batches);
-        let whole = self.rest.len() - self.rest.len() % PAGE_BYTES;
-        self.write(&log.shard, whole).await
+        let mut left = &batches[..];
+        while self.rest.len() + left.len() >= PAGE_BYTES {
+            let length = WRITE_BYTES_MAX.min((self.rest.len() + left.len()) / PAGE_BYTES * PAGE_BYTES);
+            let (part, after) = left.split_at(length - self.rest.len());
+            self.write(&log.shard, part).await?;
+            left = after;
+        }
+        self.rest.extend_from_slice(left);
+        Ok(())
     }
 
-    /// Write the first `length` bytes of the rest, padded to whole pages.
-    async fn write(&mut self, shard: &StorageShard<E>, length: usize) -> Result<(), StorageError> {
-        let batches: Vec<u8> = self.rest.drain(..length).collect();
-        for part in batches.chunks(WRITE_BYTES_MAX) {
-            let mut chunk = chunk_for(shard, part).await?;
-            let pages = chunk.pages(0..part.len());
-            let written = self.file.write_at(vec![pages], self.written, WriteMode::Buffered).await;
-            written.map_err(|error| StorageError::io("write", &self.path, &error))?;
-            self.written += to_u64(part.len());
-        }
+    /// Write the rest and then `more`, padded to whole pages. Each copy of `more` would delay the shard's requests, so there is only one.
+    async fn write(&mut self, shard: &StorageShard<E>, more: &[u8]) -> Result<(), StorageError> {
+        let length = self.rest.len() + more.len();
+        let mut chunk = chunk_for(shard, length).await?;
+        chunk.append(&self.rest);
+        chunk.append(more);
+        self.rest.clear();
+        let written =
+            self.file.write_at(vec![chunk.pages(0..length)], self.written, WriteMode::Buffered).await;
+        written.map_err(|error| StorageError::io("write", &self.path, &error))?;
+        self.written += to_u64(length);
         Ok(())
     }
 
     /// Have all of it on stable storage, cut to its length.
     async fn finish(&mut self, shard: &StorageShard<E>) -> Result<(), StorageError> {
-        self.write(shard, self.rest.len()).await?;
+        if !self.rest.is_empty() {
+            self.write(shard, &[]).await?;
+        }
         if !planted(Mutant::SyncsNoSegment) {
             let synced = self.file.sync().await;
             synced.map_err(|error| StorageError::io("sync", &self.path, &error))?;
@@ -291,14 +299,11 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 /// How long is waited for memory, and for descriptors.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
 
-/// A copy of `bytes` to be written, once there is memory for it. Only for who holds none meanwhile.
-async fn chunk_for<E: Effects>(shard: &StorageShard<E>, bytes: &[u8]) -> Result<AppendChunk, StorageError> {
+/// An empty chunk for so many bytes, once there is memory for it. The caller must hold no other chunk while it waits.
+async fn chunk_for<E: Effects>(shard: &StorageShard<E>, bytes: usize) -> Result<AppendChunk, StorageError> {
     loop {
-        match shard.effects.buffers().chunk(bytes.len()) {
-            Ok(mut chunk) => {
-                chunk.append(bytes);
-                return Ok(chunk);
-            }
+        match shard.effects.buffers().chunk(bytes) {
+            Ok(chunk) => return Ok(chunk),
             Err(error) if error.wanted_bytes <= error.budget_bytes => {
                 let clock = shard.effects.clock();
                 clock.sleep_until(clock.now() + BUSY_PAUSE).await;

@@ -186,7 +186,7 @@ impl<E: Effects> Log<E> {
             let last = model::batches(&batches).map_while(Result::ok).last();
             next = last.ok_or(StorageError::Replaced)?.next_offset();
             let filtered = self.aside(pace, batches.len(), move || {
-                let mut out = Vec::new();
+                let mut out = Vec::with_capacity(batches.len());
                 filter.add(&batches, &mut out).map(|()| (filter, out))
             });
             let out;
