@@ -58,7 +58,7 @@ pub struct BufferPool {
 }
 
 struct Shared {
-    budget_bytes: usize,
+    budget_bytes: AtomicUsize,
     used_bytes: AtomicUsize,
     /// Bytes handed out, and those that are free to be used again.
     mapped_bytes: AtomicUsize,
@@ -70,7 +70,7 @@ impl BufferPool {
     #[must_use]
     pub fn new(budget_bytes: usize) -> Self {
         let free = CLASSES.map(|_| SegQueue::new());
-        let (used_bytes, mapped_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let [budget_bytes, used_bytes, mapped_bytes] = [budget_bytes, 0, 0].map(AtomicUsize::new);
         Self { shared: Arc::new(Shared { budget_bytes, used_bytes, mapped_bytes, free }) }
     }
 
@@ -115,7 +115,13 @@ impl BufferPool {
     /// The limit in bytes.
     #[must_use]
     pub fn budget_bytes(&self) -> usize {
-        self.shared.budget_bytes
+        self.shared.budget_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Change the limit, and return free memory above it to the kernel.
+    pub fn set_budget_bytes(&self, bytes: usize) {
+        self.shared.budget_bytes.store(bytes, Ordering::Relaxed);
+        self.shared.unmap_free(self.mapped_bytes().saturating_sub(bytes), |_, free| free);
     }
 
     /// Give free memory beyond a reserve back to the kernel, until at least `bytes` have gone. Until then it stays for reuse, within the
@@ -129,18 +135,18 @@ impl BufferPool {
     fn memory(&self, size: usize, allocate: fn(usize) -> Region) -> Result<Memory, OverBudget> {
         let (class, size) = (class_of(size), Self::size_of(size));
         let used = self.shared.used_bytes.fetch_add(size, Ordering::Relaxed);
-        if used + size > self.shared.budget_bytes {
+        if used + size > self.budget_bytes() {
             self.shared.used_bytes.fetch_sub(size, Ordering::Relaxed);
             return Err(OverBudget {
                 wanted_bytes: size,
                 used_bytes: used,
-                budget_bytes: self.shared.budget_bytes,
+                budget_bytes: self.budget_bytes(),
             });
         }
         let free = class.and_then(|class| self.shared.free[class].pop());
         let region = free.unwrap_or_else(|| {
             let mapped = self.shared.mapped_bytes.fetch_add(size, Ordering::Relaxed) + size;
-            self.shared.unmap_free(mapped.saturating_sub(self.shared.budget_bytes), |_, free| free);
+            self.shared.unmap_free(mapped.saturating_sub(self.budget_bytes()), |_, free| free);
             allocate(size)
         });
         Ok(Memory { region: Some(region), class, pool: Arc::clone(&self.shared) })

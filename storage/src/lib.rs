@@ -53,6 +53,7 @@ pub use recovery::log_dirs::{DirIdentity, LogDirPlaces, LogDirs, UnopenedDir};
 pub use recovery::name_locks::NameLock;
 pub use repair::{Copied, RepairError, Replicas, Verified};
 pub use segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};
+pub use shard::cache::CacheUsage;
 pub use stats::{Histogram, LogDirStats, StorageStats};
 pub use upkeep::truncate::CutCommitted;
 

@@ -239,6 +239,17 @@ impl<E: Effects> LogManager<E> {
         self.shard.share_cache();
     }
 
+    /// The size and the contents of the cache.
+    pub fn cache_usage(&self) -> crate::CacheUsage {
+        self.shard.cache_usage()
+    }
+
+    /// Change the size of the cache, and the budget of the buffer pool with it. Returns the new size, which is larger than `bytes` if
+    /// chunks that are not durable yet are in the way.
+    pub async fn resize_cache(&self, bytes: u64) -> u64 {
+        self.shard.resize_cache(bytes).await
+    }
+
     /// State what the directory's device can write in a second, instead of having it learned.
     pub fn set_device_limits(&self, bytes: Option<u64>, operations: Option<u64>) {
         self.shard.dir.device.set_limits(bytes, operations);

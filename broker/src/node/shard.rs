@@ -56,7 +56,7 @@ pub struct Shared {
 pub struct CallPorts<E: Effects> {
     /// For those who answer clients.
     pub services: MeshPort<ShardMessage<E>>,
-    /// For the node's start and stop.
+    /// For the node's start, stop and housekeeping.
     pub node: MeshPort<Job<Shard<E>>>,
 }
 

@@ -23,6 +23,7 @@ use crate::listeners::connections::close_idle;
 use crate::logging::Loggers;
 use crate::mesh::placement::Placement;
 use crate::metadata::{CLUSTER_METADATA, MetadataDelta, MetadataImage};
+use crate::node::cache_shares::{self, CACHED_APPENDS_MAX};
 use crate::node::join::{Origin, find_origin, forget_joining, warn_of_unused_settings};
 use crate::node::metadata_repair::{self, MetadataStart};
 use crate::node::presence::be_present;
@@ -222,9 +223,6 @@ fn first_of(partitions: &[String]) -> String {
     partitions[..partitions.len().min(NAMED_MAX)].join(", ")
 }
 
-/// For the whole broker. Each 2 MiB can take two of the 65,530 memory mappings that Linux allows a process by default.
-const CACHED_APPENDS_MAX: u64 = 32 << 30;
-
 async fn open_logs<E: Effects>(
     effects: &E,
     shared: &Shared,
@@ -318,6 +316,7 @@ pub async fn bring_up<E: Effects>(
     let is_broker = options.config.quorum().role != NodeRole::Controller;
     if is_broker {
         services.effects.spawn(be_present(Rc::clone(shard), ports, controller.is_alone()));
+        services.effects.spawn(cache_shares::run(Rc::clone(shard)));
         services.effects.spawn(super::load_reports::report_load(Rc::clone(services), Rc::clone(controller)));
     } else {
         services.effects.spawn(dedicated_controller::run(

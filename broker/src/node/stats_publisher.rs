@@ -103,7 +103,7 @@ pub(super) async fn watch_health<E: Effects>(shard: Rc<ShardServices<E>>, board:
 /// Publish until the broker stops, and trim the buffer pool on the same timer.
 pub async fn publish<E: Effects>(
     shard: Rc<ShardServices<E>>,
-    read_cache_bytes: u64,
+    _initial_cache_bytes: u64,
     board: Arc<StatsBoard>,
     executor: impl Fn() -> ExecutorStats,
 ) {
@@ -119,7 +119,7 @@ pub async fn publish<E: Effects>(
         let (told, flows) = traffic.gather(&shard).await;
         let cluster = cluster_stats(&shard).await;
         let storage = shard.logs.stats_with_sizes().await;
-        let stats = ShardStats { cluster, ..snapshot(&shard, read_cache_bytes, executor(), storage, told) };
+        let stats = ShardStats { cluster, ..snapshot(&shard, executor(), storage, told) };
         let extras = ShardExtras {
             commit_interval: shard.logs.commit_interval(),
             connections_moved: shard.stats.connections_moved(),
@@ -167,12 +167,12 @@ fn remember<E: Effects>(
 
 fn snapshot<E: Effects>(
     shard: &ShardServices<E>,
-    read_cache_bytes: u64,
     executor: ExecutorStats,
     (storage, log_dirs): (StorageStats, Vec<LogDirStats>),
     told: Told,
 ) -> ShardStats {
     let stats = &shard.stats;
+    let read_cache_bytes: u64 = shard.logs.all().iter().map(|it| it.cache_usage().size).sum();
     let requests =
         stats.latencies().into_iter().map(|(key, latency)| ApiStats { api: key.name(), latency }).collect();
     let errors = stats.errors().into_iter();

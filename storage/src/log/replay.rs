@@ -162,12 +162,12 @@ impl<E: Effects> Log<E> {
         length: u64,
     ) -> Result<Bytes, ReadError> {
         let clock = self.shard.effects.clock();
-        let budget = to_u64(self.shard.effects.buffers().budget_bytes());
-        let may_fit = buffer_size(span(position, length)) <= budget;
+        let may_fit =
+            || buffer_size(span(position, length)) <= to_u64(self.shard.effects.buffers().budget_bytes());
         loop {
             match self.read_range(segment, position, length, false).await {
                 Err(ReadError::Storage(StorageError::OverBudget))
-                    if may_fit && !self.shard.closing.get() && !self.is_closed() =>
+                    if may_fit() && !self.shard.closing.get() && !self.is_closed() =>
                 {
                     clock.sleep_until(clock.now() + MEMORY_PAUSE).await;
                 }

@@ -45,6 +45,11 @@ impl<E: Effects> ChunkMemory<E> {
         }
     }
 
+    /// The bytes that chunks take beyond their own limit.
+    pub(crate) fn bytes_in_cache(&self) -> usize {
+        self.bytes.get().saturating_sub(self.bytes_max)
+    }
+
     pub(crate) fn has_cache(&self) -> bool {
         self.borrowed.get() > 0
     }

@@ -68,7 +68,7 @@ pub(crate) struct Found {
 
 /// The runs of all segments of one shard. Lives on every shard.
 pub(crate) struct ReadCache<E: Effects> {
-    bytes_max: u64,
+    bytes_max: Cell<u64>,
     bytes: Cell<u64>,
     /// In the order of the clock's hand; entries whose run is gone are skipped.
     clock: RefCell<VecDeque<(Weak<LogSegment<E>>, Offset)>>,
@@ -166,7 +166,21 @@ impl Run {
 
 impl<E: Effects> ReadCache<E> {
     pub(crate) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, bytes: Cell::new(0), clock: RefCell::default(), filled: Notify::new() }
+        Self {
+            bytes_max: Cell::new(bytes_max),
+            bytes: Cell::new(0),
+            clock: RefCell::default(),
+            filled: Notify::new(),
+        }
+    }
+
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.bytes_max.get()
+    }
+
+    pub(crate) fn resize(&self, bytes_max: u64) {
+        self.bytes_max.set(bytes_max);
+        self.shrink_to(bytes_max);
     }
 
     /// Memory held.
@@ -178,7 +192,7 @@ impl<E: Effects> ReadCache<E> {
     pub(crate) fn keep(&self, segment: &Rc<LogSegment<E>>, found: Found, now_ms: u64) {
         let Found { position, bytes, held } = found;
         let repeated = segment.runs.borrow_mut().note_read(position, now_ms);
-        if !repeated || held > self.bytes_max || to_u64(bytes.len()) < held / HELD_SHARES {
+        if !repeated || held > self.bytes_max() || to_u64(bytes.len()) < held / HELD_SHARES {
             return;
         }
         let (mut base, mut next) = (None, Offset::ZERO);
@@ -190,7 +204,7 @@ impl<E: Effects> ReadCache<E> {
         if segment.runs.borrow().overlaps(base, next) {
             return;
         }
-        self.shrink_to(self.bytes_max - held);
+        self.shrink_to(self.bytes_max() - held);
         let run = Run { position, next, bytes, held, used_ms: Cell::new(now_ms), used: Cell::new(false) };
         segment.runs.borrow_mut().by_offset.insert(base, run);
         self.bytes.set(self.bytes.get() + held);

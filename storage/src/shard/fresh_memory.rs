@@ -26,6 +26,10 @@ impl FreshMemory {
     pub(super) fn clear(&self) {
         self.ready.take();
     }
+
+    pub(super) fn shrink_to(&self, bytes: usize) {
+        self.ready.borrow_mut().truncate(bytes / HUGE_BYTES);
+    }
 }
 
 impl<E: Effects> StorageShard<E> {

@@ -1,5 +1,6 @@
 //! What the logs of one shard share: effects, options, counters, queues.
 
+pub(crate) mod cache;
 mod fresh_memory;
 mod retention_due;
 pub(crate) mod sizes;
@@ -221,12 +222,6 @@ impl<E: Effects> StorageShard<E> {
 
     pub(crate) fn note_zeros(&self, bytes: u64) {
         self.unreported.borrow_mut().note_zeros(bytes);
-    }
-
-    /// Lend the append chunks what the read cache does not use, or take it back.
-    pub(crate) fn share_cache(&self) {
-        let spare = self.options().read_cache_bytes.saturating_sub(self.read_cache.bytes());
-        self.chunks.borrow_from_cache(usize::try_from(spare.min(self.cached_appends_max.get())).unwrap_or(0));
     }
 
     /// Whether `bytes` more may be appended, after cached chunks have been given up for them.

@@ -199,6 +199,30 @@ fn recent_appends_stay_in_the_cache_up_to_its_size() {
 }
 
 #[test]
+fn a_cache_grows_and_returns_its_memory_when_it_shrinks() {
+    run(|node| async move {
+        let options = LogManagerOptions {
+            read_cache_bytes: 0,
+            append_bytes_max: 4 << 20,
+            ..LogManagerOptions::default()
+        };
+        node.buffers().set_budget_bytes(12 << 20);
+        let broker = start(node.clone(), options).await.unwrap();
+        broker.manager.cache_appends(u64::MAX);
+        assert_eq!(broker.manager.resize_cache(128 << 20).await, 128 << 20);
+        let log = broker.log(0, &LogConfig::default()).await;
+        for number in 0..40 {
+            support::append_durably(&log, &batch(number, 1, 1_000_000, 1_000)).await;
+        }
+        assert!(broker.manager.cache_usage().appends >= 40_000_000 - (4 << 20));
+        assert_eq!(broker.manager.resize_cache(1 << 20).await, 1 << 20);
+        assert_eq!(node.buffers().budget_bytes(), 13 << 20);
+        assert!(node.buffers().mapped_bytes() <= 13 << 20, "{}", node.buffers().mapped_bytes());
+        support::append_durably(&log, &batch(40, 1, 1_000_000, 1_000)).await;
+    });
+}
+
+#[test]
 fn a_follower_caches_appends_only_if_consumers_read_from_it() {
     run(|node| async move {
         let options = LogManagerOptions {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use runtime::{Clock, Effects};
 
-use super::nodes::{Node, READ_CACHE_BYTES};
+use super::nodes::Node;
 use super::queues::check_log_starts;
 use super::stage::Stage;
 
@@ -29,12 +29,15 @@ pub(super) async fn watch(stage: Rc<Stage>, node: Rc<Node>) {
                 let logs = services.logs.all().iter().flat_map(|manager| manager.logs());
                 logs.for_each(|log| log.check_invariants());
                 check_log_starts(services);
-                services.effects.buffers().used_bytes()
+                // `cache_shares` asserts that the caches of all shards add up.
+                let cache: u64 = services.logs.all().iter().map(|it| it.cache_usage().size).sum();
+                let used = services.effects.buffers().used_bytes()
                     + services.fetch_memory.copied_bytes()
-                    + services.request_memory.used_bytes()
+                    + services.request_memory.used_bytes();
+                (used, usize::try_from(cache).unwrap_or(0))
             });
-            for used in used.await {
-                if used > budget + READ_CACHE_BYTES + REQUEST_BYTES_MAX {
+            for (used, cache) in used.await {
+                if used > budget + cache + REQUEST_BYTES_MAX {
                     stage.oracle.broke("memory", format!("a shard of {name} uses {used} bytes of {budget}"));
                 }
             }

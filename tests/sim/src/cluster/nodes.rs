@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use broker::config::BrokerConfig;
 use broker::node::shard::Shard;
-pub(crate) use broker::node::simulated::READ_CACHE_BYTES;
+use broker::node::simulated::READ_CACHE_BYTES;
 use model::NodeId;
 use runtime::sim::{OpKind, SimEffects};
 use runtime::{Clock, Effects};
