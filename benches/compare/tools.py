@@ -83,7 +83,7 @@ class Tools:
             return subprocess.run(command, cwd=self.root, stdout=subprocess.PIPE, text=True).stdout.strip()
         models = [line.split(":")[1].strip() for line in pathlib.Path("/proc/cpuinfo").read_text().splitlines()
                   if line.startswith("model name")]
-        file_system = output("stat", "-f", "-c", "%T", str(self.work_dir))
+        file_system = output("df", "--output=fstype", str(self.work_dir)).rpartition("\n")[2]
         source = "the binary from --millrace" if self.is_other_binary else f"Millrace at commit {output('git', 'describe', '--always', '--dirty')}"
         self.rest()
         device = paced_device.describe(self.work_dir)

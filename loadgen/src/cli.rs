@@ -77,7 +77,7 @@ pub(crate) struct RunArgs {
     /// Maximum duration of the measurement in seconds [default: 10, consume: 600].
     #[arg(long)]
     pub(crate) duration: Option<f64>,
-    /// Stop after this many measured records.
+    /// Stop after this many measured records. A producer rounds down to whole batches.
     #[arg(long)]
     pub(crate) records: Option<u64>,
     /// Seconds of warm-up before the measurement.
@@ -155,7 +155,7 @@ pub(crate) struct LoadArgs {
     /// Ask for producer ids and number the batches (at most 5 in flight).
     #[arg(long)]
     pub(crate) idempotent: bool,
-    /// List acknowledged batches here: partition, base offset, first and last sequence, run, producer.
+    /// Append acknowledged batches to this file, which must belong to one topic: partition, base offset, first and last sequence, run, producer.
     #[arg(long, value_name = "FILE")]
     pub(crate) acked_file: Option<PathBuf>,
 }
