@@ -125,6 +125,15 @@ pub fn alter_broker(
             (_, BrokerScope::ThisBroker) if change.name.starts_with("millrace.balancer.") => {
                 return refuse("it can be set only for all brokers");
             }
+            // The active controller chooses this rule for all leaders.
+            (_, BrokerScope::ThisBroker)
+                if change.name == "durability"
+                    && change.op == AlterOp::Set
+                    && change.value.as_deref().map(str::trim)
+                        == Some(super::topic_definitions::MAJORITY_FSYNC) =>
+            {
+                return refuse("majority-fsync can be set only for all brokers, or for a topic");
+            }
             _ => {}
         }
     }

@@ -62,7 +62,7 @@ impl ReplicaStats {
                 let [from, to] =
                     [isr_before, replica.isr()].map(|isr| Vec::from_iter(isr.iter().map(|it| it.0)));
                 if replica.is_under_min_isr() {
-                    tracing::warn!(partition = %partition.name, ?from, ?to, left_out, "ISR changed, and is below min.insync.replicas");
+                    tracing::warn!(partition = %partition.name, ?from, ?to, left_out, "ISR changed, and is too small for acks=all");
                 } else {
                     tracing::info!(partition = %partition.name, ?from, ?to, left_out, "ISR changed");
                 }

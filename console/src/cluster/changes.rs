@@ -168,7 +168,9 @@ pub(super) fn reassign(call: &Call<'_>) -> Result<Reply> {
             )
         }
         (None, true) => {
-            let movable = cluster::targets(view.seen.only_led(before.clone()), moves(&view));
+            let pinned = cluster::with_leader_rack(&mut call.client()?, &before)?;
+            let mut movable = cluster::targets(view.seen.only_led(before.clone()), moves(&view));
+            movable.retain(|(topic, _), _| !pinned.contains(topic));
             (plan::balance(movable, &view.seen.racks()), command.flag("--balance"))
         }
         _ => return Err(Error::bad_request("give either replicas or balance")),

@@ -108,7 +108,7 @@ kinds! {
         "Its groups or transactions are unavailable. Start the brokers that have the partition's other replicas. If its only copy is damaged, stop the broker and run `millrace repair`.";
     /// A leader refuses `acks=all`.
     UnderMinIsr = "under_min_isr", Critical, Degraded, "partitions with too few in-sync replicas",
-        "Producers with `acks=all` are refused. Bring the missing replicas back, or lower the topic's `min.insync.replicas`. With `durability=majority-fsync`, a majority of the replicas is needed too.";
+        "Producers with `acks=all` are refused. Bring the missing replicas back, or lower the topic's `min.insync.replicas`. With `durability=majority-fsync`, a majority of the replicas is needed too; with `quorum-fsync`, it is not.";
     /// A queue store takes no messages.
     PublishersBlocked = "publishers_blocked", Critical, Degraded, "queues that block publishers",
         "A queue store lacks memory, disk space or in-sync replicas. Consume or purge the longest queues, or bring the missing brokers back.";
@@ -180,7 +180,7 @@ kinds! {
         "A partition with a single copy is lost with its disk. Add copies.";
     /// A partition needs all of its replicas for `acks=all`, although there are three brokers or more. The subject is the topic.
     NoSpareReplica = "no_spare_replica", Notice, Cluster, "partitions that need all their replicas",
-        "Producers with `acks=all` stop when one of these brokers stops. Add a replica with `millrace topic alter --replicas`, or lower `min.insync.replicas`. With `durability=majority-fsync`, a majority of the replicas is needed too.";
+        "Producers with `acks=all` stop when one of these brokers stops. Add a replica with `millrace topic alter --replicas`, or lower `min.insync.replicas`. With `durability=majority-fsync`, a majority of the replicas is needed too; with `quorum-fsync`, it is not.";
     /// The operator holds the feature level below what the brokers support.
     FeatureLevelHeld = "feature_level_held", Notice, Cluster, "a held feature level",
         "The cluster can still be downgraded, and newer features are off. Run `millrace cluster version finalize` once you are sure of the upgrade.";

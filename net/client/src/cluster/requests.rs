@@ -192,3 +192,29 @@ pub fn unregister(client: &mut Client, broker_id: i32) -> Result<()> {
     let response = client.call(0, &UnregisterBrokerRequest { broker_id })?;
     check(response.error_code, response.error_message.as_deref())
 }
+
+/// The topics of `partitions` that set `millrace.leader.rack`, as far as the client may see their settings. The controller orders
+/// their replicas, and would undo a plan that spreads their leaders.
+///
+/// # Errors
+/// The connection ends.
+pub fn with_leader_rack(client: &mut Client, partitions: &Assignment) -> Result<BTreeSet<String>> {
+    const TOPICS_AT_ONCE: usize = 1_000;
+    let (keys, mut found) = (["millrace.leader.rack"], BTreeSet::new());
+    let topics = BTreeSet::from_iter(partitions.keys().map(|(topic, _)| topic.as_str()));
+    let resources = Vec::from_iter(topics.into_iter().map(|resource_name| DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name,
+        configuration_keys: Some(keys[..].into()),
+    }));
+    for resources in resources.chunks(TOPICS_AT_ONCE) {
+        let request = DescribeConfigsRequest { resources: resources.into(), ..Default::default() };
+        for topic in client.call(4, &request)?.results {
+            if topic.configs.iter().any(|it| it.value.as_deref().is_some_and(|rack| !rack.trim().is_empty()))
+            {
+                found.insert(topic.resource_name);
+            }
+        }
+    }
+    Ok(found)
+}

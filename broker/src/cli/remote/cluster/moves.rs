@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use client::Client;
 use client::cluster::{
-    Assignment, Seen, moving, origins, plan, start_moves, targets, throttle, throttle_moves,
+    Assignment, Seen, moving, origins, plan, start_moves, targets, throttle, throttle_moves, with_leader_rack,
 };
 use serde_json::json;
 
@@ -80,6 +80,9 @@ pub(super) fn reassign(client: &mut Client, seen: &Seen, args: &ReassignArgs) ->
     let after = match &args.replicas {
         Some(replicas) => {
             seen.check_led(&before)?;
+            if !with_leader_rack(client, &before)?.is_empty() {
+                note!("warning: the topic's millrace.leader.rack puts the replicas in that rack first");
+            }
             for id in replicas {
                 if seen.broker(*id)?.is_fenced {
                     note!("warning: broker {id} is down; a move to it finishes only when it is back");
@@ -89,7 +92,16 @@ pub(super) fn reassign(client: &mut Client, seen: &Seen, args: &ReassignArgs) ->
         }
         None if args.balance => {
             warn_of_leaderless(seen, &before);
-            plan::balance(targets(seen.only_led(before.clone()), moving), &seen.racks())
+            let (pinned, mut movable) =
+                (with_leader_rack(client, &before)?, targets(seen.only_led(before.clone()), moving));
+            if let Some(first) = pinned.first() {
+                note!(
+                    "warning: skipping {} topic(s) with millrace.leader.rack, including {first}",
+                    pinned.len()
+                );
+            }
+            movable.retain(|(topic, _), _| !pinned.contains(topic));
+            plan::balance(movable, &seen.racks())
         }
         None if args.cancel => origins(moving),
         None => {
