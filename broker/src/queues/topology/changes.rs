@@ -131,6 +131,8 @@ async fn submit<E: Effects>(
     let (next, mut is_repeated) = (TableVersion(view(shard).newest().version().0 + 1), false);
     let clock = shard.effects.clock();
     let (deadline, mut pause) = (clock.now() + TIMEOUT, RETRY_PAUSE);
+    let is_in_effect = || matches!(precheck(&view(shard).newest(), change), Ok(Some(_)));
+    let was_in_effect = is_in_effect();
     loop {
         requests.last_number.update(|number| number + 1);
         let (gateway, number) = (pipes::gateway_id(shard), requests.last_number.get());
@@ -141,7 +143,10 @@ async fn submit<E: Effects>(
             Reply::Decided(result, settled) if view(shard).newest().version() >= settled => {
                 requests.settled.update(|known| known.max(settled));
                 let earliest = if is_repeated { next.min(settled) } else { settled };
-                return Ok((result?, earliest..=settled));
+                let mut applied = result?;
+                // An attempt whose reply was lost may have made the change.
+                applied.changed |= is_repeated && !was_in_effect && is_in_effect();
+                return Ok((applied, earliest..=settled));
             }
             _ if clock.now() < deadline && !shard.stopping() => clock.sleep(pause).await,
             Reply::Retry(reason) => return Err(unavailable(&reason)),
