@@ -40,6 +40,8 @@ impl<E: Effects> StorageShard<E> {
 
     pub(crate) async fn resize_cache(&self, wanted: u64) -> u64 {
         loop {
+            // Appends that were not durable at the last attempt may be by now.
+            self.chunks.make_room(0);
             let CacheUsage { size, reads, appends, .. } = self.cache_usage();
             if wanted == size || (wanted < size && reads + appends > size) {
                 return size;

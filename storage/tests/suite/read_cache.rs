@@ -215,10 +215,15 @@ fn a_cache_grows_and_returns_its_memory_when_it_shrinks() {
             support::append_durably(&log, &batch(number, 1, 1_000_000, 1_000)).await;
         }
         assert!(broker.manager.cache_usage().appends >= 40_000_000 - (4 << 20));
+        for number in 40..50 {
+            append(&log, &batch(number, 1, 1_000_000, 1_000)).unwrap();
+        }
+        assert!(broker.manager.resize_cache(1 << 20).await > 1 << 20, "unwritten appends stay");
+        log.flush().await.unwrap();
         assert_eq!(broker.manager.resize_cache(1 << 20).await, 1 << 20);
         assert_eq!(node.buffers().budget_bytes(), 13 << 20);
         assert!(node.buffers().mapped_bytes() <= 13 << 20, "{}", node.buffers().mapped_bytes());
-        support::append_durably(&log, &batch(40, 1, 1_000_000, 1_000)).await;
+        support::append_durably(&log, &batch(50, 1, 1_000_000, 1_000)).await;
     });
 }
 
