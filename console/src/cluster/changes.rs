@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
-use client::cluster::{self, Assignment, Moves, plan};
+use client::cluster::{self, Assignment, Moves};
 use client::{Client, name_of};
 use net::protocol::ErrorCode;
 use serde::Deserialize;
@@ -154,7 +154,7 @@ fn plan_decommission(view: &View, id: i32) -> Result<Plan> {
 pub(super) fn reassign(call: &Call<'_>) -> Result<Reply> {
     let (view, change) = (super::view(call)?, call.json::<Change>()?);
     let (before, command) = (change.partitions(&view)?, change.command(call, "cluster reassign"));
-    let (after, command) = match (&change.replicas, change.balance) {
+    let (after, warning, command) = match (&change.replicas, change.balance) {
         (Some(replicas), false) => {
             if replicas.is_empty() || BTreeSet::from_iter(replicas).len() < replicas.len() {
                 return Err(Error::bad_request("replicas must name at least one broker, and none twice"));
@@ -164,18 +164,18 @@ pub(super) fn reassign(call: &Call<'_>) -> Result<Reply> {
             let ids = Vec::from_iter(replicas.iter().map(i32::to_string)).join(",");
             (
                 before.keys().map(|key| (key.clone(), replicas.clone())).collect(),
+                None,
                 command.option("--replicas", ids),
             )
         }
         (None, true) => {
-            let pinned = cluster::with_leader_rack(&mut call.client()?, &before)?;
-            let mut movable = cluster::targets(view.seen.only_led(before.clone()), moves(&view));
-            movable.retain(|(topic, _), _| !pinned.contains(topic));
-            (plan::balance(movable, &view.seen.racks()), command.flag("--balance"))
+            let (after, warning) =
+                cluster::plan_balance(&mut call.client()?, &view.seen, &before, moves(&view))?;
+            (after, warning, command.flag("--balance"))
         }
         _ => return Err(Error::bad_request("give either replicas or balance")),
     };
-    let plan = Plan::new(&view, before, after);
+    let plan = Plan { warning, ..Plan::new(&view, before, after) };
     plan.respond(call, command.option_if("--throttle", change.throttle), || plan.start(call, change.throttle))
 }
 

@@ -84,25 +84,34 @@ pub fn set_throttled(client: &mut Client, topic: &str, is_throttled: bool) -> Re
 pub fn throttle_moves(client: &mut Client, seen: &Seen, rate: Option<u64>) -> Result<()> {
     let topics = match rate {
         Some(_) => moving(client)?.into_keys().map(|(topic, _)| topic).collect(),
-        None => throttled_topics(client, seen)?,
+        None => {
+            let all = seen.topics.iter().filter_map(|topic| topic.name.as_deref());
+            topics_that_set(client, all, &THROTTLED_REPLICAS, |value| value == "*")?
+        }
     };
     throttle(client, &topics.iter().map(String::as_str).collect(), rate)
 }
 
-fn throttled_topics(client: &mut Client, seen: &Seen) -> Result<Vec<String>> {
-    let (mut throttled, keys) = (Vec::new(), THROTTLED_REPLICAS);
-    for some in seen.topics.chunks(AT_ONCE) {
-        let resources = Vec::from_iter(some.iter().map(|topic| DescribeConfigsResource {
-            resource_type: TOPIC,
-            resource_name: topic.name.as_deref().unwrap_or_default(),
-            configuration_keys: Some(keys[..].into()),
-        }));
-        let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
+/// The topics in which one of `keys` has a matching value.
+fn topics_that_set<'a>(
+    client: &mut Client,
+    topics: impl IntoIterator<Item = &'a str>,
+    keys: &'a [&'a str],
+    matches: fn(&str) -> bool,
+) -> Result<BTreeSet<String>> {
+    let resources = Vec::from_iter(topics.into_iter().map(|resource_name| DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name,
+        configuration_keys: Some(keys.into()),
+    }));
+    let mut found = BTreeSet::new();
+    for some in resources.chunks(AT_ONCE) {
+        let request = DescribeConfigsRequest { resources: some.into(), ..Default::default() };
         let mut results = client.call(4, &request)?.results;
-        results.retain(|topic| topic.configs.iter().any(|it| it.value.as_deref() == Some("*")));
-        throttled.extend(results.into_iter().map(|topic| topic.resource_name));
+        results.retain(|topic| topic.configs.iter().any(|it| it.value.as_deref().is_some_and(matches)));
+        found.extend(results.into_iter().map(|topic| topic.resource_name));
     }
-    Ok(throttled)
+    Ok(found)
 }
 
 /// Moves in progress, by partition.
@@ -199,22 +208,25 @@ pub fn unregister(client: &mut Client, broker_id: i32) -> Result<()> {
 /// # Errors
 /// The connection ends.
 pub fn with_leader_rack(client: &mut Client, partitions: &Assignment) -> Result<BTreeSet<String>> {
-    const TOPICS_AT_ONCE: usize = 1_000;
-    let (keys, mut found) = (["millrace.leader.rack"], BTreeSet::new());
     let topics = BTreeSet::from_iter(partitions.keys().map(|(topic, _)| topic.as_str()));
-    let resources = Vec::from_iter(topics.into_iter().map(|resource_name| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name,
-        configuration_keys: Some(keys[..].into()),
-    }));
-    for resources in resources.chunks(TOPICS_AT_ONCE) {
-        let request = DescribeConfigsRequest { resources: resources.into(), ..Default::default() };
-        for topic in client.call(4, &request)?.results {
-            if topic.configs.iter().any(|it| it.value.as_deref().is_some_and(|rack| !rack.trim().is_empty()))
-            {
-                found.insert(topic.resource_name);
-            }
-        }
-    }
-    Ok(found)
+    topics_that_set(client, topics, &["millrace.leader.rack"], |rack| !rack.trim().is_empty())
+}
+
+/// Spread `partitions` evenly over the brokers. Returns the plan, and a warning if it skips topics.
+///
+/// # Errors
+/// The connection ends.
+pub fn plan_balance(
+    client: &mut Client,
+    seen: &Seen,
+    partitions: &Assignment,
+    moving: Moves,
+) -> Result<(Assignment, Option<String>)> {
+    let pinned = with_leader_rack(client, partitions)?;
+    let mut movable = targets(seen.only_led(partitions.clone()), moving);
+    movable.retain(|(topic, _), _| !pinned.contains(topic));
+    let warning = pinned.first().map(|first| {
+        format!("skipping {} topic(s) with millrace.leader.rack, including {first}", pinned.len())
+    });
+    Ok((plan::balance(movable, &seen.racks()), warning))
 }

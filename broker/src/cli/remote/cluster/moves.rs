@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use client::Client;
 use client::cluster::{
-    Assignment, Seen, moving, origins, plan, start_moves, targets, throttle, throttle_moves, with_leader_rack,
+    Assignment, Seen, moving, origins, plan_balance, start_moves, throttle, throttle_moves, with_leader_rack,
 };
 use serde_json::json;
 
@@ -92,16 +92,11 @@ pub(super) fn reassign(client: &mut Client, seen: &Seen, args: &ReassignArgs) ->
         }
         None if args.balance => {
             warn_of_leaderless(seen, &before);
-            let (pinned, mut movable) =
-                (with_leader_rack(client, &before)?, targets(seen.only_led(before.clone()), moving));
-            if let Some(first) = pinned.first() {
-                note!(
-                    "warning: skipping {} topic(s) with millrace.leader.rack, including {first}",
-                    pinned.len()
-                );
+            let (after, warning) = plan_balance(client, seen, &before, moving.collect())?;
+            if let Some(warning) = warning {
+                note!("warning: {warning}");
             }
-            movable.retain(|(topic, _), _| !pinned.contains(topic));
-            plan::balance(movable, &seen.racks())
+            after
         }
         None if args.cancel => origins(moving),
         None => {
