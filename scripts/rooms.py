@@ -44,6 +44,7 @@ ROOMS = {
         {"shard"},
         {"listeners"},
         {"partitions"},
+        {"tiers"},
         {"queues", "mirrors"},
         {"diagnosis"},
         FRONT_ENDS,

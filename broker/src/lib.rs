@@ -30,6 +30,7 @@ mod queues;
 pub mod quotas;
 pub mod replicas;
 pub mod shard;
+mod tiers;
 pub mod transport;
 
 #[doc(hidden)]

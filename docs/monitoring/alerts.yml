@@ -152,6 +152,13 @@ groups:
         annotations:
           summary: "dead letters of queue {{ $labels.queue }} in {{ $labels.vhost }} are waiting"
           description: "The dead-letter exchange is missing, or a target queue is full."
+      - alert: MillraceUploadLag
+        expr: millrace_remote_upload_lag_bytes > 10 * 2^30 and deriv(millrace_remote_upload_lag_bytes[30m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uploads more slowly than its producers write"
+          description: "The bucket is slow, uploads are limited or delayed by a setting, or a transaction is open."
       - alert: MillraceMqttBacklogFull
         expr: rate(millrace_mqtt_backlog_dropped_total[5m]) > 0
         for: 5m

@@ -7,6 +7,7 @@ macro_rules! number {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+        #[derive(serde::Serialize, serde::Deserialize)]
         #[rkyv(derive(PartialEq, Eq, PartialOrd, Ord))]
         pub struct $name(pub $inner);
 

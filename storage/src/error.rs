@@ -123,6 +123,9 @@ pub enum StorageError {
     /// The shard's memory is spent.
     #[error("no memory left in the shard's budget")]
     OverBudget,
+    /// Records that are only in the bucket cannot be read now.
+    #[error("cannot read from the bucket: {0}")]
+    Remote(String),
 }
 
 impl StorageError {

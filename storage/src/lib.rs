@@ -40,6 +40,7 @@ pub use log::events::{LogEvent, LogSubscriber};
 pub use log::origin::AppendOrigin;
 pub use log::producers::ActiveProducer;
 pub use log::read_memory::{ForReplica, ReadMemory, Unmetered};
+pub use log::timestamps::first_in as first_at_timestamp;
 pub use log::{AppendInfo, Log, TimestampOffset};
 pub use manager::{AppendLine, AppendTurn, LogManager};
 pub use managers::LogManagers;
@@ -55,6 +56,7 @@ pub use repair::{Copied, RepairError, Replicas, Verified};
 pub use segment::log_read::{LogRead, MemoryPart, ReadLimits, ReadPart};
 pub use shard::cache::CacheUsage;
 pub use stats::{Histogram, LogDirStats, StorageStats};
+pub use upkeep::offload::SegmentSummary;
 pub use upkeep::truncate::CutCommitted;
 
 pub use log::compacted::TombstoneHold;

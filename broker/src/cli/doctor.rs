@@ -12,6 +12,7 @@ use super::preflight::Preflight;
 use super::serve_args::ServeArgs;
 use super::{place_checks, trial_start};
 use crate::config::BrokerConfig;
+use crate::config::remote::RemoteStorage;
 use crate::logging;
 
 /// All findings; `Display` is the text for people.
@@ -69,7 +70,20 @@ pub fn diagnose(args: &ServeArgs) -> Report {
     findings.extend(config.security().describe().map(|listener| Finding::ok("listener", listener)));
     findings.extend(of_directories(config, joins, is_running));
     findings.extend(preflight.prepared.iter().flat_map(trial_start::shards));
+    findings.extend(config.remote().map(|it| of_bucket(it)));
     Report { findings }
+}
+
+fn of_bucket(remote: &RemoteStorage) -> Finding {
+    let url = remote.location.url();
+    match remote.start(1).map_err(anyhow::Error::from).and_then(|client| Ok(client.probe()?)) {
+        Ok(()) => Finding::ok("bucket", format!("{url} can be written, read, listed and deleted from")),
+        Err(error) => Finding::fail(
+            "bucket",
+            format!("{url}: {error}"),
+            "check the URL, millrace.remote.option.* and the key's permissions",
+        ),
+    }
 }
 
 fn of_directories(config: &BrokerConfig, joins: bool, is_running: bool) -> Vec<Finding> {

@@ -53,12 +53,6 @@ fn topics_are_altered() {
         // As in Kafka: whatever it was, it is not there afterwards.
         (vec![("retentoin.ms", Delete, None)], Ok(&[("retention.ms", "5"), ("future.key", "1")])),
         (
-            vec![("remote.storage.enable", Set, Some("true"))],
-            Err(
-                "Invalid value true for configuration remote.storage.enable: Tiered storage is not supported",
-            ),
-        ),
-        (
             vec![("retention.ms", Set, Some("1")), ("retention.ms", Delete, None)],
             Err("Error due to duplicate config keys: retention.ms"),
         ),

@@ -18,6 +18,7 @@ use super::listeners;
 use super::partition_shards::PartitionShards;
 use super::quorum::{self, NodeRole, QuorumSettings};
 use super::read::Reader;
+use super::remote::RemoteStorage;
 use super::security::Security;
 use super::value;
 
@@ -136,6 +137,12 @@ typed_settings! {
     read_cache_bytes_per_shard: Option<u64> = "millrace.read.cache.bytes.per.shard" by optional_u64;
     reads_from_racks: bool = "replica.selector.class" by rack_aware;
     rebalances_leaders: bool = "auto.leader.rebalance.enable" by boolean;
+    remote_copy_bytes_per_s: u64 = "remote.log.manager.copy.max.bytes.per.second" by u64;
+    remote_fetch_bytes_per_s: u64 = "remote.log.manager.fetch.max.bytes.per.second" by u64;
+    remote_fetch_wait: Duration = "remote.fetch.max.wait.ms" by milliseconds;
+    remote_lookup_timeout: Duration = "remote.list.offsets.request.timeout.ms" by milliseconds;
+    remote_task_interval: Duration = "remote.log.manager.task.interval.ms" by milliseconds;
+    skips_tiered_records: bool = "follower.fetch.last.tiered.offset.enable" by boolean;
     replica_lag_max: Duration = "replica.lag.time.max.ms" by milliseconds;
     request_partitions_max: usize = "max.request.partition.size.limit" by usize;
     retention_check_interval: Duration = "log.retention.check.interval.ms" by milliseconds;
@@ -213,6 +220,7 @@ impl BrokerConfig {
         }
         let mut config = BrokerConfig::build(Layers { fixed: Arc::new(settings), ..Layers::default() })?;
         config.layers.security = Arc::new(Security::load(&config)?);
+        config.layers.remote = RemoteStorage::load(&config.layers.fixed).map_err(|mistake| vec![mistake])?;
         config.check_console().map_err(|mistake| vec![mistake])?;
         config.check_queue_ports().map_err(|mistake| vec![mistake])?;
         config.check_proxies().map_err(|mistake| vec![mistake])?;
@@ -274,6 +282,7 @@ impl BrokerConfig {
         let [all_brokers, this_broker] = &stored;
         let layers = Layers {
             fixed: Arc::clone(&current.layers.fixed),
+            remote: current.layers.remote.clone(),
             computed: Arc::clone(&current.layers.computed),
             dynamic_default: usable(all_brokers, |mode| mode == UpdateMode::ClusterWide),
             dynamic_broker: usable(this_broker, |mode| mode != UpdateMode::ReadOnly),

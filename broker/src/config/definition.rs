@@ -226,7 +226,7 @@ pub enum Reason {
     NoController,
     /// No JVM to load classes.
     NoJvm,
-    /// Tiered storage.
+    /// A detail of Kafka's tiered storage.
     NoTieredStorage,
     /// Transactions.
     Transactions,
@@ -254,7 +254,9 @@ impl Reason {
             Reason::Lanes => "replication is push-based, with credit flow control",
             Reason::NoController => "the metadata quorum has its own protocol and fixed timing",
             Reason::NoJvm => "Java classes cannot be loaded",
-            Reason::NoTieredStorage => "tiered storage is not supported",
+            Reason::NoTieredStorage => {
+                "millrace.remote.url enables tiered storage, which has no plugins, thread pools or disk cache"
+            }
             Reason::Transactions => {
                 "transactions are always verified and have individual timers, and two-phase commit is not supported"
             }

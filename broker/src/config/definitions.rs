@@ -6,6 +6,8 @@ use super::error::{ConfigError, ConfigErrorKind};
 use super::nearest::{is_typo, nearest};
 use super::obsolete;
 use super::queue_definitions::QUEUES;
+use super::remote::{ANY_OPTION, OPTION};
+use super::remote_definitions::REMOTE;
 use super::resource_definitions::{CLIENT_METRICS, GROUP};
 use super::security_definitions::{SECURITY, of_listener};
 use super::stored_broker_definitions::STORED_BROKER;
@@ -39,9 +41,9 @@ impl Definitions {
         TOPIC.iter()
     }
 
-    /// Every broker setting; the general ones, those for queues and for security, then those without effect, each part by name.
+    /// Every broker setting; the general ones, those for queues, tiering and security, then those without effect, each part by name.
     pub fn broker() -> impl Iterator<Item = &'static Definition> {
-        BROKER.iter().chain(QUEUES).chain(SECURITY).chain(STORED_BROKER)
+        BROKER.iter().chain(QUEUES).chain(REMOTE).chain(SECURITY).chain(STORED_BROKER)
     }
 
     /// Every setting of this scope.
@@ -49,17 +51,18 @@ impl Definitions {
         Self::parts(scope).into_iter().flatten()
     }
 
-    const fn parts(scope: Scope) -> [&'static [Definition]; 4] {
+    const fn parts(scope: Scope) -> [&'static [Definition]; 5] {
         match scope {
-            Scope::Topic => [TOPIC, &[], &[], &[]],
-            Scope::Broker => [BROKER, QUEUES, SECURITY, STORED_BROKER],
-            Scope::ClientMetrics => [CLIENT_METRICS, &[], &[], &[]],
-            Scope::Group => [GROUP, &[], &[], &[]],
+            Scope::Topic => [TOPIC, &[], &[], &[], &[]],
+            Scope::Broker => [BROKER, QUEUES, REMOTE, SECURITY, STORED_BROKER],
+            Scope::ClientMetrics => [CLIENT_METRICS, &[], &[], &[], &[]],
+            Scope::Group => [GROUP, &[], &[], &[], &[]],
         }
     }
 
     /// The row of a key, if there is one.
     pub fn find(scope: Scope, name: &str) -> Option<&'static Definition> {
+        let name = if name.starts_with(OPTION) { ANY_OPTION } else { name };
         Self::parts(scope).into_iter().find_map(|rows| {
             let index = rows.binary_search_by(|row| row.name.cmp(name)).ok()?;
             rows.get(index)
@@ -153,6 +156,11 @@ fn unknown(what: &str, name: &str, rows: impl Iterator<Item = &'static Definitio
 /// Whether the value of a key must not be shown. A key that is not known may be a misspelled secret one.
 pub(crate) fn is_secret(name: &str) -> bool {
     let name = name.strip_prefix(super::tls_stores::STORED_PREFIX).unwrap_or(name);
-    Definitions::require(Scope::Broker, name)
-        .map_or_else(|_| is_security(name) || name.contains("password"), |row| row.sensitive)
+    Definitions::require(Scope::Broker, name).map_or_else(
+        |_| {
+            is_security(name)
+                || ["password", "secret", "_key", "remote.opt"].iter().any(|word| name.contains(word))
+        },
+        |row| row.sensitive,
+    )
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::definition::{Definition, Scope, Synonym};
 use super::definitions::Definitions;
+use super::remote::RemoteStorage;
 use super::security::Security;
 
 /// Settings as text, by key.
@@ -56,6 +57,8 @@ pub(super) struct Layers {
     pub(super) ignores_quorum: bool,
     /// What the security settings in `fixed` come to.
     pub(super) security: Arc<Security>,
+    /// The bucket that `fixed` names.
+    pub(super) remote: Option<Arc<RemoteStorage>>,
 }
 
 /// A value found in the layers, in the words it was set with.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::config::queues::QueueProtocol;
-use crate::config::{BrokerConfig, Settings};
+use crate::config::{BrokerConfig, Settings, remote};
 
 /// What the process takes at least beside what is planned: code, metadata, connections.
 pub const BASE_BYTES: u64 = 32 << 20;
@@ -82,22 +82,30 @@ impl MemoryPlan {
         };
         let for_queues =
             if has_queues(config) { queue_bytes(config, shards, shard_bytes, limit_bytes) } else { 0 };
+        let for_tiering =
+            config.remote().map_or(0, |_| remote::memory_bytes(shard_bytes.try_into().unwrap_or(usize::MAX)));
+        let for_features = for_queues.saturating_add(shards.saturating_mul(for_tiering as u64));
         let read_cache_bytes = match config.read_cache_bytes_per_shard() {
             Some(bytes) => bytes,
             None => {
                 let taken =
                     shards.saturating_mul(shard_bytes).saturating_add(beside_bytes(shards, shard_bytes));
                 let left =
-                    known.saturating_sub(SPARED_BYTES).saturating_sub(taken).saturating_sub(for_queues);
+                    known.saturating_sub(SPARED_BYTES).saturating_sub(taken).saturating_sub(for_features);
                 (limit_bytes / READ_CACHE_PART).min(left) / shards
             }
         };
         let plan = Self { limit_bytes, limit_origin, shards, shard_bytes, read_cache_bytes };
         match known.checked_sub(plan.sum_bytes()) {
             None => Err(plan.refusal()),
-            Some(left) if left < for_queues => Err(format!(
-                "Not enough memory: queues need {}, but only {} are left of what {} allows. Lower {PER_SHARD} or the number of --cores, or raise the limit",
-                Bytes(for_queues),
+            Some(left) if left < for_features => Err(format!(
+                "Not enough memory: {} {}, but only {} are left of what {} allows. Lower {PER_SHARD} or the number of --cores, or raise the limit",
+                match (for_queues, for_tiering) {
+                    (_, 0) => "queues need",
+                    (0, _) => "tiered storage needs",
+                    _ => "queues and tiered storage need",
+                },
+                Bytes(for_features),
                 Bytes(left),
                 plan.limit_origin,
             )),
@@ -192,8 +200,8 @@ fn has_queues(config: &BrokerConfig) -> bool {
 
 /// The most memory for data that all shards get together, unless a setting says otherwise.
 fn for_all_shards(config: &BrokerConfig, limit_bytes: u64) -> u64 {
-    limit_bytes.saturating_sub(SPARED_BYTES)
-        / if has_queues(config) { SHARDS_PART_WITH_QUEUES } else { SHARDS_PART }
+    let part = if has_queues(config) { SHARDS_PART_WITH_QUEUES } else { SHARDS_PART };
+    limit_bytes.saturating_sub(SPARED_BYTES) / (part + u64::from(config.remote().is_some()))
 }
 
 /// What a shard gets if there is enough: the table's default, or more for the largest message or on a large machine.

@@ -80,6 +80,10 @@ impl TopicConfig {
             // The log start follows the source's.
             (config.retention_ms, config.retention_bytes) = (None, None);
         }
+        if overrides.contains_key(super::tiered_topics::TIERED_SINCE) {
+            // Retention has to cover both tiers. Compaction, which a changed default or a link could ask for, cannot.
+            (config.retention_ms, config.retention_bytes, config.cleanup_compact) = (None, None, false);
+        }
         if Self::wants_majority(broker, overrides) {
             // A member of the ISR may still lack a tombstone. By then it has copied it, or has left the ISR, which holds tombstones.
             let lag_ms = 2 * super::millis(broker.replica_lag_max() + broker.broker_session());
@@ -200,9 +204,9 @@ pub(super) fn check_together(overrides: &BTreeMap<String, String>) -> Result<(),
 }
 
 /// Reads topic settings by keys of the table.
-struct Reader<'a> {
-    broker: &'a BrokerConfig,
-    overrides: &'a BTreeMap<String, String>,
+pub(super) struct Reader<'a> {
+    pub(super) broker: &'a BrokerConfig,
+    pub(super) overrides: &'a BTreeMap<String, String>,
 }
 
 impl Reader<'_> {
@@ -221,7 +225,7 @@ impl Reader<'_> {
         Definitions::find(Scope::Topic, key).expect("the reader asks for keys of the table only")
     }
 
-    fn integer(&self, key: &str) -> i64 {
+    pub(super) fn integer(&self, key: &str) -> i64 {
         let definition = Reader::definition(key);
         match self.own(definition) {
             Some(Value::Integer(number)) => number,
@@ -244,7 +248,7 @@ impl Reader<'_> {
         Some(Packing { codec, level: level.and_then(|key| self.integer(key).try_into().ok()) })
     }
 
-    fn boolean(&self, key: &str) -> bool {
+    pub(super) fn boolean(&self, key: &str) -> bool {
         let definition = Reader::definition(key);
         let inherited = || {
             self.broker
@@ -292,7 +296,7 @@ impl Reader<'_> {
         }
     }
 
-    fn list(&self, key: &str) -> Vec<String> {
+    pub(super) fn list(&self, key: &str) -> Vec<String> {
         let definition = Reader::definition(key);
         match self.own(definition) {
             Some(Value::List(items)) => items,

@@ -1,9 +1,7 @@
 //! The settings of a topic: every one that Kafka 4.4 has, and Millrace's own.
 
-use super::definition::Reason::{AlwaysSynced, KafkaInternal, NoTieredStorage};
-use super::definition::Rule::{
-    AtLeast, Between, BetweenOr, EachOf, False, Fraction, OneOf, ThrottledReplicas,
-};
+use super::definition::Reason::{AlwaysSynced, KafkaInternal};
+use super::definition::Rule::{AtLeast, Between, BetweenOr, EachOf, Fraction, OneOf, ThrottledReplicas};
 use super::definition::ValueType::{Boolean, Double, Int, List, Long, String};
 use super::definition::{Definition, hours, minutes, same};
 use super::delivery::{DELIVER_TO, DELIVER_TO_EXCHANGE, QUEUE_HEADERS};
@@ -49,10 +47,10 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(0)).from(&[same("log.index.interval.bytes")]),
     Definition::topic("leader.replication.throttled.replicas", List, "", "Leader replicas, as PARTITION:BROKER or *, that are limited by leader.replication.throttled.rate when they send to out-of-sync followers.")
         .rule(ThrottledReplicas),
-    Definition::topic("local.retention.bytes", Long, "-2", "")
-        .rule(AtLeast(-2)).from(&[same("log.local.retention.bytes")]).stored(NoTieredStorage),
-    Definition::topic("local.retention.ms", Long, "-2", "")
-        .rule(AtLeast(-2)).from(&[same("log.local.retention.ms")]).stored(NoTieredStorage),
+    Definition::topic("local.retention.bytes", Long, "-2", "In a tiered topic, uploaded segments leave the disk while the local log is larger than this. -2 means retention.bytes, and -1 no limit.")
+        .rule(AtLeast(-2)).from(&[same("log.local.retention.bytes")]),
+    Definition::topic("local.retention.ms", Long, "-2", "In a tiered topic, an uploaded segment leaves the disk when its newest record is older than this. -2 means retention.ms, and -1 no limit.")
+        .rule(AtLeast(-2)).from(&[same("log.local.retention.ms")]),
     Definition::topic("max.compaction.lag.ms", Long, NEVER, "Maximum time that a record of a compacted topic stays uncompacted, regardless of min.cleanable.dirty.ratio.")
         .rule(AtLeast(1)).from(&[same("log.cleaner.max.compaction.lag.ms")]),
     Definition::topic("max.decompressed.message.bytes", Int, "2147483639", "Maximum size of a record in a compressed batch, after decompression.")
@@ -78,14 +76,13 @@ pub(super) static TOPIC: &[Definition] = &[
         .rule(AtLeast(1)).from(&[same("min.insync.replicas")]).high(),
     Definition::topic("preallocate", Boolean, "false", "")
         .from(&[same("log.preallocate")]).stored(KafkaInternal),
-    Definition::topic("remote.copy.lag.bytes", Long, "-1", "")
-        .rule(AtLeast(-1)).from(&[same("log.remote.copy.lag.bytes")]).stored(NoTieredStorage),
-    Definition::topic("remote.copy.lag.ms", Long, "0", "")
-        .rule(AtLeast(-1)).from(&[same("log.remote.copy.lag.ms")]).stored(NoTieredStorage),
-    Definition::topic("remote.log.copy.disable", Boolean, "false", "").stored(NoTieredStorage),
-    Definition::topic("remote.log.delete.on.disable", Boolean, "false", "").stored(NoTieredStorage),
-    Definition::topic("remote.storage.enable", Boolean, "false", "")
-        .rule(False("Tiered storage is not supported")).stored(NoTieredStorage),
+    Definition::topic("remote.copy.lag.bytes", Long, "-1", "A closed segment is uploaded once this many bytes follow it, or after remote.copy.lag.ms. -1 means local.retention.bytes.")
+        .rule(AtLeast(-1)).from(&[same("log.remote.copy.lag.bytes")]),
+    Definition::topic("remote.copy.lag.ms", Long, "0", "A closed segment is uploaded once its newest record has this age, or after remote.copy.lag.bytes. -1 means local.retention.ms.")
+        .rule(AtLeast(-1)).from(&[same("log.remote.copy.lag.ms")]),
+    Definition::topic("remote.log.copy.disable", Boolean, "false", "Stops the uploads of a tiered topic. Its records in the bucket stay readable."),
+    Definition::topic("remote.log.delete.on.disable", Boolean, "false", "Permits setting remote.storage.enable back to false, which deletes the topic's records in the bucket."),
+    Definition::topic("remote.storage.enable", Boolean, "false", "Whether closed segments are uploaded to the bucket of millrace.remote.url. The topic must not be compacted.").high(),
     Definition::topic("retention.bytes", Long, "-1", "The oldest segments of a partition are deleted while it is larger than this. -1 means no limit.")
         .from(&[same("log.retention.bytes")]).high(),
     Definition::topic("retention.ms", Long, "604800000", "A segment is deleted when its newest record is older than this. -1 means no limit.")

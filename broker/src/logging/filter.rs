@@ -123,6 +123,8 @@ impl LogFilter {
         }
         // The binary's own crate is named `millrace`, and logs the warnings about settings.
         targets.insert(ALL.to_owned(), self.level("broker").max(self.root));
+        // The bucket's libraries would log signed URLs and headers.
+        targets.extend(["h2", "hyper_util", "object_store"].map(|name| (name.to_owned(), LevelFilter::OFF)));
         Targets::new().with_default(self.root).with_targets(targets)
     }
 

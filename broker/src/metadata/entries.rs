@@ -13,6 +13,8 @@ pub(crate) enum EntryKind {
     GlobalParameter = 120,
     /// A key that encrypts secrets outside the metadata. The name is empty, and the key and the value are random texts.
     SealingKey = 121,
+    /// See [`super::tiers`].
+    Tier = 122,
 }
 
 /// Resource types from this one on are Millrace's.

@@ -80,6 +80,7 @@ pub struct MetadataImage {
     alike: AlikeNames,
     /// The decoded [`MIRROR`] setting of each topic that has one.
     pub(super) mirrors: RedBlackTreeMapSync<Arc<str>, Mirror>,
+    pub(super) pointers: RedBlackTreeMapSync<tiering::Directory, tiering::Pointer>,
     removed: RemovedTopics,
     replica_counts: ReplicaCounts,
     brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerImage>>,
@@ -322,6 +323,7 @@ impl MetadataImage {
         if let Some(change) = AccessChange::of(&record) {
             self.access.apply(change);
         }
+        self.index_pointer(&record);
         let (more, less) = self.carried.apply(record, value);
         self.bytes = self.bytes + more - less;
     }

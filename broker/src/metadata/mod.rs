@@ -22,6 +22,7 @@ mod records;
 mod removed_topics;
 mod replica_counts;
 mod snapshot;
+mod tiers;
 mod topic_name;
 
 pub(crate) use access::{AccessChange, AccessImage, StoredUser};

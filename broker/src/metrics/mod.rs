@@ -23,6 +23,7 @@ mod shard_stats;
 pub mod stats;
 mod stats_board;
 mod thread_clock;
+pub(crate) mod tiers;
 
 pub use client_stats::{GroupLag, Sample};
 pub use cluster_stats::{ClusterStats, FollowerStats, ReplicationStats};

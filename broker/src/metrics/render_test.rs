@@ -164,6 +164,7 @@ fn families() -> Vec<String> {
     let text = text + &crate::metrics::queues::render(&[queues]);
     let text = text + &crate::metrics::balancer::render(&Default::default());
     let text = text + &crate::metrics::links::render(&[Default::default()]);
+    let text = text + &crate::metrics::tiers::render(&[], &Default::default(), &Default::default());
     let text = text + &crate::metrics::Assessment::default().render(true);
     let mut rows = Vec::new();
     let mut help = "";

@@ -15,6 +15,7 @@ use super::rabbitmq::{self, Endpoint};
 use super::render::render_page;
 use super::shard_stats::StatsSource;
 use super::stats_board::StatsBoard;
+use crate::config::remote::RemoteStorage;
 use crate::config::{BrokerConfig, Security};
 
 /// Whether the broker serves clients; shared by the broker, which sets it, and the admin listener, which tells.
@@ -41,8 +42,11 @@ pub struct AdminServer(Server);
 impl AdminServer {
     /// Listen on `listen` (`host:port`) and serve until dropped.
     pub fn start(listen: &str, stats: Arc<dyn StatsSource>, readiness: Readiness) -> io::Result<AdminServer> {
-        Server::start(listen, Arc::new(Pages { stats, board: None, readiness, security: Arc::default() }))
-            .map(Self)
+        Server::start(
+            listen,
+            Arc::new(Pages { stats, board: None, readiness, security: Arc::default(), remote: None }),
+        )
+        .map(Self)
     }
 
     /// The same with the security that `config` asks for, and with the metrics of certificates, logins and ACLs.
@@ -58,6 +62,7 @@ impl AdminServer {
             stats: board,
             readiness,
             security: Arc::clone(config.security()),
+            remote: config.remote().cloned(),
         };
         Server::with_proxied_gate(listen, Arc::new(pages), gate, config.proxies_of("admin")).map(Self)
     }
@@ -75,6 +80,7 @@ struct Pages {
     stats: Arc<dyn StatsSource>,
     readiness: Readiness,
     security: Arc<Security>,
+    remote: Option<Arc<RemoteStorage>>,
 }
 
 impl Pages {
@@ -82,6 +88,12 @@ impl Pages {
     fn assessment(&self) -> Arc<Assessment> {
         let published = self.board.as_ref().and_then(|board| board.assessment());
         published.unwrap_or_else(|| Arc::new(Assessment::of_stats(0, &self.stats.snapshot())))
+    }
+
+    fn tiers(&self) -> Option<String> {
+        let remote = self.remote.as_ref()?;
+        let shards = Vec::from_iter(self.stats.extras().iter().map(|it| it.tiers));
+        Some(super::tiers::render(&shards, &remote.traffic, remote.client()?.stats()))
     }
 
     fn rabbitmq(&self, endpoint: Endpoint) -> Option<String> {
@@ -99,6 +111,7 @@ impl Pages {
             + &queues::render(&self.board.as_ref().map(|board| board.queues()).unwrap_or_default())
             + &balancer.as_deref().map(super::balancer::render).unwrap_or_default()
             + &self.board.as_ref().map(|board| super::links::render(&board.links())).unwrap_or_default()
+            + &self.tiers().unwrap_or_default()
             + &self.rabbitmq(Endpoint::Aggregated).unwrap_or_default()
             + &self.assessment().render(ready);
         self.board.iter().for_each(|board| board.note_scrape());
@@ -108,7 +121,7 @@ impl Pages {
 
 /// The text of /metrics. It locks and reads files, so a shard must not call it.
 pub(crate) fn metrics_page(board: Arc<StatsBoard>, readiness: Readiness, security: Arc<Security>) -> String {
-    Pages { board: Some(Arc::clone(&board)), stats: board, readiness, security }.metrics()
+    Pages { board: Some(Arc::clone(&board)), stats: board, readiness, security, remote: None }.metrics()
 }
 
 impl Site for Pages {

@@ -154,6 +154,7 @@ pub struct ShardExtras {
     pub logs_deferred: u64,
     pub(crate) repair: super::RepairStats,
     pub(crate) scrub: super::ScrubStats,
+    pub(crate) tiers: super::tiers::TierStats,
     /// CPU time of the shard's thread.
     pub cpu_time: Duration,
 }

@@ -90,6 +90,11 @@ pub fn serve(
         admin: admin.as_ref().map(|admin| super::admin_access::shown_address(config, admin.local_addr())),
     };
     let shards = cores.list.len();
+    config
+        .remote()
+        .map(|it| it.start(shards))
+        .transpose()
+        .context("cannot start the threads for the bucket")?;
     let ports = shard_ports(shards, MESH_CAPACITY).into_iter().map(Some).collect();
     let start = Start {
         options: StartOptions {

@@ -64,6 +64,11 @@ pub async fn start<E: Effects>(
     Ok((shard, bound))
 }
 
+/// Have the nodes that start on this thread use `bucket` in place of the one that their settings name.
+pub fn use_bucket(bucket: Option<(Rc<dyn bucket::Bucket>, tiering::Layout)>) {
+    crate::tiers::SIMULATED.set(bucket);
+}
+
 /// Start the task that finds problems which show only over time, unless it runs already. A process starts it by itself.
 pub fn watch_health<E: Effects>(shard: &Rc<ShardServices<E>>) {
     struct Watched;

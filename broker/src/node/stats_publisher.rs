@@ -127,6 +127,7 @@ pub async fn publish<E: Effects>(
             logs_deferred: shard.replicas.deferred_count() as u64,
             repair: crate::partitions::repair::stats(&shard),
             scrub: crate::partitions::scrub::stats(&shard),
+            tiers: crate::tiers::stats(&shard),
             cpu_time: shard.effects.cpu_time(),
         };
         remember(&shard, &stats, shard.effects.clock().now().since(started), extras.cpu_time, flows);
@@ -286,7 +287,7 @@ fn partition_stats<E: Effects>(shard: usize, partition: &Partition<E>) -> Partit
         topic: Arc::clone(&partition.name.topic),
         partition: partition.name.partition.0,
         shard,
-        log_start: partition.log.log_start_offset().0,
+        log_start: partition.log_start().0,
         high_watermark: partition.high_watermark().0,
         log_end: partition.log.log_end_offset().0,
     }

@@ -293,7 +293,7 @@ fn append_to_log<E: Effects>(
             Outcome::Appended {
                 base_offset: info.first_offset,
                 log_append_time: info.log_append_time.unwrap_or(-1),
-                log_start: info.log_start_offset,
+                log_start: partition.log_start(),
             }
         }
         Err(error) => {

@@ -89,7 +89,9 @@ pub(crate) fn read_error_code(error: &ReadError) -> ErrorCode {
         ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
         // Every client retries this one without telling the application.
-        ReadError::Storage(StorageError::Repairing(_)) => ErrorCode::NotLeaderOrFollower,
+        ReadError::Storage(StorageError::Repairing(_) | StorageError::Remote(_)) => {
+            ErrorCode::NotLeaderOrFollower
+        }
         ReadError::Storage(StorageError::OverBudget) => ErrorCode::RequestTimedOut,
         ReadError::Storage(_) => ErrorCode::KafkaStorageError,
         _ => ErrorCode::UnknownServerError,

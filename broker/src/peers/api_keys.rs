@@ -23,3 +23,5 @@ pub(crate) const LINKS_API_KEY: i16 = -15;
 pub(crate) const ACCESS_API_KEY: i16 = -17;
 /// Has a broker try the TLS stores that a change of its settings names.
 pub(crate) const TLS_STORES_API_KEY: i16 = -20;
+/// Takes a pointer or a claim of tiered storage to the controller.
+pub(crate) const TIERS_API_KEY: i16 = -21;

@@ -90,7 +90,7 @@ impl Sharer {
             Placement::Soon | Placement::Unavailable => return None,
         }
         self.expire(shard, &shared);
-        shared.with_window(|window| window.skip(0..partition.log.log_start_offset().0, self.limits));
+        shared.with_window(|window| window.skip(0..partition.log_start().0, self.limits));
         self.store(shard, key, &shared).await.ok()?;
         Some(Entered::Window(shared))
     }
@@ -149,11 +149,10 @@ impl Sharer {
     async fn first_offset<E: Effects>(&self, partition: &Partition<E>, now_ms: i64) -> Option<Offset> {
         let end = partition.known_high_watermark()?;
         match self.reset {
-            OffsetReset::Earliest => Some(partition.log.log_start_offset()),
+            OffsetReset::Earliest => Some(partition.log_start()),
             OffsetReset::Latest => Some(end),
             OffsetReset::ByDuration(age) => {
                 let found = partition
-                    .log
                     .offset_for_timestamp(now_ms.saturating_sub_unsigned(millis(age)).max(0), end)
                     .await;
                 Some(found.ok()?.map_or(end, |found| found.offset))

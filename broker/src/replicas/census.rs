@@ -144,7 +144,7 @@ fn measure<E: Effects>(partition: &Partition<E>) -> (Share, BTreeMap<i32, Follow
             .map(|it| u8::from(it > 0)),
         log_bytes: partition.log.size_bytes(),
         followers: own.followers.keys().copied().collect(),
-        offsets: (own.led > 0).then(|| (partition.log.log_start_offset().0, partition.high_watermark().0)),
+        offsets: (own.led > 0).then(|| (partition.log_start().0, partition.high_watermark().0)),
     };
     (share, own.followers)
 }

@@ -165,7 +165,11 @@ impl<E: Effects> ReplicaManager<E> {
         partition.note_follower_start(attach.follower, attach.log.start);
         let starts_over = |led: &Led| led.log.is_copied_from_start(&attach.log);
         let mut led = partition.led().filter(|led| led.epoch == attach.epoch);
-        if led.as_ref().is_some_and(starts_over) {
+        if let Some(led) = &mut led
+            && let Some(start) = self.tiered_start(&partition, &led.log, &attach.log)
+        {
+            led.log.start = start;
+        } else if led.as_ref().is_some_and(starts_over) {
             // Without it the follower is refused and asks again. A log that began in the middle of a batch could never take that batch.
             let first =
                 first_batch_start(&partition).await.inspect_err(|error| report(&partition, error)).ok()?;

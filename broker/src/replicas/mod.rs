@@ -29,6 +29,8 @@ mod review;
 mod stale_logs;
 mod strays;
 mod throttles;
+pub(crate) mod tier;
+mod tier_resets;
 mod transactions;
 mod unrouted_batches;
 pub(crate) mod writer;

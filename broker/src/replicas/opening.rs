@@ -69,13 +69,14 @@ impl<E: Effects> ReplicaManager<E> {
             tasks,
         );
         partition.apply_mirror(topic);
+        partition.apply_tiering(topic);
         if image.replicas.len() > 1 && partition.log.salvaged_from().is_some() {
             partition.distrust_log();
         }
         if !self.may_lag() && !self.is_misplaced(&partition) {
             if self.discard_if_outdated(&partition, image) {
                 drop(self.add_log_changes(vec![(topic.id, id)]));
-            } else {
+            } else if !self.awaits_reset(&partition, image) {
                 partition.begin(image.record(), config);
             }
         }

@@ -27,6 +27,7 @@ use super::offline_partitions::{OfflinePartition, OfflinePartitions};
 use super::repairs::is_damage;
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
 use super::replica_tasks::{Cut, ReplicaTasks};
+use super::tier::Tier;
 use super::transactions::Tickets;
 use super::writer::Writer;
 use super::{Changes, CurrentLeader, LeadershipSubscriber, PartitionError};
@@ -54,7 +55,7 @@ pub struct Partition<E: Effects> {
     told: RefCell<Option<Rc<dyn LeadershipSubscriber<E>>>>,
     offline: Arc<OfflinePartitions>,
     this: Weak<Self>,
-    tasks: Rc<ReplicaTasks<E>>,
+    pub(super) tasks: Rc<ReplicaTasks<E>>,
     /// Who copies records from or to other brokers, and is told of whatever changes; nobody where there is no other replica.
     watchers: RefCell<Vec<Weak<Changes>>>,
     /// It is among those that are reviewed.
@@ -64,6 +65,7 @@ pub struct Partition<E: Effects> {
     pub(super) work: Cell<u64>,
     pub(crate) traffic: Traffic,
     pub(crate) writer: Cell<Writer>,
+    pub(crate) tier: Tier,
     /// Where the logs of followers begin, as they have said.
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// The leader's log start when this replica last attached to it.
@@ -117,6 +119,7 @@ impl<E: Effects> Partition<E> {
             work: Cell::new(0),
             traffic: Traffic::default(),
             writer: Cell::new(Writer::Clients),
+            tier: Tier::default(),
             newer_epoch: RefCell::default(),
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),

@@ -184,6 +184,7 @@ impl<E: Effects> ReplicaManager<E> {
         self.stopping.set(true);
         self.roles.close();
         self.tasks.damaged.close();
+        self.tasks.tiers.superseded.close();
         self.registered.notify_all();
     }
 
@@ -265,6 +266,8 @@ impl<E: Effects> ReplicaManager<E> {
             self.topic_configs.borrow_mut().clear();
         }
         *self.image.borrow_mut() = Arc::clone(&image);
+        self.tasks.tiers.image.replace(Arc::clone(&image));
+        self.tasks.tiers.lookup_timeout.set(config.remote_lookup_timeout());
         for id in delta.topic_configs().chain(delta.removed_topics().map(|topic| topic.id)) {
             self.topic_configs.borrow_mut().remove(&id);
         }
@@ -298,6 +301,7 @@ impl<E: Effects> ReplicaManager<E> {
         };
         partition.log.set_config(self.log_config(&self.topic_config(topic)));
         partition.apply_mirror(topic);
+        partition.apply_tiering(topic);
         // It may be throttled now, or no more.
         self.note_role(&partition);
         self.apply_role(image, topic_id, id);
@@ -318,7 +322,11 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Give an open partition its role.
     fn apply_partition(&self, partition: &Rc<Partition<E>>, image: &PartitionImage, config: &TopicConfig) {
-        if self.may_lag() || self.is_misplaced(partition) || self.discard_if_outdated(partition, image) {
+        if self.may_lag()
+            || self.is_misplaced(partition)
+            || self.discard_if_outdated(partition, image)
+            || self.awaits_reset(partition, image)
+        {
             return;
         }
         let config = config.of_replicas(image.factor());

@@ -17,6 +17,7 @@ use storage::{CutCommitted, LogManagers, TruncateError};
 use super::census::Census;
 use super::changes::Changes;
 use super::partition::Partition;
+use super::tier::Tiers;
 
 /// Logs of a shard that are cut at the same time.
 const CUTS_MAX: usize = 32;
@@ -52,6 +53,7 @@ pub(super) struct ReplicaTasks<E: Effects> {
     pub(super) census: Census,
     /// Partitions in which damage has been found.
     pub(super) damaged: Changes,
+    pub(super) tiers: Tiers<E>,
     controller: RefCell<Option<Rc<dyn ControllerRequests>>>,
 }
 
@@ -73,6 +75,7 @@ impl<E: Effects> ReplicaTasks<E> {
             restless: RefCell::default(),
             census: Census::default(),
             damaged: Changes::default(),
+            tiers: Tiers::default(),
             controller: RefCell::default(),
         })
     }

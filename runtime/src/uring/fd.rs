@@ -87,7 +87,7 @@ pub(super) fn signal_eventfd(eventfd: &impl AsRawFd) {
 }
 
 /// Keep the current thread from preempting others when it wakes. Its share of the CPU stays the same.
-pub(crate) fn stop_preempting() {
+pub fn stop_preempting() {
     // SAFETY: the struct has only integers, for which zero is valid.
     let parameters: libc::sched_param = unsafe { std::mem::zeroed() };
     // A direct call, because musl does not implement the wrapper. If it is refused, only latency suffers.

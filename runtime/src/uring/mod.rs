@@ -44,6 +44,7 @@ pub use clock::UringClock;
 pub use disk::UringDisk;
 pub(crate) use disk::space;
 pub use durable_write::DurableWrite;
+pub use fd::stop_preempting;
 pub(crate) use fd::{check, exit_now};
 pub(crate) use features::{DISABLE_VARIABLE, Feature, Features};
 pub use file::UringFile;

@@ -142,7 +142,7 @@ impl<E: Effects> Log<E> {
 
 /// The first record of the batch at or after `timestamp`. A batch that cannot be read is named by its first offset, so
 /// that nothing is missed.
-fn first_in(batch: &Bytes, timestamp: i64, log_start: Offset) -> Option<TimestampOffset> {
+pub fn first_in(batch: &Bytes, timestamp: i64, log_start: Offset) -> Option<TimestampOffset> {
     let parsed = RecordBatch::parse(batch).ok()?;
     let found = |(offset, timestamp): (Offset, i64)| TimestampOffset {
         offset,

@@ -5,6 +5,7 @@ pub(crate) mod clean;
 mod clean_pieces;
 pub(crate) mod closing;
 pub(crate) mod maintenance;
+pub(crate) mod offload;
 pub(crate) mod producer_expiry;
 mod release;
 pub(crate) mod removal;

@@ -113,6 +113,11 @@ SPECIAL = {
         "millrace cluster": Step(repeat=True),
     }),
     "docs/operations/quotas.md": Page(),
+    "docs/operations/tiered-storage.md": Page({
+        "s3://acme": Step(skip="it names a cloud's bucket; the test tiering has these settings for a local server"),
+        "millrace serve": ready(keeps_running=True),
+        "topic describe": Step(wait="millrace topic describe events --json | grep 'local_start\": *1'", prints=("...\nhello",)),
+    }, starts_broker=True),
     "docs/operations/salvage.md": Page({
         "--dry-run": Step(given=DAMAGED_TOPIC),
         "millrace serve": Step(keeps_running=True, then="millrace topic consume events | tr -d '\\n' | grep -x firstthird"),

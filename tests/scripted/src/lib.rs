@@ -86,6 +86,7 @@ mod subscriptions;
 mod telemetry;
 mod text_rules;
 mod throttles;
+mod tiers;
 mod transport;
 mod unread_answers;
 mod wide_produces;

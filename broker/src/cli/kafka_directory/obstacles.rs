@@ -61,6 +61,12 @@ pub(super) fn find(image: &MetadataImage, config: &BrokerConfig, stored: &Stored
     found.add_broker_settings(config, stored);
     for topic in image.topics() {
         found.add_settings(Scope::Topic, &topic.name, &topic.configs);
+        if crate::config::tiered_topics::is_enabled(&topic.configs) && topic.generation().is_none() {
+            let name = &topic.name;
+            found.refusals.push(format!(
+                "topic {name} uses tiered storage, and Millrace cannot read its remote segments: {MIRROR}"
+            ));
+        }
     }
     for scope in Scope::NAMED {
         image.all_named_configs(scope).for_each(|(name, settings)| found.add_settings(scope, name, settings));
@@ -104,9 +110,6 @@ impl Findings {
                         "{kind} {name} has the setting {key}, which Millrace does not know and ignores"
                     ));
                 }
-                Err(_) if key == "remote.storage.enable" => self.refusals.push(format!(
-                    "topic {name} uses tiered storage, and Millrace cannot read its remote segments: {MIRROR}"
-                )),
                 Err(error) => self.refusals.push(format!(
                     "a setting of {kind} {name} cannot be carried over: {error}; {CHANGE_SETTING}"
                 )),

@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal};
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use client::brokers::{Brokers, Position};
+use client::groups::offsets_at;
 use client::{Client, topics};
 use net::protocol::ErrorCode;
 use serde_json::json;
@@ -19,7 +20,11 @@ use super::scheduled::ScheduledArgs;
 use super::settings::{self, setting};
 use super::table::SIZE;
 use super::{Remote, Table, note, one_line, require_topic};
-use crate::config::Scope;
+use crate::config::{Scope, tiered_topics};
+
+/// Special timestamps of ListOffsets.
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 
 /// `describe` names the causes of at most this many unavailable partitions.
 const WARNINGS_MAX: usize = 5;
@@ -197,9 +202,13 @@ fn describe(brokers: &mut Brokers<'_>, topic: &str) -> anyhow::Result<Table> {
         note(format_args!("warning: {} partitions are unavailable in all", causes.len()));
     }
     let sizes = topics::sizes(brokers, Some(topic)).remove(topic).unwrap_or_default();
+    let tiers = is_tiered(&mut brokers.any, topic).then(|| {
+        let keys = Vec::from_iter(ranges.keys().map(|partition| (topic.to_owned(), *partition)));
+        [EARLIEST_LOCAL, LATEST_TIERED].map(|timestamp| offsets_at(brokers, &keys, timestamp))
+    });
     let rows = brokers.partitions(topic)?.iter().map(|it| {
         let (start, end) = ranges.get(&it.partition_index).and_then(|range| range.clone().ok()).unzip();
-        vec![
+        let mut row = vec![
             json!(it.partition_index),
             json!(brokers.leader(topic, it.partition_index).ok()),
             json!(it.replica_nodes),
@@ -207,9 +216,26 @@ fn describe(brokers: &mut Brokers<'_>, topic: &str) -> anyhow::Result<Table> {
             json!(start),
             json!(end),
             json!(sizes.get(&it.partition_index)),
-        ]
+        ];
+        if let Some([local_starts, last_uploaded]) = &tiers {
+            let key = (topic.to_owned(), it.partition_index);
+            row.extend([
+                json!(local_starts.get(&key)),
+                json!(last_uploaded.get(&key).filter(|last| **last >= 0).map(|last| last + 1)),
+            ]);
+        }
+        row
     });
-    Ok(Table::list(&["partition", "leader", "replicas", "in_sync", "start", "end", SIZE], rows))
+    let columns: &[&str] =
+        &["partition", "leader", "replicas", "in_sync", "start", "end", SIZE, "local_start", "remote_end"];
+    Ok(Table::list(if tiers.is_some() { columns } else { &columns[..columns.len() - 2] }, rows))
+}
+
+/// False too if the user may not see the topic's settings.
+fn is_tiered(client: &mut Client, topic: &str) -> bool {
+    const TOPIC_RESOURCE: i8 = 2;
+    let settings = client.describe_configs(TOPIC_RESOURCE, topic).unwrap_or_default();
+    settings.iter().any(|it| it.name == tiered_topics::ENABLE && it.value.as_deref() == Some("true"))
 }
 
 fn create(

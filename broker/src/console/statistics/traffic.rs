@@ -72,7 +72,7 @@ async fn replica_sizes<E: Effects>(
         found.extend(some.iter().filter_map(|key| {
             let partition = shard.replicas.hosted(image.topic(&key.0)?.id, PartitionId(key.1))?;
             let (log, high_watermark) = (&partition.log, partition.high_watermark().0);
-            let (start, bytes) = (log.log_start_offset().0, log.size_bytes());
+            let (start, bytes) = (partition.log_start().0, log.size_bytes());
             let records = u64::try_from(high_watermark - start).unwrap_or(0);
             let replica = Replica {
                 key: key.clone(),

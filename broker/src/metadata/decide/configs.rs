@@ -73,6 +73,7 @@ impl Command for AlterTopicConfigs {
         let record = |(key, value)| MetadataRecord::TopicConfig { topic: self.name.clone(), key, value };
         let mut records = super::deliveries::admit(image, facts, &self.name, &altered)?;
         records.extend(super::majority::admit(image, facts, &altered)?);
+        records.extend(super::tiers::admit(image, facts, &self.name, &mut altered)?);
         records.extend(difference(&topic.configs, &altered).map(record));
         let after = image.with(&records);
         let mut partitions = PartitionChanges::new(&after, facts);

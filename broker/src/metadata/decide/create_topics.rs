@@ -119,10 +119,11 @@ impl<'a> TopicCreation<'a> {
         }
         self.check_name(&topic.name)?;
         let replicas = self.replicas(id, &topic.assignment)?;
-        let configs = own_configs(&topic.configs)?;
+        let mut configs = own_configs(&topic.configs)?;
         super::preferred_leaders::check_leader_rack(self.image, &configs)?;
         let for_deliveries = super::deliveries::admit(self.image, self.facts, &topic.name, &configs)?;
-        let raised = super::majority::admit(self.image, self.facts, &configs)?;
+        let mut raised = super::majority::admit(self.image, self.facts, &configs)?;
+        raised.extend(super::tiers::admit(self.image, self.facts, &topic.name, &mut configs)?);
         let raised_image = (!raised.is_empty()).then(|| self.image.with(&raised));
         for record in for_deliveries.into_iter().chain(raised) {
             // An earlier topic of the request may have raised the level further.

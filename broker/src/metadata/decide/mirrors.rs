@@ -248,6 +248,7 @@ impl<'a> LinkChange<'a> {
     pub(crate) fn discard(&mut self, topic: &TopicImage) {
         let mut local = topic.configs.clone();
         local.retain(|key, _| !key.starts_with(MIRROR) && !COPIED_SETTINGS.contains(&key.as_str()));
+        local.remove(crate::config::tiered_topics::TIERED_SINCE);
         let factor = topic.partitions.first().map_or(1, |it| it.factor());
         self.set_entry(format!("{RESYNC}{}", topic.name), json(&(factor, local)));
         self.records.push(MetadataRecord::RemoveTopic { topic_id: topic.id });

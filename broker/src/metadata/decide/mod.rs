@@ -29,6 +29,7 @@ mod recover_partitions;
 mod register_broker;
 #[cfg(test)]
 mod test_image;
+pub(crate) mod tiers;
 pub(crate) mod tokens;
 mod update_features;
 

@@ -272,10 +272,12 @@ impl<E: Effects> Mirrored<E> {
     pub(super) fn follow_log_start(self: &Rc<Self>) {
         let start = self.cursor.borrow().source_start.min(self.partition.high_watermark());
         let may_delete = self.cursor.borrow().is_compared && self.partition.writer.get() == Writer::Link;
-        if may_delete && start > self.partition.log.log_start_offset() && !self.is_trimming.replace(true) {
+        if may_delete && start > self.partition.log_start() && !self.is_trimming.replace(true) {
             let this = Rc::clone(self);
             self.partition.effects.spawn(async move {
-                let _logged_and_retried = this.partition.log.advance_log_start(start).await;
+                if this.partition.trim(start).await.is_ok() {
+                    let _logged_and_retried = this.partition.log.advance_log_start(start).await;
+                }
                 this.is_trimming.set(false);
             });
         }

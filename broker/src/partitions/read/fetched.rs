@@ -44,6 +44,10 @@ pub(crate) struct Fetched<E: Effects> {
     pub(crate) starved: bool,
     /// Its next records are not in memory.
     pub(crate) is_cold: bool,
+    /// Its next records are only in the bucket.
+    pub(crate) is_remote: bool,
+    /// The partition's count of responses from the bucket before the read.
+    pub(crate) loads: u32,
     pub(crate) source: Option<RecordSource>,
     pub(crate) parts: Vec<Part<E>>,
     /// The transactions among the records that the client has to leave out.
@@ -68,6 +72,8 @@ impl<E: Effects> Fetched<E> {
             urgent: false,
             starved: false,
             is_cold: false,
+            is_remote: false,
+            loads: 0,
             source: None,
             parts: Vec::new(),
             aborted: Vec::new(),
@@ -97,6 +103,12 @@ impl<E: Effects> Fetched<E> {
 /// Whether something could not be read for want of memory.
 pub(crate) fn is_starved<E: Effects>(fetched: &[Fetched<E>]) -> bool {
     fetched.iter().any(|answer| answer.starved)
+}
+
+/// Whether there is nothing to send yet, but records are on their way from the bucket.
+pub(crate) fn awaits_bucket<E: Effects>(fetched: &[Fetched<E>]) -> bool {
+    fetched.iter().all(|answer| answer.bytes == 0 && !answer.urgent)
+        && fetched.iter().any(|answer| answer.is_remote)
 }
 
 /// Whether there is enough to answer with.

@@ -3,6 +3,7 @@
 pub(crate) mod fetched;
 pub(crate) mod item;
 pub(crate) mod partitions;
+pub(crate) mod records;
 pub(crate) mod visit;
 
 use std::rc::Rc;
@@ -13,6 +14,7 @@ use model::Offset;
 use runtime::{Clock, Disk, Effects};
 use storage::{ConsumerRead, Log, LogRead, ReadError, ReadLimits, ReadMemory, ReadPart, StorageError};
 
+use self::records::{ReadRequest, read_records};
 use crate::partitions::response_records::Unsent;
 use crate::shard::memory::Patience;
 use crate::shard::services::ShardServices;
@@ -44,7 +46,7 @@ impl<E: Effects> Found<E> {
 }
 
 /// Read when there is memory for it. Only what holds no such memory may have patience.
-pub(crate) async fn read_charged<E: Effects>(
+async fn read_charged<E: Effects>(
     shard: &ShardServices<E>,
     log: &Log<E>,
     from: Offset,
@@ -108,7 +110,17 @@ pub(crate) async fn read_again<E: Effects>(
         let partition = shard.replicas.hosted(topic_id, partition)?;
         let limits = ReadLimits { max_bytes, min_one: true, up_to: partition.high_watermark().min(end) };
         let patience = Patience::Until(shard.effects.clock().now() + AGAIN_WAIT_MAX);
-        let read = read_charged(&shard, &partition.log, offset, limits, false, patience).await;
+        let wanted = ReadRequest { from: offset, limits, committed_only: false, takes_file_ranges: false };
+        let read = loop {
+            match read_records(&shard, &partition, wanted, patience).await {
+                Ok((Found { bytes: 0, .. }, _)) | Err(ReadError::Storage(StorageError::Remote(_)))
+                    if offset < partition.log.log_start_offset() && !patience.is_over(shard.effects.clock().now()) =>
+                {
+                    shard.effects.clock().sleep(BUCKET_PAUSE).await;
+                }
+                read => break read.map(|(found, _)| found),
+            }
+        };
         if let Err(error) = &read {
             tracing::info!(partition = %partition.name, %offset, %error, "cannot re-read the unsent records of a fetch response; closing the connection");
         }
@@ -127,3 +139,6 @@ const AGAIN_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// How long to wait for the pool between two looks.
 const POOL_PAUSE: Duration = Duration::from_millis(1);
+
+/// The same for records that have to come from the bucket.
+const BUCKET_PAUSE: Duration = Duration::from_millis(10);

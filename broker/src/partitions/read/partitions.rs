@@ -9,13 +9,14 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use model::{Compression, ErrorCode, LeaderEpoch, Offset};
 use runtime::{Clock, Effects};
-use storage::{AbortedTxn, Log, ReadError, ReadLimits};
+use storage::{Log, ReadError, ReadLimits};
 
 use crate::mutant::{Mutant, planted};
 use crate::partitions::errors::{partition_error_code, read_error_code};
+use crate::partitions::read::Found;
 use crate::partitions::read::fetched::{Fetched, Limits};
 use crate::partitions::read::item::Item;
-use crate::partitions::read::{Found, read_charged};
+use crate::partitions::read::records::{ReadRequest, read_records};
 use crate::partitions::response_records::RecordSource;
 use crate::replicas::{Partition, PartitionError};
 use crate::shard::memory::Patience;
@@ -132,7 +133,7 @@ async fn read_partition<E: Effects>(shard: &ShardServices<E>, item: &Item, readi
         answer.high_watermark = high_watermark.0;
         answer.last_stable_offset = stable.0;
     }
-    answer.log_start = log.log_start_offset().0;
+    (answer.log_start, answer.loads) = (partition.log_start().0, partition.tier.loads.get());
     let near = item.near.as_deref().unwrap_or_default();
     if let Some(reader) = partition.preferred_reader(near, item.fetch_offset) {
         return Fetched { preferred_reader: Some(reader), urgent: true, ..answer };
@@ -163,23 +164,21 @@ async fn add_records<E: Effects>(
     let (Reading { bytes_left, first, limits, patience }, log) = (reading, &partition.log);
     // A consumer whose limits are spent still learns about the offsets.
     let max_bytes = item.max_bytes.min(bytes_left);
-    answer.is_cold =
-        item.fetch_offset < up_to && (first || max_bytes > 0) && log.needs_disk(item.fetch_offset);
+    answer.is_remote = item.fetch_offset < log.log_start_offset();
+    answer.is_cold = item.fetch_offset < up_to
+        && (first || max_bytes > 0)
+        && (log.needs_disk(item.fetch_offset) || partition.has_loaded(item.fetch_offset));
     if answer.is_cold && !limits.reads_disk {
         return Fetched { counted: limits.min_bytes.max(1), ..answer };
     }
     let patience = if first { patience } else { Patience::None };
-    let ranges = limits.takes_file_ranges && log.reads_ranges();
-    let read = async |up_to| {
-        let limits = ReadLimits { max_bytes, min_one: first, up_to };
-        read_charged(shard, log, item.fetch_offset, limits, ranges, patience).await
+    let wanted = ReadRequest {
+        from: item.fetch_offset,
+        limits: ReadLimits { max_bytes, min_one: first, up_to },
+        committed_only: limits.committed_only && !planted(Mutant::TellsNoAborts),
+        takes_file_ranges: limits.takes_file_ranges,
     };
-    let found = if limits.committed_only && !planted(Mutant::TellsNoAborts) {
-        Box::pin(with_aborted(log, item.fetch_offset, up_to, read)).await
-    } else {
-        read(up_to).await.map(|found| (found, Vec::new()))
-    };
-    match found {
+    match read_records(shard, partition, wanted, patience).await {
         Ok((Found { parts, bytes, more, starved, is_placeholder }, aborted)) => {
             partition.note_work(bytes);
             partition.traffic.note_read(bytes);
@@ -228,38 +227,11 @@ fn unreadable<E: Effects>(
     partition.note_failed_read(error);
     let mut answer = Fetched::failed(item.slot, read_error_code(error));
     if answer.error == ErrorCode::OffsetOutOfRange {
-        answer.log_start = partition.log.log_start_offset().0;
+        answer.log_start = partition.log_start().0;
     } else if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
         tracing::warn!(partition = %partition.name, offset = %item.fetch_offset, %error, left_out, "fetch failed");
     }
     answer
-}
-
-/// Have `read` go as far as the aborted transactions are known, and yield them with what it finds.
-pub(crate) async fn with_aborted<E: Effects>(
-    log: &Rc<Log<E>>,
-    from: Offset,
-    stable: Offset,
-    read: impl AsyncFn(Offset) -> Result<Found<E>, ReadError>,
-) -> Result<(Found<E>, Vec<AbortedTxn>), ReadError> {
-    let mut beyond = from;
-    loop {
-        let (aborted, up_to) = log.aborted_transactions(from, beyond, stable).await?;
-        let mut found = read(up_to).await?;
-        if (found.bytes == 0 || found.is_placeholder) && up_to < stable && !found.more && !found.starved {
-            // The cleaner has left nothing up to there.
-            beyond = up_to;
-            continue;
-        }
-        found.more |= up_to < stable;
-        if found.bytes == 0 || aborted.is_empty() {
-            return Ok((found, Vec::new()));
-        }
-        // Had the cleaner removed a marker meanwhile, the client would take its producer's next transaction for the aborted one.
-        if log.aborted_transactions(from, beyond, stable).await?.0.starts_with(&aborted) {
-            return Ok((found, aborted));
-        }
-    }
 }
 
 /// The last epoch that the log shares with the client's, and where it ended, if the client has records behind that.

@@ -150,7 +150,8 @@ pub(crate) fn wait_for_more_than<E: Effects>(
             Ok(partition) => {
                 partition.traffic.note_unsent(answer.bytes);
                 let told = partition.known_high_watermark().map_or(-1, |offset| offset.0);
-                let has_advanced = told != answer.high_watermark;
+                let has_advanced =
+                    told != answer.high_watermark || partition.tier.loads.get() != answer.loads;
                 answer.not_led.is_some() || (answer.trouble().is_none() && has_advanced)
             }
             Err(error) => answer.not_led != Some(partition_error_code(&error)),

@@ -9,8 +9,7 @@ use storage::{AbortedTxn, ReadError, ReadLimits};
 
 use super::{Acquisition, RETRY_PAUSE, in_memory, is_void, within};
 use crate::coordination::shares::{Acquired, Lock, SharePartition, ShareWindow};
-use crate::partitions::read::partitions::with_aborted;
-use crate::partitions::read::read_charged;
+use crate::partitions::read::records::{ReadRequest, read_records};
 use crate::queues::sharer::Sharer;
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
@@ -43,8 +42,8 @@ impl Acquisition {
         partition: &Partition<E>,
         shared: &SharePartition,
     ) -> Result<(), ReadError> {
-        let (Sharer { limits, committed_only, .. }, log, now) =
-            (&self.sharer.clone(), &partition.log, shard.effects.clock().now());
+        let (Sharer { limits, committed_only, .. }, now) =
+            (&self.sharer.clone(), shard.effects.clock().now());
         let Some(Range { start: from, end }) = self.look_at_window(partition, shared) else { return Ok(()) };
         self.wake_by(now + RETRY_PAUSE);
         // A window that is begun goes on in any case: only that frees its memory.
@@ -56,15 +55,13 @@ impl Acquisition {
         }
         let (min_one, max_bytes) =
             (!self.has_records, self.bytes_left.min(READ_BYTES_MIN.max(2 * shared.last_bytes.get())));
-        let patience = self.patience(now);
-        let read = async |up_to| {
-            read_charged(shard, log, from, ReadLimits { max_bytes, min_one, up_to }, false, patience).await
+        let wanted = ReadRequest {
+            from,
+            limits: ReadLimits { max_bytes, min_one, up_to: end },
+            committed_only: *committed_only,
+            takes_file_ranges: false,
         };
-        let (found, aborted) = if *committed_only {
-            Box::pin(with_aborted(log, from, end, read)).await?
-        } else {
-            (read(end).await?, Vec::new())
-        };
+        let (found, aborted) = read_records(shard, partition, wanted, self.patience(now)).await?;
         let pieces = in_memory(found.parts);
         let lock = self.sharer.lock(shard);
         let (span, acquired) = shared

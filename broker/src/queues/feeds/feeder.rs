@@ -128,7 +128,7 @@ impl<E: Effects> Feeder<'_, E> {
     async fn step(&mut self) -> anyhow::Result<bool> {
         let (replicas, key) = (&self.shard.replicas, self.feed.key);
         let Some(partition) = self.led() else { return Ok(false) };
-        let (start, end) = (partition.log.log_start_offset(), partition.log.log_end_offset());
+        let (start, end) = (partition.log_start(), partition.log.log_end_offset());
         let (from, known_end) =
             (self.cursor.unwrap_or(start), self.first_end.unwrap_or(end).min(end).max(start));
         self.progress.next.set(Some(from));
@@ -272,6 +272,7 @@ impl<E: Effects> Feeder<'_, E> {
             && let Some(cursor) = self.cursor
             && let Some(topic) = shard.image().topic_by_id(self.feed.key.topic)
         {
+            partition.tier.delivered.set(cursor);
             // In a task of its own, so that it is not cancelled halfway and delays no record.
             shard.effects.spawn(retention::apply(shard, topic, Rc::clone(&partition.log), cursor));
         }

@@ -12,7 +12,7 @@ use crate::config::delivery::DeliverTo;
 use crate::metadata::TopicImage;
 use crate::shard::services::ShardServices;
 
-/// Apply the topic's retention to the records before `needed`.
+/// Apply the topic's retention to the records before `needed`. For a tiered topic, `tiers` does that.
 pub(super) fn apply<E: Effects>(
     shard: &ShardServices<E>,
     topic: &TopicImage,
@@ -20,8 +20,9 @@ pub(super) fn apply<E: Effects>(
     needed: Offset,
 ) -> impl Future<Output = ()> + use<E> {
     let limits = TopicConfig::as_set(&shard.config(), &topic.configs).to_log_config();
+    let is_tiered = topic.generation().is_some();
     async move {
-        if let Err(error) = Box::pin(log.apply_retention_before(needed, &limits)).await {
+        if !is_tiered && let Err(error) = Box::pin(log.apply_retention_before(needed, &limits)).await {
             tracing::warn!(partition = %log.topic_partition(), %error, "retention failed");
         }
     }

@@ -44,7 +44,7 @@ pub(super) async fn serve<E: Effects>(shard: Rc<ShardServices<E>>, request: Byte
             let key = partition_key(&key);
             shard.replicas.opened([(key.topic, key.partition)]).await;
             let partition = led(&shard, key).ok();
-            encode(&partition.map(|it| (unsigned(it.log.log_start_offset()), unsigned(it.high_watermark()))))
+            encode(&partition.map(|it| (unsigned(it.log_start()), unsigned(it.high_watermark()))))
         }
         Ok(Request::Reset(key)) => {
             let shared = shard.coordinators.shares.named(&(key.group.clone(), partition_key(&key)));

@@ -11,8 +11,7 @@ use super::selection::{Selection, expired, overlapping};
 use super::{signed, unsigned};
 use crate::coordination::shares::{Acquired, Acquirer};
 use crate::partitions::brokers::PATIENCE;
-use crate::partitions::read::partitions::with_aborted;
-use crate::partitions::read::read_charged;
+use crate::partitions::read::records::{ReadRequest, read_records};
 use crate::queues::acquire::{RETRY_PAUSE, in_memory};
 use crate::queues::wall_clock;
 use crate::replicas::Partition;
@@ -121,15 +120,8 @@ impl<E: Effects> Owner<E> {
         committed_only: bool,
         patience: Patience,
     ) -> Result<(Vec<bytes::Bytes>, Vec<AbortedTxn>), ReadError> {
-        let (log, from) = (&partition.log, signed(from));
-        let read = async |up_to| {
-            read_charged(&self.shard, log, from, ReadLimits { up_to, ..limits }, false, patience).await
-        };
-        let (found, aborted) = if committed_only {
-            Box::pin(with_aborted(log, from, limits.up_to, read)).await?
-        } else {
-            (read(limits.up_to).await?, Vec::new())
-        };
+        let wanted = ReadRequest { from: signed(from), limits, committed_only, takes_file_ranges: false };
+        let (found, aborted) = read_records(&self.shard, partition, wanted, patience).await?;
         Ok((in_memory(found.parts), aborted))
     }
 
@@ -143,7 +135,7 @@ impl<E: Effects> Owner<E> {
     ) -> Result<(), ReadError> {
         let Some(partition) = self.partition() else { return Ok(()) };
         loop {
-            into.until = into.until.max(unsigned(partition.log.log_start_offset()));
+            into.until = into.until.max(unsigned(partition.log_start()));
             let Some(next) = overlapping(wanted, into.until..u64::MAX) else { return Ok(()) };
             let (from, is_first) = (into.until.max(next.offsets.start), min_one && into.bytes == 0);
             let left = max_bytes.saturating_sub(into.bytes);

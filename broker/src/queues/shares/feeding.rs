@@ -48,7 +48,7 @@ impl<E: Effects> Owner<E> {
 
     /// Report a new log start offset.
     pub(super) fn trim(&self, partition: &Partition<E>) {
-        let start = unsigned(partition.log.log_start_offset());
+        let start = unsigned(partition.log_start());
         if start > self.ledger.borrow().trimmed.max(self.ledger.borrow().status.start) {
             self.post(ShareOp::Trim(start));
         }

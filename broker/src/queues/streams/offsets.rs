@@ -52,10 +52,8 @@ async fn range_here<E: Effects>(shard: &Rc<ShardServices<E>>, request: Bytes) ->
         Some(epoch) if version == AFTER_EPOCH => {
             losses::end_of_epoch(&partition, LeaderEpoch(epoch.try_into().ok()?))
         }
-        Some(time) => {
-            partition.log.offset_for_timestamp(time, end).await.ok()?.map_or(end, |found| found.offset)
-        }
-        None => partition.log.log_start_offset(),
+        Some(time) => partition.offset_for_timestamp(time, end).await.ok()?.map_or(end, |found| found.offset),
+        None => partition.log_start(),
     };
     Some((start.min(end), end))
 }

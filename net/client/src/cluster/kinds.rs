@@ -85,6 +85,15 @@ kinds! {
     /// A shovel or an MQTT bridge has not been able to forward for a while. It is the subject.
     RelayFailing = "relay_failing", Warning, Threshold, "a shovel or an MQTT bridge that cannot forward",
         "Its messages wait at their source. See `millrace shovel list` and `millrace mqtt bridge list`, and remove the cause or pause it.";
+    /// A tiered partition cannot upload, or cannot apply its retention. It is the subject.
+    UploadsFailing = "uploads_failing", Warning, Node, "partitions that cannot upload to the bucket",
+        "Their records stay on the disk, which fills up. `millrace doctor` tests the bucket. Uploads resume by themselves.";
+    /// Reads from the bucket have failed lately. The subject is the partition.
+    RemoteReadsFailing = "remote_reads_failing", Warning, Threshold, "failed reads from the bucket",
+        "Consumers of older records wait, and keep their positions. `millrace doctor` tests the bucket. If an object is lost, `millrace topic purge` skips its records.";
+    /// Objects that are no longer needed cannot be deleted.
+    RemoteDeletionsFailing = "remote_deletions_failing", Warning, Threshold, "objects that it cannot delete from the bucket",
+        "They take space in the bucket. `millrace doctor` tests the permission to delete. Deletion resumes by itself.";
     /// A directory or a replica is older than what the cluster knows of it, and is catching up. The subject is either.
     RolledBack = "rolled_back", Warning, Degraded, "data that went back in time",
         "The data was restored from an older copy, and counts neither as a replica nor as a vote until it has caught up. Keep the other brokers running until then.";

@@ -58,7 +58,8 @@ pub fn offsets_at<'a>(
             }
             let request =
                 ListOffsetsRequest { replica_id: -1, topics: topics[..].into(), ..Default::default() };
-            for topic in client.call(7, &request)?.topics {
+            // Version 9 adds the offsets of tiered storage.
+            for topic in client.call(if timestamp < -3 { 9 } else { 7 }, &request)?.topics {
                 let known = topic.partitions.iter().filter(|it| it.error_code == 0);
                 found.extend(known.map(|it| ((topic.name.clone(), it.partition_index), it.offset)));
             }

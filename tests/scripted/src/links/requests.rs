@@ -53,7 +53,7 @@ pub(super) struct Read {
 
 impl Site {
     /// Create the topic with two partitions, and allow everything explicitly, so that a fence denies only writes.
-    pub(super) async fn create(&self) {
+    pub(crate) async fn create(&self) {
         let topics =
             [CreatableTopic { name: "t", num_partitions: 2, replication_factor: -1, ..Default::default() }];
         let request = CreateTopicsRequest { topics: topics[..].into(), ..Default::default() };
@@ -77,7 +77,7 @@ impl Site {
         );
     }
 
-    pub(super) async fn alter(
+    pub(crate) async fn alter(
         &self,
         (resource_type, resource_name): (i8, &str),
         name: &str,
@@ -152,7 +152,7 @@ impl Site {
     }
 
     /// Retries as a producer does.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &self,
         transactional_id: Option<&str>,
         index: i32,
@@ -166,7 +166,7 @@ impl Site {
     }
 
     /// Write to both partitions in a transaction. With `None` it stays open. Returns whether all of that has worked.
-    pub(super) async fn transact(&self, commits: Option<bool>, transaction_timeout_ms: i32) -> bool {
+    pub(crate) async fn transact(&self, commits: Option<bool>, transaction_timeout_ms: i32) -> bool {
         let request = InitProducerIdRequest {
             transactional_id: Some("x"),
             transaction_timeout_ms,
@@ -195,7 +195,7 @@ impl Site {
             == ErrorCode::None
     }
 
-    pub(super) async fn delete_before(&self, partition_index: i32, offset: i64) -> ErrorCode {
+    pub(crate) async fn delete_before(&self, partition_index: i32, offset: i64) -> ErrorCode {
         let partitions = [DeleteRecordsPartition { partition_index, offset }];
         let topics = [DeleteRecordsTopic { name: "t", partitions: partitions[..].into() }];
         let request = DeleteRecordsRequest { topics: topics[..].into(), timeout_ms: 5_000 };

@@ -71,7 +71,7 @@ impl Site {
     }
 
     /// It has one shard or two, in turn.
-    pub(super) fn start_node(&self, node: usize) {
+    pub(crate) fn start_node(&self, node: usize) {
         let (effects, mut settings) = (self.world.node(&self.names[node]), self.settings.clone());
         settings.insert("node.id".to_owned(), (node + 1).to_string());
         let join = self
@@ -97,7 +97,7 @@ impl Site {
     }
 
     /// Cut the power of a broker, and start it again.
-    pub(super) async fn restart(&self, node: usize, down_ms: u64) {
+    pub(crate) async fn restart(&self, node: usize, down_ms: u64) {
         self.world.crash(&self.names[node]);
         pause(&self.world, down_ms).await;
         self.start_node(node);
@@ -108,7 +108,7 @@ impl Site {
     }
 
     /// One request on a connection of its own. `None` if there is no response.
-    pub(super) async fn call<'a, R>(&self, node: usize, version: i16, request: &R) -> Option<R::Response>
+    pub(crate) async fn call<'a, R>(&self, node: usize, version: i16, request: &R) -> Option<R::Response>
     where
         R: Request<'a> + Encode,
         R::Response: Response + for<'b> Decode<'b>,

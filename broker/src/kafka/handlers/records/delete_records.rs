@@ -112,13 +112,17 @@ async fn delete<E: Effects>(
         }
         offset => Offset(offset),
     };
+    let clock = partition.effects.clock();
+    if partition.is_tiered() {
+        let trimmed = clock.finish_by(deadline, Box::pin(partition.trim(to))).await;
+        trimmed.ok_or(ErrorCode::RequestTimedOut)??;
+    }
     partition.log.advance_log_start(to).await.map_err(|error| read_error_code(&error))?;
     // Any of them may lead next.
-    let clock = partition.effects.clock();
     loop {
         partition.check_leads(LeaderEpoch::NONE).map_err(|error| partition_error_code(&error))?;
         match partition.low_watermark() {
-            low if low >= to => return Ok(low),
+            low if low >= to => return Ok(low.min(partition.log_start())),
             _ if clock.now() >= deadline => return Err(ErrorCode::RequestTimedOut),
             _ => clock.sleep(LOOK).await,
         }

@@ -129,10 +129,15 @@ async fn find<E: Effects>(
     let log = &partition.log;
     let end =
         if question.committed_only { partition.last_stable_offset() } else { partition.high_watermark() };
-    let at = |offset: Offset| TimestampOffset {
-        offset,
-        timestamp: -1,
-        leader_epoch: epoch_at(&log.epochs(), offset).unwrap_or(partition.leader_epoch()),
+    let pointer = partition.pointer().map(|(_, pointer)| pointer);
+    let uploaded = pointer.filter(|it| it.start < it.end);
+    let at = |offset: Offset| {
+        let leader_epoch = match pointer.filter(|_| offset < log.log_start_offset()) {
+            Some(pointer) if offset == pointer.start => pointer.start_epoch,
+            Some(pointer) => pointer.last_epoch,
+            None => epoch_at(&log.epochs(), offset).unwrap_or(partition.leader_epoch()),
+        };
+        TimestampOffset { offset, timestamp: -1, leader_epoch }
     };
     let nothing = TimestampOffset { offset: Offset(-1), timestamp: -1, leader_epoch: LeaderEpoch(-1) };
     let since = |(_, version): (i64, i16)| question.version >= version;
@@ -154,15 +159,21 @@ async fn find<E: Effects>(
     match question.timestamp {
         LATEST if question.is_for_debugging => Ok(at(log.log_end_offset())),
         LATEST => is_end_known().map(|()| at(end)),
-        EARLIEST => Ok(at(log.log_start_offset())),
+        EARLIEST => Ok(at(partition.log_start())),
         timestamp if timestamp == MAX_TIMESTAMP.0 && since(MAX_TIMESTAMP) => {
-            found(log.max_timestamp_offset().await)
+            found(partition.max_timestamp_offset().await)
         }
-        timestamp if timestamp == EARLIEST_LOCAL.0 && since(EARLIEST_LOCAL) => Ok(at(log.log_start_offset())),
-        timestamp if timestamp == LATEST_TIERED.0 && since(LATEST_TIERED) => Ok(nothing),
-        timestamp if timestamp == EARLIEST_PENDING_UPLOAD.0 && since(EARLIEST_PENDING_UPLOAD) => Ok(nothing),
+        timestamp if timestamp == EARLIEST_LOCAL.0 && since(EARLIEST_LOCAL) => {
+            Ok(at(log.log_start_offset().max(partition.log_start())))
+        }
+        timestamp if timestamp == LATEST_TIERED.0 && since(LATEST_TIERED) => {
+            Ok(uploaded.map_or(nothing, |it| at(it.end.plus(-1))))
+        }
+        timestamp if timestamp == EARLIEST_PENDING_UPLOAD.0 && since(EARLIEST_PENDING_UPLOAD) => {
+            Ok(pointer.map_or(nothing, |it| at(it.floor().max(log.log_start_offset()))))
+        }
         timestamp if timestamp < 0 => Err(ErrorCode::UnsupportedVersion),
-        timestamp => found(log.offset_for_timestamp(timestamp, end).await),
+        timestamp => found(partition.offset_for_timestamp(timestamp, end).await),
     }
 }
 

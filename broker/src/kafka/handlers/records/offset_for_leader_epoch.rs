@@ -13,7 +13,7 @@ use runtime::Effects;
 use crate::kafka::access::{Access, THE_CLUSTER};
 use crate::kafka::named_topic::{named_partition, named_topic};
 use crate::kafka::request::RequestContext;
-use crate::partitions::errors::partition_error_code;
+use crate::partitions::errors::{partition_error_code, read_error_code};
 use crate::partitions::owners::{PartitionQuestion, ask_owners};
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
@@ -40,7 +40,7 @@ pub async fn handle<E: Effects>(
     let find = async |partition: Rc<Partition<E>>, epoch| {
         partition.check_end_known().map_err(|error| partition_error_code(&error))?;
         partition.check_record_epoch(epoch).map_err(|error| partition_error_code(&error))?;
-        Ok(partition.log.end_offset_for_epoch(epoch))
+        partition.end_offset_for_epoch(epoch).await.map_err(|error| read_error_code(&error))
     };
     let mut answers = ask_owners(shard, questions, find).await.into_iter();
     let topics = request.topics.iter().map(|asked| {

@@ -16,7 +16,7 @@ use crate::kafka::handlers::records::fetch::cold::read_cold;
 use crate::kafka::handlers::records::fetch::owners::{Item, Owners, Permitted};
 use crate::kafka::handlers::records::fetch::positive;
 use crate::listeners::session::Session;
-use crate::partitions::read::fetched::{Fetched, Limits, enough, is_starved};
+use crate::partitions::read::fetched::{Fetched, Limits, awaits_bucket, enough, is_starved};
 use crate::partitions::read::visit::{Poll, Stay, Visited, visit};
 use crate::replicas::fetch_waits::ConnectionKey;
 use crate::shard::services::ShardServices;
@@ -29,7 +29,29 @@ pub(super) async fn fetch_until<E: Effects>(
     limits: Limits,
     deadline: Monotonic,
 ) -> Vec<Fetched<E>> {
-    let poll = Poll { who: (shard.index, session.connection_id), limits, deadline };
+    let (began, mut poll) = (
+        shard.effects.clock().recently(),
+        Poll { who: (shard.index, session.connection_id), limits, deadline },
+    );
+    loop {
+        let fetched = fetch_in_order(shard, session, asked, poll).await;
+        // As in Kafka. Tools that do not wait would take an empty response for the end.
+        match awaits_bucket(&fetched).then(|| began + shard.config().remote_fetch_wait()) {
+            Some(extended) if extended > poll.deadline || poll.limits.min_bytes == 0 => {
+                (poll.deadline, poll.limits.min_bytes) = (extended, 1)
+            }
+            _ => return fetched,
+        }
+    }
+}
+
+async fn fetch_in_order<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    session: &Session,
+    asked: &Permitted<'_, E>,
+    poll: Poll,
+) -> Vec<Fetched<E>> {
+    let limits = poll.limits;
     let wanted: usize = asked.asked.wishes.iter().map(|wish| positive(wish.max_bytes)).sum();
     if wanted > limits.max_bytes && asked.asked.wishes.len() > 1 && shard.placement.shards() > 1 {
         let from_memory = Poll { limits: Limits { reads_disk: false, ..limits }, ..poll };

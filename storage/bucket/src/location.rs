@@ -1,0 +1,230 @@
+//! Checks a bucket's URL and options, without any request.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ObjectStore, RetryConfig};
+
+use crate::Error;
+use crate::redact::Secrets;
+
+/// Where credentials may come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Credentials {
+    /// Only from the options.
+    Static,
+    /// Also from the provider's environment variables and its metadata service.
+    Platform,
+}
+
+/// A prefix in a bucket, and how to reach it.
+pub struct Location {
+    url: String,
+    pub(crate) store: Store,
+    pub(crate) secrets: Secrets,
+}
+
+pub(crate) enum Store {
+    Cloud(Arc<dyn ObjectStore>),
+    /// It is opened for each request, so that a start never waits for it.
+    Directory(PathBuf),
+}
+
+type Options = BTreeMap<String, String>;
+type Built = Result<Box<dyn ObjectStore>, Box<dyn std::error::Error>>;
+
+const FORMS: &str =
+    "the URL must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
+
+/// Options with one of these in their names are sent in neither a header nor a URL.
+const FREE_TEXT: [&str; 8] = [
+    "service_account",
+    "application_credentials",
+    "_file",
+    "certificate",
+    "excludes",
+    "timeout",
+    "interval",
+    "secret",
+];
+
+impl Location {
+    /// `options` have the names that `object_store` gives them.
+    ///
+    /// # Errors
+    /// The URL or an option is invalid, or static credentials are missing.
+    pub fn new(url: &str, mut options: Options, credentials: Credentials) -> Result<Self, Error> {
+        options.retain(|_, value| !value.is_empty());
+        let secrets = Secrets::of(&options);
+        let (build, rest): (fn(&str, &Options, Credentials) -> Built, _) = match url.split_once("://") {
+            Some(("s3", rest)) => (s3, rest),
+            Some(("gs", rest)) => (gcs, rest),
+            Some(("az", rest)) => (azure, rest),
+            Some(("file", _)) if !options.is_empty() => {
+                return Err(Error::new("a directory takes no options"));
+            }
+            Some(("file", path)) if path.starts_with('/') => {
+                return Ok(Self { url: url.to_owned(), store: Store::Directory(path.into()), secrets });
+            }
+            _ => return Err(Error::new(FORMS)),
+        };
+        let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let prefix = Path::parse(prefix).ok().filter(|_| is_name(name) && !prefix.contains(['?', '#']));
+        let prefix =
+            prefix.ok_or_else(|| Error::new(format!("{FORMS}, without a user, a port or a query")))?;
+        options.iter().try_for_each(|(name, value)| check_option(name, value))?;
+        if options.iter().any(|(name, value)| is_endpoint(name) && value.starts_with("http://")) {
+            options.entry("allow_http".to_owned()).or_insert_with(|| "true".to_owned());
+        }
+        #[expect(deprecated, reason = "the other provider needs aws-lc")]
+        let _installed_before = rustls::crypto::ring::default_provider().install_default();
+        let store = build(name, &options, credentials).map_err(|error| secrets.redact(&*error))?;
+        Ok(Self {
+            url: url.to_owned(),
+            store: Store::Cloud(Arc::new(PrefixStore::new(store, prefix))),
+            secrets,
+        })
+    }
+
+    /// The URL, which contains no secret.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+}
+
+impl fmt::Debug for Location {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.url)
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+}
+
+fn is_endpoint(option: &str) -> bool {
+    (option.contains("endpoint") && !option.contains("use_fabric")) || option.ends_with("base_url")
+}
+
+/// The library panics if it cannot form a URL or a header.
+fn check_option(name: &str, value: &str) -> Result<(), Error> {
+    let is_url = || {
+        value.parse::<hyper::Uri>().is_ok()
+            && reqwest::Url::parse(value).is_ok_and(|it| matches!(it.scheme(), "http" | "https"))
+    };
+    let expected = if is_endpoint(name) && !is_url() {
+        "a URL that begins with https:// or http://"
+    } else if (name.ends_with("region") || name.ends_with("account_name")) && !is_name(value) {
+        "a name without spaces or quotes"
+    } else if !FREE_TEXT.iter().any(|word| name.contains(word))
+        && !value.bytes().all(|byte| byte.is_ascii_graphic())
+    {
+        "ASCII without spaces or line breaks"
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(format!("the option {name} must be {expected}")))
+}
+
+fn configure<B, K: FromStr>(builder: B, options: &Options, set: fn(B, K, String) -> B) -> Result<B, String> {
+    options.iter().try_fold(builder, |builder, (name, value)| {
+        let key = name.parse().map_err(|_| format!("this kind of bucket has no option {name}"))?;
+        Ok(set(builder, key, value.clone()))
+    })
+}
+
+/// Without keys, the library would call the cloud's metadata address.
+fn require_keys(credentials: Credentials, has_keys: bool, keys: &str) -> Result<(), String> {
+    if has_keys || credentials == Credentials::Platform {
+        return Ok(());
+    }
+    Err(format!("it has no credentials; set the options {keys}, or millrace.remote.credentials=platform"))
+}
+
+/// The callers retry too, and they report the failure meanwhile.
+fn retries() -> RetryConfig {
+    RetryConfig { max_retries: 4, retry_timeout: Duration::from_secs(30), ..RetryConfig::default() }
+}
+
+fn s3(name: &str, options: &Options, credentials: Credentials) -> Built {
+    let builder = if credentials == Credentials::Platform {
+        AmazonS3Builder::from_env()
+    } else {
+        AmazonS3Builder::new()
+    };
+    let builder = configure(builder, options, AmazonS3Builder::with_config)?;
+    let has = |key| builder.get_config_value(&key).is_some();
+    let has_keys = has(AmazonS3ConfigKey::AccessKeyId) && has(AmazonS3ConfigKey::SecretAccessKey);
+    require_keys(credentials, has_keys, "access_key_id and secret_access_key")?;
+    Ok(Box::new(builder.with_bucket_name(name).with_retry(retries()).build()?))
+}
+
+fn gcs(name: &str, options: &Options, credentials: Credentials) -> Built {
+    let builder = if credentials == Credentials::Platform {
+        GoogleCloudStorageBuilder::from_env()
+    } else {
+        GoogleCloudStorageBuilder::new()
+    };
+    let builder = configure(builder, options, GoogleCloudStorageBuilder::with_config)?;
+    let has = |key| builder.get_config_value(&key).is_some();
+    let has_keys = has(GoogleConfigKey::ServiceAccount) || has(GoogleConfigKey::ServiceAccountKey);
+    require_keys(credentials, has_keys, "service_account_path or service_account_key")?;
+    Ok(Box::new(builder.with_bucket_name(name).with_retry(retries()).build()?))
+}
+
+fn azure(name: &str, options: &Options, credentials: Credentials) -> Built {
+    use AzureConfigKey::{AccessKey, AuthorityId, ClientId, ClientSecret, CredentialType, SasKey};
+    let builder = if credentials == Credentials::Platform {
+        MicrosoftAzureBuilder::from_env()
+    } else {
+        MicrosoftAzureBuilder::new()
+    };
+    let builder = configure(builder, options, MicrosoftAzureBuilder::with_config)?;
+    let has = |key| builder.get_config_value(&key).is_some();
+    let has_keys = has(AccessKey) || has(SasKey) || (has(ClientId) && has(ClientSecret) && has(AuthorityId));
+    let ignores_keys = builder.get_config_value(&CredentialType).as_deref() == Some("managed_identity");
+    require_keys(credentials, has_keys && !ignores_keys, "account_name and account_key")?;
+    Ok(Box::new(builder.with_container_name(name).with_retry(retries()).build()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_location_is_refused_with_its_cause() {
+        for (url, options, expected) in [
+            ("acme/prod", "", "the URL must be"),
+            ("file://data", "", "the URL must be"),
+            ("s3://key:hunter2@acme", "", "without a user"),
+            ("s3://acme/../x", "", "the URL must be"),
+            ("s3://acme", "secret_access_key=hunter2,access_key_id=", "no credentials"),
+            ("gs://acme", "", "no credentials"),
+            ("az://acme", "account_name=a,client_secret=hunter2", "no credentials"),
+            (
+                "az://acme",
+                "account_name=a,account_key=AAAA,credential_type=managed_identity",
+                "no credentials",
+            ),
+            ("s3://acme", "secrte=hunter2", "no option secrte"),
+            ("s3://acme", "endpoint=minio:9000", "begins with https://"),
+            ("s3://acme", "region=\"eu\"", "without spaces or quotes"),
+            ("s3://acme", "access_key_id=hunter2\nx", "line breaks"),
+        ] {
+            let options = options.split(',').filter_map(|it| it.split_once('='));
+            let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            let error = Location::new(url, options, Credentials::Static).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");
+        }
+    }
+}

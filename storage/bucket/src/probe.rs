@@ -1,0 +1,48 @@
+//! Tries each kind of request, for `millrace doctor`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+
+use crate::{Bucket, Client, Error};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+impl Client {
+    /// Write, read, list and delete one small object. This blocks.
+    ///
+    /// # Errors
+    /// The first step that fails.
+    pub fn probe(&self) -> Result<(), Error> {
+        let key = format!("probe/{}", UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos());
+        let steps = async {
+            expect("write", self.create(&key, Bytes::from_static(b"first")).await.map(|_| true))?;
+            let outcome = self.probe_object(&key).await;
+            outcome.and(expect("delete", self.delete(vec![key.clone()]).await.map(|()| true)))
+        };
+        let outcome = self.handle.block_on(async { tokio::time::timeout(TIMEOUT, steps).await });
+        outcome.map_err(|_| Error::new(format!("no response within {TIMEOUT:?}")))?
+    }
+
+    async fn probe_object(&self, key: &str) -> Result<(), Error> {
+        let content = Bytes::from_static(b"second");
+        expect("write conditionally", self.create(key, content.clone()).await.map(|is_created| !is_created))?;
+        let in_parts = async {
+            let mut upload = self.upload(key).await?;
+            upload.part(vec![content.clone()]).await?;
+            upload.complete().await.map(|()| true)
+        };
+        expect("write in parts", in_parts.await)?;
+        expect("read", self.get(key, 1..4).await.map(|read| read == content[1..4]))?;
+        expect("list", self.list("probe").try_concat().await.map(|keys| keys.iter().any(|it| it == key)))
+    }
+}
+
+fn expect(step: &str, is_right: Result<bool, Error>) -> Result<(), Error> {
+    match is_right {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Error::new(format!("cannot {step}: the server's response is wrong"))),
+        Err(error) => Err(Error::new(format!("cannot {step}: {error}"))),
+    }
+}

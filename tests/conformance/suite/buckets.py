@@ -1,0 +1,114 @@
+"""Object stores inside the test's own network namespace. Each has the `settings` with which a broker uses it."""
+import base64
+import email.utils
+import hmac
+import json
+import os
+import subprocess
+
+from . import families
+from .cluster import until
+from .network import OWN_IP
+from .reference_brokers import installed
+
+SECRET = "hunter2-of-the-bucket"
+
+
+def curl(*arguments):
+    done = subprocess.run(["curl", "-sf", "-m", "20", "--noproxy", "*", *arguments], capture_output=True, text=True, check=False)
+    return None if done.returncode else done.stdout or "empty"
+
+
+def options(url, **given):
+    return {"millrace.remote.url": url} | {f"millrace.remote.option.{name}": value for name, value in given.items()}
+
+
+class Directory:
+    def __init__(self, home):
+        self.home = home
+
+    def settings(self, prefix):
+        return options(f"file://{self.home}/{prefix}")
+
+    def has_records(self, prefix):
+        return any(name.endswith(".log") for *_, names in os.walk(self.home / prefix) for name in names)
+
+
+class Server:
+    """Installs itself when it is created, which must be before the test leaves the machine's network."""
+
+    def __init__(self, home, command):
+        home.mkdir()
+        self.home, self.command, self.process = home, command, None
+
+    def __enter__(self):
+        with (self.home / "log").open("a") as log:
+            self.process = subprocess.Popen(self.command, cwd=self.home, env={}, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        try:
+            until("the bucket", self.create, 180, 0.3)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+
+class S3(Server):
+    """SeaweedFS. The key `reader` may not write."""
+
+    ENDPOINT = f"http://{OWN_IP}:8333"
+
+    def __init__(self, home):
+        super().__init__(home, [
+            installed("seaweedfs", "4.18") / "bin/weed", "-logtostderr", "server", f"-dir={home}", f"-ip={OWN_IP}", "-master.telemetry=false",
+            "-master.peers=none", "-master.volumeSizeLimitMB=1024", "-volume.max=100", "-s3", "-s3.config=s3.json", "-s3.iam=false",
+            "-s3.port.iceberg=0", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"])
+        rights = {"writer": ["Admin", "Read", "Write", "List"], "reader": ["Read", "List"]}
+        users = [{"name": name, "credentials": [{"accessKey": name, "secretKey": SECRET}], "actions": rights[name]} for name in rights]
+        (home / "s3.json").write_text(json.dumps({"identities": users}))
+
+    def request(self, path, *more):
+        return curl("--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"writer:{SECRET}", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+                    f"{self.ENDPOINT}/acme{path}", *more)
+
+    def create(self):
+        self.request("", "-X", "PUT")
+        return self.request("/ready", "-X", "PUT", "-H", "content-type: text/plain", "-d", "ready")
+
+    def settings(self, prefix, **changed):
+        return options(f"s3://acme/{prefix}", **{"endpoint": self.ENDPOINT, "access_key_id": "writer", "secret_access_key": SECRET, **changed})
+
+    def has_records(self, prefix):
+        return ".log<" in self.request(f"?prefix={prefix}")
+
+
+class Azure(Server):
+    """Azurite."""
+
+    ENDPOINT, KEY, VERSION = f"http://{OWN_IP}:10000/account", base64.b64encode(SECRET.encode()).decode(), "3.35.0"
+
+    def __init__(self, home):
+        prefix = families.CACHE / f"azurite-{self.VERSION}"
+        program = prefix / "node_modules/.bin/azurite-blob"
+        if not program.exists():
+            families.run([families.need("npm", "npm"), "install", "--prefix", prefix, "--no-audit", "--ignore-scripts", f"azurite@{self.VERSION}"])
+        super().__init__(home, ["env", f"AZURITE_ACCOUNTS=account:{self.KEY}", families.need("node", "nodejs"), program, "--blobHost", OWN_IP,
+                                "--disableTelemetry", "--skipApiVersionCheck"])
+
+    def request(self, method, **query):
+        headers = [f"x-ms-date:{email.utils.formatdate(usegmt=True)}", "x-ms-version:2023-11-03"]
+        signed = "\n".join([method, *[""] * 11, *headers, "/account/account/acme", *map(":".join, sorted(query.items()))])
+        headers.append("authorization: SharedKey account:" + base64.b64encode(hmac.digest(SECRET.encode(), signed.encode(), "sha256")).decode())
+        return curl("-X", method, *(f"-H{it}" for it in headers), f"{self.ENDPOINT}/acme?{'&'.join(map('='.join, query.items()))}")
+
+    def create(self):
+        return self.request("PUT", restype="container")
+
+    def settings(self, prefix):
+        return options(f"az://acme/{prefix}", endpoint=self.ENDPOINT, account_name="account", account_key=self.KEY)
+
+    def has_records(self, prefix):
+        return ".log<" in self.request("GET", restype="container", comp="list", prefix=prefix)
