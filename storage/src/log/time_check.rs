@@ -69,7 +69,9 @@ impl<E: Effects> Log<E> {
         let (mut position, behind) = {
             let state = segment.state.borrow();
             let offsets = state.indexes.as_ref().map(|indexes| &indexes.offsets);
-            let behind = offsets.and_then(|offsets| offsets.position_behind(offset));
+            // The index also has entries for batches that are not in the file yet.
+            let behind =
+                offsets.and_then(|it| it.position_behind(offset)).filter(|it| *it <= state.durable_size);
             (offsets.map_or(0, |offsets| offsets.lookup(offset).1), behind.unwrap_or(state.durable_size))
         };
         let (path, file) = (segment.path("log"), self.file_to_read(segment).await?);

@@ -179,6 +179,28 @@ fn entries_that_follow_from_a_damaged_time_index_do_not_survive_a_restart() {
     world.end();
 }
 
+#[test]
+fn batches_that_are_not_in_the_file_yet_do_not_make_a_time_index_look_damaged() {
+    let world = SimWorld::new(10);
+    for numbers in [0..5, 5..11] {
+        world.block_on(async {
+            let broker = start(world.node("a"), LogManagerOptions::default()).await.unwrap();
+            let log = broker.log(0, &LogConfig { retention_ms: None, ..LogConfig::default() }).await;
+            world.disk("a").inject(Fault::new(OpKind::Write, FaultKind::Slow(Duration::from_secs(1))));
+            // Every third batch gets an index entry, and so does the last before a stop.
+            for number in numbers {
+                append(&log, &batch(0, 1, 1_500, time(number))).unwrap();
+            }
+            log.max_timestamp_offset().await.unwrap();
+            log.flush().await.unwrap();
+            broker.stop().await;
+        });
+    }
+    let name = format!("/data/{}/{:020}.timeindex", tp(0).dir_name(), 0);
+    assert_eq!(world.disk("a").read(&name).unwrap().len(), 5 * 12, "the index was discarded");
+    world.end();
+}
+
 /// The power goes when a checkpoint has all of a segment, the log goes on in the next one, and the file is not cut yet.
 #[test]
 fn behind_a_power_cut_a_full_file_ends_with_its_batches() {
