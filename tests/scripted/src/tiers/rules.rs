@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use model::ErrorCode;
-use runtime::Clock;
+use runtime::{Clock, Effects};
 use tiering::{Mutant, plant};
 
 use super::bucket::{State, with_bucket};
@@ -15,7 +15,9 @@ use crate::quorum::pause;
 /// Each batch gets a segment of its own.
 async fn write(site: &Site, partition: i32, numbers: Range<i32>) {
     for number in numbers {
-        let written = site.write(None, partition, &batch(number, site.world.clock().unix_ms(), 100)).await;
+        let written = site
+            .write(None, partition, &batch(number, site.world.node("client").clock().unix_ms(), 100))
+            .await;
         assert_eq!(written, Ok(2 * i64::from(number)), "an offset is used twice");
         pause(&site.world, 450).await;
     }
@@ -31,7 +33,7 @@ async fn offload(site: &Site, partition: i32, numbers: Range<i32>) {
 fn an_idle_segment_leaves_the_disk_whatever_its_timestamps() {
     with_bucket(1, async |world, _| {
         let site = Site::tiered(&world, "a", 1, &[]).await;
-        for (partition, timestamp) in [(0, -1), (1, world.clock().unix_ms() + 3_000_000)] {
+        for (partition, timestamp) in [(0, -1), (1, world.node("client").clock().unix_ms() + 3_000_000)] {
             site.write(None, partition, &batch(0, timestamp, 10)).await.unwrap();
             for (asked, expected) in
                 [(EARLIEST_LOCAL, 2), (EARLIEST, 0), (LATEST_TIERED, 1), (PENDING_UPLOAD, 2)]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::future::{join, join5};
 use model::{EndMarker, ErrorCode, RecordBatch};
-use runtime::Clock;
+use runtime::{Clock, Effects};
 use tiering::{Mutant, plant};
 
 use super::bucket::{SimBucket, State, with_bucket};
@@ -100,7 +100,7 @@ impl Run {
         for number in numbers {
             let batch = batch(
                 number,
-                self.site.world.clock().unix_ms() - i64::from(self.below(300)),
+                self.site.world.node("client").clock().unix_ms() - i64::from(self.below(300)),
                 self.below(200).into(),
             );
             let offset = self.site.write(None, partition, &batch).await.unwrap();
