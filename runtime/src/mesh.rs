@@ -4,18 +4,21 @@
 //!
 //! Invariants: messages of one shard to another arrive in the order in which they were sent; nothing is dropped
 //! while the receiving port lives. Waiting goes through wakers alone, so it works on any executor.
+//!
+//! The port keeps the messages that wait, and its receiving task sends them too. So a `send` that is no longer polled, such as the
+//! loser of a `select`, does not block those after it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
+use std::task::{Poll, Waker};
 
 use crossbeam::queue::SegQueue;
 use crossbeam::utils::CachePadded;
 
-use crate::sync::waiters::Waiters;
 use crate::waker_cell::WakerCell;
 
 /// What one shard holds of the mesh; moves to its shard once and stays there.
@@ -23,14 +26,15 @@ pub struct MeshPort<T> {
     shard: usize,
     capacity: usize,
     inboxes: Arc<[Inbox<T>]>,
-    /// For each receiver, our tasks that wait for room. The first of them stands in [`Pair::room`].
-    waiting: Box<[RefCell<Waiters>]>,
+    /// Messages for full queues, by receiver and ticket. The first waker for each receiver is in [`Pair::room`].
+    waiting: RefCell<BTreeMap<(usize, u64), (T, Waker)>>,
+    next_ticket: Cell<u64>,
 }
 
 struct Inbox<T> {
     /// Each with its sender.
     messages: SegQueue<(usize, T)>,
-    /// Woken when a message arrives.
+    /// Woken when a message arrives, or when a queue that this shard has filled has space again.
     arrived: CachePadded<WakerCell>,
     /// By sender.
     pairs: Box<[Pair]>,
@@ -57,7 +61,8 @@ pub fn mesh<T: Send>(shards: usize, capacity: usize) -> Vec<MeshPort<T>> {
         shard,
         capacity: capacity.max(1).next_power_of_two(),
         inboxes: Arc::clone(&inboxes),
-        waiting: (0..shards).map(|_| RefCell::default()).collect(),
+        waiting: RefCell::default(),
+        next_ticket: Cell::new(0),
     };
     (0..shards).map(port).collect()
 }
@@ -83,7 +88,7 @@ impl<T: Send> MeshPort<T> {
     /// # Panics
     /// If there is no shard `to`.
     pub fn try_send(&self, to: usize, message: T) -> Result<(), T> {
-        if !self.waiting[to].borrow().is_empty() {
+        if self.first_waiting(to).is_some_and(|(receiver, _)| receiver == to) {
             return Err(message);
         }
         self.push(to, message)
@@ -95,24 +100,15 @@ impl<T: Send> MeshPort<T> {
     /// If there is no shard `to`.
     pub async fn send(&self, to: usize, message: T) {
         let Err(message) = self.try_send(to, message) else { return };
-        let (mut message, waiting) = (Some(message), &self.waiting[to]);
-        let mut place = Place { waiting, ticket: None };
+        let mut message = Some(message);
+        let place = Place { port: self, key: (to, self.next_ticket.replace(self.next_ticket.get() + 1)) };
         poll_fn(|context| {
-            let ticket = *place.ticket.get_or_insert_with(|| waiting.borrow_mut().join(context.waker()));
-            let first = waiting.borrow().first().map(|(first, _)| first);
-            if first != Some(ticket) {
-                waiting.borrow_mut().renew(ticket, context.waker());
-                return Poll::Pending;
+            let unsent = message.take().or_else(|| Some(self.waiting.borrow_mut().remove(&place.key)?.0));
+            if let Some(unsent) = unsent {
+                self.waiting.borrow_mut().insert(place.key, (unsent, context.waker().clone()));
+                self.send_waiting(to);
             }
-            // Registered before the attempt, so that room made meanwhile is not missed.
-            self.inboxes[to].pairs[self.shard].room.register(context.waker());
-            match message.take().map(|message| self.push(to, message)) {
-                Some(Err(refused)) => {
-                    message = Some(refused);
-                    Poll::Pending
-                }
-                _ => Poll::Ready(()),
-            }
+            if self.waiting.borrow().contains_key(&place.key) { Poll::Pending } else { Poll::Ready(()) }
         })
         .await;
     }
@@ -120,10 +116,17 @@ impl<T: Send> MeshPort<T> {
     /// The next message and the shard that it comes from. One task at a time may wait.
     pub async fn recv(&self) -> (usize, T) {
         poll_fn(|context| {
-            if let Some(message) = self.try_recv() {
+            if self.waiting.borrow().is_empty()
+                && let Some(message) = self.try_recv()
+            {
                 return Poll::Ready(message);
             }
             self.inboxes[self.shard].arrived.register(context.waker());
+            let mut next = 0;
+            while let Some((to, _)) = self.first_waiting(next) {
+                self.send_waiting(to);
+                next = to + 1;
+            }
             self.try_recv().map_or(Poll::Pending, Poll::Ready)
         })
         .await
@@ -136,8 +139,27 @@ impl<T: Send> MeshPort<T> {
         let pair = &inbox.pairs[from];
         if pair.queued.fetch_sub(1, Ordering::AcqRel) == self.capacity {
             pair.room.wake();
+            self.inboxes[from].arrived.wake();
         }
         Some((from, message))
+    }
+
+    /// The oldest message that waits for the shard `to`, or else for a later shard.
+    fn first_waiting(&self, to: usize) -> Option<(usize, u64)> {
+        self.waiting.borrow().range((to, 0)..).next().map(|(key, _)| *key)
+    }
+
+    fn send_waiting(&self, to: usize) {
+        while let Some(key) = self.first_waiting(to).filter(|key| key.0 == to) {
+            let (message, waker) = self.waiting.borrow_mut().remove(&key).expect("it was just found");
+            // Registered before the attempt, so that space that is freed meanwhile is not missed.
+            self.inboxes[to].pairs[self.shard].room.register(&waker);
+            if let Err(message) = self.push(to, message) {
+                self.waiting.borrow_mut().insert(key, (message, waker));
+                return;
+            }
+            waker.wake();
+        }
     }
 
     fn push(&self, to: usize, message: T) -> Result<(), T> {
@@ -159,20 +181,17 @@ impl<T> fmt::Debug for MeshPort<T> {
     }
 }
 
-/// A place in the queue for room; given up, and the next one told, when dropped.
-struct Place<'a> {
-    waiting: &'a RefCell<Waiters>,
-    ticket: Option<u64>,
+/// Withdraws its message when it is dropped, unless that has been sent.
+struct Place<'a, T: Send> {
+    port: &'a MeshPort<T>,
+    key: (usize, u64),
 }
 
-impl Drop for Place<'_> {
+impl<T: Send> Drop for Place<'_, T> {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket {
-            let mut waiting = self.waiting.borrow_mut();
-            waiting.leave(ticket);
-            if let Some((_, waker)) = waiting.first() {
-                waker.wake_by_ref();
-            }
+        let withdrawn = self.port.waiting.borrow_mut().remove(&self.key);
+        if withdrawn.is_some() {
+            self.port.send_waiting(self.key.0);
         }
     }
 }

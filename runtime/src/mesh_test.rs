@@ -120,6 +120,24 @@ fn those_who_wait_for_room_keep_their_order() {
     shards.unwrap().join();
 }
 
+#[test]
+fn a_send_that_is_no_longer_polled_blocks_no_other() {
+    let world = crate::sim::SimWorld::new(1);
+    world.block_on(async {
+        let [here, there] = <[_; 2]>::try_from(mesh::<u8>(2, 1)).unwrap().map(Rc::new);
+        here.try_send(1, 0).unwrap();
+        let mut forgotten = Box::pin(here.send(1, 1));
+        assert!(forgotten.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
+        let (node, sender, receiver) = (world.node("a"), Rc::clone(&here), Rc::clone(&here));
+        node.spawn(async move { sender.send(1, 2).await });
+        node.spawn(async move { _ = receiver.recv().await });
+        crate::Clock::sleep(node.clock(), std::time::Duration::from_secs(1)).await;
+        for expected in 0..3 {
+            assert_eq!(there.recv().await, (0, expected));
+        }
+    });
+}
+
 /// A foreign thread reaches a shard that sleeps, and the shard notices when all senders are gone.
 #[test]
 fn foreign_threads_inject_messages() {

@@ -41,7 +41,9 @@ pub async fn start<E: Effects>(
         join,
     };
     let shards = effects.len();
-    let mut ends = effects.into_iter().zip(shard_ports(shards, MESH_CAPACITY));
+    // One node of a cluster has queues that are often full.
+    let capacity = if options.config.node_id() == 2 { 1 } else { MESH_CAPACITY };
+    let mut ends = effects.into_iter().zip(shard_ports(shards, capacity));
     let (effects, ports) = ends.next().expect("a node has a shard");
     for (index, (effects, ports)) in ends.enumerate() {
         let (options, fail) = (options.clone(), fail.clone());
