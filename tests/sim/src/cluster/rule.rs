@@ -77,6 +77,7 @@ struct Replica {
     view: LeaderEpoch,
     /// Its log may have been replaced since, by one that the watcher has yet to find.
     is_distrusted: bool,
+    is_sole: bool,
 }
 
 impl Replica {
@@ -90,6 +91,7 @@ impl Replica {
             high_watermark: replica.high_watermark(),
             view: replica.view(),
             is_distrusted: replica.is_distrusted(),
+            is_sole: replica.record().replicas.len() == 1,
         }
     }
 
@@ -298,9 +300,9 @@ impl Rule {
             let end = now.high_watermark;
             if end > seen.acknowledged.map_or(Offset::ZERO, |it| it.end) {
                 let last = now.epoch_before(end);
-                // A new leader may have heard of it from the one before, and one that is seen for the first time may have been alone.
+                // A new leader may have heard of it from the one before, and one that was not seen with others may have been alone.
                 let is_own = replica.epoch_start().is_some_and(|start| end > start);
-                let by = if is_own && seen.replicas.contains_key(&directory) {
+                let by = if is_own && seen.replicas.get(&directory).is_some_and(|it| !it.is_sole) {
                     (epoch, is_sole)
                 } else {
                     (epoch, true)
