@@ -37,6 +37,9 @@ pub(crate) struct CopiedOffset {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) metadata: String,
+    /// The source's offset is higher, and this is the mirror's end. That end may be an old report, or a new leader's lagging watermark.
+    #[serde(default)]
+    pub(crate) is_capped: bool,
 }
 
 /// Whether a group uses a copied topic in this cluster.
@@ -151,8 +154,9 @@ impl GroupCoordinator {
                 used_here = used_here.max(if is_overtaken { LocalUse::Overtaken } else { LocalUse::Used });
                 continue;
             }
-            for CopiedOffset { partition, offset, metadata } in offsets.iter().cloned() {
+            for CopiedOffset { partition, offset, metadata, is_capped } in offsets.iter().cloned() {
                 match stored(partition).filter(|it| it.leader_epoch == COPIED_EPOCH) {
+                    Some(it) if is_capped && it.offset > offset => continue,
                     // It is written again long before it would expire.
                     Some(it)
                         if is_settled

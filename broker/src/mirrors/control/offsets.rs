@@ -194,7 +194,8 @@ impl Pass {
                 match self.ends.get(&(id, partition)) {
                     _ if offset < 0 => {}
                     Some(end) => {
-                        if offset > *end {
+                        copied.is_capped = offset > *end;
+                        if copied.is_capped {
                             note = Some(format!(
                                 "its offset in {name}-{partition} is {offset}, and the copy ends at {end}"
                             ));

@@ -23,7 +23,8 @@ pub(crate) struct Group {
 pub(crate) type GroupOffsets = Result<Vec<(String, Vec<Result<CopiedOffset, Refusal>>)>, Refusal>;
 
 fn offset(code: i16, partition: i32, offset: i64, metadata: Option<String>) -> Result<CopiedOffset, Refusal> {
-    Refusal::check(code).map(|()| CopiedOffset { partition, offset, metadata: metadata.unwrap_or_default() })
+    Refusal::check(code)?;
+    Ok(CopiedOffset { partition, offset, metadata: metadata.unwrap_or_default(), is_capped: false })
 }
 
 /// OffsetFetch has the same fields in two sets of types.

@@ -2,6 +2,7 @@
 
 mod admin;
 mod consumer_groups;
+mod copied_offsets;
 mod migration;
 mod offsets;
 mod patterns;
