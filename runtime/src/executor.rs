@@ -156,24 +156,33 @@ thread_local! {
     static CURRENT: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
 }
 
+impl Task {
+    /// Queue a task that was not scheduled.
+    fn enqueue(self: Arc<Self>) {
+        let mut task = Some(self);
+        let _may_be_exiting = CURRENT.try_with(|current| {
+            if let Some(local) = &*current.borrow()
+                && let Some(own) = task.take_if(|task| Arc::ptr_eq(&local.shared, &task.shared))
+            {
+                local.ready.borrow_mut().push_back(own);
+            }
+        });
+        if let Some(task) = task {
+            task.shared.push(Arc::clone(&task));
+        }
+    }
+}
+
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
+        if !self.scheduled.swap(true, Ordering::AcqRel) {
+            self.enqueue();
+        }
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.scheduled.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let here = CURRENT.try_with(|current| match &*current.borrow() {
-            Some(local) if Arc::ptr_eq(&local.shared, &self.shared) => {
-                local.ready.borrow_mut().push_back(Arc::clone(self));
-                true
-            }
-            _ => false,
-        });
-        if !here.unwrap_or(false) {
-            self.shared.push(Arc::clone(self));
+        if !self.scheduled.swap(true, Ordering::AcqRel) {
+            Arc::clone(self).enqueue();
         }
     }
 }
@@ -228,8 +237,13 @@ impl Executor {
     /// Poll ready tasks, first woken first, until none is left or their turn is over; return how many.
     pub fn run_ready(&self) -> usize {
         let _entered = self.enter();
+        self.run_turn(clock::now()).0
+    }
+
+    /// As [`Executor::run_ready`], on a thread that has entered the executor. Also returns when the turn ended.
+    fn run_turn(&self, mut started: Monotonic) -> (usize, Monotonic) {
         self.take_inbox();
-        let (local, mut polls, mut started) = (&*self.local, 0, clock::now());
+        let (local, mut polls) = (&*self.local, 0);
         if local.slices.borrow_mut().begin_turn(started, !local.ready.borrow().is_empty()) {
             local.paused.borrow_mut().drain(..).for_each(Waker::wake);
         }
@@ -244,7 +258,7 @@ impl Executor {
                 started = now;
             }
         }
-        polls
+        (polls, started)
     }
 
     fn schedule_yields(&self, started: Monotonic, now: Monotonic) {
@@ -388,9 +402,9 @@ pub fn run<T: 'static>(
     let result = Rc::new(Cell::new(None));
     let output = Rc::clone(&result);
     executor.spawn(async move { output.set(Some(main.await)) });
-    let mut spinner = Spinner::default();
+    let (mut spinner, mut now) = (Spinner::default(), clock::now());
     loop {
-        executor.run_ready();
+        let (_, idle_since) = executor.run_turn(now);
         if let Some(value) = result.take() {
             executor.clear();
             return value;
@@ -398,8 +412,11 @@ pub fn run<T: 'static>(
         if executor.has_ready() || !spinner.limit(driver.spin()).is_zero() {
             driver.turn();
         }
-        if !executor.has_ready() && !spin(executor, driver, &mut spinner) {
-            park(executor, driver, &mut spinner);
+        let has_slept =
+            !executor.has_ready() && !spin(executor, driver, &mut spinner) && park(executor, driver);
+        now = clock::now();
+        if has_slept {
+            spinner.slept(now.since(idle_since), driver.spin());
         }
     }
 }
@@ -428,18 +445,17 @@ fn spin(executor: &Executor, driver: &mut impl Driver, spinner: &mut Spinner) ->
     false
 }
 
-fn park(executor: &Executor, driver: &mut impl Driver, spinner: &mut Spinner) {
+/// Returns false if another thread has just woken a task.
+fn park(executor: &Executor, driver: &mut impl Driver) -> bool {
     let shared = &executor.local.shared;
     shared.sleep.announce();
-    if shared.inbox.is_empty() {
+    let is_idle = shared.inbox.is_empty();
+    if is_idle {
         executor.update_stats(|stats| stats.parks += 1);
-        let started = (!driver.spin().is_zero()).then(clock::now);
         driver.park();
-        if let Some(started) = started {
-            spinner.slept(clock::now().since(started), driver.spin());
-        }
     }
     shared.sleep.clear();
+    is_idle
 }
 
 /// Looks for work between two looks at the clock.

@@ -70,6 +70,16 @@ unsafe fn keep(class: usize, block: *mut u8) -> bool {
     })
 }
 
+/// Not inlined, so that a hit in the cache saves no registers.
+///
+/// # Safety
+/// The size must not be zero.
+#[inline(never)]
+unsafe fn allocate_from_system(layout: Layout) -> *mut u8 {
+    // SAFETY: rounding only makes the size larger.
+    unsafe { System.alloc(rounded(layout)) }
+}
+
 /// The system's allocator, with a cache of small blocks on each shard. Use it as the `#[global_allocator]`.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -85,7 +95,7 @@ unsafe impl GlobalAlloc for ShardHeap {
     #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the size is not zero.
-        class_of(layout).and_then(take).unwrap_or_else(|| unsafe { System.alloc(rounded(layout)) })
+        class_of(layout).and_then(take).unwrap_or_else(|| unsafe { allocate_from_system(layout) })
     }
 
     #[inline(never)]

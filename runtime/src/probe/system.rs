@@ -117,9 +117,11 @@ fn opcodes(ring: &IoUring) -> Finding {
     const NAME: &str = "io_uring";
     let needed = [
         ("READ", opcode::Read::CODE),
+        ("WRITE", opcode::Write::CODE),
         ("WRITEV", opcode::Writev::CODE),
         ("FSYNC", opcode::Fsync::CODE),
         ("RECV", opcode::Recv::CODE),
+        ("SEND", opcode::Send::CODE),
         ("SENDMSG", opcode::SendMsg::CODE),
         ("ACCEPT", opcode::Accept::CODE),
         ("CONNECT", opcode::Connect::CODE),

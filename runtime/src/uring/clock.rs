@@ -1,7 +1,7 @@
 //! The kernel's clocks.
 
 use std::rc::Rc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::reactor::{Reactor, Sleep};
 use crate::effects::Clock;
@@ -31,8 +31,8 @@ fn nanos(clock: libc::clockid_t) -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is valid for a write; the clocks that are asked for always exist.
     unsafe { libc::clock_gettime(clock, &raw mut time) };
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    seconds * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
+    // Linux sets no clock to a negative time.
+    time.tv_sec.cast_unsigned() * 1_000_000_000 + time.tv_nsec.cast_unsigned()
 }
 
 /// The clock of a shard.
@@ -55,8 +55,7 @@ impl Clock for UringClock {
     }
 
     fn unix_us(&self) -> i64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
+        (nanos(libc::CLOCK_REALTIME) / 1_000).cast_signed()
     }
 
     fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {

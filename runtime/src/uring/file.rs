@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use super::clock;
 use super::device::Device;
@@ -130,10 +131,12 @@ impl UringFile {
         tick != self.shared.tick.load(Ordering::Relaxed) || context.pace.is_slow()
     }
 
-    /// Note that an operation has ended.
-    fn note_ended(&self, context: &DiskContext, tick: u64, started: Monotonic) {
+    /// Note that an operation has ended, and return how long it took.
+    fn note_ended(&self, context: &DiskContext, tick: u64, started: Monotonic) -> Duration {
+        let now = clock::now();
         self.shared.tick.store(tick, Ordering::Relaxed);
-        context.pace.took(started);
+        context.pace.note(started, now);
+        now.since(started)
     }
 
     fn check_alignment(&self, what: &str, values: &[u64]) -> io::Result<()> {
@@ -207,7 +210,7 @@ impl UringFile {
         let context = context()?;
         let _awake = context.reactor.naps.stay_awake();
         if let Some(class) = self.class {
-            return self.write_in_turns(&context, class, slices, offset, mode).await;
+            return Box::pin(self.write_in_turns(&context, class, slices, offset, mode)).await;
         }
         let durable = mode == WriteMode::Durable;
         // The first write after opening usually extends the file. On ext4, RWF_DSYNC then holds a kernel worker until the journal has
@@ -237,7 +240,7 @@ impl UringFile {
             }
             let (outcome, sync) = if linked {
                 let sync = Payload::Sync { file: Arc::clone(&self.shared.fd) };
-                context.reactor.run_linked(payload, sync).await
+                Box::pin(context.reactor.run_linked(payload, sync)).await
             } else {
                 (context.reactor.submit(payload).await, None)
             };
@@ -258,9 +261,9 @@ impl UringFile {
         if !synced {
             self.sync().await?;
         }
-        self.note_ended(&context, tick, started);
+        let took = self.note_ended(&context, tick, started);
         if let Some(choice) = choice {
-            context.durable.took(total, choice, clock::now().since(started));
+            context.durable.took(total, choice, took);
         }
         Ok(())
     }
@@ -436,8 +439,13 @@ impl File for UringFile {
         self.read_into(buffer, offset, length).await
     }
 
-    async fn write_at(&self, slices: Vec<ChunkSlice>, offset: u64, mode: WriteMode) -> io::Result<()> {
-        self.write_slices(slices, offset, mode).await
+    fn write_at(
+        &self,
+        slices: Vec<ChunkSlice>,
+        offset: u64,
+        mode: WriteMode,
+    ) -> impl Future<Output = io::Result<()>> {
+        self.write_slices(slices, offset, mode)
     }
 
     async fn sync(&self) -> io::Result<()> {

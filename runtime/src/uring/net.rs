@@ -16,7 +16,7 @@ use super::clock;
 use super::fd::{Descriptor, check, own};
 use super::features::Feature;
 use super::file::is_transient;
-use super::payload::{ACCEPT_FLAGS, Header, Parts, Payload};
+use super::payload::{ACCEPT_FLAGS, Parts, Payload};
 use super::reactor::{Operation, Outcome, Reactor, Sleep};
 use crate::effects::{DetachedStream, ListenOptions, Listener, Net, Stream};
 use crate::time::Monotonic;
@@ -278,7 +278,7 @@ impl Stream for UringStream {
             done: 0,
             piece: connection.reactor.send_piece(total),
             parts: Parts::default(),
-            header: Box::new(Header::default()),
+            header: None,
         };
         while sent < total {
             if sent > 0

@@ -29,11 +29,7 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Note that an operation that began at `started` has ended.
-    pub(super) fn took(&self, started: Monotonic) {
-        self.note(started, clock::now());
-    }
-
-    fn note(&self, started: Monotonic, now: Monotonic) {
+    pub(super) fn note(&self, started: Monotonic, now: Monotonic) {
         let took = now.since(started);
         if took > SLOW {
             // What holds up many operations together is one stall.

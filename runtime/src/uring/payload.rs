@@ -57,7 +57,8 @@ pub(crate) enum Payload {
         done: usize,
         piece: usize,
         parts: Parts,
-        header: Box<Header>,
+        /// Only for several parts.
+        header: Option<Box<Header>>,
     },
     /// Accepts a connection.
     Accept { socket: Rc<Descriptor>, address: Box<RawAddress> },
@@ -67,47 +68,57 @@ pub(crate) enum Payload {
     Poll { fd: Rc<Descriptor>, events: u32 },
 }
 
-/// The kernel's list of parts, kept for the next attempt.
-#[derive(Debug, Default)]
-pub(crate) struct Parts(Vec<libc::iovec>);
+/// The regions of memory that the next attempt writes or sends.
+#[derive(Debug)]
+pub(crate) enum Parts {
+    /// The usual case. It needs no allocation, and the kernel has no list to copy.
+    One(libc::iovec),
+    Several(Vec<libc::iovec>),
+}
+
+impl Default for Parts {
+    fn default() -> Self {
+        Self::Several(Vec::new())
+    }
+}
 
 impl Parts {
-    /// List the given regions without their first `skip` bytes, up to `piece` bytes and the kernel's limits.
-    fn set(&mut self, regions: impl Iterator<Item = (*const u8, usize)>, mut skip: usize, piece: usize) {
-        self.0.clear();
-        let mut room = piece.min(BYTES_MAX);
-        for (start, len) in regions {
+    /// The given regions without their first `skip` bytes, up to `piece` bytes and the kernel's limits.
+    fn of(regions: impl ExactSizeIterator<Item = (*const u8, usize)>, mut skip: usize, piece: usize) -> Self {
+        let (count_max, mut left) = (regions.len().min(IOV_MAX), piece.min(BYTES_MAX));
+        let mut parts = regions.filter_map(|(start, len)| {
             let skipped = skip.min(len);
-            skip -= skipped;
-            let len = (len - skipped).min(room);
-            room -= len;
-            if len > 0 {
-                self.0.push(libc::iovec {
-                    iov_base: start.wrapping_add(skipped).cast_mut().cast(),
-                    iov_len: len,
-                });
-            }
-            if room == 0 || self.0.len() == IOV_MAX {
-                break;
+            let iov_len = (len - skipped).min(left);
+            (skip, left) = (skip - skipped, left - iov_len);
+            let iov_base = start.wrapping_add(skipped).cast_mut().cast();
+            (iov_len > 0).then_some(libc::iovec { iov_base, iov_len })
+        });
+        match (parts.next(), parts.next()) {
+            (Some(only), None) => Self::One(only),
+            (first, second) => {
+                let mut all = Vec::with_capacity(count_max);
+                all.extend(first.into_iter().chain(second).chain(parts).take(IOV_MAX));
+                Self::Several(all)
             }
         }
     }
+}
 
-    pub(super) const fn as_ptr(&self) -> *const libc::iovec {
-        self.0.as_ptr()
-    }
-
-    pub(super) fn count(&self) -> u32 {
-        u32::try_from(self.0.len()).expect("at most IOV_MAX parts")
-    }
+/// A length or a count of [`Parts`], in the kernel's type.
+pub(super) fn bounded(number: usize) -> u32 {
+    u32::try_from(number).expect("at most BYTES_MAX bytes and IOV_MAX parts")
 }
 
 /// A message header without an address, pointing to [`Parts`].
 pub(crate) struct Header(libc::msghdr);
 
 impl Header {
-    pub(super) const fn as_ptr(&self) -> *const libc::msghdr {
-        &raw const self.0
+    /// The header for `parts`, in memory that `kept` owns.
+    pub(super) fn listing(kept: &mut Option<Box<Self>>, parts: &mut [libc::iovec]) -> *const libc::msghdr {
+        let header = &mut kept.get_or_insert_default().0;
+        header.msg_iov = parts.as_mut_ptr();
+        header.msg_iovlen = parts.len();
+        header
     }
 }
 
@@ -153,12 +164,11 @@ impl Payload {
     pub(super) fn list_parts(&mut self) {
         match self {
             Self::Write { slices, done, piece, parts, .. } => {
-                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done, *piece);
+                *parts =
+                    Parts::of(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done, *piece);
             }
-            Self::Send { slices, done, piece, parts, header, .. } => {
-                parts.set(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done, *piece);
-                header.0.msg_iov = parts.0.as_mut_ptr();
-                header.0.msg_iovlen = parts.0.len();
+            Self::Send { slices, done, piece, parts, .. } => {
+                *parts = Parts::of(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done, *piece);
             }
             _ => {}
         }
@@ -178,11 +188,18 @@ impl Payload {
                 read.offset(*offset + *start as u64).build().flags(by_worker(*worker))
             }
             Self::Write { file, done, offset, flags, worker, parts, .. } => {
-                opcode::Writev::new(target(&**file), parts.as_ptr(), parts.count())
-                    .offset(*offset + *done as u64)
-                    .rw_flags(*flags)
-                    .build()
-                    .flags(by_worker(*worker))
+                let (file, offset) = (target(&**file), *offset + *done as u64);
+                let write = match parts {
+                    Parts::One(part) => opcode::Write::new(file, part.iov_base.cast(), bounded(part.iov_len))
+                        .offset(offset)
+                        .rw_flags(*flags)
+                        .build(),
+                    Parts::Several(parts) => opcode::Writev::new(file, parts.as_ptr(), bounded(parts.len()))
+                        .offset(offset)
+                        .rw_flags(*flags)
+                        .build(),
+                };
+                write.flags(by_worker(*worker))
             }
             Self::Sync { file } => {
                 opcode::Fsync::new(target(&**file)).flags(types::FsyncFlags::DATASYNC).build()
@@ -194,9 +211,16 @@ impl Payload {
                     .ioprio(if *poll_first { POLL_FIRST } else { 0 })
                     .build()
             }
-            Self::Send { socket, header, .. } => opcode::SendMsg::new(target(&**socket), header.as_ptr())
-                .flags(SEND_FLAGS.cast_unsigned())
-                .build(),
+            Self::Send { socket, parts: Parts::One(part), .. } => {
+                opcode::Send::new(target(&**socket), part.iov_base.cast(), bounded(part.iov_len))
+                    .flags(SEND_FLAGS)
+                    .build()
+            }
+            Self::Send { socket, parts: Parts::Several(parts), header, .. } => {
+                opcode::SendMsg::new(target(&**socket), Header::listing(header, parts))
+                    .flags(SEND_FLAGS.cast_unsigned())
+                    .build()
+            }
             Self::Accept { socket, address } => {
                 let (name, len) = address.room();
                 opcode::Accept::new(target(&**socket), name, len).flags(ACCEPT_FLAGS).build()
@@ -207,5 +231,35 @@ impl Payload {
             }
             Self::Poll { fd, events } => opcode::PollAdd::new(target(&**fd), *events).build(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The address and length of each part, for regions of these lengths that start at 1,000, 2,000 and so on.
+    fn listed(lengths: &[usize], skip: usize, piece: usize) -> Vec<(usize, usize)> {
+        let regions = lengths
+            .iter()
+            .enumerate()
+            .map(|(at, len)| (std::ptr::without_provenance(1_000 * (at + 1)), *len));
+        let parts = match Parts::of(regions, skip, piece) {
+            Parts::One(part) => vec![part],
+            Parts::Several(parts) => {
+                assert!(parts.len() > 1);
+                parts
+            }
+        };
+        parts.iter().map(|part| (part.iov_base.addr(), part.iov_len)).collect()
+    }
+
+    #[test]
+    fn parts_resume_after_what_is_done_and_end_at_the_limits() {
+        assert_eq!(listed(&[10], 0, 99), [(1_000, 10)]);
+        assert_eq!(listed(&[10, 0, 20, 30], 4, 31), [(1_004, 6), (3_000, 20), (4_000, 5)]);
+        assert_eq!(listed(&[10, 20, 30], 12, 18), [(2_002, 18)]);
+        assert_eq!(listed(&[BYTES_MAX + 1, 1], 0, usize::MAX), [(1_000, BYTES_MAX)]);
+        assert_eq!(listed(&[1; 2 * IOV_MAX], 0, usize::MAX).len(), IOV_MAX);
     }
 }

@@ -23,7 +23,7 @@ use super::features::{Feature, Features};
 use super::nap::{Naps, sleep_precisely};
 use super::payload::Payload;
 use super::queue::{Completion, Queue};
-use super::slots::{Key, Slots};
+use super::slots::{Finished, Key, Slots};
 use super::timers::Timers;
 use crate::backend::Backend;
 use crate::executor::{Driver, Unpark};
@@ -195,10 +195,14 @@ impl Reactor {
             let more = io_uring::cqueue::more(flags);
             let finished = self.slots.borrow_mut().complete(key, result, flags, more);
             // Woken and dropped here, when nothing is borrowed.
-            if let Some(waker) = finished.waker {
-                waker.wake();
+            match finished {
+                Finished::Nothing => {}
+                Finished::Wake(waker) => waker.wake(),
+                Finished::Orphan => {
+                    let orphan = self.slots.borrow_mut().take(key);
+                    drop(orphan);
+                }
             }
-            drop(finished.orphan);
             if self.wake_key.get() == Some(key) {
                 self.wakes.set(self.wakes.get() + 1);
                 self.naps.coalescing.borrow_mut().note_wake();

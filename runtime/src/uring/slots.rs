@@ -29,25 +29,21 @@ impl Key {
 struct Slot {
     generation: u32,
     state: State,
+    /// Present unless the slot is free. It is large, and stays in place while the state changes.
+    payload: Option<Payload>,
 }
 
 #[derive(Debug)]
 enum State {
     Free,
     /// The kernel works; a future waits.
-    Waiting {
-        payload: Payload,
-        waker: Option<Waker>,
-    },
+    Waiting(Option<Waker>),
     /// The kernel works; nobody waits.
-    Orphan {
-        payload: Payload,
-    },
+    Orphan,
     /// The kernel is done; the future has not looked yet.
     Done {
         result: i32,
         flags: u32,
-        payload: Payload,
     },
 }
 
@@ -59,11 +55,13 @@ pub(crate) struct Slots {
     in_flight: usize,
 }
 
-/// What a completion has set free, to be used when the table is not borrowed.
-#[derive(Debug, Default)]
-pub(crate) struct Finished {
-    pub(crate) waker: Option<Waker>,
-    pub(crate) orphan: Option<Payload>,
+/// What is left to do after a completion, when the table is not borrowed.
+#[derive(Debug)]
+pub(crate) enum Finished {
+    Nothing,
+    Wake(Waker),
+    /// The operation was abandoned. [`Slots::take`] frees its slot.
+    Orphan,
 }
 
 /// What a future has left behind.
@@ -77,63 +75,45 @@ impl Slots {
     /// Take over the payload of an operation that is about to start.
     pub(crate) fn insert(&mut self, payload: Payload) -> Key {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { generation: 1, state: State::Free });
+            self.slots.push(Slot { generation: 1, state: State::Free, payload: None });
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 operations fit into memory")
         });
         let slot = &mut self.slots[index as usize];
-        slot.state = State::Waiting { payload, waker: None };
+        slot.state = State::Waiting(None);
+        slot.payload = Some(payload);
         self.in_flight += 1;
         Key { index, generation: slot.generation }
     }
 
     /// The payload of an operation in flight.
     pub(crate) fn payload(&mut self, key: Key) -> &mut Payload {
-        match self.slot(key).map(|slot| &mut slot.state) {
-            Some(State::Waiting { payload, .. } | State::Orphan { payload }) => payload,
-            _ => unreachable!("the operation is in flight"),
-        }
+        self.slot(key).and_then(|slot| slot.payload.as_mut()).expect("the operation is in flight")
     }
 
     fn slot(&mut self, key: Key) -> Option<&mut Slot> {
         self.slots.get_mut(key.index as usize).filter(|slot| slot.generation == key.generation)
     }
 
-    fn release(&mut self, key: Key) -> State {
-        let slot = &mut self.slots[key.index as usize];
-        slot.generation = slot.generation.checked_add(1).unwrap_or(1);
-        self.free.push(key.index);
-        std::mem::replace(&mut slot.state, State::Free)
-    }
-
     /// Note a completion.
     pub(crate) fn complete(&mut self, key: Key, result: i32, flags: u32, more: bool) -> Finished {
-        let Some(slot) = self.slot(key) else { return Finished::default() };
-        if more {
-            return Finished::default();
-        }
-        match std::mem::replace(&mut slot.state, State::Free) {
-            State::Waiting { payload, waker } => {
-                slot.state = State::Done { result, flags, payload };
-                self.in_flight -= 1;
-                Finished { waker, orphan: None }
+        let Some(slot) = self.slot(key).filter(|_| !more) else { return Finished::Nothing };
+        let finished = match &mut slot.state {
+            State::Waiting(waker) => waker.take().map_or(Finished::Nothing, Finished::Wake),
+            State::Orphan => {
+                slot.close_accepted(result);
+                Finished::Orphan
             }
-            State::Orphan { payload } => {
-                self.in_flight -= 1;
-                self.release(key);
-                close_accepted(&payload, result);
-                Finished { waker: None, orphan: Some(payload) }
-            }
-            other => {
-                slot.state = other;
-                Finished::default()
-            }
-        }
+            State::Free | State::Done { .. } => return Finished::Nothing,
+        };
+        slot.state = State::Done { result, flags };
+        self.in_flight -= 1;
+        finished
     }
 
     /// What has become of an operation; if it is under way, `waker` is woken when it ends.
+    #[inline]
     pub(crate) fn poll(&mut self, key: Key, waker: &Waker) -> Option<(i32, u32, Payload)> {
-        let slot = self.slot(key)?;
-        if let State::Waiting { waker: kept, .. } = &mut slot.state {
+        if let State::Waiting(kept) = &mut self.slot(key)?.state {
             match kept {
                 Some(kept) => kept.clone_from(waker),
                 None => *kept = Some(waker.clone()),
@@ -144,34 +124,29 @@ impl Slots {
     }
 
     /// Take out an operation that has ended.
+    #[inline]
     pub(crate) fn take(&mut self, key: Key) -> Option<(i32, u32, Payload)> {
-        let slot = self.slot(key)?;
-        if !matches!(slot.state, State::Done { .. }) {
-            return None;
-        }
-        match self.release(key) {
-            State::Done { result, flags, payload } => Some((result, flags, payload)),
-            _ => None,
-        }
+        let slot = self.slots.get_mut(key.index as usize).filter(|slot| slot.generation == key.generation)?;
+        let State::Done { result, flags } = slot.state else { return None };
+        slot.state = State::Free;
+        slot.generation = slot.generation.checked_add(1).unwrap_or(1);
+        self.free.push(key.index);
+        Some((result, flags, slot.payload.take()?))
     }
 
     /// The future of an operation is gone.
     pub(crate) fn abandon(&mut self, key: Key) -> Abandoned {
         let Some(slot) = self.slot(key) else { return Abandoned::default() };
-        match std::mem::replace(&mut slot.state, State::Free) {
-            State::Waiting { payload, .. } => {
-                slot.state = State::Orphan { payload };
+        match slot.state {
+            State::Waiting(_) => {
+                slot.state = State::Orphan;
                 Abandoned { in_flight: true, finished: None }
             }
-            State::Done { result, payload, .. } => {
-                self.release(key);
-                close_accepted(&payload, result);
-                Abandoned { in_flight: false, finished: Some(payload) }
+            State::Done { result, .. } => {
+                slot.close_accepted(result);
+                Abandoned { in_flight: false, finished: self.take(key).map(|(.., payload)| payload) }
             }
-            other => {
-                slot.state = other;
-                Abandoned::default()
-            }
+            State::Free | State::Orphan => Abandoned::default(),
         }
     }
 
@@ -182,15 +157,17 @@ impl Slots {
 
     /// The keys of all operations that the kernel has not finished.
     pub(crate) fn pending(&self) -> Vec<Key> {
-        let in_flight = |slot: &Slot| matches!(slot.state, State::Waiting { .. } | State::Orphan { .. });
+        let in_flight = |slot: &Slot| matches!(slot.state, State::Waiting(_) | State::Orphan);
         let slots = self.slots.iter().zip(0..).filter(|(slot, _)| in_flight(slot));
         slots.map(|(slot, index)| Key { index, generation: slot.generation }).collect()
     }
 }
 
-/// A connection that was accepted for nobody is closed.
-fn close_accepted(payload: &Payload, result: i32) {
-    if matches!(payload, Payload::Accept { .. }) {
-        drop(own(result));
+impl Slot {
+    /// A connection that was accepted for nobody is closed.
+    fn close_accepted(&self, result: i32) {
+        if matches!(self.payload, Some(Payload::Accept { .. })) {
+            drop(own(result));
+        }
     }
 }

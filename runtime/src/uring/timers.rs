@@ -13,6 +13,8 @@ pub(crate) type TimerKey = (Monotonic, u64);
 pub(crate) struct Timers {
     next: u64,
     queue: BTreeMap<TimerKey, Waker>,
+    /// The first deadline in `queue`. Every turn of the reactor reads it, and few change it.
+    first: Option<Monotonic>,
 }
 
 impl Timers {
@@ -20,6 +22,7 @@ impl Timers {
         self.next += 1;
         let key = (deadline, self.next);
         self.queue.insert(key, waker);
+        self.first = Some(self.first.map_or(deadline, |first| first.min(deadline)));
         key
     }
 
@@ -31,18 +34,26 @@ impl Timers {
     }
 
     pub(crate) fn remove(&mut self, key: TimerKey) {
-        self.queue.remove(&key);
+        if self.queue.remove(&key).is_some() && self.first == Some(key.0) {
+            self.find_first();
+        }
     }
 
     /// When the first timer is due.
-    pub(crate) fn first(&self) -> Option<Monotonic> {
-        self.queue.first_key_value().map(|((deadline, _), _)| *deadline)
+    pub(crate) const fn first(&self) -> Option<Monotonic> {
+        self.first
     }
 
     /// Take out the first timer that is due.
     pub(crate) fn pop_due(&mut self, now: Monotonic) -> Option<Waker> {
-        let first = self.queue.first_entry()?;
-        (first.key().0 <= now).then(|| first.remove())
+        self.first.filter(|first| *first <= now)?;
+        let (_, waker) = self.queue.pop_first()?;
+        self.find_first();
+        Some(waker)
+    }
+
+    fn find_first(&mut self) {
+        self.first = self.queue.first_key_value().map(|((deadline, _), _)| *deadline);
     }
 }
 
@@ -64,5 +75,15 @@ mod tests {
         }
         assert_eq!(fired, [10, 10, 30]);
         assert_eq!(timers.first(), None);
+    }
+
+    #[test]
+    fn the_first_deadline_follows_insertions_and_removals() {
+        let mut timers = Timers::default();
+        let keys = [20, 10, 10, 30].map(|at| timers.insert(Monotonic(at), Waker::noop().clone()));
+        for (removed, first) in [(1, Some(10)), (1, Some(10)), (3, Some(10)), (2, Some(20)), (0, None)] {
+            timers.remove(keys[removed]);
+            assert_eq!(timers.first(), first.map(Monotonic));
+        }
     }
 }

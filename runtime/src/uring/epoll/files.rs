@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use super::{Epoll, result_of};
 use crate::uring::fd::{eventfd, signal_eventfd};
 use crate::uring::helper::{Helper, Lane, lock};
-use crate::uring::payload::{BYTES_MAX, Payload};
+use crate::uring::payload::{BYTES_MAX, Parts, Payload, bounded};
 use crate::uring::queue::Completion;
 
 /// A call whose descriptor and memory are valid until its completion, by the contract of [`super::Poller::push`].
@@ -19,8 +19,14 @@ pub(super) struct FileCall {
 
 enum Kind {
     Read { into: *mut u8, length: usize, offset: i64 },
-    Write { parts: *const libc::iovec, count: i32, offset: i64, is_durable: bool },
+    Write { regions: Regions, offset: i64, is_durable: bool },
     Sync,
+}
+
+/// [`Parts`] in a form that stays valid when the payload moves.
+enum Regions {
+    One(libc::iovec),
+    Several(*const libc::iovec, i32),
 }
 
 // SAFETY: the helper thread only passes the pointers to the kernel, and the shard leaves the payload alone until the completion.
@@ -37,8 +43,12 @@ impl FileCall {
             }
             Payload::Write { file, done, offset, flags, parts, .. } => {
                 let write = Kind::Write {
-                    parts: parts.as_ptr(),
-                    count: parts.count().cast_signed(),
+                    regions: match parts {
+                        Parts::One(part) => Regions::One(*part),
+                        Parts::Several(parts) => {
+                            Regions::Several(parts.as_ptr(), bounded(parts.len()).cast_signed())
+                        }
+                    },
                     offset: (*offset + *done as u64).cast_signed(),
                     is_durable: *flags & libc::RWF_DSYNC != 0,
                 };
@@ -61,9 +71,13 @@ impl FileCall {
                 // SAFETY: the payload owns `length` bytes at `into`.
                 result_of(|| unsafe { libc::pread(fd, into.cast(), length, offset) })
             }
-            Kind::Write { parts, count, offset, is_durable } => {
+            Kind::Write { ref regions, offset, is_durable } => {
+                let (parts, count) = match regions {
+                    Regions::One(part) => (std::ptr::from_ref(part), 1),
+                    Regions::Several(parts, count) => (*parts, *count),
+                };
                 if is_durable {
-                    // SAFETY: the payload owns the list and the memory that it names.
+                    // SAFETY: the list lives across the call, and the payload owns the memory that it names.
                     let call = || unsafe { libc::pwritev2(fd, parts, count, offset, libc::RWF_DSYNC) };
                     let written = result_of(call);
                     // Emulators and sandboxes may lack the call or its flag.

@@ -132,7 +132,8 @@ impl Epoll {
         let millis = match limit {
             None => -1,
             Some(limit) if limit.is_zero() || limit >= COARSE_WAIT => {
-                i32::try_from(limit.as_nanos().div_ceil(1_000_000)).unwrap_or(i32::MAX)
+                i32::try_from(limit.saturating_add(Duration::from_nanos(999_999)).as_millis())
+                    .unwrap_or(i32::MAX)
             }
             // epoll_pwait2 would do this in one call, but old kernels and seccomp profiles lack it.
             Some(limit) => match check(poll(self.0.as_raw_fd(), libc::POLLIN, limit))? {

@@ -1,6 +1,5 @@
 //! Socket operations as non-blocking calls, which are repeated when epoll reports a change.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::time::Duration;
 
 use super::{Epoll, poll, result_of};
 use crate::uring::fd::Descriptor;
-use crate::uring::payload::{ACCEPT_FLAGS, BYTES_MAX, Payload, SEND_FLAGS};
+use crate::uring::payload::{ACCEPT_FLAGS, BYTES_MAX, Header, Parts, Payload, SEND_FLAGS};
 use crate::uring::queue::Completion;
 
 /// After one of these events, a short read does not mean that the next read would block.
@@ -24,7 +23,8 @@ pub(super) struct SocketCall {
 enum Kind {
     Wake(*mut u64),
     Recv(*mut u8, usize),
-    Send(*const libc::msghdr),
+    Send(libc::iovec),
+    SendSeveral(*const libc::msghdr),
     Accept((*mut libc::sockaddr, *mut libc::socklen_t)),
     Connect((*const libc::sockaddr, libc::socklen_t)),
     Poll(libc::c_short),
@@ -68,8 +68,14 @@ impl SocketCall {
             Kind::Poll(events) => {
                 return Some(result_of(|| poll(fd, events, Duration::ZERO))).filter(|ready| *ready != 0);
             }
-            // The callers of these two decide whether to wait.
-            Kind::Send(header) => {
+            // The callers of these three decide whether to wait.
+            Kind::Send(part) => {
+                // SAFETY: the payload owns the memory that the part names.
+                return Some(result_of(|| unsafe {
+                    libc::send(fd, part.iov_base, part.iov_len, SEND_FLAGS)
+                }));
+            }
+            Kind::SendSeveral(header) => {
                 // SAFETY: the payload owns the header and the memory that it names.
                 return Some(result_of(|| unsafe { libc::sendmsg(fd, header, SEND_FLAGS) }));
             }
@@ -85,15 +91,21 @@ impl SocketCall {
 /// The socket operations of one shard.
 pub(super) struct Sockets {
     epoll: Arc<Epoll>,
-    /// By descriptor. An entry is reset when its number is used again.
-    input: Vec<Input>,
-    /// By descriptor and key.
-    waiting: BTreeMap<(RawFd, u64), SocketCall>,
+    /// By descriptor.
+    states: Vec<SocketState>,
+}
+
+#[derive(Default)]
+struct SocketState {
+    /// It is reset when the descriptor's number is used again.
+    input: Input,
+    /// With their keys. There is rarely more than one for each direction.
+    waiting: Vec<(u64, SocketCall)>,
 }
 
 impl Sockets {
     pub(super) const fn new(epoll: Arc<Epoll>) -> Self {
-        Self { epoll, input: Vec::new(), waiting: BTreeMap::new() }
+        Self { epoll, states: Vec::new() }
     }
 
     /// Make the call for `payload`, and have epoll watch its descriptor if the call can wait.
@@ -104,7 +116,10 @@ impl Sockets {
                 let spare = buffer.spare_capacity_mut();
                 (socket, Kind::Recv(spare.as_mut_ptr().cast(), spare.len().min(BYTES_MAX)))
             }
-            Payload::Send { socket, header, .. } => (socket, Kind::Send(header.as_ptr())),
+            Payload::Send { socket, parts: Parts::One(part), .. } => (socket, Kind::Send(*part)),
+            Payload::Send { socket, parts: Parts::Several(parts), header, .. } => {
+                (socket, Kind::SendSeveral(Header::listing(header, parts)))
+            }
             Payload::Accept { socket, address } => (socket, Kind::Accept(address.room())),
             Payload::Connect { socket, address } => (socket, Kind::Connect(address.filled())),
             Payload::Poll { fd, events } => (fd, Kind::Poll((*events).try_into().expect("flags of poll"))),
@@ -113,49 +128,54 @@ impl Sockets {
             }
         };
         let is_new = match kind {
-            Kind::Send(_) | Kind::Connect(_) => false,
+            Kind::Send(_) | Kind::SendSeveral(_) | Kind::Connect(_) => false,
             Kind::Wake(_) => socket.watch(&self.epoll, libc::EPOLLIN)?,
             _ => socket.watch(&self.epoll, libc::EPOLLIN | libc::EPOLLOUT | EXCEPTIONAL)?,
         };
         let fd = socket.as_raw_fd();
         if is_new {
-            *input_of(&mut self.input, fd) = Input::Possible;
+            self.state(fd).input = Input::Possible;
         }
         Ok(SocketCall { fd, kind })
     }
 
     pub(super) fn start(&mut self, key: u64, call: SocketCall, completed: &mut Vec<Completion>) {
-        match call.attempt(input_of(&mut self.input, call.fd)) {
-            Some(result) => completed.push((key, result, 0)),
-            None => drop(self.waiting.insert((call.fd, key), call)),
+        let SocketState { input, waiting } = self.state(call.fd);
+        if let Some(result) = call.attempt(input) {
+            completed.push((key, result, 0));
+        } else {
+            // Every idle connection keeps this memory.
+            waiting.reserve_exact(1);
+            waiting.push((key, call));
         }
     }
 
     /// Repeat the calls that wait for `fd`.
     pub(super) fn resume(&mut self, fd: RawFd, events: libc::c_int, completed: &mut Vec<Completion>) {
-        let input = input_of(&mut self.input, fd);
+        let SocketState { input, waiting } = self.state(fd);
         if events & EXCEPTIONAL != 0 {
             *input = Input::AlwaysPossible;
         } else if events & libc::EPOLLIN != 0 && *input == Input::Drained {
             *input = Input::Possible;
         }
-        let ended = self.waiting.extract_if((fd, 0)..=(fd, u64::MAX), |(_, key), call| {
-            call.attempt(input).map(|result| completed.push((*key, result, 0))).is_some()
+        waiting.retain(|(key, call)| {
+            call.attempt(input).map(|result| completed.push((*key, result, 0))).is_none()
         });
-        ended.for_each(drop);
     }
 
     pub(super) fn cancel(&mut self, key: u64, fd: RawFd, completed: &mut Vec<Completion>) {
-        if self.waiting.remove(&(fd, key)).is_some() {
+        let waiting = &mut self.state(fd).waiting;
+        if let Some(at) = waiting.iter().position(|(waiting, _)| *waiting == key) {
+            waiting.remove(at);
             completed.push((key, -libc::ECANCELED, 0));
         }
     }
-}
 
-fn input_of(all: &mut Vec<Input>, fd: RawFd) -> &mut Input {
-    let index = fd.unsigned_abs() as usize;
-    if index >= all.len() {
-        all.resize(index + 1, Input::default());
+    fn state(&mut self, fd: RawFd) -> &mut SocketState {
+        let index = fd.unsigned_abs() as usize;
+        if index >= self.states.len() {
+            self.states.resize_with(index + 1, SocketState::default);
+        }
+        &mut self.states[index]
     }
-    &mut all[index]
 }
