@@ -29,8 +29,9 @@ use crate::{CommitMode, StorageError};
 
 /// Run until the shard closes.
 pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
+    let mut group = Vec::new();
     while !shard.closing.get() {
-        let group = std::mem::take(&mut *shard.commit_queue.borrow_mut());
+        std::mem::swap(&mut group, &mut *shard.commit_queue.borrow_mut());
         if group.is_empty() && !journal::is_due(&shard) {
             shard.commit_wake.notified().await;
             continue;
@@ -40,7 +41,7 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
         }
         // A shared journal spaces its entries itself.
         let mut writes_alone = !shard.journal.is_shared();
-        for log in group {
+        for log in group.drain(..) {
             if journal::takes(&log) {
                 shard.journal.join(log);
             } else {
@@ -126,9 +127,9 @@ async fn commit<E: Effects>(log: Rc<Log<E>>) {
                 }
                 return;
             }
-            Step::Open(segment) => open_active(&log, &segment).await,
+            Step::Open(segment) => Box::pin(open_active(&log, &segment)).await,
             Step::AwaitSlot => {
-                slot = Some(log.shard.write_slot().await);
+                slot = Some(Box::pin(log.shard.write_slot()).await);
                 continue;
             }
             Step::Write(write, slot) => {
@@ -275,7 +276,7 @@ async fn name_durably<E: Effects>(log: &Log<E>, segment: &LogSegment<E>) -> Resu
         return Ok(());
     }
     if !planted(Mutant::ForgetsName) {
-        log.shard.sync_dir(&log.dir).await?;
+        Box::pin(log.shard.sync_dir(&log.dir)).await?;
     }
     segment.state.borrow_mut().created = true;
     Ok(())
@@ -310,9 +311,12 @@ async fn write_pages<E: Effects>(
     log.shard.stats.borrow_mut().writes_in_flight += 1;
     let mut started = clock.now();
     let is_in_round = mode == WriteMode::Durable && syncs_in_round(&log.shard, purpose);
-    let writing = file.write_at(pages, position, if is_in_round { WriteMode::Buffered } else { mode });
-    // What is in a file without a name is lost: nothing counts as written before it has one.
-    let (mut written, named) = join(writing, name_durably(log, &segment)).await;
+    let (mut written, named) = {
+        let writing =
+            pin!(file.write_at(pages, position, if is_in_round { WriteMode::Buffered } else { mode }));
+        // What is in a file without a name is lost: nothing counts as written before it has one.
+        join(writing, name_durably(log, &segment)).await
+    };
     drop(slot);
     if is_in_round && written.is_ok() && !planted(Mutant::SkipsSyncRound) {
         let ended = clock.now();
@@ -321,9 +325,9 @@ async fn write_pages<E: Effects>(
         started = started + clock.now().since(ended);
         written = file.sync().await;
     }
-    let took = clock.now().since(started);
+    let ended = clock.now();
     if purpose == Purpose::Commit {
-        log.shard.note_commit_write(started);
+        log.shard.note_commit_write(started, ended);
         if mode == WriteMode::Durable {
             journal::note_bypassed(&log.shard, bytes);
         }
@@ -333,7 +337,7 @@ async fn write_pages<E: Effects>(
         stats.writes_in_flight -= 1;
         stats.bytes_written += bytes;
     }
-    log.shard.note_written(bytes, took);
+    log.shard.note_written(bytes, ended.since(started));
     if !planted(Mutant::IgnoresWriteError) {
         written.map_err(|error| StorageError::io("write", &segment.path("log"), &error))?;
     }

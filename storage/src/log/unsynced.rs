@@ -34,7 +34,7 @@ impl<E: Effects> Log<E> {
         }
         let _turn = self.unsynced.turn.acquire(1).await;
         if !self.unsynced.is_there.get() {
-            self.shard.write_whole(&self.dir.join(UNSYNCED_FILE), Vec::new()).await?;
+            Box::pin(self.shard.write_whole(&self.dir.join(UNSYNCED_FILE), Vec::new())).await?;
             self.unsynced.is_there.set(true);
         }
         Ok(())

@@ -300,10 +300,12 @@ fn long(bytes: &mut &[u8]) -> Walked<Option<i64>> {
 }
 
 /// A varint of 32 bits at the start of `bytes`; `None` if it is cut off.
+#[inline]
 fn int(bytes: &mut &[u8]) -> Walked<Option<i32>> {
     Ok(varint(bytes, 32)?.map(|value| i32::try_from(value).expect("32 bits, checked")))
 }
 
+#[inline]
 fn varint(bytes: &mut &[u8], bits: u32) -> Walked<Option<i64>> {
     // Most are of one byte.
     if let Some((&byte, rest)) = bytes.split_first()

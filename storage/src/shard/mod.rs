@@ -13,6 +13,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use model::TopicPartition;
 use runtime::sync::{Notify, Permit, Semaphore};
 use runtime::{Clock, Disk, Effects, Monotonic, OpenOptions};
@@ -195,9 +196,9 @@ impl<E: Effects> StorageShard<E> {
     }
 
     /// Note the end of a write that acknowledgements have waited for.
-    pub(crate) fn note_commit_write(&self, started: Monotonic) {
+    pub(crate) fn note_commit_write(&self, started: Monotonic, ended: Monotonic) {
         self.unreported.borrow_mut().report_appends(&self.dir.device);
-        self.dir.device.note_commit(started, self.effects.clock().now());
+        self.dir.device.note_commit(started, ended);
     }
 
     /// Note any write to a segment or the journal.
@@ -252,10 +253,8 @@ impl<E: Effects> StorageShard<E> {
     pub(crate) fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         self.begin_task();
         let shard = Rc::clone(self);
-        self.effects.spawn(async move {
-            task.await;
-            shard.end_task();
-        });
+        // An async block would keep two copies of the task.
+        self.effects.spawn(task.map(move |()| shard.end_task()));
     }
 
     /// Have a close wait until the matching [`Self::end_task`].
@@ -364,12 +363,14 @@ impl<E: Effects> StorageShard<E> {
     }
 
     /// Why nothing in the directory is written any more, if so.
+    #[inline]
     pub(crate) fn dir_failure(&self) -> Option<StorageError> {
-        if !self.dir.is_failed() {
-            return None;
-        }
-        let reason = self.dir.failure().map(|error| error.to_string());
-        Some(StorageError::DirectoryFailed(reason.unwrap_or_default()))
+        self.dir.is_failed().then(|| self.describe_failure())
+    }
+
+    #[cold]
+    fn describe_failure(&self) -> StorageError {
+        StorageError::DirectoryFailed(self.dir.failure().map(|error| error.to_string()).unwrap_or_default())
     }
 
     /// Note the directory's failure and tell every log of the shard.

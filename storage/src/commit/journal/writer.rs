@@ -188,8 +188,9 @@ impl<E: Effects> Port<E> {
         while !shard.dir.is_failed() {
             let started = clock.now();
             let written = file.write_at(vec![slice.clone()], position, WriteMode::Durable).await;
-            shard.note_commit_write(started);
-            shard.note_written(bytes, clock.now().since(started));
+            let ended = clock.now();
+            shard.note_commit_write(started, ended);
+            shard.note_written(bytes, ended.since(started));
             match written.map_err(|error| StorageError::io("write", &self.writer.path, &error)) {
                 // A file system that copies on write needs space even for blocks that the file has.
                 Err(error) if error.is_disk_full() && !shard.is_stopping.get() && !shard.dir.is_failed() => {
