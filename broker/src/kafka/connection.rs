@@ -30,7 +30,7 @@ use crate::kafka::inbound_memory::{InTransit, InboundMemory, NextReceive};
 use crate::kafka::outgoing::Outgoing;
 use crate::kafka::reply::{ExternalPart, Reply};
 use crate::kafka::request::{CloseReason, RequestContext};
-use crate::kafka::response_sender::ResponseSender;
+use crate::kafka::response_sender::{ResponseSender, SEND_BYTES};
 use crate::listeners::connections::{Connections, OpenConnection};
 use crate::listeners::session::Session;
 use crate::listeners::slots::Slot;
@@ -405,6 +405,25 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     /// Send responses that follow one another.
     async fn send(&self, segments: Vec<Segment>) -> std::io::Result<()> {
         let total = segments.iter().map(Segment::len).sum();
+        if total <= SEND_BYTES && self.external.borrow().is_empty() {
+            // They hold no memory that other clients could be waiting for, so the socket may take its time.
+            let pieces = segments.into_iter().map(|segment| match segment {
+                Segment::Bytes(bytes) => bytes,
+                Segment::External { .. } => unreachable!("no reply has an external part"),
+            });
+            self.transport.send_while(pieces.collect(), std::future::pending).await?;
+            self.last_active.set(self.shard.effects.clock().recently());
+        } else {
+            self.send_with_external(segments, total).await?;
+        }
+        self.shard.stats.sent(total);
+        self.exchange.borrow_mut().sent(total);
+        self.progress.notify_one();
+        Ok(())
+    }
+
+    /// Send responses that are large, or that have records, file ranges or memory permits.
+    async fn send_with_external(&self, segments: Vec<Segment>, total: usize) -> std::io::Result<()> {
         let line = segments.into_iter().map(|segment| {
             Outgoing::new(segment, |token| {
                 self.external.borrow_mut().remove(&token).expect("adopted with the reply")
@@ -435,9 +454,6 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 }
             }
         }
-        self.shard.stats.sent(total);
-        self.exchange.borrow_mut().sent(total);
-        self.progress.notify_one();
         Ok(())
     }
 }

@@ -124,7 +124,7 @@ impl<E: Effects, T: Transport<E>, F: Fn()> ResponseSender<'_, E, T, F> {
 }
 
 /// Bytes of one send, at least, if there is more: a client that reads slowly is not idle as long as it takes so many.
-const SEND_BYTES: usize = 2 << 20;
+pub(super) const SEND_BYTES: usize = 2 << 20;
 
 /// Bytes that are read again at once, unless a single batch is larger.
 const AGAIN_BYTES: usize = 1 << 20;

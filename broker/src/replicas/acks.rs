@@ -2,12 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::{Poll, Waker};
 
 use model::Offset;
 use replication::Acks;
 use runtime::Monotonic;
-use runtime::sync::Notify;
 
 use super::PartitionError;
 use crate::mutant::{Mutant, planted};
@@ -17,7 +18,7 @@ pub struct AckWait {
     remaining: Cell<usize>,
     failures: RefCell<Vec<(usize, PartitionError)>>,
     deadline: Cell<Monotonic>,
-    done: Notify,
+    waker: Cell<Option<Waker>>,
 }
 
 impl AckWait {
@@ -25,7 +26,12 @@ impl AckWait {
     #[must_use]
     pub fn new() -> Rc<Self> {
         let deadline = Cell::new(Monotonic(u64::MAX));
-        Rc::new(Self { remaining: Cell::new(0), failures: RefCell::default(), deadline, done: Notify::new() })
+        Rc::new(Self {
+            remaining: Cell::new(0),
+            failures: RefCell::default(),
+            deadline,
+            waker: Cell::new(None),
+        })
     }
 
     /// Have the request wait no longer than that.
@@ -35,10 +41,14 @@ impl AckWait {
 
     /// Complete when every partition has answered; yield the slots that failed.
     pub async fn wait(&self) -> Vec<(usize, PartitionError)> {
-        while self.remaining.get() > 0 {
-            self.done.notified().await;
-        }
-        self.failures.take()
+        poll_fn(|context| {
+            if self.remaining.get() == 0 {
+                return Poll::Ready(self.failures.take());
+            }
+            self.waker.set(Some(context.waker().clone()));
+            Poll::Pending
+        })
+        .await
     }
 
     /// Note that `slot` has failed without a wait.
@@ -51,8 +61,10 @@ impl AckWait {
             self.fail(slot, error);
         }
         self.remaining.set(self.remaining.get() - 1);
-        if self.remaining.get() == 0 {
-            self.done.notify_one();
+        if self.remaining.get() == 0
+            && let Some(waker) = self.waker.take()
+        {
+            waker.wake();
         }
     }
 }
