@@ -91,7 +91,7 @@ impl Shovel {
     fn is_drained(&self, turn: Turn) -> bool {
         let window = &self.progress.window;
         let is_stuck = self.phase(TARGET) != Phase::Ready || window.refusal().is_some();
-        let is_empty = window.count() == 0 && !self.source.as_ref().is_some_and(Source::is_cancelling);
+        let is_empty = window.count() == 0 && !self.source.as_ref().is_some_and(|it| it.is_cancelling(turn));
         (turn.is_stopping || self.progress.outcome.is_some())
             && !window.has_in_flight()
             && (is_empty || is_stuck)

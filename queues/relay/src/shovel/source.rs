@@ -24,6 +24,8 @@ use crate::mutant::{Mutant, planted};
 const CONSUMER_TAG: &str = "millrace-shovel";
 /// The time without a delivery after which the queue's length is checked, and the pause between checks for a predecessor.
 const PAUSE_MS: u64 = 400;
+/// How long a stop waits for the deliveries that are on their way.
+const STOP_WAIT_MS: u64 = 1500;
 const IDLE_ROUNDS_MAX: u8 = 3;
 /// A broker notices a dead connection within this many heartbeat timeouts.
 const TIMEOUTS_UNTIL_NOTICED: u64 = 4;
@@ -47,6 +49,7 @@ pub(super) struct Source {
     active_ms: u64,
     /// It has been a consumer, so a count of zero does not stem from a queue that is still starting.
     has_consumed: bool,
+    stopping_since_ms: Option<u64>,
     is_leaving: bool,
     /// How often it has subscribed since the last delivery.
     idle_rounds: u8,
@@ -60,6 +63,7 @@ impl Source {
             opened_ms: now_ms,
             active_ms: now_ms,
             has_consumed: false,
+            stopping_since_ms: None,
             is_leaving: false,
             idle_rounds: 0,
         }
@@ -194,7 +198,8 @@ impl Source {
         // or the broker would send further messages.
         if self.step == Step::Consuming
             && has_enough
-            && progress.window.confirmed_tags().count() < progress.window.count()
+            && (progress.window.confirmed_tags().count() < progress.window.count()
+                || self.awaits_deliveries(turn, rules, progress))
         {
             return;
         }
@@ -227,9 +232,20 @@ impl Source {
         }
     }
 
-    /// Whether it is about to be cancelled, so that deliveries may still be on their way.
-    pub(super) fn is_cancelling(&self) -> bool {
+    /// Whether a stop should let the prefetch window fill first. RabbitMQ returns the deliveries that a cancel overtakes, and a quorum
+    /// queue counts that toward its delivery limit.
+    fn awaits_deliveries(&mut self, turn: Turn, rules: &Rules, progress: &Progress) -> bool {
+        turn.is_stopping
+            && turn.now_ms < *self.stopping_since_ms.get_or_insert(turn.now_ms) + STOP_WAIT_MS
+            && turn.now_ms < self.active_ms + PAUSE_MS
+            && progress.wants_messages()
+            && progress.window.count() < rules.prefetch.into()
+    }
+
+    /// Whether its consumer is about to be cancelled, so that deliveries may still be on their way.
+    pub(super) fn is_cancelling(&self, turn: Turn) -> bool {
         self.step == Step::Cancelling
+            || (turn.is_stopping && matches!(self.step, Step::Subscribing | Step::Consuming))
     }
 
     /// Close the channel, whose `close-ok` shows that the broker has the acknowledgements, and then the connection.

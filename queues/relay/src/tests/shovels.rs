@@ -156,9 +156,39 @@ fn a_stopping_shovel_stays_a_consumer_while_it_holds_unconfirmed_messages() {
     rig.deliver(2, b"b");
     rig.relay.stop();
     rig.confirm(1);
+    rig.wait(1_000);
     assert_eq!(rig.sent(), "ab");
     rig.confirm(2);
     assert_eq!(rig.sent(), ".2");
+}
+
+/// The source would count each return toward its delivery limit.
+#[test]
+fn a_stopping_shovel_forwards_the_deliveries_that_are_on_their_way() {
+    let definition =
+        json!({"src-uri": "amqp://a", "src-queue": "q", "dest-uri": "amqp://b", "prefetch-count": 2});
+    let mut rig = connected(Rig::new(Kind::Shovel, &definition));
+    rig.sent();
+    rig.relay.stop();
+    rig.wait(100);
+    assert!(rig.relay.take_output(SOURCE).is_empty(), "it has cancelled its consumer or closed its channel");
+    for (tag, expected) in [(1, "m"), (2, "m.2")] {
+        rig.deliver(tag, b"m");
+        rig.confirm(tag);
+        assert_eq!(rig.sent(), expected);
+    }
+}
+
+#[test]
+fn a_trickle_of_deliveries_does_not_hold_up_a_stop() {
+    let mut rig = running();
+    rig.relay.stop();
+    for tag in 1..=5 {
+        rig.deliver(tag, b"m");
+        rig.confirm(tag);
+        rig.wait(300);
+    }
+    assert_eq!(rig.sent(), "mmmmm.5");
 }
 
 #[test]
