@@ -101,6 +101,7 @@ typed_settings! {
     max_connections: usize = "max.connections" by usize;
     has_mosquitto_acl_mode: bool = "millrace.mqtt.acl.mode" by mosquitto;
     mqtt_allows_unknown_users: bool = "millrace.mqtt.allow.unknown.users" by boolean;
+    mqtt_prefers_certificate: bool = "millrace.mqtt.prefer.certificate" by boolean;
     mqtt_backlog_bytes: u64 = "millrace.mqtt.session.backlog.bytes" by u64;
     mqtt_backlog_messages: u64 = "millrace.mqtt.session.backlog.messages" by u64;
     mqtt_session_expiry_max_s: u64 = "millrace.mqtt.session.expiry.max.seconds" by u64;

@@ -102,10 +102,13 @@ impl<E: Effects> Handle<E> {
         } else {
             !user.is_empty() || !password.is_empty()
         };
+        let lacks_password = password.is_empty() || !is_checked;
+        let uses_certificate = self.certified != Principal::ANONYMOUS
+            && (lacks_password || self.shard.config().mqtt_prefers_certificate());
         // A browser presents its certificate on behalf of any page.
-        if self.is_foreign_page.get() && (is_guest || !is_checked || password.is_empty()) {
+        if self.is_foreign_page.get() && (is_guest || lacks_password || uses_certificate) {
             (Mechanism::Anonymous, Credentials::Unacceptable(FOREIGN_PAGE))
-        } else if self.certified != Principal::ANONYMOUS && (password.is_empty() || !is_checked) {
+        } else if uses_certificate {
             (Mechanism::Certificate, Credentials::Certificate(self.certified.clone()))
         } else if is_checked {
             let credentials =

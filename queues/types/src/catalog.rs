@@ -50,6 +50,12 @@ pub trait Catalog {
         0
     }
 
+    /// Whether the ACLs deny a message to the MQTT client with this user and id, from whichever address it connects.
+    /// A store asks only if [`Self::rights_version`] is not 0.
+    fn is_denied_to(&self, _user: &str, _client_id: &str, _message: &Message) -> bool {
+        false
+    }
+
     /// The first persistent MQTT session from this id on that the table knows.
     fn next_session(&self, _from: QueueId) -> Option<QueueId> {
         None

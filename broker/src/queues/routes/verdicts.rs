@@ -1,15 +1,20 @@
 //! Applies the rights of the owners of routes on a shard, and remembers each verdict until the metadata changes.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::topology::{Change, MAKERS_MAX, Maker, Name, OwnedRoute, Queue, Rights, RouteId, RoutingTable};
 use model::{TopicId, Uuid};
+use queue_types::convert::mqtt_topic;
 use queue_types::{Catalog, FeedKey, Message, QueueId, QueueInfo, TableVersion, Target};
 use runtime::hash::HashMap;
 use runtime::{Clock, Effects};
+use security::Principal;
+use security::acl::{Acls, Action, MQTT_PREFIX, Operation, ResourceType, WILDCARD};
 
 use super::{Judge, listing};
 use crate::logging::LineLimit;
@@ -25,6 +30,8 @@ struct Remembered {
     /// By the address of the route, which the entry keeps from being used again.
     routes: RefCell<HashMap<usize, (Arc<OwnedRoute>, bool)>>,
     deliveries: RefCell<HashMap<TopicId, bool>>,
+    /// The principals whose rights on queues and MQTT topics depend on their address.
+    tied_to_hosts: RefCell<Option<BTreeSet<String>>>,
     has_paused: Cell<bool>,
     version: Cell<u64>,
     skip_lines: LineLimit,
@@ -34,6 +41,7 @@ fn remembered<E: Effects>(shard: &ShardServices<E>) -> Rc<Remembered> {
     shard.extension(|| Remembered {
         routes: RefCell::default(),
         deliveries: RefCell::default(),
+        tied_to_hosts: RefCell::default(),
         has_paused: Cell::new(false),
         version: Cell::new(1),
         skip_lines: LineLimit::new(10, SKIP_LINES_PERIOD),
@@ -51,6 +59,7 @@ pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
             shard.current.image_changed().await;
             remembered.routes.borrow_mut().clear();
             remembered.deliveries.borrow_mut().clear();
+            remembered.tied_to_hosts.take();
             if remembered.has_paused.take() {
                 remembered.version.update(|it| it + 1);
                 store::wake_all(&shard);
@@ -141,6 +150,17 @@ impl<'a, E: Effects> Verdicts<'a, E> {
         let is_allowed = self.judge(|it| it.route(self.table, route)).is_none();
         known.insert(address, (Arc::clone(route), is_allowed));
         is_allowed
+    }
+
+    fn depends_on_address(&self, acls: &Acls, principal: &Principal) -> bool {
+        let mut tied = self.remembered.tied_to_hosts.borrow_mut();
+        let tied = tied.get_or_insert_with(|| {
+            let with_host = acls
+                .iter()
+                .filter(|(_, it)| it.resource_type == ResourceType::Cluster && it.host != WILDCARD);
+            with_host.map(|(_, it)| it.principal.clone()).collect()
+        });
+        !tied.is_empty() && (tied.contains("User:*") || tied.contains(&principal.to_string()))
     }
 
     #[cold]
@@ -244,6 +264,26 @@ impl<E: Effects> Catalog for GuardedCatalog<'_, E> {
 
     fn rights_version(&self) -> u64 {
         self.0.remembered.version.get()
+    }
+
+    fn is_denied_to(&self, user: &str, client_id: &str, message: &Message) -> bool {
+        let Self(verdicts) = self;
+        let (image, principal) = (verdicts.shard.image(), &Principal::user(user));
+        let acls = &image.access().acls;
+        // No ACL restricts the session of a bridge.
+        if client_id.starts_with(relay::Kind::BRIDGE_SESSION_PREFIX)
+            || verdicts.depends_on_address(acls, principal)
+        {
+            return false;
+        }
+        let name = &match message.mqtt() {
+            Some((envelope, _)) => format!("{MQTT_PREFIX}{}", String::from_utf8_lossy(envelope.topic)),
+            None => format!("{MQTT_PREFIX}{}", mqtt_topic(message.parts().0.routing_key)),
+        };
+        let (address, operation) = (Ipv4Addr::UNSPECIFIED.into(), Operation::Read);
+        let action = Action { principal, address, operation, resource_type: ResourceType::Cluster, name };
+        let authorizer = verdicts.shard.current.guard.security.authorizer.as_ref();
+        authorizer.is_some_and(|it| !it.decide_for_client(acls, action, Some(client_id)).is_allowed())
     }
 
     fn next_session(&self, from: QueueId) -> Option<QueueId> {

@@ -35,7 +35,11 @@ impl Store {
         catalog: &dyn Catalog,
         refused: &mut Vec<QueueId>,
     ) {
+        let has_acls = catalog.rights_version() != 0;
         for &id in queues {
+            if has_acls && self.withholds_from_session(id, arrival.message, catalog) {
+                continue;
+            }
             if self.use_queue(id, catalog).is_some_and(|mut visit| !visit.publish(arrival, delay_ms)) {
                 refused.push(id);
             }

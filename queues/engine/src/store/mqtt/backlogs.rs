@@ -1,13 +1,14 @@
 //! Keeps the backlogs of many sessions within the memory for queue state, so that they block no publisher for long.
 
 use queue_types::mqtt::is_session;
-use queue_types::{BlockReason, QueueId};
+use queue_types::{BlockReason, Catalog, Message, QueueId};
 
 use crate::log::format;
 use crate::state::entry::{Entry, FifoId};
 use crate::state::fifo::Page;
-use crate::state::queue::Change;
+use crate::state::queue::{Change, Queue};
 use crate::state::transfers::Destination;
+use crate::store::Store;
 use crate::store::context::{Context, Pressure};
 use crate::store::visit::Visit;
 
@@ -49,6 +50,27 @@ impl Context {
             && (self.common.mqtt.sessions.get(&session))
                 .is_some_and(|it| it.offline_for(ABSENT_AFTER_S) <= self.now.time);
         self.mqtt.backlog_messages.clamp(1, if is_reduced { ABSENT_BACKLOG } else { u64::MAX })
+    }
+}
+
+impl Store {
+    /// Whether a message that a session may not read would take the place of others in its backlog. A subscription can cover more than
+    /// its user may read. The gateway checks each delivery, which is enough for a client that keeps up.
+    pub(in crate::store) fn withholds_from_session(
+        &self,
+        id: QueueId,
+        message: &Message,
+        catalog: &dyn Catalog,
+    ) -> bool {
+        let Some(session) = is_session(id).then(|| self.cx.common.mqtt.sessions.get(&id)).flatten() else {
+            return false;
+        };
+        let is_half_full = |queue: &Queue| {
+            queue.ready.count > self.cx.mqtt.backlog_messages / 2
+                || queue.ready.payload > self.cx.mqtt.backlog_bytes / 2
+        };
+        (session.owner().is_none() || self.queues.get(&id).is_some_and(|it| is_half_full(it)))
+            && catalog.is_denied_to(&session.user, &session.client_id, message)
     }
 }
 
