@@ -108,11 +108,14 @@ pub struct TopicPermission {
 }
 
 impl TopicPermission {
-    /// A permission with the patterns `write` and `read`, in which `{username}` and `{vhost}` are replaced.
+    /// A permission with the patterns `write` and `read`, in which `{username}` and `{vhost}` match exactly these names.
     #[must_use]
     pub fn new(user: &str, vhost: &str, exchange: &str, texts: [String; 2]) -> Self {
         let [write, read] = texts.each_ref().map(|text| {
-            let expanded = text.replace("{username}", user).replace("{vhost}", vhost);
+            // An escaped name has no variable in it.
+            let expanded = text
+                .replace("{username}", &regex_lite::escape(user))
+                .replace("{vhost}", &regex_lite::escape(vhost));
             // An AMQP client has no client id, so RabbitMQ leaves that variable as it is.
             NamePattern::new(&expanded.replace("{client_id}", r"\{client_id\}"))
         });
@@ -128,5 +131,22 @@ impl TopicPermission {
     fn parse(user: &str, key: &str, value: &str) -> Option<Self> {
         let [vhost, exchange]: [String; 2] = serde_json::from_str(key.strip_prefix(TOPIC_PREFIX)?).ok()?;
         Some(Self::new(user, &vhost, &exchange, serde_json::from_str(value).unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_in_a_topic_permission_matches_only_its_name() {
+        let texts = [r"^{username}\.", "^{vhost}$"].map(str::to_owned);
+        let TopicPermission { write, read, .. } =
+            TopicPermission::new("a.b|{vhost}", "x+", "amq.topic", texts);
+        assert_eq!(
+            ["a.b|{vhost}.1", "aXb|{vhost}.1", "a.b"].map(|it| write.matches(it.as_bytes())),
+            [true, false, false]
+        );
+        assert_eq!(["x+", "xx"].map(|it| read.matches(it.as_bytes())), [true, false]);
     }
 }

@@ -68,11 +68,11 @@ fn compile(text: &str) -> Result<Engine, String> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!("it is longer than {TEXT_BYTES_MAX} bytes"));
     }
-    let text = bytewise(text.as_bytes());
+    let text = without_pcre_forms(&bytewise(text.as_bytes()));
     let find = |marks: &[&'static str]| marks.iter().copied().find(|mark| text.contains(mark));
     // These have other meanings in the two libraries than in RabbitMQ.
     let refuse = |marks| find(marks).map_or(Ok(()), |mark| Err(format!("{mark} is not supported")));
-    refuse(&[r"\<", r"\>", r"\h", r"\H", r"\v", r"\x", r"\p", r"\P"])?;
+    refuse(&[r"\<", r"\>", r"\h", r"\H", r"\v", r"\x", r"\p", r"\P", "{,"])?;
     let is_possessive = find(&["*+", "++", "?+", "}+"]).is_some();
     if !is_possessive
         && let Ok(regex) = regex_lite::RegexBuilder::new(&text).size_limit(LINEAR_BYTES_MAX).build()
@@ -88,6 +88,26 @@ fn compile(text: &str) -> Result<Engine, String> {
         .build()
         .map(|regex| Engine::Backtracking(Box::new(regex)))
         .map_err(|error| error.to_string())
+}
+
+/// Rewrite what only RabbitMQ's library accepts: text between `\Q` and `\E`, and a hyphen after a class, as in `[\w-.]`.
+fn without_pcre_forms(mut rest: &str) -> String {
+    let mut text = String::new();
+    while let Some((before, escape)) = rest.split_once('\\') {
+        text.push_str(before);
+        if let Some(quoted) = escape.strip_prefix('Q') {
+            let (literal, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+            text.push_str(&regex_lite::escape(literal));
+            rest = after;
+            continue;
+        }
+        let (escaped, after) = escape.split_at(escape.ceil_char_boundary(1));
+        let is_class = matches!(escaped, "w" | "W" | "d" | "D" | "s" | "S");
+        let after_hyphen = after.strip_prefix('-').filter(|_| is_class);
+        text.extend(["\\", escaped, after_hyphen.map_or("", |_| r"\-")]);
+        rest = after_hyphen.unwrap_or(after);
+    }
+    text + rest
 }
 
 /// One character for each byte. Those beyond ASCII become private-use characters, which are in no class and have no case.
@@ -112,6 +132,9 @@ mod tests {
             ("^(?!secret$)", "secrets", "secret\n"),
             ("^é..$", "éé", "ééé"),
             ("^a*+[ab]$", "ab", "aa"),
+            (r"^[\w-.]+$", "a-b.c", "a,b"),
+            (r"^[\\w-z]$", "x", "-"),
+            (r"^\Qa.b\E+\Q(", "a.bb(", "axb("),
         ] {
             let found = [matching, other].map(|name| NamePattern::new(text).matches(name.as_bytes()));
             assert_eq!(found, [true, false], "{text}");
@@ -120,7 +143,7 @@ mod tests {
 
     #[test]
     fn invalid_and_exponential_patterns_match_nothing() {
-        for text in ["(", r"\<a", "[^a&&b]", "((a{99}){99}){99}", &"a?".repeat(2000)] {
+        for text in ["(", "a\\", "a{,2}", r"\<a", "[^a&&b]", "((a{99}){99}){99}", &"a?".repeat(2000)] {
             let pattern = NamePattern::new(text);
             assert!(pattern.problem().is_some() && !pattern.matches(b"a"), "{text}");
         }

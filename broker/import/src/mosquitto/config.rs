@@ -1,6 +1,7 @@
 //! Sorts the lines of `mosquitto.conf` by what they apply to, and translates the general ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use super::listeners::{self, Access};
 use crate::files::{Files, Line, Result, Setting, expand, split_word};
@@ -32,10 +33,22 @@ pub(super) type Section = BTreeMap<String, Setting>;
 pub(super) struct Config {
     is_per_listener: bool,
     security: Section,
-    /// The options before the first `listener` line.
+    /// The options before the first `listener` line of their file.
     default_listener: Section,
     listeners: Vec<Section>,
     general: Vec<Setting>,
+    included: BTreeSet<PathBuf>,
+}
+
+/// The file itself, or a directory's in the order in which Mosquitto reads them: each character is compared without its case first.
+pub(super) fn in_reading_order(path: &Path) -> Result<Vec<PathBuf>> {
+    let mut paths = Vec::from_iter(expand(path, &["conf"])?);
+    paths.sort_by_cached_key(|path| {
+        Vec::from_iter(
+            path.as_os_str().as_encoded_bytes().iter().map(|byte| (byte.to_ascii_uppercase(), *byte)),
+        )
+    });
+    Ok(paths)
 }
 
 fn is_in(list: &str, key: &str) -> bool {
@@ -47,15 +60,20 @@ fn has_prefix(list: &str, key: &str) -> bool {
 }
 
 impl Config {
-    /// As in Mosquitto, only a main file can include others.
+    /// As in Mosquitto, only a main file can include others, and an option applies only to a listener of its own file.
     pub(super) fn add(&mut self, files: &mut Files, lines: Vec<Line>, is_main: bool) -> Result<()> {
+        let mut own_listener = None::<usize>;
         for line in lines {
             let (key, value) = split_word(&line.text);
             if value.is_empty() || !key.bytes().all(|it| it.is_ascii_alphanumeric() || b"_.-".contains(&it)) {
                 return Err(line.error("expected an option, a space and a value"));
             }
             let setting = Setting { key: key.to_owned(), value: value.to_owned(), line: line.clone() };
-            let listener = self.listeners.last_mut().unwrap_or(&mut self.default_listener);
+            if key == "listener" {
+                own_listener = Some(self.listeners.len());
+            }
+            let listener =
+                own_listener.and_then(|at| self.listeners.get_mut(at)).unwrap_or(&mut self.default_listener);
             let section = match key {
                 _ if is_in(LISTENER, key) || (self.is_per_listener && is_in(SECURITY, key)) => listener,
                 _ if is_in(SECURITY, key) || is_in(GLOBAL_SECURITY, key) => &mut self.security,
@@ -77,8 +95,10 @@ impl Config {
             }
             "listener" => self.listeners.push([(setting.key.clone(), setting)].into()),
             "include_dir" if is_main => {
-                for path in expand(&setting.path()?, &["conf"])? {
-                    if files.is_new(&path) {
+                for path in in_reading_order(&setting.path()?)? {
+                    // Mosquitto reads a file at each mention. One that the command line has named was not mentioned.
+                    if files.is_new(&path) || self.included.contains(&path) {
+                        self.included.insert(path.clone());
                         let lines = files.read_lines(&path)?;
                         self.add(files, lines, false)?;
                     }
@@ -101,7 +121,7 @@ impl Config {
         } else {
             default_listener
                 .values()
-                .for_each(|it| out.note(it, "is left out: it stands before the first listener"));
+                .for_each(|it| out.note(it, "is left out: no listener precedes it in its file"));
         }
         let with_security = |own: Section| security.clone().into_iter().chain(own).collect();
         listeners::translate(&Vec::from_iter(listeners.into_iter().map(with_security)), out)

@@ -105,6 +105,9 @@ pub(super) fn translate(listeners: &[Section], out: &mut Translation) -> Result<
         }
     }
     chosen.has_certificate_users = tls.map_or(Ok(false), |options| translate_tls(options, out))?;
+    if chosen.has_certificate_users {
+        out.set("millrace.mqtt.prefer.certificate", true);
+    }
     if let Some(plugin) = first_of(&chosen.options, &PLUGINS) {
         out.note(plugin, "has no equivalent; it may restrict clients, so no rules are imported");
     }

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use self::acl_file::AclFile;
-use self::config::{Config, Section};
+use self::config::{Config, Section, in_reading_order};
 use crate::Translation;
-use crate::files::{Error, Files, Line, Result, expand, identity, split_word};
+use crate::files::{Error, Files, Line, Result, identity, split_word};
 
 /// What Mosquitto's files mean for Millrace.
 #[non_exhaustive]
@@ -35,7 +35,7 @@ impl Mosquitto {
     pub fn read(paths: &[PathBuf]) -> Result<Self> {
         let (mut files, mut config, mut given) = (Files::default(), None::<Config>, Given::new());
         for named in paths {
-            for path in expand(named, &["conf"])? {
+            for path in in_reading_order(named)? {
                 let lines = files.read_lines(&path)?;
                 // The defaults for an empty configuration would admit anonymous clients to all topics.
                 if lines.is_empty() && path == *named {
@@ -104,7 +104,7 @@ fn request(
     let mut acls = acls.filter(|_| access.is_none() || is_known);
     if acls.is_none() {
         notes.push(String::from(match is_known {
-            true => "there is no acl_file, so the users may use all topics",
+            true => "there is no acl_file, so the users may read $SYS/#, and use all topics that do not start with $",
             false => "no topics were granted; import an ACL file, or use `millrace acl allow`",
         }));
     }
@@ -124,7 +124,7 @@ fn request(
             names.insert(name.clone());
         } else {
             let who = name.as_deref().unwrap_or("an anonymous client");
-            notes.push(line.locate(format!("{who} cannot log in, so its rules are left out")));
+            notes.push(line.locate(format!("{who} cannot log in to Mosquitto, so its rules are left out")));
         }
     }
     if access.is_some_and(|it| it.allows_anonymous) {

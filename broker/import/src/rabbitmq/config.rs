@@ -1,19 +1,61 @@
 //! The syntax of `rabbitmq.conf`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use crate::files::{Line, Result, Setting};
+use crate::files::{Files, Line, Result, Setting, expand, identity, split_word};
 
 /// The keys whose values a translation uses, and so must know.
 const USED_PREFIXES: [&str; 6] =
     ["default_", "listeners.", "management.", "mqtt.", "ssl_options.", "web_mqtt."];
 
+const INCLUDE_DEPTH_MAX: usize = 16;
+
 /// The settings that have not been translated yet. A later line replaces an earlier one with its key.
 #[derive(Default)]
 pub(super) struct Config(BTreeMap<String, Setting>);
 
+/// The files of an `include` line: one, or those of `DIRECTORY/*.EXTENSION`.
+fn included(line: &Line, pattern: &str) -> Result<BTreeSet<PathBuf>> {
+    let pattern = pattern.split('#').next().unwrap_or_default().trim_end();
+    let (directory, name) = pattern.rsplit_once('/').unwrap_or((".", pattern));
+    let extension = name.strip_prefix("*.");
+    let value = if extension.is_some() { directory } else { pattern };
+    if [value, extension.unwrap_or_default()].iter().any(|it| it.contains(['*', '?', '[', '{'])) {
+        return Err(line.error("the only supported wildcard is *.EXTENSION; name each file instead"));
+    }
+    let setting = Setting { line: line.clone(), key: "include".to_owned(), value: value.to_owned() };
+    expand(&setting.path()?, extension.as_slice())
+}
+
 impl Config {
-    pub(super) fn add(&mut self, line: Line) -> Result<()> {
+    /// Add the lines of a file, and at each `include` those of the files that it names.
+    pub(super) fn add_all(&mut self, files: &mut Files, lines: Vec<Line>) -> Result<()> {
+        self.add_nested(files, lines, &mut Vec::new())
+    }
+
+    fn add_nested(&mut self, files: &mut Files, lines: Vec<Line>, open: &mut Vec<PathBuf>) -> Result<()> {
+        for line in lines {
+            let ("include", pattern) = split_word(&line.text) else {
+                self.add(line)?;
+                continue;
+            };
+            if open.len() == INCLUDE_DEPTH_MAX {
+                return Err(line.error(format!("includes are nested more than {INCLUDE_DEPTH_MAX} deep")));
+            }
+            open.push(identity(&line.file));
+            for path in included(&line, pattern)? {
+                if !open.contains(&identity(&path)) {
+                    let lines = files.read_lines(&path)?;
+                    self.add_nested(files, lines, open)?;
+                }
+            }
+            open.pop();
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, line: Line) -> Result<()> {
         let is_key = |key: &str| {
             !key.is_empty() && key.bytes().all(|it| it.is_ascii_alphanumeric() || br"._-\".contains(&it))
         };

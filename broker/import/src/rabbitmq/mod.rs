@@ -8,11 +8,14 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use security::properties_file::decode_properties;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::config::Config;
 use crate::files::{Error, Files, Result, expand};
 use crate::translation::{MESSAGE_BYTES_MAX, NO_EQUIVALENT, Translation};
+
+/// RabbitMQ's error responses are shorter than this.
+const ERROR_BYTES_MAX: usize = 4096;
 
 const LIMITS: [(&str, &str, RangeInclusive<i64>); 7] = [
     ("channel_max", "millrace.amqp.channel.max", 1..=65_535),
@@ -86,6 +89,7 @@ impl Rabbitmq {
         let bytes = files.read(path)?;
         let text = decode_properties(&bytes);
         if text.trim_start().starts_with('{') || path.extension().is_some_and(|it| it == "json") {
+            check_not_an_error(path, &text)?;
             self.definitions.push((path.to_owned(), bytes));
             Ok(())
         } else if bytes.is_empty() {
@@ -93,7 +97,8 @@ impl Rabbitmq {
         } else if text.trim_start().starts_with(['[', '%']) {
             Err(Error::of(path, "Erlang terms are not supported; name rabbitmq.conf or a definitions file"))
         } else {
-            files.split(path, &text)?.into_iter().try_for_each(|line| config.add(line))
+            let lines = files.split(path, &text)?;
+            config.add_all(files, lines)
         }
     }
 
@@ -128,10 +133,22 @@ impl Rabbitmq {
 
     /// The passwords and permissions of definitions apply only if RabbitMQ checks them.
     fn check_backends(&mut self, config: &mut Config) -> Result<()> {
-        let (internal, others): (Vec<_>, Vec<_>) = config
-            .take_all("auth_backends")
-            .into_iter()
-            .partition(|it| it.value.ends_with("internal") && it.key.split('.').count() == 2);
+        let is_cache_internal =
+            config.take_all("auth_cache.cached_backend").iter().all(|it| it.value.ends_with("internal"));
+        let (internal, mut others): (Vec<_>, Vec<_>) =
+            config.take_all("auth_backends").into_iter().partition(|it| {
+                it.value.ends_with("internal") || (is_cache_internal && it.value.ends_with("cache"))
+            });
+        // A backend can be given as two halves, which check passwords and permissions.
+        let keys = BTreeSet::from_iter(internal.iter().map(|it| it.key.clone()));
+        let (internal, halves): (Vec<_>, Vec<_>) =
+            internal.into_iter().partition(|it| match it.key.rsplit_once('.') {
+                Some((backend, "authn" | "authz")) => {
+                    ["authn", "authz"].iter().all(|half| keys.contains(&format!("{backend}.{half}")))
+                }
+                _ => true,
+            });
+        others.extend(halves);
         if let (None, Some(other)) = (internal.first(), others.first()) {
             return Err(other.line.error("RabbitMQ does not use its own passwords and permissions; remove auth_backends to import them anyway"));
         }
@@ -145,6 +162,18 @@ impl Rabbitmq {
                 .error("Millrace always accepts passwords; remove auth_mechanisms to import anyway")),
             None => Ok(()),
         }
+    }
+}
+
+/// Without `--fail`, curl saves the error of a refused export in place of the definitions.
+fn check_not_an_error(path: &Path, text: &str) -> Result<()> {
+    let small = (text.len() <= ERROR_BYTES_MAX).then(|| serde_json::from_str::<Value>(text).ok()).flatten();
+    match small.as_ref().and_then(|it| it["error"].as_str()) {
+        Some(error) => Err(Error::of(
+            path,
+            format!("it has RabbitMQ's error {error:?} instead of definitions; export them again"),
+        )),
+        None => Ok(()),
     }
 }
 

@@ -97,6 +97,11 @@ impl<'a> Plan<'a> {
         });
     }
 
+    /// Whether an earlier import from `source` has brought this user.
+    pub(crate) fn is_from(&self, source: &str, user: &str) -> bool {
+        self.attribute(user, IMPORTED).is_some_and(|it| it.split(' ').next() == Some(source))
+    }
+
     /// Why a user of `source` cannot be imported: its password would open the account of another user with the same name.
     pub(crate) fn collision(
         &self,
@@ -104,7 +109,7 @@ impl<'a> Plan<'a> {
         user: &str,
         settings: &LoginSettings,
     ) -> Option<&'static str> {
-        let is_own = self.attribute(user, IMPORTED).is_some_and(|it| it.split(' ').next() == Some(source));
+        let is_own = self.is_from(source, user);
         if self.is_super_user(user) || settings.configured.contains(user) {
             Some("the broker's settings name this user; rename it in the file")
         } else if !is_own && self.rules.users.contains(user) {

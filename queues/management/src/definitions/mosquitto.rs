@@ -20,6 +20,7 @@ use crate::reply::Reply;
 use crate::{Error, Result, input};
 
 const SOURCE: &str = "mosquitto";
+const NOT_IN_FILE: &str = "it is from an earlier import, and not in this password file; it keeps its password and rules until `millrace user delete`";
 /// Each check that no other ACL decides examines all patterns.
 const PATTERNS_MAX: usize = 256;
 const FILTER_BYTES_MAX: usize = 1024;
@@ -124,6 +125,20 @@ pub(crate) fn import(call: &Call<'_>) -> Result<Reply> {
         }
         plan.set_acl(allowing(user, Operation::Describe, &QueueResource::Vhost.name("/", "")), true);
         report.count(plan.steps > before);
+    }
+    // They are not deleted, because they may be from another Mosquitto.
+    let in_file = BTreeSet::from_iter(
+        users.iter().filter(|it| it.password_hash.is_some()).filter_map(|it| it.name.as_deref()),
+    );
+    let is_missing =
+        |name: &&str| !in_file.is_empty() && !in_file.contains(name) && plan.is_from(SOURCE, name);
+    for name in BTreeSet::from_iter(rules.users.names().filter(is_missing)) {
+        report.skip(Note {
+            kind: "user",
+            name: name.to_owned(),
+            reason: NOT_IN_FILE.to_owned(),
+            ..Note::default()
+        });
     }
     plan.apply(call.session)?;
     call.respond(json!(report))

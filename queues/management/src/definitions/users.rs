@@ -39,6 +39,7 @@ struct Planner<'a, 'o> {
     permissions: Result<Permissions<'a>>,
     plan: Plan<'a>,
     report: Report,
+    in_file: BTreeSet<String>,
     /// The users that get no permissions.
     left_out: BTreeSet<String>,
     policy_makers: BTreeSet<String>,
@@ -71,6 +72,7 @@ impl UserSections {
             permissions: Permissions::new(rules),
             plan: Plan::new(rules),
             report: Report::default(),
+            in_file: self.users.iter().map(|it| it.name.clone()).collect(),
             left_out: BTreeSet::new(),
             policy_makers: BTreeSet::new(),
         };
@@ -156,7 +158,7 @@ impl Planner<'_, '_> {
             self.policy_makers.insert(user.to_owned());
         }
         if tags.contains(&"impersonator") {
-            self.report.skip(item.note("user", "the tag impersonator has no effect"));
+            self.report.skip(item.note("tag of user", "impersonator has no effect"));
         }
         self.limits(item);
         Ok(())
@@ -164,7 +166,7 @@ impl Planner<'_, '_> {
 
     fn limits(&mut self, item: &Item<UserInput>) {
         if let Err(error) = limits::set_for_user(&mut self.plan, &item.name, item.fields.limits.clone()) {
-            self.report.skip(item.note("user", &format!("limits is left out: {}", error.reason)));
+            self.report.skip(item.note("limits of user", &error.reason));
         }
     }
 
@@ -188,6 +190,15 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
+    /// Whether the file lists RabbitMQ's users without this one. Its permissions would go to any user who later gets the name.
+    fn is_unknown(&self, user: &str) -> bool {
+        self.options.is_strict
+            && !self.in_file.is_empty()
+            && !self.in_file.contains(user)
+            && !self.rules.users.contains(user)
+            && !self.options.settings.configured.contains(user)
+    }
+
     fn permission(&mut self, item: &Item<Patterns>) -> Result<()> {
         let (user, vhost) = (&*item.name, self.options.target.map_or_else(|| vhost_of(item), Ok)?);
         if self.rules.acls.contains(&revocation(user, vhost)) {
@@ -197,7 +208,17 @@ impl Planner<'_, '_> {
             return Ok(());
         }
         self.admit(user)?;
-        let change = self.permissions.as_ref().map_err(Error::clone)?.set(user, vhost, &item.fields)?;
+        if self.is_unknown(user) {
+            return Err(conflict("its user does not exist"));
+        }
+        let permissions = self.permissions.as_ref().map_err(Error::clone)?;
+        if let Err(error) = item.fields.check() {
+            // What an earlier import has granted may be more than the source grants now.
+            let earlier = permissions.clear(user, vhost)?.removed;
+            earlier.into_iter().for_each(|acl| self.plan.set_acl(acl, false));
+            return Err(Error::bad_request(format!("{}; the user gets no permissions there", error.reason)));
+        }
+        let change = permissions.set(user, vhost, &item.fields)?;
         change.added.into_iter().for_each(|acl| self.plan.set_acl(acl, true));
         change.removed.into_iter().for_each(|acl| self.plan.set_acl(acl, false));
         if self.policy_makers.contains(user) {
