@@ -14,6 +14,11 @@ use net::protocol::offset_for_leader_epoch::{
 use runtime::sim::SimWorld;
 
 use crate::links::site::Site;
+use crate::quorum::pause;
+
+/// How long a broker may take to learn of a change that another one has, as in the cluster's simulation.
+const METADATA_DELAY_MS_MAX: u64 = 2_000;
+const POLL_MS: u64 = 20;
 
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
@@ -134,6 +139,19 @@ impl Site {
         Some(self.call(node, 12, &request).await?.responses.pop()?.partitions)
     }
 
+    /// The leader's log start, once it has reached `start` or has had the time for that. A log start is committed in the metadata, so
+    /// another broker can know it first.
+    async fn earliest_from(&self, partition: i32, start: i64) -> i64 {
+        for _ in 0..METADATA_DELAY_MS_MAX / POLL_MS {
+            let earliest = self.offset(partition, EARLIEST).await;
+            if earliest >= start {
+                return earliest;
+            }
+            pause(&self.world, POLL_MS).await;
+        }
+        self.offset(partition, EARLIEST).await
+    }
+
     /// All stable batches, from whichever replicas respond.
     pub(super) async fn consume(&self, partition: i32) -> Vec<Consumed> {
         let (mut next, end, mut all) =
@@ -148,8 +166,12 @@ impl Site {
             };
             let fetched = self.until("records", attempt).await;
             if is_out_of_range(&fetched) {
-                let refused = std::mem::replace(&mut next, self.offset(partition, EARLIEST).await);
-                assert!(refused < next, "a consumer was reset at {refused}");
+                let start = fetched.log_start_offset;
+                let refused = std::mem::replace(&mut next, self.earliest_from(partition, start).await);
+                assert!(
+                    refused < start && start <= next,
+                    "a consumer was reset at {refused} to {next}: {fetched:?}"
+                );
                 all.clear();
             }
             let (records, mut aborted) =
