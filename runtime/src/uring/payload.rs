@@ -83,24 +83,33 @@ impl Default for Parts {
 }
 
 impl Parts {
-    /// The given regions without their first `skip` bytes, up to `piece` bytes and the kernel's limits.
-    fn of(regions: impl ExactSizeIterator<Item = (*const u8, usize)>, mut skip: usize, piece: usize) -> Self {
+    /// List the given regions without their first `skip` bytes, up to `piece` bytes and the kernel's limits.
+    fn list(
+        &mut self,
+        regions: impl ExactSizeIterator<Item = (*const u8, usize)>,
+        mut skip: usize,
+        piece: usize,
+    ) {
         let (count_max, mut left) = (regions.len().min(IOV_MAX), piece.min(BYTES_MAX));
-        let mut parts = regions.filter_map(|(start, len)| {
-            let skipped = skip.min(len);
+        let cut = regions.map_while(|(start, len)| {
+            let (skipped, is_full) = (skip.min(len), left == 0);
             let iov_len = (len - skipped).min(left);
             (skip, left) = (skip - skipped, left - iov_len);
             let iov_base = start.wrapping_add(skipped).cast_mut().cast();
-            (iov_len > 0).then_some(libc::iovec { iov_base, iov_len })
+            (!is_full).then_some(libc::iovec { iov_base, iov_len })
         });
-        match (parts.next(), parts.next()) {
+        let mut parts = cut.filter(|part| part.iov_len > 0);
+        *self = match (parts.next(), parts.next()) {
             (Some(only), None) => Self::One(only),
             (first, second) => {
-                let mut all = Vec::with_capacity(count_max);
+                let mut all =
+                    if let Self::Several(before) = self { std::mem::take(before) } else { Vec::new() };
+                all.clear();
+                all.reserve(count_max);
                 all.extend(first.into_iter().chain(second).chain(parts).take(IOV_MAX));
                 Self::Several(all)
             }
-        }
+        };
     }
 }
 
@@ -164,11 +173,10 @@ impl Payload {
     pub(super) fn list_parts(&mut self) {
         match self {
             Self::Write { slices, done, piece, parts, .. } => {
-                *parts =
-                    Parts::of(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done, *piece);
+                parts.list(slices.iter().map(|slice| (slice.as_ptr(), slice.write_len())), *done, *piece);
             }
             Self::Send { slices, done, piece, parts, .. } => {
-                *parts = Parts::of(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done, *piece);
+                parts.list(slices.iter().map(|slice| (slice.as_ptr(), slice.len())), *done, *piece);
             }
             _ => {}
         }
@@ -244,7 +252,9 @@ mod tests {
             .iter()
             .enumerate()
             .map(|(at, len)| (std::ptr::without_provenance(1_000 * (at + 1)), *len));
-        let parts = match Parts::of(regions, skip, piece) {
+        let mut parts = Parts::Several(vec![libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 1 }]);
+        parts.list(regions, skip, piece);
+        let parts = match parts {
             Parts::One(part) => vec![part],
             Parts::Several(parts) => {
                 assert!(parts.len() > 1);
