@@ -26,6 +26,8 @@ const WAIT_MS: i32 = 500;
 const SHORT_WAIT: Duration = Duration::from_millis(5);
 const FETCH_BYTES_MAX: usize = 16 << 20;
 const PARTITION_BYTES_MIN: usize = 1 << 20;
+/// Fetches grow only while they take less than this, because a large response makes the other lanes wait for memory.
+const GROWS_WITHIN: Duration = Duration::from_millis(500);
 /// The bounds on how far a lane may run ahead of a throttle.
 const WINDOW_MIN: Duration = Duration::from_millis(20);
 const WINDOW_MAX: Duration = Duration::from_millis(250);
@@ -49,6 +51,8 @@ pub(super) struct Lane<E: Effects> {
     pub(super) size: Cell<usize>,
     /// How long the last fetch took.
     pub(super) round_trip: Cell<Duration>,
+    /// The size of its response.
+    pub(super) received_bytes: Cell<usize>,
 }
 
 type Members<E> = BTreeMap<Key, Rc<Mirrored<E>>>;
@@ -134,6 +138,7 @@ impl<E: Effects> Lane<E> {
             )
             .await?;
         self.round_trip.set(clock.now().since(began));
+        self.received_bytes.set(frame.size());
         let response: Fetched<'_> = frame.read()?;
         if ![ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch]
             .map(ErrorCode::code)
@@ -179,8 +184,9 @@ impl<E: Effects> Lane<E> {
 
     fn limits(&self, partitions: usize, is_any_held: bool) -> Limits {
         let throttled = self.throttle.as_ref().map(|(rate, _)| throttled_bytes(*rate, self.round_trip.get()));
-        let bytes =
-            (self.source.memory_bytes / LANES).min(throttled.unwrap_or(usize::MAX)).clamp(1, FETCH_BYTES_MAX);
+        let affordable =
+            affordable_bytes(self.source.memory_bytes, self.received_bytes.get(), self.round_trip.get());
+        let bytes = affordable.min(throttled.unwrap_or(usize::MAX)).clamp(1, FETCH_BYTES_MAX);
         let [bytes, partition_bytes] = [bytes, (bytes / partitions).max(PARTITION_BYTES_MIN)]
             .map(|it| i32::try_from(it).unwrap_or(i32::MAX));
         Limits {
@@ -236,6 +242,13 @@ impl<E: Effects> Lane<E> {
     }
 }
 
+/// The largest fetch after one that received so many bytes. A request takes no memory during its round trip, so the lanes of a link that
+/// is catching up together ask for more than its memory, and take turns in receiving.
+fn affordable_bytes(memory_bytes: usize, received_bytes: usize, round_trip: Duration) -> usize {
+    let wanted = if round_trip < GROWS_WITHIN { 2 * received_bytes } else { received_bytes / 2 };
+    wanted.clamp(memory_bytes / LANES, memory_bytes)
+}
+
 /// The smallest fetch with which one lane reaches `rate`. Larger ones would reach the shard and its disk in bursts, and delay local clients.
 fn throttled_bytes(rate: u64, round_trip: Duration) -> usize {
     let rate = u128::from(rate);
@@ -246,6 +259,13 @@ fn throttled_bytes(rate: u64, round_trip: Duration) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fetch_grows_while_responses_are_large_and_quick() {
+        let cases = [(0, 0), (400, 60), (1_600, 60), (1_600, 900), (400, 900)];
+        let bytes = cases.map(|(received, ms)| affordable_bytes(1_600, received, Duration::from_millis(ms)));
+        assert_eq!(bytes, [400, 800, 1_600, 800, 400]);
+    }
 
     #[test]
     fn a_throttled_fetch_grows_with_the_round_trip() {

@@ -88,6 +88,7 @@ impl<E: Effects> Router<E> {
                 broker: broker.clone(),
                 throttle: self.link.throttle.map(|rate| (rate, self.shard.replicas.link_usage(self.link.id))),
                 round_trip: Cell::default(),
+                received_bytes: Cell::new(0),
                 joining: RefCell::default(),
                 size: Cell::new(0),
             });
