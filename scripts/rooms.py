@@ -46,6 +46,7 @@ ROOMS = {
         {"partitions"},
         {"tiers"},
         {"queues", "mirrors"},
+        {"backup"},
         {"diagnosis"},
         FRONT_ENDS,
         {"console"},

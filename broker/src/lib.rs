@@ -4,6 +4,7 @@
 
 mod access;
 mod amqp;
+mod backup;
 pub mod cli;
 pub mod config;
 mod console;
@@ -38,6 +39,7 @@ pub use legacy::{admin, api, clients, stats};
 #[cfg(any(test, feature = "mutants"))]
 pub use mutant::{
     Mutant,
+    backup::{Mutant as BackupMutant, plant as plant_in_backup},
     links::{Mutant as LinkMutant, plant as plant_in_links},
     plant,
     probe::{Probe, set_probe},

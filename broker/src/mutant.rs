@@ -1,5 +1,6 @@
 //! Bugs that tests plant, to see that the simulator catches them.
 
+pub(crate) mod backup;
 pub(crate) mod links;
 pub(crate) mod probe;
 

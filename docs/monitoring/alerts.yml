@@ -159,6 +159,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uploads more slowly than its producers write"
           description: "The bucket is slow, uploads are limited or delayed by a setting, or a transaction is open."
+      - alert: MillraceBackupOld
+        expr: max by (job) (millrace_backup_age_seconds) > 25 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The newest complete recovery point is more than a day old"
+          description: "A restore would lose all that was written since. Lower this threshold to a few backup intervals."
       - alert: MillraceMqttBacklogFull
         expr: rate(millrace_mqtt_backlog_dropped_total[5m]) > 0
         for: 5m

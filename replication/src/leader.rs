@@ -113,7 +113,7 @@ impl PartitionReplica {
     /// Raise the high watermark as far as the rule allows.
     pub(crate) fn advance(&mut self) {
         let bound = self.replication(&self.maximal_isr()).high_watermark_bound();
-        if let Some(bound) = bound
+        if let Some(bound) = bound.map(|it| it.min(self.held_at))
             && (bound > self.high_watermark || planted(Mutant::GoesBack))
         {
             self.high_watermark = bound;

@@ -16,6 +16,8 @@ use crate::{
     ReplicationError, Role, Settle,
 };
 
+const NOT_HELD: Offset = Offset(i64::MAX);
+
 /// A partition's replica on this node.
 ///
 /// With m = `min.insync.replicas` and q = [`ReplicaConfig::copies`] of the ISR, the high watermark of a leader is
@@ -62,6 +64,8 @@ pub struct PartitionReplica {
     /// What the controller has been told since the newest record.
     pub(crate) settled: Option<Settle>,
     pub(crate) high_watermark: Offset,
+    /// See [`PartitionReplica::hold`].
+    pub(crate) held_at: Offset,
     /// See [`PartitionReplica::distrust_log`].
     pub(crate) is_outdated: bool,
     /// See [`PartitionReplica::offer_log`].
@@ -130,6 +134,7 @@ impl PartitionReplica {
             proposal: None,
             settled: None,
             high_watermark: high_watermark.min(log_end),
+            held_at: NOT_HELD,
             is_outdated: false,
             ends_in_older_epoch: true,
             objection: None,
@@ -178,9 +183,28 @@ impl PartitionReplica {
     #[must_use]
     pub const fn acked_offset(&self, acks: Acks) -> Offset {
         match acks {
+            Acks::Leader if self.held_at.0 < self.durable_end.0 => self.held_at,
             Acks::Leader => self.durable_end,
             Acks::All => self.high_watermark,
         }
+    }
+
+    /// Neither acknowledge nor show the records that this leader appends from now on, until [`Self::release`]. They are still replicated.
+    pub const fn hold(&mut self) {
+        self.held_at = self.log_end;
+    }
+
+    /// End a [`Self::hold`].
+    pub fn release(&mut self) -> Vec<Action> {
+        let (high_watermark, mut actions) = (self.high_watermark, Vec::new());
+        if std::mem::replace(&mut self.held_at, NOT_HELD) < self.log_end && self.role == Role::Leader {
+            self.advance();
+            actions.push(Action::LeaderAckAdvanced(self.durable_end));
+        }
+        if self.high_watermark > high_watermark {
+            actions.push(Action::HighWatermarkAdvanced(self.high_watermark));
+        }
+        actions
     }
 
     /// Whether acks=all must be refused (`NOT_ENOUGH_REPLICAS`). That is so while there is an ELR, too, whatever this broker's own

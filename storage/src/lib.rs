@@ -38,6 +38,7 @@ pub use error::{AppendError, ReadError, StorageError, TruncateError};
 pub use log::consumer_read::ConsumerRead;
 pub use log::events::{LogEvent, LogSubscriber};
 pub use log::origin::AppendOrigin;
+pub use log::pin::LogPin;
 pub use log::producers::ActiveProducer;
 pub use log::read_memory::{ForReplica, ReadMemory, Unmetered};
 pub use log::timestamps::first_in as first_at_timestamp;

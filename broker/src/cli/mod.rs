@@ -32,6 +32,7 @@ pub use banner::{Banner, DataPlace, IoMode};
 pub use check::{Checked, check};
 pub use doctor::{Report, diagnose};
 pub use internal_topics::describe as describe_record;
+pub use remote::backup::BackupArgs;
 pub use remote::cluster::{ClusterArgs, PartitionsArgs, Question, ask as ask_cluster};
 pub use remote::connection::ConnectionArgs;
 pub use remote::import::ImportArgs;
@@ -223,6 +224,8 @@ pub enum MoreCommands {
     Vhost(VhostArgs),
     /// List, set and delete the policies of queues and exchanges.
     Policy(PolicyArgs),
+    /// Take, list and verify the recovery points of a cluster.
+    Backup(BackupArgs),
 }
 
 impl MoreCommands {
@@ -237,6 +240,7 @@ impl MoreCommands {
             Self::Connection(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::User(args) => return args.run().map(|()| ExitCode::SUCCESS),
             Self::Acl(args) => return args.run(),
+            Self::Backup(args) => args.run(),
             Self::Import(args) => args.run(),
             Self::Link(args) => args.run(),
             Self::Queue(args) => args.run(),

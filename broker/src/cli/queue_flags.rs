@@ -1,4 +1,4 @@
-//! The flags for the listeners of queues. Programs build [`ServeArgs`] with struct literals, so they are not among its fields.
+//! The flags for the listeners of queues, and for a restore. Programs build [`ServeArgs`] with struct literals, so they are not among its fields.
 
 use clap::{Arg, ArgMatches, Command};
 
@@ -23,6 +23,20 @@ const FLAGS: [(&str, &str); 6] = [
     ("mqtt-tls-listen", "Address for MQTT over TLS"),
 ];
 
+/// The same, with the name of each value.
+const RESTORE_FLAGS: [(&str, &str, &str); 2] = [
+    (
+        "restore-from",
+        "URL",
+        "Restore a new cluster from the backup in this bucket, such as s3://acme/prod. Ignored once that is complete",
+    ),
+    (
+        "restore-point",
+        "TIME|NUMBER",
+        "Restore the last complete point up to this time, or the point with this number [default: the newest complete one]",
+    ),
+];
+
 /// Add the flags to `command`, and to each of its subcommands that takes the flags of `serve`.
 pub(super) fn add_to(command: Command) -> Command {
     let Some(order) =
@@ -32,16 +46,18 @@ pub(super) fn add_to(command: Command) -> Command {
     };
     let flag =
         |(name, help)| Arg::new(name).long(name).value_name("HOST:PORT").help(help).display_order(order);
-    command.args(FLAGS.map(flag)).mut_subcommands(add_to)
+    let restore =
+        |(name, value, help)| Arg::new(name).long(name).value_name(value).help(help).display_order(order);
+    command.args(FLAGS.map(flag)).args(RESTORE_FLAGS.map(restore)).mut_subcommands(add_to)
 }
 
 impl ServeArgs {
     /// Take over `--amqp-listen` and the other flags that only [`command`](super::command) defines.
     pub fn read_queue_flags(&mut self, matches: &ArgMatches) {
         let matches = matches.subcommand().map_or(matches, |(_, own)| own);
-        for (name, _) in FLAGS {
-            if let Ok(Some(address)) = matches.try_get_one::<String>(name) {
-                self.set.push(format!("millrace.{}={address}", name.replace('-', ".")));
+        for name in FLAGS.map(|it| it.0).into_iter().chain(RESTORE_FLAGS.map(|it| it.0)) {
+            if let Ok(Some(value)) = matches.try_get_one::<String>(name) {
+                self.set.push(format!("millrace.{}={value}", name.replace('-', ".")));
             }
         }
     }

@@ -18,7 +18,6 @@ use super::listeners;
 use super::partition_shards::PartitionShards;
 use super::quorum::{self, NodeRole, QuorumSettings};
 use super::read::Reader;
-use super::remote::RemoteStorage;
 use super::security::Security;
 use super::value;
 
@@ -61,6 +60,9 @@ typed_settings! {
     chosen_packet_bytes_max: usize = "millrace.mqtt.packet.max.bytes" by usize;
     chosen_transaction_bytes_max: usize = "millrace.amqp.transaction.max.bytes" by usize;
     auto_create_topics: bool = "auto.create.topics.enable" by boolean;
+    backup_hold_max: Duration = "millrace.backup.hold.max.ms" by milliseconds;
+    backup_interval: Duration = "millrace.backup.interval.ms" by milliseconds;
+    backup_retention: Duration = "millrace.backup.retention.ms" by milliseconds;
     broker_session: Duration = "broker.session.timeout.ms" by milliseconds;
     chosen_queue_memory_bytes: Option<u64> = "millrace.queue.memory.per.shard.bytes" by optional_u64;
     chosen_topology_memory_bytes: Option<u64> = "millrace.queue.topology.memory.bytes" by optional_u64;
@@ -221,7 +223,7 @@ impl BrokerConfig {
         }
         let mut config = BrokerConfig::build(Layers { fixed: Arc::new(settings), ..Layers::default() })?;
         config.layers.security = Arc::new(Security::load(&config)?);
-        config.layers.remote = RemoteStorage::load(&config.layers.fixed).map_err(|mistake| vec![mistake])?;
+        config.load_buckets().map_err(|mistake| vec![mistake])?;
         config.check_console().map_err(|mistake| vec![mistake])?;
         config.check_queue_ports().map_err(|mistake| vec![mistake])?;
         config.check_proxies().map_err(|mistake| vec![mistake])?;
@@ -284,6 +286,7 @@ impl BrokerConfig {
         let layers = Layers {
             fixed: Arc::clone(&current.layers.fixed),
             remote: current.layers.remote.clone(),
+            restore: current.layers.restore.clone(),
             computed: Arc::clone(&current.layers.computed),
             dynamic_default: usable(all_brokers, |mode| mode == UpdateMode::ClusterWide),
             dynamic_broker: usable(this_broker, |mode| mode != UpdateMode::ReadOnly),

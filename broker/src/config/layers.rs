@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::definition::{Definition, Scope, Synonym};
 use super::definitions::Definitions;
-use super::remote::RemoteStorage;
+use super::remote::{RemoteStorage, RestoreSource};
 use super::security::Security;
 
 /// Settings as text, by key.
@@ -59,6 +59,7 @@ pub(super) struct Layers {
     pub(super) security: Arc<Security>,
     /// The bucket that `fixed` names.
     pub(super) remote: Option<Arc<RemoteStorage>>,
+    pub(super) restore: Option<Arc<RestoreSource>>,
 }
 
 /// A value found in the layers, in the words it was set with.

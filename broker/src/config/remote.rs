@@ -1,14 +1,19 @@
-//! The bucket that the settings name.
+//! The buckets that the settings name: the cluster's own, and the one that it is restored from.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
 
 use bucket::{Client, Credentials, Location};
+use client::brokers::{LATEST, Position};
 use tiering::Traffic;
+use tiering::backup::Choice;
 
 use super::{BrokerConfig, ConfigError, ConfigErrorKind, Settings};
 
 pub(crate) const URL: &str = "millrace.remote.url";
+pub(crate) const RESTORE_FROM: &str = "millrace.restore.from";
+pub(crate) const RESTORE_POINT: &str = "millrace.restore.point";
+pub(crate) const BACKUP_INTERVAL: &str = "millrace.backup.interval.ms";
 pub(super) const CREDENTIALS: &str = "millrace.remote.credentials";
 pub(super) const OPTION: &str = "millrace.remote.option.";
 pub(super) const ANY_OPTION: &str = "millrace.remote.option.*";
@@ -27,28 +32,56 @@ pub(crate) struct RemoteStorage {
     client: OnceLock<Client>,
 }
 
+/// The recovery point that a new cluster starts from.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct RestoreSource {
+    pub(crate) storage: RemoteStorage,
+    pub(crate) choice: Choice,
+}
+
+fn text<'a>(settings: &'a Settings, key: &str) -> &'a str {
+    settings.get(key).map_or("", |it| it.trim())
+}
+
+fn invalid(message: String) -> ConfigError {
+    ConfigError::new(ConfigErrorKind::InvalidValue, message)
+}
+
+/// A recovery point as an operator names it.
+pub(crate) fn parse_choice(text: &str) -> Result<Choice, &'static str> {
+    match text.parse() {
+        Ok(Position::Time(LATEST)) => Ok(Choice::Newest),
+        Ok(Position::Time(unix_ms @ 0..)) => Ok(Choice::At(unix_ms)),
+        Ok(Position::Offset(number)) => Ok(Choice::Number(number.unsigned_abs())),
+        _ => {
+            Err("write a point's number, a time such as 2026-01-31T12:00 (UTC), an age such as 2h, or latest")
+        }
+    }
+}
+
 impl RemoteStorage {
-    /// This makes no request.
-    pub(super) fn load(settings: &Settings) -> Result<Option<Arc<Self>>, ConfigError> {
-        let text = |key: &str| settings.get(key).map_or("", |it| it.trim());
-        if text(URL).is_empty() {
+    /// The bucket with the URL in the setting `key`. This makes no request.
+    fn load(settings: &Settings, key: &str) -> Result<Option<Self>, ConfigError> {
+        let url = text(settings, key);
+        if url.is_empty() {
             return Ok(None);
         }
         // The underscores in the name of an environment variable arrive as dots.
         let option = |(key, value): (&String, &String)| {
             Some((key.strip_prefix(OPTION)?.replace('.', "_"), value.trim().to_owned()))
         };
-        let credentials =
-            if text(CREDENTIALS) == "platform" { Credentials::Platform } else { Credentials::Static };
-        let location = Location::new(text(URL), settings.iter().filter_map(option).collect(), credentials)
-            .map_err(|error| {
-                ConfigError::new(ConfigErrorKind::InvalidValue, format!("{URL} cannot be used: {error}"))
-            })?;
-        Ok(Some(Arc::new(Self {
-            location: Arc::new(location),
-            traffic: Arc::default(),
-            client: OnceLock::new(),
-        })))
+        let is_cloud = |key| !text(settings, key).is_empty() && !text(settings, key).starts_with("file:");
+        // Both buckets share the options, and a directory takes none.
+        let are_for_other = !is_cloud(key) && (is_cloud(URL) || is_cloud(RESTORE_FROM));
+        let options = settings.iter().filter_map(option).filter(|_| !are_for_other).collect();
+        let credentials = if text(settings, CREDENTIALS) == "platform" {
+            Credentials::Platform
+        } else {
+            Credentials::Static
+        };
+        let location = Location::new(url, options, credentials)
+            .map_err(|error| invalid(format!("{key} cannot be used: {error}")))?;
+        Ok(Some(Self { location: Arc::new(location), traffic: Arc::default(), client: OnceLock::new() }))
     }
 
     /// Start the client's threads. The caller must not be a shard, whose one core they would inherit.
@@ -65,7 +98,7 @@ impl RemoteStorage {
 
 impl PartialEq for RemoteStorage {
     fn eq(&self, other: &Self) -> bool {
-        self.location.url() == other.location.url()
+        self.location.url().trim_end_matches('/') == other.location.url().trim_end_matches('/')
     }
 }
 
@@ -74,6 +107,33 @@ impl Eq for RemoteStorage {}
 impl BrokerConfig {
     pub(crate) fn remote(&self) -> Option<&Arc<RemoteStorage>> {
         self.layers.remote.as_ref()
+    }
+
+    pub(crate) fn restore_source(&self) -> Option<&Arc<RestoreSource>> {
+        self.layers.restore.as_ref()
+    }
+
+    pub(super) fn load_buckets(&mut self) -> Result<(), ConfigError> {
+        let settings = &self.layers.fixed;
+        let (own, source) =
+            (RemoteStorage::load(settings, URL)?, RemoteStorage::load(settings, RESTORE_FROM)?);
+        let choice = match text(settings, RESTORE_POINT) {
+            "" => Choice::Newest,
+            _ if source.is_none() => return Err(invalid(format!("{RESTORE_POINT} needs {RESTORE_FROM}"))),
+            point => parse_choice(point)
+                .map_err(|advice| invalid(format!("{RESTORE_POINT} is invalid: {advice}")))?,
+        };
+        if own.is_some() && own == source {
+            return Err(invalid(format!(
+                "{RESTORE_FROM} and {URL} are the same; give the restored cluster a new prefix"
+            )));
+        }
+        if own.is_none() && !self.backup_interval().is_zero() {
+            return Err(invalid(format!("{BACKUP_INTERVAL} needs a bucket; set {URL}")));
+        }
+        self.layers.remote = own.map(Arc::new);
+        self.layers.restore = source.map(|storage| Arc::new(RestoreSource { storage, choice }));
+        Ok(())
     }
 }
 

@@ -14,6 +14,7 @@ mod departures;
 mod expired_tokens;
 pub(crate) mod generations;
 mod in_flight;
+mod instants;
 mod leases;
 mod logged_settings;
 mod membership;
@@ -145,6 +146,7 @@ pub struct Controller<E: Effects> {
     /// About changes for which there is no room.
     refusal_lines: LineLimit,
     generations: Option<Rc<Generations>>,
+    watched: instants::Watched,
 }
 
 /// Changes that are under way while shards still follow earlier ones; more wait.
@@ -253,6 +255,7 @@ impl<E: Effects> Controller<E> {
             published: Cell::new(Offset::ZERO),
             refusal_lines: LineLimit::new(1, REFUSAL_LINES_PERIOD),
             generations,
+            watched: RefCell::default(),
         }))
     }
 
@@ -552,6 +555,7 @@ impl<E: Effects> Controller<E> {
                     if !has_room(&turn.image, &image, &records, bytes_max) {
                         return Err(self.no_room(host.effects().clock().now(), image.bytes(), bytes_max));
                     }
+                    self.note_proposal(&turn.image);
                     (image, self.log.propose(&records, &encoded, host.effects().clock().unix_ms())?)
                 }
             };

@@ -61,6 +61,7 @@ pub(crate) async fn assess<E: Effects>(shard: &Rc<ShardServices<E>>, census: Cen
     let mut problems = outline.diagnoses();
     problems.extend(metadata::without_spare(shard));
     problems.extend(shard.replicas.problems().diagnoses(node));
+    problems.extend(crate::backup::missing_bucket(shard));
     problems.append(&mut assessment.problems);
     problems.extend(
         counts.into_iter().filter(|it| it.1 > 0).map(|it| Diagnosis::new(it.0, node).with_count(it.1)),

@@ -261,6 +261,10 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         };
         drop(frame);
         self.shard.replicas.up_to_date().await;
+        if self.shard.replicas.is_restoring() && context.api_key != ApiKey::ApiVersions {
+            self.exchange.borrow_mut().complete(turn, Vec::new());
+            return Err(CloseReason::Restoring);
+        }
         if self.shard.replicas.may_lag()
             && context.api_key != ApiKey::ApiVersions
             && self.shard.current.guard.restriction(&self.session.user()).is_some()

@@ -26,8 +26,8 @@ use crate::listeners::session::Session;
 use crate::partitions::leader_calls::answer_broker;
 use crate::partitions::repair::peers;
 use crate::peers::api_keys::{
-    ACCESS_API_KEY, BALANCER_API_KEY, COPY_API_KEY, GENERATIONS_API_KEY, HEALTH_API_KEY, LINKS_API_KEY,
-    RECORDS_API_KEY, SNAPSHOT_API_KEY, TIERS_API_KEY, TLS_STORES_API_KEY, VERIFY_API_KEY,
+    ACCESS_API_KEY, BACKUP_API_KEY, BALANCER_API_KEY, COPY_API_KEY, GENERATIONS_API_KEY, HEALTH_API_KEY,
+    LINKS_API_KEY, RECORDS_API_KEY, SNAPSHOT_API_KEY, TIERS_API_KEY, TLS_STORES_API_KEY, VERIFY_API_KEY,
 };
 use crate::shard::access_changes;
 use crate::shard::controller_requests::{FRAME_SIZE_BYTES, response_to};
@@ -206,6 +206,7 @@ async fn answer_own_api<E: Effects>(
         (TLS_STORES_API_KEY, 0) => (responds, vec![Box::pin(store_trial::answer(shard, body)).await]),
         (ACCESS_API_KEY, 0) => whole(Box::pin(access_changes::answer(shard, body)).await),
         (TIERS_API_KEY, 0) => whole(Box::pin(crate::tiers::answer_node(shard, body)).await),
+        (BACKUP_API_KEY, 0) => (responds, vec![Box::pin(crate::backup::answer_node(shard, body)).await]),
         (BALANCER_API_KEY, 0) => whole(
             shard
                 .call_controller(|shard, controller| async move { controller.serve_balancer(&shard, body) })

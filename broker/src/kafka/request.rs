@@ -77,6 +77,9 @@ pub enum CloseReason {
     /// ACLs may have changed while this broker was away.
     #[error("this broker does not have the current ACLs yet, so it serves only super users")]
     AclsUnknown,
+    /// Topics, users and ACLs may be missing.
+    #[error("the cluster is being restored from a backup, and serves no clients yet")]
+    Restoring,
     /// A request without a reply failed; closing is the only way to tell.
     #[error("a produce request with acks=0 failed with {0}")]
     FailedWithoutReply(ErrorCode),

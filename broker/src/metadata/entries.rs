@@ -15,6 +15,8 @@ pub(crate) enum EntryKind {
     SealingKey = 121,
     /// See [`super::tiers`].
     Tier = 122,
+    /// See [`super::backup`].
+    Backup = 123,
 }
 
 /// Resource types from this one on are Millrace's.

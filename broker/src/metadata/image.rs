@@ -81,6 +81,7 @@ pub struct MetadataImage {
     /// The decoded [`MIRROR`] setting of each topic that has one.
     pub(super) mirrors: RedBlackTreeMapSync<Arc<str>, Mirror>,
     pub(super) pointers: RedBlackTreeMapSync<tiering::Directory, tiering::Pointer>,
+    pub(super) restore: Option<Arc<super::backup::Restore>>,
     removed: RemovedTopics,
     replica_counts: ReplicaCounts,
     brokers: RedBlackTreeMapSync<NodeId, Arc<BrokerImage>>,
@@ -324,6 +325,7 @@ impl MetadataImage {
             self.access.apply(change);
         }
         self.index_pointer(&record);
+        self.index_restore(&record);
         let (more, less) = self.carried.apply(record, value);
         self.bytes = self.bytes + more - less;
     }

@@ -5,6 +5,7 @@
 
 mod access;
 mod alike_names;
+pub(crate) mod backup;
 mod broker;
 mod carried;
 pub mod client_quotas;

@@ -142,6 +142,11 @@ impl Snapshot {
 /// Changes that make an image, but for what is carried and for removed topics.
 fn records_of(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
     let registrations = image.brokers().map(|broker| MetadataRecord::Broker(Arc::clone(broker)));
+    registrations.chain(image.topics().flat_map(|topic| records_of_topic(topic))).chain(settings_of(image))
+}
+
+/// The records of all settings other than those of topics, of the quotas, and of the producer ids.
+pub(super) fn settings_of(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
     let configs = image.configured_brokers().flat_map(|node| {
         let configs = image.broker_configs(node).into_iter();
         configs.map(move |(key, value)| MetadataRecord::BrokerConfig { node, key, value: Some(value) })
@@ -155,7 +160,6 @@ fn records_of(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
             value: Some(*value),
         })
     });
-    let topics = image.topics().flat_map(|topic| records_of_topic(topic));
     let named = Scope::NAMED.into_iter().flat_map(|scope| {
         image.all_named_configs(scope).flat_map(move |(name, configs)| {
             configs.clone().into_iter().map(move |(key, value)| MetadataRecord::NamedConfig {
@@ -165,7 +169,7 @@ fn records_of(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
             })
         })
     });
-    registrations.chain(topics).chain(configs).chain(named).chain(quotas).chain(producer_ids)
+    configs.chain(named).chain(quotas).chain(producer_ids)
 }
 
 fn records_of_topic(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> {

@@ -1,4 +1,4 @@
-//! The metrics of tiered storage, which only a broker with a bucket has.
+//! The metrics of tiered storage and backups, which only a broker with a bucket has.
 
 use tiering::Traffic;
 
@@ -10,6 +10,8 @@ use super::exposition::Kind::{Counter, Gauge};
 pub(crate) struct TierStats {
     pub(crate) remote_bytes: u64,
     pub(crate) lag_bytes: u64,
+    /// That of the cluster's newest complete recovery point.
+    pub(crate) backup_age_ms: Option<u64>,
 }
 
 pub(super) fn render(shards: &[TierStats], traffic: &Traffic, requests: &bucket::Stats) -> String {
@@ -27,6 +29,13 @@ pub(super) fn render(shards: &[TierStats], traffic: &Traffic, requests: &bucket:
         page.family(name, kind, help);
         page.sample(name, &[], value);
     }
+    let age = "millrace_backup_age_seconds";
+    page.family(
+        age,
+        Gauge,
+        "Age of the cluster's newest complete recovery point. It has no value before the first.",
+    );
+    shards.first().and_then(|it| it.backup_age_ms).inspect(|ms| page.sample(age, &[], ms / 1_000));
     let (all, failed) = ("millrace_remote_requests_total", "millrace_remote_request_errors_total");
     page.family(all, Counter, "Requests to the bucket, without their immediate retries.");
     requests.counts().for_each(|(operation, count, _)| page.sample(all, &[("operation", &operation)], count));

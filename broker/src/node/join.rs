@@ -59,7 +59,7 @@ pub(super) struct Origin {
     pub(super) new_cluster_id: Option<String>,
 }
 
-/// The node was told to stop while it was waiting to join a cluster.
+/// The node was told to stop while it was waiting to join a cluster, or for a restore.
 #[derive(Debug, thiserror::Error)]
 #[error("stopped while waiting to join a cluster")]
 pub(super) struct Interrupted;

@@ -90,11 +90,11 @@ pub fn serve(
         admin: admin.as_ref().map(|admin| super::admin_access::shown_address(config, admin.local_addr())),
     };
     let shards = cores.list.len();
-    config
-        .remote()
-        .map(|it| it.start(shards))
-        .transpose()
-        .context("cannot start the threads for the bucket")?;
+    for bucket in
+        config.remote().map(|it| &**it).into_iter().chain(config.restore_source().map(|it| &it.storage))
+    {
+        bucket.start(shards).context("cannot start the threads for the bucket")?;
+    }
     let ports = shard_ports(shards, MESH_CAPACITY).into_iter().map(Some).collect();
     let start = Start {
         options: StartOptions {
@@ -195,18 +195,18 @@ async fn run_first(
 ) -> anyhow::Result<()> {
     let stop = start.stop.lock().unwrap_or_else(PoisonError::into_inner).take();
     let stop = stop.expect("the first shard starts once");
-    let stopped = async {
+    let stopped = async || {
         let signal = stop.recv().await;
         tracing::info!(signal = signal.map(Signal::name), "shutting down");
     };
     super::ballast::release_at_start(&effects, &start.options.config).await;
-    let shard = match start_first_unless(stopped, effects, &start.options, ports, start.shards).await {
+    let shard = match start_first_unless(stopped(), effects, &start.options, ports, start.shards).await {
         Err(error) if error.is::<Interrupted>() => return Ok(()),
         started => started?,
     };
     spawn_publisher(&shard, start);
     shard.services.effects.spawn(super::ballast::keep(Rc::clone(&shard.services)));
-    let outcome = match open_listeners(&shard, start).await {
+    let outcome = match open_listeners(&shard, start, stopped()).await {
         Ok(_served) => {
             announce_ready(&shard.services, &start.board, &start.readiness).await;
             supervisor::notify("READY=1");
@@ -221,6 +221,7 @@ async fn run_first(
                 )),
             }
         }
+        Err(error) if error.is::<Interrupted>() => Ok(()),
         Err(error) => Err(error),
     };
     start.readiness.set(false);
@@ -231,10 +232,20 @@ async fn run_first(
     outcome
 }
 
-/// Bring the broker up with all its listeners, and print the banner.
-async fn open_listeners<E: Effects>(shard: &Rc<Shard<E>>, start: &Start) -> anyhow::Result<Served> {
+/// Bring the broker up with all its listeners, and print the banner. It gives up waiting for a restore when `stop` completes.
+async fn open_listeners<E: Effects>(
+    shard: &Rc<Shard<E>>,
+    start: &Start,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<Served> {
     let bound = bring_up(shard, &start.options).await?;
     Box::pin(super::formatted::add_users(&shard.services)).await?;
+    let restored =
+        crate::backup::until_restored(&shard.services, || supervisor::notify("EXTEND_TIMEOUT_USEC=60000000"));
+    match select(pin!(restored), pin!(stop)).await {
+        Either::Left((outcome, _)) => outcome?,
+        Either::Right(_) => return Err(Interrupted.into()),
+    }
     Box::pin(crate::management::load_definitions(&shard.services)).await?;
     let served = queue_ports::serve(shard, &start.queue_ports).await?;
     let banner =

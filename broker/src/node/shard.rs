@@ -137,6 +137,7 @@ impl<E: Effects> Shard<E> {
         shard.services.current.set_connections(Rc::<Connections>::downgrade(&shard.connections));
         shard.services.effects.spawn(Calls::serve(Rc::clone(&shard)));
         crate::tiers::start(&shard.services);
+        crate::backup::start_loader(&shard.services);
         super::queues::start(&shard.services);
         super::queues::start_relays(&shard);
         shard.services.effects.spawn(crate::mirrors::run(Rc::clone(&shard.services)));

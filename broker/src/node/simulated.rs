@@ -58,6 +58,7 @@ pub async fn start<E: Effects>(
     }
     let shard = start_first(effects, &options, ports, shards).await?;
     let bound = bring_up(&shard, &options).await?;
+    crate::backup::until_restored(&shard.services, || {}).await?;
     for queues in options.config.queue_listeners() {
         if queues.kind.protocol != QueueProtocol::Management && !queues.is_optional {
             super::queues::listen(&shard, queues.kind, SocketAddr::new(ip, queues.listener.port)).await?;
@@ -66,9 +67,9 @@ pub async fn start<E: Effects>(
     Ok((shard, bound))
 }
 
-/// Have the nodes that start on this thread use `bucket` in place of the one that their settings name.
-pub fn use_bucket(bucket: Option<(Rc<dyn bucket::Bucket>, tiering::Layout)>) {
-    crate::tiers::SIMULATED.set(bucket);
+/// Have the nodes that start on this thread use these buckets in place of those that their settings name.
+pub fn use_buckets(buckets: Option<(crate::tiers::Buckets, tiering::Layout)>) {
+    crate::tiers::SIMULATED.set(buckets);
 }
 
 /// Start the task that finds problems which show only over time, unless it runs already. A process starts it by itself.

@@ -312,6 +312,7 @@ pub async fn bring_up<E: Effects>(
     services.effects.spawn(Rc::clone(controller).tend_partitions(Rc::clone(services)));
     services.effects.spawn(Rc::clone(controller).observe());
     services.effects.spawn(super::rollback::run(Rc::clone(services), Rc::clone(controller)));
+    crate::backup::start(services, controller, options.join.len());
     let ports: Vec<u16> = bound.iter().map(SocketAddr::port).collect();
     let is_broker = options.config.quorum().role != NodeRole::Controller;
     if is_broker {

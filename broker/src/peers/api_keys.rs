@@ -25,3 +25,5 @@ pub(crate) const ACCESS_API_KEY: i16 = -17;
 pub(crate) const TLS_STORES_API_KEY: i16 = -20;
 /// Takes a pointer or a claim of tiered storage to the controller.
 pub(crate) const TIERS_API_KEY: i16 = -21;
+/// The calls of backups and restores.
+pub(crate) const BACKUP_API_KEY: i16 = -22;

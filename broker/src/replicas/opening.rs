@@ -73,7 +73,7 @@ impl<E: Effects> ReplicaManager<E> {
         if image.replicas.len() > 1 && partition.log.salvaged_from().is_some() {
             partition.distrust_log();
         }
-        if !self.may_lag() && !self.is_misplaced(&partition) {
+        if !self.may_lag() && !self.is_misplaced(&partition) && !self.awaits_load(&partition) {
             if self.discard_if_outdated(&partition, image) {
                 drop(self.add_log_changes(vec![(topic.id, id)]));
             } else if !self.awaits_reset(&partition, image) {

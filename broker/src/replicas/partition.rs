@@ -23,6 +23,7 @@ use super::census::Counted;
 use super::fetch_waits::{FetchWait, FetchWaiters};
 use super::lease::NewerEpoch;
 use super::load::Traffic;
+use super::marks::Mark;
 use super::offline_partitions::{OfflinePartition, OfflinePartitions};
 use super::repairs::is_damage;
 use super::replica_state::{RecoveredLog, ReplicaState, Stepped, Transition};
@@ -66,6 +67,9 @@ pub struct Partition<E: Effects> {
     pub(crate) traffic: Traffic,
     pub(crate) writer: Cell<Writer>,
     pub(crate) tier: Tier,
+    pub(super) mark: Cell<Option<Mark>>,
+    /// It takes no role until its log is loaded from a recovery point.
+    pub(super) is_unloaded: Cell<bool>,
     /// Where the logs of followers begin, as they have said.
     follower_starts: RefCell<BTreeMap<NodeId, Offset>>,
     /// The leader's log start when this replica last attached to it.
@@ -120,6 +124,8 @@ impl<E: Effects> Partition<E> {
             traffic: Traffic::default(),
             writer: Cell::new(Writer::Clients),
             tier: Tier::default(),
+            mark: Cell::new(None),
+            is_unloaded: Cell::new(false),
             newer_epoch: RefCell::default(),
             tickets: RefCell::default(),
             tombstone_hold: Cell::default(),
@@ -176,7 +182,19 @@ impl<E: Effects> Partition<E> {
 
     /// Tell the replica that the log has grown.
     pub fn appended(&self) {
+        if let Some(mark) = self.mark.get().filter(Mark::is_open)
+            && self.close_mark(mark)
+        {
+            self.state.borrow_mut().hold();
+            self.tasks.held.borrow_mut().extend(self.this.upgrade());
+        }
         self.step(Input::Appended { log_end: self.log.log_end_offset() });
+    }
+
+    /// Acknowledge the records that were held for the instant of a recovery point.
+    pub(super) fn release(&self) {
+        let stepped = self.state.borrow_mut().release();
+        self.follow_up(stepped);
     }
 
     fn step(&self, input: Input) {
@@ -364,6 +382,7 @@ impl<E: Effects> Partition<E> {
         }
         // Markers may be cut off before this node leads again.
         self.tickets.take();
+        self.mark.set(None);
         self.acks.fail(&fence);
         self.fetches.wake();
     }
@@ -678,7 +697,8 @@ impl<E: Effects> LogSubscriber for Partition<E> {
             LogEvent::DurableEndAdvanced(_) if self.is_being_cut() => {}
             LogEvent::DurableEndAdvanced(durable_end) => self.step(Input::Durable { durable_end }),
             LogEvent::Failed(error) => self.log_failed(error),
-            LogEvent::LogStartAdvanced(_) => {
+            LogEvent::LogStartAdvanced(start) => {
+                self.mark_start(start);
                 self.tasks.census.note_change(self);
                 self.tell_watchers();
             }

@@ -170,6 +170,7 @@ impl<E: Effects> ReplicaManager<E> {
             moves: Moves::default(),
             stopping: Cell::new(false),
         });
+        replicas.tasks.restoring.follow(&replicas.image(), &replicas.config());
         replicas.effects.spawn(Rc::clone(&replicas).expire_acks());
         replicas
     }
@@ -185,6 +186,7 @@ impl<E: Effects> ReplicaManager<E> {
         self.roles.close();
         self.tasks.damaged.close();
         self.tasks.tiers.superseded.close();
+        self.tasks.restoring.waiting.close();
         self.registered.notify_all();
     }
 
@@ -267,6 +269,7 @@ impl<E: Effects> ReplicaManager<E> {
         }
         *self.image.borrow_mut() = Arc::clone(&image);
         self.tasks.tiers.image.replace(Arc::clone(&image));
+        self.tasks.restoring.follow(&image, config);
         self.tasks.tiers.lookup_timeout.set(config.remote_lookup_timeout());
         for id in delta.topic_configs().chain(delta.removed_topics().map(|topic| topic.id)) {
             self.topic_configs.borrow_mut().remove(&id);
@@ -324,6 +327,7 @@ impl<E: Effects> ReplicaManager<E> {
     fn apply_partition(&self, partition: &Rc<Partition<E>>, image: &PartitionImage, config: &TopicConfig) {
         if self.may_lag()
             || self.is_misplaced(partition)
+            || self.awaits_load(partition)
             || self.discard_if_outdated(partition, image)
             || self.awaits_reset(partition, image)
         {

@@ -143,6 +143,20 @@ impl ReplicaState {
         Ok(Stepped { actions: self.replica.step(input, now)?, transition: Transition::None })
     }
 
+    /// See [`PartitionReplica::hold`].
+    pub(super) const fn hold(&mut self) {
+        self.replica.hold();
+    }
+
+    pub(super) fn release(&mut self) -> Stepped {
+        let actions = self.replica.release();
+        if self.check_acknowledges().is_ok() {
+            Stepped { actions, transition: Transition::None }
+        } else {
+            Stepped::NOTHING
+        }
+    }
+
     /// See [`PartitionReplica::offer_log`].
     pub(super) fn offer_log(&mut self, log: &replication::lane::LogExtent) {
         self.replica.offer_log(log);

@@ -17,6 +17,7 @@ use storage::{CutCommitted, LogManagers, TruncateError};
 use super::census::Census;
 use super::changes::Changes;
 use super::partition::Partition;
+use super::restoring::Restoring;
 use super::tier::Tiers;
 
 /// Logs of a shard that are cut at the same time.
@@ -54,6 +55,9 @@ pub(super) struct ReplicaTasks<E: Effects> {
     /// Partitions in which damage has been found.
     pub(super) damaged: Changes,
     pub(super) tiers: Tiers<E>,
+    /// The leaders that wait for the instant of a recovery point to pass.
+    pub(super) held: RefCell<Vec<Rc<Partition<E>>>>,
+    pub(super) restoring: Restoring,
     controller: RefCell<Option<Rc<dyn ControllerRequests>>>,
 }
 
@@ -76,6 +80,8 @@ impl<E: Effects> ReplicaTasks<E> {
             census: Census::default(),
             damaged: Changes::default(),
             tiers: Tiers::default(),
+            held: RefCell::default(),
+            restoring: Restoring::default(),
             controller: RefCell::default(),
         })
     }

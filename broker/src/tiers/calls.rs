@@ -21,7 +21,7 @@ const HEADER: LeaderRequest = LeaderRequest::Client {
 };
 
 /// Afterwards all shards of this broker have the change. After an error it may have been committed too.
-pub(super) async fn ask<E: Effects>(
+pub(crate) async fn ask<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     request: TierRequest,
 ) -> Result<Claim, tiering::Error> {

@@ -48,5 +48,6 @@ async fn collect<E: Effects>(shard: &Rc<ShardServices<E>>, remote: &Remote<E>) -
     if shard.image().claim().is_none_or(|it| it.number < claim.number) {
         return Err(Error::Interrupted);
     }
-    remote.delete_ended(claim, |generation| shard.image().is_live(generation)).await
+    // Recovery points may name an ended generation, so the backup deletes it.
+    remote.delete_ended(claim, |it| shard.image().is_live(it) || shard.image().backup().is_some()).await
 }

@@ -91,7 +91,12 @@ impl<E: Effects> Led for &Leadership<E> {
         let topic = image.topic_by_id(partition.topic_id).filter(|_| self.is_current())?;
         let needed =
             DeliverTo::of(&topic.configs).map_or(Offset(i64::MAX), |_| partition.tier.delivered.get());
-        Some(View::new(partition.pointer()?.1, self.policies.of(&self.shard, topic), needed))
+        Some(View::new(
+            partition.pointer()?.1,
+            self.policies.of(&self.shard, topic),
+            needed,
+            image.backup().is_some(),
+        ))
     }
 
     async fn claim(&self) -> Result<Claim, Error> {

@@ -11,19 +11,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::Bucket;
+use bucket::{Bucket, WithFallback};
 use runtime::Effects;
 use tiering::{Directory, Error, Layout, Remote};
 
-pub(crate) use self::calls::answer_node;
+pub(crate) use self::calls::{answer_node, ask};
 use self::failures::ReadFailures;
 pub(crate) use self::rounds::stats;
-use crate::config::remote::memory_bytes;
+use crate::config::remote::{RemoteStorage, memory_bytes};
 use crate::shard::services::ShardServices;
 
+/// Returns the bucket with a URL.
+pub(crate) type Buckets = Rc<dyn Fn(&str) -> Rc<dyn Bucket>>;
+
 thread_local! {
-    /// Takes the place of the configured bucket for the shards that start on this thread.
-    pub(crate) static SIMULATED: RefCell<Option<(Rc<dyn Bucket>, Layout)>> = const { RefCell::new(None) };
+    /// Takes the place of the configured buckets for the shards that start on this thread.
+    pub(crate) static SIMULATED: RefCell<Option<(Buckets, Layout)>> = const { RefCell::new(None) };
+}
+
+/// `None` if the process has not started the bucket's threads.
+pub(crate) fn open(storage: &RemoteStorage) -> Option<(Rc<dyn Bucket>, Layout)> {
+    let simulated = SIMULATED
+        .with_borrow(|it| it.as_ref().map(|(buckets, layout)| (buckets(storage.location.url()), *layout)));
+    simulated.or_else(|| Some((Rc::new(storage.client()?.clone()) as Rc<dyn Bucket>, Layout::default())))
 }
 
 /// Start this shard's tasks. Without a bucket and a tiered topic, none of them ever wakes.
@@ -32,7 +42,7 @@ pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
     shard.replicas.tiers().controller.get_or_init(|| {
         Box::new(move |request| {
             let shard = weak.upgrade();
-            Box::pin(async move { calls::ask(&shard.ok_or(Error::Interrupted)?, request).await })
+            Box::pin(async move { ask(&shard.ok_or(Error::Interrupted)?, request).await })
         })
     });
     let reads = Rc::new(ReadFailures::default());
@@ -49,8 +59,14 @@ pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
 fn connect<E: Effects>(shard: &Rc<ShardServices<E>>, reads: Rc<ReadFailures>) -> Option<Rc<Remote<E>>> {
     let (config, replicas) = (shard.config(), Rc::downgrade(&shard.replicas));
     let storage = config.remote()?;
-    let real = || Some((Rc::new(storage.client()?.clone()) as Rc<dyn Bucket>, Layout::default()));
-    let bucket = SIMULATED.with_borrow(Clone::clone).or_else(real)?;
+    let mut bucket = open(storage)?;
+    if let Some((source, _)) = config.restore_source().and_then(|it| open(&it.storage)) {
+        let replicas = replicas.clone();
+        bucket.0 = Rc::new(WithFallback::new(bucket.0, move |key| {
+            let is_needed = replicas.upgrade()?.image().restore()?.lacks_tiers && tiering::is_tiered_key(key);
+            is_needed.then(|| Rc::clone(&source))
+        }));
+    }
     let on_load = move |directory: Directory, error: Option<&Error>| {
         if let Some(replicas) = replicas.upgrade()
             && let Some(partition) = replicas.hosted(directory.generation.topic, directory.partition)
@@ -64,6 +80,6 @@ fn connect<E: Effects>(shard: &Rc<ShardServices<E>>, reads: Rc<ReadFailures>) ->
 }
 
 /// The bound keeps its multiples from overflowing.
-fn task_interval<E: Effects>(shard: &ShardServices<E>) -> Duration {
+pub(crate) fn task_interval<E: Effects>(shard: &ShardServices<E>) -> Duration {
     shard.config().remote_task_interval().min(Duration::from_hours(24))
 }

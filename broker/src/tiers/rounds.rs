@@ -39,9 +39,15 @@ impl Policies {
     }
 }
 
-/// The figures of the last round.
+/// The figures of the last round, and the age of the backup.
 pub(crate) fn stats<E: Effects>(shard: &ShardServices<E>) -> TierStats {
-    shard.existing_extension::<Cell<TierStats>>().map(|it| it.get()).unwrap_or_default()
+    let complete_ms = shard.replicas.tiers().remote.get().and_then(|_| shard.image().backup()?.complete_ms);
+    let backup_age_ms =
+        complete_ms.map(|at| shard.effects.clock().unix_ms().saturating_sub(at).max(0).unsigned_abs());
+    TierStats {
+        backup_age_ms,
+        ..shard.existing_extension::<Cell<TierStats>>().map(|it| it.get()).unwrap_or_default()
+    }
 }
 
 pub(super) async fn run<E: Effects>(shard: Rc<ShardServices<E>>, reads: Rc<ReadFailures>) {

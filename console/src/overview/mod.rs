@@ -17,6 +17,7 @@ pub(crate) const ROUTES: &[Route] = &[
     Route::get("overview/top", top),
     Route::get("overview/history", history),
     Route::get("overview/lag", lag),
+    Route::get("overview/bucket", bucket),
 ];
 
 /// The length of the lists of topics and groups.
@@ -114,6 +115,12 @@ fn top(call: &Call<'_>) -> Result<Reply> {
         .take(TOP)
         .map(|(name, lag)| json!({"name": name, "offsets": lag.offsets, "seconds": lag.seconds}));
     Reply::json(&json!({"topics": topics, "groups": Vec::from_iter(groups)}))
+}
+
+/// The tiered bytes, the upload lag and the age of the backup.
+fn bucket(call: &Call<'_>) -> Result<Reply> {
+    statistics::require_describe_cluster(call)?;
+    Reply::json(&client::backup::ask::<Value>(&mut call.client()?, &"status")?)
 }
 
 fn history(call: &Call<'_>) -> Result<Reply> {

@@ -41,6 +41,18 @@ function Top() {
   </div>`;
 }
 
+function Bucket() {
+  const { data } = useApi("overview/bucket", {}, { every: 10_000 });
+  if (!data?.has_bucket) return null;
+  const schedule = data.backup_interval_ms ? `taken every ${format.duration(data.backup_interval_ms)}` : "taken on request";
+  const tiles = [
+    { label: "Last recovery point", value: data.backup_age_ms == null ? "none" : `${format.duration(data.backup_age_ms)} ago`, hint: schedule },
+    { label: "Tiered", value: format.bytes(data.remote_bytes), hint: "in the bucket" },
+    { label: "Upload lag", value: format.bytes(data.upload_lag_bytes), hint: "in closed segments" },
+  ];
+  return html`<${Stats} items=${tiles} />`;
+}
+
 function SuggestedPlan() {
   const { data } = useApi("cluster/balancer", {}, { every: 30_000 });
   return data?.plan_id && data.mode === "suggest" && html`<${Notice} title="The balancer has a plan"
@@ -52,7 +64,7 @@ const Activity = ({ brokers, load, moves, topics }) => html`
   ${brokers > 1 && moves === 0 && html`<${SuggestedPlan} />`}
   ${Boolean(moves) && html`<${Notice} title=${`${format.plural(moves, "partition is", "partitions are")} moving`}
     actions=${html`<${Button} small href="/cluster/moves">Show progress<//>`} />`}
-  ${load ? html`<${Stats} items=${loadTiles(load)} /><${Charts} />` : html`<${Notice}>The load and the charts need the Describe permission on the cluster.<//>`}
+  ${load ? html`<${Stats} items=${loadTiles(load)} /><${Bucket} /><${Charts} />` : html`<${Notice}>The load and the charts need the Describe permission on the cluster.<//>`}
   ${topics > 0 && html`<${Top} />`}`;
 
 function Overview() {

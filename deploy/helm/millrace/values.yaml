@@ -14,6 +14,12 @@ clusterDomain: cluster.local
 
 # Broker settings, such as `log.retention.ms: 3d`. They override those of the chart.
 # They are stored in a ConfigMap, so pass passwords through `env`, from a Secret.
+# For tiered storage and backups:
+#   millrace.remote.url: s3://acme/prod
+#   millrace.remote.credentials: platform
+#   millrace.backup.interval.ms: 1m
+# To restore, install a new release with a new millrace.remote.url and:
+#   millrace.restore.from: s3://acme/prod
 settings: {}
 # Further environment variables, in Kubernetes' form. A setting can refer to one as ${env:NAME}.
 env: []

@@ -8,6 +8,7 @@
 
 pub mod acls;
 mod address;
+pub mod backup;
 pub mod balancer;
 pub mod brokers;
 mod channel;

@@ -54,23 +54,31 @@ pub fn status<T: DeserializeOwned>(client: &mut Client, query: &impl Serialize) 
 /// # Errors
 /// The broker refuses. This needs the Alter permission on the cluster.
 pub fn run<T: DeserializeOwned>(client: &mut Client, link: &str, command: &impl Serialize) -> Result<T> {
-    let malformed = |error: serde_json::Error| Error::Protocol(format!("malformed document: {error}"));
-    let json = serde_json::to_string(command).map_err(malformed)?;
-    let configs: Vec<_> = pieces(&json)
-        .map(|it| AlterableConfig { name: "command", config_operation: 0, value: Some(it) })
-        .collect();
-    let resources = [AlterConfigsResource {
-        resource_type: RESOURCE_TYPE,
-        resource_name: link,
-        configs: configs[..].into(),
-    }];
-    let request = IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false };
-    let response = only(client.call(1, &request)?.responses)?;
-    if response.error_code == ErrorCode::InvalidRequest.code() {
-        return Err(unsupported());
+    client.json_command((RESOURCE_TYPE, link), command)?.ok_or_else(unsupported)
+}
+
+impl Client {
+    /// Send a command as the values of IncrementalAlterConfigs. `None` if the broker does not know the resource type.
+    pub(crate) fn json_command<T: DeserializeOwned>(
+        &mut self,
+        (resource_type, resource_name): (i8, &str),
+        command: &impl Serialize,
+    ) -> Result<Option<T>> {
+        let malformed = |error: serde_json::Error| Error::Protocol(format!("malformed document: {error}"));
+        let json = serde_json::to_string(command).map_err(malformed)?;
+        let configs: Vec<_> = pieces(&json)
+            .map(|it| AlterableConfig { name: "command", config_operation: 0, value: Some(it) })
+            .collect();
+        let resources = [AlterConfigsResource { resource_type, resource_name, configs: configs[..].into() }];
+        let request =
+            IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false };
+        let response = only(self.call(1, &request)?.responses)?;
+        if response.error_code == ErrorCode::InvalidRequest.code() {
+            return Ok(None);
+        }
+        check(response.error_code, response.error_message.as_deref())?;
+        serde_json::from_str(&response.error_message.unwrap_or_default()).map(Some).map_err(malformed)
     }
-    check(response.error_code, response.error_message.as_deref())?;
-    serde_json::from_str(&response.error_message.unwrap_or_default()).map_err(malformed)
 }
 
 fn unsupported() -> Error {

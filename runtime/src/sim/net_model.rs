@@ -22,6 +22,8 @@ pub(super) struct NetModel {
     pub(super) spikes: (f64, Latency),
     /// Pairs of nodes (from, to) between which nothing arrives.
     pub(super) blocked: BTreeSet<(usize, usize)>,
+    /// What packets between two nodes (from, to) take in addition, in nanoseconds.
+    pub(super) distances: BTreeMap<(usize, usize), u64>,
     /// Host names, with their addresses and the time that a lookup takes.
     pub(super) hosts: BTreeMap<String, (Vec<IpAddr>, Duration)>,
     listeners: Slab<ListenerModel>,
@@ -46,6 +48,7 @@ impl Default for NetModel {
             delay: Latency { min: Duration::from_micros(10), max: Duration::from_micros(300) },
             spikes: (0.0, Latency::default()),
             blocked: BTreeSet::new(),
+            distances: BTreeMap::new(),
             hosts: BTreeMap::from([(
                 "localhost".to_owned(),
                 (vec![Ipv4Addr::LOCALHOST.into()], Duration::ZERO),
@@ -391,7 +394,8 @@ impl State {
     }
 
     fn net_transmit(&mut self, connection: Key, end: usize, segment: Segment) {
-        let arrival = self.now_ns + self.net_delay();
+        let [from, to] = self.net_ends(connection, end).map(|it| it.boot.node);
+        let arrival = self.now_ns + self.net_delay() + self.net.distances.get(&(from, to)).unwrap_or(&0);
         let arrival = self.net_ends(connection, end)[0].send(arrival, segment);
         self.net_at(arrival, connection, Event::Deliver { connection, end });
     }

@@ -183,6 +183,13 @@ impl SimWorld {
         self.shared.lock().net.delay = delay;
     }
 
+    /// Delay the packets from node `from` to node `to` by so much more.
+    pub fn set_distance(&self, from: &str, to: &str, delay: Duration) {
+        let mut state = self.shared.lock();
+        let link = (state.node_index(from), state.node_index(to));
+        state.net.distances.insert(link, u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX));
+    }
+
     /// Let a packet take as long as `delay` says with the chance `probability`, 0 to 1.
     pub fn set_net_spikes(&self, probability: f64, delay: Latency) {
         self.shared.lock().net.spikes = (probability, delay);

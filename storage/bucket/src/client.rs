@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream};
@@ -73,6 +74,22 @@ impl Client {
     /// The requests so far.
     pub fn stats(&self) -> &Stats {
         &self.stats
+    }
+
+    /// Run `work` on the calling thread, which must not be a shard.
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        self.handle.block_on(work)
+    }
+
+    /// Run long work on one of the client's threads.
+    pub fn run_aside(&self, work: impl AsyncFnOnce(&Self) + Send + 'static) {
+        let client = self.clone();
+        self.handle.spawn_blocking(move || client.block_on(work(&client)));
+    }
+
+    /// Wait within [`Self::block_on`] or [`Self::run_aside`].
+    pub async fn pause(&self, time: Duration) {
+        tokio::time::sleep(time).await;
     }
 
     fn store(&self) -> impl Future<Output = Result<Arc<dyn ObjectStore>>> + use<> {

@@ -6,6 +6,7 @@
 
 mod client;
 mod directory;
+mod fallback;
 mod location;
 mod probe;
 mod redact;
@@ -18,6 +19,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::LocalBoxStream;
 
 pub use client::Client;
+pub use fallback::WithFallback;
 pub use location::{Credentials, Location};
 pub use stats::Stats;
 

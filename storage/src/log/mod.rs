@@ -15,6 +15,7 @@ pub(crate) mod follower;
 pub(crate) mod leader_epoch_cache;
 mod mirror;
 pub(crate) mod origin;
+pub(crate) mod pin;
 mod producer_transfer;
 pub(crate) mod producers;
 pub(crate) mod read;
@@ -97,6 +98,7 @@ pub struct Log<E: Effects> {
     pub(crate) cuts: Cuts,
     pub(crate) compacted: Compacted,
     pub(crate) damage: Damage<E>,
+    pinned: pin::Pinned,
     /// The shard's list of busy logs has it.
     pub(crate) busy: Cell<bool>,
     pub(crate) append_rate: Cell<append_rate::AppendRate>,
@@ -189,6 +191,7 @@ impl<E: Effects> Log<E> {
             cuts: Cuts::default(),
             compacted: Compacted::default(),
             damage: Damage::default(),
+            pinned: RefCell::default(),
             busy: Cell::new(false),
             append_rate: Cell::default(),
             consumed_ms: Cell::new(None),

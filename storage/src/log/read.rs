@@ -129,15 +129,18 @@ impl<E: Effects> Log<E> {
     /// # Errors
     /// [`ReadError`].
     pub async fn read_bytes(&self, from: Offset, limits: ReadLimits) -> Result<Bytes, ReadError> {
-        let ReadLimits { max_bytes, min_one, up_to } = limits;
+        self.check_range(from)?;
+        self.read_segments(from, limits).await
+    }
+
+    /// The same, whatever the log start is.
+    pub(super) async fn read_segments(&self, from: Offset, limits: ReadLimits) -> Result<Bytes, ReadError> {
+        if (limits.max_bytes == 0 && !limits.min_one) || from >= limits.up_to.min(self.log_end_offset()) {
+            return Ok(Bytes::new());
+        }
         let cuts = self.cuts.count();
-        let read = match self.read_tail(from, max_bytes, min_one, up_to)? {
-            Some(read) => read,
-            None => {
-                let read = self.read_files(from, limits, false, &Uncached).await;
-                self.check_uncut(cuts, read).map_err(|error| self.report_read(error))?
-            }
-        };
+        let read = self.read_files(from, limits, false, &Uncached).await;
+        let read = self.check_uncut(cuts, read).map_err(|error| self.report_read(error))?;
         let mut parts = read.in_memory();
         let first = parts.next().unwrap_or_default();
         let rest: Vec<Bytes> = parts.collect();

@@ -196,7 +196,7 @@ impl<E: Effects> Log<E> {
         let config = self.config();
         let sealed: Vec<_> =
             self.state.borrow().segments.iter().take_while(|segment| segment.is_sealed()).cloned().collect();
-        let (first_dirty, stable) = (self.first_dirty_offset(), self.last_stable_offset());
+        let (first_dirty, stable) = (self.first_dirty_offset(), self.cleanable_end());
         let now_ms = self.shard.effects.clock().unix_ms();
         let mut segments = Vec::with_capacity(sealed.len());
         for segment in sealed {

@@ -6,6 +6,7 @@ mod clean_pieces;
 pub(crate) mod closing;
 pub(crate) mod maintenance;
 pub(crate) mod offload;
+mod pins;
 pub(crate) mod producer_expiry;
 mod release;
 pub(crate) mod removal;

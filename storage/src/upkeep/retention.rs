@@ -275,6 +275,9 @@ impl<E: Effects> Log<E> {
             return Ok(());
         }
         crate::commit::commit_loop::create_file(self, &kept).await?;
+        if !self.may_delete_before(kept.base) {
+            return Ok(());
+        }
         let (gone, start) = {
             let mut state = self.state.borrow_mut();
             let gone = state.segments.remove_first(count);

@@ -40,7 +40,7 @@ impl<E: Effects> Log<E> {
         let surplus = self.surplus_below(&first, config).await?;
         let start = expired.max(surplus).min(limit).max(self.log_start_offset());
         let is_worthwhile = start >= first.next_offset() || self.may_copy_from(&first, start).await?;
-        if !is_worthwhile || self.cuts.count() != cuts {
+        if !is_worthwhile || self.cuts.count() != cuts || !self.may_delete_before(start) {
             return Ok(());
         }
         if start > self.log_start_offset() {

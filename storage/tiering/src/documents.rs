@@ -4,6 +4,8 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use bucket::Bucket;
+use bytes::Bytes;
 use model::Offset;
 use runtime::Effects;
 
@@ -12,6 +14,14 @@ use crate::{Directory, Error, Pointer, Remote, Result};
 
 /// No document that a broker writes comes near this.
 const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
+
+/// The stored bytes of a document.
+pub(crate) async fn fetch(bucket: &dyn Bucket, key: &str, place: Place) -> Result<Bytes> {
+    if !(1..=DOCUMENT_BYTES_MAX).contains(&place.length) {
+        return Err(Error::Damaged(key.to_owned()));
+    }
+    Ok(bucket.get(key, place.position..place.position.saturating_add(place.length)).await?)
+}
 
 /// A decoded document is counted with this multiple of its stored size, plus a constant.
 const DECODED_FACTOR: usize = 4;
@@ -50,12 +60,8 @@ impl<E: Effects> Remote<E> {
         let cached = self.documents.borrow().find(&key);
         let document = match cached {
             Some(document) => document,
-            None if !(1..=DOCUMENT_BYTES_MAX).contains(&place.length) => return Err(Error::Damaged(key)),
             None => {
-                let bytes = self
-                    .bucket
-                    .get(&key, place.position..place.position.saturating_add(place.length))
-                    .await?;
+                let bytes = fetch(&*self.bucket, &key, place).await?;
                 let key = key.clone();
                 Rc::new(self.compute(move || D::decode(&bytes, &key)).await??)
             }

@@ -105,7 +105,7 @@ pub(crate) struct Block {
     pub(crate) max_timestamp: i64,
 }
 
-fn are_contiguous<'a>(mut ranges: impl Iterator<Item = &'a Range<Offset>>) -> bool {
+pub(crate) fn are_contiguous<'a>(mut ranges: impl Iterator<Item = &'a Range<Offset>>) -> bool {
     let mut end = None;
     ranges.all(|range| !range.is_empty() && end.replace(range.end).is_none_or(|end| end == range.start))
 }
@@ -166,7 +166,7 @@ impl Index {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     fn manifest() -> Manifest {
@@ -202,7 +202,7 @@ mod tests {
         assert!(matches!(Index::decode(&seal(vec![2], "k"), "k"), Err(Error::LaterFormat(_))));
     }
 
-    fn fuzz<D: Document>(document: &D, use_it: impl Fn(D)) {
+    pub(crate) fn fuzz<D: Document>(document: &D, use_it: impl Fn(D)) {
         let (good, mut rng) = (document.encode("k"), fastrand::Rng::with_seed(1));
         for _ in 0..20_000 {
             let mut bytes = good.to_vec();

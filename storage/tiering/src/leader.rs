@@ -46,12 +46,14 @@ pub struct View {
     pointer: Pointer,
     policy: Policy,
     needed: Offset,
+    is_backed_up: bool,
 }
 
 impl View {
-    /// Retention keeps the records from `needed` on.
-    pub const fn new(pointer: Pointer, policy: Policy, needed: Offset) -> Self {
-        Self { pointer, policy, needed }
+    /// Retention keeps the records from `needed` on. If the cluster `is_backed_up`, its recovery points may name earlier manifests, and
+    /// the backup deletes the garbage.
+    pub const fn new(pointer: Pointer, policy: Policy, needed: Offset, is_backed_up: bool) -> Self {
+        Self { pointer, policy, needed, is_backed_up }
     }
 }
 
@@ -121,6 +123,10 @@ impl<E: Effects, L: Led> Leader<E, L> {
     /// # Errors
     /// A request has failed. A later sweep finds what is left.
     pub async fn delete_garbage(&mut self) -> Result<bool> {
+        if self.led.view().is_none_or(|it| it.is_backed_up && !planted(Mutant::DeletesTiersOfPoints)) {
+            self.garbage.clear();
+            return Ok(false);
+        }
         let (now, is_full) = (self.remote.effects.clock().now(), self.garbage.len() > GARBAGE_MAX);
         let due =
             Vec::from_iter(self.garbage.extract_if(.., |(at, _)| is_full || now >= *at).map(|(_, key)| key));
@@ -132,7 +138,11 @@ impl<E: Effects, L: Led> Leader<E, L> {
             self.remote.bucket.delete(due).await.map_err(Error::from)
         } else {
             self.next_sweep = now + self.interval * SWEEP_INTERVALS;
-            Box::pin(self.remote.sweep(self.directory, &self.view()?.pointer)).await
+            let view = self.view()?;
+            if view.is_backed_up {
+                return Ok(false);
+            }
+            Box::pin(self.remote.sweep(self.directory, &view.pointer)).await
         };
         outcome.map(|()| true).inspect_err(|_| self.sweep_soon())
     }
@@ -154,7 +164,7 @@ impl<E: Effects, L: Led> Leader<E, L> {
         self.uploaded.iter().map(|it| it.index.position).sum()
     }
 
-    fn expiry(&self, View { pointer, policy, needed }: &View) -> Expiry {
+    fn expiry(&self, View { pointer, policy, needed, .. }: &View) -> Expiry {
         // A segment that is partly uploaded counts only with that part.
         let mut only_local = self.log.bytes_from(self.uploaded_end(pointer).max(pointer.start));
         if planted(Mutant::CountsBothTiers) {

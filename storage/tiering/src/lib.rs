@@ -2,8 +2,10 @@
 //!
 //! The cluster's metadata has a [`Pointer`] for each partition. It names a manifest, which names immutable objects. A [`Leader`] uploads
 //! objects and proposes the next pointer. Any replica reads through its shard's [`Remote`]. `policy`, `pointer` and `claim` decide, and are pure.
+//! [`backup`] keeps recovery points of the whole cluster in the same bucket.
 #![forbid(unsafe_code)]
 
+pub mod backup;
 mod blocks;
 mod claim;
 mod documents;
@@ -22,6 +24,7 @@ mod remote;
 mod revision;
 mod traffic;
 mod upload;
+mod writer;
 
 pub use blocks::{Batches, Read};
 pub use claim::Claim;
@@ -29,7 +32,7 @@ pub use leader::{Leader, Led, SWEEP_INTERVALS, View};
 pub use local::apply_local_retention;
 #[cfg(any(test, feature = "mutants"))]
 pub use mutant::{Mutant, plant};
-pub use names::{Directory, Generation};
+pub use names::{Directory, Generation, is_tiered_key};
 pub use pointer::{Change, Pointer};
 pub use policy::{Limits, Policy};
 pub use remote::{Layout, MEMORY_BYTES_MIN, Remote};
@@ -62,6 +65,12 @@ pub enum Error {
     /// The controller has not confirmed a change. It may have committed it.
     #[error("the controller has not confirmed a change: {0}")]
     Controller(String),
+    /// A log does not take the records of a recovery point.
+    #[error("the log refuses the records: {0}")]
+    Refused(String),
+    /// A request has made no progress for a long time.
+    #[error("the bucket does not respond")]
+    Stalled,
     /// This broker no longer leads the partition, or stops.
     #[error("the work was interrupted")]
     Interrupted,

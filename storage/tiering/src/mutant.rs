@@ -17,4 +17,12 @@ model::mutants! {
     IgnoresOwner,
     /// Lead with a log that ends before the bucket's copy.
     RollsBack,
+    /// Delete the objects of a tiered partition that a recovery point names.
+    DeletesTiersOfPoints,
+    /// Delete the packs that only older points name.
+    DeletesPacksOfPoints,
+    /// Extend the backup of a compacted log although tombstones may be gone.
+    MissesTombstones,
+    /// Restore a frame without verifying its checksum.
+    TrustsPacks,
 }

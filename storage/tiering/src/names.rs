@@ -7,6 +7,11 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const TOPICS: &str = "topics";
 
+/// Whether this is the key of an object of a tiered partition.
+pub fn is_tiered_key(key: &str) -> bool {
+    key.starts_with(TOPICS)
+}
+
 /// A topic from the time when tiering is enabled until it is disabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -52,8 +57,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    pub(crate) fn key(self, Name { number, token }: Name, kind: &str) -> String {
-        format!("{self}/{number:010}-{token:016x}.{kind}")
+    pub(crate) fn key(self, name: Name, kind: &str) -> String {
+        name.key(self, kind)
     }
 }
 
@@ -64,15 +69,19 @@ impl fmt::Display for Directory {
 }
 
 /// Invariant: if the committed manifest with this number does not name an object, no later one does.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Name {
-    /// The manifest that the object was written for.
+    /// The manifest or the recovery point that the object was written for.
     pub(crate) number: u64,
     /// Random, so that two attempts never write the same key.
     pub(crate) token: u64,
 }
 
 impl Name {
+    pub(crate) fn key(self, directory: impl fmt::Display, kind: &str) -> String {
+        format!("{directory}/{:010}-{:016x}.{kind}", self.number, self.token)
+    }
+
     pub(crate) fn of_key(key: &str) -> Option<Self> {
         let (number, token) = key.rsplit_once('/')?.1.split_once('.')?.0.split_once('-')?;
         Some(Self { number: number.parse().ok()?, token: u64::from_str_radix(token, 16).ok()? })

@@ -31,11 +31,13 @@ pub struct Layout {
     pub part_bytes: usize,
     /// The objects in a full page.
     pub page_entries: usize,
+    /// So many small pieces at the end of a log's backup are merged.
+    pub merged_pieces: usize,
 }
 
 impl Default for Layout {
     fn default() -> Self {
-        Self { block_bytes: 1 << 20, part_bytes: 8 << 20, page_entries: 1_000 }
+        Self { block_bytes: 1 << 20, part_bytes: 8 << 20, page_entries: 1_000, merged_pieces: 16 }
     }
 }
 
@@ -83,6 +85,16 @@ impl<E: Effects> Remote<E> {
             seeks: RefCell::default(),
             on_load,
         })
+    }
+
+    /// The sizes in which it stores logs.
+    pub const fn layout(&self) -> Layout {
+        self.layout
+    }
+
+    /// Set the rate limit of the broker's uploads.
+    pub fn limit_uploads(&self, bytes_per_s: u64) {
+        self.traffic.uploads.limit(bytes_per_s);
     }
 
     pub(crate) fn new_name(&self, number: u64) -> Name {

@@ -3,16 +3,14 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use bucket::Upload;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use model::{Offset, ProducerId};
-use runtime::sync::{Permit, oneshot};
 use runtime::{Clock, Effects};
 use storage::{Log, ReadLimits};
 
 use crate::format::{Block, Document, Index, Object, Place};
 use crate::mutant::{Mutant, planted};
+use crate::writer::Writer;
 use crate::{Directory, Error, Remote, Result};
 
 impl<E: Effects> Remote<E> {
@@ -25,13 +23,7 @@ impl<E: Effects> Remote<E> {
         is_wanted: impl Fn() -> bool,
     ) -> Result<Object> {
         let name = self.new_name(number);
-        let mut writer = Writer {
-            remote: self,
-            key: directory.key(name, Index::KIND),
-            upload: None,
-            part: None,
-            sent: Vec::new(),
-        };
+        let mut writer = Writer::new(self, directory.key(name, Index::KIND));
         let mut next = offsets.start.max(log.log_start_offset());
         // If a segment is deleted meanwhile, this list is incomplete, but then the first read fails.
         let mut index = Index { blocks: Vec::new(), aborted: aborted_among(log, next..offsets.end).await? };
@@ -95,79 +87,4 @@ fn to_block(read: &[u8], rest: Range<Offset>, position: u64) -> (Block, Bytes) {
     }
     let length = bytes.len().try_into().expect("a batch has less than 2 GiB");
     (Block { offsets, position, length, checksum: crc32c::crc32c(&bytes), max_timestamp }, bytes.into())
-}
-
-/// Sends an object in one request, or in parts of equal size.
-struct Writer<'a, E: Effects> {
-    remote: &'a Remote<E>,
-    key: String,
-    upload: Option<Box<dyn Upload>>,
-    part: Option<Part>,
-    sent: Vec<oneshot::Receiver<Result<()>>>,
-}
-
-struct Part {
-    pieces: Vec<Bytes>,
-    free_bytes: usize,
-    memory: Permit,
-}
-
-impl<E: Effects> Writer<'_, E> {
-    async fn write(&mut self, mut bytes: Bytes) -> Result<()> {
-        while !bytes.is_empty() {
-            let mut part = match self.part.take() {
-                Some(part) => part,
-                None => Part {
-                    pieces: Vec::new(),
-                    free_bytes: self.remote.layout.part_bytes,
-                    memory: self.remote.parts.acquire(1).await,
-                },
-            };
-            let piece = bytes.split_to(bytes.len().min(part.free_bytes));
-            part.free_bytes -= piece.len();
-            part.pieces.push(piece);
-            if part.free_bytes == 0 {
-                self.send(part).await?;
-            } else {
-                self.part = Some(part);
-            }
-        }
-        Ok(())
-    }
-
-    async fn send(&mut self, Part { pieces, memory, .. }: Part) -> Result<()> {
-        while let Some(outcome) = self.sent.first_mut().and_then(FutureExt::now_or_never) {
-            outcome.map_err(|_| Error::Interrupted)??;
-            drop(self.sent.remove(0));
-        }
-        let upload = match self.upload.take() {
-            Some(upload) => upload,
-            None => self.remote.bucket.upload(&self.key).await?,
-        };
-        let (request, (sender, outcome)) = (self.upload.insert(upload).part(pieces), oneshot::channel());
-        // In a task, because this writer may be waiting for the part's memory.
-        self.remote.effects.spawn(async move {
-            let _abandoned = sender.send(request.await.map_err(Error::from));
-            drop(memory);
-        });
-        self.sent.push(outcome);
-        Ok(())
-    }
-
-    async fn finish(mut self) -> Result<()> {
-        match self.part.take() {
-            Some(Part { pieces, memory: _held, .. }) if self.upload.is_none() => {
-                self.remote.bucket.put(&self.key, pieces).await?
-            }
-            Some(part) => self.send(part).await?,
-            None => {}
-        }
-        for outcome in self.sent {
-            outcome.await.map_err(|_| Error::Interrupted)??;
-        }
-        if let Some(upload) = self.upload {
-            upload.complete().await?;
-        }
-        Ok(())
-    }
 }

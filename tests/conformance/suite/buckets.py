@@ -76,7 +76,9 @@ class S3(Server):
 
     def create(self):
         self.request("", "-X", "PUT")
-        return self.request("/ready", "-X", "PUT", "-H", "content-type: text/plain", "-d", "ready")
+        # It keeps small objects elsewhere, and accepts them before it can store large ones.
+        (self.home / "ready").write_text("ready" * 1_000_000)
+        return self.request("/ready", "-T", self.home / "ready") and self.request("/ready")
 
     def settings(self, prefix, **changed):
         return options(f"s3://acme/{prefix}", **{"endpoint": self.ENDPOINT, "access_key_id": "writer", "secret_access_key": SECRET, **changed})

@@ -118,6 +118,11 @@ SPECIAL = {
         "millrace serve": ready(keeps_running=True),
         "topic describe": Step(wait="millrace topic describe events --json | grep 'local_start\": *1'", prints=("...\nhello",)),
     }, starts_broker=True),
+    "docs/operations/backup.md": Page({
+        "serve --set": ready(keeps_running=True),
+        "--restore-from": Step(keeps_running=True, then="curl -sf http://127.0.0.1:19644/health/ready"),
+        "topic consume": Step(prints=("hello",)),
+    }, starts_broker=True),
     "docs/operations/salvage.md": Page({
         "--dry-run": Step(given=DAMAGED_TOPIC),
         "millrace serve": Step(keeps_running=True, then="millrace topic consume events | tr -d '\\n' | grep -x firstthird"),

@@ -8,6 +8,7 @@ mod ack_timeouts;
 mod admin_rules;
 mod any_node;
 mod away;
+mod backups;
 mod chosen_shards;
 mod clean_stop;
 mod client_quotas;

@@ -4,6 +4,7 @@
 #![expect(clippy::disallowed_methods, reason = "a command has no shard")]
 
 pub(super) mod acl;
+pub(super) mod backup;
 pub(super) mod cluster;
 pub(super) mod connection;
 mod consume;

@@ -229,7 +229,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         if is_stored && !shard.config().is_for_nodes(&session.listener) {
             shard.replicas.up_to_date().await;
         }
-        session.login.borrow_mut().saw_old_users |= is_stored && shard.replicas.may_lag();
+        session.login.borrow_mut().saw_old_users |=
+            is_stored && (shard.replicas.may_lag() || shard.replicas.is_restoring());
         let may_become = |principal: &Principal| {
             session.login.borrow().mechanism.is_none() || *principal == *session.user()
         };

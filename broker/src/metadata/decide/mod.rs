@@ -4,6 +4,7 @@
 pub(crate) mod access;
 mod alter_client_quotas;
 mod alter_partitions;
+pub(crate) mod backup;
 mod broker_roles;
 #[cfg(test)]
 mod brokers_test;
@@ -27,6 +28,7 @@ pub(crate) mod queue_topics;
 mod reassign_replicas;
 mod recover_partitions;
 mod register_broker;
+pub(crate) mod restore;
 #[cfg(test)]
 mod test_image;
 pub(crate) mod tiers;
@@ -100,6 +102,9 @@ pub struct Decision<T> {
     /// What the client is told when they are committed.
     pub outcome: T,
 }
+
+/// The records and the entries of one change, and its outcome.
+pub(crate) type Changes<T> = Result<(Vec<MetadataRecord>, Vec<super::AccessChange>, T), ControllerError>;
 
 /// Partitions that one topic may have.
 pub const PARTITIONS_MAX: usize = 100_000;

@@ -31,7 +31,10 @@ pub(super) fn admit(
     if is_reserved(topic) || existing.is_some_and(|it| it.internal) {
         return Err(refused(format!("The internal topic '{topic}' cannot be tiered.")));
     }
-    settings.insert(TIERED_SINCE.to_owned(), generation.map_or(facts.next_offset, |it| it.since).to_string());
+    settings.insert(
+        TIERED_SINCE.to_owned(),
+        generation.map_or(image.lasting_offset(facts.next_offset), |it| it.since).to_string(),
+    );
     require_level(image, facts, RECOVERY_LEVEL)
 }
 
@@ -77,7 +80,7 @@ impl TierRequest {
     ) -> Result<(Vec<AccessChange>, Claim), ControllerError> {
         let (before, mut entries) = (image.claim().unwrap_or_default(), Vec::new());
         let claim = match self {
-            Self::Claim(token) => before.renewed(token, facts.next_offset),
+            Self::Claim(token) => before.renewed(token, image.lasting_offset(facts.next_offset)),
             Self::Collect(number) => {
                 entries.extend(
                     image.ended_directories().take(CHANGED_AT_ONCE).map(|it| Entry::of_pointer(it, None)),

@@ -30,10 +30,10 @@ const RANDOM_BITS: u32 = 24;
 
 /// This shard's identity. It is only valid once this start of the broker is registered.
 pub(crate) fn gateway_id<E: Effects>(shard: &ShardServices<E>) -> GatewayId {
-    let node = shard.identity.node_id;
+    let (node, image) = (shard.identity.node_id, shard.image());
     GatewayId {
         node: node.0,
-        incarnation: shard.image().broker(node).map_or(0, |broker| incarnation_of(broker)),
+        incarnation: image.broker(node).map_or(0, |broker| incarnation_of(&image, broker)),
         shard: u16::try_from(shard.index).expect("there is one shard for each core"),
     }
 }
@@ -41,7 +41,7 @@ pub(crate) fn gateway_id<E: Effects>(shard: &ShardServices<E>) -> GatewayId {
 /// False if the gateway's broker is unknown, fenced, or has restarted. An image that is older than its registration counts it as alive.
 pub(crate) fn is_alive(image: &MetadataImage, gateway: GatewayId) -> bool {
     image.broker(NodeId(gateway.node)).is_some_and(|broker| {
-        let registered = incarnation_of(broker);
+        let registered = incarnation_of(image, broker);
         registered >> RANDOM_BITS < gateway.incarnation >> RANDOM_BITS
             || (registered == gateway.incarnation && !broker.is_fenced)
     })
@@ -52,7 +52,9 @@ pub(crate) fn is_gone(image: &MetadataImage, store: StoreId) -> bool {
     matches!(store, StoreId::Local(gateway) if !is_alive(image, gateway))
 }
 
-fn incarnation_of(broker: &BrokerImage) -> u64 {
+/// In a restored cluster it is above all that the restored logs name.
+fn incarnation_of(image: &MetadataImage, broker: &BrokerImage) -> u64 {
     let [.., a, b, c] = broker.incarnation.0;
-    broker.epoch.0.cast_unsigned() << RANDOM_BITS | u64::from(u32::from_be_bytes([0, a, b, c]))
+    image.lasting_offset(model::Offset(broker.epoch.0)).0.cast_unsigned() << RANDOM_BITS
+        | u64::from(u32::from_be_bytes([0, a, b, c]))
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::topology::{Parameter, RoutingTable};
+use ::topology::{Change, Parameter, RoutingTable};
 use queue_types::StoreId;
 use relay::{Kind, RelayId, Status};
 use runtime::{Clock, Effects};
@@ -61,6 +61,7 @@ pub(crate) async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, accept: A
                 && store_of(&shard, id).is_some_and(|it| stores.contains(&it))
         });
         relays.retire(&table, &wanted);
+        let is_current = is_current && !shard.replicas.is_restoring();
         if is_current {
             for (id, parameter) in wanted {
                 relays.runners.borrow_mut().entry(id).or_insert_with_key(|id| {
@@ -104,6 +105,27 @@ pub(crate) async fn stop<E: Effects>(shard: &ShardServices<E>) {
     while relays.runners.borrow().values().any(|runner| !runner.has_ended()) {
         shard.effects.clock().sleep(Duration::from_millis(5)).await;
     }
+}
+
+/// Pause every relay of the cluster.
+pub(crate) async fn pause_all<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), ::topology::Error> {
+    if store::count(&shard.image()) == 0 {
+        return Ok(());
+    }
+    let table = topology::current(shard).await?;
+    for ((kind, vhost, name), parameter) in defined(&table) {
+        if let Ok(serde_json::Value::Object(mut fields)) = parameter.value.parse() {
+            fields.insert("paused".to_owned(), true.into());
+            let value = serde_json::Value::Object(fields).to_string();
+            Box::pin(topology::change_for(
+                shard,
+                Change::put_parameter(vhost, kind.component(), &name, value),
+                None,
+            ))
+            .await?;
+        }
+    }
+    Ok(())
 }
 
 /// Start a relay again, if this shard runs it.

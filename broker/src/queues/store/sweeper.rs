@@ -96,6 +96,9 @@ impl Progress {
         if self.swept.is_some_and(|done| done.0 == offset && done >= (offset, thorough, is_idle)) {
             return Ok(());
         }
+        if !log.may_sweep_for(Offset(offset.cast_signed())) {
+            return Ok(());
+        }
         if let Some(batch) = unswept_batch(log, Offset(offset.cast_signed())).await? {
             sweep(partition, batch, thorough).await?;
         }

@@ -94,6 +94,15 @@ kinds! {
     /// Objects that are no longer needed cannot be deleted.
     RemoteDeletionsFailing = "remote_deletions_failing", Warning, Threshold, "objects that it cannot delete from the bucket",
         "They take space in the bucket. `millrace doctor` tests the permission to delete. Deletion resumes by itself.";
+    /// The active controller takes no complete recovery points.
+    BackupFailing = "backup_failing", Warning, Node, "a backup that is failing",
+        "A restore would lose all since the last complete point, which `millrace backup list` shows. `millrace doctor` tests the bucket. Backups resume by themselves.";
+    /// A restore makes no progress. The subject is the partition, if it concerns one.
+    RestoreFailing = "restore_failing", Critical, Node, "a restore that is failing",
+        "The restore retries by itself. `millrace backup verify` tests the point. To use another point, start again with empty data directories.";
+    /// A restore is in progress.
+    Restoring = "restoring", Notice, Threshold, "a restore in progress",
+        "Clients are served once all logs are loaded. Keep the old prefix until this notice ends.";
     /// A directory or a replica is older than what the cluster knows of it, and is catching up. The subject is either.
     RolledBack = "rolled_back", Warning, Degraded, "data that went back in time",
         "The data was restored from an older copy, and counts neither as a replica nor as a vote until it has caught up. Keep the other brokers running until then.";

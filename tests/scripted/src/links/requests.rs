@@ -100,11 +100,11 @@ impl Site {
     }
 
     /// Run a command on the link "l".
-    pub(super) async fn command(&self, command: Value) -> Result<String, String> {
+    pub(crate) async fn command(&self, command: Value) -> Result<String, String> {
         self.alter((LINKS, "l"), "command", &command.to_string()).await
     }
 
-    pub(super) async fn status(&self) -> Value {
+    pub(crate) async fn status(&self) -> Value {
         let resources =
             [DescribeConfigsResource { resource_type: LINKS, resource_name: "{}", configuration_keys: None }];
         let request = DescribeConfigsRequest { resources: resources[..].into(), ..Default::default() };
@@ -206,7 +206,7 @@ impl Site {
     }
 
     /// Commit an offset of partition 0, with a leader epoch that the other cluster does not have.
-    pub(super) async fn commit(&self, group_id: &str, committed_offset: i64, metadata: &str) {
+    pub(crate) async fn commit(&self, group_id: &str, committed_offset: i64, metadata: &str) {
         let partitions = [OffsetCommitRequestPartition {
             partition_index: 0,
             committed_offset,
@@ -224,7 +224,7 @@ impl Site {
     }
 
     /// That offset, with its leader epoch and its metadata.
-    pub(super) async fn committed(&self, group_id: &str) -> Option<(i64, i32, String)> {
+    pub(crate) async fn committed(&self, group_id: &str) -> Option<(i64, i32, String)> {
         let response = self.until("an offset", async |node| {
             self.call(node, 3, &FindCoordinatorRequest { key: group_id, ..Default::default() }).await?;
             self.call(node, 7, &OffsetFetchRequest { group_id, topics: None, ..Default::default() })

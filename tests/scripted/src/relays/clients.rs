@@ -87,7 +87,7 @@ fn distinct(numbers: &[u32]) -> usize {
 }
 
 impl Site {
-    pub(super) async fn declare_queue(&self, limit: Option<i64>) {
+    pub(crate) async fn declare_queue(&self, limit: Option<i64>) {
         let arguments = TableBuf::new(&limit.map_or_else(Table::new, |it| {
             Table::new().with("x-max-length", it).with("x-overflow", "reject-publish")
         }));
@@ -103,7 +103,7 @@ impl Site {
         self.until("a queue", async |node| self.channel(node).await?.call(declare).await).await;
     }
 
-    pub(super) async fn enqueue(&self, numbers: Range<u32>) {
+    pub(crate) async fn enqueue(&self, numbers: Range<u32>) {
         let attempt = async |node| {
             let mut socket = self.channel(node).await?;
             socket.call(Method::TxSelect).await?;
@@ -126,7 +126,7 @@ impl Site {
     }
 
     /// Consume until this many different numbers have arrived.
-    pub(super) async fn dequeue(&self, count: u32) -> Vec<u32> {
+    pub(crate) async fn dequeue(&self, count: u32) -> Vec<u32> {
         let attempt = async |node, numbers: &mut Vec<u32>| {
             let (mut socket, arguments) = (self.channel(node).await?, TableView::default());
             socket.call(Method::BasicQos { prefetch_size: 0, prefetch_count: 2, global: false }).await?;
@@ -155,7 +155,7 @@ impl Site {
         self.collect(attempt).await
     }
 
-    pub(super) async fn publish(&self, topic: &str, numbers: Range<u32>) {
+    pub(crate) async fn publish(&self, topic: &str, numbers: Range<u32>) {
         let attempt = async |node| {
             let mut socket = self.session(node, "").await?;
             for (number, id) in numbers.clone().zip(1..) {
@@ -219,7 +219,7 @@ impl Site {
     }
 
     /// [`Self::dequeue`] for a persistent session, which a count of 0 creates.
-    pub(super) async fn receive(&self, topic: &str, count: u32) -> Vec<u32> {
+    pub(crate) async fn receive(&self, topic: &str, count: u32) -> Vec<u32> {
         let attempt = async |node, numbers: &mut Vec<u32>| {
             let mut socket = self.session(node, "reader").await?;
             if count == 0 {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker::node::simulated::use_bucket;
+use broker::node::simulated::use_buckets;
 use bucket::{Bucket, Error, Request, Upload};
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream};
@@ -20,7 +20,7 @@ use crate::harness::in_world;
 type Objects = BTreeMap<String, Bytes>;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum State {
+pub(crate) enum State {
     Healthy,
     Flaky,
     Down,
@@ -29,36 +29,54 @@ pub(super) enum State {
 }
 
 #[derive(Clone)]
-pub(super) struct SimBucket {
+pub(crate) struct SimBucket {
     node: SimEffects,
-    pub(super) objects: Rc<RefCell<Objects>>,
-    pub(super) state: Rc<Cell<State>>,
+    /// It precedes each key. `file:///simulated` has none, and `file:///NAME` has `NAME:`.
+    prefix: String,
+    pub(crate) objects: Rc<RefCell<Objects>>,
+    pub(crate) state: Rc<Cell<State>>,
     /// Reads of objects other than claims.
-    pub(super) reads: Rc<Cell<usize>>,
+    pub(crate) reads: Rc<Cell<usize>>,
 }
 
 /// The layout is tiny, so that a few records fill several blocks, parts and pages.
-pub(super) fn with_bucket(seed: u64, test: impl AsyncFnOnce(SimWorld, SimBucket) + 'static) {
+pub(crate) fn with_bucket(seed: u64, test: impl AsyncFnOnce(SimWorld, SimBucket) + 'static) {
     struct InUse;
     impl Drop for InUse {
         fn drop(&mut self) {
-            use_bucket(None);
+            use_buckets(None);
         }
     }
     let _in_use = InUse;
     in_world(seed, async move |world| {
         let state = Rc::new(Cell::new(State::Healthy));
-        let bucket =
-            SimBucket { node: world.node("bucket"), objects: Rc::default(), state, reads: Rc::default() };
+        let bucket = SimBucket {
+            node: world.node("bucket"),
+            prefix: String::new(),
+            objects: Rc::default(),
+            state,
+            reads: Rc::default(),
+        };
         let mut layout = Layout::default();
         (layout.block_bytes, layout.part_bytes, layout.page_entries) = (300, 400, 3);
-        use_bucket(Some((Rc::new(bucket.clone()), layout)));
+        layout.merged_pieces = 3;
+        let shared = bucket.clone();
+        use_buckets(Some((Rc::new(move |url| Rc::new(shared.at(url))), layout)));
         Box::pin(test(world, bucket)).await;
     });
 }
 
 impl SimBucket {
-    pub(super) fn keys_with(&self, text: &str) -> Vec<String> {
+    pub(crate) fn at(&self, url: &str) -> Self {
+        let name = url.trim_start_matches("file:///");
+        Self { prefix: if name == "simulated" { String::new() } else { format!("{name}:") }, ..self.clone() }
+    }
+
+    fn full(&self, key: &str) -> String {
+        format!("{}{key}", self.prefix)
+    }
+
+    pub(crate) fn keys_with(&self, text: &str) -> Vec<String> {
         self.objects.borrow().keys().filter(|key| key.contains(text)).cloned().collect()
     }
 
@@ -93,10 +111,11 @@ impl SimBucket {
 
 impl Bucket for SimBucket {
     fn put(&self, key: &str, content: Vec<Bytes>) -> Request<()> {
-        let key = key.to_owned();
+        let (key, content) = (self.full(key), Bytes::from(content.concat()));
         self.request(move |objects| {
             assert!(
-                objects.insert(key.clone(), content.concat().into()).is_none() || key.starts_with("owner"),
+                objects.insert(key.clone(), content.clone()).is_none_or(|it| it == content)
+                    || key.contains("owner/"),
                 "{key} has changed"
             );
             Some(())
@@ -104,7 +123,7 @@ impl Bucket for SimBucket {
     }
 
     fn create(&self, key: &str, content: Bytes) -> Request<bool> {
-        let (key, conflicts_with_itself) = (key.to_owned(), self.misbehaves());
+        let (key, conflicts_with_itself) = (self.full(key), self.misbehaves());
         self.request(move |objects| {
             let is_new = !objects.contains_key(&key);
             objects.entry(key).or_insert(content);
@@ -121,7 +140,7 @@ impl Bucket for SimBucket {
         self.reads.update(|count| count + usize::from(key.starts_with("topics")));
         let index = |number: u64| usize::try_from(number).unwrap();
         let (key, damaged) = (
-            key.to_owned(),
+            self.full(key),
             self.misbehaves().then(|| index(self.node.random() % (range.end - range.start))),
         );
         self.request(move |objects| {
@@ -132,14 +151,21 @@ impl Bucket for SimBucket {
     }
 
     fn list(&self, directory: &str) -> LocalBoxStream<'static, Result<Vec<String>, Error>> {
-        let prefix = format!("{directory}/");
+        let (prefix, own) = (self.full(directory) + "/", self.prefix.len());
         Box::pin(stream::once(self.request(move |objects| {
-            Some(objects.keys().rev().filter(|it| it.starts_with(&prefix)).cloned().collect())
+            Some(
+                objects
+                    .keys()
+                    .rev()
+                    .filter(|it| it.starts_with(&prefix))
+                    .map(|it| it[own..].to_owned())
+                    .collect(),
+            )
         })))
     }
 
     fn directories(&self, directory: &str) -> Request<Vec<String>> {
-        let prefix = format!("{directory}/");
+        let prefix = self.full(directory) + "/";
         self.request(move |objects| {
             let names = objects
                 .keys()
@@ -150,6 +176,7 @@ impl Bucket for SimBucket {
 
     fn delete(&self, keys: Vec<String>) -> Request<()> {
         let is_allowed = self.state.get() != State::DeniesDeletes;
+        let keys = Vec::from_iter(keys.iter().map(|it| self.full(it)));
         self.request(move |objects| is_allowed.then(|| objects.retain(|key, _| !keys.contains(key))))
     }
 }

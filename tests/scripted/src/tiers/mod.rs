@@ -1,6 +1,6 @@
 //! Tiered storage on a simulated bucket.
 
-mod bucket;
-mod requests;
+pub(crate) mod bucket;
+pub(crate) mod requests;
 mod rules;
 mod simulation;

@@ -20,21 +20,21 @@ use crate::quorum::pause;
 const METADATA_DELAY_MS_MAX: u64 = 2_000;
 const POLL_MS: u64 = 20;
 
-pub(super) const LATEST: i64 = -1;
-pub(super) const EARLIEST: i64 = -2;
-pub(super) const MAX_TIMESTAMP: i64 = -3;
-pub(super) const EARLIEST_LOCAL: i64 = -4;
-pub(super) const LATEST_TIERED: i64 = -5;
-pub(super) const PENDING_UPLOAD: i64 = -6;
+pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const MAX_TIMESTAMP: i64 = -3;
+pub(crate) const EARLIEST_LOCAL: i64 = -4;
+pub(crate) const LATEST_TIERED: i64 = -5;
+pub(crate) const PENDING_UPLOAD: i64 = -6;
 
 /// An idempotent producer's batch of two records.
-pub(super) fn batch(number: i32, timestamp: i64, bytes: usize) -> Bytes {
+pub(crate) fn batch(number: i32, timestamp: i64, bytes: usize) -> Bytes {
     let builder =
         RecordBatchBuilder::new(Offset(0)).producer(ProducerId(7), ProducerEpoch(0), Sequence(2 * number));
     builder.record(timestamp, None, Some(&vec![b'v'; bytes])).record(timestamp, None, None).build()
 }
 
-pub(super) fn records_of(fetched: &PartitionData) -> Bytes {
+pub(crate) fn records_of(fetched: &PartitionData) -> Bytes {
     match fetched.records.as_ref().map(|it| it.parts()) {
         Some([RecordsPart::Memory(bytes)]) => bytes.clone(),
         _ => Bytes::new(),
@@ -42,20 +42,20 @@ pub(super) fn records_of(fetched: &PartitionData) -> Bytes {
 }
 
 /// A batch that a consumer has got.
-pub(super) struct Consumed {
-    pub(super) bytes: Bytes,
+pub(crate) struct Consumed {
+    pub(crate) bytes: Bytes,
     /// According to the list in its response.
-    pub(super) is_aborted: bool,
+    pub(crate) is_aborted: bool,
 }
 
 impl Consumed {
-    pub(super) fn batch(&self) -> RecordBatch<'_> {
+    pub(crate) fn batch(&self) -> RecordBatch<'_> {
         RecordBatch::parse(&self.bytes).unwrap()
     }
 }
 
 impl Site {
-    pub(super) async fn tiered(world: &SimWorld, name: &str, size: usize, settings: &[(&str, &str)]) -> Self {
+    pub(crate) async fn tiered(world: &SimWorld, name: &str, size: usize, settings: &[(&str, &str)]) -> Self {
         let usual = [
             ("millrace.remote.url", "file:///simulated"),
             ("remote.log.manager.task.interval.ms", "100"),
@@ -68,11 +68,11 @@ impl Site {
         site
     }
 
-    pub(super) async fn set(&self, key: &str, value: &str) -> Result<String, String> {
+    pub(crate) async fn set(&self, key: &str, value: &str) -> Result<String, String> {
         self.alter((2, "t"), key, value).await
     }
 
-    pub(super) async fn offset(&self, partition_index: i32, timestamp: i64) -> i64 {
+    pub(crate) async fn offset(&self, partition_index: i32, timestamp: i64) -> i64 {
         let partitions = [ListOffsetsPartition { partition_index, timestamp, ..Default::default() }];
         let topics = [ListOffsetsTopic { name: "t", partitions: partitions[..].into() }];
         let request = ListOffsetsRequest {
@@ -87,13 +87,13 @@ impl Site {
         self.until("an offset", attempt).await.offset
     }
 
-    pub(super) async fn until_offset(&self, partition: i32, timestamp: i64, expected: i64) {
+    pub(crate) async fn until_offset(&self, partition: i32, timestamp: i64, expected: i64) {
         let what = format!("offset {expected} for {timestamp}");
         self.until(&what, async |_| (self.offset(partition, timestamp).await == expected).then_some(()))
             .await;
     }
 
-    pub(super) async fn epoch_end(&self, partition: i32, leader_epoch: i32) -> (i32, i64) {
+    pub(crate) async fn epoch_end(&self, partition: i32, leader_epoch: i32) -> (i32, i64) {
         let partitions = [OffsetForLeaderPartition { partition, leader_epoch, ..Default::default() }];
         let topics = [OffsetForLeaderTopic { topic: "t", partitions: partitions[..].into() }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: topics[..].into() };
@@ -104,7 +104,7 @@ impl Site {
         (found.leader_epoch, found.end_offset)
     }
 
-    pub(super) async fn reassign(&self, partition_index: i32, replicas: &[i32]) {
+    pub(crate) async fn reassign(&self, partition_index: i32, replicas: &[i32]) {
         let partitions = [ReassignablePartition { partition_index, replicas: Some(replicas.into()) }];
         let topics = [ReassignableTopic { name: "t", partitions: partitions[..].into() }];
         let request = AlterPartitionReassignmentsRequest { topics: topics[..].into(), ..Default::default() };
@@ -115,7 +115,7 @@ impl Site {
     }
 
     /// One fetch with `read_committed`, of these partitions and offsets.
-    pub(super) async fn fetch(
+    pub(crate) async fn fetch(
         &self,
         node: usize,
         wanted: &[(i32, i64)],
@@ -153,7 +153,12 @@ impl Site {
     }
 
     /// All stable batches, from whichever replicas respond.
-    pub(super) async fn consume(&self, partition: i32) -> Vec<Consumed> {
+    pub(crate) async fn consume(&self, partition: i32) -> Vec<Consumed> {
+        self.consume_log(partition, false).await
+    }
+
+    /// Only a compacted log may have gaps.
+    pub(crate) async fn consume_log(&self, partition: i32, is_compacted: bool) -> Vec<Consumed> {
         let (mut next, end, mut all) =
             (self.offset(partition, EARLIEST).await, self.offset(partition, LATEST).await, Vec::new());
         let is_out_of_range = |it: &PartitionData| it.error_code == ErrorCode::OffsetOutOfRange.code();
@@ -179,7 +184,7 @@ impl Site {
             for batch in model::batches(&records) {
                 let batch = batch.ok().filter(|it| it.verify_crc().is_ok()).expect("a batch has changed");
                 assert!(
-                    (batch.base_offset().0..batch.next_offset().0).contains(&next),
+                    (is_compacted || batch.base_offset().0 <= next) && next < batch.next_offset().0,
                     "offset {next} is missing"
                 );
                 let listed = aborted.iter().position(|it| {

@@ -14,6 +14,7 @@ use net::protocol::describe_configs::{
 use net::protocol::{ApiKey, Encode, ErrorCode, Message, Response, Segment, Writer};
 use runtime::Effects;
 
+use super::backup::{self, TYPE_BACKUP};
 use super::balancer::{self, TYPE_BALANCER};
 use super::config_resources::{Resource, authorize, resource};
 use super::connections::{self, TYPE_CONNECTIONS};
@@ -71,13 +72,15 @@ pub async fn handle<E: Effects>(
             answer.fetched(Box::pin(dependents::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_BALANCER {
             answer.fetched(Box::pin(balancer::describe(shard, context))).await
-        } else if [TYPE_ROUTES, TYPE_CONNECTIONS, TYPE_LINKS].contains(&asked.resource_type)
+        } else if [TYPE_ROUTES, TYPE_CONNECTIONS, TYPE_LINKS, TYPE_BACKUP].contains(&asked.resource_type)
             && request.resources.len() > 1
         {
             Err(ControllerError::new(
                 ErrorCode::InvalidRequest,
                 "This must be the only resource of a request.",
             ))
+        } else if asked.resource_type == TYPE_BACKUP {
+            answer.fetched(Box::pin(backup::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_LINKS {
             answer.fetched(Box::pin(links::describe(shard, context, asked.resource_name))).await
         } else if asked.resource_type == TYPE_ROUTES {

@@ -10,6 +10,7 @@ use net::protocol::incremental_alter_configs::{
 };
 use runtime::Effects;
 
+use super::backup::{self, TYPE_BACKUP};
 use super::balancer::{TYPE_BALANCER, apply};
 use super::config_changes::alter;
 use super::connections::{self, TYPE_CONNECTIONS};
@@ -48,6 +49,9 @@ pub async fn handle<E: Effects>(
             }
             Ok(changes) if asked.resource_type == TYPE_BALANCER => {
                 Box::pin(apply(shard, context, &changes, request.validate_only)).await.map(|()| None)
+            }
+            Ok(changes) if asked.resource_type == TYPE_BACKUP => {
+                Box::pin(backup::request(shard, context, &changes, request.validate_only)).await.map(Some)
             }
             Ok(changes) if asked.resource_type == TYPE_LINKS => {
                 Box::pin(links::run(shard, context, asked.resource_name, &changes, request.validate_only))

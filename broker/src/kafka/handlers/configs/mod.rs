@@ -2,6 +2,7 @@
 
 pub mod alter_client_quotas;
 pub mod alter_configs;
+mod backup;
 mod balancer;
 pub(crate) mod config_changes;
 pub(crate) mod config_resources;
