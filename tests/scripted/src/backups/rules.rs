@@ -270,7 +270,7 @@ fn drill(seed: u64) {
         let (old, peer) = (Site::backed_up(&world, 1, &[]).await, Site::start(&world, "peer", 1, &SETTINGS));
         peer.declare_queue(None).await;
         old.declare_queue(None).await;
-        let source = format!("amqp://guest:guest@{}", peer.addresses[0].ip());
+        let source = format!("amqp://guest:guest@{}?heartbeat=2", peer.addresses[0].ip());
         let shovel = json!({"src-uri": source, "dest-uri": "amqp://", "src-queue": "q", "dest-queue": "q"});
         old.change(Change::put_parameter("/".into(), "shovel", "s", shovel.to_string())).await;
         old.command(json!({"create": {"source": peer.bootstrap()}})).await.unwrap();
@@ -283,6 +283,8 @@ fn drill(seed: u64) {
         pause(&world, 15_000).await;
         new.enqueue(100..101).await;
         assert_eq!(new.dequeue(1).await, [100], "the drill has taken messages");
+        new.change(Change::put_parameter("/".into(), "shovel", "s", shovel.to_string())).await;
+        assert!(new.dequeue(20).await.contains(&0), "the shovel does not resume");
     });
 }
 
