@@ -24,10 +24,11 @@ use crate::shard::services::ShardServices;
 /// The readings of a broker's clock, of which the one with the shortest round trip counts.
 const SAMPLES: usize = 4;
 
-/// The instant is this far ahead, plus a few round trips. That doubles with each attempt that a broker has missed.
+/// The instant is this far ahead, plus a few round trips. A busy shard with many partitions needs longer to mark them.
+/// The limit keeps the allowance for drift, and so each hold, short.
 const LEAD_MIN: Duration = Duration::from_millis(20);
+const LEAD_MAX: Duration = Duration::from_secs(2);
 const LEAD_ROUND_TRIPS: u32 = 3;
-const LEAD_DOUBLINGS_MAX: u32 = 6;
 
 /// The task intervals after which a pack that is mostly dead is rewritten. By default that is an hour.
 const SPARSE_INTERVALS: u32 = 120;
@@ -40,6 +41,8 @@ pub(super) enum Outcome {
     Taken(Summary, Option<String>),
     /// The uploads need another attempt. So many bytes are in the bucket.
     Copying(u64),
+    /// A broker has missed the instant. The next attempt gives it more time.
+    Late,
     /// Some partitions cannot be read as of the instant, for this cause among others.
     Missed(String),
 }
@@ -54,7 +57,7 @@ pub(super) struct Attempts<E: Effects> {
     /// The catalog has no pack up to this number.
     is_fresh_after: Option<u64>,
     failed_loads: u32,
-    lead_doublings: u32,
+    lead: Duration,
 }
 
 /// The cluster as of an instant.
@@ -79,7 +82,7 @@ impl<E: Effects> Attempts<E> {
             catalog: None,
             is_fresh_after: None,
             failed_loads: 0,
-            lead_doublings: 0,
+            lead: LEAD_MIN,
         }
     }
 
@@ -139,7 +142,7 @@ impl<E: Effects> Attempts<E> {
     pub(super) async fn take(&mut self, may_be_partial: bool) -> anyhow::Result<Outcome> {
         let term = self.controller.term();
         let number = self.begin().await?.0.number;
-        let instant = self.choose_instant(number).await?;
+        let Some(instant) = self.choose_instant(number).await? else { return Ok(Outcome::Late) };
         let age = crate::tiers::task_interval(&self.shard) * SPARSE_INTERVALS;
         let (image, layout, now_ms) = (Arc::clone(&instant.image), self.remote.layout(), instant.unix_ms);
         let old_ms = now_ms.saturating_sub_unsigned(millis(age));
@@ -175,13 +178,14 @@ impl<E: Effects> Attempts<E> {
         }
     }
 
-    async fn choose_instant(&mut self, attempt: u64) -> anyhow::Result<Instant> {
+    /// `None` if more time may help.
+    async fn choose_instant(&mut self, attempt: u64) -> anyhow::Result<Option<Instant>> {
         let (shard, clock) = (&self.shard, self.shard.effects.clock());
         let nodes = Vec::from_iter(shard.image().brokers().filter(|it| !it.is_fenced).map(|it| it.id));
         let samples = join_all(nodes.iter().map(|node| self.read_clock(*node))).await;
         let slowest =
             samples.iter().flatten().flatten().map(|(_, slowest)| *slowest).max().unwrap_or_default();
-        let lead = LEAD_MIN * (1 << self.lead_doublings) + slowest * LEAD_ROUND_TRIPS;
+        let lead = self.lead + slowest * LEAD_ROUND_TRIPS;
         let (unix_ms, instant) = (clock.unix_ms().saturating_add_unsigned(millis(lead)), clock.now() + lead);
         let hold_max = shard.config().backup_hold_max();
         let marks = nodes.iter().zip(&samples).map(async |(node, sample)| {
@@ -195,13 +199,14 @@ impl<E: Effects> Attempts<E> {
         let (image, marks) = join(self.controller.image_at(instant), join_all(marks)).await;
         let was_late = image.is_none()
             || marks.iter().any(|it| it.as_ref().is_err_and(|it| it.ends_with(super::leaders::LATE)));
-        self.lead_doublings = if was_late {
-            LEAD_DOUBLINGS_MAX.min(self.lead_doublings + 1)
-        } else {
-            self.lead_doublings.saturating_sub(1)
-        };
+        if !was_late {
+            self.lead = LEAD_MIN.max(self.lead * 15 / 16);
+        } else if self.lead < LEAD_MAX {
+            self.lead = LEAD_MAX.min(self.lead * 4);
+            return Ok(None);
+        }
         let (image, metadata_end) = image.context("the controller was too slow to meet the instant")?;
-        Ok(Instant { unix_ms, image, metadata_end, marked: nodes.into_iter().zip(marks).collect() })
+        Ok(Some(Instant { unix_ms, image, metadata_end, marked: nodes.into_iter().zip(marks).collect() }))
     }
 
     /// The best sample and the longest round trip. `None` for this node.

@@ -156,6 +156,9 @@ impl Failures {
                         .replace(Some(format!("still uploading; {} MiB are in the bucket", bytes >> 20))),
                 );
             }
+            Ok(Outcome::Late) => {
+                return tracing::debug!("a broker has missed the instant; allowing more time");
+            }
             Ok(Outcome::Missed(cause)) => cause,
             Err(error) => format!("{error:#}"),
         };
