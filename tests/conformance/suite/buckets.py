@@ -1,12 +1,14 @@
-"""Object stores inside the test's own network namespace. Each has the `settings` with which a broker uses it."""
+"""Object stores inside the test's own network namespace, or on loopback. Each has the `settings` with which a broker uses it."""
 import base64
 import email.utils
 import hmac
 import json
 import os
+import pathlib
 import subprocess
 
 from . import families
+from .broker import free_address
 from .cluster import until
 from .network import OWN_IP
 from .reference_brokers import installed
@@ -59,29 +61,35 @@ class Server:
 class S3(Server):
     """SeaweedFS. The key `reader` may not write."""
 
-    ENDPOINT = f"http://{OWN_IP}:8333"
+    SIGNED = ("--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"writer:{SECRET}", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD")
 
-    def __init__(self, home):
+    def __init__(self, home, ip=OWN_IP):
+        ports = {f"{name}.port{kind}": free_address().split(":")[1] for name in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")}
+        self.endpoint = f"http://{ip}:{ports['s3.port']}"
+        # Its parts talk through these, so two servers need different ports even in different network namespaces.
+        self.sockets = [pathlib.Path(f"/tmp/seaweedfs-{name.split('.')[0]}-grpc-{port}.sock") for name, port in ports.items() if "grpc" in name]
         super().__init__(home, [
-            installed("seaweedfs", "4.18") / "bin/weed", "-logtostderr", "server", f"-dir={home}", f"-ip={OWN_IP}", "-master.telemetry=false",
+            installed("seaweedfs", "4.18") / "bin/weed", "-logtostderr", "server", f"-dir={home}", f"-ip={ip}", "-master.telemetry=false",
             "-master.peers=none", "-master.volumeSizeLimitMB=1024", "-volume.max=100", "-s3", "-s3.config=s3.json", "-s3.iam=false",
-            "-s3.port.iceberg=0", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"])
+            "-s3.port.iceberg=0", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock", *(f"-{name}={port}" for name, port in ports.items())])
         rights = {"writer": ["Admin", "Read", "Write", "List"], "reader": ["Read", "List"]}
         users = [{"name": name, "credentials": [{"accessKey": name, "secretKey": SECRET}], "actions": rights[name]} for name in rights]
         (home / "s3.json").write_text(json.dumps({"identities": users}))
 
+    def __exit__(self, *_):
+        super().__exit__()
+        for path in self.sockets:
+            path.unlink(missing_ok=True)
+
     def request(self, path, *more):
-        return curl("--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"writer:{SECRET}", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD",
-                    f"{self.ENDPOINT}/acme{path}", *more)
+        return curl(*self.SIGNED, f"{self.endpoint}/acme{path}", *more)
 
     def create(self):
         self.request("", "-X", "PUT")
-        # It keeps small objects elsewhere, and accepts them before it can store large ones.
-        (self.home / "ready").write_text("ready" * 1_000_000)
-        return self.request("/ready", "-T", self.home / "ready") and self.request("/ready")
+        return self.request("/ready", "-X", "PUT", "-H", "content-type: text/plain", "-d", "ready")
 
     def settings(self, prefix, **changed):
-        return options(f"s3://acme/{prefix}", **{"endpoint": self.ENDPOINT, "access_key_id": "writer", "secret_access_key": SECRET, **changed})
+        return options(f"s3://acme/{prefix}", **{"endpoint": self.endpoint, "access_key_id": "writer", "secret_access_key": SECRET, **changed})
 
     def has_records(self, prefix):
         return ".log<" in self.request(f"?prefix={prefix}")
