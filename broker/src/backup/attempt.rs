@@ -141,8 +141,8 @@ impl<E: Effects> Attempts<E> {
     /// Try to take a point.
     pub(super) async fn take(&mut self, may_be_partial: bool) -> anyhow::Result<Outcome> {
         let term = self.controller.term();
-        let number = self.begin().await?.0.number;
-        let Some(instant) = self.choose_instant(number).await? else { return Ok(Outcome::Late) };
+        let (BackupState { number, .. }, claim) = self.begin().await?;
+        let Some(instant) = self.choose_instant(number, claim).await? else { return Ok(Outcome::Late) };
         let age = crate::tiers::task_interval(&self.shard) * SPARSE_INTERVALS;
         let (image, layout, now_ms) = (Arc::clone(&instant.image), self.remote.layout(), instant.unix_ms);
         let old_ms = now_ms.saturating_sub_unsigned(millis(age));
@@ -167,9 +167,12 @@ impl<E: Effects> Attempts<E> {
         }
         let cause = missing.first().map(|(log, cause)| {
             let topic = instant.image.topic_by_id(log.topic()).map_or("", |it| &it.name);
-            let others =
-                if missing.len() > 1 { format!(" and {} more", missing.len() - 1) } else { String::new() };
-            format!("{topic}-{}{others} cannot be copied: {cause}", log.partition())
+            let others = if missing.len() > 1 {
+                format!(" ({} partitions in all)", missing.len())
+            } else {
+                String::new()
+            };
+            format!("{topic}-{} cannot be copied: {cause}{others}", log.partition())
         });
         match cause {
             _ if complete + missing.len() < instant.image.partition_count() => Ok(Outcome::Copying(bytes)),
@@ -179,10 +182,18 @@ impl<E: Effects> Attempts<E> {
     }
 
     /// `None` if more time may help.
-    async fn choose_instant(&mut self, attempt: u64) -> anyhow::Result<Option<Instant>> {
+    async fn choose_instant(&mut self, attempt: u64, claim: Claim) -> anyhow::Result<Option<Instant>> {
         let (shard, clock) = (&self.shard, self.shard.effects.clock());
         let nodes = Vec::from_iter(shard.image().brokers().filter(|it| !it.is_fenced).map(|it| it.id));
-        let samples = join_all(nodes.iter().map(|node| self.read_clock(*node))).await;
+        let others = Vec::from_iter(nodes.iter().filter(|it| **it != shard.identity.node_id));
+        let found =
+            join_all(others.iter().map(|node| ask::<_, ()>(shard, **node, Call::FindClaim(claim)))).await;
+        let found = BTreeMap::from_iter(others.into_iter().zip(found));
+        let samples = nodes.iter().map(async |node| {
+            found.get(node).cloned().transpose()?;
+            self.read_clock(*node).await
+        });
+        let samples = join_all(samples).await;
         let slowest =
             samples.iter().flatten().flatten().map(|(_, slowest)| *slowest).max().unwrap_or_default();
         let lead = self.lead + slowest * LEAD_ROUND_TRIPS;
@@ -263,6 +274,7 @@ impl<E: Effects> Attempts<E> {
         missing: usize,
     ) -> anyhow::Result<Summary> {
         let Instant { unix_ms, image, metadata_end, .. } = instant;
+        let cluster = image.lasting_cluster_id(&self.shard.identity.cluster_id);
         let point = self.with_catalog(move |catalog| {
             let snapshot = Snapshot {
                 image: MetadataImage::clone(&image),
@@ -271,7 +283,7 @@ impl<E: Effects> Attempts<E> {
             };
             snapshot
                 .encode(LeaderEpoch(0), unix_ms)
-                .map(|metadata| Point::new(metadata, metadata_end, catalog))
+                .map(|metadata| Point::new(metadata, metadata_end, catalog, cluster))
         });
         let point = point.await??;
         let summary = self.remote.store_point(number, unix_ms, missing as u64, point).await?;

@@ -8,6 +8,7 @@ use replication::link::{LeaderReply, LeaderRequest};
 use runtime::{Clock, Effects};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tiering::Claim;
 use tiering::backup::{Order, Window};
 
 use super::{leaders, restore};
@@ -44,6 +45,8 @@ pub(super) enum Call {
     HasLoaded,
     /// Abort the transactions that were open at the restored point.
     AbortTransactions,
+    /// Check that the broker's bucket is the controller's.
+    FindClaim(Claim),
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
@@ -98,10 +101,8 @@ pub(crate) async fn answer_node<E: Effects>(shard: &Rc<ShardServices<E>>, body: 
             let sums = all.iter().fold((0, 0), |sum, it| (sum.0 + it.remote_bytes, sum.1 + it.lag_bytes));
             encode(&Ok::<(u64, u64), String>(sums))
         }
-        Some(Call::HasLoaded) => {
-            let all = shard.call_all(|shard| async move { shard.replicas.has_loaded_all() }).await;
-            encode(&Ok::<bool, String>(!all.contains(&false)))
-        }
+        Some(Call::HasLoaded) => encode(&restore::has_loaded(shard).await),
+        Some(Call::FindClaim(claim)) => encode(&leaders::find_claim(shard, claim).await),
         Some(Call::AbortTransactions) => encode(&restore::abort_transactions(shard).await),
         None => Bytes::new(),
     }

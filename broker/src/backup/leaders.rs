@@ -11,9 +11,10 @@ use replication::lane::PartitionKey;
 use runtime::sync::{Notify, oneshot};
 use runtime::{Clock, Effects, Monotonic, yield_now};
 use storage::LogPin;
-use tiering::Remote;
 use tiering::backup::{Order, Report, Source, Window};
+use tiering::{Claim, Remote};
 
+use crate::config::remote::URL;
 use crate::metadata::is_queue_topic;
 use crate::replicas::tier::NO_BUCKET;
 use crate::shard::services::ShardServices;
@@ -65,6 +66,15 @@ impl Attempt {
         }
         self.end();
     }
+}
+
+pub(super) async fn find_claim<E: Effects>(shard: &Rc<ShardServices<E>>, claim: Claim) -> Result<(), String> {
+    let found = shard.call(0, move |shard| async move {
+        let remote = shard.replicas.tiers().remote.get().ok_or(NO_BUCKET)?;
+        let outcome = Box::pin(remote.find_claim(claim)).await;
+        outcome.map_err(|error| format!("it cannot read what the controller has written to {URL}: {error}"))
+    });
+    found.await
 }
 
 pub(super) async fn mark<E: Effects>(

@@ -143,7 +143,7 @@ impl Failures {
                         format_args!("the last point is partial: {cause}"),
                     );
                 } else {
-                    tracing::debug!(point = point.number, bytes = point.bytes, "took a recovery point");
+                    tracing::info!(point = point.number, bytes = point.bytes, "took a recovery point");
                     problems.clear(Kind::BackupFailing, Subject::Broker);
                 }
                 return drop(self.cause.replace(cause));

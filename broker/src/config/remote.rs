@@ -12,6 +12,7 @@ use super::{BrokerConfig, ConfigError, ConfigErrorKind, Settings};
 
 pub(crate) const URL: &str = "millrace.remote.url";
 pub(crate) const RESTORE_FROM: &str = "millrace.restore.from";
+pub(crate) const RESTORE_BROKERS: &str = "millrace.restore.brokers";
 pub(crate) const RESTORE_POINT: &str = "millrace.restore.point";
 pub(crate) const BACKUP_INTERVAL: &str = "millrace.backup.interval.ms";
 pub(super) const CREDENTIALS: &str = "millrace.remote.credentials";
@@ -91,6 +92,23 @@ impl RemoteStorage {
         Ok(self.client.get_or_init(|| client))
     }
 
+    /// The parts of the URL, with `.` and `..` resolved.
+    fn parts(&self) -> Vec<&str> {
+        let mut parts = Vec::new();
+        for part in self.location.url().split('/') {
+            match part {
+                "" | "." => {}
+                ".." => _ = parts.pop(),
+                _ => parts.push(part),
+            }
+        }
+        parts
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.parts().into_iter().zip(other.parts()).all(|(own, other)| own == other)
+    }
+
     pub(crate) fn client(&self) -> Option<&Client> {
         self.client.get()
     }
@@ -98,7 +116,7 @@ impl RemoteStorage {
 
 impl PartialEq for RemoteStorage {
     fn eq(&self, other: &Self) -> bool {
-        self.location.url().trim_end_matches('/') == other.location.url().trim_end_matches('/')
+        self.parts() == other.parts()
     }
 }
 
@@ -113,6 +131,11 @@ impl BrokerConfig {
         self.layers.restore.as_ref()
     }
 
+    /// 0 if it is not set.
+    pub(crate) fn restore_brokers(&self) -> usize {
+        text(&self.layers.fixed, RESTORE_BROKERS).parse().unwrap_or(0)
+    }
+
     pub(super) fn load_buckets(&mut self) -> Result<(), ConfigError> {
         let settings = &self.layers.fixed;
         let (own, source) =
@@ -123,9 +146,9 @@ impl BrokerConfig {
             point => parse_choice(point)
                 .map_err(|advice| invalid(format!("{RESTORE_POINT} is invalid: {advice}")))?,
         };
-        if own.is_some() && own == source {
+        if own.as_ref().zip(source.as_ref()).is_some_and(|(own, source)| own.overlaps(source)) {
             return Err(invalid(format!(
-                "{RESTORE_FROM} and {URL} are the same; give the restored cluster a new prefix"
+                "{RESTORE_FROM} and {URL} are the same, or one is inside the other; give the restored cluster a new prefix"
             )));
         }
         if own.is_none() && !self.backup_interval().is_zero() {

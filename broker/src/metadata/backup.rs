@@ -35,6 +35,8 @@ pub(crate) struct Restore {
     pub(crate) point: Summary,
     /// Where the old cluster's metadata log ended.
     pub(crate) metadata_end: Offset,
+    /// As [`tiering::backup::Point::cluster`].
+    pub(crate) cluster: String,
     /// How many items of the point's metadata are committed. `None` once all are.
     pub(crate) imported: Option<usize>,
     /// The brokers whose replicas take no role until their logs are loaded.
@@ -79,6 +81,11 @@ impl MetadataImage {
     /// in the bucket or in other logs are stored in this form.
     pub(crate) fn lasting_offset(&self, offset: Offset) -> Offset {
         offset.plus(self.restore().map_or(0, |it| it.metadata_end.0))
+    }
+
+    /// The cluster id that other brokers know this cluster's bridges and shovels by. A restore keeps it.
+    pub(crate) fn lasting_cluster_id(&self, own: &str) -> String {
+        self.restore().map_or(own, |it| &it.cluster).to_owned()
     }
 
     /// Keep the decoded form of a restore's record, because each role and each queue connection needs it.

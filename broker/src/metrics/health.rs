@@ -12,7 +12,7 @@ use super::shard_stats::ShardStats;
 use crate::logging::Escaped;
 
 /// The answer while the broker is not ready; its log has the reason.
-const NOT_READY: &str = "starting or stopping, opening logs, waiting to join a cluster, refused by the cluster, or waiting for a stalled disk or a full one; see the log\n";
+const NOT_READY: &str = "starting or stopping, opening logs, restoring a backup, waiting to join a cluster, refused by the cluster, or waiting for a stalled disk or a full one; see the log\n";
 
 /// A list is renewed every second, unless a shard hangs.
 const AGE_MAX: Duration = Duration::from_secs(20);

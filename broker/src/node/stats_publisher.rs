@@ -70,7 +70,7 @@ pub async fn announce_ready<E: Effects>(
         }
         let has_peers = controller.others().await.is_ok();
         while has_peers && !services.stopping() && !controller.is_leaving() {
-            readiness.set(controller.is_available());
+            readiness.set(controller.is_available() && !services.replicas.is_restoring());
             services.effects.clock().sleep(READINESS_INTERVAL).await;
         }
     });

@@ -20,6 +20,7 @@ clusterDomain: cluster.local
 #   millrace.backup.interval.ms: 1m
 # To restore, install a new release with a new millrace.remote.url and:
 #   millrace.restore.from: s3://acme/prod
+#   millrace.restore.brokers: 3
 settings: {}
 # Further environment variables, in Kubernetes' form. A setting can refer to one as ${env:NAME}.
 env: []

@@ -92,14 +92,14 @@ impl Client {
         tokio::time::sleep(time).await;
     }
 
-    fn store(&self) -> impl Future<Output = Result<Arc<dyn ObjectStore>>> + use<> {
+    fn store(&self, operation: Operation) -> impl Future<Output = Result<Arc<dyn ObjectStore>>> + use<> {
         let location = Arc::clone(&self.location);
         async move {
             let root = match &location.store {
                 Store::Cloud(store) => return Ok(Arc::clone(store)),
                 Store::Directory(root) => root.clone(),
             };
-            Ok(Arc::new(spawn_blocking(move || directory::open(&root)).await??) as _)
+            spawn_blocking(move || directory::open(&root, matches!(operation, Operation::Put))).await?
         }
     }
 
@@ -123,14 +123,14 @@ impl Client {
 
 impl Bucket for Client {
     fn put(&self, key: &str, content: Vec<Bytes>) -> Request<()> {
-        let (store, path) = (self.store(), Path::from(key));
+        let (store, path) = (self.store(Operation::Put), Path::from(key));
         self.run(Operation::Put, async move {
             store.await?.put(&path, PutPayload::from_iter(content)).await.map(drop)
         })
     }
 
     fn create(&self, key: &str, content: Bytes) -> Request<bool> {
-        let (store, path) = (self.store(), Path::from(key));
+        let (store, path) = (self.store(Operation::Put), Path::from(key));
         self.run(Operation::Put, async move {
             match store.await?.put_opts(&path, content.into(), PutMode::Create.into()).await {
                 Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
@@ -140,18 +140,19 @@ impl Bucket for Client {
     }
 
     fn upload(&self, key: &str) -> Request<Box<dyn Upload>> {
-        let (store, path, client) = (self.store(), Path::from(key), self.clone());
+        let (store, path, client) = (self.store(Operation::Put), Path::from(key), self.clone());
         let begun = self.run(Operation::Put, async move { store.await?.put_multipart(&path).await });
         Box::pin(async move { Ok(Box::new(Parts { upload: Some(begun.await?), client }) as _) })
     }
 
     fn get(&self, key: &str, range: Range<u64>) -> Request<Bytes> {
-        let (store, path) = (self.store(), Path::from(key));
+        let (store, path) = (self.store(Operation::Get), Path::from(key));
         self.run(Operation::Get, async move { store.await?.get_range(&path, range).await })
     }
 
     fn list(&self, directory: &str) -> LocalBoxStream<'static, Result<Vec<String>, Error>> {
-        let (store, path, (sender, mut receiver)) = (self.store(), Path::from(directory), mpsc::channel(1));
+        let (store, path, (sender, mut receiver)) =
+            (self.store(Operation::List), Path::from(directory), mpsc::channel(1));
         let on_disk =
             if let Store::Directory(root) = &self.location.store { Some(root.join(directory)) } else { None };
         let listing = self.run(Operation::List, async move {
@@ -170,7 +171,7 @@ impl Bucket for Client {
     }
 
     fn directories(&self, directory: &str) -> Request<Vec<String>> {
-        let (store, path) = (self.store(), Path::from(directory));
+        let (store, path) = (self.store(Operation::List), Path::from(directory));
         self.run(Operation::List, async move {
             let found = store.await?.list_with_delimiter(Some(&path)).await?.common_prefixes;
             Ok(found.iter().filter_map(Path::filename).map(str::to_owned).collect())
@@ -178,7 +179,7 @@ impl Bucket for Client {
     }
 
     fn delete(&self, keys: Vec<String>) -> Request<()> {
-        let store = self.store();
+        let store = self.store(Operation::Delete);
         self.run(Operation::Delete, async move {
             let mut outcomes =
                 store.await?.delete_stream(stream::iter(keys).map(|key| Ok(Path::parse(key)?)).boxed());

@@ -2,19 +2,26 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
+use object_store::memory::InMemory;
 
 /// An unfinished file that has not changed for so long belongs to no running upload.
 const ABANDONED_AFTER: Duration = Duration::from_hours(12);
 
-pub(crate) fn open(root: &Path) -> object_store::Result<LocalFileSystem> {
+/// Only a request that `writes` creates the directory.
+pub(crate) fn open(root: &Path, writes: bool) -> object_store::Result<Arc<dyn ObjectStore>> {
+    if !writes && matches!(root.try_exists(), Ok(false)) {
+        return Ok(Arc::new(InMemory::new()));
+    }
     fs::create_dir_all(root).map_err(|error| object_store::Error::Generic {
         store: "directory",
         source: format!("cannot create {}: {error}", root.display()).into(),
     })?;
-    Ok(LocalFileSystem::new_with_prefix(root)?.with_fsync(true).with_automatic_cleanup(true))
+    Ok(Arc::new(LocalFileSystem::new_with_prefix(root)?.with_fsync(true).with_automatic_cleanup(true)))
 }
 
 /// Delete the files named `KEY#NUMBER` that a killed broker has left below `directory`. The library's listings hide them.

@@ -36,6 +36,26 @@ impl<E: Effects> Remote<E> {
         }
     }
 
+    /// Check that this node's bucket is the one in which another node has just stored a claim.
+    ///
+    /// # Errors
+    /// It is another, or the request has failed.
+    pub async fn find_claim(&self, claim: Claim) -> Result<()> {
+        if self.unless_stalled(self.has_claim(claim.number, claim.token)).await? {
+            return Ok(());
+        }
+        Err(Error::Refused("the prefix belongs to another cluster".to_owned()))
+    }
+
+    /// Whether any cluster has claimed the prefix.
+    ///
+    /// # Errors
+    /// The listing has failed.
+    pub async fn is_claimed(&self) -> Result<bool> {
+        let keys = self.bucket.list(OWNER).try_any(async |keys| !keys.is_empty());
+        self.unless_stalled(async { Ok(keys.await?) }).await
+    }
+
     async fn store_claim(&self, claim: Claim) -> Result<()> {
         if planted(Mutant::IgnoresOwner) {
             return Ok(());

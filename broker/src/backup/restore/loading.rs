@@ -8,7 +8,7 @@ use replication::lane::PartitionKey;
 use runtime::{Clock, Effects};
 use tiering::backup::{LogId, Point};
 
-use super::{RETRY_PAUSE, Source, TICK};
+use super::{RETRY_PAUSE, START_AGAIN, Source, TICK};
 use crate::health::{Kind, Raised, Subject};
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
@@ -89,7 +89,7 @@ fn report<E: Effects>(shard: &ShardServices<E>, subject: Subject, error: &dyn st
     if let Some(left_out) = shard.failure_lines.next(shard.effects.clock().now()) {
         let partition =
             if let Subject::Partition(it) = &subject { Some(tracing::field::display(it)) } else { None };
-        tracing::warn!(partition, %error, left_out, "cannot load from the recovery point; retrying");
+        tracing::warn!(partition, %error, left_out, "cannot load from the recovery point, and retrying; {START_AGAIN}");
     }
     shard.replicas.problems().raise_scoped(Kind::RestoreFailing, subject, error)
 }

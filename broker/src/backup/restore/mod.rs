@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use futures_util::lock::Mutex;
 use runtime::{Clock, Effects};
 use tiering::Remote;
-use tiering::backup::{Point, Summary};
+use tiering::backup::{Choice, Point, Summary};
 
 use crate::config::remote::{RESTORE_FROM, memory_bytes};
 use crate::controller::Controller;
@@ -30,6 +30,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The timeout that a transactional id has until its producer starts.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+
+const START_AGAIN: &str = "to use another point, start all nodes again with empty data directories";
 
 /// The old prefix. A shard has this only if its settings name one.
 struct Source<E: Effects> {
@@ -89,6 +91,11 @@ pub(crate) async fn until_restored<E: Effects>(
     Ok(())
 }
 
+pub(super) async fn has_loaded<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<bool, String> {
+    shard.config().restore_source().ok_or("it was started without --restore-from")?;
+    Ok(!shard.call_all(|shard| async move { shard.replicas.has_loaded_all() }).await.contains(&false))
+}
+
 /// Read a point, or share the one that another shard has read.
 async fn point<E: Effects>(shard: &Rc<ShardServices<E>>, summary: Summary) -> anyhow::Result<Arc<Point>> {
     let read = move |shard: Rc<ShardServices<E>>| async move {
@@ -112,13 +119,16 @@ async fn report_progress<E: Effects>(shard: Rc<ShardServices<E>>) {
         let parts = shard.call_all(|shard| async move { loading::progress(&shard) }).await;
         let [done, total] = [0, 1].map(|at| parts.iter().map(|it| it[at]).sum::<u64>() >> 20);
         let state = match shard.image().restore() {
-            None => "waiting for the brokers and for the recovery point".to_owned(),
+            None => "waiting for the active controller to begin; every node needs --restore-from".to_owned(),
             Some(it) if it.imported.is_some() => "importing the metadata".to_owned(),
             Some(it) if it.loading.contains(&shard.identity.node_id) => {
                 format!("loading logs: {done} of {total} MiB")
             }
             Some(it) if !it.loading.is_empty() => {
-                format!("waiting for {} other brokers to load their logs", it.loading.len())
+                format!(
+                    "waiting for the logs of brokers {:?}",
+                    Vec::from_iter(it.loading.iter().map(|it| it.0))
+                )
             }
             Some(it) if !it.serves_clients => {
                 "aborting open transactions, and pausing shovels and bridges".to_owned()
@@ -130,7 +140,10 @@ async fn report_progress<E: Effects>(shard: Rc<ShardServices<E>>) {
             tracing::info!("restoring: {state}");
         }
         problems.raise(Kind::Restoring, Subject::Broker, state);
-        was_restoring |= shard.image().restore().is_some_and(|it| it.needs_source());
+        if let Some(restore) = shard.image().restore().filter(|it| !was_restoring && it.needs_source()) {
+            was_restoring = true;
+            warn_about(&shard, restore.point);
+        }
         clock.sleep(RETRY_PAUSE / 4).await;
     }
     problems.clear(Kind::Restoring, Subject::Broker);
@@ -139,6 +152,23 @@ async fn report_progress<E: Effects>(shard: Rc<ShardServices<E>>) {
             point = restore.point.number,
             url = restore.url,
             "the restore is complete, and no longer needs the old prefix"
+        );
+    }
+}
+
+fn warn_about<E: Effects>(shard: &ShardServices<E>, point: Summary) {
+    let choice = shard.config().restore_source().map(|it| it.choice).filter(|it| *it != Choice::Newest);
+    if choice.is_some_and(|it| it.among(&[point]).is_none()) {
+        tracing::warn!(
+            point = point.number,
+            "ignoring --restore-point, because the restore of another point has begun; {START_AGAIN}"
+        );
+    }
+    if point.missing > 0 {
+        tracing::warn!(
+            point = point.number,
+            partitions = point.missing,
+            "the point is partial: some partitions lack their latest records, and transactions may be torn"
         );
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -10,12 +9,14 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{NodeId, Offset};
 use runtime::{Clock, Effects, Monotonic};
+use tiering::Directory;
 use tiering::backup::Summary;
 
 use super::{RETRY_PAUSE, Source, TICK};
 use crate::backup::calls::{Call, ask};
 use crate::backup::verification::choose;
-use crate::config::remote::URL;
+use crate::config::NodeRole;
+use crate::config::remote::{RESTORE_BROKERS, URL};
 use crate::controller::Controller;
 use crate::health::{Kind, Subject};
 use crate::metadata::backup::Restore;
@@ -41,8 +42,15 @@ struct Steps<E: Effects> {
     brokers_min: usize,
     /// The number of active brokers, and since when.
     brokers: (usize, Monotonic),
-    /// A point with its metadata, and the end of that.
-    old: Option<(Summary, Arc<MetadataImage>, Offset)>,
+    old: Option<Rc<Old>>,
+}
+
+/// A point without its catalog.
+struct Old {
+    summary: Summary,
+    image: MetadataImage,
+    metadata_end: Offset,
+    cluster: String,
 }
 
 pub(super) async fn run<E: Effects>(
@@ -78,8 +86,8 @@ impl<E: Effects> Steps<E> {
         let image = self.controller.image();
         let Some(restore) = image.restore() else { return self.begin(&image).await };
         if restore.imported.is_some() {
-            let (old, _) = self.metadata(restore.point).await?;
-            let import = |image: &_, facts: &_| decide::import(image, facts, &old);
+            let old = self.metadata(restore.point).await?;
+            let import = |image: &_, facts: &_| decide::import(image, facts, &old.image);
             return Ok(self.controller.change_all(&self.shard, &[], import).await?);
         }
         self.old = None;
@@ -88,8 +96,8 @@ impl<E: Effects> Steps<E> {
             .loading
             .intersection(&active)
             .map(async |node| (*node, ask(&self.shard, *node, Call::HasLoaded).await));
-        let loaded =
-            join_all(asked).await.into_iter().filter(|(_, answer)| *answer == Ok(true)).map(|(node, _)| node);
+        let answers = join_all(asked).await;
+        let loaded = answers.iter().filter(|(_, answer)| *answer == Ok(true)).map(|(node, _)| *node);
         let done = Vec::from_iter(
             loaded.chain(restore.loading.iter().copied().filter(|it| image.broker(*it).is_none())),
         );
@@ -100,7 +108,7 @@ impl<E: Effects> Steps<E> {
         } else if restore.serves_clients && restore.lacks_tiers {
             self.copy_tiers(&image).await
         } else {
-            Ok(())
+            answers.into_iter().try_for_each(|(_, answer)| answer.map(drop)).map_err(anyhow::Error::msg)
         }
     }
 
@@ -108,16 +116,29 @@ impl<E: Effects> Steps<E> {
         Ok(self.controller.change_all(&self.shard, &[], |image, _| decide::update(image, change)).await?)
     }
 
-    async fn metadata(&mut self, summary: Summary) -> anyhow::Result<(Arc<MetadataImage>, Offset)> {
-        if let Some((_, image, end)) = self.old.as_ref().filter(|it| it.0 == summary) {
-            return Ok((Arc::clone(image), *end));
+    async fn metadata(&mut self, summary: Summary) -> anyhow::Result<Rc<Old>> {
+        if let Some(old) = self.old.clone().filter(|it| it.summary == summary) {
+            return Ok(old);
         }
         let point = super::point(&self.shard, summary).await?;
-        let end = point.metadata_end;
+        let (metadata_end, cluster) = (point.metadata_end, point.cluster.clone());
         let snapshot = self.shard.effects.compute(move || Snapshot::decode(&point.metadata)).await?;
-        let image = Arc::new(snapshot.context("the point's metadata cannot be read")?.image);
-        self.old = Some((summary, Arc::clone(&image), end));
-        Ok((image, end))
+        let image = snapshot.context("the point's metadata cannot be read")?.image;
+        Ok(Rc::clone(self.old.insert(Rc::new(Old { summary, image, metadata_end, cluster }))))
+    }
+
+    /// The settings decide this, because the founder of a larger quorum is alone at first too.
+    fn is_single(&self) -> bool {
+        let config = self.shard.config();
+        self.brokers_min == 0
+            && config.quorum().role != NodeRole::Controller
+            && !config.quorum().names_other_nodes()
+    }
+
+    /// How many brokers to wait for. Nodes that know only the quorum's voters cannot tell how many will come.
+    fn brokers_wanted(&self, old: &MetadataImage) -> usize {
+        let given = [self.shard.config().restore_brokers(), self.brokers_min, usize::from(self.is_single())];
+        given.into_iter().find(|it| *it > 0).unwrap_or_else(|| old.brokers().count())
     }
 
     async fn begin(&mut self, image: &MetadataImage) -> anyhow::Result<()> {
@@ -127,8 +148,8 @@ impl<E: Effects> Steps<E> {
         if count != self.brokers.0 {
             self.brokers = (count, now);
         }
-        let has_settled = self.controller.is_alone() || now >= self.brokers.1 + SETTLE_TIME;
-        if count < self.brokers_min.max(1) || !has_settled || image.topic_count() > 0 {
+        let has_settled = self.is_single() || now >= self.brokers.1 + SETTLE_TIME;
+        if count == 0 || !has_settled || image.topic_count() > 0 {
             return Ok(());
         }
         let url = settings.storage.location.url();
@@ -137,15 +158,29 @@ impl<E: Effects> Steps<E> {
             Ok(summary) => summary,
             Err(error) => return self.refuse(url, error),
         };
-        let (old, end) = self.metadata(summary).await?;
-        if let Err(error) = LaterRelease::check_image(&old) {
+        let old = self.metadata(summary).await?;
+        if let Err(error) = LaterRelease::check_image(&old.image) {
             return self.refuse(url, error);
         }
-        if config.remote().is_none() && old.topics().any(|it| it.generation().is_some()) {
+        if config.remote().is_none() && old.image.topics().any(|it| it.generation().is_some()) {
             return self
                 .refuse(url, format!("the point has tiered topics; set {URL} to a new prefix for them"));
         }
-        let begin = |image: &_, facts: &_| decide::begin(image, facts, &old, (url, summary, end));
+        if let Some(remote) = self.shard.replicas.tiers().remote.get()
+            && Box::pin(remote.is_claimed()).await.with_context(|| format!("cannot list {URL}"))?
+        {
+            let cause = format!(
+                "a cluster has already used the prefix in {URL}; restore from that one if it is newer, and choose a new prefix"
+            );
+            return self.refuse(url, cause);
+        }
+        let wanted = self.brokers_wanted(&old.image);
+        ensure!(
+            count >= wanted,
+            "only {count} of {wanted} brokers have joined; {RESTORE_BROKERS} sets that number"
+        );
+        let origin = (url, summary, old.metadata_end, &*old.cluster);
+        let begin = |image: &_, facts: &_| decide::begin(image, facts, &old.image, origin);
         self.controller.change_all(&self.shard, &[], begin).await?;
         let time = crate::backup::api::time_of(&summary);
         tracing::info!(url, point = summary.number, %time, partitions = summary.logs, brokers = count, "restoring a recovery point");
@@ -190,7 +225,12 @@ impl<E: Effects> Steps<E> {
             let (shard, remote) = (&self.shard, self.shard.replicas.tiers().remote.get().context(NO_BUCKET)?);
             let request = || TierRequest::Claim(shard.effects.random());
             Box::pin(remote.claim(async || crate::tiers::ask(shard, request()).await)).await?;
-            let copy = |(directory, pointer)| Box::pin(remote.copy_tier(directory, pointer));
+            let copy = async |(directory, pointer): (Directory, _)| {
+                let topic = image.topic_by_id(directory.generation.topic).map_or("", |it| &it.name);
+                Box::pin(remote.copy_tier(directory, pointer)).await.with_context(|| {
+                    format!("cannot copy the tiered records of {topic}-{} (if they are gone for good, delete the topic)", directory.partition)
+                })
+            };
             stream::iter(tiers).map(Ok).try_for_each_concurrent(COPIES_MAX, copy).await?;
         }
         self.update(|it| it.lacks_tiers = false).await

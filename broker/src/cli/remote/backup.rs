@@ -192,6 +192,19 @@ impl BackupArgs {
             Table::list(&["point", "time", "state", "partitions", "missing", SIZE, "damaged"], [cells]);
         self.remote.print(&Table { is_single: self.remote.json, ..table })?;
         verified.causes.iter().for_each(|(partition, cause)| note(format_args!("{partition}: {cause}")));
+        // Later points would build on the damaged pack.
+        if bucket.url.is_none()
+            && choice == Choice::Newest
+            && verified.causes.iter().any(|it| it.1.contains(".pack"))
+        {
+            explain::<Progress>(client::backup::request(
+                &mut self.remote.connect()?,
+                &Request::Begin { afresh: true },
+            ))?;
+            bail!(
+                "the point cannot be restored whole; the cluster is uploading all logs again for a new one"
+            );
+        }
         ensure!(
             verified.damaged == 0,
             "the point cannot be restored whole; `millrace backup now --full` uploads all logs again"

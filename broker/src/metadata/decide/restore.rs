@@ -36,7 +36,7 @@ pub(crate) fn begin(
     image: &MetadataImage,
     facts: &Facts,
     old: &MetadataImage,
-    (url, point, metadata_end): (&str, Summary, Offset),
+    (url, point, metadata_end, cluster): (&str, Summary, Offset, &str),
 ) -> Changes<()> {
     if image.restore().is_some() || image.topic_count() > 0 {
         return Err(refused("the cluster is not empty"));
@@ -50,6 +50,7 @@ pub(crate) fn begin(
         url: url.to_owned(),
         point,
         metadata_end,
+        cluster: cluster.to_owned(),
         imported: Some(0),
         loading: BTreeSet::new(),
         serves_clients: false,

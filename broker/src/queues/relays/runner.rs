@@ -84,7 +84,8 @@ impl Runner {
         } else {
             config.mqtt_packet_bytes_max()
         };
-        (context.cluster, context.has_predecessor) = (shard.identity.cluster_id.clone(), has_predecessor);
+        (context.cluster, context.has_predecessor) =
+            (shard.image().lasting_cluster_id(&shard.identity.cluster_id), has_predecessor);
         let (this, here, accept) = (Rc::clone(&runner), Rc::clone(shard), Rc::clone(accept));
         shard.effects.spawn(async move {
             Box::pin(this.run(&here, &accept, &context)).await;

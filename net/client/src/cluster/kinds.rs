@@ -96,7 +96,7 @@ kinds! {
         "They take space in the bucket. `millrace doctor` tests the permission to delete. Deletion resumes by itself.";
     /// The active controller takes no complete recovery points.
     BackupFailing = "backup_failing", Warning, Node, "a backup that is failing",
-        "A restore would lose all since the last complete point, which `millrace backup list` shows. `millrace doctor` tests the bucket. Backups resume by themselves.";
+        "A restore would lose everything written since the last complete point, which `millrace backup list` shows. `millrace doctor` tests the bucket. Backups resume by themselves.";
     /// A restore makes no progress. The subject is the partition, if it concerns one.
     RestoreFailing = "restore_failing", Critical, Node, "a restore that is failing",
         "The restore retries by itself. `millrace backup verify` tests the point. To use another point, start again with empty data directories.";

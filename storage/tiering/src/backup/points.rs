@@ -30,13 +30,15 @@ pub struct Point {
     pub metadata_end: Offset,
     /// The logs.
     pub catalog: Catalog,
+    /// The id of the cluster, or of the first one that it was restored from.
+    pub cluster: String,
 }
 
 impl Point {
     /// A point with the present state of a catalog.
-    pub fn new(metadata: Vec<u8>, metadata_end: Offset, catalog: &mut Catalog) -> Self {
+    pub fn new(metadata: Vec<u8>, metadata_end: Offset, catalog: &mut Catalog, cluster: String) -> Self {
         catalog.prune();
-        Self { metadata, metadata_end, catalog: catalog.clone() }
+        Self { metadata, metadata_end, catalog: catalog.clone(), cluster }
     }
 }
 
@@ -159,13 +161,13 @@ mod tests {
     fn point() -> Point {
         let mut catalog = catalog(pieces(&[0, 10, 20], 3));
         catalog.logs.values_mut().for_each(|it| it.tier = Some((Offset(4), Pointer::empty(Offset(0)))));
-        Point { metadata: vec![9], metadata_end: Offset(5), catalog }
+        Point { metadata: vec![9], metadata_end: Offset(5), catalog, cluster: "c".to_owned() }
     }
 
     #[test]
     fn version_1_stays_readable() {
         let log = [&[1; 16][..], &[4, 0, 2, 0, 20, 0, 0, 0, 3, 20, 40, 10, 0, 0, 3, 0, 0, 0, 0]].concat();
-        let stored = [&[1, 1, 9, 10, 1][..], &log, &[1, 8, 0, 0, 0, 0, 1, 1, 1, 0], &[0]].concat();
+        let stored = [&[1, 1, 9, 10, 1][..], &log, &[1, 8, 0, 0, 0, 0, 1, 1, 1, 0], &[0, 1, b'c']].concat();
         assert_eq!(point().encode("k")[..stored.len()], stored);
         assert_eq!(Point::decode(&point().encode("k"), "k").unwrap(), point());
     }

@@ -1,6 +1,7 @@
 """The Overview screen: health, the first message, and the charts."""
 import re
 import signal
+import tempfile
 import urllib.parse
 
 from ..cluster import until
@@ -66,6 +67,20 @@ def sizes_rates_and_lag_match_what_was_sent(ui):
     with site.nodes[0].client() as connection:
         connection.delete_records("orders", 0, 100)
     until("the deletion", lambda: [(it["records"], it["bytes_in"]) for it in get(site, "overview/top")["topics"]] == [(400, 0)])
+
+
+@case(on="fresh", full=True)
+def the_backup_has_an_age(ui):
+    ui.site.cli("topic", "create", "events")
+    ui.site.cli("topic", "produce", "events", stdin="hello")
+    with tempfile.TemporaryDirectory() as bucket:
+        ui.site.nodes[0].stop()
+        ui.site.nodes[0].settings["millrace.remote.url"] = f"file://{bucket}"
+        ui.site.start()
+        ui.site.cli("backup", "now")
+        ui.open("/")
+        ui.see("s ago")
+        ui.look("overview-bucket")
 
 
 @case(on="fresh", full=True, settings={"millrace.disk.reserve.bytes": 1 << 60})
