@@ -110,6 +110,7 @@ fn what_kafka_changes_while_it_runs_can_be_changed_here() {
             | "millrace.metrics.lags.max"
             | "millrace.disk.reserve.bytes" => UpdateMode::ClusterWide,
             name if name.starts_with("millrace.balancer.") => UpdateMode::ClusterWide,
+            name if name.starts_with("millrace.backup.") => UpdateMode::ClusterWide,
             name if CHANGED_WHILE_RUNNING.contains(&name) => UpdateMode::ClusterWide,
             _ => UpdateMode::ReadOnly,
         };

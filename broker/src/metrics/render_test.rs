@@ -164,7 +164,8 @@ fn families() -> Vec<String> {
     let text = text + &crate::metrics::queues::render(&[queues]);
     let text = text + &crate::metrics::balancer::render(&Default::default());
     let text = text + &crate::metrics::links::render(&[Default::default()]);
-    let text = text + &crate::metrics::tiers::render(&[], &Default::default(), &Default::default());
+    let tiers = crate::metrics::tiers::TierStats { backup_age_ms: Some(0), ..Default::default() };
+    let text = text + &crate::metrics::tiers::render(&[tiers], &Default::default(), &Default::default());
     let text = text + &crate::metrics::Assessment::default().render(true);
     let mut rows = Vec::new();
     let mut help = "";
