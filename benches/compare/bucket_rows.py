@@ -1,7 +1,7 @@
 """Measures tiered storage and backups: latency beside them, their rates, a replica's move, and points of many partitions. Writes bucket.md.
 
-The S3 server is SeaweedFS. In the rows latency and points it gets only the idle time of the client's core, as the nearest thing to another
-machine. In the row rates it shares that core with the client. The plain client is curl, with 6 requests at a time. Kafka tiers to a directory,
+The S3 server is SeaweedFS. In the rows latency and points it gets only the idle time of the broker's core, as the nearest thing to another
+machine. In the row rates it shares the client's core. The plain client is curl, with 6 requests at a time. Kafka tiers to a directory,
 so it is compared with Millrace on a directory. Needs curl, micromamba, java and mvn.
 """
 # The modules that bench-compare shares with this one have no annotations.
@@ -32,11 +32,9 @@ buckets = importlib.import_module("suite.buckets")
 SEGMENTS = f"segment.bytes={64 << 20}"
 QUICK = ["remote.log.manager.task.interval.ms=200", "log.retention.check.interval.ms=200", "log.segment.delete.delay.ms=100",
          "millrace.read.cache.bytes.per.shard=0"]
-MB_PER_S = 50
 # SeaweedFS takes parts with larger records for text. It compresses those, and decompresses a whole part for each range.
 RECORD_BYTES = 400
 SEGMENT_RECORDS = (64 << 20) // RECORD_BYTES
-RECORDS_PER_S = MB_PER_S * 1_000_000 // RECORD_BYTES
 
 
 class TieredKafka(Kafka):
@@ -73,6 +71,7 @@ def s3_server(build: Build, home: pathlib.Path, is_idle: bool) -> Iterator[Any]:
             # Conditional writes wait until it has run for about 15 s.
             server.request("/warm-up", "-X", "PUT", "-H", "if-none-match: *", "-H", "content-type: text/plain", "-d", "x")
             if is_idle:
+                subprocess.run(["taskset", "-acp", build.tools.broker_core, str(server.process.pid)], capture_output=True, check=False)
                 set_idle(server.process.pid)
             yield server
     finally:
@@ -111,20 +110,20 @@ def add_ratio(table: Table, title: str, local: float, remote: float) -> None:
 
 def latency(build: Build, options: argparse.Namespace, table: Table) -> None:
     """Uploads and remote reads are each compared with a consumer that reads as much from the disk."""
-    seconds = options.seconds + 2 * WARMUP_SECONDS
+    seconds, rate = options.seconds + 2 * WARMUP_SECONDS, options.mb * 1_000_000 // RECORD_BYTES
 
     def beside_reader() -> float:
-        with reading(build, seconds, RECORDS_PER_S) as reached:
+        with reading(build, seconds, rate) as reached:
             p99 = latency_ms(build, options.seconds)
         table.add("The reader's rate, MB/s", "with the bucket" if build.metric("millrace_remote_bytes") else "without the bucket", *reached)
         return p99
 
     with s3_server(build, options.bucket_dir, is_idle=True) as s3:
         for _ in range(options.repeats):
-            use(build, s3, f"remote.log.manager.copy.max.bytes.per.second={MB_PER_S * 1_000_000}")
+            use(build, s3, f"remote.log.manager.copy.max.bytes.per.second={options.mb * 1_000_000}")
             with build.fresh():
                 build.create("latency", 6)
-                fill(build, "old", int(RECORDS_PER_S * (seconds + 3)), 2)
+                fill(build, "old", int(rate * (seconds + 3)), 2)
                 build.tools.rest()
                 calm, local = latency_ms(build, options.seconds), beside_reader()
                 # An idle segment is closed as its local retention ends. Nothing is deleted until its upload is complete.
@@ -223,7 +222,8 @@ def move(build: Build, options: argparse.Namespace, table: Table) -> None:
 def partitions(build: Build, options: argparse.Namespace, table: Table) -> None:
     """Each of 10,000 partitions gets a record every 2 s. The age is that of the point before, when a point is first listed."""
     with s3_server(build, options.bucket_dir, is_idle=False) as s3:
-        use(build, s3, "remote.log.manager.task.interval.ms=30000", "millrace.backup.interval.ms=10000")
+        use(build, s3, "millrace.backup.interval.ms=10000")
+        build.settings = [it for it in build.settings if it not in QUICK]
         with build.fresh():
             build.create("wide", 10_000)
             with build.tools.loadgen_beside("produce", build, ["--topic", "wide", "--rate", 5000, "--record-size", 100, "--duration", 600]) as load:
@@ -252,6 +252,7 @@ def main() -> None:
     parser = parser_for("bench bucket", __doc__)
     parser.add_argument("--only", nargs="+", choices=list(ROWS), default=list(ROWS))
     parser.add_argument("--records", type=int, default=2_500_000, help="for the rows rates and kafka")
+    parser.add_argument("--mb", type=int, default=50, help="the rate of uploads and remote reads in the row latency, in MB/s")
     parser.add_argument("--move-records", type=int, default=12_500_000)
     parser.add_argument("--bucket-dir", type=pathlib.Path, default=pathlib.Path("/dev/shm/millrace-bench-bucket"),
                         help="a new directory for the S3 server, which should not share the broker's disk")

@@ -110,7 +110,7 @@ def catch_up(build: Build, _: Build, options: argparse.Namespace, table: Table) 
 
 def round_trip(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
     port, rates = source.port + 5, {}
-    source.settings = [f"advertised.listeners=PLAINTEXT://127.0.0.1:{port}"]
+    source.settings = [f"advertised.listeners=PLAINTEXT://127.0.0.1:{port}", f"millrace.memory.per.shard.bytes={options.source_memory}"]
     @contextlib.contextmanager
     def proxy(ms: int) -> Iterator[None]:
         script = pathlib.Path(__file__).with_name("delaying_proxy.py")
@@ -203,6 +203,7 @@ def main() -> None:
     parser = parser_for("bench links", __doc__)
     parser.add_argument("--only", nargs="+", choices=list(ROWS), default=list(ROWS))
     parser.add_argument("--records", type=int, default=600_000, help="in each topic that is caught up with")
+    parser.add_argument("--source-memory", default="256MiB", help="for the row round-trip; a fetch response has at most a 64th of it")
     parser.add_argument("--volume", action="store_true", help="use a simulated cloud volume for the row interference; needs root")
     add_volume_arguments(parser)
     options = parser.parse_args()
