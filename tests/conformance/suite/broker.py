@@ -10,6 +10,7 @@ import urllib.error
 import urllib.request
 
 from . import wire
+from .report import check
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 START_TIMEOUT_S = 60
@@ -141,3 +142,10 @@ class Broker:
         if not self.log_path.exists():
             return ""
         return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-lines:])
+
+    def until_logged(self, *texts):
+        """A thread of its own writes the log, so a line can appear after the response that it belongs to."""
+        deadline = time.monotonic() + 30
+        while missing := [text for text in texts if text not in self.log_path.read_text(errors="replace")]:
+            check(time.monotonic() < deadline, f"the log lacks {missing}:\n{self.log_tail()}")
+            time.sleep(0.02)
