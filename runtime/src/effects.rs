@@ -65,6 +65,16 @@ pub trait Effects: Clone + 'static {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>>;
+    /// As [`Effects::compute`], for a job that no client waits for. It has a lower priority than the shards, unless such jobs starve.
+    ///
+    /// # Errors
+    /// The job panicked.
+    fn compute_in_background<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> {
+        self.compute(job)
+    }
     /// Send `length` bytes of `file` from `offset` to `stream` without copying them through user space
     /// (sendfile) where that is safe, after what was sent before. Complete when all bytes are handed to the
     /// kernel.

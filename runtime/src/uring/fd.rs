@@ -86,15 +86,6 @@ pub(super) fn signal_eventfd(eventfd: &impl AsRawFd) {
     let _ignored = unsafe { libc::write(eventfd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
 }
 
-/// Keep the current thread from preempting others when it wakes. Its share of the CPU stays the same.
-pub fn stop_preempting() {
-    // SAFETY: the struct has only integers, for which zero is valid.
-    let parameters: libc::sched_param = unsafe { std::mem::zeroed() };
-    // A direct call, because musl does not implement the wrapper. If it is refused, only latency suffers.
-    // SAFETY: the kernel reads `parameters`, which outlives the call.
-    unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &raw const parameters) };
-}
-
 /// End the process without running anything more of it.
 pub(crate) fn exit_now(code: i32) -> ! {
     // SAFETY: no memory is involved, and it does not return.

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use super::affinity::{cores, unpin};
 use super::clock;
-use super::fd::stop_preempting;
 use crate::time::Monotonic;
 
 /// How long a pool waits before it asks again for a thread that was refused.
@@ -51,15 +50,13 @@ pub(crate) enum Threads {
     PerCores(usize),
 }
 
-/// The threads for work that only computes, and takes longer than a shard may be held.
-pub(crate) static COMPUTE: Helper = Helper::new("compute", Threads::PerCores(4));
-
 type Job = Box<dyn FnOnce() + Send>;
 
 /// A queue of jobs and its threads.
 pub(crate) struct Helper {
     name: &'static str,
     threads_max: Threads,
+    on_start: fn(),
     queue: Mutex<Queue>,
     arrived: Condvar,
 }
@@ -85,7 +82,13 @@ impl Helper {
     pub(super) const fn new(name: &'static str, threads_max: Threads) -> Self {
         let queue =
             Queue { jobs: VecDeque::new(), waiting: BTreeMap::new(), threads: 0, idle: 0, refused_at: None };
-        Self { name, threads_max, queue: Mutex::new(queue), arrived: Condvar::new() }
+        Self { name, threads_max, on_start: || {}, queue: Mutex::new(queue), arrived: Condvar::new() }
+    }
+
+    /// Have each thread call this first.
+    pub(super) const fn on_start(mut self, on_start: fn()) -> Self {
+        self.on_start = on_start;
+        self
     }
 
     fn threads_max(&self) -> usize {
@@ -136,10 +139,7 @@ impl Helper {
     fn work(&self) -> ! {
         // It was started by a shard, which stays on its core.
         unpin();
-        if std::ptr::eq(self, &raw const COMPUTE) {
-            // Otherwise a job would take the core from the shard that has just queued it.
-            stop_preempting();
-        }
+        (self.on_start)();
         loop {
             let mut queue = lock(&self.queue);
             let job = loop {
@@ -291,6 +291,7 @@ mod tests {
     use std::sync::mpsc;
     use std::task::Context;
 
+    use super::super::compute::{BACKGROUND, COMPUTE};
     use super::super::volume::Volume;
     use super::*;
 
@@ -324,7 +325,7 @@ mod tests {
             helper.detach(move || sender.send(unsafe { libc::sched_getscheduler(0) }).unwrap());
             receiver.recv().unwrap()
         };
-        assert_eq!(policy(&COMPUTE), libc::SCHED_BATCH);
+        assert_eq!([&COMPUTE, &BACKGROUND].map(policy), [libc::SCHED_BATCH; 2]);
         assert_ne!(policy(volume("helper-test-policy").helper(Lane::Urgent)), libc::SCHED_BATCH);
     }
 

@@ -7,6 +7,7 @@ mod address;
 pub(crate) mod affinity;
 pub(crate) mod clock;
 mod coalescing;
+mod compute;
 mod device;
 mod dir_sync;
 mod disk;
@@ -23,6 +24,7 @@ mod pace;
 mod page_cache;
 mod payload;
 mod port;
+mod priority;
 mod queue;
 mod reactor;
 mod ring;
@@ -41,16 +43,16 @@ use std::time::Duration;
 
 pub(crate) use affinity::{pin_to_core, unpin};
 pub use clock::UringClock;
+pub(crate) use compute::COMPUTE;
 pub use disk::UringDisk;
 pub(crate) use disk::space;
 pub use durable_write::DurableWrite;
-pub use fd::stop_preempting;
 pub(crate) use fd::{check, exit_now};
 pub(crate) use features::{DISABLE_VARIABLE, Feature, Features};
 pub use file::UringFile;
-pub(crate) use helper::COMPUTE;
 pub use net::{UringListener, UringNet, UringStream};
 pub use port::wait_for_port;
+pub use priority::{run_in_background, stop_preempting};
 pub use reactor::Sleep;
 pub(crate) use ring::has_required_features;
 pub(crate) use volume::Volume;
@@ -93,7 +95,7 @@ impl UringEffects {
             enters,
             wakes: shard.reactor.wakes.get(),
             operations: shard.reactor.slots.borrow().in_flight(),
-            helper_queue: Volume::queued_jobs() + COMPUTE.queue_len(),
+            helper_queue: Volume::queued_jobs() + COMPUTE.queue_len() + compute::BACKGROUND.queue_len(),
             buffers_used_bytes: shard.buffers.used_bytes(),
             buffers_budget_bytes: shard.buffers.budget_bytes(),
         }
@@ -151,6 +153,13 @@ impl Effects for UringEffects {
 
     async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         COMPUTE.run_cancellable(move || Ok(job())).await
+    }
+
+    fn compute_in_background<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> {
+        compute::in_background(job)
     }
 
     async fn send_file(

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, PoisonError, RwLock};
 
+use super::compute::COMPUTE;
 use super::device::Device;
-use super::helper::{COMPUTE, Helper, Lane, Threads};
+use super::helper::{Helper, Lane, Threads};
 
 /// The registered directories. They live as long as the process.
 static VOLUMES: RwLock<Vec<(PathBuf, &'static Volume)>> = RwLock::new(Vec::new());

@@ -58,7 +58,7 @@ impl<E: Effects> StorageShard<E> {
                 buffer.as_mut().iter_mut().step_by(PAGE_SIZE).for_each(|byte| *byte = 0);
                 buffer
             };
-            let Ok(buffer) = self.effects.compute(touch).await else { break };
+            let Ok(buffer) = self.effects.compute_in_background(touch).await else { break };
             self.fresh.ready.borrow_mut().push(buffer);
         }
         self.fresh.is_preparing.set(false);

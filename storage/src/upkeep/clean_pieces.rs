@@ -108,7 +108,8 @@ impl<E: Effects> Log<E> {
     ) -> Result<(T, U), StorageError> {
         let (shard, clock) = (&self.shard, self.shard.effects.clock());
         let started = clock.now();
-        let computing = async { (shard.effects.compute(work).await, clock.now().since(started)) };
+        let computing =
+            async { (shard.effects.compute_in_background(work).await, clock.now().since(started)) };
         let ((done, computed), other) = join(computing, meanwhile(pace)).await;
         let done = done.map_err(|error| StorageError::io("compact", &self.dir, &error))?;
         let (now, appended) = (clock.now(), shard.stats.borrow().bytes_appended);

@@ -8,6 +8,8 @@ import sys
 
 NUMBERS = {"io_uring_setup": 425, "io_uring_enter": 426, "io_uring_register": 427,
            "pwritev2": 328 if platform.machine() == "x86_64" else 287,
+           "sched_setattr": 314 if platform.machine() == "x86_64" else 274,
+           "setpriority": 141 if platform.machine() == "x86_64" else 140,
            "sched_setaffinity": 203 if platform.machine() == "x86_64" else 122}
 ACTIONS = {"EPERM": 0x50000 | errno.EPERM, "ENOSYS": 0x50000 | errno.ENOSYS, "KILL": 0x80000000}
 LOAD, JUMP_IF_EQUAL, RETURN, ALLOW = 0x20, 0x15, 0x06, 0x7FFF0000
