@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balancer::{BrokerSample, LatencyWatch, Mode, Move, Report};
+use balancer::{BrokerSample, Key, LatencyWatch, Mode, Move, Report};
 use net::protocol::ApiKey;
 use replication::link::{decode, encode};
 use runtime::{Clock, Effects, Monotonic, yield_now};
@@ -81,7 +81,7 @@ impl<E: Effects> Reporter<E> {
             let found = moves.iter().filter_map(|it| Some((it.key, shard.replicas.remaining_of(it)?)));
             std::future::ready(Vec::from_iter(found))
         });
-        self.send(&Report::Progress { is_slow, remaining: remaining.await.concat() }).await;
+        self.send(&Report::Progress { is_slow, remaining: remaining.await.concat() }, Vec::new()).await;
     }
 
     async fn report_sample(&mut self) -> Option<()> {
@@ -89,8 +89,10 @@ impl<E: Effects> Reporter<E> {
         let loads = self.shard.call_all(|shard| async move { shard.replicas.take_load().await }).await;
         self.replicas = loads.iter().map(|it| it.replicas).sum();
         let elapsed_ms = now.as_millis() - self.sampled_at.replace(now)?.as_millis();
-        for samples in loads.iter().flat_map(|it| it.led.chunks(SAMPLES_MAX)) {
-            self.send(&Report::Partitions { elapsed_ms, samples: samples.to_vec() }).await?;
+        for led in loads.iter().flat_map(|it| it.led.chunks(SAMPLES_MAX)) {
+            let tiered = led.iter().filter(|it| it.1 > 0).map(|(sample, bytes)| (sample.key, *bytes));
+            let report = Report::Partitions { elapsed_ms, samples: led.iter().map(|it| it.0).collect() };
+            self.send(&report, tiered.collect()).await?;
             yield_now().await;
         }
         let working = self.shard.logs.all().iter().filter(|it| it.dir().failure().is_none());
@@ -101,12 +103,13 @@ impl<E: Effects> Reporter<E> {
             used_bytes: loads.iter().map(|it| it.bytes).sum(),
             free_bytes: working.map(|it| it.spare_space().available).fold(0, u64::saturating_add),
         };
-        self.send(&Report::Broker(sample)).await
+        self.send(&Report::Broker(sample), Vec::new()).await
     }
 
     /// `None` if no controller took the report. The copy rate then stays as it is.
-    async fn send(&self, report: &Report) -> Option<()> {
-        let body = [encode(&Some(self.shard.identity.node_id)), encode(report)].concat();
+    /// The tiered bytes follow the report, where an older controller ignores them.
+    async fn send(&self, report: &Report, tiered: Vec<(Key, u64)>) -> Option<()> {
+        let body = [encode(&Some(self.shard.identity.node_id)), encode(report), encode(&tiered)].concat();
         let response = self.controller.ask_balancer(&self.shard, body.into()).await.ok()?;
         self.shard.replicas.set_balancer_rate(decode(response).ok()?.0);
         Some(())

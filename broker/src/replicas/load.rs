@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use balancer::{Key, Move, PartitionSample};
+use model::Offset;
 use runtime::Effects;
 
 use super::{Partition, ReplicaManager};
@@ -37,7 +38,8 @@ impl Traffic {
 #[derive(Debug, Default)]
 pub(crate) struct ShardLoad {
     /// The partitions that were led at both samples.
-    pub(crate) led: Vec<PartitionSample>,
+    /// Each has the local bytes that a new replica would leave in the bucket.
+    pub(crate) led: Vec<(PartitionSample, u64)>,
     pub(crate) follower_read: u64,
     pub(crate) replicas: usize,
     pub(crate) bytes: u64,
@@ -46,13 +48,16 @@ pub(crate) struct ShardLoad {
 impl<E: Effects> ReplicaManager<E> {
     /// Take a sample. Only one task may call this.
     pub(crate) async fn take_load(&self) -> ShardLoad {
-        let mut load = ShardLoad::default();
+        let (mut load, skips_tiered) = (ShardLoad::default(), self.config().skips_tiered_records());
         self.for_each(|partition| {
             let (traffic, leads, size) = (&partition.traffic, partition.leads(), partition.log.size_bytes());
             let (written, read) = (traffic.written.take(), traffic.read.take());
             match (traffic.was_led.replace(leads), leads) {
                 (true, true) => {
-                    load.led.push(PartitionSample { key: key_of(partition), written, read, size })
+                    let after = |offset| partition.log.closed_bytes_after(offset);
+                    let pointer = partition.pointer().filter(|_| skips_tiered);
+                    let tiered = pointer.map_or(0, |(_, it)| after(Offset::ZERO) - after(it.end));
+                    load.led.push((PartitionSample { key: key_of(partition), written, read, size }, tiered));
                 }
                 (false, false) => load.follower_read += read,
                 _ => {}

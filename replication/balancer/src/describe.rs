@@ -47,7 +47,7 @@ pub(crate) fn describe(situation: &Situation<'_>) -> Status {
                 throttle_bytes_per_s: rates.get(&broker.id).copied(),
             }
         });
-    let size = |change: &Move| change.added().map_or(0, |_| loads.partitions[&change.key].size);
+    let size = |change: &Move| change.added().map_or(0, |_| loads.partitions[&change.key].copy_size());
     let show = |change: &Move, remaining: u64, reason: String| {
         Some(MoveStatus {
             topic: layout.cluster.partitions[layout.cluster.partition_index(change.key)?].topic.to_string(),

@@ -134,6 +134,8 @@ pub(crate) struct PartitionLoad {
     pub(crate) written: Rate,
     pub(crate) read: Rate,
     pub(crate) size: u64,
+    /// The part of the size that a new replica leaves in the bucket.
+    pub(crate) tiered: u64,
     replicas: Vec<NodeId>,
     /// It had records at the last step. Reassigning an empty partition only chooses its first place.
     had_records: bool,
@@ -147,6 +149,11 @@ pub(crate) struct PartitionLoad {
 }
 
 impl PartitionLoad {
+    /// What a new replica copies. Later it grows to the whole size, so that is the space that it needs.
+    pub(crate) const fn copy_size(&self) -> u64 {
+        self.size.saturating_sub(self.tiered)
+    }
+
     fn cooldown_ms(&self, settings: &Settings) -> u64 {
         settings.cooldown_ms.saturating_mul(1 << self.doublings)
     }
@@ -206,7 +213,7 @@ impl Loads {
         let load = self.partitions.entry(sample.key).or_default();
         load.written.add(sample.written, elapsed_ms, settings);
         load.read.add(sample.read, elapsed_ms, settings);
-        load.size = sample.size;
+        (load.size, load.tiered) = (sample.size, 0);
     }
 
     pub(crate) fn add_broker(&mut self, node: NodeId, sample: BrokerSample, now: u64, settings: &Settings) {

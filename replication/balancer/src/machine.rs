@@ -11,7 +11,7 @@ use crate::loads::Loads;
 use crate::mutant::{Mutant, planted};
 use crate::planner::{MOVES_MAX, Planned, Planner, Reason};
 use crate::running::Running;
-use crate::{Action, Cluster, Goal, Mode, Report, Settings, Status};
+use crate::{Action, Cluster, Goal, Key, Mode, Report, Settings, Status};
 
 /// Load is not balanced while more than this share of the brokers is away.
 const ABSENT_PERCENT_MAX: usize = 5;
@@ -85,6 +85,11 @@ impl Balancer {
                 remaining.into_iter().for_each(|(key, bytes)| self.running.note_progress(key, bytes, now));
             }
         }
+    }
+
+    /// Take the bytes of a partition's last reported size that are also in the bucket, so that a new replica does not copy them.
+    pub fn report_tiered(&mut self, key: Key, bytes: u64) {
+        self.loads.partitions.entry(key).and_modify(|it| it.tiered = bytes);
     }
 
     /// Carry out a suggested plan once. Returns `false` if it is unknown or outdated.

@@ -303,8 +303,9 @@ impl<'a> Planner<'a> {
             && gap - less.max(more) > margin(band) + self.noise(shift)
             && less > band.mean / replicas / 20.0
             && self.keeps_traffic(shift);
+        let copied = self.layout.placed[shift.partition].load.copy_size() as f64;
         let cost = match self.measure {
-            Measure::Traffic if self.copies(shift) => 2.0 * (1.0 + self.amounts(shift).1 / COSTLY_BYTES),
+            Measure::Traffic if self.copies(shift) => 2.0 * (1.0 + copied / COSTLY_BYTES),
             _ => 1.0,
         };
         is_useful.then(|| less * (gap - less.midpoint(more)) / cost)

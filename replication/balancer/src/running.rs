@@ -86,7 +86,7 @@ impl Running {
             let written_per_s = load.written.short.max(load.written.latest);
             self.copies.insert(
                 change.key,
-                Copying { change, ends, size: load.size, written_per_s, remaining, progressed_at },
+                Copying { change, ends, size: load.copy_size(), written_per_s, remaining, progressed_at },
             );
         }
         actions
@@ -116,7 +116,7 @@ impl Running {
                 return false;
             };
             let (share, size) =
-                (round_share.unwrap_or(0.0) + placed.client_traffic() / total, placed.load.size);
+                (round_share.unwrap_or(0.0) + placed.client_traffic() / total, placed.load.copy_size());
             let ends = placed.partition.leader.zip(change.added()).map(<[NodeId; 2]>::from);
             let is_free = |node: &NodeId| {
                 busy.get(node).is_none_or(|(copies, bytes)| {

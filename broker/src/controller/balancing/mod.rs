@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balancer::{Action, Balancer, Cluster, Mode, Output, Settings, State, Status};
+use balancer::{Action, Balancer, Cluster, Key, Mode, Output, Settings, State, Status};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
@@ -211,7 +211,11 @@ impl Step {
         let Self { mut machine, inbox, image, settings, counts, now } = self;
         for (node, arrived, report) in inbox {
             match decode(report) {
-                Ok((report, _)) => machine.report(node, report, &settings, arrived),
+                Ok((report, rest)) => {
+                    machine.report(node, report, &settings, arrived);
+                    let (tiered, _) = decode::<Vec<(Key, u64)>>(rest).unwrap_or_default();
+                    tiered.into_iter().for_each(|(key, bytes)| machine.report_tiered(key, bytes));
+                }
                 Err(error) => tracing::debug!(%node, %error, "ignored a malformed load report"),
             }
         }

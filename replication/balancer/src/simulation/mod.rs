@@ -29,6 +29,7 @@ scenarios! {
     a_fourth_broker_joins,
     a_new_broker_among_many_is_filled,
     large_copies_back_off,
+    tiered_partitions_move_first,
     small_moves_are_paced,
     a_busy_partition_catches_up,
     a_suggestion_is_applied_once,

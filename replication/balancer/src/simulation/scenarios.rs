@@ -47,6 +47,18 @@ pub(super) fn large_copies_back_off(seed: u64) {
     world.check_balanced();
 }
 
+pub(super) fn tiered_partitions_move_first(seed: u64) {
+    let mut world = skewed(seed);
+    world.settings.mode = Mode::Suggest;
+    for (index, log) in world.logs.iter_mut().enumerate() {
+        let tiered = if index.is_multiple_of(2) { 4_999.0 * MB } else { 0.0 };
+        (log.written, log.fan_out, log.size, log.tiered) = (MB, 1.0, 5_000.0 * MB, tiered);
+    }
+    world.run(5 * MINUTE);
+    let copies = Vec::from_iter(world.status.plan.iter().map(|it| it.bytes).filter(|it| *it > 0).take(4));
+    assert!(copies.len() == 4 && copies.iter().all(|it| (*it as f64) < 1_000.0 * MB), "{copies:?}");
+}
+
 pub(super) fn small_moves_are_paced(seed: u64) {
     let mut world = skewed(seed);
     world.tick_ms = 1_000;

@@ -35,6 +35,8 @@ pub(super) struct Log {
     pub(super) written: f64,
     pub(super) fan_out: f64,
     pub(super) size: f64,
+    /// The part of the size that is also in the bucket.
+    pub(super) tiered: f64,
     pub(super) moved_at: Option<u64>,
     pub(super) transfer: Option<Transfer>,
 }
@@ -168,7 +170,8 @@ impl World {
         let (partition, log) = (&mut self.cluster.partitions[index], &mut self.logs[index]);
         let from = log.transfer.take().map_or_else(|| partition.replicas.clone(), |it| it.from);
         let target = to.iter().copied().find(|it| !from.contains(it));
-        log.transfer = target.map(|target| Transfer { from, target, remaining: log.size, is_operators });
+        log.transfer =
+            target.map(|target| Transfer { from, target, remaining: log.size - log.tiered, is_operators });
         if target.is_none() {
             partition.leader = Some(to[0]);
         }
@@ -288,6 +291,9 @@ impl World {
                     free_bytes,
                 }),
             );
+        }
+        for (partition, log) in self.cluster.partitions.iter().zip(&self.logs) {
+            self.balancer.report_tiered(partition.key, whole(log.tiered));
         }
     }
 
