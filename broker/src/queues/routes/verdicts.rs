@@ -1,8 +1,8 @@
 //! Applies the rights of the owners of routes on a shard, and remembers each verdict until the metadata changes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use queue_types::{Catalog, FeedKey, Message, QueueId, QueueInfo, TableVersion, T
 use runtime::hash::HashMap;
 use runtime::{Clock, Effects};
 use security::Principal;
-use security::acl::{Acls, Action, MQTT_PREFIX, Operation, ResourceType, WILDCARD};
+use security::acl::{Acls, Action, MQTT_PREFIX, Operation, ResourceType};
 
 use super::{Judge, listing};
 use crate::logging::LineLimit;
@@ -23,6 +23,8 @@ use crate::shard::services::ShardServices;
 
 /// A shard forgets all verdicts when it has this many, because each keeps its route in memory.
 const REMEMBERED_MAX: usize = 16_384;
+/// Bounds the decisions for one message and session. An address or a range has two edges.
+const ADDRESS_EDGES_MAX: usize = 64;
 const SKIP_LINES_PERIOD: Duration = Duration::from_secs(60);
 
 /// Lives on every shard of a broker with an authorizer.
@@ -30,8 +32,8 @@ struct Remembered {
     /// By the address of the route, which the entry keeps from being used again.
     routes: RefCell<HashMap<usize, (Arc<OwnedRoute>, bool)>>,
     deliveries: RefCell<HashMap<TopicId, bool>>,
-    /// The principals whose rights on queues and MQTT topics depend on their address.
-    tied_to_hosts: RefCell<Option<BTreeSet<String>>>,
+    /// For each principal, the addresses at which its rights on queues and MQTT topics can change.
+    address_edges: RefCell<Option<BTreeMap<String, BTreeSet<IpAddr>>>>,
     has_paused: Cell<bool>,
     version: Cell<u64>,
     skip_lines: LineLimit,
@@ -41,7 +43,7 @@ fn remembered<E: Effects>(shard: &ShardServices<E>) -> Rc<Remembered> {
     shard.extension(|| Remembered {
         routes: RefCell::default(),
         deliveries: RefCell::default(),
-        tied_to_hosts: RefCell::default(),
+        address_edges: RefCell::default(),
         has_paused: Cell::new(false),
         version: Cell::new(1),
         skip_lines: LineLimit::new(10, SKIP_LINES_PERIOD),
@@ -59,7 +61,7 @@ pub(crate) fn start<E: Effects>(shard: &Rc<ShardServices<E>>) {
             shard.current.image_changed().await;
             remembered.routes.borrow_mut().clear();
             remembered.deliveries.borrow_mut().clear();
-            remembered.tied_to_hosts.take();
+            remembered.address_edges.take();
             if remembered.has_paused.take() {
                 remembered.version.update(|it| it + 1);
                 store::wake_all(&shard);
@@ -152,15 +154,26 @@ impl<'a, E: Effects> Verdicts<'a, E> {
         is_allowed
     }
 
-    fn depends_on_address(&self, acls: &Acls, principal: &Principal) -> bool {
-        let mut tied = self.remembered.tied_to_hosts.borrow_mut();
-        let tied = tied.get_or_insert_with(|| {
-            let with_host = acls
-                .iter()
-                .filter(|(_, it)| it.resource_type == ResourceType::Cluster && it.host != WILDCARD);
-            with_host.map(|(_, it)| it.principal.clone()).collect()
+    /// Whether something holds at one address for each different set of rights that the principal can have. False if there are too many.
+    fn holds_everywhere(&self, acls: &Acls, principal: &Principal, holds: impl Fn(IpAddr) -> bool) -> bool {
+        let mut edges = self.remembered.address_edges.borrow_mut();
+        let edges = edges.get_or_insert_with(|| {
+            let mut edges = BTreeMap::<_, BTreeSet<_>>::new();
+            for (_, acl) in acls.iter().filter(|(_, it)| it.resource_type == ResourceType::Cluster) {
+                if let Some(own) = acl.address_edges() {
+                    edges.entry(acl.principal.clone()).or_default().extend(own);
+                }
+            }
+            edges
         });
-        !tied.is_empty() && (tied.contains("User:*") || tied.contains(&principal.to_string()))
+        if !holds(Ipv4Addr::UNSPECIFIED.into()) {
+            return false;
+        }
+        edges.is_empty() || {
+            let sets = [edges.get("User:*"), edges.get(&principal.to_string())].into_iter().flatten();
+            sets.clone().map(BTreeSet::len).sum::<usize>() <= ADDRESS_EDGES_MAX
+                && sets.flatten().copied().chain([Ipv6Addr::UNSPECIFIED.into()]).all(holds)
+        }
     }
 
     #[cold]
@@ -271,19 +284,20 @@ impl<E: Effects> Catalog for GuardedCatalog<'_, E> {
         let (image, principal) = (verdicts.shard.image(), &Principal::user(user));
         let acls = &image.access().acls;
         // No ACL restricts the session of a bridge.
-        if client_id.starts_with(relay::Kind::BRIDGE_SESSION_PREFIX)
-            || verdicts.depends_on_address(acls, principal)
-        {
+        if client_id.starts_with(relay::Kind::BRIDGE_SESSION_PREFIX) {
             return false;
         }
         let name = &match message.mqtt() {
             Some((envelope, _)) => format!("{MQTT_PREFIX}{}", String::from_utf8_lossy(envelope.topic)),
             None => format!("{MQTT_PREFIX}{}", mqtt_topic(message.parts().0.routing_key)),
         };
-        let (address, operation) = (Ipv4Addr::UNSPECIFIED.into(), Operation::Read);
-        let action = Action { principal, address, operation, resource_type: ResourceType::Cluster, name };
+        let (operation, resource_type) = (Operation::Read, ResourceType::Cluster);
         let authorizer = verdicts.shard.current.guard.security.authorizer.as_ref();
-        authorizer.is_some_and(|it| !it.decide_for_client(acls, action, Some(client_id)).is_allowed())
+        // The client may return from any address.
+        verdicts.holds_everywhere(acls, principal, |address| {
+            let action = Action { principal, address, operation, resource_type, name };
+            authorizer.is_some_and(|it| !it.decide_for_client(acls, action, Some(client_id)).is_allowed())
+        })
     }
 
     fn next_session(&self, from: QueueId) -> Option<QueueId> {

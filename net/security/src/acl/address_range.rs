@@ -23,6 +23,27 @@ impl AddressRange {
         is_valid.then_some(Self { network, prefix_bits })
     }
 
+    /// Its first address, and the first one after it.
+    pub(super) fn edges(self) -> [IpAddr; 2] {
+        match self.network {
+            IpAddr::V4(network) => {
+                let hosts = u32::MAX.checked_shr(self.prefix_bits).unwrap_or(0);
+                let bits = network.to_bits();
+                [bits & !hosts, (bits | hosts).wrapping_add(1)].map(|it| IpAddr::V4(it.into()))
+            }
+            IpAddr::V6(network) => {
+                let hosts = u128::MAX.checked_shr(self.prefix_bits).unwrap_or(0);
+                let bits = network.to_bits();
+                [bits & !hosts, (bits | hosts).wrapping_add(1)].map(|it| IpAddr::V6(it.into()))
+            }
+        }
+    }
+
+    pub(super) fn of_one(address: IpAddr) -> Self {
+        let network = address.to_canonical();
+        Self { network, prefix_bits: if network.is_ipv4() { 32 } else { 128 } }
+    }
+
     /// Whether a client at `address` is in the range.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
@@ -63,6 +84,18 @@ mod tests {
         ] {
             let found = AddressRange::parse(range).unwrap().contains(address.parse().unwrap());
             assert_eq!(found, expected, "{address} in {range}");
+        }
+    }
+
+    #[test]
+    fn the_edges_are_the_first_addresses_inside_and_after() {
+        for (range, expected) in [
+            ("10.1.2.3/30", ["10.1.2.0", "10.1.2.4"]),
+            ("10.1.2.3/32", ["10.1.2.3", "10.1.2.4"]),
+            ("10.1.2.3/0", ["0.0.0.0"; 2]),
+            ("2001:db8::1/32", ["2001:db8::", "2001:db9::"]),
+        ] {
+            assert_eq!(AddressRange::parse(range).unwrap().edges().map(|it| it.to_string()), expected);
         }
     }
 

@@ -125,6 +125,13 @@ impl Acl {
         }
     }
 
+    /// The addresses at which it begins and ceases to apply. `None` if it names no address.
+    #[must_use]
+    pub fn address_edges(&self) -> Option<[IpAddr; 2]> {
+        let one = self.host.parse().ok().map(AddressRange::of_one);
+        one.or_else(|| AddressRange::parse(&self.host)).map(AddressRange::edges)
+    }
+
     fn covers_client(&self, principal: &Principal, address: IpAddr) -> bool {
         let is_host = |host: IpAddr| host.to_canonical() == address.to_canonical();
         (principal.is(&self.principal) || self.principal == "User:*")
