@@ -77,7 +77,11 @@ struct TypedQueue {
 impl TypedQueue {
     fn into_change(mut self, vhost: Name, name: &str) -> Result<Change> {
         self.queue.durable.0.get_or_insert(true);
-        if let Some(kind) = self.kind.filter(|_| self.queue.arguments.0.get(QUEUE_TYPE).is_none()) {
+        let stated = self.queue.arguments.0.get(QUEUE_TYPE);
+        // Some versions of RabbitMQ store this for a queue that was declared without a type.
+        let is_undefined = stated.and_then(|it| it.as_str()) == Some("undefined");
+        let kind = self.kind.or_else(|| is_undefined.then(|| "classic".to_owned()));
+        if let Some(kind) = kind.filter(|_| stated.is_none() || is_undefined) {
             let short_name = kind.strip_prefix("rabbit_").and_then(|it| it.strip_suffix("_queue"));
             self.queue.arguments.0.insert(QUEUE_TYPE, short_name.unwrap_or(&kind));
         }
@@ -281,6 +285,42 @@ impl<C> Import<C> {
     }
 }
 
+impl Import<()> {
+    /// Fail the queues with arguments that RabbitMQ refuses too.
+    fn check_queues(&mut self, queues: Section<TypedQueue>, vhosts: Section<VhostInput>) {
+        let defaults = BTreeMap::from_iter(vhosts.into_iter().flatten().filter_map(|it| {
+            Some((it.name, it.fields.into_spec(None).ok()?.default_queue_type.unwrap_or("classic".into())))
+        }));
+        let table = RoutingTable::default();
+        for item in queues.into_iter().flatten().filter(|it| reason_to_skip_queue(&it.name).is_none()) {
+            let (note, default) = (item.note("queue", ""), item.vhost.and_then(|it| defaults.get(&it)));
+            let Ok(Change::DeclareQueue { name, mut spec, .. }) =
+                item.fields.into_change("/".into(), &item.name)
+            else {
+                continue;
+            };
+            let is_typed = spec.arguments.get(QUEUE_TYPE).is_some();
+            // A virtual host that the file does not define can have any default type.
+            let kinds = match default {
+                _ if is_typed || !spec.durable || spec.auto_delete => vec!["classic"],
+                Some(kind) => vec![&**kind],
+                None => vec!["stream", "quorum", "classic"],
+            };
+            (spec.durable, spec.auto_delete) = (true, false);
+            let outcomes = kinds.into_iter().map(|kind| {
+                if !is_typed {
+                    spec.arguments.insert(QUEUE_TYPE, kind);
+                }
+                table.check_queue("/", &name, &spec).map(drop)
+            });
+            if let Some(Err(error)) = outcomes.reduce(std::result::Result::or) {
+                self.report
+                    .fail(Note { reason: Error::from(error).reason.replace(" in vhost '/'", ""), ..note });
+            }
+        }
+    }
+}
+
 impl Import<&Call<'_>> {
     fn apply<T>(
         &mut self,
@@ -478,7 +518,7 @@ pub(crate) fn import(call: &Call<'_>) -> Result<Reply> {
 }
 
 /// Check a definitions file without a broker. Returns the number of `objects` by kind, and what an empty broker with an authorizer would
-/// report about its users, policies and parameters. `local_users` are those that RabbitMQ admits only on loopback, separated by commas.
+/// report about its users, queues, policies and parameters. `local_users` are those that RabbitMQ admits only on loopback, separated by commas.
 pub fn preview(file: &[u8], local_users: &str) -> Result<Json> {
     fn count<T>(section: &Section<T>) -> usize {
         section.as_ref().map_or(0, Vec::len)
@@ -500,6 +540,7 @@ pub fn preview(file: &[u8], local_users: &str) -> Result<Json> {
     let mut import = Import { call: (), target: Some("/".into()), report };
     let parameters = file.take_parameters(false);
     import.check_policies(file.policies, file.parameters);
+    import.check_queues(file.queues, file.vhosts);
     import.check_parameters(&RoutingTable::default(), &parameters);
     import.skip_fields(&Note { kind: "section", ..Note::default() }, &file.unknown.0);
     match import.report.failed.first() {
