@@ -23,7 +23,7 @@ from background import set_idle
 from brokers import Broker, Kafka
 from interference import WARMUP_SECONDS, alter, reading
 from limited_volume import add_volume_arguments, limited_volume
-from link_rows import millrace
+from link_rows import delaying_proxy, millrace
 from paired import Build, Table, benchmark, parse_timed, parser_for
 from slow_replica import node_id
 
@@ -64,15 +64,20 @@ def seconds_until(condition: Callable[[], object]) -> float:
 
 
 @contextlib.contextmanager
-def s3_server(build: Build, home: pathlib.Path, is_idle: bool) -> Iterator[Any]:
+def s3_server(build: Build, options: argparse.Namespace, is_idle: bool) -> Iterator[Any]:
+    home = options.bucket_dir
     try:
-        with buckets.S3(home, "127.0.0.1") as server:
+        with buckets.S3(home, "127.0.0.1") as server, contextlib.ExitStack() as stack:
             subprocess.run(["taskset", "-acp", build.tools.client_core, str(server.process.pid)], capture_output=True, check=False)
             # Conditional writes wait until it has run for about 15 s.
             server.request("/warm-up", "-X", "PUT", "-H", "if-none-match: *", "-H", "content-type: text/plain", "-d", "x")
             if is_idle:
                 subprocess.run(["taskset", "-acp", build.tools.broker_core, str(server.process.pid)], capture_output=True, check=False)
                 set_idle(server.process.pid)
+            if options.delay_ms:
+                port = options.port + 40
+                stack.enter_context(delaying_proxy(build, port, server.endpoint.rpartition(":")[2], options.delay_ms, "http"))
+                server.endpoint = f"http://127.0.0.1:{port}"
             yield server
     finally:
         shutil.rmtree(home)
@@ -108,8 +113,21 @@ def add_ratio(table: Table, title: str, local: float, remote: float) -> None:
         table.add(title, column, value)
 
 
+def curl_command(build: Build, s3: Any, objects: int, *arguments: object) -> list[str]:
+    """Transfers objects of 8 MiB on the broker's core. To upload them, pass `-T` and `part(s3)`."""
+    return ["taskset", "-c", build.tools.broker_core, "curl", "-sf", "--noproxy", "*", "--no-progress-meter", *s3.SIGNED, *map(str, arguments),
+            f"{s3.endpoint}/acme/plain[1-{objects}]"]
+
+
+def part(s3: Any) -> pathlib.Path:
+    path = pathlib.Path(s3.home / "part")
+    path.write_bytes(os.urandom(8 << 20))
+    return path
+
+
 def latency(build: Build, options: argparse.Namespace, table: Table) -> None:
-    """Uploads and remote reads are each compared with a consumer that reads as much from the disk."""
+    """Uploads and remote reads are each compared with a consumer that reads as much from the disk. Beside the hung bucket and before it,
+    the topic closes a segment each second. The S3 server itself delays the broker, so they are also compared with curl at idle priority."""
     seconds, rate = options.seconds + 2 * WARMUP_SECONDS, options.mb * 1_000_000 // RECORD_BYTES
 
     def beside_reader() -> float:
@@ -118,25 +136,37 @@ def latency(build: Build, options: argparse.Namespace, table: Table) -> None:
         table.add("The reader's rate, MB/s", "with the bucket" if build.metric("millrace_remote_bytes") else "without the bucket", *reached)
         return p99
 
-    with s3_server(build, options.bucket_dir, is_idle=True) as s3:
+    def compare_with_curl(title: str, ours: float, *arguments: object) -> None:
+        command = curl_command(build, s3, int(seconds * options.mb * 1e6) >> 23, "--limit-rate", options.mb * 1_000_000, *arguments)
+        with subprocess.Popen(["chrt", "--idle", "0", *command], stdout=subprocess.DEVNULL) as curl:
+            theirs = latency_ms(build, options.seconds)
+        if curl.returncode:
+            raise SystemExit("curl failed")
+        add_ratio(table, f"p99 beside {title}, against curl doing the same, ms", theirs, ours)
+
+    with s3_server(build, options, is_idle=True) as s3:
         for _ in range(options.repeats):
-            use(build, s3, f"remote.log.manager.copy.max.bytes.per.second={options.mb * 1_000_000}")
+            use(build, s3, f"remote.log.manager.copy.max.bytes.per.second={options.mb * 1_000_000}", *options.set)
             with build.fresh():
                 build.create("latency", 6)
                 fill(build, "old", int(rate * (seconds + 3)), 2)
                 build.tools.rest()
-                calm, local = latency_ms(build, options.seconds), beside_reader()
+                local = beside_reader()
                 # An idle segment is closed as its local retention ends. Nothing is deleted until its upload is complete.
                 millrace(build, "topic alter old --set remote.storage.enable=true --set local.retention.ms=1")
                 began = time.monotonic()
-                add_ratio(table, "p99 beside uploads, ms", local, latency_ms(build, options.seconds))
+                add_ratio(table, "p99 beside uploads, ms", local, uploading := latency_ms(build, options.seconds))
                 table.add("The uploads' rate, MB/s", "with the bucket",
                           build.metric("millrace_remote_uploaded_bytes_total") / 1e6 / (time.monotonic() - began))
                 offload(build, "old")
                 build.tools.rest()
-                add_ratio(table, "p99 beside remote reads, ms", local, beside_reader())
+                compare_with_curl("uploads", uploading, "-T", part(s3))
+                add_ratio(table, "p99 beside remote reads, ms", local, downloading := beside_reader())
+                compare_with_curl("remote reads", downloading)
+                alter(build, "latency", "segment.ms=1000")
+                calm = latency_ms(build, options.seconds)
                 s3.process.send_signal(signal.SIGSTOP)
-                millrace(build, "topic alter latency --set remote.storage.enable=true --set segment.ms=1000")
+                alter(build, "latency", "remote.storage.enable=true")
                 with build.tools.loadgen_beside("consume", build, ["--topic", "old", "--duration", seconds]) as reader:
                     add_ratio(table, "p99 beside a hung bucket, ms", calm, latency_ms(build, options.seconds))
                     reader.kill()
@@ -145,7 +175,7 @@ def latency(build: Build, options: argparse.Namespace, table: Table) -> None:
 
 def points(build: Build, options: argparse.Namespace, table: Table) -> None:
     """Three brokers take a point every 10 s. Each run has two."""
-    with s3_server(build, options.bucket_dir, is_idle=True) as s3:
+    with s3_server(build, options, is_idle=True) as s3:
         use(build, s3)
         with build.cluster(3) as (first, *_):
             first.create("latency", 6, replicas=3)
@@ -154,19 +184,46 @@ def points(build: Build, options: argparse.Namespace, table: Table) -> None:
                 calm = latency_ms(first, 20, "p99.9")
                 millrace(first, "backup now")
                 millrace(first, "config set millrace.backup.interval.ms=10000")
+                before = len(millrace(first, "backup list"))
                 add_ratio(table, "p99.9 on three brokers, with a point every 10 s, ms", calm, latency_ms(first, 20, "p99.9"))
+                if len(millrace(first, "backup list")) == before:
+                    raise SystemExit("no point was taken during the run")
+
+
+def busy_seconds(build: Build) -> list[float]:
+    """Of the broker's core, and of the client's."""
+    lines = {name: ticks for name, *ticks in map(str.split, pathlib.Path("/proc/stat").read_text().splitlines())}
+    return [sum(int(lines[f"cpu{core}"][at]) for at in (0, 1, 2, 5, 6)) / os.sysconf("SC_CLK_TCK")
+            for core in (build.tools.broker_core, build.tools.client_core)]
+
+
+def transfer(build: Build, title: str, megabytes: float, work: Callable[[], object]) -> dict[str, float]:
+    """The rate of `work`, and the loads that show what limits it."""
+    began, before = time.monotonic(), busy_seconds(build)
+    work()
+    seconds, after = time.monotonic() - began, busy_seconds(build)
+    loads = {f"{title}: load of {whose} core, %": 100 * (after[at] - before[at]) / seconds for at, whose in enumerate(("its own", "the S3 server's"))}
+    return {f"{title}, MB/s": megabytes / seconds, **loads}
 
 
 def plain_client(build: Build, s3: Any, megabytes: float) -> dict[str, float]:
-    """Its rates with objects of 8 MiB."""
-    part, count, rates = s3.home / "part", int(megabytes * 1e6) >> 23, {}
-    part.write_bytes(os.urandom(8 << 20))
-    for title, arguments in (("upload", ["-T", part]), ("read", ["-o", os.devnull])):
-        began = time.monotonic()
-        subprocess.run(["taskset", "-c", build.tools.broker_core, "curl", "-sf", "--noproxy", "*", "-Z", "--parallel-max", "6", "--no-progress-meter",
-                        *s3.SIGNED, *arguments, f"{s3.endpoint}/acme/plain[1-{count}]"], stdout=subprocess.DEVNULL, check=True)
-        rates[title] = (count << 23) / 1e6 / (time.monotonic() - began)
-    return {"Upload, MB/s": rates["upload"], "Backup, MB/s": rates["upload"], "Read, MB/s": rates["read"], "Restore, MB/s": rates["read"]}
+    """Its figures with objects of 8 MiB. For a restore, it writes them to the broker's disk and syncs."""
+    source, count = part(s3), int(megabytes * 1e6) >> 23
+
+    def curl(*arguments: object) -> None:
+        subprocess.run(curl_command(build, s3, count, "-Z", "--parallel-max", 6, *arguments), stdout=subprocess.DEVNULL, check=True)
+
+    def restore() -> None:
+        curl("-o", build.dir / "#1")
+        subprocess.run(["sync", "-f", build.dir], check=True)
+
+    size = (count << 23) / 1e6
+    figures = transfer(build, "Upload", size, lambda: curl("-T", source))
+    figures |= {title.replace("Upload", "Backup"): value for title, value in figures.items()}
+    figures |= transfer(build, "Read", size, lambda: curl("-o", os.devnull))
+    figures |= transfer(build, "Restore", size, restore)
+    build.clear()
+    return figures
 
 
 def read_rate(broker: Broker, records: int) -> float:
@@ -176,16 +233,16 @@ def read_rate(broker: Broker, records: int) -> float:
 def rates(build: Build, options: argparse.Namespace, table: Table) -> None:
     megabytes = options.records * RECORD_BYTES / 1e6
     for _ in range(options.repeats):
-        with s3_server(build, options.bucket_dir, is_idle=False) as s3:
-            url, ours = use(build, s3), {}
+        with s3_server(build, options, is_idle=False) as s3:
+            url = use(build, s3, *options.set)
             with build.fresh():
                 fill(build, "t", options.records, 2)
-                ours["Backup, MB/s"] = megabytes / seconds_until(lambda: millrace(build, "backup now"))
-                ours["Upload, MB/s"] = megabytes / offload(build, "t")
-                ours["Read, MB/s"] = read_rate(build, options.records)
+                ours = transfer(build, "Backup", megabytes, lambda: millrace(build, "backup now"))
+                ours |= transfer(build, "Upload", megabytes, lambda: offload(build, "t"))
+                ours |= transfer(build, "Read", megabytes, lambda: read_rate(build, options.records))
             use(build, s3, f"millrace.restore.from={url}")
             with build.cleared_afterwards():
-                ours["Restore, MB/s"] = 1000 * megabytes / build.start("t")
+                ours |= transfer(build, "Restore", megabytes, lambda: build.start("t"))
             table.compare("S3", {"millrace": ours, "curl": plain_client(build, s3, megabytes)})
 
 
@@ -221,7 +278,7 @@ def move(build: Build, options: argparse.Namespace, table: Table) -> None:
 
 def partitions(build: Build, options: argparse.Namespace, table: Table) -> None:
     """Each of 10,000 partitions gets a record every 2 s. The age is that of the point before, when a point is first listed."""
-    with s3_server(build, options.bucket_dir, is_idle=False) as s3:
+    with s3_server(build, options, is_idle=False) as s3:
         use(build, s3, "millrace.backup.interval.ms=10000")
         build.settings = [it for it in build.settings if it not in QUICK]
         with build.fresh():
@@ -256,6 +313,8 @@ def main() -> None:
     parser.add_argument("--move-records", type=int, default=12_500_000)
     parser.add_argument("--bucket-dir", type=pathlib.Path, default=pathlib.Path("/dev/shm/millrace-bench-bucket"),
                         help="a new directory for the S3 server, which should not share the broker's disk")
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a broker setting for the rows latency and rates")
+    parser.add_argument("--delay-ms", type=int, default=0, help="delay each request to the S3 server, in a proxy on the client's core")
     parser.add_argument("--volume", action="store_true", help="put the brokers on a simulated cloud volume; needs root")
     add_volume_arguments(parser)
     options = parse_timed(parser, seconds=4)

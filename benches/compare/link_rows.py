@@ -57,6 +57,15 @@ def running(command: Sequence[str], stdout: int = subprocess.DEVNULL) -> Iterato
             process.kill()
 
 
+@contextlib.contextmanager
+def delaying_proxy(build: Broker, *arguments: object) -> Iterator[None]:
+    script = pathlib.Path(__file__).with_name("delaying_proxy.py")
+    with running(["taskset", "-c", build.tools.client_core, sys.executable, *map(str, (script, *arguments))], subprocess.PIPE) as process:
+        if not (process.stdout and process.stdout.readline()):
+            raise SystemExit("the proxy did not start")
+        yield
+
+
 def fill(source: Broker, topic: str, partitions: int, records: int) -> None:
     millrace(source, f"topic create {topic} --partitions {partitions}")
     source.tools.loadgen("produce", source, ["--topic", topic, "--records", records, "--record-size", RECORD_BYTES, "--connections", 2])
@@ -111,19 +120,12 @@ def catch_up(build: Build, _: Build, options: argparse.Namespace, table: Table) 
 def round_trip(build: Build, source: Build, options: argparse.Namespace, table: Table) -> None:
     port, rates = source.port + 5, {}
     source.settings = [f"advertised.listeners=PLAINTEXT://127.0.0.1:{port}", f"millrace.memory.per.shard.bytes={options.source_memory}"]
-    @contextlib.contextmanager
-    def proxy(ms: int) -> Iterator[None]:
-        script = pathlib.Path(__file__).with_name("delaying_proxy.py")
-        with running(["taskset", "-c", build.tools.client_core, sys.executable, *map(str, (script, port, source.port, ms))], subprocess.PIPE) as process:
-            if not (process.stdout and process.stdout.readline()):
-                raise SystemExit("the proxy did not start")
-            yield
     with as_source(source):
-        with proxy(0):
+        with delaying_proxy(build, port, source.port, 0):
             fill(source, "t", 64, options.records)
         for _ in range(options.repeats):
             for ms in (0, 50):
-                with proxy(ms), build.fresh():
+                with delaying_proxy(build, port, source.port, ms), build.fresh():
                     millrace(build, f"link create l --source {source.bootstrap}")
                     rates[ms] = copying(build, "t", options.records)["MB/s"]
                 table.add(f"64 partitions through a proxy, round trip of {ms} ms: MB/s", build.name, rates[ms])
