@@ -61,6 +61,8 @@ pub(crate) struct Verified {
     pub(crate) bytes: u64,
     /// The partitions that cannot be restored.
     pub(crate) damaged: u64,
+    /// Later points would build on it.
+    pub(crate) has_damaged_pack: bool,
     /// The names and causes of the first of them.
     pub(crate) causes: Vec<(String, String)>,
     /// Why the point itself cannot be read.

@@ -86,20 +86,12 @@ impl<E: Effects> Attempts<E> {
         }
     }
 
-    async fn claim(&self) -> Result<Claim, tiering::Error> {
-        let shard = &self.shard;
-        let claiming = self
-            .remote
-            .claim(async || crate::tiers::ask(shard, TierRequest::Claim(shard.effects.random())).await);
-        self.remote.unless_stalled(Box::pin(claiming)).await
-    }
-
     /// Take the next number, and prove that the prefix is this cluster's. Afterwards there is a catalog.
     async fn begin(&mut self) -> anyhow::Result<(BackupState, Claim)> {
         let state = self.controller.change_all(&self.shard, &[], decide::begin).await?;
         self.catalog =
             self.catalog.take().filter(|it| it.0 + 1 == state.number).map(|it| (state.number, it.1));
-        let claim = self.claim().await?;
+        let claim = crate::tiers::claim(&self.shard, &self.remote).await?;
         if self.catalog.is_none() {
             self.is_fresh_after = None;
             self.catalog = Some((state.number, self.load(state.newest).await?));
@@ -208,8 +200,7 @@ impl<E: Effects> Attempts<E> {
             ask(shard, *node, Call::Mark { attempt, window }).await
         });
         let (image, marks) = join(self.controller.image_at(instant), join_all(marks)).await;
-        let was_late = image.is_none()
-            || marks.iter().any(|it| it.as_ref().is_err_and(|it| it.ends_with(super::leaders::LATE)));
+        let was_late = image.is_none() || marks.contains(&Ok(false));
         if !was_late {
             self.lead = LEAD_MIN.max(self.lead * 15 / 16);
         } else if self.lead < LEAD_MAX {
@@ -217,7 +208,11 @@ impl<E: Effects> Attempts<E> {
             return Ok(None);
         }
         let (image, metadata_end) = image.context("the controller was too slow to meet the instant")?;
-        Ok(Some(Instant { unix_ms, image, metadata_end, marked: nodes.into_iter().zip(marks).collect() }))
+        let marked = nodes.into_iter().zip(marks).map(|(node, mark)| {
+            let late = || format!("broker {node} was too slow to meet the instant");
+            (node, mark.and_then(|in_time| in_time.then_some(()).ok_or_else(late)))
+        });
+        Ok(Some(Instant { unix_ms, image, metadata_end, marked: marked.collect() }))
     }
 
     /// The best sample and the longest round trip. `None` for this node.
@@ -287,7 +282,7 @@ impl<E: Effects> Attempts<E> {
         });
         let point = point.await??;
         let summary = self.remote.store_point(number, unix_ms, missing as u64, point).await?;
-        let (claim, controller) = (self.claim().await?, &self.controller);
+        let (claim, controller) = (crate::tiers::claim(&self.shard, &self.remote).await?, &self.controller);
         let committing = controller.change_all(&self.shard, &[], |image, facts| {
             // The instant's image is committed only if this node has led ever since.
             if controller.term() != term {

@@ -33,7 +33,7 @@ const INLINE_BYTES_MAX: usize = 4 << 10;
 pub(super) enum Call {
     /// It returns the monotonic clock, in nanoseconds.
     Clock,
-    /// Mark the led partitions for the instant in this window.
+    /// Mark the led partitions for the instant in this window. It returns whether that was in time.
     Mark { attempt: u64, window: Window },
     /// Begin to upload.
     Copy { attempt: u64, orders: Vec<Order> },

@@ -29,7 +29,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 const ORDERS_AT_ONCE: usize = 256;
 
-pub(super) const LATE: &str = "it was too slow to meet the instant";
 const GIVEN_UP: &str = "it has restarted, or has given up the attempt";
 
 /// One attempt on one shard.
@@ -77,19 +76,21 @@ pub(super) async fn find_claim<E: Effects>(shard: &Rc<ShardServices<E>>, claim: 
     found.await
 }
 
+/// Returns whether all shards were in time for the instant.
 pub(super) async fn mark<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     number: u64,
     window: Window,
-) -> Result<(), String> {
-    shard.call_all(move |shard| mark_here(shard, number, window)).await.into_iter().collect()
+) -> Result<bool, String> {
+    let marks = shard.call_all(move |shard| mark_here(shard, number, window)).await;
+    marks.into_iter().try_fold(true, |all, mark| Ok(mark? && all))
 }
 
 async fn mark_here<E: Effects>(
     shard: Rc<ShardServices<E>>,
     number: u64,
     window: Window,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let remote = Rc::clone(shard.replicas.tiers().remote.get().ok_or(NO_BUCKET)?);
     let (latest, (sender, orders)) = (shard.extension(Latest::default), oneshot::channel());
     if latest.0.borrow().as_ref().is_some_and(|it| it.number >= number) {
@@ -104,7 +105,7 @@ async fn mark_here<E: Effects>(
         changed: Notify::new(),
     });
     latest.0.replace(Some(Rc::clone(&attempt))).inspect(|earlier| earlier.end());
-    let pins = shard.replicas.mark_leaders(number, window).await.ok_or(LATE)?;
+    let Some(pins) = shard.replicas.mark_leaders(number, window).await else { return Ok(false) };
     shard.effects.clone().spawn(async move {
         let uploading = async {
             if let Ok(orders) = orders.await {
@@ -114,7 +115,7 @@ async fn mark_here<E: Effects>(
         };
         select(Box::pin(uploading), pin!(attempt.until_given_up(&shard))).await;
     });
-    Ok(())
+    Ok(true)
 }
 
 async fn upload<E: Effects>(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bucket::Client;
 use futures_util::future::select;
-use tiering::backup::{Choice, LogId, Summary, list_points, read_point, verify};
+use tiering::backup::{Choice, LogId, Part, Summary, list_points, read_point, verify};
 
 use super::api::Verified;
 use crate::metadata::Snapshot;
@@ -64,10 +64,11 @@ impl Verification {
         self.lock().progress.point = Some(summary);
         let point = read_point(client, summary).await?;
         let image = Snapshot::decode(&point.metadata).context("the point's metadata cannot be read")?.image;
-        let failed = |log: LogId, error: tiering::Error| {
+        let failed = |log: LogId, part: Part, error: tiering::Error| {
             let (progress, topic) =
                 (&mut self.lock().progress, image.topic_by_id(log.topic()).map_or("", |it| &it.name));
             progress.damaged += 1;
+            progress.has_damaged_pack |= part == Part::Pack;
             if progress.causes.len() < CAUSES_MAX {
                 progress.causes.push((format!("{topic}-{}", log.partition()), error.to_string()));
             }

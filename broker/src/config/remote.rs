@@ -13,6 +13,7 @@ use super::{BrokerConfig, ConfigError, ConfigErrorKind, Settings};
 pub(crate) const URL: &str = "millrace.remote.url";
 pub(crate) const RESTORE_FROM: &str = "millrace.restore.from";
 pub(crate) const RESTORE_BROKERS: &str = "millrace.restore.brokers";
+pub(crate) const RESTORE_EXCLUDE: &str = "millrace.restore.exclude.topics";
 pub(crate) const RESTORE_POINT: &str = "millrace.restore.point";
 pub(crate) const BACKUP_INTERVAL: &str = "millrace.backup.interval.ms";
 pub(super) const CREDENTIALS: &str = "millrace.remote.credentials";
@@ -22,7 +23,8 @@ pub(super) const ANY_OPTION: &str = "millrace.remote.option.*";
 /// Tiering takes this part of a shard's memory, in addition.
 const MEMORY_PART: usize = 4;
 
-const SHARDS_PER_THREAD: usize = 4;
+/// The threads get mostly the time that the shards leave on their cores.
+const SHARDS_PER_THREAD: usize = 2;
 const THREADS_MIN: usize = 2;
 
 /// Shared by all shards, and by all snapshots of the settings.
@@ -38,6 +40,8 @@ pub(crate) struct RemoteStorage {
 pub(crate) struct RestoreSource {
     pub(crate) storage: RemoteStorage,
     pub(crate) choice: Choice,
+    /// The topics to leave out.
+    pub(crate) excluded: Vec<String>,
 }
 
 fn text<'a>(settings: &'a Settings, key: &str) -> &'a str {
@@ -88,7 +92,7 @@ impl RemoteStorage {
     /// Start the client's threads. The caller must not be a shard, whose one core they would inherit.
     pub(crate) fn start(&self, shards: usize) -> io::Result<&Client> {
         let threads = shards.div_ceil(SHARDS_PER_THREAD).max(THREADS_MIN);
-        let client = Client::start(Arc::clone(&self.location), threads, runtime::uring::stop_preempting)?;
+        let client = Client::start(Arc::clone(&self.location), threads, runtime::uring::run_in_background)?;
         Ok(self.client.get_or_init(|| client))
     }
 
@@ -154,8 +158,10 @@ impl BrokerConfig {
         if own.is_none() && !self.backup_interval().is_zero() {
             return Err(invalid(format!("{BACKUP_INTERVAL} needs a bucket; set {URL}")));
         }
+        let excluded = text(settings, RESTORE_EXCLUDE).split(',').map(str::trim).filter(|it| !it.is_empty());
+        let excluded = excluded.map(str::to_owned).collect();
         self.layers.remote = own.map(Arc::new);
-        self.layers.restore = source.map(|storage| Arc::new(RestoreSource { storage, choice }));
+        self.layers.restore = source.map(|storage| Arc::new(RestoreSource { storage, choice, excluded }));
         Ok(())
     }
 }

@@ -2,9 +2,10 @@
 
 use super::definition::Definition;
 use super::definition::Rule::{AtLeast, OneOf};
-use super::definition::ValueType::{Boolean, Int, Long, String};
+use super::definition::ValueType::{Boolean, Int, List, Long, String};
 use super::remote::{
-    ANY_OPTION, BACKUP_INTERVAL, CREDENTIALS, RESTORE_BROKERS, RESTORE_FROM, RESTORE_POINT, URL,
+    ANY_OPTION, BACKUP_INTERVAL, CREDENTIALS, RESTORE_BROKERS, RESTORE_EXCLUDE, RESTORE_FROM, RESTORE_POINT,
+    URL,
 };
 
 /// Rows in alphabetical order; a test says so.
@@ -22,6 +23,7 @@ pub(super) static REMOTE: &[Definition] = &[
     Definition::broker(ANY_OPTION, String, "", "An option of the bucket, such as endpoint, region, access_key_id or secret_access_key.").secret(),
     Definition::broker(URL, String, "", "The bucket for tiered storage and backups: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or file:///DIRECTORY for a directory that all brokers share. Set it on every node.").high(),
     Definition::broker(RESTORE_BROKERS, Int, "0", "How many brokers a restore waits for. With 0, it waits for those in --join, or else for as many as the point's cluster had. A single broker does not wait.").rule(AtLeast(0)),
+    Definition::broker(RESTORE_EXCLUDE, List, "", "The topics that a restore leaves out, for example because their copies are damaged."),
     Definition::broker(RESTORE_FROM, String, "", "The URL of a bucket from which a new cluster is restored, as with --restore-from. It is only read, with the same options and credentials as millrace.remote.url. It has no effect once the restore is complete."),
     Definition::broker(RESTORE_POINT, String, "", "The recovery point to restore, as with --restore-point: its number, or a time for the last complete point up to then. The default is the newest complete point."),
     Definition::broker("remote.fetch.max.wait.ms", Int, "500", "How long a fetch without any records waits for the bucket, even if its client has asked for a shorter wait.").rule(AtLeast(1)).cluster_wide(),

@@ -37,6 +37,9 @@ pub(crate) struct Restore {
     pub(crate) metadata_end: Offset,
     /// As [`tiering::backup::Point::cluster`].
     pub(crate) cluster: String,
+    /// The point's topics that are not restored.
+    #[serde(default)]
+    pub(crate) excluded: Vec<String>,
     /// How many items of the point's metadata are committed. `None` once all are.
     pub(crate) imported: Option<usize>,
     /// The brokers whose replicas take no role until their logs are loaded.

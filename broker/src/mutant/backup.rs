@@ -11,4 +11,6 @@ model::mutants! {
     LeavesTransactionsOpen,
     /// Let shovels and bridges run in the restored cluster.
     RunsRelays,
+    /// Take the empty cluster's routing table for current.
+    RoutesBeforeImport,
 }

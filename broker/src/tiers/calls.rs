@@ -5,7 +5,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use replication::link::{LeaderReply, LeaderRequest};
 use runtime::Effects;
-use tiering::Claim;
+use tiering::{Claim, Remote};
 
 use crate::metadata::decide::tiers::TierRequest;
 use crate::peers::api_keys::TIERS_API_KEY;
@@ -30,6 +30,15 @@ pub(crate) async fn ask<E: Effects>(
         None => commit(shard, request).await,
     };
     outcome.map_err(tiering::Error::Controller)
+}
+
+/// Prove that the prefix is this cluster's.
+pub(crate) async fn claim<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    remote: &Remote<E>,
+) -> Result<Claim, tiering::Error> {
+    let claiming = remote.claim(async || ask(shard, TierRequest::Claim(shard.effects.random())).await);
+    remote.unless_stalled(Box::pin(claiming)).await
 }
 
 pub(crate) async fn answer_node<E: Effects>(

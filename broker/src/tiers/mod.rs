@@ -15,7 +15,7 @@ use bucket::{Bucket, WithFallback};
 use runtime::Effects;
 use tiering::{Directory, Error, Layout, Remote};
 
-pub(crate) use self::calls::{answer_node, ask};
+pub(crate) use self::calls::{answer_node, ask, claim};
 use self::failures::ReadFailures;
 pub(crate) use self::rounds::stats;
 use crate::config::remote::{RemoteStorage, memory_bytes};

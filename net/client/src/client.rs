@@ -323,7 +323,9 @@ impl Client {
                 )
             }
             Kind::UnexpectedEof | Kind::ConnectionReset | Kind::BrokenPipe => {
-                format!("closed the connection during the {api} request; see the broker's log")
+                format!(
+                    "closed the connection during the {api} request; see the broker's log, as it may be stopping or restoring a backup"
+                )
             }
             _ => format!("was lost during the {api} request: {error}"),
         };

@@ -22,6 +22,9 @@ const UNUSED_KEPT: Duration = Duration::from_secs(60);
 /// The read-ahead doubles with each block that is read, up to so many blocks.
 const AHEAD_MAX: usize = 16;
 
+/// One request reads up to so many blocks. The read-ahead waits until it lacks that many, or a quarter of its size.
+pub(crate) const RANGE_BLOCKS: usize = 4;
+
 /// Bounds the number of blocks, and so of requests in flight.
 const BLOCKS_MAX: usize = 256;
 
@@ -167,7 +170,8 @@ impl Blocks {
             (slot.ahead, slot.used_at, slot.is_consumed) = (slot.ahead.max(ahead), now, false);
             wanted = Wanted { from: end, count: wanted.count - 1, ahead, is_awaited: false };
         }
-        Ok((Read::Batches(found), Some(wanted).filter(|it| it.count > 0 && it.from < offsets.end)))
+        let count_min = (ahead / 4).clamp(1, RANGE_BLOCKS);
+        Ok((Read::Batches(found), Some(wanted).filter(|it| it.count >= count_min && it.from < offsets.end)))
     }
 }
 

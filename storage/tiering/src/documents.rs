@@ -111,3 +111,109 @@ impl<E: Effects> Remote<E> {
         Ok(find(&manifest.recent))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::{Cell, RefCell};
+    use std::ops::Range;
+
+    use bucket::{Request, Upload};
+    use futures_util::stream::LocalBoxStream;
+    use model::{PartitionId, TopicId};
+    use runtime::sim::SimWorld;
+
+    use super::*;
+    use crate::policy::Expiry;
+    use crate::{Generation, Layout, Limits, MEMORY_BYTES_MIN};
+
+    /// It only stores and reads.
+    #[derive(Default)]
+    struct Memory {
+        objects: RefCell<BTreeMap<String, Bytes>>,
+        reads: Cell<usize>,
+    }
+
+    fn refused<T: 'static>() -> Request<T> {
+        Box::pin(async { Err(bucket::Error::new("refused")) })
+    }
+
+    impl Bucket for Memory {
+        fn put(&self, key: &str, content: Vec<Bytes>) -> Request<()> {
+            self.objects.borrow_mut().insert(key.to_owned(), content.concat().into());
+            Box::pin(async { Ok(()) })
+        }
+
+        fn get(&self, key: &str, _: Range<u64>) -> Request<Bytes> {
+            self.reads.update(|count| count + 1);
+            Box::pin(std::future::ready(Ok(self.objects.borrow()[key].clone())))
+        }
+
+        fn create(&self, _: &str, _: Bytes) -> Request<bool> {
+            refused()
+        }
+
+        fn upload(&self, _: &str) -> Request<Box<dyn Upload>> {
+            refused()
+        }
+
+        fn list(&self, _: &str) -> LocalBoxStream<'static, std::result::Result<Vec<String>, bucket::Error>> {
+            Box::pin(futures_util::stream::empty())
+        }
+
+        fn directories(&self, _: &str) -> Request<Vec<String>> {
+            refused()
+        }
+
+        fn delete(&self, _: Vec<String>) -> Request<()> {
+            refused()
+        }
+    }
+
+    /// A start reads only the pointer, whose size is fixed.
+    #[test]
+    fn a_million_segments_take_two_requests_to_search_and_little_memory() {
+        let (world, bucket) = (SimWorld::new(1), Rc::new(Memory::default()));
+        let directory = Generation::new(TopicId::ZERO, Offset::ZERO).directory(PartitionId(0));
+        let open = || {
+            let bucket = (Rc::clone(&bucket) as _, Layout::default());
+            Remote::new(
+                world.node("a"),
+                bucket,
+                Default::default(),
+                2 * MEMORY_BYTES_MIN,
+                Box::new(|_, _| {}),
+            )
+        };
+        world.block_on(async {
+            let (writer, reader, mut pointer) = (open(), open(), Pointer::empty(Offset::ZERO));
+            let object = |number: i64| Object {
+                offsets: Offset(number << 20)..Offset((number + 1) << 20),
+                index: Place { name: writer.new_name(1), position: 1 << 30, length: 30_000 },
+                max_timestamp: (1 << 40) + number,
+                newest_ms: (1 << 40) + number,
+            };
+            for first in (0..1_000_000).step_by(20_000) {
+                let objects = Vec::from_iter((first..first + 20_000).map(object));
+                let (limits, start) = (Limits::new(-1, -1), Offset::ZERO);
+                let expiry = Expiry { limits, now_ms: 0, needed: start, start, bytes: 0 };
+                (pointer, _) = writer.revise(directory, &pointer, (&objects, &[]), expiry).await.unwrap();
+            }
+            bucket.reads.set(0);
+            let (manifest, wanted) =
+                (reader.manifest(directory, &pointer).await.unwrap(), Offset(777_777 << 20));
+            let found = reader.find_object(directory, &manifest, wanted, i64::MIN).await.unwrap();
+            assert_eq!((found.unwrap().offsets.start, bucket.reads.get()), (wanted, 2));
+            assert!(pointer.manifest.unwrap().length < 64 << 10);
+            // It reads every page.
+            reader.sweep(directory, &pointer).await.unwrap();
+            let documents = reader.documents.borrow();
+            let pages = documents
+                .young
+                .values()
+                .chain(documents.old.values())
+                .filter_map(|it| it.downcast_ref::<Page>());
+            let bytes: usize = pages.map(|it| it.0.capacity() * size_of::<Object>()).sum();
+            assert!(bucket.reads.get() > 1_000 && (1..8 << 20).contains(&bytes), "{bytes} bytes");
+        });
+    }
+}

@@ -105,6 +105,13 @@ pub(crate) struct Block {
     pub(crate) max_timestamp: i64,
 }
 
+impl Block {
+    /// The offsets let an operator delete the records up to its end.
+    pub(crate) fn damaged(&self, key: &str) -> Error {
+        Error::Damaged(format!("{key} (offsets {} to {})", self.offsets.start, self.offsets.end.plus(-1)))
+    }
+}
+
 pub(crate) fn are_contiguous<'a>(mut ranges: impl Iterator<Item = &'a Range<Offset>>) -> bool {
     let mut end = None;
     ranges.all(|range| !range.is_empty() && end.replace(range.end).is_none_or(|end| end == range.start))

@@ -30,7 +30,7 @@ impl<E: Effects> Remote<E> {
         {
             let index = self.load::<Index>(directory, object.index).await?;
             for block in index.after(from).iter().filter(|it| it.max_timestamp >= timestamp) {
-                let bytes = self.download(&directory.key(object.index.name, Index::KIND), block).await?;
+                let bytes = self.download_block(directory.key(object.index.name, Index::KIND), block).await?;
                 let search = move || {
                     let batches = model::batches(&bytes).map_while(std::result::Result::ok);
                     let mut candidates =

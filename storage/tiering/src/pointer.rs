@@ -67,7 +67,12 @@ impl Pointer {
     pub fn apply(self, change: Change) -> Option<Self> {
         match change {
             Change::Trim(start) if start > self.start => {
-                Some(Self { start, start_epoch: LeaderEpoch::NONE, ..self })
+                let has_one_epoch = self.start_epoch == self.last_epoch && start < self.end;
+                Some(Self {
+                    start,
+                    start_epoch: if has_one_epoch { self.last_epoch } else { LeaderEpoch::NONE },
+                    ..self
+                })
             }
             Change::Trim(_) => Some(self),
             Change::Publish(next) if next.manifest == self.manifest => Some(self),

@@ -9,7 +9,7 @@ use model::Offset;
 use runtime::{Clock, Effects};
 use storage::{AbortedTxn, ReadLimits};
 
-use crate::blocks::{Slot, Wanted};
+use crate::blocks::{RANGE_BLOCKS, Slot, Wanted};
 use crate::format::{Block, Document, Index, Manifest};
 use crate::mutant::{Mutant, planted};
 use crate::{Directory, Error, Pointer, Read, Remote, Result};
@@ -21,6 +21,29 @@ const SEEKS_MAX: usize = 4_096;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 const MEMORY_PAUSE: Duration = Duration::from_millis(5);
+
+/// Adjacent blocks of one object, which have their slots and wait for one request.
+#[derive(Default)]
+struct Run {
+    key: String,
+    blocks: Vec<Block>,
+}
+
+impl Run {
+    fn bytes(&self) -> u64 {
+        self.blocks.iter().map(|it| u64::from(it.length)).sum()
+    }
+
+    fn can_take(&self, key: &str, block: &Block, block_bytes: usize) -> bool {
+        self.key == key
+            && self
+                .blocks
+                .first()
+                .is_some_and(|it| it.position.checked_add(self.bytes()) == Some(block.position))
+            && self.blocks.len() < RANGE_BLOCKS
+            && self.bytes() + u64::from(block.length) <= (RANGE_BLOCKS * block_bytes) as u64
+    }
+}
 
 impl<E: Effects> Remote<E> {
     /// Read the blocks that have `offsets`, which must lie within the pointer's.
@@ -60,7 +83,10 @@ impl<E: Effects> Remote<E> {
     }
 
     async fn seek(self: Rc<Self>, directory: Directory, pointer: Pointer, wanted: Wanted, end: Offset) {
-        if let Err(error) = self.request_blocks(directory, &pointer, wanted, end).await {
+        let mut run = Run::default();
+        let outcome = self.request_blocks(directory, &pointer, wanted, end, &mut run).await;
+        self.request(directory, &mut run);
+        if let Err(error) = outcome {
             self.seeks.borrow_mut().insert((directory, wanted.from), Some(error.clone()));
             (self.on_load)(directory, Some(&error));
             self.effects.clock().sleep(RETRY_PAUSE).await;
@@ -76,6 +102,7 @@ impl<E: Effects> Remote<E> {
         pointer: &Pointer,
         mut wanted: Wanted,
         end: Offset,
+        run: &mut Run,
     ) -> Result<()> {
         let (_turn, clock) = (self.lookups.acquire(1).await, self.effects.clock());
         let manifest = self.manifest(directory, pointer).await?;
@@ -94,9 +121,17 @@ impl<E: Effects> Remote<E> {
                         is_consumed: false,
                     };
                     self.blocks.borrow_mut().insert(directory, block.offsets.end, slot);
-                    self.effects.spawn(Rc::clone(self).fill(directory, key, block.clone()));
+                    if !run.can_take(&key, &block, self.layout.block_bytes) {
+                        self.request(directory, run);
+                        run.key = key;
+                    }
+                    run.blocks.push(block.clone());
+                    if wanted.is_awaited {
+                        self.request(directory, run);
+                    }
                     break;
                 }
+                self.request(directory, run);
                 clock.sleep(MEMORY_PAUSE).await;
                 if !wanted.is_awaited {
                     return Ok(());
@@ -129,30 +164,54 @@ impl<E: Effects> Remote<E> {
         Ok((directory.key(object.index.name, Index::KIND), block.clone(), aborted.collect()))
     }
 
-    async fn fill(self: Rc<Self>, directory: Directory, key: String, block: Block) {
-        self.traffic.downloads.admit(self.effects.clock(), block.length.into()).await;
-        let content = self.download(&key, &block).await;
-        if let Some((_, slot)) = self.blocks.borrow_mut().at(directory, block.offsets.start) {
-            (slot.content, slot.used_at) = (Some(content.clone()), self.effects.clock().now());
+    fn request(self: &Rc<Self>, directory: Directory, run: &mut Run) {
+        if !run.blocks.is_empty() {
+            self.effects.spawn(Rc::clone(self).fill(directory, std::mem::take(run)));
         }
-        if let Err(error) = content {
-            (self.on_load)(directory, Some(&error));
-            self.effects.clock().sleep(RETRY_PAUSE).await;
-            self.blocks.borrow_mut().remove(directory, block.offsets.end);
+    }
+
+    async fn fill(self: Rc<Self>, directory: Directory, run: Run) {
+        let clock = self.effects.clock();
+        self.traffic.downloads.admit(clock, run.bytes()).await;
+        let contents = self.download(&run).await.unwrap_or_else(|error| vec![Err(error); run.blocks.len()]);
+        let mut failed = Vec::new();
+        for (block, content) in run.blocks.iter().zip(contents) {
+            failed.extend(content.as_ref().err().map(|error| (block.offsets.end, error.clone())));
+            if let Some((_, slot)) = self.blocks.borrow_mut().at(directory, block.offsets.start) {
+                (slot.content, slot.used_at) = (Some(content), clock.now());
+            }
+        }
+        if let Some((_, error)) = failed.first() {
+            (self.on_load)(directory, Some(error));
+            clock.sleep(RETRY_PAUSE).await;
+            failed.iter().for_each(|(end, _)| self.blocks.borrow_mut().remove(directory, *end));
         }
         (self.on_load)(directory, None);
     }
 
-    pub(crate) async fn download(&self, key: &str, block: &Block) -> Result<Bytes> {
-        let Block { position, length, checksum, .. } = *block;
-        if length == 0 {
-            return Ok(Bytes::new());
-        }
-        let bytes = self.bucket.get(key, position..position.saturating_add(length.into())).await?;
-        if planted(Mutant::TrustsBucket) {
-            return Ok(bytes);
-        }
-        let verified = self.compute(move || (crc32c::crc32c(&bytes) == checksum).then_some(bytes)).await?;
-        verified.ok_or_else(|| Error::Damaged(key.to_owned()))
+    pub(crate) async fn download_block(&self, key: String, block: &Block) -> Result<Bytes> {
+        self.download(&Run { key, blocks: vec![block.clone()] }).await?.remove(0)
+    }
+
+    /// The verified content of each block.
+    async fn download(&self, run: &Run) -> Result<Vec<Result<Bytes>>> {
+        let (key, blocks, start) = (run.key.clone(), run.blocks.clone(), run.blocks[0].position);
+        let mut rest = match run.bytes() {
+            0 => Bytes::new(),
+            length => self.bucket.get(&key, start..start.saturating_add(length)).await?,
+        };
+        let is_trusted = planted(Mutant::TrustsBucket);
+        self.compute(move || {
+            let verify = |block: &Block| {
+                let bytes = rest.split_to(rest.len().min(block.length as usize));
+                if crc32c::crc32c(&bytes) != block.checksum && !is_trusted {
+                    return Err(block.damaged(&key));
+                }
+                // A copy, so that each block's memory is freed with it.
+                Ok(if blocks.len() > 1 { Bytes::copy_from_slice(&bytes) } else { bytes })
+            };
+            blocks.iter().map(verify).collect()
+        })
+        .await
     }
 }

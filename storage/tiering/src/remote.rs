@@ -105,6 +105,6 @@ impl<E: Effects> Remote<E> {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        self.effects.compute(job).await.map_err(|_| Error::Interrupted)
+        self.effects.compute_in_background(job).await.map_err(|_| Error::Interrupted)
     }
 }

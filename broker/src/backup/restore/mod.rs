@@ -14,11 +14,12 @@ use runtime::{Clock, Effects};
 use tiering::Remote;
 use tiering::backup::{Choice, Point, Summary};
 
-use crate::config::remote::{RESTORE_FROM, memory_bytes};
+use crate::config::remote::{RESTORE_EXCLUDE, RESTORE_FROM, memory_bytes};
 use crate::controller::Controller;
 use crate::coordination::transactions::{ListFilter, Operation, Request, Response, TransactionState};
 use crate::health::{Kind, Subject};
 use crate::metadata::TRANSACTION_TOPIC;
+use crate::metadata::backup::Restore;
 use crate::partitions::transactions::advance;
 use crate::shard::services::ShardServices;
 
@@ -31,7 +32,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout that a transactional id has until its producer starts.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 
-const START_AGAIN: &str = "to use another point, start all nodes again with empty data directories";
+const START_AGAIN: &str = "to use another point or millrace.restore.exclude.topics, start all nodes again with empty data directories";
 
 /// The old prefix. A shard has this only if its settings name one.
 struct Source<E: Effects> {
@@ -142,7 +143,7 @@ async fn report_progress<E: Effects>(shard: Rc<ShardServices<E>>) {
         problems.raise(Kind::Restoring, Subject::Broker, state);
         if let Some(restore) = shard.image().restore().filter(|it| !was_restoring && it.needs_source()) {
             was_restoring = true;
-            warn_about(&shard, restore.point);
+            warn_about(&shard, restore);
         }
         clock.sleep(RETRY_PAUSE / 4).await;
     }
@@ -156,7 +157,11 @@ async fn report_progress<E: Effects>(shard: Rc<ShardServices<E>>) {
     }
 }
 
-fn warn_about<E: Effects>(shard: &ShardServices<E>, point: Summary) {
+fn warn_about<E: Effects>(shard: &ShardServices<E>, restore: &Restore) {
+    if shard.config().restore_source().is_some_and(|it| it.excluded != restore.excluded) {
+        tracing::warn!(excluded = ?restore.excluded, "ignoring {RESTORE_EXCLUDE}, because the restore has begun with another list; {START_AGAIN}");
+    }
+    let point = restore.point;
     let choice = shard.config().restore_source().map(|it| it.choice).filter(|it| *it != Choice::Newest);
     if choice.is_some_and(|it| it.among(&[point]).is_none()) {
         tracing::warn!(

@@ -16,12 +16,11 @@ use super::{RETRY_PAUSE, Source, TICK};
 use crate::backup::calls::{Call, ask};
 use crate::backup::verification::choose;
 use crate::config::NodeRole;
-use crate::config::remote::{RESTORE_BROKERS, URL};
+use crate::config::remote::{RESTORE_BROKERS, RESTORE_EXCLUDE, URL};
 use crate::controller::Controller;
 use crate::health::{Kind, Subject};
 use crate::metadata::backup::Restore;
 use crate::metadata::decide::restore as decide;
-use crate::metadata::decide::tiers::TierRequest;
 use crate::metadata::{LaterRelease, MetadataImage, PartitionImage, Snapshot, TRANSACTION_TOPIC};
 use crate::mutant::backup::{Mutant, planted};
 use crate::replicas::tier::NO_BUCKET;
@@ -87,7 +86,8 @@ impl<E: Effects> Steps<E> {
         let Some(restore) = image.restore() else { return self.begin(&image).await };
         if restore.imported.is_some() {
             let old = self.metadata(restore.point).await?;
-            let import = |image: &_, facts: &_| decide::import(image, facts, &old.image);
+            let kept = decide::without(&old.image, &restore.excluded);
+            let import = |image: &_, facts: &_| decide::import(image, facts, &kept);
             return Ok(self.controller.change_all(&self.shard, &[], import).await?);
         }
         self.old = None;
@@ -135,10 +135,16 @@ impl<E: Effects> Steps<E> {
             && !config.quorum().names_other_nodes()
     }
 
-    /// How many brokers to wait for. Nodes that know only the quorum's voters cannot tell how many will come.
-    fn brokers_wanted(&self, old: &MetadataImage) -> usize {
+    /// Fail while brokers are missing. Nodes that know only the quorum's voters cannot tell how many will come.
+    fn check_brokers(&self, old: &MetadataImage) -> anyhow::Result<()> {
         let given = [self.shard.config().restore_brokers(), self.brokers_min, usize::from(self.is_single())];
-        given.into_iter().find(|it| *it > 0).unwrap_or_else(|| old.brokers().count())
+        let wanted = given.into_iter().find(|it| *it > 0).unwrap_or_else(|| old.brokers().count());
+        let (count, _) = self.brokers;
+        ensure!(
+            count >= wanted,
+            "only {count} of {wanted} brokers have joined; {RESTORE_BROKERS} sets that number"
+        );
+        Ok(())
     }
 
     async fn begin(&mut self, image: &MetadataImage) -> anyhow::Result<()> {
@@ -152,6 +158,8 @@ impl<E: Effects> Steps<E> {
         if count == 0 || !has_settled || image.topic_count() > 0 {
             return Ok(());
         }
+        // The bucket is not asked again while brokers are missing.
+        self.old.iter().try_for_each(|old| self.check_brokers(&old.image))?;
         let url = settings.storage.location.url();
         let points = self.source.remote.points().await.with_context(|| format!("cannot list {url}"))?;
         let summary = match choose(settings.choice, &points) {
@@ -162,7 +170,11 @@ impl<E: Effects> Steps<E> {
         if let Err(error) = LaterRelease::check_image(&old.image) {
             return self.refuse(url, error);
         }
-        if config.remote().is_none() && old.image.topics().any(|it| it.generation().is_some()) {
+        if let Some(name) = settings.excluded.iter().find(|name| old.image.topic(name).is_none()) {
+            return self.refuse(url, format!("{RESTORE_EXCLUDE} names {name:?}, which is not in the point"));
+        }
+        let kept = decide::without(&old.image, &settings.excluded);
+        if config.remote().is_none() && kept.topics().any(|it| it.generation().is_some()) {
             return self
                 .refuse(url, format!("the point has tiered topics; set {URL} to a new prefix for them"));
         }
@@ -174,16 +186,12 @@ impl<E: Effects> Steps<E> {
             );
             return self.refuse(url, cause);
         }
-        let wanted = self.brokers_wanted(&old.image);
-        ensure!(
-            count >= wanted,
-            "only {count} of {wanted} brokers have joined; {RESTORE_BROKERS} sets that number"
-        );
+        self.check_brokers(&old.image)?;
         let origin = (url, summary, old.metadata_end, &*old.cluster);
-        let begin = |image: &_, facts: &_| decide::begin(image, facts, &old.image, origin);
+        let begin = |image: &_, facts: &_| decide::begin(image, facts, (&kept, &settings.excluded), origin);
         self.controller.change_all(&self.shard, &[], begin).await?;
         let time = crate::backup::api::time_of(&summary);
-        tracing::info!(url, point = summary.number, %time, partitions = summary.logs, brokers = count, "restoring a recovery point");
+        tracing::info!(url, point = summary.number, %time, partitions = summary.logs, brokers = count, excluded = ?settings.excluded, "restoring a recovery point");
         Ok(())
     }
 
@@ -222,13 +230,12 @@ impl<E: Effects> Steps<E> {
             directories.flat_map(|(generation, ids)| ids.map(move |id| generation.directory(id)));
         let tiers = Vec::from_iter(directories.filter_map(|it| Some((it, image.pointer(it)?))));
         if !tiers.is_empty() {
-            let (shard, remote) = (&self.shard, self.shard.replicas.tiers().remote.get().context(NO_BUCKET)?);
-            let request = || TierRequest::Claim(shard.effects.random());
-            Box::pin(remote.claim(async || crate::tiers::ask(shard, request()).await)).await?;
+            let remote = self.shard.replicas.tiers().remote.get().context(NO_BUCKET)?;
+            crate::tiers::claim(&self.shard, remote).await?;
             let copy = async |(directory, pointer): (Directory, _)| {
                 let topic = image.topic_by_id(directory.generation.topic).map_or("", |it| &it.name);
                 Box::pin(remote.copy_tier(directory, pointer)).await.with_context(|| {
-                    format!("cannot copy the tiered records of {topic}-{} (if they are gone for good, delete the topic)", directory.partition)
+                    format!("cannot copy the tiered records of {topic}-{} (if they are gone for good, skip them with `millrace topic purge --partition --before`)", directory.partition)
                 })
             };
             stream::iter(tiers).map(Ok).try_for_each_concurrent(COPIES_MAX, copy).await?;

@@ -192,11 +192,7 @@ impl BackupArgs {
             Table::list(&["point", "time", "state", "partitions", "missing", SIZE, "damaged"], [cells]);
         self.remote.print(&Table { is_single: self.remote.json, ..table })?;
         verified.causes.iter().for_each(|(partition, cause)| note(format_args!("{partition}: {cause}")));
-        // Later points would build on the damaged pack.
-        if bucket.url.is_none()
-            && choice == Choice::Newest
-            && verified.causes.iter().any(|it| it.1.contains(".pack"))
-        {
+        if bucket.url.is_none() && choice == Choice::Newest && verified.has_damaged_pack {
             explain::<Progress>(client::backup::request(
                 &mut self.remote.connect()?,
                 &Request::Begin { afresh: true },
@@ -205,10 +201,12 @@ impl BackupArgs {
                 "the point cannot be restored whole; the cluster is uploading all logs again for a new one"
             );
         }
-        ensure!(
-            verified.damaged == 0,
-            "the point cannot be restored whole; `millrace backup now --full` uploads all logs again"
-        );
+        let advice = if verified.has_damaged_pack {
+            "`millrace backup now --full` uploads all logs again"
+        } else {
+            "put the damaged objects back, or delete their records with `millrace topic purge --partition --before` and take a new point"
+        };
+        ensure!(verified.damaged == 0, "the point cannot be restored whole; {advice}");
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use crate::config::mirrors::MIRROR;
 use crate::metadata::backup::Restore;
 use crate::metadata::features::MILLRACE_VERSION;
 use crate::metadata::mirrors::{DEFINITION, Link, Mirror, MirrorState};
+use crate::metadata::queue_topics::{QUEUE_TOPIC, TOPOLOGY_TOPIC, is_queue_topic};
 use crate::metadata::snapshot::settings_of;
 use crate::metadata::{
     AccessChange, ControllerError, Entry, EntryKind, MetadataImage, MetadataRecord, RECOVERY_LEVEL,
@@ -31,11 +32,21 @@ fn refused(message: impl Into<String>) -> ControllerError {
     ControllerError::new(ErrorCode::PolicyViolation, message.into())
 }
 
-/// Begin the restore of a point whose metadata is `old`.
+/// A point's metadata as if these topics had been deleted. The two topics of queues refer to each other, so they go together.
+pub(crate) fn without(old: &MetadataImage, names: &[String]) -> MetadataImage {
+    let mut topics = Vec::from_iter(names.iter().filter_map(|name| old.topic(name)));
+    if topics.iter().any(|it| is_queue_topic(&it.name, it.id)) {
+        let both = [QUEUE_TOPIC, TOPOLOGY_TOPIC].into_iter().filter_map(|name| old.topic(name));
+        topics.extend(both.filter(|it| is_queue_topic(&it.name, it.id)));
+    }
+    old.with(&Vec::from_iter(topics.iter().map(|it| MetadataRecord::RemoveTopic { topic_id: it.id })))
+}
+
+/// Begin the restore of a point whose metadata, without the `excluded` topics, is `old`.
 pub(crate) fn begin(
     image: &MetadataImage,
     facts: &Facts,
-    old: &MetadataImage,
+    (old, excluded): (&MetadataImage, &[String]),
     (url, point, metadata_end, cluster): (&str, Summary, Offset, &str),
 ) -> Changes<()> {
     if image.restore().is_some() || image.topic_count() > 0 {
@@ -51,6 +62,7 @@ pub(crate) fn begin(
         point,
         metadata_end,
         cluster: cluster.to_owned(),
+        excluded: excluded.to_vec(),
         imported: Some(0),
         loading: BTreeSet::new(),
         serves_clients: false,

@@ -16,6 +16,7 @@ use runtime::sync::Notify;
 use runtime::{Clock, Effects};
 
 use super::calls::{RETRY_PAUSE, call_leader, log_key, unless_metadata};
+use crate::mutant::backup;
 use crate::mutant::{Mutant, planted};
 use crate::shard::services::ShardServices;
 
@@ -105,7 +106,10 @@ pub(super) async fn keep_current<E: Effects>(shard: Rc<ShardServices<E>>) {
 /// Return once the leader waits for this broker, and the shard has all that was answered before.
 async fn catch_up<E: Effects>(shard: &Rc<ShardServices<E>>, view: &View) {
     // A restore brings a table that no change announces, so its topic must be there first.
-    while shard.replicas.is_restoring() && shard.image().restore().is_none_or(|it| it.imported.is_some()) {
+    while shard.replicas.is_restoring()
+        && shard.image().restore().is_none_or(|it| it.imported.is_some())
+        && !backup::planted(backup::Mutant::RoutesBeforeImport)
+    {
         shard.effects.clock().sleep(RETRY_PAUSE).await;
     }
     // Without the topic, every future leader starts from metadata that has this registration.

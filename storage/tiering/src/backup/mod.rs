@@ -26,7 +26,7 @@ pub use self::garbage::{Collection, Swept};
 pub use self::plan::{Order, Wanted};
 pub use self::points::{Point, list_points, read_point};
 pub use self::summary::{Choice, Summary};
-pub use self::verify::verify;
+pub use self::verify::{Part, verify};
 pub use self::window::{Sample, Window};
 use crate::{Error, Remote, Result};
 

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use bucket::Bucket;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use model::Offset;
 use runtime::Effects;
 
 use crate::documents::fetch;
 use crate::format::{Document, Index, Manifest, Object, Page, Place};
 use crate::writer::Writer;
-use crate::{Directory, Error, Pointer, Remote, Result};
+use crate::{Directory, Pointer, Remote, Result};
 
 /// The blocks that are requested at a time.
 const AHEAD: usize = 8;
@@ -41,11 +42,12 @@ pub(super) async fn for_each_list(
     visit(key, bytes, manifest.recent.after(manifest.start)).await
 }
 
-/// The verified bytes of an object, in order.
+/// The bytes of an object, in order. Those of records from `start` on are verified.
 pub(super) async fn content(
     bucket: &dyn Bucket,
     directory: Directory,
     object: &Object,
+    start: Offset,
 ) -> Result<impl Stream<Item = Result<Bytes>> + Unpin> {
     let (index, key, stored_index) = read::<Index>(bucket, directory, object.index).await?;
     let blocks = stream::iter(index.blocks.into_iter().filter(|it| it.length > 0)).map(move |block| {
@@ -55,7 +57,12 @@ pub(super) async fn content(
         );
         async move {
             let bytes = request.await?;
-            if crc32c::crc32c(&bytes) == block.checksum { Ok(bytes) } else { Err(Error::Damaged(key)) }
+            let is_deleted = block.offsets.end <= start && bytes.len() == block.length as usize;
+            if is_deleted || crc32c::crc32c(&bytes) == block.checksum {
+                Ok(bytes)
+            } else {
+                Err(block.damaged(&key))
+            }
         }
     });
     Ok(blocks.buffered(AHEAD).chain(stream::iter([Ok(stored_index)])))
@@ -77,7 +84,7 @@ impl<E: Effects> Remote<E> {
             for object in objects {
                 let mut writer = Writer::new(self, directory.key(object.index.name, Index::KIND));
                 if !present.contains(&writer.key) {
-                    let mut content = content(bucket, directory, object).await?;
+                    let mut content = content(bucket, directory, object, pointer.start).await?;
                     while let Some(bytes) = content.try_next().await? {
                         self.traffic.uploads.admit(self.effects.clock(), bytes.len() as u64).await;
                         writer.write(bytes).await?;

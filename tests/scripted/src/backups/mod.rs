@@ -44,17 +44,23 @@ impl Site {
     }
 
     fn restored(world: &SimWorld, size: usize, point: Summary) -> Self {
-        Self::restored_between(world, size, point, [OLD, NEW])
+        Self::restored_between(world, size, point, [OLD, NEW], &[])
     }
 
-    fn restored_between(world: &SimWorld, size: usize, point: Summary, [from, to]: [&str; 2]) -> Self {
+    fn restored_between(
+        world: &SimWorld,
+        size: usize,
+        point: Summary,
+        [from, to]: [&str; 2],
+        settings: &[(&str, &str)],
+    ) -> Self {
         let point = point.number.to_string();
         let own = [
             ("millrace.remote.url", to),
             ("millrace.restore.from", from),
             ("millrace.restore.point", &point),
         ];
-        Self::start(world, to.trim_start_matches("file:///"), size, &[&SETTINGS[..], &own].concat())
+        Self::start(world, to.trim_start_matches("file:///"), size, &[&SETTINGS[..], &own, settings].concat())
     }
 
     fn crash_all(&self) {

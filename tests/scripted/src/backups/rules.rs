@@ -1,9 +1,10 @@
 //! Single situations of backups and restores.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use broker::{BackupMutant, plant_in_backup};
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use model::ErrorCode;
 use runtime::Clock;
 use runtime::sim::SimWorld;
@@ -15,10 +16,10 @@ use topology::Change;
 use super::history::Chain;
 use super::{NEW, OLD, SETTINGS, points};
 use crate::links::seeds::check_noticed;
-use crate::links::site::Site;
+use crate::links::site::{Site, disturb};
 use crate::quorum::pause;
 use crate::tiers::bucket::{SimBucket, State, with_bucket};
-use crate::tiers::requests::{EARLIEST, EARLIEST_LOCAL};
+use crate::tiers::requests::{EARLIEST, EARLIEST_LOCAL, LATEST};
 
 async fn fill(site: &Site, chain: &Chain, count: u8) {
     for key in 0..count {
@@ -28,7 +29,7 @@ async fn fill(site: &Site, chain: &Chain, count: u8) {
 
 async fn damaged(bucket: &SimBucket, point: Summary) -> usize {
     let (bucket, mut count) = (bucket.at(OLD), 0);
-    verify(&bucket, &read_point(&bucket, point).await.unwrap().catalog, |_| {}, |_, _| count += 1).await;
+    verify(&bucket, &read_point(&bucket, point).await.unwrap().catalog, |_| {}, |_, _, _| count += 1).await;
     count
 }
 
@@ -265,6 +266,101 @@ fn a_damaged_pack_stops_a_restore_and_a_full_backup_replaces_it() {
     check_noticed(&Mutant::TrustsPacks, "too early", damaged_pack);
 }
 
+#[test]
+fn a_topic_whose_objects_are_lost_can_be_left_out() {
+    with_bucket(9, async |world, bucket| {
+        let (old, chain) =
+            (Site::backed_up(&world, 1, &[("log.local.retention.ms", "200")]).await, Chain::default());
+        old.set("remote.storage.enable", "true").await.unwrap();
+        old.declare_queue(None).await;
+        old.enqueue(0..2).await;
+        fill(&old, &chain, 6).await;
+        old.until_offset(0, EARLIEST_LOCAL, 3).await;
+        old.transact(None, 600_000).await;
+        let point = old.backup_now(false).await;
+        old.crash_all();
+        bucket.objects.borrow_mut().retain(|key, _| !key.starts_with("old:topics/"));
+        let new =
+            Site::restored_between(&world, 3, point, [OLD, NEW], &[("millrace.restore.exclude.topics", "t")]);
+        assert_eq!(new.dequeue(2).await, [0, 1]);
+        assert_eq!(new.backup_now(false).await.missing, 0);
+        new.create().await;
+        assert_eq!(new.offset(0, LATEST).await, 0);
+    });
+}
+
+#[test]
+fn internal_topics_can_be_left_out() {
+    with_bucket(10, async |world, _| {
+        let (old, chain) = (Site::backed_up(&world, 1, &[]).await, Chain::default());
+        old.declare_queue(None).await;
+        old.enqueue(0..2).await;
+        old.commit("g", 1, "").await;
+        old.transact(Some(true), 600_000).await;
+        fill(&old, &chain, 6).await;
+        let point = old.backup_now(false).await;
+        old.crash_all();
+        let excluded =
+            [("millrace.restore.exclude.topics", "__topology,__consumer_offsets, __transaction_state")];
+        let new = Site::restored_between(&world, 3, point, [OLD, NEW], &excluded);
+        assert_eq!(chain.check(&new, point, false).await, [1, 1]);
+        new.declare_queue(None).await;
+        new.enqueue(2..3).await;
+        assert_eq!(new.dequeue(1).await, [2]);
+        new.commit("other", 1, "").await;
+        assert!(new.committed("g").await.is_none());
+        new.until("a transaction", async |_| new.transact(Some(true), 600_000).await.then_some(())).await;
+    });
+}
+
+#[test]
+fn damage_in_deleted_tiered_records_does_not_spoil_a_point() {
+    with_bucket(11, async |world, bucket| {
+        let settings = [("log.local.retention.ms", "200"), ("log.roll.ms", "60000")];
+        let (old, chain) = (Site::backed_up(&world, 1, &settings).await, Chain::default());
+        fill(&old, &chain, 20).await;
+        old.set("remote.storage.enable", "true").await.unwrap();
+        old.until_offset(0, EARLIEST_LOCAL, 10).await;
+        let key = bucket.keys_with("/0/").into_iter().find(|it| it.ends_with(".log")).unwrap();
+        bucket.objects.borrow_mut().entry(key).and_modify(|it| *it = [&[9], &it[1..]].concat().into());
+        assert_eq!(damaged(&bucket, old.backup_now(false).await).await, 1);
+        assert_eq!(old.delete_before(0, 5).await, ErrorCode::None);
+        let point = old.backup_now(false).await;
+        assert_eq!(damaged(&bucket, point).await, 0);
+        let new = Site::restored(&world, 1, point);
+        new.backup_now(false).await;
+        assert_eq!(new.consume(0).await.len(), 5);
+    });
+}
+
+/// The restored routing table arrives with no change that announces it.
+fn first_message(seed: u64) {
+    with_bucket(seed, async move |world, _| {
+        let old = Site::backed_up(&world, 1, &[]).await;
+        old.declare_queue(None).await;
+        let point = old.backup_now(false).await;
+        old.crash_all();
+        let (new, rng) = (Site::restored(&world, 3, point), RefCell::new(fastrand::Rng::with_seed(seed)));
+        world.set_distance(&new.names[1], &new.names[2], Duration::from_millis(200));
+        let publish = async |node: u16| {
+            while new.enqueue_at(node.into(), node.into()..u32::from(node) + 1).await.is_none() {
+                pause(&world, 5).await;
+            }
+        };
+        join(disturb([&new; 2], &rng, 2_000), join_all((0..3).map(publish))).await;
+        new.enqueue(100..103).await;
+        let arrived = new.dequeue(3).await;
+        assert!((0..3).all(|it| arrived.contains(&it)), "a confirmed message is lost");
+    });
+}
+
+#[test]
+fn the_first_message_after_a_restore_is_routed() {
+    (0..4).for_each(first_message);
+    plant_in_backup(Some(BackupMutant::RoutesBeforeImport));
+    check_noticed(&BackupMutant::RoutesBeforeImport, "message is lost", first_message);
+}
+
 fn drill(seed: u64) {
     with_bucket(seed, async |world, _| {
         let (old, peer) = (Site::backed_up(&world, 1, &[]).await, Site::start(&world, "peer", 1, &SETTINGS));
@@ -311,7 +407,7 @@ fn a_restored_cluster_can_be_backed_up_and_restored() {
         let point = new.backup_now(false).await;
         old.crash_all();
         bucket.objects.borrow_mut().retain(|key, _| !key.starts_with("old:"));
-        let third = Site::restored_between(&world, 3, point, [NEW, "file:///third"]);
+        let third = Site::restored_between(&world, 3, point, [NEW, "file:///third"], &[]);
         chain.check(&third, point, false).await;
         assert_eq!(third.dequeue(4).await, [0, 1, 2, 3]);
         third.set("remote.log.delete.on.disable", "true").await.unwrap();

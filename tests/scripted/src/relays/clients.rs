@@ -104,25 +104,26 @@ impl Site {
     }
 
     pub(crate) async fn enqueue(&self, numbers: Range<u32>) {
-        let attempt = async |node| {
-            let mut socket = self.channel(node).await?;
-            socket.call(Method::TxSelect).await?;
-            for number in numbers.clone() {
-                socket
-                    .send(
-                        Method::BasicPublish {
-                            exchange: b"",
-                            routing_key: b"q",
-                            mandatory: false,
-                            immediate: false,
-                        },
-                        Some(number),
-                    )
-                    .await?;
-            }
-            socket.call(Method::TxCommit).await
-        };
-        self.until("an AMQP publish", attempt).await;
+        self.until("an AMQP publish", async |node| self.enqueue_at(node, numbers.clone()).await).await;
+    }
+
+    pub(crate) async fn enqueue_at(&self, node: usize, numbers: Range<u32>) -> Option<()> {
+        let mut socket = self.channel(node).await?;
+        socket.call(Method::TxSelect).await?;
+        for number in numbers {
+            socket
+                .send(
+                    Method::BasicPublish {
+                        exchange: b"",
+                        routing_key: b"q",
+                        mandatory: false,
+                        immediate: false,
+                    },
+                    Some(number),
+                )
+                .await?;
+        }
+        socket.call(Method::TxCommit).await.map(drop)
     }
 
     /// Consume until this many different numbers have arrived.

@@ -84,6 +84,25 @@ fn a_fetch_serves_several_remote_partitions_within_its_limit() {
     });
 }
 
+#[test]
+fn a_sequential_reader_takes_several_blocks_with_each_request() {
+    with_bucket(3, async |world, bucket| {
+        let site = Site::tiered(&world, "a", 1, &[("log.roll.ms", "60000")]).await;
+        for number in 0..64 {
+            site.write(None, 0, &batch(number, world.node("client").clock().unix_ms(), 200)).await.unwrap();
+        }
+        site.until_offset(0, EARLIEST_LOCAL, 128).await;
+        let before = bucket.reads.get();
+        let mut next = 0;
+        while next < 128 {
+            let records = records_of(&site.fetch(0, &[(0, next)], 1).await.unwrap()[0]);
+            next = model::batches(&records).last().map_or(next, |it| it.unwrap().next_offset().0);
+        }
+        let reads = bucket.reads.get() - before;
+        assert!((16..32).contains(&reads), "{reads} requests for 64 blocks");
+    });
+}
+
 /// Redpanda 6844.
 #[test]
 fn retention_and_uploads_go_on_without_the_permission_to_delete() {
