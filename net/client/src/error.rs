@@ -153,7 +153,7 @@ fn explain(code: i16, message: Option<&str>) -> &str {
         Code::InvalidTopicException => "the topic's name is not valid, or the topic is internal",
         Code::LeaderNotAvailable => "the partition has no leader",
         Code::NotLeaderOrFollower | Code::FencedLeaderEpoch | Code::UnknownLeaderEpoch => {
-            "the broker does not lead the partition, or has lost contact with its cluster"
+            "the broker does not lead the partition, has lost contact with its cluster, or cannot read these records now; see `millrace cluster`"
         }
         Code::OffsetNotAvailable => "the new leader's high watermark has not caught up yet",
         Code::NotEnoughReplicas | Code::NotEnoughReplicasAfterAppend => {

@@ -392,6 +392,24 @@ fn a_drill_leaves_the_sources_of_links_and_shovels_alone() {
 }
 
 #[test]
+fn a_restored_bridge_gets_what_its_session_has_missed() {
+    with_bucket(12, async |world, _| {
+        let (old, peer) = (Site::backed_up(&world, 1, &[]).await, Site::start(&world, "peer", 1, &SETTINGS));
+        let bridge = json!({"remote": format!("mqtt://guest:guest@{}", peer.addresses[0].ip()), "in": "#"});
+        let put = || Change::put_parameter("/".into(), "mqtt-bridge", "b", bridge.to_string());
+        old.receive("in", 0).await;
+        old.change(put()).await;
+        pause(&world, 10_000).await;
+        let point = old.backup_now(false).await;
+        old.crash_all();
+        peer.publish("in", 0..3).await;
+        let new = Site::restored(&world, 1, point);
+        new.change(put()).await;
+        assert_eq!(new.receive("in", 3).await, [0, 1, 2]);
+    });
+}
+
+#[test]
 fn a_restored_cluster_can_be_backed_up_and_restored() {
     with_bucket(7, async |world, bucket| {
         let (old, chain) =
