@@ -150,6 +150,8 @@ def latency(build: Build, options: argparse.Namespace, table: Table) -> None:
             with build.fresh():
                 build.create("latency", 6)
                 fill(build, "old", int(rate * (seconds + 3)), 2)
+                # A warm-up: on a rate-limited volume, a new broker creates its journals under its first load.
+                latency_ms(build, options.seconds)
                 build.tools.rest()
                 local = beside_reader()
                 # An idle segment is closed as its local retention ends. Nothing is deleted until its upload is complete.
