@@ -41,6 +41,14 @@ enum Step {
     ClosingChannel,
 }
 
+/// A round trip before a stop cancels the consumer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Probe {
+    Unsent,
+    Sent,
+    Answered,
+}
+
 pub(super) struct Source {
     pub(super) client: Client,
     step: Step,
@@ -50,6 +58,7 @@ pub(super) struct Source {
     /// It has been a consumer, so a count of zero does not stem from a queue that is still starting.
     has_consumed: bool,
     stopping_since_ms: Option<u64>,
+    probe: Probe,
     is_leaving: bool,
     /// How often it has subscribed since the last delivery.
     idle_rounds: u8,
@@ -64,6 +73,7 @@ impl Source {
             active_ms: now_ms,
             has_consumed: false,
             stopping_since_ms: None,
+            probe: Probe::Unsent,
             is_leaving: false,
             idle_rounds: 0,
         }
@@ -114,6 +124,7 @@ impl Source {
             (Step::Subscribing, Event::Method(Method::BasicConsumeOk { .. })) => {
                 (self.step, self.has_consumed) = (Step::Consuming, true)
             }
+            (Step::Consuming, Event::Method(Method::BasicQosOk)) => self.probe = Probe::Answered,
             (Step::Cancelling, Event::Method(Method::BasicCancelOk { .. })) => self.step = Step::Cancelled,
             (Step::Consuming | Step::Cancelling | Step::Cancelled, Event::Message(Some(tag), message)) => {
                 self.idle_rounds = 0;
@@ -199,7 +210,8 @@ impl Source {
         if self.step == Step::Consuming
             && has_enough
             && (progress.window.confirmed_tags().count() < progress.window.count()
-                || self.awaits_deliveries(turn, rules, progress))
+                || self.awaits_deliveries(turn, rules, progress)
+                || self.awaits_probe(turn, rules))
         {
             return;
         }
@@ -236,10 +248,22 @@ impl Source {
     /// queue counts that toward its delivery limit.
     fn awaits_deliveries(&mut self, turn: Turn, rules: &Rules, progress: &Progress) -> bool {
         turn.is_stopping
+            && self.probe == Probe::Unsent
             && turn.now_ms < *self.stopping_since_ms.get_or_insert(turn.now_ms) + STOP_WAIT_MS
             && turn.now_ms < self.active_ms + PAUSE_MS
             && progress.wants_messages()
             && progress.window.count() < rules.prefetch.into()
+    }
+
+    /// Whether a stop waits for a sign that deliveries still arrive. If the network held one back, the successor would pass it after the
+    /// cancel. Without an answer the channel is closed instead, which returns that message as the consumer ends.
+    fn awaits_probe(&mut self, turn: Turn, rules: &Rules) -> bool {
+        if turn.is_stopping && self.probe == Probe::Unsent {
+            let prefetch_count = rules.prefetch;
+            self.client.send(&Method::BasicQos { prefetch_size: 0, prefetch_count, global: false });
+            self.probe = Probe::Sent;
+        }
+        self.probe == Probe::Sent
     }
 
     /// Whether its consumer is about to be cancelled, so that deliveries may still be on their way.

@@ -70,6 +70,10 @@ impl Rig {
         self.send(TARGET, Method::BasicAck { tag, multiple: true }, None);
     }
 
+    fn answer_probe(&mut self) {
+        self.send(SOURCE, Method::BasicQosOk, None);
+    }
+
     /// The bodies and the acknowledged tags that the shovel has sent since the last call, and a dot for its cancel.
     fn sent(&mut self) -> String {
         let bytes = [TARGET, SOURCE].map(|end| self.relay.take_output(end).concat()).concat();
@@ -159,7 +163,21 @@ fn a_stopping_shovel_stays_a_consumer_while_it_holds_unconfirmed_messages() {
     rig.wait(1_000);
     assert_eq!(rig.sent(), "ab");
     rig.confirm(2);
+    rig.answer_probe();
     assert_eq!(rig.sent(), ".2");
+}
+
+/// A successor would pass that delivery once the consumer is gone.
+#[test]
+fn a_stopping_shovel_stays_a_consumer_while_the_network_holds_back_a_delivery() {
+    let mut rig = running();
+    rig.relay.stop();
+    rig.wait(2_000);
+    rig.deliver(1, b"a");
+    rig.answer_probe();
+    assert_eq!(rig.sent(), "a");
+    rig.confirm(1);
+    assert_eq!(rig.sent(), ".1");
 }
 
 /// The source would count each return toward its delivery limit.
@@ -172,11 +190,13 @@ fn a_stopping_shovel_forwards_the_deliveries_that_are_on_their_way() {
     rig.relay.stop();
     rig.wait(100);
     assert!(rig.relay.take_output(SOURCE).is_empty(), "it has cancelled its consumer or closed its channel");
-    for (tag, expected) in [(1, "m"), (2, "m.2")] {
-        rig.deliver(tag, b"m");
-        rig.confirm(tag);
-        assert_eq!(rig.sent(), expected);
-    }
+    rig.deliver(1, b"m");
+    rig.confirm(1);
+    assert_eq!(rig.sent(), "m");
+    rig.deliver(2, b"m");
+    rig.confirm(2);
+    rig.answer_probe();
+    assert_eq!(rig.sent(), "m.2");
 }
 
 #[test]
@@ -188,6 +208,7 @@ fn a_trickle_of_deliveries_does_not_hold_up_a_stop() {
         rig.confirm(tag);
         rig.wait(300);
     }
+    rig.answer_probe();
     assert_eq!(rig.sent(), "mmmmm.5");
 }
 

@@ -178,6 +178,12 @@ fn the_invariants_hold() {
     check_seeds("RELAY", "0..18", run);
 }
 
+/// In this seed, a shovel moves to another broker while a partition holds back a delivery.
+#[test]
+fn a_successor_passes_no_delivery_that_is_held_back() {
+    run(9_702_661);
+}
+
 #[test]
 fn planted_bugs_break_them() {
     for (mutant, scenario, expected) in [
