@@ -133,7 +133,9 @@ impl Filter {
     }
 
     fn batch(&mut self, batch: &RecordBatch<'_>, out: &mut Vec<u8>) -> io::Result<()> {
-        let horizon = batch.has_delete_horizon().then(|| batch.base_timestamp());
+        // A dirty batch has its horizon from the log that it was copied from. This log may still have the records that it deletes.
+        let is_copied = batch.has_delete_horizon() && batch.last_offset() >= self.keys.start();
+        let horizon = (batch.has_delete_horizon() && !is_copied).then(|| batch.base_timestamp());
         let is_expired = !self.keeps_tombstones
             && horizon
                 .is_some_and(|horizon| horizon <= self.now_ms || planted(Mutant::ExpiresTombstonesAtOnce));
@@ -157,7 +159,7 @@ impl Filter {
         }
         // Of what is not indexed yet older records may be there: whoever reads those has to find the tombstone, too.
         let is_indexed = batch.last_offset() < self.keys.end() || planted(Mutant::DatesUnindexedTombstone);
-        let has_nothing_else = (tombstones && is_indexed) || (is_over && batch.is_control());
+        let has_nothing_else = ((tombstones || is_copied) && is_indexed) || (is_over && batch.is_control());
         let new_horizon = self.now_ms.saturating_add(self.delete_retention_ms);
         let new_horizon =
             (horizon.is_none() && has_nothing_else && !planted(Mutant::NeverExpires)).then_some(new_horizon);

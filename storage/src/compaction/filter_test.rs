@@ -219,6 +219,23 @@ fn the_time_of_a_tombstone_does_not_begin_before_older_records_of_its_key_go() {
     assert_eq!(begun, [false, true, false]);
 }
 
+/// A restored log, a mirror or a follower can have old records followed by what the source has compacted since.
+#[test]
+fn a_copied_tombstone_or_marker_gets_a_new_horizon() {
+    let old = [batch(0, &[("a", Some("1"))]).build(), written_by(1, 0, batch(1, &[("b", Some("aborted"))]))];
+    let source = [&old[..], &[batch(2, &[("a", None)]).build(), marker(3, 1, false)]].concat().concat();
+    let source = clean(&clean(&source, 0, NOW, &[]), 4, NOW, &[]);
+    let dated = |log: &[u8]| {
+        Vec::from_iter(all_of(log).iter().filter(|it| it.has_delete_horizon()).map(|it| it.bytes().to_vec()))
+    };
+    let copy = [old.concat(), dated(&source).concat()].concat();
+    let later = NOW + 10_000;
+    let cleaned = clean(&copy, 0, later, &[]);
+    assert_eq!(read(&cleaned), read(&source));
+    assert_eq!(dated(&clean(&cleaned, 4, later + 499, &[])).len(), 2);
+    assert_eq!(dated(&clean(&cleaned, 4, later + 500, &[])).len(), 0);
+}
+
 /// The end of a transaction.
 fn marker(offset: i64, producer: i64, commit: bool) -> Bytes {
     let key = [0, 0, 0, u8::from(commit)];

@@ -144,6 +144,11 @@ impl KeyIndex {
         }
     }
 
+    /// The first dirty offset.
+    pub(super) const fn start(&self) -> Offset {
+        self.from
+    }
+
     /// Behind the last record that counts.
     pub(crate) const fn end(&self) -> Offset {
         self.end
