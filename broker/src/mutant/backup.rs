@@ -5,6 +5,8 @@ model::mutants! {
     CopiesAtOwnTime,
     /// Acknowledge records after a mark before the instant has passed.
     HoldsNothing,
+    /// Mark the logs although the instant has passed.
+    MarksLate,
     /// Let a replica take its role before its log is loaded.
     ServesUnloaded,
     /// Leave open transactions to their timeouts.

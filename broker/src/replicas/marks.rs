@@ -71,8 +71,9 @@ impl<E: Effects> ReplicaManager<E> {
     ) -> Option<BTreeMap<PartitionKey, LogPin<E>>> {
         let (clock, mut pins) = (self.effects.clock(), BTreeMap::new());
         self.effects.spawn(Rc::clone(self).release_after(window));
+        let is_in_time = || clock.now() < window.from() || planted(Mutant::MarksLate);
         let mark = |partition: &Partition<E>| {
-            if partition.leads() && !partition.is_being_cut() && clock.now() < window.from() {
+            if partition.leads() && !partition.is_being_cut() && is_in_time() {
                 partition.mark.set(Some(Mark {
                     attempt,
                     window,
@@ -83,7 +84,7 @@ impl<E: Effects> ReplicaManager<E> {
             }
         };
         self.for_each(mark).await;
-        (clock.now() < window.from()).then_some(pins)
+        is_in_time().then_some(pins)
     }
 
     async fn release_after(self: Rc<Self>, window: Window) {

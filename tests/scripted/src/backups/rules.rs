@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use broker::{BackupMutant, plant_in_backup};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join3};
 use model::ErrorCode;
 use runtime::Clock;
 use runtime::sim::SimWorld;
@@ -47,7 +47,7 @@ async fn spread_out(world: &SimWorld, one_way_ms: u64) -> Site {
 }
 
 /// Each record is sent when the one before it is acknowledged by another broker, whose clock the controller knows only roughly.
-fn dependent_records(seed: u64) {
+fn dependent_records(seed: u64, beside: impl AsyncFnOnce(&Site) + 'static) {
     with_bucket(seed, async |world, _| {
         let (old, chain) = (spread_out(&world, 8).await, Chain::default());
         let taken = std::cell::OnceCell::new();
@@ -56,14 +56,11 @@ fn dependent_records(seed: u64) {
                 fill(&old, &chain, 10).await;
             }
         };
-        let (&point, ()) = join(
-            async {
-                let point = old.backup_now(false).await;
-                taken.get_or_init(|| point)
-            },
-            writing,
-        )
-        .await;
+        let taking = async {
+            let point = old.backup_now(false).await;
+            *taken.get_or_init(|| point)
+        };
+        let (point, (), ()) = join3(taking, writing, beside(&old)).await;
         old.crash_all();
         assert_eq!(point.missing, 0);
         chain.check(&Site::restored(&world, 1, point), point, false).await;
@@ -72,11 +69,30 @@ fn dependent_records(seed: u64) {
 
 #[test]
 fn a_point_is_one_instant_across_distant_brokers() {
-    (0..4).for_each(dependent_records);
+    let run = |seed| dependent_records(seed, async |_| {});
+    (0..4).for_each(run);
     for mutant in [BackupMutant::HoldsNothing, BackupMutant::CopiesAtOwnTime] {
         plant_in_backup(Some(mutant));
-        check_noticed(&mutant, "one instant", dependent_records);
+        check_noticed(&mutant, "one instant", run);
     }
+}
+
+/// One message of the controller takes 300 ms. The planted bug finds the step at which that is the one that names the instant.
+#[test]
+fn a_broker_that_misses_the_instant_causes_another_attempt() {
+    let run = |step: u64| {
+        dependent_records(0, async move |old| {
+            pause(&old.world, step * 15).await;
+            for delay_ms in [300, 8] {
+                old.world.set_distance(&old.names[0], &old.names[1], Duration::from_millis(delay_ms));
+                pause(&old.world, 15).await;
+            }
+        });
+    };
+    plant_in_backup(Some(BackupMutant::MarksLate));
+    let step = check_noticed(&BackupMutant::MarksLate, "one instant", run);
+    plant_in_backup(None);
+    (step.saturating_sub(1)..=step + 1).for_each(run);
 }
 
 #[test]

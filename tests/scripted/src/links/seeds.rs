@@ -16,8 +16,8 @@ pub(crate) fn check_seeds(name: &str, usual: &str, run: fn(u64)) {
     assert_eq!(failed, [0; 0], "the seeds that fail");
 }
 
-/// One of 100 seeds must fail with the expected text.
-pub(crate) fn check_noticed(mutant: &dyn Debug, expected: &str, run: impl Fn(u64) + RefUnwindSafe) {
+/// One of 100 seeds must fail with the expected text. Returns the first that does.
+pub(crate) fn check_noticed(mutant: &dyn Debug, expected: &str, run: impl Fn(u64) + RefUnwindSafe) -> u64 {
     let notices = |seed: &u64| {
         catch_unwind(|| run(*seed)).is_err_and(|it| {
             it.downcast_ref::<String>()
@@ -26,8 +26,7 @@ pub(crate) fn check_noticed(mutant: &dyn Debug, expected: &str, run: impl Fn(u64
                 .is_some_and(|it| it.contains(expected))
         })
     };
-    println!(
-        "{mutant:?}: seed {}",
-        (0..100).find(notices).unwrap_or_else(|| panic!("{mutant:?} goes unnoticed"))
-    );
+    let seed = (0..100).find(notices).unwrap_or_else(|| panic!("{mutant:?} goes unnoticed"));
+    println!("{mutant:?}: seed {seed}");
+    seed
 }
