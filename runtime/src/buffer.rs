@@ -8,7 +8,7 @@ use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::fmt;
 use std::ops::{Deref, Range};
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -36,6 +36,9 @@ const FREE_BYTES_MAX: usize = 32 << 20;
 /// Regions of a class that it unmaps at most, because each takes a system call.
 const TRIMMED_MAX: usize = 64;
 
+/// The largest region outside the budget: a batch of 256 MiB and its pages. A damaged length must not take any amount of memory.
+const OVERDRAFT_BYTES_MAX: usize = 257 << 20;
+
 /// The pool's budget is spent. Wait until something is freed, or refuse the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -52,6 +55,9 @@ pub struct OverBudget {
 
 /// Page-aligned memory of one shard, bounded by a budget. Clones share it. Memory may be dropped on any
 /// thread and finds its way back.
+///
+/// A region of more than half the budget may never fit, but a log can have a batch of that size. So one such region at a time may lie
+/// outside the budget, if it is larger than 4 MiB.
 #[derive(Clone)]
 pub struct BufferPool {
     shared: Arc<Shared>,
@@ -63,6 +69,8 @@ struct Shared {
     /// Bytes handed out, and those that are free to be used again.
     mapped_bytes: AtomicUsize,
     free: [SegQueue<Region>; CLASSES.len()],
+    /// A region outside the budget is in use.
+    is_overdrawn: AtomicBool,
 }
 
 impl BufferPool {
@@ -71,7 +79,8 @@ impl BufferPool {
     pub fn new(budget_bytes: usize) -> Self {
         let free = CLASSES.map(|_| SegQueue::new());
         let [budget_bytes, used_bytes, mapped_bytes] = [budget_bytes, 0, 0].map(AtomicUsize::new);
-        Self { shared: Arc::new(Shared { budget_bytes, used_bytes, mapped_bytes, free }) }
+        let is_overdrawn = AtomicBool::new(false);
+        Self { shared: Arc::new(Shared { budget_bytes, used_bytes, mapped_bytes, free, is_overdrawn }) }
     }
 
     /// A chunk of at least `size` bytes to append to.
@@ -97,6 +106,16 @@ impl BufferPool {
     #[must_use]
     pub fn size_of(size: usize) -> usize {
         class_of(size).map_or_else(|| size.next_multiple_of(PAGE_SIZE), |class| CLASSES[class])
+    }
+
+    /// Whether a buffer or chunk of `size` bytes is available once others have been dropped.
+    #[must_use]
+    pub fn can_fit(&self, size: usize) -> bool {
+        Self::size_of(size) <= self.budget_bytes() || self.may_overdraw(size)
+    }
+
+    fn may_overdraw(&self, size: usize) -> bool {
+        class_of(size).is_none() && size > self.budget_bytes() / 2 && size <= OVERDRAFT_BYTES_MAX
     }
 
     /// Bytes handed out and not yet dropped.
@@ -137,6 +156,11 @@ impl BufferPool {
         let used = self.shared.used_bytes.fetch_add(size, Ordering::Relaxed);
         if used + size > self.budget_bytes() {
             self.shared.used_bytes.fetch_sub(size, Ordering::Relaxed);
+            if self.may_overdraw(size) && !self.shared.is_overdrawn.swap(true, Ordering::Relaxed) {
+                self.shared.unmap_free(size, |_, free| free);
+                let pool = Arc::clone(&self.shared);
+                return Ok(Memory { region: Some(allocate(size)), class, is_overdraft: true, pool });
+            }
             return Err(OverBudget {
                 wanted_bytes: size,
                 used_bytes: used,
@@ -149,7 +173,7 @@ impl BufferPool {
             self.shared.unmap_free(mapped.saturating_sub(self.budget_bytes()), |_, free| free);
             allocate(size)
         });
-        Ok(Memory { region: Some(region), class, pool: Arc::clone(&self.shared) })
+        Ok(Memory { region: Some(region), class, is_overdraft: false, pool: Arc::clone(&self.shared) })
     }
 }
 
@@ -380,6 +404,7 @@ impl fmt::Debug for ChunkSlice {
 struct Memory {
     region: Option<Region>,
     class: Option<usize>,
+    is_overdraft: bool,
     pool: Arc<Shared>,
 }
 
@@ -399,7 +424,10 @@ impl Memory {
 
 impl Drop for Memory {
     fn drop(&mut self) {
-        if let Some(region) = self.region.take() {
+        if self.is_overdraft {
+            self.region = None;
+            self.pool.is_overdrawn.store(false, Ordering::Relaxed);
+        } else if let Some(region) = self.region.take() {
             self.pool.used_bytes.fetch_sub(region.size, Ordering::Relaxed);
             match self.class {
                 Some(class) => self.pool.free[class].push(region),
@@ -567,6 +595,18 @@ mod tests {
         std::thread::spawn(move || drop(bytes)).join().unwrap();
         assert_eq!(pool.used_bytes(), 0);
         assert!(pool.buffer(CLASSES[0]).is_ok());
+    }
+
+    #[test]
+    fn one_oversized_region_at_a_time_lies_outside_the_budget() {
+        let pool = BufferPool::new(12 << 20);
+        let small = pool.buffer(1 << 20).unwrap();
+        for size in [12 << 20, 20 << 20] {
+            let large = pool.buffer(size).unwrap();
+            assert!(pool.chunk(size).is_err() && pool.can_fit(size));
+            assert_eq!((large.capacity(), pool.used_bytes()), (size, small.capacity()));
+        }
+        assert!(pool.buffer(OVERDRAFT_BYTES_MAX + 1).is_err() && !pool.can_fit(OVERDRAFT_BYTES_MAX + 1));
     }
 
     /// `munmap` needs whole pages of the kernel, and a small region must not occupy a whole large page.

@@ -23,6 +23,9 @@ const FILE_READ_MAX: u64 = 4 << 20;
 /// Reads that begin within this many bytes of the end of a log go before other reads at a busy device.
 const TAIL_BYTES: u64 = 4 << 20;
 
+/// A batch up to this size can be read with any budget.
+const LENGTH_MAX: usize = 256 << 20;
+
 /// Bytes read beyond what was asked for, since an index leads only near the batch.
 pub(super) const READ_SLACK: u64 = 8 << 10;
 
@@ -341,7 +344,18 @@ impl<E: Effects> Log<E> {
             let error = model::BatchError::Truncated { needed, available };
             return Err(self.corrupt(segment, position, from, &error));
         }
+        if needed > LENGTH_MAX && !self.can_read(position, to_u64(needed)) {
+            let error = model::BatchError::Inconsistent(
+                "the length is above 256 MiB; if that is correct, raise millrace.memory.per.shard.bytes",
+            );
+            return Err(self.corrupt(segment, position, from, &error));
+        }
         Ok(())
+    }
+
+    /// Whether a read of this range gets its buffer if it waits.
+    pub(super) fn can_read(&self, position: u64, length: u64) -> bool {
+        usize::try_from(span(position, length)).is_ok_and(|size| self.shard.effects.buffers().can_fit(size))
     }
 
     /// Find the batches to return among `bytes`, which start with a batch at `position` of the file.

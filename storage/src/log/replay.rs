@@ -13,7 +13,7 @@ use model::{BatchError, Offset, RecordBatch};
 use runtime::{Clock, Effects};
 
 use crate::log::Log;
-use crate::log::read::{Due, Place, buffer_size, span};
+use crate::log::read::{Due, Place};
 use crate::segment::LogSegment;
 use crate::segment::tail::to_u64;
 use crate::{ReadError, StorageError};
@@ -162,12 +162,10 @@ impl<E: Effects> Log<E> {
         length: u64,
     ) -> Result<Bytes, ReadError> {
         let clock = self.shard.effects.clock();
-        let may_fit =
-            || buffer_size(span(position, length)) <= to_u64(self.shard.effects.buffers().budget_bytes());
         loop {
             match self.read_range(segment, position, length, false).await {
                 Err(ReadError::Storage(StorageError::OverBudget))
-                    if may_fit() && !self.shard.closing.get() && !self.is_closed() =>
+                    if self.can_read(position, length) && !self.shard.closing.get() && !self.is_closed() =>
                 {
                     clock.sleep_until(clock.now() + MEMORY_PAUSE).await;
                 }

@@ -284,7 +284,7 @@ impl<'a, E: Effects> Scan<'a, E> {
             match pool.buffer(size) {
                 Ok(buffer) => return Ok(buffer),
                 // Others give back what they have, since none of them waits for more.
-                Err(error) if self.patient && error.wanted_bytes <= error.budget_bytes => {
+                Err(_) if self.patient && pool.can_fit(size) => {
                     let clock = self.effects.clock();
                     clock.sleep_until(clock.now() + MEMORY_PAUSE).await;
                 }

@@ -21,6 +21,7 @@ mod log_dirs;
 mod memory;
 mod merging;
 mod origins;
+mod oversized;
 mod pacing;
 mod producers;
 mod quick_stop;
