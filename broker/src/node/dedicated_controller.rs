@@ -1,6 +1,7 @@
 //! A node whose only role is controller. As in Kafka it does not register as a broker, so it gets no replicas and clients never hear
 //! of it.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,13 +29,13 @@ pub(super) fn check_no_replicas(image: &MetadataImage, node: NodeId) -> anyhow::
     }
 }
 
-/// Keep the quorum informed of this node's address and send heartbeats until it stops. `port` is that of the controller listener.
+/// Keep the quorum informed of this node's address and send heartbeats until it stops. `bound` has the controller listener's address.
 pub(super) async fn run<E: Effects>(
     services: Rc<ShardServices<E>>,
     controller: Rc<Controller<E>>,
-    port: u16,
+    bound: Vec<SocketAddr>,
 ) {
-    if controller.others().await.is_err() || make_known(&services, &controller, port).await.is_none() {
+    if controller.others().await.is_err() || make_known(&services, &controller, &bound).await.is_none() {
         return;
     }
     while !services.stopping() && !controller.is_leaving() {

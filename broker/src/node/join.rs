@@ -376,7 +376,7 @@ async fn ask<E: Effects>(
     let (Contacts { advertised, socket, .. }, node_id) = (&newcomer.contacts, newcomer.node_id);
     let (host, port) = match advertised {
         Some(advertised) => (advertised.host.clone(), advertised.port),
-        None => (connection.local_addr().ip().to_canonical().to_string(), socket.port()),
+        None => (super::address::host_of(*socket, connection.local_addr().ip()), socket.port()),
     };
     let request = encode(&JoinRequest { node_id, host, port, unix_ms: effects.clock().unix_ms() });
     let marker = if newcomer.only_observes { crate::controller::roles::ONLY_OBSERVES } else { "" };

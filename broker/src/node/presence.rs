@@ -4,6 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::controller::Controller;
 use crate::lanes::{Registered, follow};
 use crate::metadata::decide::CHANGED_AT_ONCE;
 use crate::metadata::{BrokerImage, all_features};
-use crate::node::address::make_known;
+use crate::node::address::{host_of, make_known};
 use crate::node::disk_watch::watch_disks;
 use crate::node::shard::Shard;
 use crate::node::{cordon, rollback};
@@ -42,15 +43,15 @@ const REPORTS_MAX: usize = 2_000;
 /// The pause before a broker that was refused registers again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Be one of several brokers as soon as there are others; run on shard 0. `ports` are those of the listeners, and `is_registered` says
+/// Be one of several brokers as soon as there are others; run on shard 0. `bound` has the listeners' addresses, and `is_registered` says
 /// whether this life of the broker is on record already.
-pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>, is_registered: bool) {
+pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, bound: Vec<SocketAddr>, is_registered: bool) {
     let services = &shard.services;
     let Some(controller) = services.controller.clone() else { return };
     if !wait_for_peers(services, &controller).await {
         return;
     }
-    let Some(host) = make_known(services, &controller, ports[0]).await else { return };
+    let Some(host) = make_known(services, &controller, &bound).await else { return };
     if !is_registered {
         rollback::checked(services, &controller).await;
     }
@@ -63,7 +64,7 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
     let mut clean_stop = services.logs.dirs().clean_stop();
     let mut copies = false;
     while !services.stopping() && !controller.is_leaving() {
-        let Some(epoch) = register(services, &controller, (&host, &ports), incarnation, clean_stop).await
+        let Some(epoch) = register(services, &controller, (&host, &bound), incarnation, clean_stop).await
         else {
             pause(services, PAUSE).await;
             continue;
@@ -73,7 +74,7 @@ pub(super) async fn be_present<E: Effects>(shard: Rc<Shard<E>>, ports: Vec<u16>,
         clean_stop = None;
         let is_first = !mem::replace(&mut copies, true);
         if is_first {
-            let address = (host.clone(), ports.clone());
+            let address = (host.clone(), bound.clone());
             services.effects.spawn(report_cordons(
                 Rc::clone(services),
                 Rc::clone(&controller),
@@ -113,12 +114,12 @@ async fn wait_for_peers<E: Effects>(services: &Rc<ShardServices<E>>, controller:
 async fn report_cordons<E: Effects>(
     services: Rc<ShardServices<E>>,
     controller: Rc<Controller<E>>,
-    (host, ports): (String, Vec<u16>),
+    (host, bound): (String, Vec<SocketAddr>),
     incarnation: Uuid,
 ) {
     let report = async || {
         !controller.is_leaving()
-            && register(&services, &controller, (&host, &ports), incarnation, None).await.is_some()
+            && register(&services, &controller, (&host, &bound), incarnation, None).await.is_some()
     };
     cordon::report_changes(&services, report).await;
 }
@@ -165,15 +166,20 @@ fn random_id<E: Effects>(effects: &E) -> Uuid {
 async fn register<E: Effects>(
     services: &Rc<ShardServices<E>>,
     controller: &Rc<Controller<E>>,
-    (host, ports): (&str, &[u16]),
+    (host, bound): (&str, &[SocketAddr]),
     incarnation: Uuid,
     clean_stop: Option<BrokerEpoch>,
 ) -> Option<BrokerEpoch> {
     let (config, node) = (services.config(), services.identity.node_id);
 
-    let endpoints = config.listeners().iter().zip(ports).map(|(listener, port)| {
+    let is_advertised =
+        config.opened_listeners().filter_map(|it| config.advertised_for(&it.name)).any(|it| it.host == host);
+    let guessed = host.parse().ok().filter(|_| !is_advertised);
+    let endpoints = config.listeners().iter().zip(bound).map(|(listener, socket)| {
         let told = config.advertised_for(&listener.name).map(|told| (told.host.clone(), told.port));
-        let (host, port) = told.unwrap_or_else(|| (host.to_owned(), *port));
+        let (host, port) = told.unwrap_or_else(|| {
+            (guessed.map_or_else(|| host.to_owned(), |ip| host_of(*socket, ip)), socket.port())
+        });
         (listener.name.clone(), host, port)
     });
     let registration = Registration {

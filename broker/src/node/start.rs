@@ -313,17 +313,16 @@ pub async fn bring_up<E: Effects>(
     services.effects.spawn(Rc::clone(controller).observe());
     services.effects.spawn(super::rollback::run(Rc::clone(services), Rc::clone(controller)));
     crate::backup::start(services, controller, options.join.len());
-    let ports: Vec<u16> = bound.iter().map(SocketAddr::port).collect();
     let is_broker = options.config.quorum().role != NodeRole::Controller;
     if is_broker {
-        services.effects.spawn(be_present(Rc::clone(shard), ports, controller.is_alone()));
+        services.effects.spawn(be_present(Rc::clone(shard), bound.clone(), controller.is_alone()));
         services.effects.spawn(cache_shares::run(Rc::clone(shard)));
         services.effects.spawn(super::load_reports::report_load(Rc::clone(services), Rc::clone(controller)));
     } else {
         services.effects.spawn(dedicated_controller::run(
             Rc::clone(services),
             Rc::clone(controller),
-            ports[0],
+            bound.clone(),
         ));
     }
     if is_broker && services.placement.shards() > 1 {
