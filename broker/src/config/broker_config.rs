@@ -306,6 +306,12 @@ impl BrokerConfig {
         }
     }
 
+    /// The value of a setting that was changed for this broker alone, and the one that it replaces.
+    pub(crate) fn overridden_here(&self, key: &str) -> Option<(&str, &str)> {
+        let here = self.layers.dynamic_broker.get(key)?;
+        Some((here, self.layers.all(Definitions::find(Scope::Broker, key)?).get(1)?.text))
+    }
+
     fn build(layers: Layers) -> Result<BrokerConfig, Vec<ConfigError>> {
         let reader = Reader { layers: &layers };
         let typed = Typed::read(&reader);

@@ -53,8 +53,16 @@ pub(crate) async fn extent(broker: &Broker) -> (i64, i64) {
 
 /// Change a setting of a topic, or of all brokers.
 pub(crate) async fn set(client: &mut Client, topic: Option<&str>, name: &str, value: &str) {
+    set_for(client, topic.map_or((4, ""), |topic| (2, topic)), name, value).await;
+}
+
+pub(crate) async fn set_for(
+    client: &mut Client,
+    (resource_type, resource_name): (i8, &str),
+    name: &str,
+    value: &str,
+) {
     let configs = [AlterableConfig { name, config_operation: 0, value: Some(value) }];
-    let (resource_type, resource_name) = topic.map_or((4, ""), |topic| (2, topic));
     let resources = [AlterConfigsResource { resource_type, resource_name, configs: configs[..].into() }];
     let response = client
         .call(1, &IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false })

@@ -8,7 +8,7 @@ use replication::AckRule;
 use runtime::sim::SimWorld;
 use runtime::{Clock, Monotonic};
 
-use crate::elections::{client_of, cluster_with, extent, record, set, write};
+use crate::elections::{client_of, cluster_with, extent, record, set, set_for, write};
 use crate::harness::{Broker, in_world};
 use crate::quorum::{NAMES, pause};
 use crate::reassignment::{create_on, reassign, until_moved};
@@ -151,4 +151,25 @@ fn leaders_move_to_the_preferred_rack() {
             assert_eq!(record(&brokers[0]).leader, NodeId(2), "the other one in the rack");
         });
     }
+}
+
+#[test]
+fn a_setting_for_the_broker_of_the_controller_leaves_other_leaders_alone() {
+    in_world(9, async |world| {
+        let mut brokers = cluster_with(&world, &[3, 2, 1]).await;
+        let mut client = client_of(&world, &brokers[0]).await;
+        set(&mut client, None, "durability", "majority-fsync").await;
+        set_for(&mut client, (4, "1"), "durability", "quorum-fsync").await;
+        set_for(&mut client, (4, "1"), "min.insync.replicas", "3").await;
+        pause(&world, 500).await;
+        assert_eq!(rule(&brokers[0]), AckRule::Majority);
+        for (id, broker) in [("2", &brokers[1]), ("3", &brokers[2])] {
+            set_for(&mut client_of(&world, broker).await, (4, id), "durability", "quorum-fsync").await;
+        }
+        pause(&world, 500).await;
+        assert_ne!(rule(&brokers[0]), AckRule::Majority, "all brokers have the value");
+        brokers.remove(1).stop().await;
+        pause(&world, 3_000).await;
+        assert_eq!(write(&world, &brokers[1], -1).await.0, 0);
+    });
 }

@@ -1,8 +1,11 @@
 //! `durability=majority-fsync`, which brokers of earlier releases cannot follow.
 
+use std::borrow::Cow;
+
 use replication::ReplicaConfig;
 
 use super::Facts;
+use super::partition_changes::COPIES_SETTINGS;
 use super::update_features::require_level;
 use crate::config::{BrokerConfig, Settings, TopicConfig};
 use crate::metadata::records::MetadataRecord;
@@ -18,8 +21,18 @@ pub(super) struct Copies {
 impl Copies {
     /// Until the cluster has the feature level, `majority-fsync` acts as `quorum-fsync`.
     pub(super) fn new(image: &MetadataImage, broker: &BrokerConfig, own: &Settings) -> Self {
-        let is_by_majority = image.has_level(RECOVERY_LEVEL) && TopicConfig::wants_majority(broker, own);
-        Self { config: TopicConfig::resolve(broker, own), is_by_majority }
+        let mut own = Cow::Borrowed(own);
+        // A value that was set for the controller's broker must not apply to the partitions of the others.
+        for key in COPIES_SETTINGS {
+            if let Some((here, shared)) = broker.overridden_here(key)
+                && !own.contains_key(key)
+                && image.brokers().any(|it| image.broker_config(Some(it.id), key) != Some(here))
+            {
+                own.to_mut().insert(key.to_owned(), shared.to_owned());
+            }
+        }
+        let is_by_majority = image.has_level(RECOVERY_LEVEL) && TopicConfig::wants_majority(broker, &own);
+        Self { config: TopicConfig::resolve(broker, &own), is_by_majority }
     }
 
     pub(super) fn of_replicas(&self, replicas: usize) -> ReplicaConfig {
