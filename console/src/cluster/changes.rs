@@ -118,15 +118,15 @@ pub(super) fn decommission(call: &Call<'_>) -> Result<Reply> {
     let (view, Change { throttle, .. }) = (super::view(call)?, call.json()?);
     let id = named(call, &view)?.broker_id;
     let command = call.command("cluster decommission").arg(id).option_if("--throttle", throttle);
-    let mut plan = plan_decommission(&view, id)?;
+    let mut plan = plan_decommission(call, &view, id)?;
     plan.warning = call.client()?.warning_before_removal(&view.seen, id);
     plan.respond(call, command, || {
         let client = &mut call.client()?;
         cluster::set_draining(client, id, true)?;
         // Topics may have been created before the mark took effect.
         let view = View::of(call)?;
-        let mut reply =
-            Plan { warning: plan.warning.clone(), ..plan_decommission(&view, id)? }.start(call, throttle)?;
+        let mut reply = Plan { warning: plan.warning.clone(), ..plan_decommission(call, &view, id)? }
+            .start(call, throttle)?;
         let is_empty = !view.seen.all_partitions().any(|(_, it)| it.replica_nodes.contains(&id));
         let is_removed = is_empty && view.seen.broker(id)?.is_fenced;
         if is_removed {
@@ -137,13 +137,14 @@ pub(super) fn decommission(call: &Call<'_>) -> Result<Reply> {
     })
 }
 
-fn plan_decommission(view: &View, id: i32) -> Result<Plan> {
+fn plan_decommission(call: &Call<'_>, view: &View, id: i32) -> Result<Plan> {
     if view.hides_topics {
         return Err(Error::forbidden(
             "decommissioning needs Describe on all topics, since it must move every replica",
         ));
     }
-    let (before, after) = cluster::plan_decommission(&view.seen, moves(view), id).map_err(Error::conflict)?;
+    let (before, after) = cluster::plan_decommission(&mut call.client()?, &view.seen, moves(view), id)
+        .map_err(Error::conflict)?;
     let plan = Plan::new(view, before, after);
     if plan.after.is_empty() {
         view.seen.check_led(&plan.before).map_err(Error::conflict)?;

@@ -157,7 +157,7 @@ fn explain(code: i16, message: Option<&str>) -> &str {
         }
         Code::OffsetNotAvailable => "the new leader's high watermark has not caught up yet",
         Code::NotEnoughReplicas | Code::NotEnoughReplicasAfterAppend => {
-            "fewer replicas are in sync than min.insync.replicas requires"
+            "fewer replicas are in sync than min.insync.replicas or durability=majority-fsync requires"
         }
         Code::KafkaStorageError => "the broker's disk is full or has failed, or the log is damaged",
         Code::OffsetOutOfRange => "the offset is outside the log; its records may have been deleted",
@@ -205,7 +205,7 @@ mod tests {
             (
                 19,
                 Some(""),
-                "fewer replicas are in sync than min.insync.replicas requires (NOT_ENOUGH_REPLICAS)",
+                "fewer replicas are in sync than min.insync.replicas or durability=majority-fsync requires (NOT_ENOUGH_REPLICAS)",
             ),
             (36, Some("Topic 't' already exists."), "Topic 't' already exists (TOPIC_ALREADY_EXISTS)"),
             (9999, None, "the broker refused the request (9999)"),

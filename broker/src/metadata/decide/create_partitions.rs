@@ -46,7 +46,8 @@ impl CreatePartitions {
         let replicas = match assignments {
             None => {
                 placer.check_factor(factor)?;
-                (have..want).map(|index| placer.place(topic.id, index, factor)).collect()
+                let rack = super::leader_rack(&topic.configs);
+                (have..want).map(|index| placer.place(topic.id, index, factor, rack)).collect()
             }
             Some(named) if named.len() != want - have => {
                 return Err(ControllerError::new(

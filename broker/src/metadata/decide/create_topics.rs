@@ -118,8 +118,11 @@ impl<'a> TopicCreation<'a> {
             id = marked(id);
         }
         self.check_name(&topic.name)?;
-        let replicas = self.replicas(id, &topic.assignment)?;
-        let mut configs = own_configs(&topic.configs)?;
+        // An error of the assignment comes before one of the settings.
+        let configs = own_configs(&topic.configs);
+        let replicas =
+            self.replicas(id, &topic.assignment, configs.as_ref().ok().and_then(super::leader_rack))?;
+        let mut configs = configs?;
         super::preferred_leaders::check_leader_rack(self.image, &configs)?;
         let for_deliveries = super::deliveries::admit(self.image, self.facts, &topic.name, &configs)?;
         let mut raised = super::majority::admit(self.image, self.facts, &configs)?;
@@ -160,13 +163,14 @@ impl<'a> TopicCreation<'a> {
         &self,
         id: TopicId,
         assignment: &TopicAssignment,
+        rack: Option<&str>,
     ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
         match assignment {
             TopicAssignment::Count { partitions, replication_factor } => {
                 let count = partition_count(self.facts, *partitions)?;
                 let factor = replica_count(*replication_factor, self.default_factor())?;
                 self.placer.check_factor(factor)?;
-                Ok((0..count).map(|index| self.placer.place(id, index, factor)).collect())
+                Ok((0..count).map(|index| self.placer.place(id, index, factor, rack)).collect())
             }
             TopicAssignment::Manual(named) if named.is_empty() => {
                 let message = "The manual partition assignment includes no partitions.";

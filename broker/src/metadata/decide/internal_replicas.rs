@@ -35,8 +35,13 @@ impl Command for RaiseInternalReplicas {
             let Some(topic) = image.topic(name).filter(|_| placer.active_count() >= factor) else { continue };
             for (id, (index, before)) in topic.partition_ids().zip(topic.partitions.iter().enumerate()) {
                 if before.moves.is_none() && before.replicas.len() < factor {
-                    let replicas =
-                        Some(placer.place(topic.id, index, factor).iter().map(|node| node.0).collect());
+                    let replicas = Some(
+                        placer
+                            .place(topic.id, index, factor, super::leader_rack(&topic.configs))
+                            .iter()
+                            .map(|node| node.0)
+                            .collect(),
+                    );
                     partitions.push(Reassignment { topic: name.to_owned(), partition: id.0, replicas });
                 }
             }

@@ -88,14 +88,25 @@ impl<'a> Placer<'a> {
 
     /// The replicas of a partition, the preferred leader first. Leaders go around all brokers; topics start at different ones. The
     /// others follow it, at a distance that grows with each round, so that not one broker has all to take over from another. No
-    /// rack gets a second one before each has one. The caller has checked the factor.
-    pub(super) fn place(&self, topic_id: TopicId, partition: usize, factor: usize) -> Vec<NodeId> {
+    /// rack gets a second one before each has one. The caller has checked the factor. If the topic prefers a `rack`, its leaders
+    /// go around the active brokers there.
+    pub(super) fn place(
+        &self,
+        topic_id: TopicId,
+        partition: usize,
+        factor: usize,
+        rack: Option<&str>,
+    ) -> Vec<NodeId> {
         let start = topic_id.0.iter().fold(0, |sum: usize, byte| sum.wrapping_mul(31) + usize::from(*byte));
         let (turn, count) = (start % self.active.len().max(1) + partition, self.active.len().max(1));
         let (first, distance) = (
             turn % count,
             (start / count % DISTANCE_MAX + turn / count) % (count - 1).clamp(1, DISTANCE_MAX),
         );
+        let near = rack.map_or_else(Vec::new, |_| {
+            (0..self.active.len()).filter(|at| self.active[*at].rack.as_deref() == rack).collect()
+        });
+        let first = turn.checked_rem(near.len()).map_or(first, |at| near[at]);
         let Some(leader) = self.active.get(first) else { return Vec::new() };
         let behind = (0..count - 1).map(|place| (first + 1 + (distance + place) % (count - 1)) % count);
         let mut candidates: Vec<&BrokerImage> = behind.map(|place| self.active[place]).collect();
@@ -338,7 +349,7 @@ mod tests {
             let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
             let mut next: BTreeMap<(NodeId, NodeId), usize> = BTreeMap::new();
             for partition in 0..12 {
-                let replicas = placer.place(id, partition, 3);
+                let replicas = placer.place(id, partition, 3, None);
                 let distinct: BTreeSet<_> = replicas.iter().collect();
                 assert_eq!((replicas.len(), distinct.len()), (3, 3), "{replicas:?}");
                 *led.entry(replicas[0]).or_default() += 1;
@@ -347,7 +358,7 @@ mod tests {
             assert_eq!(led.into_values().collect::<Vec<_>>(), [3; 4]);
             assert!(next.len() >= 8, "not one broker takes over all from another: {next:?}");
         }
-        assert_eq!(Placer::new(&cluster(1)).place(Uuid([9; 16]), 5, 1), [NodeId(1)]);
+        assert_eq!(Placer::new(&cluster(1)).place(Uuid([9; 16]), 5, 1, None), [NodeId(1)]);
     }
 
     #[test]
@@ -365,7 +376,7 @@ mod tests {
             let placer = Placer::new(&image);
             let mut led = BTreeSet::new();
             for partition in 0..30 {
-                let replicas = placer.place(Uuid([3; 16]), partition, factor);
+                let replicas = placer.place(Uuid([3; 16]), partition, factor, None);
                 assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), factor, "{racks}: {replicas:?}");
                 let rack = |id: &NodeId| racks.as_bytes()[usize::try_from(id.0 - 1).expect("from 1 on")];
                 let in_racks: BTreeSet<_> = replicas.iter().map(|id| rack(id).to_ascii_lowercase()).collect();
@@ -376,6 +387,15 @@ mod tests {
                 led.insert(replicas[0]);
             }
             assert_eq!(led.len(), leaders, "{racks}");
+        }
+    }
+
+    #[test]
+    fn leaders_go_around_the_preferred_rack_while_it_has_active_brokers() {
+        for (racks, leaders) in [("abcb", &[2, 4][..]), ("abcB", &[2]), ("aBcB", &[1, 3])] {
+            let image = in_racks(racks);
+            let placed = (0..12).map(|at| Placer::new(&image).place(Uuid([3; 16]), at, 2, Some("b")));
+            assert_eq!(Vec::from_iter(BTreeSet::from_iter(placed.map(|it| it[0].0))), leaders, "{racks}");
         }
     }
 

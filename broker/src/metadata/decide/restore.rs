@@ -99,8 +99,8 @@ pub(crate) fn import(image: &MetadataImage, facts: &Facts, old: &MetadataImage) 
                     records.extend(creation(image, topic)?);
                 }
                 let before = &topic.partitions[index];
-                let replicas =
-                    placer.place(topic.id, index, before.factor().clamp(1, placer.accepting_count()));
+                let factor = before.factor().clamp(1, placer.accepting_count());
+                let replicas = placer.place(topic.id, index, factor, super::leader_rack(&topic.configs));
                 let new = NewPartitions {
                     image,
                     config: &facts.config,

@@ -10,16 +10,23 @@ pub type Key = (String, i32);
 pub type Assignment = BTreeMap<Key, Vec<i32>>;
 /// The brokers that take replicas, each with its rack.
 pub type Racks = BTreeMap<i32, Option<String>>;
+/// The rack in which a topic wants its leaders, for the topics that have one.
+pub type LeaderRacks = BTreeMap<String, String>;
 
-/// Put each replica of the broker `leaving` on the one that has fewest.
+/// Put each replica of the broker `leaving` on the one that has fewest. A partition keeps a replica in its leader's rack if it can.
 ///
 /// # Errors
 /// A partition has a replica on all of them.
-pub fn drain(mut all: Assignment, racks: &Racks, leaving: i32) -> Result<Assignment> {
+pub fn drain(
+    mut all: Assignment,
+    racks: &Racks,
+    preferred: &LeaderRacks,
+    leaving: i32,
+) -> Result<Assignment> {
     let mut loads = loads(racks, all.values().flatten());
     for ((topic, index), replicas) in &mut all {
         let Some(place) = replicas.iter().position(|replica| *replica == leaving) else { continue };
-        replicas[place] = successor(replicas, place, racks, &loads).ok_or_else(|| {
+        replicas[place] = successor(replicas, place, racks, &loads, preferred.get(topic)).ok_or_else(|| {
             format!("no broker can take over the replica of {topic}-{index}: the others have one already, or are down, draining or cordoned; add a broker, or lower the replication factor with `millrace topic alter {topic} --replicas N`")
         }).map_err(Error::Invalid)?;
         *loads.entry(replicas[place]).or_default() += 1;
@@ -36,23 +43,36 @@ pub fn balance(mut all: Assignment, racks: &Racks) -> Assignment {
     all
 }
 
-/// Give every partition `factor` replicas and spread who is first. Existing replicas stay as far as they are needed.
+/// Give every partition `factor` replicas and spread who is first. Existing replicas stay as far as they are needed, and one in the leader's
+/// rack stays last.
 ///
 /// # Errors
 /// Too few brokers take replicas.
-pub fn resize(mut all: Assignment, racks: &Racks, factor: usize) -> Result<Assignment> {
+pub fn resize(
+    mut all: Assignment,
+    racks: &Racks,
+    preferred: &LeaderRacks,
+    factor: usize,
+) -> Result<Assignment> {
     let mut held = loads(racks, all.values().flatten());
     for ((topic, index), replicas) in &mut all {
+        let rack = preferred.get(topic);
         while replicas.len() > factor {
             let surplus = |place: &usize| {
                 let load = held.get(&replicas[*place]);
-                (load.is_none(), neighbours(replicas, *place, racks, replicas[*place]), load.copied())
+                let is_spare = !is_needed_in(rack, replicas, *place, racks, replicas[*place]);
+                (
+                    load.is_none(),
+                    is_spare,
+                    neighbours(replicas, *place, racks, replicas[*place]),
+                    load.copied(),
+                )
             };
             let Some(place) = (0..replicas.len()).max_by_key(surplus) else { break };
             held.entry(replicas.remove(place)).and_modify(|load| *load -= 1);
         }
         while replicas.len() < factor {
-            add_replica(replicas, racks, &mut held).ok_or_else(|| {
+            add_replica(replicas, racks, &mut held, rack).ok_or_else(|| {
                 format!(
                     "{topic}-{index} cannot have {factor} replicas: only {} running broker(s) accept new replicas",
                     racks.len()
@@ -60,10 +80,8 @@ pub fn resize(mut all: Assignment, racks: &Racks, factor: usize) -> Result<Assig
             }).map_err(Error::Invalid)?;
         }
     }
-    spread_leaders(
-        &mut Vec::from_iter(all.iter_mut().map(|((topic, _), replicas)| (topic, replicas))),
-        racks,
-    );
+    let partitions = all.iter_mut().map(|((topic, _), replicas)| (topic, replicas));
+    spread_leaders(&mut Vec::from_iter(partitions.filter(|it| !preferred.contains_key(it.0))), racks);
     Ok(all)
 }
 
@@ -72,14 +90,19 @@ pub fn replacements(all: &Assignment, racks: &Racks, lost: &[i32]) -> Vec<i32> {
     let mut racks = racks.clone();
     racks.retain(|broker, _| !lost.contains(broker));
     let (mut held, mut replicas) = (loads(&racks, all.values().flatten()), Vec::new());
-    while replicas.len() < lost.len() && add_replica(&mut replicas, &racks, &mut held).is_some() {}
+    while replicas.len() < lost.len() && add_replica(&mut replicas, &racks, &mut held, None).is_some() {}
     replicas
 }
 
 /// Add the best broker that has no replica of the partition yet; `None` if there is none.
-fn add_replica(replicas: &mut Vec<i32>, racks: &Racks, held: &mut BTreeMap<i32, usize>) -> Option<()> {
+fn add_replica(
+    replicas: &mut Vec<i32>,
+    racks: &Racks,
+    held: &mut BTreeMap<i32, usize>,
+    rack: Option<&String>,
+) -> Option<()> {
     const VACANT: i32 = -1;
-    let broker = successor(&[replicas, &[VACANT][..]].concat(), replicas.len(), racks, held)?;
+    let broker = successor(&[replicas, &[VACANT][..]].concat(), replicas.len(), racks, held, rack)?;
     *held.entry(broker).or_default() += 1;
     replicas.push(broker);
     Some(())
@@ -91,7 +114,7 @@ fn even_out(partitions: &mut [(&String, &mut Vec<i32>)], racks: &Racks) {
         let mut places: Vec<usize> = (0..replicas.len()).collect();
         places.sort_by_key(|place| std::cmp::Reverse(held.get(&replicas[*place]).copied()));
         for place in places {
-            let Some(to) = successor(replicas, place, racks, &held) else { continue };
+            let Some(to) = successor(replicas, place, racks, &held, None) else { continue };
             let keeps_racks =
                 neighbours(replicas, place, racks, to) <= neighbours(replicas, place, racks, replicas[place]);
             if keeps_racks && shift(&mut held, replicas[place], to) {
@@ -131,9 +154,25 @@ fn loads<'a>(racks: &Racks, replicas: impl Iterator<Item = &'a i32>) -> BTreeMap
 }
 
 /// The best broker for the replica at `place`, of those that have none of the partition.
-fn successor(replicas: &[i32], place: usize, racks: &Racks, loads: &BTreeMap<i32, usize>) -> Option<i32> {
+fn successor(
+    replicas: &[i32],
+    place: usize,
+    racks: &Racks,
+    loads: &BTreeMap<i32, usize>,
+    rack: Option<&String>,
+) -> Option<i32> {
     let others = racks.keys().copied().filter(|broker| !replicas.contains(broker));
-    others.min_by_key(|broker| (neighbours(replicas, place, racks, *broker), loads[broker]))
+    others.min_by_key(|broker| {
+        let is_needed = is_needed_in(rack, replicas, place, racks, *broker);
+        (!is_needed, neighbours(replicas, place, racks, *broker), loads[broker])
+    })
+}
+
+/// Whether a broker at `place` would be the partition's only replica in the rack.
+fn is_needed_in(rack: Option<&String>, replicas: &[i32], place: usize, racks: &Racks, broker: i32) -> bool {
+    rack.is_some()
+        && racks.get(&broker).and_then(Option::as_ref) == rack
+        && neighbours(replicas, place, racks, broker) == 0
 }
 
 /// How many replicas but that at `place` are in a broker's rack.
@@ -146,6 +185,8 @@ fn neighbours(replicas: &[i32], place: usize, racks: &Racks, broker: i32) -> usi
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const ANY: &LeaderRacks = &BTreeMap::new();
 
     fn on_three() -> Assignment {
         (0..12)
@@ -177,22 +218,22 @@ mod tests {
             (on_three(), 2, [8, 8, 8]),
             (on_three(), 1, [4, 4, 4]),
         ] {
-            let after = resize(before, &racks, factor).unwrap();
+            let after = resize(before, &racks, ANY, factor).unwrap();
             assert!(after.values().all(|replicas| replicas.len() == factor), "{after:?}");
             assert_eq!(counts(&after, &racks), held, "{after:?}");
             let led = loads(&racks, after.values().map(|replicas| &replicas[0]));
             assert_eq!(Vec::from_iter(led.into_values()), [4; 3], "{after:?}");
         }
-        assert_eq!(resize(on_three(), &racks, 3).unwrap(), on_three());
-        assert!(resize(on_one, &racks, 4).is_err());
+        assert_eq!(resize(on_three(), &racks, ANY, 3).unwrap(), on_three());
+        assert!(resize(on_one, &racks, ANY, 4).is_err());
     }
 
     #[test]
     fn fewer_replicas_leave_brokers_that_are_down_and_keep_racks_apart() {
         let racks: Racks = (1..).zip(["a", "a", "b"].map(|rack| Some(rack.to_owned()))).collect();
         let one = |replicas: &[i32]| Assignment::from([(("t".to_owned(), 0), replicas.to_vec())]);
-        assert_eq!(resize(one(&[9, 1, 2, 3]), &racks, 2).unwrap(), one(&[1, 3]));
-        assert_eq!(resize(one(&[1]), &racks, 2).unwrap(), one(&[1, 3]));
+        assert_eq!(resize(one(&[9, 1, 2, 3]), &racks, ANY, 2).unwrap(), one(&[1, 3]));
+        assert_eq!(resize(one(&[1]), &racks, ANY, 2).unwrap(), one(&[1, 3]));
         assert_eq!(replacements(&one(&[3, 9]), &racks, &[3, 9]), [1, 2]);
         assert_eq!(replacements(&one(&[1, 2, 3]), &racks, &[1, 2, 3]), [0; 0]);
     }
@@ -200,7 +241,23 @@ mod tests {
     #[test]
     fn a_broker_leaves_if_others_can_take_all() {
         let racks = |count| (1..=count).map(|broker| (broker, None)).collect();
-        assert_eq!(counts(&drain(on_three(), &racks(5), 2).unwrap(), &racks(5)), [12, 0, 12, 6, 6]);
-        assert!(drain(on_three(), &racks(3), 2).is_err());
+        assert_eq!(counts(&drain(on_three(), &racks(5), ANY, 2).unwrap(), &racks(5)), [12, 0, 12, 6, 6]);
+        assert!(drain(on_three(), &racks(3), ANY, 2).is_err());
+    }
+
+    #[test]
+    fn every_partition_keeps_or_gets_a_replica_in_the_rack_of_its_leader() {
+        let racks: Racks = (1..).zip(["a", "b", "c", "b"].map(|rack| Some(rack.to_owned()))).collect();
+        let preferred = &LeaderRacks::from([("t".to_owned(), "b".to_owned())]);
+        let on_one: Assignment = (0..12).map(|index| (("t".to_owned(), index), vec![1])).collect();
+        let on_two = resize(on_three(), &racks, preferred, 2).unwrap();
+        for all in [
+            resize(on_three(), &racks, preferred, 1).unwrap(),
+            resize(on_one, &racks, preferred, 2).unwrap(),
+            drain(on_two.clone(), &racks, preferred, 2).unwrap(),
+            on_two,
+        ] {
+            assert!(all.values().all(|it| it.contains(&2) || it.contains(&4)), "{all:?}");
+        }
     }
 }

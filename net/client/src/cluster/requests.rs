@@ -13,7 +13,7 @@ use net::protocol::list_partition_reassignments::{
 };
 use net::protocol::unregister_broker::UnregisterBrokerRequest;
 
-use super::plan::{self, Assignment, Key};
+use super::plan::{self, Assignment, Key, LeaderRacks};
 use super::{BROKER, DRAINING, Seen, TOPIC, with_context};
 use crate::{Client, Result, check};
 
@@ -82,34 +82,35 @@ pub fn set_throttled(client: &mut Client, topic: &str, is_throttled: bool) -> Re
 
 /// Throttle the moves in progress, or with `None` remove all that [`throttle`] has set.
 pub fn throttle_moves(client: &mut Client, seen: &Seen, rate: Option<u64>) -> Result<()> {
-    let topics = match rate {
+    let topics: BTreeSet<String> = match rate {
         Some(_) => moving(client)?.into_keys().map(|(topic, _)| topic).collect(),
         None => {
             let all = seen.topics.iter().filter_map(|topic| topic.name.as_deref());
-            topics_that_set(client, all, &THROTTLED_REPLICAS, |value| value == "*")?
+            topics_that_set(client, all, &THROTTLED_REPLICAS, |value| value == "*")?.into_keys().collect()
         }
     };
     throttle(client, &topics.iter().map(String::as_str).collect(), rate)
 }
 
-/// The topics in which one of `keys` has a matching value.
+/// The topics in which one of `keys` has a matching value, each with that value.
 fn topics_that_set<'a>(
     client: &mut Client,
     topics: impl IntoIterator<Item = &'a str>,
     keys: &'a [&'a str],
     matches: fn(&str) -> bool,
-) -> Result<BTreeSet<String>> {
+) -> Result<BTreeMap<String, String>> {
     let resources = Vec::from_iter(topics.into_iter().map(|resource_name| DescribeConfigsResource {
         resource_type: TOPIC,
         resource_name,
         configuration_keys: Some(keys.into()),
     }));
-    let mut found = BTreeSet::new();
+    let mut found = BTreeMap::new();
     for some in resources.chunks(AT_ONCE) {
         let request = DescribeConfigsRequest { resources: some.into(), ..Default::default() };
-        let mut results = client.call(4, &request)?.results;
-        results.retain(|topic| topic.configs.iter().any(|it| it.value.as_deref().is_some_and(matches)));
-        found.extend(results.into_iter().map(|topic| topic.resource_name));
+        for topic in client.call(4, &request)?.results {
+            let value = topic.configs.into_iter().filter_map(|it| it.value).find(|it| matches(it));
+            found.extend(value.map(|it| (topic.resource_name, it.trim().to_owned())));
+        }
     }
     Ok(found)
 }
@@ -174,9 +175,16 @@ pub fn request_elections(
 }
 
 /// A broker's partitions, and where those that have a leader are to go.
-pub fn plan_decommission(seen: &Seen, moving: Moves, id: i32) -> Result<(Assignment, Assignment)> {
+pub fn plan_decommission(
+    client: &mut Client,
+    seen: &Seen,
+    moving: Moves,
+    id: i32,
+) -> Result<(Assignment, Assignment)> {
     let mut before = seen.assignment(None, None)?;
-    let after = plan::drain(targets(seen.only_led(before.clone()), moving), &seen.racks(), id)?;
+    let led = targets(seen.only_led(before.clone()), moving);
+    let preferred = with_leader_rack(client, &led)?;
+    let after = plan::drain(led, &seen.racks(), &preferred, id)?;
     before.retain(|key, replicas| after.contains_key(key) || replicas.contains(&id));
     Ok((before, after))
 }
@@ -207,7 +215,7 @@ pub fn unregister(client: &mut Client, broker_id: i32) -> Result<()> {
 ///
 /// # Errors
 /// The connection ends.
-pub fn with_leader_rack(client: &mut Client, partitions: &Assignment) -> Result<BTreeSet<String>> {
+pub fn with_leader_rack(client: &mut Client, partitions: &Assignment) -> Result<LeaderRacks> {
     let topics = BTreeSet::from_iter(partitions.keys().map(|(topic, _)| topic.as_str()));
     topics_that_set(client, topics, &["millrace.leader.rack"], |rack| !rack.trim().is_empty())
 }
@@ -224,8 +232,8 @@ pub fn plan_balance(
 ) -> Result<(Assignment, Option<String>)> {
     let pinned = with_leader_rack(client, partitions)?;
     let mut movable = targets(seen.only_led(partitions.clone()), moving);
-    movable.retain(|(topic, _), _| !pinned.contains(topic));
-    let warning = pinned.first().map(|first| {
+    movable.retain(|(topic, _), _| !pinned.contains_key(topic));
+    let warning = pinned.keys().next().map(|first| {
         format!("skipping {} topic(s) with millrace.leader.rack, including {first}", pinned.len())
     });
     Ok((plan::balance(movable, &seen.racks()), warning))

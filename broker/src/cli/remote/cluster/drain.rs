@@ -77,7 +77,8 @@ pub(super) fn decommission(
     let (id, how) = (args.broker, &args.how);
     let is_stopped = seen.broker(id)?.is_fenced;
     // A broker that cannot be emptied is not marked.
-    let (before, after) = plan_decommission(seen, moving(client)?, id)?;
+    let moves = moving(client)?;
+    let (before, after) = plan_decommission(client, seen, moves, id)?;
     if let Some(warning) = client.warning_before_removal(seen, id) {
         note!("warning: {warning}");
     }
@@ -89,8 +90,8 @@ pub(super) fn decommission(
         note!("warning: {error:#}; it may still get new partitions");
     }
     // Topics may have been created before the mark took effect.
-    let seen = Seen::ask(client)?;
-    let (before, after) = plan_decommission(&seen, moving(client)?, id)?;
+    let (seen, moves) = (Seen::ask(client)?, moving(client)?);
+    let (before, after) = plan_decommission(client, &seen, moves, id)?;
     let moved = carry_out(client, &before, after, how)?;
     let mut stuck = seen.leaderless();
     stuck.retain(|key| before.get(key).is_some_and(|replicas| replicas.contains(&id)));

@@ -2,7 +2,9 @@
 
 use anyhow::ensure;
 use client::Client;
-use client::cluster::{Assignment, Seen, moving, plan, request_elections, start_moves, targets};
+use client::cluster::{
+    Assignment, Seen, moving, plan, request_elections, start_moves, targets, with_leader_rack,
+};
 
 use super::progress::wait_for_moves;
 use crate::cli::remote::Remote;
@@ -42,5 +44,6 @@ fn planned(client: &mut Client, topic: &str, factor: u16) -> anyhow::Result<Assi
     let seen = Seen::ask(client)?;
     let before = seen.assignment(Some(topic), None)?;
     seen.check_led(&before)?;
-    Ok(plan::resize(targets(before, moving(client)?), &seen.racks(), factor.into())?)
+    let preferred = with_leader_rack(client, &before)?;
+    Ok(plan::resize(targets(before, moving(client)?), &seen.racks(), &preferred, factor.into())?)
 }
