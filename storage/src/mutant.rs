@@ -59,7 +59,7 @@ model::mutants! {
     ExpiresTombstonesAtOnce,
     /// Give tombstones and markers no time at which they go.
     NeverExpires,
-    /// Begin the time of a tombstone whose key there was no room for.
+    /// Set the delete horizon of a tombstone that is not in the key map, and trust it in the next compaction.
     DatesUnindexedTombstone,
     /// Let what was aborted outdate other records.
     CountsAbortedKeys,

@@ -134,7 +134,9 @@ impl Filter {
 
     fn batch(&mut self, batch: &RecordBatch<'_>, out: &mut Vec<u8>) -> io::Result<()> {
         // A dirty batch has its horizon from the log that it was copied from. This log may still have the records that it deletes.
-        let is_copied = batch.has_delete_horizon() && batch.last_offset() >= self.keys.start();
+        let is_copied = batch.has_delete_horizon()
+            && batch.last_offset() >= self.keys.start()
+            && !planted(Mutant::DatesUnindexedTombstone);
         let horizon = (batch.has_delete_horizon() && !is_copied).then(|| batch.base_timestamp());
         let is_expired = !self.keeps_tombstones
             && horizon
