@@ -117,6 +117,7 @@ impl Exchange {
     }
 
     /// The response whose turn it is, if it is complete.
+    #[inline]
     pub fn next_ready(&mut self) -> Option<Vec<Segment>> {
         self.pipeline.next_ready()
     }

@@ -70,6 +70,7 @@ impl FrameDecoder {
     ///
     /// # Errors
     /// As [`FrameDecoder::next_frame`].
+    #[inline]
     pub fn peek_frame(&self) -> Result<Option<&[u8]>, FrameError> {
         Ok(self.whole_frame()?.map(|size| &self.buffer[SIZE_BYTES..SIZE_BYTES + size]))
     }
@@ -90,6 +91,7 @@ impl FrameDecoder {
 
     /// The size of the next frame, when it has begun to arrive and can be.
     #[must_use]
+    #[inline]
     pub fn next_frame_bytes(&self) -> Option<usize> {
         self.announced_size().ok().flatten()
     }
@@ -148,6 +150,7 @@ impl FrameDecoder {
         &self.buffer
     }
 
+    #[inline]
     fn announced_size(&self) -> Result<Option<usize>, FrameError> {
         let Some(prefix) = self.buffer.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
         let announced = i32::from_be_bytes(*prefix);
@@ -160,6 +163,7 @@ impl FrameDecoder {
     }
 
     /// The size of the next frame when all of it is there.
+    #[inline]
     fn whole_frame(&self) -> Result<Option<usize>, FrameError> {
         Ok(self.announced_size()?.filter(|size| self.buffer.len() - SIZE_BYTES >= *size))
     }

@@ -111,6 +111,7 @@ impl Pipeline {
     }
 
     /// The response whose turn it is, if it is complete.
+    #[inline]
     pub fn next_ready(&mut self) -> Option<Vec<Segment>> {
         loop {
             match self.entries.front_mut()? {

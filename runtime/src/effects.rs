@@ -91,7 +91,7 @@ pub trait Effects: Clone + 'static {
 pub trait Clock: Clone + 'static {
     /// Monotonic time: for waiting and for measuring.
     fn now(&self) -> Monotonic;
-    /// Monotonic time as of some milliseconds ago at most, for a fraction of the cost: for ages and rates.
+    /// Monotonic time as of the start of the current poll, or later. It costs almost nothing. Use it for ages and rates, not for leases.
     fn recently(&self) -> Monotonic {
         self.now()
     }

@@ -82,7 +82,7 @@ struct Local {
     paused: RefCell<Vec<Waker>>,
     slices: RefCell<TimeSlices>,
     stats: RefCell<ExecutorStats>,
-    stall_threshold: Duration,
+    stall_nanos: u64,
 }
 
 /// The part that other threads reach through wakers.
@@ -134,19 +134,14 @@ struct Tasks {
 struct Slot {
     generation: u64,
     /// Absent while the slot is free and while the task is being polled.
-    running: Option<Running>,
-}
-
-struct Running {
-    future: Pin<Box<dyn Future<Output = ()>>>,
-    waker: Waker,
-    site: &'static str,
+    running: Option<Pin<Box<dyn Future<Output = ()>>>>,
 }
 
 /// What a waker knows of a task: where it stands, not what it is.
 struct Task {
     slot: usize,
     generation: u64,
+    site: &'static str,
     scheduled: AtomicBool,
     shared: Arc<Shared>,
 }
@@ -206,7 +201,7 @@ impl Executor {
                 paused: RefCell::default(),
                 slices: RefCell::default(),
                 stats: RefCell::default(),
-                stall_threshold,
+                stall_nanos: u64::try_from(stall_threshold.as_nanos()).unwrap_or(u64::MAX),
             }),
         }
     }
@@ -225,11 +220,11 @@ impl Executor {
         let task = Arc::new(Task {
             slot,
             generation: tasks.slots[slot].generation,
+            site,
             scheduled: AtomicBool::new(true),
             shared: Arc::clone(&self.local.shared),
         });
-        let waker = Waker::from(Arc::clone(&task));
-        tasks.slots[slot].running = Some(Running { future, waker, site });
+        tasks.slots[slot].running = Some(future);
         tasks.alive += 1;
         self.local.ready.borrow_mut().push_back(task);
     }
@@ -249,11 +244,12 @@ impl Executor {
         }
         while polls < POLLS_PER_TURN {
             let Some(task) = local.ready.borrow_mut().pop_front() else { break };
-            if let Some(site) = self.poll(&task) {
+            let site = task.site;
+            if self.poll(task) {
                 polls += 1;
                 // The end of one poll is the beginning of the next: one look at the clock for each.
                 let now = clock::now();
-                self.count_poll(now.since(started), site);
+                self.count_poll(started, now, site);
                 self.schedule_yields(started, now);
                 started = now;
             }
@@ -273,34 +269,29 @@ impl Executor {
         }
     }
 
-    /// Poll one task; `None` if it has ended before.
-    fn poll(&self, task: &Task) -> Option<&'static str> {
+    /// Poll one task. Returns false if it has ended before.
+    fn poll(&self, task: Arc<Task>) -> bool {
         // Cleared before the poll, so that a wake during it puts the task into the queue again; a swap, so that
         // the poll sees what was written before a wake that found the flag set.
         task.scheduled.swap(false, Ordering::AcqRel);
-        let mut running = {
-            let mut tasks = self.local.tasks.borrow_mut();
-            let slot = &mut tasks.slots[task.slot];
-            if slot.generation != task.generation {
-                return None;
-            }
-            slot.running.take()?
+        let (index, generation) = (task.slot, task.generation);
+        let taken = {
+            let slot = &mut self.local.tasks.borrow_mut().slots[index];
+            if slot.generation == generation { slot.running.take() } else { None }
         };
-        let site = running.site;
-        let poll = running.future.as_mut().poll(&mut Context::from_waker(&running.waker));
-        if poll.is_pending() {
-            let mut tasks = self.local.tasks.borrow_mut();
-            let slot = &mut tasks.slots[task.slot];
-            if slot.generation == task.generation {
+        let Some(mut running) = taken else { return false };
+        if running.as_mut().poll(&mut Context::from_waker(&Waker::from(task))).is_pending() {
+            let slot = &mut self.local.tasks.borrow_mut().slots[index];
+            if slot.generation == generation {
                 slot.running = Some(running);
-                return Some(site);
+                return true;
             }
         } else {
-            self.release(task.slot);
+            self.release(index);
         }
         // Outside of the borrow: what the future owns may spawn tasks when it is dropped.
         drop(running);
-        Some(site)
+        true
     }
 
     fn release(&self, slot: usize) {
@@ -354,12 +345,12 @@ impl Executor {
         Entered { before: CURRENT.replace(Some(Rc::clone(&self.local))) }
     }
 
-    fn count_poll(&self, took: Duration, site: &'static str) {
+    fn count_poll(&self, started: Monotonic, ended: Monotonic, site: &'static str) {
         self.update_stats(|stats| {
             stats.polls += 1;
-            if took > self.local.stall_threshold {
+            if ended.0.saturating_sub(started.0) > self.local.stall_nanos {
                 stats.stalls += 1;
-                stats.stall_max = stats.stall_max.max(took);
+                stats.stall_max = stats.stall_max.max(ended.since(started));
                 stats.stall_site = site;
             }
         });
@@ -409,11 +400,12 @@ pub fn run<T: 'static>(
             executor.clear();
             return value;
         }
-        if executor.has_ready() || !spinner.limit(driver.spin()).is_zero() {
+        let has_slept = if executor.has_ready() || spinner.is_on() {
             driver.turn();
-        }
-        let has_slept =
-            !executor.has_ready() && !spin(executor, driver, &mut spinner) && park(executor, driver);
+            !executor.has_ready() && !spin(executor, driver, &mut spinner) && park(executor, driver)
+        } else {
+            park(executor, driver)
+        };
         now = clock::now();
         if has_slept {
             spinner.slept(now.since(idle_since), driver.spin());

@@ -19,6 +19,10 @@ const SHORT_SLEEPS: u32 = 2;
 const LIMIT_MIN: Duration = Duration::from_micros(4);
 
 impl Spinner {
+    pub(crate) const fn is_on(&self) -> bool {
+        !self.limit.is_zero()
+    }
+
     /// How long to look now; `limit_max` is what the owner allows.
     pub(crate) fn limit(&self, limit_max: Duration) -> Duration {
         self.limit.min(limit_max)

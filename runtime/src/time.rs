@@ -10,6 +10,7 @@ pub struct Monotonic(pub u64);
 impl Monotonic {
     /// The time since `earlier`; zero if that lies ahead.
     #[must_use]
+    #[inline]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -24,6 +25,7 @@ impl Monotonic {
 impl Add<Duration> for Monotonic {
     type Output = Self;
 
+    #[inline]
     fn add(self, rhs: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(rhs.as_nanos()).unwrap_or(u64::MAX)))
     }

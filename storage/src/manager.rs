@@ -286,7 +286,11 @@ impl<E: Effects> LogManager<E> {
     /// The line in which batches of these sizes wait for their turn to be appended.
     pub fn append_line(&self, batches: impl ExactSizeIterator<Item = usize>) -> AppendLine {
         let count = batches.len();
-        if admitted_together(&self.shard, batches).0 == count { AppendLine::Short } else { AppendLine::Long }
+        if count == 1 || admitted_together(&self.shard, batches).0 == count {
+            AppendLine::Short
+        } else {
+            AppendLine::Long
+        }
     }
 
     /// Wait for the right to append, in order of arrival. Those of the long line have it one after the other, and whoever is

@@ -1,18 +1,20 @@
 //! One client connection: receives frames, starts requests in order, sends responses in order.
 //!
 //! Two tasks share the connection's state: the reader receives and starts requests (and runs those that must not
-//! overlap with others), the writer sends responses whose turn has come. While acknowledgements are waited for there is a
-//! third, which answers those Produce requests in order: one disk write acknowledges many, and wakes it once.
+//! overlap with others), the writer sends responses whose turn has come. The writer also completes Produce requests in order,
+//! even while a send is blocked. One disk write acknowledges many of them, and wakes it once.
 
 mod from_broker;
 mod moving;
 mod sasl;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -25,7 +27,7 @@ use runtime::{Clock, Effects, Monotonic};
 
 use self::sasl::Screened;
 use crate::config::SecuredListener;
-use crate::kafka::dispatch::{Handled, Started, dispatch, finish};
+use crate::kafka::dispatch::{Handled, Started, dispatch};
 use crate::kafka::inbound_memory::{InTransit, InboundMemory, NextReceive};
 use crate::kafka::outgoing::Outgoing;
 use crate::kafka::reply::{ExternalPart, Reply};
@@ -58,12 +60,10 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     next_token: Cell<u64>,
     /// Produce requests that were started, in order.
     unacknowledged: RefCell<VecDeque<Unacknowledged<E>>>,
-    /// A task waits for their acknowledgements.
-    acknowledging: Cell<bool>,
     /// A request was completed or a response sent: the reader may go on.
     progress: Notify,
-    /// A response may be ready: the writer may go on.
-    ready: Notify,
+    /// Set by the first poll of the writer.
+    writer: OnceCell<Waker>,
     /// The reader starts no more requests.
     closing: Cell<bool>,
     /// The writer sends no more.
@@ -85,7 +85,7 @@ struct Unacknowledged<E: Effects> {
     started: Monotonic,
     request: Started<E>,
     /// Of what is on its way to other shards.
-    memory: (Option<RequestGrant>, Option<InTransit<E>>),
+    _memory: (Option<RequestGrant>, Option<InTransit<E>>),
 }
 
 impl<E: Effects, T: Transport<E>> Connection<E, T> {
@@ -123,9 +123,8 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
             external: RefCell::default(),
             next_token: Cell::new(0),
             unacknowledged: RefCell::default(),
-            acknowledging: Cell::new(false),
             progress: Notify::new(),
-            ready: Notify::new(),
+            writer: OnceCell::new(),
             closing: Cell::new(false),
             closed: Cell::new(false),
             aborted: Cell::new(false),
@@ -164,7 +163,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         }
         // Responses to what came before still go out; the writer then ends the connection.
         self.closing.set(true);
-        self.ready.notify_one();
+        self.wake_writer();
         while !self.closed.get() {
             self.progress.notified().await;
         }
@@ -288,10 +287,11 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 } else {
                     None
                 };
-                let next = Unacknowledged { turn, context, started, request, memory: (grant, small) };
+                let next = Unacknowledged { turn, context, started, request, _memory: (grant, small) };
                 self.unacknowledged.borrow_mut().push_back(next);
-                if !self.acknowledging.replace(true) {
-                    self.shard.effects.spawn(Rc::clone(self).acknowledge());
+                let is_first = self.unacknowledged.borrow().len() == 1;
+                if is_first && self.writer.get().is_some_and(|writer| self.complete_acknowledged(writer)) {
+                    self.wake_writer();
                 }
             }
             Err(reason) => {
@@ -307,19 +307,27 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         self.shard.config().listeners().first().is_some_and(|first| first.name == *self.session.listener)
     }
 
-    /// Answer Produce requests in order, as they are acknowledged, until none is left.
-    async fn acknowledge(self: Rc<Self>) {
-        loop {
-            let next = self.unacknowledged.borrow_mut().pop_front();
-            let Some(Unacknowledged { turn, context, started, request, memory }) = next else { break };
-            let outcome = finish(&self.shard, &context, request).await;
-            drop(memory);
+    /// Complete the first Produce requests, as far as they are acknowledged. Returns whether there were any. The next one wakes `writer`.
+    fn complete_acknowledged(&self, writer: &Waker) -> bool {
+        let (mut waiting, mut has_completed) = (self.unacknowledged.borrow_mut(), false);
+        while let Some(Unacknowledged { context, request, .. }) = waiting.front_mut()
+            && let Poll::Ready(outcome) =
+                request.poll_finish(&self.shard, context, &mut Context::from_waker(writer))
+            && let Some(Unacknowledged { turn, context, started, .. }) = waiting.pop_front()
+        {
+            has_completed = true;
             match outcome {
-                Ok(reply) => self.complete(turn, context.api_key, started, reply),
+                Ok(reply) => self.complete_quietly(turn, context.api_key, started, reply),
                 Err(reason) => self.fail(turn, &reason),
             }
         }
-        self.acknowledging.set(false);
+        has_completed
+    }
+
+    fn wake_writer(&self) {
+        if let Some(writer) = self.writer.get() {
+            writer.wake_by_ref();
+        }
     }
 
     /// Wait until the client has been sent all responses so far: one that may be large is kept for it at most, as in Kafka.
@@ -330,11 +338,16 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     }
 
     fn complete(&self, turn: Turn, key: ApiKey, started: Monotonic, reply: Option<Reply<E>>) {
+        self.complete_quietly(turn, key, started, reply);
+        self.wake_writer();
+    }
+
+    /// Complete a request without waking the writer.
+    fn complete_quietly(&self, turn: Turn, key: ApiKey, started: Monotonic, reply: Option<Reply<E>>) {
         let now = self.shard.effects.clock().now();
         self.shard.stats.answered(key, now.since(started));
         let segments = reply.map_or_else(Vec::new, |reply| self.adopt(reply));
         self.exchange.borrow_mut().complete(turn, segments);
-        self.ready.notify_one();
         self.progress.notify_one();
     }
 
@@ -370,17 +383,31 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         self.drain();
     }
 
+    /// The writer's task. It outlives a failed send, because requests keep their memory until they are acknowledged.
     async fn write(self: Rc<Self>) {
-        loop {
-            let segments = self.ready_segments();
-            if segments.is_empty() {
-                if (self.closing.get() || self.session.is_ending()) && self.exchange.borrow().in_flight() == 0
-                {
-                    break;
-                }
-                self.ready.notified().await;
-                continue;
+        let mut sending = pin!(self.send_responses());
+        poll_fn(|context| {
+            self.complete_acknowledged(self.writer.get_or_init(|| context.waker().clone()));
+            if !self.closed.get() {
+                ready!(sending.as_mut().poll(context));
             }
+            let is_done = self.closing.get() && self.unacknowledged.borrow().is_empty();
+            if is_done { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    /// Poll for responses to send, or `None` after the last one. [`Self::wake_writer`] ends the wait.
+    fn poll_responses(&self) -> Poll<Option<Vec<Segment>>> {
+        let is_ending = || self.closing.get() || self.session.is_ending();
+        match self.ready_segments() {
+            None if !is_ending() || self.exchange.borrow().in_flight() > 0 => Poll::Pending,
+            segments => Poll::Ready(segments),
+        }
+    }
+
+    async fn send_responses(&self) {
+        while let Some(segments) = poll_fn(|_| self.poll_responses()).await {
             if self.send(segments).await.is_err() {
                 self.abort();
                 break;
@@ -395,15 +422,15 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     }
 
     /// Everything whose turn has come, up to a bound.
-    fn ready_segments(&self) -> Vec<Segment> {
+    fn ready_segments(&self) -> Option<Vec<Segment>> {
         let mut exchange = self.exchange.borrow_mut();
-        let mut ready = exchange.next_ready().unwrap_or_default();
+        let mut ready = exchange.next_ready()?;
         while ready.len() < SEND_SEGMENTS_MAX
             && let Some(segments) = exchange.next_ready()
         {
             ready.extend(segments);
         }
-        ready
+        Some(ready)
     }
 
     /// Send responses that follow one another.
@@ -502,7 +529,7 @@ impl<E: Effects, T: Transport<E>> OpenConnection for Connection<E, T> {
 
     fn drain(&self) {
         self.session.begin_end();
-        self.ready.notify_one();
+        self.wake_writer();
         self.progress.notify_one();
     }
 

@@ -7,8 +7,10 @@
 //! 4. what it has used of its client's quotas is noted, and the answer says for how long the client is throttled ([`throttle`]),
 //! 5. the errors in the answer are counted.
 
+use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -87,15 +89,29 @@ pub(super) async fn dispatch_here<E: Effects>(
 pub async fn finish<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     context: &RequestContext,
-    started: Started<E>,
+    mut started: Started<E>,
 ) -> Result<Option<Reply<E>>, CloseReason> {
-    let mut outcome = started.pending.await;
-    match &mut outcome {
-        Ok(Some(reply)) => complete(shard, context, reply),
-        Err(CloseReason::FailedWithoutReply(code)) => count_errors(shard, context, &ErrorCounts::one(*code)),
-        Ok(None) | Err(_) => {}
+    poll_fn(|task| started.poll_finish(shard, context, task)).await
+}
+
+impl<E: Effects> Started<E> {
+    /// Poll for the result of [`finish`].
+    pub(super) fn poll_finish(
+        &mut self,
+        shard: &ShardServices<E>,
+        context: &RequestContext,
+        task: &mut Context<'_>,
+    ) -> Poll<Result<Option<Reply<E>>, CloseReason>> {
+        let mut outcome = self.pending.as_mut().poll(task);
+        match &mut outcome {
+            Poll::Ready(Ok(Some(reply))) => complete(shard, context, reply),
+            Poll::Ready(Err(CloseReason::FailedWithoutReply(code))) => {
+                count_errors(shard, context, &ErrorCounts::one(*code));
+            }
+            Poll::Ready(Ok(None) | Err(_)) | Poll::Pending => {}
+        }
+        outcome
     }
-    outcome
 }
 
 /// Read a request of an API that offers `versions`, and wait for the memory that its answer takes.

@@ -38,7 +38,11 @@ impl<Q> ByShard<Q> {
             None => {
                 let mut group = Vec::with_capacity(self.places);
                 group.push(what);
-                self.groups.push((target, group));
+                if self.groups.is_empty() {
+                    self.groups = vec![(target, group)];
+                } else {
+                    self.groups.push((target, group));
+                }
             }
         }
     }

@@ -1,6 +1,8 @@
 //! Appends batches to partitions that this broker leads, on the shards that own them, and waits for their acknowledgement.
 
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all};
@@ -130,10 +132,18 @@ pub(crate) async fn append<E: Effects>(
         .replicas
         .opened_in_order(appends.items.iter().map(|it| (it.what.topic_id, it.what.partition)))
         .await;
-    let directories = shard.logs.all();
-    if let [only] = directories {
-        return Either::Left(append_to(shard, only, appends).await);
+    match shard.logs.all() {
+        [only] => Either::Left(append_to(shard, only, appends).await),
+        _ => Either::Right(Box::pin(Box::pin(append_to_each(shard, appends)).await)),
     }
+}
+
+/// As [`append`], on a shard with several log directories.
+async fn append_to_each<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    appends: Appends,
+) -> impl Future<Output = Vec<Placed<Outcome>>> + use<E> {
+    let directories = shard.logs.all();
     let Appends { items, line, acks, timeout, pass } = appends;
     let mut by_directory = ByShard::default();
     for item in items {
@@ -146,7 +156,7 @@ pub(crate) async fn append<E: Effects>(
     });
     // All of them queue for their turns at once, so that appends stay in order.
     let answers = join_all(appends).await;
-    Either::Right(async move { join_all(answers).await.into_iter().flatten().collect() })
+    async move { join_all(answers).await.into_iter().flatten().collect() }
 }
 
 /// Append the items to logs of one directory before it returns, in order, as its memory has room for them.
@@ -171,13 +181,13 @@ async fn append_to<E: Effects>(
         rest = behind;
     }
     // As in Kafka, the time for acknowledgements does not run while batches wait to be appended.
-    wait.give_up_at(clock.now() + timeout);
-    async move {
-        for (index, error) in wait.wait().await {
+    wait.give_up_at(clock.recently() + timeout);
+    poll_fn(move |context| {
+        for (index, error) in ready!(wait.poll(context)) {
             outcomes[index].what = Outcome::failed(partition_error_code(&error));
         }
-        outcomes
-    }
+        Poll::Ready(std::mem::take(&mut outcomes))
+    })
 }
 
 /// Append one batch, and remember it if it is refused: nothing that was sent behind it

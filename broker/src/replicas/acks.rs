@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
 use model::Offset;
 use replication::Acks;
@@ -41,14 +41,17 @@ impl AckWait {
 
     /// Complete when every partition has answered; yield the slots that failed.
     pub async fn wait(&self) -> Vec<(usize, PartitionError)> {
-        poll_fn(|context| {
-            if self.remaining.get() == 0 {
-                return Poll::Ready(self.failures.take());
-            }
-            self.waker.set(Some(context.waker().clone()));
-            Poll::Pending
-        })
-        .await
+        poll_fn(|context| self.poll(context)).await
+    }
+
+    /// Poll for the result of [`AckWait::wait`].
+    #[inline]
+    pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<Vec<(usize, PartitionError)>> {
+        if self.remaining.get() == 0 {
+            return Poll::Ready(self.failures.take());
+        }
+        self.waker.set(Some(context.waker().clone()));
+        Poll::Pending
     }
 
     /// Note that `slot` has failed without a wait.

@@ -26,7 +26,7 @@ const NEWER_EPOCH_MEMORY: Duration = Duration::from_secs(60);
 impl<E: Effects> ReplicaManager<E> {
     /// Whether the lease is valid.
     pub(crate) fn has_lease(&self) -> bool {
-        planted(Mutant::AnswersWithoutLease) || self.effects.clock().recently() < self.leads_until.get()
+        planted(Mutant::AnswersWithoutLease) || self.effects.clock().now() < self.leads_until.get()
     }
 
     /// Whether the lease has ended and the partition has replicas on other brokers.

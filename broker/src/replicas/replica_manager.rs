@@ -251,7 +251,7 @@ impl<E: Effects> ReplicaManager<E> {
     /// Whether another broker may lead a partition by now, without this one having heard of it: then it acknowledges nothing.
     #[must_use]
     pub fn may_be_deposed(&self, partition: &Partition<E>) -> bool {
-        partition.has_other_replicas() && self.effects.clock().recently() >= self.leads_until.get()
+        partition.has_other_replicas() && self.effects.clock().now() >= self.leads_until.get()
     }
 
     /// Take over a new image, of which `delta` says what is new, and the broker's settings that belong to it: the partitions

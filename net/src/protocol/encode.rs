@@ -76,7 +76,9 @@ impl Encode for Uuid {
 impl EncodeNullable for &str {
     fn write_nullable(value: Option<&Self>, writer: &mut Writer) {
         writer.put_string_length(value.map(|text| text.len()));
-        writer.put_raw(value.map_or(&[], |text| text.as_bytes()));
+        if let Some(text) = value {
+            writer.put_raw(text.as_bytes());
+        }
     }
 }
 
@@ -108,7 +110,7 @@ impl EncodeNullable for Records {
 impl<T: Encode> EncodeNullable for Vec<T> {
     fn write_nullable(value: Option<&Self>, writer: &mut Writer) {
         writer.put_long_length(value.map(Self::len));
-        for element in value.into_iter().flatten() {
+        for element in value.map_or(&[][..], Self::as_slice) {
             writer.put(element);
         }
     }

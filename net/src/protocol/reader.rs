@@ -106,8 +106,19 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// `Truncated`, or `VarintOverflow` beyond 32 bits.
-    #[inline]
+    #[inline(always)]
     pub fn varint(&mut self) -> Result<u32, DecodeError> {
+        let (value, rest) = match *self.bytes {
+            [low @ ..0x80, ref rest @ ..] => (u32::from(low), rest),
+            [low, high @ ..0x80, ref rest @ ..] => (u32::from(low & 0x7f) | u32::from(high) << 7, rest),
+            _ => return self.long_varint(),
+        };
+        self.bytes = rest;
+        Ok(value)
+    }
+
+    #[inline(never)]
+    fn long_varint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0_u32;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.take_array()?;
@@ -134,14 +145,14 @@ impl<'a> Reader<'a> {
     }
 
     /// The bytes of a string, or null.
-    #[inline]
+    #[inline(always)]
     pub(super) fn text_bytes(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
         let Some(length) = self.string_length()? else { return Ok(None) };
         self.take(length).map(Some)
     }
 
     /// The length of a string; `None` is null.
-    #[inline]
+    #[inline(always)]
     fn string_length(&mut self) -> Result<Option<usize>, DecodeError> {
         let length = if self.flexible {
             self.compact_length()?
@@ -156,7 +167,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The length of a byte string, record set or array; `None` is null.
-    #[inline]
+    #[inline(always)]
     pub(super) fn long_length(&mut self) -> Result<Option<usize>, DecodeError> {
         if self.flexible { self.compact_length() } else { prefixed_length(self.get()?) }
     }
@@ -181,14 +192,24 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// When a field is malformed, or a known field does not fill its announced size.
-    #[inline]
+    #[inline(always)]
     pub fn tagged_fields(
+        &mut self,
+        known: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
+    ) -> Result<(), DecodeError> {
+        match self.bytes {
+            _ if !self.flexible => {}
+            [0, rest @ ..] => self.bytes = rest,
+            _ => return self.present_tagged_fields(known),
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn present_tagged_fields(
         &mut self,
         mut known: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
-        if !self.flexible {
-            return Ok(());
-        }
         // Each field takes at least two bytes, so a false count ends at the end of the bytes.
         for _ in 0..self.varint()? {
             let tag = self.varint()?;
@@ -212,7 +233,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// When they are truncated.
-    #[inline]
+    #[inline(always)]
     pub fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
         self.tagged_fields(|_, _| Ok(false))
     }
@@ -225,7 +246,7 @@ impl<'a> Reader<'a> {
         if self.bytes.is_empty() { Ok(()) } else { Err(DecodeError::TrailingBytes(self.bytes.len())) }
     }
 
-    #[inline]
+    #[inline(always)]
     fn compact_length(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok(self.varint()?.checked_sub(1).map(|length| length as usize))
     }

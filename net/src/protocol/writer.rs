@@ -127,7 +127,7 @@ impl Writer {
     /// Write bytes as they are.
     #[inline]
     pub fn put_raw(&mut self, bytes: &[u8]) {
-        self.buffer.put_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// Have bytes that are encoded already stand here, without a copy.
@@ -181,6 +181,9 @@ impl Writer {
     pub fn finish(mut self) -> Result<Vec<Segment>, EncodeError> {
         if let Some(error) = self.error {
             return Err(error);
+        }
+        if self.holes.is_empty() && !self.buffer.is_empty() {
+            return Ok(vec![Segment::Bytes(self.buffer.freeze())]);
         }
         let mut segments = Vec::with_capacity(2 * self.holes.len() + 1);
         let mut sent = 0;
@@ -245,12 +248,21 @@ impl Writer {
         }
     }
 
+    #[inline]
     fn put_varint_length(&mut self, length: Option<usize>) {
         self.put_length(length.map_or(0, |length| length + 1));
     }
 
     /// Write an unsigned varint; lengths have been checked to fit 32 bits.
-    pub(super) fn put_length(&mut self, mut value: usize) {
+    #[inline]
+    pub(super) fn put_length(&mut self, value: usize) {
+        match u8::try_from(value) {
+            Ok(short @ ..0x80) => self.put_raw(&[short]),
+            _ => self.put_long_varint(value),
+        }
+    }
+
+    fn put_long_varint(&mut self, mut value: usize) {
         loop {
             let [low, ..] = (value & 0x7f).to_le_bytes();
             value >>= 7;

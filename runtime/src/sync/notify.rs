@@ -32,9 +32,12 @@ impl Notify {
     }
 
     /// End the wait of all tasks that wait now; is not remembered.
+    #[inline]
     pub fn notify_all(&self) {
-        let waiting = self.waiters.borrow_mut().take();
-        waiting.for_each(std::task::Waker::wake);
+        if !self.waiters.borrow().is_empty() {
+            let waiting = self.waiters.borrow_mut().take();
+            waiting.for_each(std::task::Waker::wake);
+        }
     }
 
     /// Wait for a notification. It counts as waiting from its first poll on; a notification that reaches a
@@ -82,6 +85,7 @@ impl Future for Notified<'_> {
 }
 
 impl Drop for Notified<'_> {
+    #[inline]
     fn drop(&mut self) {
         if let State::Waiting(ticket) = self.state {
             let waited = self.notify.waiters.borrow_mut().leave(ticket);

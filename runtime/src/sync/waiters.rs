@@ -20,6 +20,9 @@ impl Waiters {
 
     /// Renew the waker of one that waits; false if it does not wait any more.
     pub(crate) fn renew(&mut self, ticket: u64, waker: &Waker) -> bool {
+        if self.queue.is_empty() {
+            return false;
+        }
         let Ok(place) = self.place(ticket) else { return false };
         self.queue[place].1.clone_from(waker);
         true
@@ -32,6 +35,7 @@ impl Waiters {
     }
 
     /// Take out the first.
+    #[inline]
     pub(crate) fn pop(&mut self) -> Option<Waker> {
         self.queue.pop_front().map(|(_, waker)| waker)
     }
@@ -46,6 +50,7 @@ impl Waiters {
         std::mem::take(&mut self.queue).into_iter().map(|(_, waker)| waker)
     }
 
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }

@@ -1,5 +1,6 @@
 //! The kernel's clocks.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -7,14 +8,22 @@ use super::reactor::{Reactor, Sleep};
 use crate::effects::Clock;
 use crate::time::Monotonic;
 
-/// The monotonic clock of the machine.
-pub(crate) fn now() -> Monotonic {
-    Monotonic(nanos(libc::CLOCK_MONOTONIC))
+thread_local! {
+    static LAST_READING: Cell<Monotonic> = const { Cell::new(Monotonic(0)) };
 }
 
-/// As [`now`], but cheaper and up to a tick behind.
+/// The monotonic clock of the machine.
+#[inline]
+pub(crate) fn now() -> Monotonic {
+    let now = Monotonic(nanos(libc::CLOCK_MONOTONIC));
+    LAST_READING.set(now);
+    now
+}
+
+/// The last result of [`now`] on this thread. The executor reads the clock before each poll.
+#[inline]
 pub(crate) fn recently() -> Monotonic {
-    Monotonic(nanos(libc::CLOCK_MONOTONIC_COARSE))
+    Some(LAST_READING.get()).filter(|last| last.0 > 0).unwrap_or_else(now)
 }
 
 /// The kernel's tick: what it takes for the time of a file that changes now. The same number twice means the same tick.
@@ -27,6 +36,7 @@ pub(crate) fn thread_cpu_time() -> Duration {
     Duration::from_nanos(nanos(libc::CLOCK_THREAD_CPUTIME_ID))
 }
 
+#[inline]
 fn nanos(clock: libc::clockid_t) -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is valid for a write; the clocks that are asked for always exist.
@@ -42,10 +52,12 @@ pub struct UringClock {
 }
 
 impl Clock for UringClock {
+    #[inline]
     fn now(&self) -> Monotonic {
         now()
     }
 
+    #[inline]
     fn recently(&self) -> Monotonic {
         recently()
     }

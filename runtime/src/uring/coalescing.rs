@@ -59,9 +59,10 @@ impl Coalescing {
     }
 
     /// Until when a shard that has become idle ignores completions, if at all.
+    #[inline]
     pub(super) fn sleeps_until(&mut self, now: Monotonic) -> Option<Monotonic> {
-        let time = now.since(self.window_start);
-        if time >= WINDOW {
+        if now >= self.window_start + WINDOW {
+            let time = now.since(self.window_start);
             self.next_wakeup = self.pays(time).then(|| self.next_wakeup.unwrap_or(now));
             (self.window_start, self.traffic) = (now, Traffic::default());
         }

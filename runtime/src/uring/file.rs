@@ -139,18 +139,21 @@ impl UringFile {
         now.since(started)
     }
 
+    #[inline]
     fn check_alignment(&self, what: &str, values: &[u64]) -> io::Result<()> {
-        let misaligned = values.iter().find(|value| !value.is_multiple_of(PAGE_SIZE as u64));
-        match misaligned {
-            Some(value) if self.shared.direct => Err(Error::new(
-                ErrorKind::InvalidInput,
-                format!(
-                    "{what} of direct file {}: {value} is not a multiple of {PAGE_SIZE}",
-                    self.path().display()
-                ),
-            )),
+        match values.iter().find(|value| !value.is_multiple_of(PAGE_SIZE as u64)) {
+            Some(value) if self.shared.direct => Err(self.misaligned(what, *value)),
             _ => Ok(()),
         }
+    }
+
+    #[cold]
+    fn misaligned(&self, what: &str, value: u64) -> Error {
+        let path = self.path().display();
+        Error::new(
+            ErrorKind::InvalidInput,
+            format!("{what} of direct file {path}: {value} is not a multiple of {PAGE_SIZE}"),
+        )
     }
 
     /// Run a blocking job with a plain handle of this file.

@@ -33,10 +33,11 @@ impl Naps {
     }
 
     /// How long the shard may nap from `now` on, if at all.
+    #[inline]
     pub(super) fn length(&self, now: Monotonic, first_timer: Option<Monotonic>) -> Option<Duration> {
-        let allowed = self.allowed_until.get().min(now + NAP_MAX);
-        let allowed = (self.file_operations.get() == 0 && now < allowed).then_some(allowed);
-        let until = self.coalescing.borrow_mut().sleeps_until(now).or(allowed)?;
+        let is_allowed = now < self.allowed_until.get() && self.file_operations.get() == 0;
+        let allowed = || is_allowed.then(|| self.allowed_until.get().min(now + NAP_MAX));
+        let until = self.coalescing.borrow_mut().sleeps_until(now).or_else(allowed)?;
         Some(first_timer.map_or(until, |timer| timer.min(until)).since(now))
     }
 }

@@ -16,7 +16,7 @@ use super::clock;
 use super::fd::{Descriptor, check, own};
 use super::features::Feature;
 use super::file::is_transient;
-use super::payload::{ACCEPT_FLAGS, Parts, Payload};
+use super::payload::{ACCEPT_FLAGS, Parts, Payload, SEND_FLAGS};
 use super::reactor::{Operation, Outcome, Reactor, Sleep};
 use crate::effects::{DetachedStream, ListenOptions, Listener, Net, Stream};
 use crate::time::Monotonic;
@@ -188,7 +188,28 @@ pub(super) struct Connection {
     last_received: Cell<Monotonic>,
 }
 
+/// The kernel copies a direct send before the shard can submit its commits, so it must be small.
+const DIRECT_SEND_BYTES_MAX: usize = 4 << 10;
+
 impl Connection {
+    /// Make the first send of a turn with a system call of its own, if it is small. Returns the number of bytes sent.
+    ///
+    /// A queued send completes at once, which costs an idle shard another turn. Later sends are queued, so that they share a call
+    /// and a task that keeps sending yields.
+    fn send_directly(&self, parts: &[Bytes]) -> io::Result<usize> {
+        let (false, [part]) = (self.reactor.has_sent.replace(true), parts) else { return Ok(0) };
+        if !(1..=DIRECT_SEND_BYTES_MAX).contains(&part.len()) {
+            return Ok(0);
+        }
+        // SAFETY: the part lives across the call.
+        let sent =
+            unsafe { libc::send(self.socket.as_raw_fd(), part.as_ptr().cast(), part.len(), SEND_FLAGS) };
+        usize::try_from(sent).or_else(|_| match Error::last_os_error() {
+            error if is_transient(&error) => Ok(0),
+            error => Err(error),
+        })
+    }
+
     fn note_received(&self, bytes: usize) {
         let now = clock::recently();
         self.reactor
@@ -271,7 +292,10 @@ impl Stream for UringStream {
         let connection = &self.connection;
         let total: usize = parts.iter().map(Bytes::len).sum();
         connection.reactor.naps.coalescing.borrow_mut().note_sent(total);
-        let mut sent = 0;
+        let mut sent = connection.send_directly(&parts)?;
+        if sent == total {
+            return Ok(sent);
+        }
         let mut payload = Payload::Send {
             socket: Rc::clone(&connection.socket),
             slices: parts,

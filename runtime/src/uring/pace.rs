@@ -13,7 +13,7 @@ const SLOW: Duration = Duration::from_millis(10);
 const MEMORY: Duration = Duration::from_secs(1);
 
 /// The part of the average that is the last operation's.
-const WEIGHT: u32 = 16;
+const WEIGHT: u128 = 16;
 
 /// What a single operation counts at most, in times of [`SLOW`]: it may have waited for a processor rather than for the disk.
 const ONE_MAX: u32 = 8;
@@ -21,7 +21,7 @@ const ONE_MAX: u32 = 8;
 /// What one shard has seen of the disk.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    average: Cell<Duration>,
+    average_nanos: Cell<u128>,
     /// When the last slow operation ended that was counted.
     held_up_until: Cell<Monotonic>,
     slow_until: Cell<Monotonic>,
@@ -38,10 +38,10 @@ impl Pace {
             }
             self.held_up_until.set(now);
         }
-        let before = self.average.get();
-        let average = before - before / WEIGHT + took.min(SLOW * ONE_MAX) / WEIGHT;
-        self.average.set(average);
-        if average > SLOW {
+        let before = self.average_nanos.get();
+        let average = before - before / WEIGHT + took.min(SLOW * ONE_MAX).as_nanos() / WEIGHT;
+        self.average_nanos.set(average);
+        if average > SLOW.as_nanos() {
             self.slow_until.set(now + MEMORY);
         }
     }

@@ -51,6 +51,8 @@ pub(crate) struct Reactor {
     pub(super) naps: Naps,
     /// When the last commit of this shard began, and its bytes.
     pub(super) last_commit: Cell<(Monotonic, usize)>,
+    /// Whether a send was started since the reactor last entered the kernel.
+    pub(super) has_sent: Cell<bool>,
     eventfd: Arc<Descriptor>,
     completions: RefCell<Vec<Completion>>,
     wake_key: Cell<Option<Key>>,
@@ -79,6 +81,7 @@ impl Reactor {
             timers: RefCell::default(),
             naps: Naps::default(),
             last_commit: Cell::default(),
+            has_sent: Cell::new(false),
             eventfd: Arc::new(Descriptor::new(eventfd)),
             completions: RefCell::default(),
             wake_key: Cell::new(None),
@@ -185,6 +188,14 @@ impl Reactor {
         self.queue.borrow_mut().cancel(key, self.slots.borrow_mut().payload(key));
     }
 
+    fn abandon(&self, key: Key) {
+        let abandoned = self.slots.borrow_mut().abandon(key);
+        if abandoned.in_flight {
+            self.cancel(key);
+        }
+        drop(abandoned.finished);
+    }
+
     /// Take completions and fire timers.
     fn dispatch(&self) {
         let mut completions = self.completions.take();
@@ -229,6 +240,7 @@ impl Reactor {
     }
 
     fn enter(&self, wait: Option<Option<Duration>>) {
+        self.has_sent.set(false);
         let entered = match wait {
             None => self.queue.borrow_mut().turn(),
             Some(limit) => self.queue.borrow_mut().wait(limit),
@@ -293,7 +305,7 @@ impl Driver for ReactorDriver {
     }
 
     fn park(&mut self) {
-        let (now, first) = (clock::now(), self.reactor.timers.borrow().first());
+        let (now, first) = (clock::recently(), self.reactor.timers.borrow().first());
         match self.reactor.naps.length(now, first) {
             Some(length) => self.reactor.nap(length),
             None => self.reactor.enter(Some(first.map(|deadline| deadline.since(now)))),
@@ -323,12 +335,12 @@ pub(crate) struct Operation {
 impl Future for Operation {
     type Output = Outcome;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
         let key = self.key.expect("polled after it was ready");
-        let Some((result, flags, payload)) = self.reactor.slots.borrow_mut().poll(key, context.waker())
-        else {
-            return Poll::Pending;
-        };
+        let mut slots = self.reactor.slots.borrow_mut();
+        let Some((result, flags, payload)) = slots.poll(key, context.waker()) else { return Poll::Pending };
+        drop(slots);
         self.key = None;
         let result = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result));
         Poll::Ready(Outcome { result, flags, payload })
@@ -336,13 +348,11 @@ impl Future for Operation {
 }
 
 impl Drop for Operation {
+    #[inline]
     fn drop(&mut self) {
-        let Some(key) = self.key else { return };
-        let abandoned = self.reactor.slots.borrow_mut().abandon(key);
-        if abandoned.in_flight {
-            self.reactor.cancel(key);
+        if let Some(key) = self.key {
+            self.reactor.abandon(key);
         }
-        drop(abandoned.finished);
     }
 }
 

@@ -314,8 +314,12 @@ async fn write_pages<E: Effects>(
     let (mut written, named) = {
         let writing =
             pin!(file.write_at(pages, position, if is_in_round { WriteMode::Buffered } else { mode }));
-        // What is in a file without a name is lost: nothing counts as written before it has one.
-        join(writing, name_durably(log, &segment)).await
+        if segment.state.borrow().created {
+            (writing.await, Ok(()))
+        } else {
+            // What is in a file without a name is lost: nothing counts as written before it has one.
+            Box::pin(join(writing, name_durably(log, &segment))).await
+        }
     };
     drop(slot);
     if is_in_round && written.is_ok() && !planted(Mutant::SkipsSyncRound) {
@@ -345,7 +349,8 @@ async fn write_pages<E: Effects>(
     match mode {
         WriteMode::Buffered => segment.state.borrow_mut().buffered_to = end,
         // The mode may have changed: what was written before must not be less durable than what is acknowledged now.
-        WriteMode::Durable => log.sync_buffered().await?,
+        WriteMode::Durable if log.state.borrow().has_buffered() => Box::pin(log.sync_buffered()).await?,
+        WriteMode::Durable => {}
     }
     // Another shard may have seen a failure while this write was under way: then nothing is trusted any more.
     if let Some(error) = log.shard.dir_failure() {

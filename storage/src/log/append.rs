@@ -234,6 +234,9 @@ impl<E: Effects> Log<E> {
         let now_ms = shard.now_ms();
         let wanted = active.state.borrow().tail.chunk_wanted(size, now_ms);
         let chunk_max = shard.chunks.chunk_max(wanted);
+        if active.state.borrow().tail.has_space_for(size) {
+            return Ok(());
+        }
         shard.expect_chunk(wanted.min(chunk_max));
         let reserve = || {
             let mut segment = active.state.borrow_mut();

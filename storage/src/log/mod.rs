@@ -548,11 +548,24 @@ impl<E: Effects> LogState<E> {
         full.chain([self.active()])
     }
 
+    /// Whether an unsealed segment has bytes that were written without a sync.
+    pub(crate) fn has_buffered(&self) -> bool {
+        let is_buffered = |segment: &Rc<LogSegment<E>>| segment.state.borrow().buffered_to > 0;
+        self.segments.back().is_some_and(is_buffered)
+            || self.to_seal.iter().any(|full| is_buffered(&full.segment))
+    }
+
     /// The first segment with bytes to be written. Empty segments may stand behind it.
     pub(crate) fn first_dirty(&self) -> Option<Rc<LogSegment<E>>> {
-        let newest = self.segments.iter().rev();
-        let unfinished = newest.take_while(|segment| segment.size() == 0 || !segment.is_durable());
-        unfinished.filter(|segment| !segment.is_durable()).last().cloned()
+        let mut first = None;
+        for segment in self.segments.iter().rev() {
+            if !segment.is_durable() {
+                first = Some(segment);
+            } else if segment.size() > 0 {
+                break;
+            }
+        }
+        first.cloned()
     }
 }
 

@@ -57,7 +57,7 @@ impl ClientBatch {
     /// The batch and what its records have in common.
     pub(crate) fn checked(&self) -> Result<(RecordBatch<'_>, Facts), AppendError> {
         let facts = self.facts.clone()?;
-        Ok((check_header(&self.bytes)?, facts))
+        Ok((RecordBatch::parse(&self.bytes).map_err(AppendError::Corrupt)?, facts))
     }
 }
 
@@ -193,6 +193,9 @@ impl<E: Effects> RecordChecker<E> {
         if batch.size() > size_at_once_max(&batch) {
             return None;
         }
+        if batch.compression() == Some(model::Compression::None) {
+            return Some(check_uncompressed(&batch));
+        }
         let mut check = match Check::with_header(bytes, &batch) {
             Ok(check) => check,
             Err(error) => return Some(Err(error)),
@@ -243,6 +246,13 @@ impl<E: Effects> RecordChecker<E> {
             yield_now().await;
         }
     }
+}
+
+/// Check a batch in place. Nothing is kept for a later step.
+fn check_uncompressed(batch: &RecordBatch<'_>) -> Result<Facts, AppendError> {
+    batch.verify_crc().map_err(AppendError::Corrupt)?;
+    let mut walk = Walk::new(batch.record_count(), batch.base_timestamp(), Facts::NOTHING);
+    walk.feed(batch.records()).and_then(|()| walk.finish()).map_err(malformed)
 }
 
 /// One batch being checked.

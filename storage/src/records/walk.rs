@@ -295,6 +295,7 @@ impl Partial {
 }
 
 /// A varint of 64 bits at the start of `bytes`; `None` if it is cut off.
+#[inline]
 fn long(bytes: &mut &[u8]) -> Walked<Option<i64>> {
     varint(bytes, 64)
 }
@@ -307,17 +308,18 @@ fn int(bytes: &mut &[u8]) -> Walked<Option<i32>> {
 
 #[inline]
 fn varint(bytes: &mut &[u8], bits: u32) -> Walked<Option<i64>> {
-    // Most are of one byte.
-    if let Some((&byte, rest)) = bytes.split_first()
-        && byte & 0x80 == 0
-    {
-        *bytes = rest;
-        return Ok(Some(i64::from(byte >> 1) ^ -i64::from(byte & 1)));
-    }
-    Partial::default().varint(bytes, bits)
+    // Most have one or two bytes.
+    let (value, rest) = match **bytes {
+        [low @ ..0x80, ref rest @ ..] => (i64::from(low), rest),
+        [low, high @ ..0x80, ref rest @ ..] => (i64::from(low & 0x7f) | i64::from(high) << 7, rest),
+        _ => return Partial::default().varint(bytes, bits),
+    };
+    *bytes = rest;
+    Ok(Some((value >> 1) ^ -(value & 1)))
 }
 
 /// Pass over a field behind its length; say whether there is one.
+#[inline]
 fn pass_nullable(body: &mut &[u8]) -> Walked<bool> {
     let length = int(body)?.ok_or(BEYOND)?;
     if length == -1 {

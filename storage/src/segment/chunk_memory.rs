@@ -107,7 +107,9 @@ impl<E: Effects> ChunkMemory<E> {
     /// could keep it waiting for ever.
     pub(crate) fn make_room(&self, bytes: usize) -> bool {
         let excess = || (self.bytes.get() + bytes.min(self.bytes_max / 2)).saturating_sub(self.limit());
-        self.evict(excess());
+        if excess() > 0 {
+            self.evict(excess());
+        }
         excess() == 0
     }
 

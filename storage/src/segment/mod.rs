@@ -415,8 +415,11 @@ impl SegmentState {
         let limit = self.durable_size + GROUP_WRITE_MAX;
         let barrier = self.prewriting_from.unwrap_or(u64::MAX);
         let fits = |end: u64| page_up(end) <= barrier && end <= up_to;
-        let ends = self.pending.iter().map(|pending| pending.position);
         let first = self.pending.front().map(|pending| pending.position).filter(|&end| fits(end))?;
+        if self.size <= limit && fits(self.size) {
+            return Some(self.size);
+        }
+        let ends = self.pending.iter().map(|pending| pending.position);
         Some(ends.take_while(|&end| end <= limit && fits(end)).last().unwrap_or(first))
     }
 

@@ -96,6 +96,12 @@ impl Tail {
         Ok(())
     }
 
+    /// Whether a batch of `length` bytes needs no [`Tail::reserve`].
+    pub(crate) fn has_space_for(&self, length: usize) -> bool {
+        let is_charged = self.marks_bytes == self.marks.capacity() * MARK_BYTES;
+        self.remaining() >= length && self.marks.len() < self.marks.capacity() && is_charged
+    }
+
     /// The size that the next chunk best has; 0 if `length` bytes need no other chunk.
     pub(crate) fn chunk_wanted(&self, length: usize, now_ms: u64) -> usize {
         if self.remaining() >= length { 0 } else { length.max(CHUNK_SIZES[self.next_class(now_ms)]) }
@@ -125,11 +131,12 @@ impl Tail {
 
     /// Append a batch of two parts, for which [`Tail::reserve`] has made room.
     pub(crate) fn append(&mut self, mark: BatchMark, header: &[u8], records: &[u8]) {
+        let mut at = point_from_back(&self.chunks, |chunk| chunk.chunk.remaining() == 0);
         for mut part in [header, records] {
             while !part.is_empty() {
-                let at = point_from_back(&self.chunks, |chunk| chunk.chunk.remaining() == 0);
-                let chunk = self.chunks.get_mut(at).expect("room was reserved");
-                part = &part[chunk.chunk.append(part)..];
+                let chunk = &mut self.chunks.get_mut(at).expect("room was reserved").chunk;
+                part = &part[chunk.append(part)..];
+                at += usize::from(chunk.remaining() == 0);
             }
         }
         self.marks.push_back(mark);
@@ -138,15 +145,15 @@ impl Tail {
     /// The pages that hold the bytes from `from` to `to`, to be written at the page that holds `from`.
     pub(crate) fn pages(&mut self, from: u64, to: u64) -> Vec<ChunkSlice> {
         let first = point_from_back(&self.chunks, |chunk| chunk.end() <= from);
-        self.chunks
-            .range_mut(first..)
-            .filter_map(|chunk| {
-                let start = from.max(chunk.position);
-                let end = to.min(chunk.end());
-                (start < end)
-                    .then(|| chunk.chunk.pages(within(chunk.position, start)..within(chunk.position, end)))
-            })
-            .collect()
+        let mut pages = Vec::with_capacity(self.chunks.len() - first);
+        for at in first..self.chunks.len() {
+            let chunk = &mut self.chunks[at];
+            let (start, end) = (from.max(chunk.position), to.min(chunk.end()));
+            if start < end {
+                pages.push(chunk.chunk.pages(within(chunk.position, start)..within(chunk.position, end)));
+            }
+        }
+        pages
     }
 
     /// The bytes from `from` to `to`, where they lie.
@@ -302,10 +309,12 @@ const MARK_BYTES: usize = size_of::<BatchMark>() + size_of::<PendingEnd>();
 
 /// As `partition_point`. Appends and most reads are at the end, and a binary search through all cached items would miss the CPU's caches.
 fn point_from_back<T>(items: &VecDeque<T>, is_before: impl Fn(&T) -> bool) -> usize {
-    match items.iter().rev().take(8).position(&is_before) {
-        Some(after) => items.len() - after,
-        None => items.partition_point(is_before),
+    for after in (items.len().saturating_sub(8)..items.len()).rev() {
+        if is_before(&items[after]) {
+            return after + 1;
+        }
     }
+    if items.len() <= 8 { 0 } else { items.partition_point(is_before) }
 }
 
 fn within(start: u64, position: u64) -> usize {

@@ -275,8 +275,7 @@ impl<E: Effects> Log<E> {
                 continue;
             }
             let upto = segment.state.borrow().buffered_to;
-            // Boxed, because every commit's future includes this one.
-            let file = Box::pin(self.file_to_write(&segment)).await?;
+            let file = self.file_to_write(&segment).await?;
             let synced = file.sync().await;
             synced.map_err(|error| StorageError::io("sync", &segment.path("log"), &error))?;
             let mut state = segment.state.borrow_mut();

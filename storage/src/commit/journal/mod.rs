@@ -358,19 +358,28 @@ fn is_heavy<E: Effects>(log: &Log<E>) -> bool {
 
 /// Submit a parcel for the logs that wait, or have them write to their segments if there is no journal.
 pub(crate) fn commit<E: Effects>(shard: &Rc<StorageShard<E>>) {
+    let mut lane = shard.journal.lane.take();
+    commit_lane(shard, &mut lane);
+    // Keep the allocation.
+    let mut next = shard.journal.lane.borrow_mut();
+    if next.is_empty() {
+        *next = lane;
+    }
+}
+
+fn commit_lane<E: Effects>(shard: &Rc<StorageShard<E>>, lane: &mut Vec<Rc<Log<E>>>) {
     let (journal, now) = (&shard.journal, shard.effects.clock().now());
-    let lane = journal.lane.take();
     if journal.seat().in_flight.borrow().is_empty() {
         journal.active.set(wanted(shard));
     }
     let Some(port) = active_port(shard, lane.len(), now) else {
-        return lane.into_iter().for_each(|log| start_commit(shard, log));
+        return lane.drain(..).for_each(|log| start_commit(shard, log));
     };
     if port.kind != OWN && shard.dir.device.has_spare_operations() {
         journal.seats[OWN].prepare(shard);
     }
     let mut builder = journal.new_parcel();
-    let members = gather(shard, lane, &mut builder);
+    let members = gather(shard, lane.drain(..), &mut builder);
     if members.is_empty() {
         return journal.spare.set(builder);
     }
@@ -406,7 +415,7 @@ fn active_port<E: Effects>(shard: &Rc<StorageShard<E>>, logs: usize, now: Monoto
 /// wait for the next.
 fn gather<E: Effects>(
     shard: &Rc<StorageShard<E>>,
-    lane: Vec<Rc<Log<E>>>,
+    lane: impl ExactSizeIterator<Item = Rc<Log<E>>>,
     builder: &mut EntryBuilder,
 ) -> Vec<Member<E>> {
     let mut members = Vec::with_capacity(lane.len());

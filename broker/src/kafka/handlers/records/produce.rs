@@ -3,34 +3,29 @@
 //! Everything up to the append happens in the order in which the requests of a connection arrive; only the wait for the
 //! acknowledgement overlaps with the requests behind it.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use model::{PartitionId, Producer, TopicId};
 use net::protocol::ErrorCode;
-use net::protocol::produce::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
-    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
-};
+use net::protocol::produce::{PartitionProduceData, ProduceRequest};
 use replication::Acks;
 use replication::lane::PartitionKey;
 use runtime::sync::Permit;
 use runtime::{Clock, Effects};
 
+use super::produce_response::Draft;
 use crate::config::delivery::reads_headers;
 use crate::kafka::access::Access;
-use crate::kafka::cluster::{ReachableBroker, reachable};
 use crate::kafka::dispatch::Started;
 use crate::kafka::named_topic::named_partition;
 use crate::kafka::named_twice::Repeated;
 use crate::kafka::reply::Reply;
 use crate::kafka::request::{CloseReason, RequestContext};
-use crate::mesh::fan_out::{ByShard, FanOut, Placed};
+use crate::mesh::fan_out::{ByShard, Placed};
 use crate::metadata::{TopicImage, is_internal};
 use crate::mutant::{Mutant, planted};
 pub use crate::partitions::append::{Appends, Outcome};
@@ -50,8 +45,6 @@ pub(crate) const VERSIONS_READ: RangeInclusive<i16> = 3..=13;
 /// Zstandard came with this version (KIP-110).
 const VERSION_ZSTD: i16 = 7;
 
-/// From this version on the response may say who leads now (KIP-951).
-const VERSION_HINTS: i16 = 10;
 /// From this version on clients know TRANSACTION_ABORTABLE (KIP-890).
 const VERSION_ABORTABLE: i16 = 11;
 /// From this version on clients add a partition to their transaction by writing to it (KIP-890).
@@ -59,16 +52,6 @@ const VERSION_IMPLICIT_ADD: i16 = VERSION_ABORTABLE + 1;
 
 /// From this version on topics are named by id.
 const VERSION_TOPIC_IDS: i16 = 13;
-
-/// From this version on the response names the records that broke a rule (KIP-467).
-const VERSION_RECORD_ERRORS: i16 = 8;
-
-/// A topic of the request, and those of its partitions that are answered.
-struct TopicSlots {
-    name: String,
-    topic_id: TopicId,
-    partitions: Vec<i32>,
-}
 
 /// Start a produce request: when this completes, its batches are appended or on their way, in order. `granted` is kept
 /// until the client has taken the answer.
@@ -86,50 +69,45 @@ pub(crate) async fn start<E: Effects>(
         _ => (None, false),
     };
     let pass = shard.current.append_gate.pass();
-    let (topics, batches, grown) = sort_out(shard, context, &request, body, acks_valid, &pass).await;
-    let (by_shard, mut outcomes) = batches.split();
-    let by_shard = match request.transactional_id {
-        Some(id) => Box::pin(verify_batches(shard, id, context.api_version, by_shard)).await,
-        None => by_shard,
-    };
+    let (mut draft, mut by_shard, grown) = sort_out(shard, context, &request, body, acks_valid, &pass).await;
+    if let Some(id) = request.transactional_id {
+        by_shard = Box::pin(verify_batches(shard, id, context.api_version, by_shard)).await;
+    }
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let in_transit = by_shard.groups().iter().any(|(target, _)| *target != shard.index);
-    let mut calls = Vec::with_capacity(by_shard.groups().len());
-    let mut in_long_lines = Vec::new();
+    // Most requests make one call, which needs no list.
+    let (mut last_call, mut earlier_calls) = (None, Vec::new());
+    let (mut in_transit, mut in_long_line) = (false, None);
     for (target, items) in by_shard {
+        in_transit |= target != shard.index;
         context.session.visit(target);
-        let line = shard.logs.append_line(items.iter().map(batch_bytes));
-        let (line, in_long_line) = context.session.line_behind(line);
-        in_long_lines.extend(in_long_line);
-        calls
-            .push(append_on(shard, target, Appends { items, line, acks, timeout, pass: pass.clone() }).await);
+        let (line, in_line) =
+            context.session.line_behind(shard.logs.append_line(items.iter().map(batch_bytes)));
+        in_long_line = in_line.or(in_long_line);
+        let call = append_on(shard, target, Appends { items, line, acks, timeout, pass: pass.clone() }).await;
+        if let Some(earlier) = last_call.replace(call) {
+            earlier_calls.push(earlier);
+        }
     }
     let shard = Rc::clone(shard);
     let context = context.clone();
     let no_reply = request.acks == 0 && !planted(Mutant::AnswersUnasked);
     let pending = Box::pin(async move {
-        let _kept = (in_long_lines, grown);
-        let answers = match calls.len() {
-            1 => calls.remove(0).await,
-            _ => join_all(calls).await.into_iter().flatten().collect(),
-        };
-        for Placed { place, what } in answers {
-            let what = match what {
-                // Rare, and much larger than the rest.
-                Outcome::RecordsRefused(refused) => Box::pin(name_offenders(&shard, *refused)).await,
-                what => what,
-            };
-            outcomes.fill([Placed { place, what }]);
+        let _kept = (in_long_line, grown);
+        // The calls make progress without being polled.
+        while let Some(call) = last_call.take().or_else(|| earlier_calls.pop()) {
+            for Placed { place, what } in call.await {
+                let what = match what {
+                    // Rare, and much larger than the rest.
+                    Outcome::RecordsRefused(refused) => Box::pin(name_offenders(&shard, *refused)).await,
+                    what => what,
+                };
+                draft.fill(place, what);
+            }
         }
-        let outcomes = outcomes.complete();
         if no_reply {
-            let failed = outcomes.iter().find_map(|outcome| match outcome {
-                Outcome::Failed { code, .. } => Some(*code),
-                Outcome::Appended { .. } | Outcome::RecordsRefused(_) => None,
-            });
-            return failed.map_or(Ok(None), |code| Err(CloseReason::FailedWithoutReply(code)));
+            return draft.failure.map_or(Ok(None), |code| Err(CloseReason::FailedWithoutReply(code)));
         }
-        let response = respond(&shard, &context, topics, outcomes);
+        let response = draft.finish(&shard, &context);
         Reply::encode(&context, &response).map(|reply| Some(reply.keeping(granted)))
     });
     Started { pending, in_transit }
@@ -144,34 +122,36 @@ async fn sort_out<E: Effects>(
     body: &Bytes,
     acks_valid: bool,
     pass: &Pass,
-) -> (Vec<TopicSlots>, FanOut<Item, Outcome>, Vec<Permit>) {
+) -> (Draft, ByShard<Placed<Item>>, Vec<Permit>) {
     let image = shard.image();
     let by_id = context.api_version >= VERSION_TOPIC_IDS;
-    let mut topics = Vec::with_capacity(request.topic_data.len());
     // Each pass decodes the topics again, and most requests have only one.
     let mut others = request.topic_data.iter();
-    let topic_data = others.next().into_iter().chain(others);
-    let places = topic_data.clone().map(|data| data.partition_data.len()).sum();
-    let mut batches = FanOut::with_capacity(places);
-    let repeated = if places > 1 { repeated_batches(request) } else { Repeated::default() };
+    let mut first = others.next();
+    let mut places = first.map_or(0, |data| data.partition_data.len());
+    for data in others.clone() {
+        places += data.partition_data.len();
+    }
+    let mut draft = Draft::new(context.api_version, request.topic_data.len(), places);
+    let mut batches = ByShard::with_capacity(places);
+    let repeated = (places > 1).then(|| repeated_batches(request));
     let access = Access::of(shard, context);
     let in_transaction = request.transactional_id.map_or(Ok(()), |id| access.transactional_id(id));
     let may_reorder = context.session.is_librdkafka();
-    let (mut place, mut growth) = (0, Growth::default());
-    for data in topic_data {
+    let (mut seen, mut growth) = (0, Growth::default());
+    while let Some(data) = first.take().or_else(|| others.next()) {
         let topic =
             in_transaction.and_then(|()| access.named_topic(&image, by_id, (data.name, data.topic_id)));
-        let partitions = Vec::with_capacity(data.partition_data.len());
         let config = topic.ok().map(|topic| shard.replicas.topic_config(topic));
         let repacking = config.and_then(|config| Some((config.packing?, config.max_message_bytes)));
         let with_headers = topic.ok().filter(|topic| reads_headers(&topic.configs));
-        let mut slots = TopicSlots { name: data.name.to_owned(), topic_id: data.topic_id, partitions };
+        draft.add_topic(data.name, data.topic_id, data.partition_data.len());
         for partition in data.partition_data.iter() {
-            place += 1;
-            if repeated.is_superseded(place - 1) {
+            seen += 1;
+            if repeated.as_ref().is_some_and(|repeated| repeated.is_superseded(seen - 1)) {
                 continue;
             }
-            slots.partitions.push(partition.index);
+            let place = draft.add_partition(partition.index);
             let item = if acks_valid {
                 check_item(context, request.transactional_id, topic, &partition, body)
             } else {
@@ -183,26 +163,25 @@ async fn sort_out<E: Effects>(
                     if let Some(topic) = with_headers
                         && let Err(refusal) = Box::pin(check_headers(shard, topic, &batch)).await
                     {
-                        batches.answer(refusal);
+                        draft.fill(place, refusal);
                         continue;
                     }
                     if let Some(repacking) = repacking {
                         batch =
                             Box::pin(growth.repack(&shard.growth, &shard.records, batch, repacking)).await;
                     }
-                    batches.ask(
-                        shard.owner_for_append(pass, topic_id, partition).await,
-                        Item { topic_id, partition, batch, transaction: None, may_reorder },
-                    );
+                    let owner = shard.owner_for_append(pass, topic_id, partition).await;
+                    let what = Item { topic_id, partition, batch, transaction: None, may_reorder };
+                    batches.push(owner, Placed { place, what });
                 }
-                Err(outcome) => batches.answer(outcome),
+                Err(outcome) => draft.fill(place, outcome),
             }
         }
-        if !slots.partitions.is_empty() || data.partition_data.is_empty() {
-            topics.push(slots);
+        if repeated.is_some() && !data.partition_data.is_empty() {
+            draft.drop_empty_topic();
         }
     }
-    (topics, batches, growth.finish())
+    (draft, batches, growth.finish())
 }
 
 /// Note with the batches of a transaction what its coordinator says. They have to be of one producer.
@@ -317,68 +296,4 @@ fn check_records<'a>(
         ));
     }
     Ok(records)
-}
-
-fn respond<E: Effects>(
-    shard: &ShardServices<E>,
-    context: &RequestContext,
-    topics: Vec<TopicSlots>,
-    outcomes: Vec<Outcome>,
-) -> ProduceResponse {
-    let mut outcomes = outcomes.into_iter();
-    let (image, mut leaders) = (shard.image(), BTreeSet::new());
-    let mut responses = Vec::with_capacity(topics.len());
-    for TopicSlots { name, topic_id, partitions } in topics {
-        let known = || if topic_id.is_zero() { image.topic(&name) } else { image.topic_by_id(topic_id) };
-        let answer = |(index, outcome): (i32, Outcome)| {
-            let mut response = partition_response(context.api_version, index, outcome);
-            if context.api_version >= VERSION_HINTS
-                && response.error_code == ErrorCode::NotLeaderOrFollower.code()
-                && shard.replicas.has_lease()
-                && let Some(partition) = known().and_then(|topic| topic.partition(PartitionId(index)))
-            {
-                leaders.insert(partition.leader);
-                let (leader_id, leader_epoch) = (partition.leader.0, partition.leader_epoch.0);
-                response.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-            }
-            response
-        };
-        let partition_responses = partitions.into_iter().zip(&mut outcomes).map(answer).collect();
-        responses.push(TopicProduceResponse { name, topic_id, partition_responses });
-    }
-    let told =
-        |ReachableBroker { id, host, port, rack, .. }| NodeEndpoint { node_id: id.0, host, port, rack };
-    let node_endpoints = reachable(shard, context, leaders).into_iter().map(told).collect();
-    ProduceResponse { responses, throttle_time_ms: 0, node_endpoints }
-}
-
-fn partition_response(version: i16, index: i32, outcome: Outcome) -> PartitionProduceResponse {
-    let mut response = PartitionProduceResponse {
-        index,
-        base_offset: -1,
-        log_append_time_ms: -1,
-        log_start_offset: -1,
-        current_leader: LeaderIdAndEpoch::default(),
-        ..PartitionProduceResponse::default()
-    };
-    match outcome {
-        Outcome::Appended { base_offset, log_append_time, log_start } => {
-            response.base_offset = base_offset.0;
-            response.log_append_time_ms = log_append_time;
-            response.log_start_offset = log_start.0;
-        }
-        Outcome::Failed { code, message, records } => {
-            response.error_code = code.code();
-            if version >= VERSION_RECORD_ERRORS {
-                let named = |(batch_index, message)| BatchIndexAndErrorMessage {
-                    batch_index,
-                    batch_index_error_message: Some(message),
-                };
-                response.record_errors = records.into_iter().map(named).collect();
-            }
-            response.error_message = message;
-        }
-        Outcome::RecordsRefused(_) => unreachable!("its records have been named"),
-    }
-    response
 }
