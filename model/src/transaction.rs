@@ -71,6 +71,7 @@ const CONTROL: i16 = 0x20;
 impl EndMarker {
     /// The marker in a batch; `None` for any other batch, also if compaction has removed the marker from it.
     #[must_use]
+    #[inline]
     pub fn of(batch: &RecordBatch<'_>) -> Option<Self> {
         let is_marker = batch.is_control() && batch.producer_id().is_some() && batch.record_count() > 0;
         is_marker.then(|| {

@@ -67,6 +67,7 @@ impl Exchange {
     /// # Errors
     /// When the bytes are no frames; requests before that point have all come out. The connection has to be closed
     /// once their responses have left.
+    #[inline]
     pub fn next_request(&mut self) -> Result<Option<StartedRequest>, FrameError> {
         let Some(frame) = self.decoder.peek_frame()? else { return Ok(None) };
         let Some(turn) = self.pipeline.begin(concurrency(frame)) else { return Ok(None) };
@@ -101,6 +102,7 @@ impl Exchange {
     }
 
     /// Take back the buffer, with what was received at its end.
+    #[inline]
     pub fn received(&mut self, buffer: BytesMut) {
         self.decoder.received(buffer);
     }

@@ -54,6 +54,7 @@ impl FrameDecoder {
     ///
     /// # Errors
     /// When the next frame's size is not acceptable; from then on, always.
+    #[inline]
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(size) = self.whole_frame()? else { return Ok(None) };
         self.buffer.advance(SIZE_BYTES);
@@ -99,6 +100,7 @@ impl FrameDecoder {
     /// Lend the buffer to receive into, with [`FrameDecoder::wanted`] bytes of room, but not much more than `room_max`.
     /// While a very large frame arrives, the buffer may have less free space.
     #[must_use]
+    #[inline]
     pub fn take_buffer(&mut self, room_max: usize) -> BytesMut {
         let wanted = self.wanted().min(room_max);
         let grows_again =
@@ -150,7 +152,7 @@ impl FrameDecoder {
         &self.buffer
     }
 
-    #[inline]
+    #[inline(always)]
     fn announced_size(&self) -> Result<Option<usize>, FrameError> {
         let Some(prefix) = self.buffer.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
         let announced = i32::from_be_bytes(*prefix);

@@ -97,6 +97,7 @@ impl Pipeline {
     }
 
     /// Complete a request. No segments: it has no response, as a Produce with acks=0.
+    #[inline]
     pub fn complete(&mut self, turn: Turn, response: Vec<Segment>) {
         let index = turn.0.checked_sub(self.front).and_then(|index| usize::try_from(index).ok());
         let entry = index.and_then(|index| self.entries.get_mut(index));

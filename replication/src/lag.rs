@@ -154,6 +154,7 @@ impl PartitionReplica {
     }
 
     /// Note who has all at this moment: they say nothing more.
+    #[inline]
     pub(crate) fn note_caught_up(&mut self, now: Millis) {
         for (node, lag) in &mut self.lags {
             if self.progress.get(node).is_some_and(|progress| progress.log_end >= self.log_end) {

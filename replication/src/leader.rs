@@ -111,6 +111,7 @@ impl PartitionReplica {
     }
 
     /// Raise the high watermark as far as the rule allows.
+    #[inline]
     pub(crate) fn advance(&mut self) {
         let bound = self.replication(&self.maximal_isr()).high_watermark_bound();
         if let Some(bound) = bound.map(|it| it.min(self.held_at))

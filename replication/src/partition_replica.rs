@@ -145,6 +145,7 @@ impl PartitionReplica {
     ///
     /// # Errors
     /// [`ReplicationError`] for an input that cannot be true or comes too late; the replica is unchanged.
+    #[inline]
     pub fn step(&mut self, input: Input, now: Millis) -> Result<Vec<Action>, ReplicationError> {
         let acked = self.acked_offset(Acks::Leader);
         let high_watermark = self.high_watermark;

@@ -453,6 +453,12 @@ fn park(executor: &Executor, driver: &mut impl Driver) -> bool {
 /// Looks for work between two looks at the clock.
 const LOOKS: usize = 8;
 
+/// Whether tasks other than the current one will be polled in this turn.
+#[inline]
+pub(crate) fn others_are_ready() -> bool {
+    CURRENT.with_borrow(|current| current.as_ref().is_some_and(|local| !local.ready.borrow().is_empty()))
+}
+
 /// Give the other ready tasks a turn. After a time slice of such work, the shard also submits and completes I/O first.
 pub async fn yield_now() {
     let mut yielded = false;

@@ -308,6 +308,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     }
 
     /// Complete the first Produce requests, as far as they are acknowledged. Returns whether there were any. The next one wakes `writer`.
+    #[inline]
     fn complete_acknowledged(&self, writer: &Waker) -> bool {
         let (mut waiting, mut has_completed) = (self.unacknowledged.borrow_mut(), false);
         while let Some(Unacknowledged { context, request, .. }) = waiting.front_mut()
@@ -343,6 +344,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     }
 
     /// Complete a request without waking the writer.
+    #[inline]
     fn complete_quietly(&self, turn: Turn, key: ApiKey, started: Monotonic, reply: Option<Reply<E>>) {
         let now = self.shard.effects.clock().now();
         self.shard.stats.answered(key, now.since(started));
@@ -398,6 +400,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     }
 
     /// Poll for responses to send, or `None` after the last one. [`Self::wake_writer`] ends the wait.
+    #[inline]
     fn poll_responses(&self) -> Poll<Option<Vec<Segment>>> {
         let is_ending = || self.closing.get() || self.session.is_ending();
         match self.ready_segments() {

@@ -70,16 +70,16 @@ pub(super) async fn dispatch_here<E: Effects>(
 ) -> Result<Handled<E>, CloseReason> {
     let mut handled =
         if context.api_key == ApiKey::ApiVersions && !api_versions::VERSIONS.contains(&context.api_version) {
-            Handled::Replied(Reply::unsupported_api_versions(context)?)
+            Reply::unsupported_api_versions(context).map(Handled::Replied)
         } else if shard.current.has_client_quotas() {
-            Box::pin(throttle::handle(shard, context, body)).await?
+            Box::pin(throttle::handle(shard, context, body)).await
         } else {
-            crate::kafka::handlers::handle(shard, context, body).await?
+            crate::kafka::handlers::handle(shard, context, body).await
         };
-    if let Handled::Replied(reply) = &mut handled {
+    if let Ok(Handled::Replied(reply)) = &mut handled {
         complete(shard, context, reply);
     }
-    Ok(handled)
+    handled
 }
 
 /// Wait for the end of a request that was started.
@@ -96,6 +96,7 @@ pub async fn finish<E: Effects>(
 
 impl<E: Effects> Started<E> {
     /// Poll for the result of [`finish`].
+    #[inline]
     pub(super) fn poll_finish(
         &mut self,
         shard: &ShardServices<E>,
@@ -131,7 +132,11 @@ pub(super) async fn admit<'a, E: Effects, R: Request<'a>>(
     }
     let elements_max = request_limits::elements_max(&shard.request_memory, api_key);
     let (request, elements) = R::decode_within(api_version, body, elements_max, repaired)?;
-    let granted = request_limits::grant(&shard.request_memory, api_key, elements, body.len()).await?;
+    let granted = match request_limits::bytes_to_grant(&shard.request_memory, api_key, elements, body.len())?
+    {
+        0 => Vec::new(),
+        bytes => request_limits::grant(&shard.request_memory, api_key, bytes).await,
+    };
     Ok((request, granted))
 }
 

@@ -85,6 +85,7 @@ fn throttle_time(context: &RequestContext, frame: &[u8]) -> Option<Duration> {
 }
 
 /// Whether only the active controller can answer a request.
+#[inline]
 pub(super) fn is_for_controller(context: &RequestContext, body: &Bytes) -> bool {
     let version = context.api_version;
     // The levels of its log each broker changes itself. Scheduled records, scrubs and connections are not metadata either.

@@ -11,6 +11,7 @@ use crate::metadata::{MetadataImage, TopicImage};
 ///
 /// # Errors
 /// `UnknownTopicId` or `UnknownTopicOrPartition`, as it was named.
+#[inline]
 pub(super) fn named_topic<'a>(
     image: &'a MetadataImage,
     by_id: bool,

@@ -108,6 +108,7 @@ const fn writes(key: ApiKey) -> bool {
 }
 
 /// The most elements that a request may have. A shard with little memory takes fewer, but not less than clients need.
+#[inline]
 pub(crate) fn elements_max(memory: &RequestMemory, key: ApiKey) -> usize {
     let Limits { elements_max, element_bytes } = limits(key);
     let bytes_max = if writes(key) { memory.writing_bytes_max() } else { memory.building_bytes_max() };
@@ -115,16 +116,17 @@ pub(crate) fn elements_max(memory: &RequestMemory, key: ApiKey) -> usize {
     elements_max.min(within_memory.max(ELEMENTS_FLOOR))
 }
 
-/// Wait for the memory that an answer to so many elements takes; few have room on every connection.
+/// The memory that an answer to so many elements must be granted. It is 0 for few, which fit into what every connection has.
 ///
 /// # Errors
 /// The request itself is too large to be copied.
-pub(crate) async fn grant(
+#[inline]
+pub(crate) fn bytes_to_grant(
     memory: &RequestMemory,
     key: ApiKey,
     elements: usize,
     body_bytes: usize,
-) -> Result<Vec<Permit>, CloseReason> {
+) -> Result<usize, CloseReason> {
     // The strings and bytes of a request stand in what is built, and again in the response. Records are sliced.
     let copied_bytes = if matches!(key, ApiKey::Produce | ApiKey::Fetch) { 0 } else { body_bytes * 2 };
     if copied_bytes > memory.building_bytes_max().max(COPIED_BYTES_FLOOR) {
@@ -132,14 +134,15 @@ pub(crate) async fn grant(
     }
     if matches!(key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
         // They wait for other members, who must not wait for them in turn.
-        return Ok(Vec::new());
+        return Ok(0);
     }
     let bytes = elements * limits(key).element_bytes + copied_bytes;
-    Ok(match key {
-        _ if bytes <= FREE_BYTES => Vec::new(),
-        key if writes(key) => memory.writing(bytes).await.into(),
-        _ => vec![memory.building(bytes).await],
-    })
+    Ok(if bytes <= FREE_BYTES { 0 } else { bytes })
+}
+
+/// Wait for the memory of [`bytes_to_grant`].
+pub(crate) async fn grant(memory: &RequestMemory, key: ApiKey, bytes: usize) -> Vec<Permit> {
+    if writes(key) { memory.writing(bytes).await.into() } else { vec![memory.building(bytes).await] }
 }
 
 /// However little memory there is.

@@ -156,6 +156,7 @@ impl Session {
     }
 
     /// Note that a request has something for the shard with this number.
+    #[inline]
     pub(crate) fn visit(&self, shard: usize) {
         self.affinity.borrow_mut().visit(shard);
     }
@@ -208,6 +209,7 @@ impl Session {
     }
 
     /// Note what the client calls itself. Nearly all clients keep to one short name, which is then shared by their requests.
+    #[inline]
     pub fn note_client_id(&self, client_id: Option<&str>) -> Option<Rc<str>> {
         let mut last = self.client_id.borrow_mut();
         if last.as_deref() != client_id {

@@ -32,6 +32,7 @@ impl<Q> ByShard<Q> {
     }
 
     /// Add something for a shard, behind what there is for it.
+    #[inline]
     pub fn push(&mut self, target: usize, what: Q) {
         match self.groups.iter_mut().find(|(owner, _)| *owner == target) {
             Some((_, group)) => group.push(what),

@@ -66,6 +66,7 @@ impl Placement {
     /// The shard that owns a partition. Unless they are placed otherwise, partitions of one topic go around all shards, and
     /// topics start at different ones.
     #[must_use]
+    #[inline]
     pub fn owner(&self, topic_id: TopicId, partition: PartitionId) -> usize {
         if self.moved.any.load(Ordering::Relaxed) {
             let owners = self.moved.owners.read().unwrap_or_else(PoisonError::into_inner);

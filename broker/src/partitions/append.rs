@@ -192,6 +192,7 @@ async fn append_to<E: Effects>(
 
 /// Append one batch, and remember it if it is refused: nothing that was sent behind it
 /// may take its place.
+#[inline]
 fn append_one<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     item: &Item,
@@ -248,6 +249,7 @@ const fn is_sent_again(code: ErrorCode) -> bool {
     code.is_retriable() || matches!(code, ErrorCode::MessageTooLarge)
 }
 
+#[inline]
 fn append_to_log<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     item: &Item,

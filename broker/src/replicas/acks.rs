@@ -88,6 +88,7 @@ pub(super) struct AckWaiters {
 
 impl AckWaiters {
     /// Have `slot` of `wait` answered when everything below `offset` is acknowledged.
+    #[inline]
     pub(super) fn add(&self, acks: Acks, offset: Offset, slot: usize, wait: &Rc<AckWait>) {
         wait.remaining.set(wait.remaining.get() + 1);
         let mut line = self.line(acks).borrow_mut();
@@ -102,6 +103,7 @@ impl AckWaiters {
     }
 
     /// Answer who waits for less than `reached`.
+    #[inline]
     pub(super) fn release(&self, acks: Acks, reached: Offset) {
         let line = self.line(acks);
         loop {

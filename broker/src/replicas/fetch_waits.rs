@@ -64,6 +64,7 @@ impl FetchWaiters {
     }
 
     /// Wake everybody.
+    #[inline]
     pub(crate) fn wake(&self) {
         if self.waiting.borrow().is_empty() {
             return;

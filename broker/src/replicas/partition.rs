@@ -181,6 +181,7 @@ impl<E: Effects> Partition<E> {
     }
 
     /// Tell the replica that the log has grown.
+    #[inline]
     pub fn appended(&self) {
         if let Some(mark) = self.mark.get().filter(Mark::is_open)
             && self.close_mark(mark)
@@ -197,6 +198,7 @@ impl<E: Effects> Partition<E> {
         self.follow_up(stepped);
     }
 
+    #[inline]
     fn step(&self, input: Input) {
         let now = self.now();
         let stepped = self.state.borrow_mut().step(input, now);
@@ -613,6 +615,7 @@ impl<E: Effects> Partition<E> {
 
     /// Answer `slot` of `wait` when everything below `offset` is acknowledged as `acks` asks. Return whether that is
     /// yet to come.
+    #[inline]
     pub(super) fn wait_for_acks(&self, acks: Acks, offset: Offset, slot: usize, wait: &Rc<AckWait>) -> bool {
         let state = self.state.borrow();
         if state.acked_offset(acks) >= offset {
@@ -691,6 +694,7 @@ impl<E: Effects> Partition<E> {
 }
 
 impl<E: Effects> LogSubscriber for Partition<E> {
+    #[inline]
     fn notify(&self, event: LogEvent<'_>) {
         match event {
             // It may be of what is cut off; the end of the cut says where the log stands.

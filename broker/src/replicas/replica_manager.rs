@@ -410,6 +410,7 @@ impl<E: Effects> ReplicaManager<E> {
         self.checked(topic_id, id, |partition| partition.check_has_replica(known))
     }
 
+    #[inline]
     fn checked(
         &self,
         topic_id: TopicId,
@@ -564,6 +565,7 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// The settings of a topic, its own and inherited ones.
     #[must_use]
+    #[inline]
     pub fn topic_config(&self, topic: &TopicImage) -> Arc<TopicConfig> {
         if let Some(known) = self.topic_configs.borrow().get(&topic.id) {
             return Arc::clone(known);
@@ -583,6 +585,7 @@ impl<E: Effects> ReplicaManager<E> {
     }
 
     /// Answer `slot` of `wait` when everything below `offset` of a partition is acknowledged as `acks` asks.
+    #[inline]
     pub fn wait_for_acks(
         &self,
         partition: &Rc<Partition<E>>,

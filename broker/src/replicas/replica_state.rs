@@ -121,6 +121,7 @@ impl ReplicaState {
     }
 
     /// Take in progress of the node's own log.
+    #[inline]
     pub(super) fn step(&mut self, input: Input, now: Millis) -> Stepped {
         if matches!(self.fault, Some(Fault::Progress(_) | Fault::Gone)) {
             return Stepped::NOTHING;
@@ -219,6 +220,7 @@ impl ReplicaState {
     ///
     /// # Errors
     /// [`PartitionError`] if the partition cannot be read, the epoch is another one (KIP-320), or another node leads.
+    #[inline]
     pub(super) fn check_leads(&self, known: LeaderEpoch) -> Result<(), PartitionError> {
         self.check_epoch(known)?;
         let leads = self.replica.role() == Role::Leader;

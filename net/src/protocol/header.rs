@@ -25,6 +25,7 @@ impl<'a> RequestHeader<'a> {
     ///
     /// # Errors
     /// `UnknownApiKey`, or that the header is malformed.
+    #[inline]
     pub fn decode(frame: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
         let mut reader = Reader::new(frame, 0, false);
         let api_key = ApiKey::try_from(reader.get::<i16>()?)?;
@@ -38,6 +39,7 @@ impl<'a> RequestHeader<'a> {
     }
 }
 
+#[inline]
 fn text(bytes: &[u8]) -> Cow<'_, str> {
     std::str::from_utf8(bytes).map_or_else(|_| Cow::Owned(repair(bytes)), Cow::Borrowed)
 }

@@ -59,6 +59,7 @@ pub trait Request<'a>: Message + Decode<'a> {
     /// # Errors
     /// When `version` does not exist or the body is malformed, when there are more than `elements_max` elements, or when
     /// too much would have to be repaired.
+    #[inline]
     fn decode_within(
         version: i16,
         body: &'a [u8],
@@ -210,6 +211,7 @@ pub fn encode_response<R: Response>(
 ///
 /// # Errors
 /// When `version` does not exist or cannot express the response.
+#[inline]
 pub fn encode_response_into<R: Response>(
     mut buffer: BytesMut,
     version: i16,

@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A string or null.
-    #[inline]
+    #[inline(always)]
     pub(super) fn text(&mut self) -> Result<Option<&'a str>, DecodeError> {
         let Some(bytes) = self.text_bytes()? else { return Ok(None) };
         match (std::str::from_utf8(bytes), self.repaired) {

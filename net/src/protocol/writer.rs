@@ -178,6 +178,7 @@ impl Writer {
     ///
     /// # Errors
     /// The first error that any `put` met.
+    #[inline]
     pub fn finish(mut self) -> Result<Vec<Segment>, EncodeError> {
         if let Some(error) = self.error {
             return Err(error);

@@ -65,6 +65,7 @@ enum State {
 impl Future for Notified<'_> {
     type Output = ();
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         match self.state {
             State::New if self.notify.stored.replace(false) => {}

@@ -89,6 +89,7 @@ struct Place<'a> {
 }
 
 impl Drop for Place<'_> {
+    #[inline]
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
             self.state.waiters.borrow_mut().leave(ticket);

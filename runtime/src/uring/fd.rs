@@ -34,6 +34,7 @@ impl Descriptor {
     }
 
     /// Have `epoll` report `events` for as long as the descriptor lives. Returns false if it already does.
+    #[inline]
     pub(super) fn watch(&self, epoll: &Arc<Epoll>, events: libc::c_int) -> io::Result<bool> {
         if self.watched_by.get().is_some() {
             return Ok(false);

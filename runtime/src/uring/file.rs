@@ -49,6 +49,7 @@ pub(super) fn set_context(context: Option<DiskContext>) {
     CONTEXT.set(context);
 }
 
+#[inline]
 pub(super) fn context() -> io::Result<DiskContext> {
     CONTEXT
         .with_borrow(Clone::clone)

@@ -19,6 +19,7 @@ use super::file::is_transient;
 use super::payload::{ACCEPT_FLAGS, Parts, Payload, SEND_FLAGS};
 use super::reactor::{Operation, Outcome, Reactor, Sleep};
 use crate::effects::{DetachedStream, ListenOptions, Listener, Net, Stream};
+use crate::executor::others_are_ready;
 use crate::time::Monotonic;
 
 /// The network as a shard sees it.
@@ -188,17 +189,19 @@ pub(super) struct Connection {
     last_received: Cell<Monotonic>,
 }
 
-/// The kernel copies a direct send before the shard can submit its commits, so it must be small.
+/// A larger send may need several pieces, and an extra turn matters little to it.
 const DIRECT_SEND_BYTES_MAX: usize = 4 << 10;
 
 impl Connection {
-    /// Make the first send of a turn with a system call of its own, if it is small. Returns the number of bytes sent.
+    /// Send a small part with a system call of its own, if the shard has nothing else to do. Returns the number of bytes sent.
     ///
-    /// A queued send completes at once, which costs an idle shard another turn. Later sends are queued, so that they share a call
-    /// and a task that keeps sending yields.
+    /// A queued send would complete at once, and cost the shard another turn. There is at most one direct send in a turn, so a task that
+    /// keeps sending still yields.
+    #[inline]
     fn send_directly(&self, parts: &[Bytes]) -> io::Result<usize> {
-        let (false, [part]) = (self.reactor.has_sent.replace(true), parts) else { return Ok(0) };
-        if !(1..=DIRECT_SEND_BYTES_MAX).contains(&part.len()) {
+        let [part] = parts else { return Ok(0) };
+        let is_small = (1..=DIRECT_SEND_BYTES_MAX).contains(&part.len());
+        if !is_small || others_are_ready() || self.reactor.has_started.replace(true) {
             return Ok(0);
         }
         // SAFETY: the part lives across the call.

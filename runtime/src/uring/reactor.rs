@@ -51,8 +51,8 @@ pub(crate) struct Reactor {
     pub(super) naps: Naps,
     /// When the last commit of this shard began, and its bytes.
     pub(super) last_commit: Cell<(Monotonic, usize)>,
-    /// Whether a send was started since the reactor last entered the kernel.
-    pub(super) has_sent: Cell<bool>,
+    /// Whether an operation was started since the reactor last entered the kernel.
+    pub(super) has_started: Cell<bool>,
     eventfd: Arc<Descriptor>,
     completions: RefCell<Vec<Completion>>,
     wake_key: Cell<Option<Key>>,
@@ -81,7 +81,7 @@ impl Reactor {
             timers: RefCell::default(),
             naps: Naps::default(),
             last_commit: Cell::default(),
-            has_sent: Cell::new(false),
+            has_started: Cell::new(false),
             eventfd: Arc::new(Descriptor::new(eventfd)),
             completions: RefCell::default(),
             wake_key: Cell::new(None),
@@ -107,6 +107,7 @@ impl Reactor {
         self.start_flagged(payload, squeue::Flags::empty())
     }
 
+    #[inline]
     fn start_flagged(&self, payload: Payload, flags: squeue::Flags) -> Key {
         debug_assert!(
             self.features.has(Feature::PollFirst)
@@ -115,6 +116,7 @@ impl Reactor {
         );
         let mut slots = self.slots.borrow_mut();
         let key = slots.insert(payload);
+        self.has_started.set(true);
         // SAFETY: the slot keeps the payload until the last completion.
         unsafe { self.queue.borrow_mut().push(key, slots.payload(key), flags) };
         key
@@ -240,7 +242,7 @@ impl Reactor {
     }
 
     fn enter(&self, wait: Option<Option<Duration>>) {
-        self.has_sent.set(false);
+        self.has_started.set(false);
         let entered = match wait {
             None => self.queue.borrow_mut().turn(),
             Some(limit) => self.queue.borrow_mut().wait(limit),
@@ -304,6 +306,7 @@ impl Driver for ReactorDriver {
         self.reactor.enter(None);
     }
 
+    #[inline]
     fn park(&mut self) {
         let (now, first) = (clock::recently(), self.reactor.timers.borrow().first());
         match self.reactor.naps.length(now, first) {

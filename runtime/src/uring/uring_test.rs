@@ -56,6 +56,9 @@ macro_rules! also_with_epoll {
 }
 
 also_with_epoll!(
+    an_idle_shard_sends_directly_once_in_a_turn,
+    direct_sends_keep_their_order_at_a_full_socket_and_report_its_end,
+    the_recent_time_follows_a_sleep,
     a_refused_connection_is_an_error,
     a_direct_file_gives_back_what_was_written,
     a_write_that_finds_no_room_fails,
@@ -397,6 +400,61 @@ fn a_large_message_is_echoed() {
         effects.spawn(async move { sender.send(parts).await.unwrap() });
         assert_eq!(recv_exactly(&client, LEN).await, content);
         client.shutdown();
+    });
+}
+
+#[test]
+fn an_idle_shard_sends_directly_once_in_a_turn() {
+    on_shard(async |effects| {
+        let (client, server) = pair(&effects).await;
+        let queued_by = async |bytes: usize| {
+            let before = effects.stats().sqes;
+            client.send(vec![pattern(bytes).into()]).await.unwrap();
+            effects.stats().sqes - before
+        };
+        assert_eq!([queued_by(10).await, queued_by(10).await, queued_by(5_000).await], [0, 1, 1]);
+        effects.spawn(async {});
+        assert_eq!(queued_by(10).await, 1, "another task is ready");
+        assert_eq!(recv_exactly(&server, 5_030).await, [10, 10, 5_000, 10].map(pattern).concat());
+    });
+}
+
+#[test]
+fn direct_sends_keep_their_order_at_a_full_socket_and_report_its_end() {
+    on_shard(async |effects| {
+        let (client, server) = pair(&effects).await;
+        let (content, mut sent) = (Bytes::from(pattern(64 << 20)), 0);
+        let send = async |from: usize| {
+            // A new turn, so that the send is direct.
+            effects.clock().sleep(Duration::from_micros(20)).await;
+            client.send_while(vec![content.slice(from..from + 4_000)], || std::future::ready(())).await
+        };
+        while let count @ 1.. = send(sent).await.unwrap() {
+            sent += count;
+        }
+        assert!(recv_exactly(&server, sent).await == content[..sent]);
+        client.shutdown_send();
+        assert_eq!(send(0).await.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
+    });
+}
+
+#[test]
+fn the_recent_time_follows_a_sleep() {
+    on_shard(async |effects| {
+        let (clock, deadline) = (effects.clock(), effects.clock().now() + Duration::from_millis(3));
+        // The sleep is not polled again, so only the runtime reads the clock.
+        let mut sleep = Box::pin(clock.sleep_until(deadline));
+        let mut is_armed = false;
+        std::future::poll_fn(|context| {
+            if std::mem::replace(&mut is_armed, true) {
+                std::task::Poll::Ready(())
+            } else {
+                sleep.as_mut().poll(context)
+            }
+        })
+        .await;
+        let recent = clock.recently();
+        assert!((deadline..=clock.now()).contains(&recent));
     });
 }
 

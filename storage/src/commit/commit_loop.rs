@@ -78,6 +78,7 @@ async fn pause<E: Effects>(shard: &StorageShard<E>, interval: Duration) {
 
 /// Have a log write to its segments what it has pending, unless it is in an entry of the journal under way: the end of that
 /// queues it again. Tasks that are started in one turn hand their writes to the kernel as one batch.
+#[inline]
 pub(crate) fn start_commit<E: Effects>(shard: &Rc<StorageShard<E>>, log: Rc<Log<E>>) {
     if log.commit.begin_commit() {
         shard.spawn(commit(log));
@@ -140,7 +141,7 @@ async fn commit<E: Effects>(log: Rc<Log<E>>) {
         };
         let Err(error) = done else {
             let is_paced = is_write && !log.shard.dir.device.commit_interval().is_zero();
-            if journal::takes(&log) || (is_paced && log.durable_end() < log.log_end_offset()) {
+            if log.durable_end() < log.log_end_offset() && (is_paced || journal::takes(&log)) {
                 finish_commit(&log);
                 log.queue_commit();
                 return;

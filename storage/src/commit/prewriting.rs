@@ -12,6 +12,7 @@ use crate::segment::{FileOf, LogSegment, page_up};
 use crate::{CommitMode, StorageError};
 
 /// Prewrite in the background, where that pays. The log must have no commit write in flight. It is queued again at the end.
+#[inline]
 pub(super) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegment<E>>) {
     let shard = &log.shard;
     if !shard.options().prewrite || shard.disk_full.get().is_some() || shard.closing.get() {
@@ -34,6 +35,7 @@ pub(super) fn start_prewrite<E: Effects>(log: &Rc<Log<E>>, segment: &Rc<LogSegme
 }
 
 /// The step beyond the appended bytes that is due, if any. `is_awaited` means that the log needs blocks to use the journal.
+#[inline]
 fn next_range<E: Effects>(log: &Log<E>, segment: &LogSegment<E>, is_awaited: bool) -> Option<Range<u64>> {
     let (shard, state) = (&log.shard, segment.state.borrow());
     let end = page_up(state.size);

@@ -246,6 +246,7 @@ impl Device {
     }
 
     /// Note a write that acknowledgements have waited for. It is left out if another shard is noting one.
+    #[inline]
     pub(crate) fn note_commit(&self, started: Monotonic, now: Monotonic) {
         let Ok(mut models) = self.models.try_lock() else { return };
         models.pacer.note_appends(self.appends.swap(0, Relaxed));

@@ -243,6 +243,7 @@ impl Pacer {
     }
 
     /// Note a wait that should have been short: a write, or the time by which a pause ended late.
+    #[inline]
     pub(crate) fn note_wait(&mut self, from: Monotonic, now: Monotonic) -> Option<Duration> {
         let took = now.since(from.max(self.stalled_until));
         (took >= self.stall_min()).then(|| {

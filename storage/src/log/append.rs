@@ -79,6 +79,7 @@ impl<E: Effects> Log<E> {
     ///
     /// # Errors
     /// [`AppendError`]; nothing was stored.
+    #[inline]
     pub fn append_checked(
         self: &Rc<Self>,
         sent: &ClientBatch,
@@ -121,6 +122,7 @@ impl<E: Effects> Log<E> {
         Ok(info)
     }
 
+    #[inline]
     pub(crate) fn check_writable(&self, origin: AppendOrigin) -> Result<(), AppendError> {
         if let Some(error) = self.offline() {
             return Err(AppendError::Storage(error));
@@ -134,6 +136,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Put checked batches at the end of the log, all of them or none.
+    #[inline]
     fn store(
         &self,
         state: &mut LogState<E>,
@@ -172,6 +175,7 @@ impl<E: Effects> Log<E> {
 
     /// The segment that `size` bytes of these offsets go to, with memory for them: the active one, or a new one if they belong
     /// there.
+    #[inline]
     pub(crate) fn segment_for(
         &self,
         state: &mut LogState<E>,
@@ -228,6 +232,7 @@ impl<E: Effects> Log<E> {
         segment
     }
 
+    #[inline]
     fn reserve(&self, active: &Rc<LogSegment<E>>, size: usize) -> Result<(), AppendError> {
         let shard = &self.shard;
         let pool = shard.effects.buffers();
@@ -258,6 +263,7 @@ impl<E: Effects> Log<E> {
         Ok(())
     }
 
+    #[inline]
     pub(crate) fn note_appended(self: &Rc<Self>, batches: usize, size: usize, origin: AppendOrigin) {
         {
             let mut state = self.state.borrow_mut();

@@ -52,6 +52,7 @@ impl Subscribers {
     }
 
     /// Tell all of `event`.
+    #[inline]
     pub(crate) fn tell(&self, event: LogEvent<'_>) {
         self.for_each(|subscriber| subscriber.notify(event));
     }

@@ -335,6 +335,7 @@ impl<E: Effects> Log<E> {
     }
 
     /// Told by the broker: consumers may see up to here; retention does not pass it.
+    #[inline]
     pub fn update_high_watermark(&self, high_watermark: Offset) {
         let mut state = self.state.borrow_mut();
         let high_watermark = high_watermark.min(state.log_end);
@@ -549,6 +550,7 @@ impl<E: Effects> LogState<E> {
     }
 
     /// Whether an unsealed segment has bytes that were written without a sync.
+    #[inline]
     pub(crate) fn has_buffered(&self) -> bool {
         let is_buffered = |segment: &Rc<LogSegment<E>>| segment.state.borrow().buffered_to > 0;
         self.segments.back().is_some_and(is_buffered)
@@ -556,7 +558,11 @@ impl<E: Effects> LogState<E> {
     }
 
     /// The first segment with bytes to be written. Empty segments may stand behind it.
+    #[inline]
     pub(crate) fn first_dirty(&self) -> Option<Rc<LogSegment<E>>> {
+        if self.to_seal.is_empty() {
+            return self.segments.back().filter(|active| !active.is_durable()).cloned();
+        }
         let mut first = None;
         for segment in self.segments.iter().rev() {
             if !segment.is_durable() {

@@ -17,6 +17,7 @@ pub(crate) struct Appendable<'a> {
 }
 
 /// The batch of a client, if the topic takes it. The rules are asked in Kafka's order: size, checksum, header, records.
+#[inline]
 pub(crate) fn client<'a>(
     sent: &'a ClientBatch,
     config: &LogConfig,
@@ -80,6 +81,7 @@ pub(crate) const fn stored_times(
 }
 
 /// The header that the batch gets in the log: offset, epoch, and [`stored_times`].
+#[inline]
 pub(crate) fn header(
     batch: &RecordBatch<'_>,
     base_offset: Offset,

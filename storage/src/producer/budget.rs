@@ -118,6 +118,7 @@ impl ChargedProducers {
     }
 
     /// See [`ProducerState::record`]; yield the transaction that the batch aborts.
+    #[inline]
     pub(crate) fn record(
         &mut self,
         batch: &RecordBatch<'_>,

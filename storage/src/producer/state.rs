@@ -172,6 +172,7 @@ pub(crate) struct ProducerState {
 
 impl ProducerState {
     /// Look at a client's batch before it is appended at `offset`: `Some` if it was appended before.
+    #[inline]
     pub(crate) fn check(
         &self,
         batch: &RecordBatch<'_>,
@@ -214,6 +215,7 @@ impl ProducerState {
 
     /// Note a batch that is in the log, with its final offsets and the largest timestamp that it has there; say what becomes
     /// of a transaction.
+    #[inline]
     pub(crate) fn record(
         &mut self,
         batch: &RecordBatch<'_>,

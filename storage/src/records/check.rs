@@ -55,6 +55,7 @@ impl ClientBatch {
     }
 
     /// The batch and what its records have in common.
+    #[inline]
     pub(crate) fn checked(&self) -> Result<(RecordBatch<'_>, Facts), AppendError> {
         let facts = self.facts.clone()?;
         Ok((RecordBatch::parse(&self.bytes).map_err(AppendError::Corrupt)?, facts))
@@ -185,6 +186,7 @@ impl<E: Effects> RecordChecker<E> {
     }
 
     /// The outcome, unless it takes long.
+    #[inline]
     fn at_once(&self, bytes: &Bytes) -> Option<Result<Facts, AppendError>> {
         let batch = match check_header(bytes) {
             Ok(batch) => batch,
@@ -249,6 +251,7 @@ impl<E: Effects> RecordChecker<E> {
 }
 
 /// Check a batch in place. Nothing is kept for a later step.
+#[inline]
 fn check_uncompressed(batch: &RecordBatch<'_>) -> Result<Facts, AppendError> {
     batch.verify_crc().map_err(AppendError::Corrupt)?;
     let mut walk = Walk::new(batch.record_count(), batch.base_timestamp(), Facts::NOTHING);

@@ -7,6 +7,7 @@ use super::check::invalid;
 use crate::AppendError;
 
 /// The one batch that a client may send, its header in order. The beginning of another behind it is left out, as in Kafka.
+#[inline]
 pub(crate) fn check_header(bytes: &[u8]) -> Result<RecordBatch<'_>, AppendError> {
     let Some(batch) = whole_batch(bytes)? else { return Err(invalid("no whole record batch")) };
     if whole_batch(&bytes[batch.size()..])?.is_some() {
@@ -28,6 +29,7 @@ pub(crate) fn check_header(bytes: &[u8]) -> Result<RecordBatch<'_>, AppendError>
 }
 
 /// What every batch must say, whoever wrote it: as many offsets as records, and a codec.
+#[inline]
 pub(crate) fn check_counts(batch: &RecordBatch<'_>) -> Result<(), AppendError> {
     let count = batch.record_count();
     if batch.last_offset_delta() < 0 || count <= 0 {

@@ -42,6 +42,7 @@ impl Facts {
 }
 
 impl Visit for Facts {
+    #[inline]
     fn record(&mut self, record: Record) {
         self.note_time(record.timestamp);
         self.null_key |= !record.has_key;

@@ -117,6 +117,7 @@ impl<V: Visit> Walk<V> {
         Err(Malformed { index: self.index, problem })
     }
 
+    #[inline]
     fn advance(&mut self, mut bytes: &[u8]) -> Walked<()> {
         while !bytes.is_empty() {
             if self.skip > 0 {

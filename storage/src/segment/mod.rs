@@ -309,6 +309,7 @@ impl<E: Effects> LogSegment<E> {
 
     /// Whether a batch of `size` bytes up to `max_timestamp`, ending with `last_offset`, belongs in a new segment
     /// (Kafka's `LogSegment.shouldRoll`).
+    #[inline]
     pub(crate) fn should_roll(
         &self,
         config: &LogConfig,
@@ -377,6 +378,7 @@ impl SegmentState {
     }
 
     /// Append a batch in memory; [`Tail::reserve`] has made room.
+    #[inline]
     pub(crate) fn append(
         &mut self,
         batch: &RecordBatch<'_>,
@@ -411,6 +413,7 @@ impl SegmentState {
 
     /// What the next write covers: whole batches up to [`GROUP_WRITE_MAX`] and `up_to`, not into a prewrite that is under
     /// way.
+    #[inline]
     pub(crate) fn write_end(&self, up_to: u64) -> Option<u64> {
         let limit = self.durable_size + GROUP_WRITE_MAX;
         let barrier = self.prewriting_from.unwrap_or(u64::MAX);
@@ -431,6 +434,7 @@ impl SegmentState {
     }
 
     /// Note that everything below `end` is durable in the file; return the offset behind it.
+    #[inline]
     pub(crate) fn written(&mut self, end: u64) -> Offset {
         let done = self.pending.partition_point(|pending| pending.position <= end);
         let last = self.pending.drain(..done).next_back().expect("a write covers whole batches");

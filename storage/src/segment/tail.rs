@@ -143,6 +143,7 @@ impl Tail {
     }
 
     /// The pages that hold the bytes from `from` to `to`, to be written at the page that holds `from`.
+    #[inline]
     pub(crate) fn pages(&mut self, from: u64, to: u64) -> Vec<ChunkSlice> {
         let first = point_from_back(&self.chunks, |chunk| chunk.end() <= from);
         let mut pages = Vec::with_capacity(self.chunks.len() - first);

@@ -202,6 +202,7 @@ impl<E: Effects> StorageShard<E> {
     }
 
     /// Note any write to a segment or the journal.
+    #[inline]
     pub(crate) fn note_written(&self, bytes: u64, took: Duration) {
         let (device, now) = (&self.dir.device, self.effects.clock().recently());
         self.stats.borrow_mut().record_write(bytes, took);

@@ -146,6 +146,7 @@ impl Stats {
     }
 
     /// Note a finished request.
+    #[inline]
     pub fn answered(&self, key: ApiKey, latency: Duration) {
         let index = usize::try_from(key.code()).unwrap_or(0);
         let mut latencies = self.latencies.borrow_mut();

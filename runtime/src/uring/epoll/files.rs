@@ -34,6 +34,7 @@ unsafe impl Send for FileCall {}
 
 impl FileCall {
     /// `None` unless it is a file operation.
+    #[inline]
     pub(super) fn of(payload: &mut Payload) -> Option<Self> {
         let (file, lane, kind) = match payload {
             Payload::Read { file, buffer, start, end, offset, .. } => {
@@ -115,6 +116,7 @@ impl Files {
         self.0.eventfd.as_raw_fd()
     }
 
+    #[inline]
     pub(super) fn start(&self, key: u64, call: FileCall) {
         let results = Arc::clone(&self.0);
         call.helper.detach(move || {
@@ -129,6 +131,7 @@ impl Files {
         });
     }
 
+    #[inline]
     pub(super) fn collect(&self, into: &mut Vec<Completion>) {
         into.append(&mut lock(&self.0.completed));
     }

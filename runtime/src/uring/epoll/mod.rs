@@ -61,6 +61,7 @@ impl Poller {
     ///
     /// # Safety
     /// What the payload owns must stay valid, and must not be used, until the completion with this `key` has been reaped.
+    #[inline]
     pub(super) unsafe fn push(&mut self, key: u64, payload: &mut Payload) {
         self.submitted += 1;
         let request = match FileCall::of(payload) {

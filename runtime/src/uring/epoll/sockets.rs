@@ -109,6 +109,7 @@ impl Sockets {
     }
 
     /// Make the call for `payload`, and have epoll watch its descriptor if the call can wait.
+    #[inline]
     pub(super) fn prepare(&mut self, payload: &mut Payload) -> io::Result<SocketCall> {
         let (socket, kind): (&Descriptor, _) = match payload {
             Payload::Wake { eventfd, counter } => (eventfd, Kind::Wake(&raw mut **counter)),
@@ -139,6 +140,7 @@ impl Sockets {
         Ok(SocketCall { fd, kind })
     }
 
+    #[inline]
     pub(super) fn start(&mut self, key: u64, call: SocketCall, completed: &mut Vec<Completion>) {
         let SocketState { input, waiting } = self.state(call.fd);
         if let Some(result) = call.attempt(input) {
@@ -151,6 +153,7 @@ impl Sockets {
     }
 
     /// Repeat the calls that wait for `fd`.
+    #[inline]
     pub(super) fn resume(&mut self, fd: RawFd, events: libc::c_int, completed: &mut Vec<Completion>) {
         let SocketState { input, waiting } = self.state(fd);
         if events & EXCEPTIONAL != 0 {

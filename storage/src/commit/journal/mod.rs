@@ -288,6 +288,7 @@ fn wanted<E: Effects>(shard: &StorageShard<E>) -> usize {
 
 /// Whether logs that wait may go on. While a parcel is in flight, the next one starts only if it has at least as many logs. Otherwise
 /// pipelined requests split into a large and a tiny group, and the tiny one costs a whole write.
+#[inline]
 pub(crate) fn is_due<E: Effects>(shard: &StorageShard<E>) -> bool {
     let journal = &shard.journal;
     let (in_flight, waiting) = (journal.seat().in_flight.borrow(), journal.lane.borrow().len());
@@ -302,11 +303,13 @@ pub(crate) fn is_due<E: Effects>(shard: &StorageShard<E>) -> bool {
 
 /// Whether what a log has pending is for the journal: little, and the segment has its blocks already, so that neither its
 /// own write nor a replay can meet a full disk.
+#[inline]
 pub(crate) fn takes<E: Effects>(log: &Log<E>) -> bool {
     log.shard.options().journal_bytes > 0 && pending_piece(log).is_some()
 }
 
 /// The position from which a log's active segment needs blocks, if nothing else keeps its pending bytes out of the journal.
+#[inline]
 pub(crate) fn lacks_blocks_from<E: Effects>(log: &Log<E>) -> Option<u64> {
     let (segment, piece) = log.shard.journal.is_ready().then(|| small_piece(log))??;
     let state = segment.state.borrow();
@@ -357,6 +360,7 @@ fn is_heavy<E: Effects>(log: &Log<E>) -> bool {
 }
 
 /// Submit a parcel for the logs that wait, or have them write to their segments if there is no journal.
+#[inline]
 pub(crate) fn commit<E: Effects>(shard: &Rc<StorageShard<E>>) {
     let mut lane = shard.journal.lane.take();
     commit_lane(shard, &mut lane);

@@ -223,6 +223,7 @@ async fn verify_batches<E: Effects>(
 }
 
 /// One batch of the request and whose it is, unless it is refused whatever the log says.
+#[inline]
 fn check_item(
     context: &RequestContext,
     transactional_id: Option<&str>,
@@ -241,6 +242,7 @@ fn check_item(
 }
 
 /// Refuse a batch that would overtake one that was refused a moment ago, when this broker did not know the partition yet.
+#[inline]
 fn keep_order<E: Effects, T>(
     shard: &ShardServices<E>,
     (name, topic_id): (&str, TopicId),

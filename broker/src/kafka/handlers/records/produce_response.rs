@@ -37,6 +37,7 @@ impl Draft {
         Self { topics: Vec::with_capacity(topics), stride: partitions, version, failure: None }
     }
 
+    #[inline]
     pub(super) fn add_topic(&mut self, name: &str, topic_id: TopicId, partitions: usize) {
         let partition_responses = Vec::with_capacity(partitions);
         self.topics.push(TopicProduceResponse { name: name.to_owned(), topic_id, partition_responses });
@@ -60,6 +61,7 @@ impl Draft {
         topic * self.stride + partitions.len() - 1
     }
 
+    #[inline]
     pub(super) fn fill(&mut self, place: usize, outcome: Outcome) {
         let response = &mut self.topics[place / self.stride].partition_responses[place % self.stride];
         match outcome {
@@ -85,6 +87,7 @@ impl Draft {
         }
     }
 
+    #[inline]
     pub(super) fn finish<E: Effects>(
         mut self,
         shard: &ShardServices<E>,
