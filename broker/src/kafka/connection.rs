@@ -403,8 +403,14 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
     #[inline]
     fn poll_responses(&self) -> Poll<Option<Vec<Segment>>> {
         let is_ending = || self.closing.get() || self.session.is_ending();
-        match self.ready_segments() {
-            None if !is_ending() || self.exchange.borrow().in_flight() > 0 => Poll::Pending,
+        let in_flight = || self.exchange.borrow().in_flight();
+        let (before, segments) = (in_flight(), self.ready_segments());
+        if segments.is_none() && in_flight() < before {
+            // Requests without a response have left the pipeline, and no send will wake the reader.
+            self.progress.notify_one();
+        }
+        match segments {
+            None if !is_ending() || in_flight() > 0 => Poll::Pending,
             segments => Poll::Ready(segments),
         }
     }

@@ -223,3 +223,22 @@ fn headers_are_believed_where_the_setting_says_so() {
         assert_eq!(produce(&mut client, "t", None, &late).await.error_code, INVALID_TIMESTAMP);
     });
 }
+
+/// A connection takes 64 requests at a time, and those without a response must free their places too.
+#[test]
+fn a_long_run_of_requests_without_responses_is_appended() {
+    for shards in [1, 2] {
+        in_world(4700, async |world| {
+            let broker = Broker::start(world.node("broker"), shards, &[]).await;
+            let mut client = Client::connect(&world.node("client"), broker.address).await;
+            crate::records::create_topic(&mut client, "t", 2).await;
+            let batch = RecordBatchBuilder::new(Offset(0)).record(1, None, Some(b"x")).build();
+            for partition in 0..2 {
+                for acks in [0; 500].into_iter().chain([-1]) {
+                    send_produce(&mut client, "t", &[partition], acks, &batch).await.expect("sent");
+                }
+                assert_eq!(produced(&mut client).await, Some(vec![(0, 500)]));
+            }
+        });
+    }
+}
