@@ -13,6 +13,7 @@ use runtime::{Clock, Effects, Monotonic};
 use crate::mesh::balance::{Balancer, HOT_PERCENT, PERIOD, ShardLoad};
 use crate::metadata::validate_topic_name;
 use crate::replicas::Released;
+use crate::shard::append_gate::{close_gates, open_gates};
 use crate::shard::controller_requests::{ask_to_alter, controller_answers};
 use crate::shard::services::ShardServices;
 
@@ -170,17 +171,17 @@ async fn move_here<E: Effects>(
     ensure!(controller_answers(target).await, "the controller does not answer");
     let began = target.effects.clock().now();
     let moved = async {
-        let close = move |shard: Rc<ShardServices<E>>| async move {
-            shard.current.append_gate.close(shard.effects.clock(), (key.topic, key.partition)).await
-        };
-        ensure!(!target.call_all(close).await.contains(&false), "earlier produce requests are still waiting");
+        ensure!(
+            close_gates(target, (key.topic, key.partition)).await,
+            "earlier produce requests are still waiting"
+        );
         let released =
             target.call(from, move |source| async move { release(&source, key, to).await }).await?;
         target.call_all(move |shard| async move { set_owner(&shard, key, to) }).await;
         claim.adopt(released, async |alteration| ask_to_alter(target, key, alteration).await).await
     };
     let moved = moved.await;
-    target.call_all(|shard| async move { shard.current.append_gate.open() }).await;
+    open_gates(target).await;
     moved?;
     target.stats.partition_moved();
     Ok(target.effects.clock().now().since(began))

@@ -96,9 +96,9 @@ impl<E: Effects> ReplicaManager<E> {
         Ok(partition)
     }
 
-    /// The error for a partition of this broker that is between two shards, or was asked for at the one that it has left.
+    /// The error for a partition of this broker that is between two shards or log directories, or was asked for at the one that it has left.
     pub(super) fn handed_over(&self, key: PartitionKey) -> Option<PartitionError> {
-        let is_moving = self.moves.is_handover.get() && self.moves.is_running(key);
+        let is_moving = self.moves.is_running(key);
         let epoch = self.image().partition(key)?.leader_epoch;
         (is_moving || !(self.owns)(key.topic, key.partition))
             .then_some(PartitionError::NotLeader(CurrentLeader { node: None, epoch }))

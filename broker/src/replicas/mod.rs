@@ -43,6 +43,7 @@ pub use error::{CurrentLeader, PartitionError};
 pub use feed::{Attach, Batches, LaneId, News, read_batches};
 pub use fetch_waits::FetchWait;
 pub(crate) use handover::Released;
+pub(crate) use moves::AppendFlow;
 pub use moves::move_note;
 pub use partition::Partition;
 pub use producer_starts::{ProducerStarts, SentBatch};

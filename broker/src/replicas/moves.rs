@@ -14,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -29,6 +30,8 @@ use storage::{AppendError, Log, LogDir, LogManager, ReadError};
 use super::feed::{first_batch_start, read_batches};
 use super::replica_manager::without_upkeep;
 use super::{Partition, ReplicaManager, Throttle};
+use crate::metadata::TopicImage;
+use crate::mutant::{Mutant, planted};
 
 /// What is copied at a time.
 const PIECE_BYTES: usize = 1 << 20;
@@ -36,6 +39,14 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// How often a closed partition checks whether the metadata has its move.
 const RECORD_PAUSE: Duration = Duration::from_millis(1);
 const NOTE_ENDING: &str = ".moving";
+/// How long a leader waits for pending acknowledgements before its last step. The move goes on after that, so that it ends under any load.
+const ACKS_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// What a move asks for the appends to its partition.
+pub(crate) enum AppendFlow {
+    Hold,
+    Resume,
+}
 
 /// The moves of one shard.
 pub(super) struct Moves {
@@ -90,6 +101,17 @@ impl<E: Effects> ReplicaManager<E> {
         to: DirectoryId,
         ask: impl AsyncFn(Alteration) + 'static,
     ) {
+        self.move_replica_holding(key, to, ask, async |_| {});
+    }
+
+    /// As [`ReplicaManager::move_replica`]. A leader calls `gate` before and after the last step, so that its producers get no errors.
+    pub(crate) fn move_replica_holding(
+        self: &Rc<Self>,
+        key: PartitionKey,
+        to: DirectoryId,
+        ask: impl AsyncFn(Alteration) + 'static,
+        gate: impl AsyncFn(AppendFlow) + 'static,
+    ) {
         if self.moves.wanted.borrow_mut().insert(key, to).is_some() {
             return;
         }
@@ -99,7 +121,7 @@ impl<E: Effects> ReplicaManager<E> {
             while let Some(to) = replicas.wanted_in(key).filter(|to| tried.replace(*to) != Some(*to)) {
                 if let Some(partition) = replicas.hosted(key.topic, key.partition).filter(|it| it.log.log_dir().directory_id() != to) {
                     replicas.moves.current.set(Some(key));
-                    match replicas.carry_out(&partition, to, &ask).await {
+                    match replicas.carry_out(&partition, to, &ask, &gate).await {
                         Ok(()) => tracing::info!(partition = %partition.name, "replica moved to another log directory"),
                         Err(error) => tracing::warn!(partition = %partition.name, %error, "cannot move the replica to another log directory"),
                     }
@@ -143,6 +165,7 @@ impl<E: Effects> ReplicaManager<E> {
         partition: &Rc<Partition<E>>,
         to: DirectoryId,
         ask: &impl AsyncFn(Alteration),
+        gate: &impl AsyncFn(AppendFlow),
     ) -> anyhow::Result<()> {
         let (key, manager, source) = (partition.key(), self.logs.manager(to)?, &partition.log);
         let topic = self.image().topic_by_id(key.topic).cloned().context("the topic was deleted")?;
@@ -168,11 +191,7 @@ impl<E: Effects> ReplicaManager<E> {
             );
             let end = source.log_end_offset();
             let bytes = self.copy_piece(partition, manager, &copy).await?;
-            ensure!(
-                self.wanted_in(key) == Some(to) && partition.is_usable(),
-                "the move was cancelled, or the replica is offline or removed"
-            );
-            self.check_source(partition)?;
+            self.check_wanted(partition, to)?;
             if copy.log_end_offset() >= end && !partition.is_being_cut() {
                 if is_synced {
                     break;
@@ -190,18 +209,54 @@ impl<E: Effects> ReplicaManager<E> {
                 clock.sleep_until(next.min(clock.now() + PAUSE)).await;
             }
         }
-        self.check_source(partition)?;
+        if !partition.leads() {
+            return self.switch_to(copy, partition, &topic, ask).await;
+        }
+        gate(AppendFlow::Hold).await;
+        // A producer whose batch is appended but not acknowledged would send it again.
+        let (clock, began) = (self.effects.clock(), self.effects.clock().now());
+        while partition.has_waiting_producers()
+            && clock.now().since(began) < ACKS_TIME_MAX
+            && !planted(Mutant::HandsOverUnacknowledged)
+        {
+            clock.sleep(RECORD_PAUSE).await;
+        }
+        let switched = self.switch_to(copy, partition, &topic, ask).await;
+        gate(AppendFlow::Resume).await;
+        switched
+    }
+
+    /// The last step: close the partition, complete the copy, and serve that.
+    async fn switch_to(
+        self: &Rc<Self>,
+        copy: Rc<Log<E>>,
+        partition: &Rc<Partition<E>>,
+        topic: &Arc<TopicImage>,
+        ask: &impl AsyncFn(Alteration),
+    ) -> anyhow::Result<()> {
+        let (key, to, source) = (partition.key(), copy.log_dir().directory_id(), &partition.log);
+        let manager = self.logs.manager(to)?;
+        self.check_wanted(partition, to)?;
+        ensure!(!partition.is_being_cut(), "the log is being truncated; request the move again");
         self.set_hosted(key.topic, key.partition, None);
         self.close(partition);
         let finished = self.finish_copy(partition, manager, &copy).await;
         let directory = if finished.is_ok() { to } else { source.log_dir().directory_id() };
         self.put_on_record(key, directory, partition.leader_epoch(), ask).await?;
         self.host(
-            &topic,
+            topic,
             key.partition,
             if finished.is_ok() && self.counts_on(key, to) { copy } else { Rc::clone(source) },
         );
         finished
+    }
+
+    fn check_wanted(&self, source: &Partition<E>, to: DirectoryId) -> anyhow::Result<()> {
+        ensure!(
+            self.wanted_in(source.key()) == Some(to) && source.is_usable(),
+            "the move was cancelled, or the replica is offline or removed"
+        );
+        self.check_source(source)
     }
 
     /// Refuse to copy an outdated log. If it is misplaced, the destination may hold the log that the metadata names.

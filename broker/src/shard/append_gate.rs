@@ -1,18 +1,20 @@
-//! Holds back the appends to one partition while it moves to another shard, so that producers get no errors and their order is kept.
+//! Holds back the appends to one partition while it moves to another shard or log directory, so that producers get no errors and their order is kept.
 //!
 //! A request takes a pass before it looks up the owners of its partitions, and keeps it until its batches are appended. Closing the gate
 //! waits for all passes that were given out before. Later requests wait if they name the partition.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::{PartitionId, TopicId};
 use runtime::sync::Notify;
-use runtime::{Clock, Monotonic};
+use runtime::{Clock, Effects, Monotonic};
 
 use crate::mutant::{Mutant, planted};
+use crate::shard::services::ShardServices;
 
 /// How long closing the gate waits for earlier requests.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(250);
@@ -34,6 +36,8 @@ pub(crate) struct AppendGate {
     earlier: RefCell<Vec<Pass>>,
     closed: Cell<Option<((TopicId, PartitionId), Monotonic)>>,
     opened: Notify,
+    /// A move has the gates of all shards. Used on shard 0 only.
+    is_taken: Cell<bool>,
 }
 
 impl AppendGate {
@@ -53,7 +57,7 @@ impl AppendGate {
     }
 
     /// Close the gate for a partition. Return whether all earlier requests have appended their batches in time.
-    pub(crate) async fn close(&self, clock: &impl Clock, key: (TopicId, PartitionId)) -> bool {
+    async fn close(&self, clock: &impl Clock, key: (TopicId, PartitionId)) -> bool {
         let began = clock.now();
         self.earlier.borrow_mut().push(self.pass.take());
         self.closed.set(Some((key, began + HOLD_TIME_MAX)));
@@ -67,8 +71,36 @@ impl AppendGate {
         }
     }
 
-    pub(crate) fn open(&self) {
+    fn open(&self) {
         self.closed.set(None);
         self.opened.notify_all();
     }
+}
+
+/// Close the gates of all shards for a partition, after any other move has opened them. Return whether all earlier requests have appended
+/// their batches in time. Either way, [`open_gates`] must follow.
+pub(crate) async fn close_gates<E: Effects>(
+    shard: &Rc<ShardServices<E>>,
+    key: (TopicId, PartitionId),
+) -> bool {
+    let take = |first: Rc<ShardServices<E>>| async move {
+        let gate = &first.current.append_gate;
+        while gate.is_taken.replace(true) {
+            gate.opened.notified().await;
+        }
+    };
+    shard.call(0, take).await;
+    let close = move |shard: Rc<ShardServices<E>>| async move {
+        shard.current.append_gate.close(shard.effects.clock(), key).await
+    };
+    !shard.call_all(close).await.contains(&false)
+}
+
+pub(crate) async fn open_gates<E: Effects>(shard: &Rc<ShardServices<E>>) {
+    shard.call_all(|shard| async move { shard.current.append_gate.open() }).await;
+    let release = |first: Rc<ShardServices<E>>| async move {
+        first.current.append_gate.is_taken.set(false);
+        first.current.append_gate.opened.notify_all();
+    };
+    shard.call(0, release).await;
 }

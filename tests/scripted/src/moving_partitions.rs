@@ -7,7 +7,11 @@ use std::time::Duration;
 
 use broker::{Mutant, plant};
 use model::{Offset, PartitionId, RecordBatchBuilder};
+use net::protocol::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
 use net::protocol::delete_topics::DeleteTopicsRequest;
+use net::protocol::describe_log_dirs::DescribeLogDirsRequest;
 use net::protocol::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -92,6 +96,53 @@ fn a_producer_notices_nothing() {
     for bug in [Mutant::HoldsNoAppends, Mutant::HandsOverUnacknowledged] {
         plant(Some(bug));
         assert!(!(2420..2430).all(goes_unnoticed), "{bug:?} went unnoticed");
+    }
+}
+
+/// Return whether pipelining producers get every offset in order while their partitions change directories, and one changes shards too.
+fn directory_moves_go_unnoticed(seed: u64) -> bool {
+    in_world(seed, async |world| {
+        let broker = Broker::start(world.node("broker"), SHARDS, &[("log.dirs", "/a,/b")]).await;
+        let (mut admin, in_order) = (client_of(&world, &broker).await, Rc::new(Cell::new(true)));
+        create_topic(&mut admin, "t", 3).await;
+        let acknowledged = Rc::new(Cell::new(0));
+        for partition in 0..3 {
+            let batch = RecordBatchBuilder::new(Offset(0)).record(1, None, Some(b"x")).build();
+            let (mut client, clock) = (client_of(&world, &broker).await, world.clock());
+            let (seen, count) = (Rc::clone(&in_order), Rc::clone(&acknowledged));
+            world.node("client").spawn(async move {
+                for number in 0_i64.. {
+                    send_produce(&mut client, "t", &[partition], -1, &batch).await.unwrap();
+                    if number >= 4 && produced(&mut client).await.unwrap() != [(0, number - 4)] {
+                        return seen.set(false);
+                    }
+                    count.update(|count| count + 1);
+                    clock.sleep(Duration::from_millis(1)).await;
+                }
+            });
+        }
+        for path in ["/a", "/b"] {
+            let topics = [AlterReplicaLogDirTopic { name: "t", partitions: [0, 1, 2][..].into() }];
+            let dirs = [AlterReplicaLogDir { path, topics: topics[..].into() }];
+            rotate(&broker, &mut admin, 1).await;
+            admin.call(2, &AlterReplicaLogDirsRequest { dirs: dirs[..].into() }).await.unwrap();
+            pause(&world, 1_500).await;
+            let described = admin.call(4, &DescribeLogDirsRequest { topics: None }).await.unwrap().results;
+            let mut used = described.iter().filter(|dir| dir.topics.iter().any(|topic| topic.name == "t"));
+            assert_eq!((used.next().map(|dir| &*dir.log_dir), used.count()), (Some(path), 0));
+        }
+        let before = acknowledged.get();
+        pause(&world, 100).await;
+        in_order.get() && acknowledged.get() > before
+    })
+}
+
+#[test]
+fn a_producer_notices_nothing_of_a_move_to_another_directory() {
+    assert!((2440..2443).all(directory_moves_go_unnoticed));
+    for bug in [Mutant::HoldsNoAppends, Mutant::HandsOverUnacknowledged] {
+        plant(Some(bug));
+        assert!(!(2440..2450).all(directory_moves_go_unnoticed), "{bug:?} went unnoticed");
     }
 }
 

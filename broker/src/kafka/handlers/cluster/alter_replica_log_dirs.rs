@@ -14,6 +14,8 @@ use runtime::{Disk, Effects};
 
 use crate::kafka::pace::Pace;
 use crate::kafka::request::RequestContext;
+use crate::replicas::AppendFlow;
+use crate::shard::append_gate::{close_gates, open_gates};
 use crate::shard::controller_requests::ask_to_alter;
 use crate::shard::services::ShardServices;
 
@@ -94,8 +96,12 @@ async fn begin_move<E: Effects>(
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
         let key = hosted.key();
-        Rc::clone(&shard.replicas).move_replica(key, directory, async move |alteration| {
-            ask_to_alter(&shard, key, alteration).await
+        let (replicas, gates) = (Rc::clone(&shard.replicas), Rc::clone(&shard));
+        let ask = async move |alteration| ask_to_alter(&shard, key, alteration).await;
+        replicas.move_replica_holding(key, directory, ask, async move |appends| match appends {
+            // A batch that is still on its way gets a retriable error.
+            AppendFlow::Hold => _ = close_gates(&gates, (topic, partition)).await,
+            AppendFlow::Resume => open_gates(&gates).await,
         });
         Ok(())
     });
