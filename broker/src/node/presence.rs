@@ -229,7 +229,9 @@ async fn send_heartbeat<E: Effects>(
     let until = controller.lease_end(sent, services.config().broker_session());
     // Who is fenced and does not know it yet believes that it leads what others do.
     let knows_fence = services.image().broker(heartbeat.node).is_none_or(|own| own.is_fenced);
-    if matches!(reply, Some(LeaderReply::Heard { role }) if role != BrokerRole::Fenced || knows_fence) {
+    // A stopping broker that has been fenced gets the role `Gone`.
+    let is_out = |role| matches!(role, BrokerRole::Fenced | BrokerRole::Gone);
+    if matches!(reply, Some(LeaderReply::Heard { role }) if !is_out(role) || knows_fence) {
         for target in 0..services.placement.shards() {
             services.tell(target, move |shard| shard.replicas.lead_until(until)).await;
         }
