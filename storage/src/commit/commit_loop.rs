@@ -20,6 +20,7 @@ use runtime::{Clock, Effects, File, WriteMode, yield_now};
 use crate::commit::journal;
 use crate::commit::prewriting::start_prewrite;
 use crate::commit::state::Turn;
+use crate::device::Reservation;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
 use crate::segment::tail::to_u64;
@@ -88,6 +89,8 @@ pub(crate) fn start_commit<E: Effects>(shard: &Rc<StorageShard<E>>, log: Rc<Log<
 /// What a log needs next.
 enum Step<E: Effects> {
     Open(Rc<LogSegment<E>>),
+    /// The next round of syncs is far away.
+    AwaitRound(Reservation),
     /// The shard has too many writes at the device.
     AwaitSlot,
     Write(Write<E>, Permit),
@@ -115,9 +118,9 @@ struct Write<E: Effects> {
 
 /// Write what the log has pending, until nothing is, or little: then it may share an entry of the journal.
 async fn commit<E: Effects>(log: Rc<Log<E>>) {
-    let mut slot = None;
+    let (mut slot, mut round) = (None, None);
     loop {
-        let step = next_step(&log, slot.take());
+        let step = next_step(&log, slot.take(), round);
         let is_write = matches!(step, Step::Write(..));
         let done = match step {
             Step::Nothing => {
@@ -129,12 +132,17 @@ async fn commit<E: Effects>(log: Rc<Log<E>>) {
                 return;
             }
             Step::Open(segment) => Box::pin(open_active(&log, &segment)).await,
+            Step::AwaitRound(reserved) => {
+                round = Some(reserved);
+                Box::pin(log.shard.effects.clock().sleep_until(reserved.write_at)).await;
+                continue;
+            }
             Step::AwaitSlot => {
                 slot = Some(Box::pin(log.shard.write_slot()).await);
                 continue;
             }
             Step::Write(write, slot) => {
-                let written = write_pages(&log, write, slot, Purpose::Commit).await;
+                let written = write_pages(&log, write, slot, Purpose::Commit, round.take()).await;
                 log.commit.finish_write();
                 written
             }
@@ -198,7 +206,7 @@ pub(crate) fn start_flush<E: Effects>(log: &Rc<Log<E>>) {
         let slot = log.shard.write_slot().await;
         let written = match log.shard.dir_failure() {
             Some(error) => Err(error),
-            None => write_pages(&log, write, slot, Purpose::Flush).await,
+            None => write_pages(&log, write, slot, Purpose::Flush, None).await,
         };
         log.commit.finish_flush();
         match written {
@@ -228,7 +236,7 @@ fn journaled_pages<E: Effects>(log: &Log<E>) -> Option<Write<E>> {
     Some(write)
 }
 
-fn next_step<E: Effects>(log: &Rc<Log<E>>, slot: Option<Permit>) -> Step<E> {
+fn next_step<E: Effects>(log: &Rc<Log<E>>, slot: Option<Permit>, round: Option<Reservation>) -> Step<E> {
     if log.offline().is_some() || log.commit.is_writing() {
         return Step::Nothing;
     }
@@ -242,6 +250,14 @@ fn next_step<E: Effects>(log: &Rc<Log<E>>, slot: Option<Permit>) -> Step<E> {
     }
     let mut state = segment.state.borrow_mut();
     let Some(end) = state.write_end(u64::MAX) else { return Step::Nothing };
+    if round.is_none()
+        && slot.is_none()
+        && log.shard.dir.device.lacks_bandwidth()
+        && write_mode(log) == WriteMode::Durable
+        && let Some(reserved) = log.shard.dir.device.reserve_sync_round(log.shard.effects.clock().now())
+    {
+        return Step::AwaitRound(reserved);
+    }
     let Some(slot) = slot.or_else(|| log.shard.try_write_slot()) else { return Step::AwaitSlot };
     if !log.commit.begin_write() {
         return Step::Nothing;
@@ -292,19 +308,24 @@ fn syncs_in_round<E: Effects>(shard: &StorageShard<E>, purpose: Purpose) -> bool
         && !device.delay_max().is_zero()
 }
 
+fn write_mode<E: Effects>(log: &Log<E>) -> WriteMode {
+    match log.config().commit_mode {
+        // The journal goes on without what the segment has, so the segment must have it for good.
+        CommitMode::Kafka if log.commit.half().is_none() => WriteMode::Buffered,
+        _ => WriteMode::Durable,
+    }
+}
+
 async fn write_pages<E: Effects>(
     log: &Rc<Log<E>>,
     write: Write<E>,
     slot: Permit,
     purpose: Purpose,
+    round: Option<Reservation>,
 ) -> Result<(), StorageError> {
     let Write { segment, file, pages, position, end } = write;
     let bytes: u64 = pages.iter().map(|page| to_u64(page.write_len())).sum();
-    let mode = match log.config().commit_mode {
-        // The journal goes on without what the segment has, so the segment must have it for good.
-        CommitMode::Kafka if log.commit.half().is_none() => WriteMode::Buffered,
-        _ => WriteMode::Durable,
-    };
+    let mode = write_mode(log);
     if mode == WriteMode::Buffered {
         log.mark_unsynced().await?;
     }
@@ -325,7 +346,7 @@ async fn write_pages<E: Effects>(
     drop(slot);
     if is_in_round && written.is_ok() && !planted(Mutant::SkipsSyncRound) {
         let ended = clock.now();
-        clock.sleep_until(log.shard.dir.device.join_sync_round(ended)).await;
+        clock.sleep_until(log.shard.dir.device.join_sync_round([started, ended], round)).await;
         // That wait says nothing about the device.
         started = started + clock.now().since(ended);
         written = file.sync().await;

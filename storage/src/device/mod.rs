@@ -21,6 +21,7 @@ use self::background::Background;
 use self::bandwidth::Bandwidth;
 use self::operations::Operations;
 use self::pacing::Pacer;
+pub(crate) use self::sync_rounds::Reservation;
 use self::sync_rounds::SyncRounds;
 use crate::mutant::{Mutant, planted};
 
@@ -220,8 +221,22 @@ impl Device {
         self.verdict.delay_max.get()
     }
 
+    /// When to write and sync a segment, if the next round of syncs is too far away to write it now.
+    pub(crate) fn reserve_sync_round(&self, now: Monotonic) -> Option<Reservation> {
+        self.rounds.reserve(now, self.verdict.round_operation.get(), [GATHERING, self.delay_max()])
+    }
+
     /// When to sync a segment that has just been written, so that it shares the file system's commit with others.
-    pub(crate) fn join_sync_round(&self, now: Monotonic) -> Monotonic {
+    pub(crate) fn join_sync_round(
+        &self,
+        [started, now]: [Monotonic; 2],
+        reserved: Option<Reservation>,
+    ) -> Monotonic {
+        self.rounds.note_write(reserved.map_or(started, |it| it.write_at), now);
+        // A write that has missed its round is synced at once. The round has already paid for most of that.
+        if let Some(Reservation { sync_at, .. }) = reserved {
+            return sync_at;
+        }
         let gathering = if self.has_long_queue() { QUEUED_WRITE } else { GATHERING };
         self.rounds.join(now, self.verdict.round_operation.get(), [gathering, self.delay_max()])
     }
