@@ -158,11 +158,18 @@ fn on_a_cloud_volume_an_acknowledgement_takes_at_most_three_writes() {
 fn a_cloud_volume_takes_a_thousand_new_logs_or_most_of_its_bandwidth() {
     // The bounds are in writes: for the first use of a journal, and for rounds of syncs.
     for (load, writes) in
-        [((1, 100, 50), 12), ((1, 1_000, 20), 12), ((64, 1_000, 20), 12), ((2, 6, 80), 25), ((6, 6, 110), 35)]
+        [((1, 100, 50), 12), ((1, 1_000, 20), 12), ((64, 1_000, 20), 12), ((2, 6, 80), 16), ((6, 6, 110), 35)]
     {
         let found = on_volume(load, [2; 3]);
         assert!(found[1] <= 250 * WRITE && found[2] <= writes * WRITE, "{load:?}: {found:?}");
     }
+}
+
+#[test]
+fn a_full_large_journal_does_not_make_thousands_of_logs_write_at_once() {
+    // Emptying a half takes most of the volume's operations, and sometimes ends late. A write of every log takes over two seconds.
+    let [_, p99] = on_volume((1, 3_000, 50), [8, 8]);
+    assert!(p99 <= 500 * WRITE, "{p99:?}");
 }
 
 #[test]

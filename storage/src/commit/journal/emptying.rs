@@ -25,8 +25,11 @@ const ROUNDS_PER_S: u64 = 100;
 /// A half is emptied in at least so many rounds.
 const ROUNDS_MIN: u64 = 16;
 
-/// The older half is to be free when the newer one is this full.
-const DEADLINE_PERCENT: u64 = 80;
+/// The older half is to be free so long before the newer one is full, which covers a period of Linux's I/O throttle.
+const RESERVE_MS: u64 = 100;
+
+/// The bounds on that reserve, as a share of a half. The larger it is, the more the segments' writes exceed the rate of appends until then.
+const RESERVE_PERCENT: [u64; 2] = [5, 20];
 
 /// The bounds on the unflushed bytes at which a segment is written.
 const FLUSH_BYTES: [u64; 2] = [128 << 10, 512 << 10];
@@ -96,7 +99,9 @@ impl<E: Effects> Emptying<E> {
 
     /// Note how full the newer half is.
     pub(super) fn note_filled(&mut self, filled: u64) {
-        let rounds = self.count.div_ceil(self.round) * filled * 100 / DEADLINE_PERCENT;
+        let reserve = 100 * RESERVE_MS / times(self.turn.lasted, 1_000).max(1);
+        let deadline_percent = 100 - reserve.clamp(RESERVE_PERCENT[0], RESERVE_PERCENT[1]);
+        let rounds = self.count.div_ceil(self.round) * filled * 100 / deadline_percent;
         self.due = self.due.max((rounds + WHOLE - self.turn.phase) / WHOLE * self.round);
     }
 

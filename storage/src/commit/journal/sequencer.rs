@@ -90,6 +90,8 @@ pub(super) struct Sequencer<T> {
     position: u64,
     next: EntryId,
     half_began: Monotonic,
+    /// When an entry first found this half full and the older one still needed.
+    full_since: Option<Monotonic>,
     waiting: VecDeque<Parcel<T>>,
     in_flight: VecDeque<Flight>,
     /// By shard.
@@ -114,6 +116,7 @@ impl<T> Sequencer<T> {
             position: half_bytes,
             next: EntryId { generation, sequence: 0 },
             half_began: now,
+            full_since: None,
             waiting: VecDeque::new(),
             in_flight: VecDeque::new(),
             refusals: vec![0; shards],
@@ -164,6 +167,25 @@ impl<T> Sequencer<T> {
         self.waiting.front().filter(|_| is_free).map(|parcel| parcel.shard)
     }
 
+    /// Whether the parcels are to wait for the older half instead of being refused. They do for at most `wait_max` in each half.
+    pub(super) fn awaits_half(&mut self, now: Monotonic, wait_max: Duration) -> bool {
+        if self.older_holders.is_empty() || !self.is_full_for(self.next_parcels().1) {
+            return false;
+        }
+        if self.full_since.is_none() {
+            self.remind_all();
+        }
+        now < *self.full_since.get_or_insert(now) + wait_max
+    }
+
+    fn is_full_for(&self, bytes: usize) -> bool {
+        self.position + to_u64(bytes) > self.half_bytes
+    }
+
+    fn remind_all(&mut self) {
+        self.notices.extend(self.older_holders.iter().map(|shard| (*shard, Notice::Filled(WHOLE))));
+    }
+
     /// Place the next entry, if one is due. The parcels are refused if the file is full, or if `allocate` has no memory for so many bytes.
     pub(super) fn next_entry<M>(
         &mut self,
@@ -172,9 +194,9 @@ impl<T> Sequencer<T> {
     ) -> Option<Placed<T, M>> {
         self.first_due()?;
         let (mut count, mut bytes) = self.next_parcels();
-        let turns = self.position + to_u64(bytes) > self.half_bytes;
+        let turns = self.is_full_for(bytes);
         if count == 0 || (turns && !self.older_holders.is_empty()) {
-            self.notices.extend(self.older_holders.iter().map(|shard| (*shard, Notice::Filled(WHOLE))));
+            self.remind_all();
             return self.refuse();
         }
         if turns {
@@ -221,7 +243,7 @@ impl<T> Sequencer<T> {
             self.notices.push((*shard, Notice::Turned(Turn { half, lasted, holders, phase })));
         }
         let entries = u32::try_from(self.next.sequence).expect("a half has few entries");
-        (self.half, self.position, self.half_began) = (1 - half, 0, now);
+        (self.half, self.position, self.half_began, self.full_since) = (1 - half, 0, now, None);
         self.next = EntryId { generation: self.next.generation + 1, sequence: 0 };
         entries
     }

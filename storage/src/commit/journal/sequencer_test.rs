@@ -109,6 +109,32 @@ fn acknowledged_parcels_stay_in_the_file_in_order() {
 }
 
 #[test]
+fn parcels_wait_for_the_older_half_for_a_limited_time_in_each_half() {
+    let (at, wait_max) = (|ms| Monotonic(0) + Duration::from_millis(ms), Duration::from_millis(10));
+    let mut sequencer = Sequencer::new(1, 2 * PAGE, 0, at(0));
+    // Each half takes one parcel.
+    let submit_and_write = |sequencer: &mut Sequencer<()>, now| {
+        if sequencer.waiting.is_empty() {
+            sequencer.submit(Parcel { shard: 0, refusals: 0, bytes: 100, content: () });
+        }
+        while sequencer.first_due().is_some() && !sequencer.awaits_half(now, wait_max) {
+            let Some(entry) = sequencer.next_entry(now, Some) else { break };
+            sequencer.note_written(entry.id);
+        }
+        sequencer.notices.drain(..).next_back().map(|(_, notice)| notice)
+    };
+    for _ in 0..2 {
+        assert!(matches!(submit_and_write(&mut sequencer, at(0)), Some(Notice::Written { .. })));
+    }
+    assert_eq!(submit_and_write(&mut sequencer, at(5)), Some(Notice::Filled(WHOLE)));
+    assert_eq!(submit_and_write(&mut sequencer, at(14)), None);
+    sequencer.note_freed(0);
+    assert!(matches!(submit_and_write(&mut sequencer, at(14)), Some(Notice::Written { .. })));
+    assert_eq!(submit_and_write(&mut sequencer, at(20)), Some(Notice::Filled(WHOLE)));
+    assert_eq!(submit_and_write(&mut sequencer, at(30)), Some(Notice::Refused { kept: 0 }));
+}
+
+#[test]
 fn every_planted_bug_is_noticed() {
     for (mutant, broken) in [
         (Mutant::WritesAfterRefusal, "a gap"),

@@ -14,6 +14,7 @@ use futures_util::task::AtomicWaker;
 use runtime::buffer::{AppendChunk, ChunkSlice};
 use runtime::{Clock, Effects, File, Monotonic, WriteMode};
 
+use super::LARGE;
 use super::emptying::FlushDebt;
 use super::entry::{EntryBuilder, EntryId};
 use super::file::Made;
@@ -25,6 +26,10 @@ use crate::shard::StorageShard;
 
 /// The pause before an entry is written again to a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long entries wait for a full large journal, and how often they check it. If they are refused instead, hundreds of logs write at once.
+const FULL_JOURNAL_WAIT_MAX: Duration = Duration::from_secs(1);
+const FULL_JOURNAL_PAUSE: Duration = Duration::from_millis(2);
 
 pub(super) enum Event {
     Parcel(Parcel<EntryBuilder>),
@@ -158,8 +163,11 @@ impl<E: Effects> Port<E> {
         }
         // A single shard paces its whole commit loop instead.
         let paced = if self.is_shared() { shard.dir.device.commit_interval() } else { Duration::ZERO };
-        let (now, due) =
+        let (now, mut due) =
             (shard.effects.clock().now(), state.last_start + shard.dir.device.entry_spacing().max(paced));
+        if self.kind == LARGE && state.sequencer.awaits_half(now, FULL_JOURNAL_WAIT_MAX) {
+            due = due.max(now + FULL_JOURNAL_PAUSE);
+        }
         if now < due {
             state.is_paused = true;
             let (port, there) = (self.clone(), Rc::clone(shard));
