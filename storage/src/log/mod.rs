@@ -19,6 +19,7 @@ pub(crate) mod pin;
 mod producer_transfer;
 pub(crate) mod producers;
 pub(crate) mod read;
+mod read_bounds;
 pub(crate) mod read_memory;
 pub(crate) mod replay;
 mod scattered;

@@ -222,6 +222,7 @@ impl<E: Effects> Log<E> {
         memory: &impl ReadMemory,
     ) -> Result<Option<LogRead<E>>, ReadError> {
         let place = self.index_place(segment, from).await?;
+        let place = self.skip_large_batch(segment, place, from, memory).await?;
         match self.read_file_at(segment, place, from, limits, memory).await {
             Err(ReadError::Corrupt(damage)) if place.position > 0 => {
                 match self.place_without_index(segment, from).await.map_err(ReadError::Storage)? {
@@ -247,6 +248,7 @@ impl<E: Effects> Log<E> {
         if let Some(kept) = segment.runs.borrow().position_behind(from).filter(|kept| *kept > position) {
             length = length.min(kept - position);
         }
+        let mut first_length = Some(self.without_partial_batch(segment, position, length));
         loop {
             let end = self.readable_end(segment);
             if position >= end {
@@ -255,7 +257,7 @@ impl<E: Effects> Log<E> {
                 let error = model::BatchError::Inconsistent("no batch holds the offset");
                 return if missing { Err(self.corrupt(segment, position, from, &error)) } else { Ok(None) };
             }
-            let reading = length.min(end - position);
+            let reading = first_length.take().unwrap_or(length).min(end - position);
             reserve(memory, position, reading).await?;
             let bytes = self.read_range(segment, position, reading, memory.is_for_replica()).await?;
             let found = self.select(segment, (position, &mut due), &bytes, from, limits)?;
@@ -296,7 +298,8 @@ impl<E: Effects> Log<E> {
         limits: ReadLimits,
         memory: &impl ReadMemory,
     ) -> Result<Option<LogRead<E>>, ReadError> {
-        let Place { mut position, mut due } = self.index_place(segment, from).await?;
+        let place = self.index_place(segment, from).await?;
+        let Place { mut position, mut due } = self.skip_large_batch(segment, place, from, memory).await?;
         let end = segment.size();
         let probe = ReadLimits { max_bytes: 1, min_one: true, up_to: Offset(i64::MAX) };
         let mut length = READ_SLACK;
@@ -673,7 +676,7 @@ enum Selected {
 }
 
 /// Ask for the memory of the buffer that a range is read into.
-async fn reserve(memory: &impl ReadMemory, position: u64, length: u64) -> Result<(), ReadError> {
+pub(super) async fn reserve(memory: &impl ReadMemory, position: u64, length: u64) -> Result<(), ReadError> {
     let bytes = usize::try_from(buffer_size(span(position, length))).unwrap_or(usize::MAX);
     if memory.reserve(bytes).await { Ok(()) } else { Err(ReadError::Storage(StorageError::OverBudget)) }
 }

@@ -62,6 +62,12 @@ impl OffsetIndex {
         self.entries.get(at).map(|&(_, position)| u64::from(position))
     }
 
+    /// The position of the last entry at or before `position`, if there is also one after it.
+    pub(crate) fn start_of_span(&self, position: u64) -> Option<u64> {
+        let after = self.entries.partition_point(|&(_, start)| u64::from(start) <= position);
+        (after < self.len()).then(|| after.checked_sub(1).map_or(0, |at| self.entry(at).1))
+    }
+
     /// The positions that a read for `offset` has to cover, in a segment of `size` bytes.
     pub(crate) fn around(&self, offset: Offset, size: u64) -> std::ops::Range<u64> {
         let at = self.entries.partition_point(|&(r, _)| self.base.0 + i64::from(r) < offset.0);

@@ -14,6 +14,7 @@ mod features;
 mod follower;
 mod journal;
 mod kafka_directory;
+mod large_batches;
 mod live_records;
 mod lives;
 mod log;
