@@ -7,7 +7,7 @@ use std::time::Duration;
 use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use runtime::buffer::PAGE_SIZE;
 use runtime::sync::{Permit, Semaphore};
-use runtime::{Clock, Effects, yield_now};
+use runtime::{Clock, Effects, Monotonic, yield_now};
 
 use crate::commit::{commit_loop, journal};
 use crate::dir::Checkpoint;
@@ -375,7 +375,15 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// [`StorageError`], if something could not be written; the directory is then not clean.
     pub async fn close(&self) -> Result<(), StorageError> {
-        self.close_with(Closing::Checkpoint).await
+        self.close_with(Closing::Checkpoint, None).await
+    }
+
+    /// As [`LogManager::close`] until `deadline`. The remaining logs get no checkpoint, as in [`LogManager::close_quickly`].
+    ///
+    /// # Errors
+    /// As [`LogManager::close`].
+    pub async fn close_by(&self, deadline: Monotonic) -> Result<(), StorageError> {
+        self.close_with(Closing::Checkpoint, Some(deadline)).await
     }
 
     /// As [`LogManager::close`], but checkpoint only a few logs with much new data. All records are in their segments and on stable storage
@@ -384,12 +392,12 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// As [`LogManager::close`].
     pub async fn close_quickly(&self) -> Result<(), StorageError> {
-        self.close_with(Closing::Flush).await
+        self.close_with(Closing::Flush, None).await
     }
 
-    async fn close_with(&self, how: Closing) -> Result<(), StorageError> {
+    async fn close_with(&self, how: Closing, deadline: Option<Monotonic>) -> Result<(), StorageError> {
         self.shard.is_stopping.set(true);
-        let mut outcome = closing::close_logs(&self.shard, how).await;
+        let mut outcome = closing::close_logs(&self.shard, how, deadline).await;
         self.shard.closing.set(true);
         self.shard.commit_wake.notify_one();
         self.shard.busy_wake.notify_one();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use model::{DirectoryId, TopicId, TopicPartition};
-use runtime::Effects;
+use runtime::{Effects, Monotonic};
 
 use crate::manager::hold_locks;
 use crate::recovery::log_dirs::LogDirs;
@@ -239,6 +239,14 @@ impl<E: Effects> LogManagers<E> {
             outcomes.push((manager.dir().directory_id(), manager.close().await));
         }
         outcomes
+    }
+
+    /// As [`LogManagers::close`], by [`LogManager::close_by`].
+    pub async fn close_by(&self, deadline: Monotonic) -> Vec<(DirectoryId, Result<(), StorageError>)> {
+        let close = async |manager: &Rc<LogManager<E>>| {
+            (manager.dir().directory_id(), manager.close_by(deadline).await)
+        };
+        join_all(self.managers.iter().map(close)).await
     }
 
     /// As [`LogManager::checkpoints_due`], for all directories.

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use model::DirectoryId;
-use runtime::Effects;
+use runtime::{Clock, Effects};
 use storage::StorageError;
 
 use crate::node::presence::leave;
 use crate::node::shard::Shard;
 use crate::shard::services::ShardServices;
+
+/// For how long a stop starts checkpoints, unless their number is set. On a slow volume, even a few hundred could outlast a supervisor's wait.
+const CHECKPOINTS_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// End the broker in order; run on shard 0.
 pub async fn take_down<E: Effects>(shard: &Rc<Shard<E>>) {
@@ -50,7 +54,13 @@ async fn close_logs<E: Effects>(shard: &Rc<Shard<E>>) -> Vec<Vec<(DirectoryId, R
     });
     let logs: usize = due.await.into_iter().sum();
     if logs <= shard.services.config().stop_checkpoints_max() {
-        return shard.call_all(|shard| async move { shard.services.logs.close().await }).await;
+        if shard.services.config().is_set("millrace.stop.checkpoints.max") {
+            return shard.call_all(|shard| async move { shard.services.logs.close().await }).await;
+        }
+        let deadline = shard.services.effects.clock().now() + CHECKPOINTS_TIME_MAX;
+        return shard
+            .call_all(move |shard| async move { shard.services.logs.close_by(deadline).await })
+            .await;
     }
     tracing::info!(
         logs,

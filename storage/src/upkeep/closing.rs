@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::rc::Rc;
 
 use runtime::sync::{Permit, Semaphore};
-use runtime::{Disk, Effects};
+use runtime::{Clock, Disk, Effects, Monotonic};
 
 use crate::dir::Checkpoint;
 use crate::mutant::{Mutant, planted};
@@ -33,10 +33,11 @@ pub(crate) enum Closing {
     Flush,
 }
 
-/// Close all logs, many at a time. Return the last error, if any.
+/// Close all logs, many at a time. Those whose turn comes after `deadline` are only flushed. Return the last error, if any.
 pub(crate) async fn close_logs<E: Effects>(
     shard: &Rc<StorageShard<E>>,
     how: Closing,
+    deadline: Option<Monotonic>,
 ) -> Result<(), StorageError> {
     let mut logs: Vec<_> = shard.logs.borrow().values().cloned().collect();
     let mut checkpointed = logs.len();
@@ -46,10 +47,20 @@ pub(crate) async fn close_logs<E: Effects>(
         checkpointed =
             logs.partition_point(|log| unscanned(log) >= SCAN_BYTES_MAX).min(QUICK_CHECKPOINTS_MAX);
     }
-    let at_once = shard.options().upkeep_max();
+    // What has started by the deadline still has to end, so the shards divide that number.
+    let sharers = deadline.map_or(1, |_| shard.dir.device.shards());
+    let at_once = shard.options().upkeep_max().div_ceil(sharers);
     let (slots, outcome) = (Semaphore::new(at_once), Rc::new(RefCell::new(Ok(()))));
     for (at, log) in logs.iter().cloned().enumerate() {
         let (slot, outcome) = (slots.acquire(1).await, Rc::clone(&outcome));
+        if at < checkpointed && deadline.is_some_and(|deadline| shard.effects.clock().now() >= deadline) {
+            checkpointed = at;
+            let logs = logs.len() - at;
+            tracing::info!(
+                logs,
+                "checkpoints take too long on this disk; flushing the remaining logs without them"
+            );
+        }
         let how = if at < checkpointed { Closing::Checkpoint } else { Closing::Flush };
         shard.spawn(async move {
             if let Err(error) = log.shut(how).await {

@@ -1,7 +1,11 @@
 //! Proves that a stop without checkpoints keeps every record, writes little, and lets the next start tell damage from an unfinished write.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use model::Offset;
 use runtime::sim::{OpKind, SimWorld};
+use runtime::{Clock, Effects};
 use storage::{CommitMode, CutCommitted, LogConfig, LogManagerOptions, Mutant, StorageError, plant};
 
 use crate::support::{Broker, append, append_durably, batch, idempotent, pause, read_all, start, tp};
@@ -91,6 +95,33 @@ fn neither_the_stop_nor_the_time_after_the_next_start_writes_for_each_log() {
         })
     };
     assert_eq!(changes(200), changes(20));
+}
+
+#[test]
+fn on_a_slow_disk_a_stop_with_a_deadline_becomes_a_quick_one() {
+    for (operations_per_s, is_clean) in [(100, false), (100_000, true)] {
+        in_world(1, async |world| {
+            let (broker, config) = (started(world).await, LogConfig::default());
+            let mut logs = Vec::new();
+            for partition in 0..300 {
+                logs.push(broker.log(partition, &config).await);
+            }
+            join_all(logs.iter().map(async |log| append_durably(log, &batch(0, 1, 100, 1_000)).await)).await;
+            world.disk("a").limit_like_volume(operations_per_s, 100 << 20);
+            let (clock, second) = (broker.effects.clock().clone(), Duration::from_secs(1));
+            let began = clock.now();
+            broker.manager.close_by(began + 2 * second).await.unwrap();
+            // The checkpoints in progress and the flushes take 30 s on the slow disk, and all checkpoints 80 s.
+            assert!(clock.now() < began + 40 * second);
+            broker.dir.mark_clean(&broker.effects).await.unwrap();
+            world.crash("a");
+            let broker = started(world).await;
+            assert!(broker.dir.was_flushed() && broker.dir.was_clean() == is_clean);
+            for partition in 0..300 {
+                assert_eq!(broker.log(partition, &config).await.log_end_offset(), Offset(1));
+            }
+        });
+    }
 }
 
 /// Whether a log whose last batch is damaged after a quick stop is offline at each of the next two starts.
