@@ -53,6 +53,7 @@ pub(crate) async fn take_over<E: Effects>(effects: &E, dir: &Path, clean: bool) 
         .map(|entry| dir.join(&entry.name))
         .collect();
     for path in paths.iter().filter(|_| !clean && !planted(Mutant::SkipsReplay)) {
+        tracing::info!(path = %path.display(), "replaying the journal after an unclean stop");
         let bytes = disk.read_file(path, FILE_BYTES_MAX).await;
         let mut bytes = bytes.map_err(|error| StorageError::io("read", path, &error))?;
         if entries_in(&bytes).is_ok() && correct_last_entries(&mut bytes) {
