@@ -211,8 +211,7 @@ pub(crate) fn start_flush<E: Effects>(log: &Rc<Log<E>>) {
         log.commit.finish_flush();
         match written {
             // What came meanwhile and was too much for the journal has waited.
-            Ok(()) if log.durable_end() < log.log_end_offset() => log.queue_commit(),
-            Ok(()) => {}
+            Ok(()) => log.queue_if_pending(),
             Err(_) if log.is_closed() => {}
             // Whoever has the log now tries it again.
             Err(error) if error.is_passing() && log.commit.turn() != Turn::Resting => {}
@@ -303,7 +302,7 @@ async fn name_durably<E: Effects>(log: &Log<E>, segment: &LogSegment<E>) -> Resu
 fn syncs_in_round<E: Effects>(shard: &StorageShard<E>, purpose: Purpose) -> bool {
     let device = &shard.dir.device;
     let is_one_of_many =
-        purpose == Purpose::Flush && shard.journal.is_crowded() && !device.has_spare_operations();
+        purpose == Purpose::Flush && shard.journal.is_crowded(device) && !device.has_spare_operations();
     (device.lacks_bandwidth() || is_one_of_many || (device.has_long_queue() && shard.journal.is_begun()))
         && !device.delay_max().is_zero()
 }

@@ -94,7 +94,5 @@ async fn prewrite<E: Effects>(
         Ok(()) | Err(_) => {}
     }
     log.progress.notify_all();
-    if log.durable_end() < log.log_end_offset() {
-        log.queue_commit();
-    }
+    log.queue_if_pending();
 }

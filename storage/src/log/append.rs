@@ -298,6 +298,20 @@ impl<E: Effects> Log<E> {
         }
     }
 
+    /// As [`Log::queue_commit`], unless all is durable or in journal entries in flight. Those may end before the commit loop takes the log,
+    /// which would then write its segment although no acknowledgement needs that.
+    #[inline]
+    pub(crate) fn queue_if_pending(self: &Rc<Self>) {
+        let is_entered = || {
+            let active = self.active();
+            let state = active.state.borrow();
+            self.commit.entries() > 0 && state.entered_size == state.size
+        };
+        if self.durable_end() < self.log_end_offset() && !is_entered() {
+            self.queue_commit();
+        }
+    }
+
     /// Have the commit loop write what is pending.
     pub(crate) fn queue_commit(self: &Rc<Self>) {
         if self.commit.queue() {

@@ -422,9 +422,7 @@ impl<E: Effects> Log<E> {
             self.shard.background_error(&error);
         }
         // The log may have rolled meanwhile, so the segment that was active says nothing about the log.
-        if self.durable_end() < self.log_end_offset() {
-            self.queue_commit();
-        }
+        self.queue_if_pending();
     }
 
     /// Cut a file to its logical length. Nothing may write to it meanwhile; a prewrite that is under way is waited for.

@@ -1,6 +1,6 @@
 //! Several shards on one directory: they share writes, keep their latency on a cloud volume, and lose nothing while they change journals.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -130,6 +130,48 @@ fn many_active_logs_get_a_larger_journal() {
         in_world(3, async |world| {
             Machine::start(world, 2, logs, 256 << 10).await.rounds(150).await;
             assert_eq!(journals(world), files);
+        });
+    }
+}
+
+#[test]
+fn logs_that_saturate_a_slow_volume_get_the_larger_journal_at_any_rate() {
+    in_world(3, async |world| {
+        world.disk("a").limit_like_volume(500, 30 * MIB);
+        let machine = Machine::start(world, 2, 400, 32 * MIB).await;
+        let (clock, bytes, appended) = (machine.effects.clock(), batch(0, 2, 1_000, 1_000), Cell::new(0));
+        let (began, groups) = (clock.now(), RefCell::new(machine.logs.chunks(50).cycle()));
+        let client = async |_| {
+            while clock.now().since(began).as_secs() < 30 {
+                let group = groups.borrow_mut().next().unwrap();
+                join_all(group.iter().map(|log| append_durably(log, &bytes))).await;
+                if clock.now().since(began).as_secs() >= 20 {
+                    appended.update(|it| it + group.len() * bytes.len());
+                }
+            }
+        };
+        join_all((0..20).map(client)).await;
+        // The small journal takes 67 MB in those ten seconds.
+        assert!(journals(world) == 2 && appended.get() >= 100_000_000, "{appended:?}");
+    });
+}
+
+#[test]
+fn entries_that_end_together_cause_no_write_to_a_segment() {
+    for shards in [1, 2] {
+        in_world(5, async |world| {
+            let machine = Machine::start(world, shards, 4, 32 * MIB).await;
+            machine.rounds(200).await;
+            let written = || machine.shards.iter().map(|it| it.stats().bytes_written).sum::<u64>();
+            let (before, bytes) = (written(), batch(0, 1, 10, 1_000));
+            // An entry that overtakes the one before is acknowledged with it.
+            world.disk("a").set_latency(Latency { min: WRITE / 20, max: WRITE });
+            for _ in 0..300 {
+                machine.logs.iter().for_each(|log| _ = append(log, &bytes).unwrap());
+                machine.effects.clock().sleep(WRITE / 5).await;
+            }
+            join_all(machine.logs.iter().map(|log| log.flush())).await;
+            assert_eq!(written(), before, "{shards} shards");
         });
     }
 }

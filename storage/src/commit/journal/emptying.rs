@@ -11,6 +11,7 @@ use runtime::Effects;
 
 use super::sequencer::{Turn, WHOLE};
 use crate::commit::commit_loop::start_flush;
+use crate::device::Device;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
 use crate::segment::tail::to_u64;
@@ -34,7 +35,7 @@ const RESERVE_PERCENT: [u64; 2] = [5, 20];
 /// The bounds on the unflushed bytes at which a segment is written.
 const FLUSH_BYTES: [u64; 2] = [128 << 10, 512 << 10];
 
-/// A journal is too small if a half has at least so many logs, and emptying it takes at least so many writes a second.
+/// A journal is too small if a half has at least so many logs, and emptying it takes at least so many writes a second or saturates the device.
 const CROWDED_LOGS: u64 = 64;
 const CROWDED_WRITES_PER_S: u64 = 200;
 
@@ -87,9 +88,10 @@ impl<E: Effects> Emptying<E> {
     }
 
     /// Whether a larger journal would save many writes, if the other shards have as many logs.
-    pub(super) fn is_crowded(&self) -> bool {
-        self.count * to_u64(self.turn.holders)
-            >= CROWDED_LOGS.max(times(self.turn.lasted, CROWDED_WRITES_PER_S))
+    pub(super) fn is_crowded(&self, device: &Device) -> bool {
+        let logs = self.count * to_u64(self.turn.holders);
+        logs >= CROWDED_LOGS
+            && (logs >= times(self.turn.lasted, CROWDED_WRITES_PER_S) || device.is_saturated())
     }
 
     /// Whether it has several times the logs that make a journal crowded.

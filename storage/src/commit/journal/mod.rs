@@ -50,6 +50,7 @@ use self::writer::{Event, Port};
 use crate::commit::commit_loop::{self, start_commit};
 use crate::commit::merging::Merger;
 use crate::commit::prewriting::start_prewrite;
+use crate::device::Device;
 use crate::log::Log;
 use crate::mutant::{Mutant, planted};
 use crate::segment::{LogSegment, page_up};
@@ -210,8 +211,8 @@ impl<E: Effects> Journal<E> {
     }
 
     /// Whether so many segments are being written to free a half that they should share their syncs.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.seat().emptying.borrow().as_ref().is_some_and(Emptying::is_crowded)
+    pub(crate) fn is_crowded(&self, device: &Device) -> bool {
+        self.seat().emptying.borrow().as_ref().is_some_and(|it| it.is_crowded(device))
     }
 
     pub(crate) fn note_flush(&self, bytes: u64) {
@@ -488,7 +489,7 @@ fn receive<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>) {
                 note_filled(filled);
             }
             Notice::Refused { kept } => {
-                if port.kind == SHARED && journal.is_crowded() {
+                if port.kind == SHARED && journal.is_crowded(&shard.dir.device) {
                     journal.seats[LARGE].prepare(shard);
                 }
                 seat.refusals.update(|refusals| refusals + 1);
@@ -497,10 +498,10 @@ fn receive<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>) {
             }
             Notice::Turned(turn) => {
                 let emptying = Emptying::new(shard, 2 * port.kind + turn.half, turn);
+                let is_crowded = emptying.is_crowded(&shard.dir.device);
                 // A backlog can fill one half quickly, and changing journals makes every log write once.
-                let is_lasting =
-                    journal.was_crowded.replace(emptying.is_crowded()) || emptying.is_overcrowded();
-                if port.kind == SHARED && emptying.is_crowded() && is_lasting {
+                let is_lasting = journal.was_crowded.replace(is_crowded) || emptying.is_overcrowded();
+                if port.kind == SHARED && is_crowded && is_lasting {
                     journal.seats[LARGE].prepare(shard);
                 }
                 seat.emptying.replace(Some(emptying));
@@ -579,9 +580,7 @@ fn finish<E: Effects>(shard: &Rc<StorageShard<E>>, port: &Port<E>, flight: Fligh
         if port.writer.debt.is_due(unflushed, shard.dir.device.appended_per_s()) {
             commit_loop::start_flush(&log);
         }
-        if log.log_end_offset() > durable_end {
-            log.queue_commit();
-        }
+        log.queue_if_pending();
         log.notify_durable(durable_end);
     }
     shard.commit_wake.notify_one();
