@@ -26,7 +26,6 @@ SUBJECTS = {
     "kafka": ("Kafka, no fsync", KafkaNode, {}),
     "kafka-fsync": ("Kafka, fsync per append", KafkaNode, {"log.flush.interval.messages": 1}),
     "millrace": ("Millrace, fsync before ack", Node, {}),
-    "full-cache": ("Millrace with a full cache", Node, {"millrace.read.cache.bytes.per.shard": 128 << 20}),
 }
 SETTINGS = {"log.segment.delete.delay.ms": 1000}
 # For what the run before has left to do in the background.
