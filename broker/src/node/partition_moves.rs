@@ -170,11 +170,11 @@ async fn move_here<E: Effects>(
     target.call(from, move |source| async move { source.replicas.prepare_handover(key).await }).await?;
     ensure!(controller_answers(target).await, "the controller does not answer");
     let began = target.effects.clock().now();
+    let Some(is_drained) = close_gates(target, (key.topic, key.partition)).await else {
+        anyhow::bail!("another replica is moving");
+    };
     let moved = async {
-        ensure!(
-            close_gates(target, (key.topic, key.partition)).await,
-            "earlier produce requests are still waiting"
-        );
+        ensure!(is_drained, "earlier produce requests are still waiting");
         let released =
             target.call(from, move |source| async move { release(&source, key, to).await }).await?;
         target.call_all(move |shard| async move { set_owner(&shard, key, to) }).await;

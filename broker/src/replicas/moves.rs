@@ -101,16 +101,17 @@ impl<E: Effects> ReplicaManager<E> {
         to: DirectoryId,
         ask: impl AsyncFn(Alteration) + 'static,
     ) {
-        self.move_replica_holding(key, to, ask, async |_| {});
+        self.move_replica_holding(key, to, ask, async |_| true);
     }
 
     /// As [`ReplicaManager::move_replica`]. A leader calls `gate` before and after the last step, so that its producers get no errors.
+    /// `gate` returns false if it cannot hold them back yet.
     pub(crate) fn move_replica_holding(
         self: &Rc<Self>,
         key: PartitionKey,
         to: DirectoryId,
         ask: impl AsyncFn(Alteration) + 'static,
-        gate: impl AsyncFn(AppendFlow) + 'static,
+        gate: impl AsyncFn(AppendFlow) -> bool + 'static,
     ) {
         if self.moves.wanted.borrow_mut().insert(key, to).is_some() {
             return;
@@ -165,7 +166,7 @@ impl<E: Effects> ReplicaManager<E> {
         partition: &Rc<Partition<E>>,
         to: DirectoryId,
         ask: &impl AsyncFn(Alteration),
-        gate: &impl AsyncFn(AppendFlow),
+        gate: &impl AsyncFn(AppendFlow) -> bool,
     ) -> anyhow::Result<()> {
         let (key, manager, source) = (partition.key(), self.logs.manager(to)?, &partition.log);
         let topic = self.image().topic_by_id(key.topic).cloned().context("the topic was deleted")?;
@@ -212,7 +213,10 @@ impl<E: Effects> ReplicaManager<E> {
         if !partition.leads() {
             return self.switch_to(copy, partition, &topic, ask).await;
         }
-        gate(AppendFlow::Hold).await;
+        while !gate(AppendFlow::Hold).await {
+            self.effects.clock().sleep(RECORD_PAUSE).await;
+            self.check_wanted(partition, to)?;
+        }
         // A producer whose batch is appended but not acknowledged would send it again.
         let (clock, began) = (self.effects.clock(), self.effects.clock().now());
         while partition.has_waiting_producers()

@@ -77,30 +77,25 @@ impl AppendGate {
     }
 }
 
-/// Close the gates of all shards for a partition, after any other move has opened them. Return whether all earlier requests have appended
-/// their batches in time. Either way, [`open_gates`] must follow.
+/// Close the gates of all shards for a partition. Return whether all earlier requests have appended their batches in time. Either way,
+/// [`open_gates`] must follow.
+///
+/// `None` if another move has the gates. That move may need new metadata, which is applied only after a move of a deleted partition has
+/// ended. So a caller that waits must keep checking that its own move is still wanted.
 pub(crate) async fn close_gates<E: Effects>(
     shard: &Rc<ShardServices<E>>,
     key: (TopicId, PartitionId),
-) -> bool {
-    let take = |first: Rc<ShardServices<E>>| async move {
-        let gate = &first.current.append_gate;
-        while gate.is_taken.replace(true) {
-            gate.opened.notified().await;
-        }
-    };
-    shard.call(0, take).await;
+) -> Option<bool> {
+    if shard.call(0, |first| async move { first.current.append_gate.is_taken.replace(true) }).await {
+        return None;
+    }
     let close = move |shard: Rc<ShardServices<E>>| async move {
         shard.current.append_gate.close(shard.effects.clock(), key).await
     };
-    !shard.call_all(close).await.contains(&false)
+    Some(!shard.call_all(close).await.contains(&false))
 }
 
 pub(crate) async fn open_gates<E: Effects>(shard: &Rc<ShardServices<E>>) {
     shard.call_all(|shard| async move { shard.current.append_gate.open() }).await;
-    let release = |first: Rc<ShardServices<E>>| async move {
-        first.current.append_gate.is_taken.set(false);
-        first.current.append_gate.opened.notify_all();
-    };
-    shard.call(0, release).await;
+    shard.call(0, |first| async move { first.current.append_gate.is_taken.set(false) }).await;
 }

@@ -100,8 +100,11 @@ async fn begin_move<E: Effects>(
         let ask = async move |alteration| ask_to_alter(&shard, key, alteration).await;
         replicas.move_replica_holding(key, directory, ask, async move |appends| match appends {
             // A batch that is still on its way gets a retriable error.
-            AppendFlow::Hold => _ = close_gates(&gates, (topic, partition)).await,
-            AppendFlow::Resume => open_gates(&gates).await,
+            AppendFlow::Hold => close_gates(&gates, (topic, partition)).await.is_some(),
+            AppendFlow::Resume => {
+                open_gates(&gates).await;
+                true
+            }
         });
         Ok(())
     });
