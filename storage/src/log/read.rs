@@ -624,6 +624,7 @@ impl<E: Effects> Log<E> {
         if segment.is_sealed() {
             self.shard.sealed_files.note(segment);
         } else {
+            self.close_backlog_files(segment);
             self.shard.note_unsealed_opened(self);
         }
     }

@@ -300,6 +300,16 @@ impl<E: Effects> LogSegment<E> {
         }
     }
 
+    /// Close the reader's file, and the writer's unless it has more to write; return whether both are closed.
+    pub(crate) fn close_if_written(&self) -> bool {
+        drop(self.reader.borrow_mut().take());
+        let is_written = self.is_durable() && self.state.borrow().prewriting_from.is_none();
+        if is_written {
+            drop(self.writer.borrow_mut().take());
+        }
+        is_written
+    }
+
     /// Close all files. Nobody may be about to write.
     pub(crate) fn close_files(&self) {
         drop(self.writer.borrow_mut().take());

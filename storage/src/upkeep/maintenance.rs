@@ -546,17 +546,22 @@ impl<E: Effects> Log<E> {
         }
         let mut all = true;
         for segment in self.state.borrow().unsealed() {
-            drop(segment.reader.borrow_mut().take());
-            if segment.is_durable() && segment.state.borrow().prewriting_from.is_none() {
-                drop(segment.writer.borrow_mut().take());
-            } else {
-                all = false;
-            }
+            all &= segment.close_if_written();
         }
         if !all {
             start_flush(self);
         }
         all
+    }
+
+    /// Close the files of the full segments that wait behind the next one to be sealed, except for the one just `opened`.
+    /// A log that rolls faster than the disk seals would otherwise hold a file for each.
+    pub(crate) fn close_backlog_files(&self, opened: &Rc<LogSegment<E>>) {
+        for full in self.state.borrow().to_seal.iter().skip(1) {
+            if !Rc::ptr_eq(&full.segment, opened) {
+                full.segment.close_if_written();
+            }
+        }
     }
 }
 

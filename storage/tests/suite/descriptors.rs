@@ -108,3 +108,24 @@ fn more_logs_than_there_are_descriptors_are_written_at_once() {
     });
     world.end();
 }
+
+#[test]
+fn a_log_that_rolls_faster_than_it_is_sealed_keeps_few_files_open() {
+    const SEGMENTS: usize = 200;
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.block_on(async {
+        let options = LogManagerOptions { sealed_open_max: 2, ..Default::default() };
+        let broker = start(node.clone(), options).await.unwrap();
+        let config = LogConfig { segment_bytes: 10_000, retention_ms: None, ..LogConfig::default() };
+        let log = broker.log(0, &config).await;
+        let mut most = 0;
+        for index in 0..SEGMENTS {
+            append_durably(&log, &batch(index.try_into().unwrap(), 1, 9_000, 1_000)).await;
+            most = most.max(world.disk("a").open_files());
+        }
+        assert!(most <= 12, "{most} files were open while writing");
+        broker.stop().await;
+    });
+    world.end();
+}
