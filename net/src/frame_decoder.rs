@@ -38,6 +38,8 @@ pub struct FrameDecoder {
     frame_bytes: usize,
     /// What the lent buffer held, and the room it had.
     lent: (usize, usize),
+    /// From this size on, a frame gets a buffer of its own.
+    large_bytes: usize,
 }
 
 impl FrameDecoder {
@@ -47,7 +49,14 @@ impl FrameDecoder {
     pub fn new(size_max: usize, read_bytes_max: usize) -> Self {
         let read_bytes_max = read_bytes_max.max(READ_BYTES_MIN);
         let buffer = BytesMut::new();
-        Self { buffer, size_max, read_bytes: READ_BYTES_MIN, read_bytes_max, frame_bytes: 0, lent: (0, 0) }
+        let (read_bytes, large_bytes) = (READ_BYTES_MIN, LARGE_FRAME_BYTES);
+        Self { buffer, size_max, read_bytes, read_bytes_max, frame_bytes: 0, lent: (0, 0), large_bytes }
+    }
+
+    /// Receive frames of up to twice the largest receive into one reused buffer. This suits frames of varying size that are dropped before
+    /// the next receive: a buffer of their own would seldom fit, and cost another receive and a copy.
+    pub fn reuse_buffer(&mut self) {
+        self.large_bytes = LARGE_FRAME_BYTES.max(2 * self.read_bytes_max);
     }
 
     /// The next whole frame, without its size, or `None` when more bytes are needed first.
@@ -60,7 +69,7 @@ impl FrameDecoder {
         self.buffer.advance(SIZE_BYTES);
         self.frame_bytes = (self.frame_bytes - self.frame_bytes / 16).max(SIZE_BYTES + size);
         let frame = self.buffer.split_to(size).freeze();
-        if size >= LARGE_FRAME_BYTES && self.buffer.len() <= size / 16 {
+        if size >= self.large_bytes && self.buffer.len() <= size / 16 {
             // Else its memory would stay for the few bytes behind it, or for the next receive, however soon the frame is let go.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
@@ -81,13 +90,13 @@ impl FrameDecoder {
     /// is made for one at a time, so that each one lies in a buffer of its own and is not moved.
     #[must_use]
     pub fn wanted(&self) -> usize {
-        let large = self.frame_bytes >= LARGE_FRAME_BYTES;
+        let large = self.frame_bytes >= self.large_bytes;
         let Ok(Some(size)) = self.announced_size() else {
             return if large { self.frame_bytes.min(UNSEEN_BYTES_MAX) } else { self.read_bytes };
         };
         let missing = (size + SIZE_BYTES).saturating_sub(self.buffer.len());
         let room = missing.min(self.buffer.len().max(UNSEEN_BYTES_MAX));
-        if large && size >= LARGE_FRAME_BYTES { room } else { room.max(self.read_bytes) }
+        if large && size >= self.large_bytes { room } else { room.max(self.read_bytes) }
     }
 
     /// The size of the next frame, when it has begun to arrive and can be.
@@ -107,12 +116,15 @@ impl FrameDecoder {
             self.next_frame_bytes().is_some_and(|size| self.buffer.len() + wanted < SIZE_BYTES + size);
         let mut buffer = std::mem::take(&mut self.buffer);
         let room = buffer.capacity() - buffer.len();
-        if self.frame_bytes >= LARGE_FRAME_BYTES {
+        if self.frame_bytes >= self.large_bytes {
             // A frame that must grow again fills its buffer first. Otherwise every receive would copy all of it.
             if room < wanted && (room == 0 || !grows_again) {
                 // Exactly as much as is wanted: what else a receive would bring belongs to the next frame.
                 buffer = with_exact_space(buffer, wanted);
             }
+        } else if self.frame_bytes >= LARGE_FRAME_BYTES && buffer.is_empty() {
+            // Starts again at the front, if all frames are dropped.
+            buffer.reserve(self.read_bytes_max.max(self.frame_bytes).min(room_max));
         } else if wanted > self.read_bytes || room < self.read_bytes / 4 {
             // Else a nearly full buffer is used up first: it saves an allocation for small requests. Not when a large
             // frame waits, whose part would move twice.
@@ -212,6 +224,26 @@ const UNSEEN_BYTES_MAX: usize = 1 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reused_buffer_takes_each_frame_of_varying_size_in_one_receive_and_in_the_same_place() {
+        let mut decoder = FrameDecoder::new(1 << 20, 256 << 10);
+        decoder.reuse_buffer();
+        let frame = |size: usize| [&u32::try_from(size).unwrap().to_be_bytes()[..], &vec![7; size]].concat();
+        decoder.receive_copy(&frame(64_000));
+        decoder.next_frame().unwrap().unwrap();
+        let mut places = Vec::new();
+        for size in [64_000, 70, 130_000, 64_100, 200_000, 64_000] {
+            let mut buffer = decoder.take_buffer(usize::MAX);
+            assert!(buffer.capacity() >= SIZE_BYTES + size, "{size}");
+            buffer.extend_from_slice(&frame(size));
+            decoder.received(buffer);
+            let received = decoder.next_frame().unwrap().unwrap();
+            assert_eq!(received.len(), size);
+            places.push(received.as_ptr());
+        }
+        assert_eq!(places[3..], [places[1]; 3]);
+    }
 
     fn frame(content: &[u8]) -> Vec<u8> {
         let mut bytes = u32::try_from(content.len()).unwrap().to_be_bytes().to_vec();

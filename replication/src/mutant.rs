@@ -74,6 +74,8 @@ model::mutants! {
     KeepsRoom,
     /// Give back the room of records before they are in their log.
     GivesRoomEarly,
+    /// Start the delay of a deferred report again each time that it is checked.
+    DefersAgain,
     /// Decide before all that earlier leaders have committed is applied.
     LeadsBeforeOwnTerm,
     /// Let peers of the quorum have promises that are not durable yet.

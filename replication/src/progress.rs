@@ -95,11 +95,8 @@ impl Replication<'_> {
             Durability::QuorumFsync => {
                 let too_few = usize::from(planted(Mutant::CountsOneTooFew));
                 let wanted = self.copies - too_few;
-                counted
-                    .iter()
-                    .filter_map(|node| self.durable_end(*node))
-                    .filter(|end| self.holders(counted, *end) >= wanted)
-                    .max()
+                let ends = counted.iter().filter_map(|node| self.durable_end(*node));
+                ends.filter(|end| wanted <= 1 || self.holders(counted, *end) >= wanted).max()
             }
         }
     }

@@ -30,8 +30,10 @@ thread_local! {
 }
 
 const fn class_of(layout: Layout) -> Option<usize> {
-    let class = (layout.size() + STEP - ALIGN - 1) / STEP;
-    if class < CLASSES && layout.align() <= ALIGN { Some(class) } else { None }
+    if layout.size() > (CLASSES - 1) * STEP + ALIGN || layout.align() > ALIGN {
+        return None;
+    }
+    Some((layout.size() + STEP - ALIGN - 1) / STEP)
 }
 
 const fn layout_of(class: usize) -> Layout {

@@ -233,7 +233,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let StartedRequest { turn, frame } = request;
         let bytes = frame.len();
         let grant = self.memory.arrived(bytes);
-        let started = self.shard.effects.clock().now();
+        let started = self.shard.effects.clock().recently();
         if let Some(listener) = self.sasl.as_ref().filter(|_| !self.is_in_session(&frame)) {
             let screened = Box::pin(self.screen(listener, &frame)).await;
             if let Screened::Handled(reply, closing) =

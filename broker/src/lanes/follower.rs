@@ -5,16 +5,19 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, join4, select};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use model::{LeaderEpoch, NodeId, Offset};
 use replication::lane::{
-    FollowerFrame, Greeting, LeaderFrame, PartitionKey, Received, Receiver, Watermarks, decode, encode,
+    Deferral, FollowerFrame, Greeting, LeaderFrame, PartitionKey, Received, Receiver, Watermarks, decode,
+    encode,
 };
-use replication::{Input, MalformedFrame};
+use replication::{Durability, Input, MalformedFrame};
 use runtime::sync::Notify;
 use runtime::{Clock, Effects, Monotonic};
 use storage::AppendError;
@@ -225,6 +228,7 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let room = u32::try_from(share).unwrap_or(u32::MAX).clamp(*ROOM_BYTES.start(), *ROOM_BYTES.end());
         // What is written at once holds up the writes of others.
         let room = if lane.route.is_in_sync { room } else { room.min(CATCH_UP_ROOM_BYTES) };
+        connection.reuse_buffer();
         let follower = Self {
             lane,
             connection,
@@ -247,7 +251,9 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
         let talk = select(Box::pin(follower.hear()), Box::pin(follower.speak(greeting)));
         let upkeep =
             join4(follower.attach_again(), follower.delete(), follower.ping(), follower.store_producers());
-        let ended = select(talk, Box::pin(upkeep)).await;
+        // With a waker of its own, it is not polled for every frame.
+        let mut upkeep = FuturesUnordered::from_iter([upkeep]);
+        let ended = select(talk, upkeep.next()).await;
         follower.connection.end();
         match ended {
             Either::Left((talk, _)) => talk.factor_first().0.err().unwrap_or(LaneEnd::Done),
@@ -258,17 +264,36 @@ impl<'a, E: Effects, D: Dial<E>> Follower<'a, E, D> {
     /// Tell the leader what is new, for all partitions together.
     async fn speak(&self, greeting: Greeting) -> Result<(), LaneEnd> {
         self.connection.send(vec![encode(&greeting), Bytes::from_static(FEATURES)]).await?;
+        let clock = self.lane.replicas.effects().clock();
+        let (mut deferral, mut deferred_until) = (Deferral::PROGRESS, None);
         while !self.lane.partitions.borrow().is_empty() {
-            let changed = self.lane.changes.next().await;
+            let changed = pin!(self.lane.changes.next());
+            let changed = match deferred_until {
+                Some(until) => clock.finish_by(until, changed).await.unwrap_or_default(),
+                None => changed.await,
+            };
             if self.lane.changes.is_closed() {
                 break;
             }
             let mut frames = mem::take(&mut *self.answers.borrow_mut());
-            frames.extend(changed.into_iter().filter_map(|key| self.look_at(key)));
+            frames.extend(changed.iter().filter_map(|key| self.look_at(*key)));
+            let can_wait = frames.is_empty()
+                && self.receiver.borrow().can_defer_progress()
+                && changed.iter().all(|key| self.acknowledges_after_sync(*key));
+            deferred_until = deferral.hold(can_wait, clock.recently().0).map(Monotonic);
+            if deferred_until.is_some() {
+                continue;
+            }
             frames.extend(self.receiver.borrow_mut().take_progress());
             self.connection.send_all(frames.iter().map(|frame| vec![encode(frame)])).await?;
         }
         Ok(())
+    }
+
+    fn acknowledges_after_sync(&self, key: PartitionKey) -> bool {
+        self.lane.replicas.hosted(key.topic, key.partition).is_some_and(|partition| {
+            partition.look_at_replica(|replica| replica.config().durability != Durability::Kafka)
+        })
     }
 
     /// Attach or detach a partition if that is due; else note how far it is.

@@ -9,11 +9,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_util::future::{Either, FutureExt, join_all, select};
 use replication::lane::{
-    FollowerFrame, Greeting, LeaderFrame, PartitionKey, Piece, Read, Sender, decode, encode,
+    Deferral, FollowerFrame, Greeting, LeaderFrame, PartitionKey, Piece, Read, Sender, decode, encode,
 };
 use replication::{Input, MalformedFrame};
 use runtime::sync::Notify;
-use runtime::{Clock, Effects};
+use runtime::{Clock, Effects, Monotonic};
 
 use super::connection::{PING_INTERVAL, receive};
 use super::{LaneEnd, producers};
@@ -252,6 +252,7 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
     async fn speak(&self) -> Result<Infallible, LaneEnd> {
         let replicas = self.shard.replicas();
         let (clock, mut throttled_until) = (replicas.effects().clock(), None);
+        let mut deferral = Deferral::WATERMARKS;
         loop {
             self.is_woken.set(false);
             throttled_until = throttled_until.filter(|until| clock.now() < *until);
@@ -268,8 +269,16 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                 frames.push([vec![encode(&LeaderFrame::Records(pieces))], batches].concat());
             }
             // Behind the records: a follower believes no high watermark beyond the end of its log.
-            let watermarks = self.sender.borrow_mut().take_watermarks().map(without_body);
-            frames.extend(self.answers.take().into_iter().chain(watermarks).map(|(frame, body)| {
+            let mut others = self.answers.take();
+            let can_wait = frames.is_empty()
+                && others.is_empty()
+                && self.sender.borrow().can_defer_watermarks()
+                && !replicas.config().reads_from_racks();
+            let deferred_until = deferral.hold(can_wait, clock.recently().0).map(Monotonic);
+            if deferred_until.is_none() {
+                others.extend(self.sender.borrow_mut().take_watermarks().map(without_body));
+            }
+            frames.extend(others.into_iter().map(|(frame, body)| {
                 if body.is_empty() { vec![encode(&frame)] } else { vec![encode(&frame), body] }
             }));
             self.connection.send_all(frames).await?;
@@ -278,7 +287,7 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                     self.wake.notified().await;
                 }
             });
-            match throttled_until {
+            match throttled_until.into_iter().chain(deferred_until).min() {
                 Some(until) => drop(clock.finish_by(until, woken).await),
                 None => woken.await,
             }

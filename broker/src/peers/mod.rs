@@ -56,6 +56,9 @@ pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
 /// Frames larger than any of a broker that asks to be let in.
 const SMALL_FRAME_BYTES_MAX: usize = 64 << 10;
 
+/// Up to this size, frames are copied into one buffer, which is cheaper to send than a list.
+const JOINED_BYTES_MAX: usize = 4 << 10;
+
 /// How long a broker may take nothing of what it is sent.
 const SEND_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -206,7 +209,12 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         self.decoder.replace(decoder);
     }
 
-    /// Send one frame, whose parts are not copied.
+    /// See [`FrameDecoder::reuse_buffer`].
+    pub(crate) fn reuse_buffer(&self) {
+        self.decoder.borrow_mut().reuse_buffer();
+    }
+
+    /// Send one frame. The parts of a large one are not copied.
     ///
     /// # Errors
     /// The connection is gone, or the other side takes nothing.
@@ -233,6 +241,9 @@ impl<E: Effects, T: Transport<E>> PeerConnection<E, T> {
         }
         if parts.is_empty() {
             return Ok(());
+        }
+        if length <= JOINED_BYTES_MAX {
+            parts = vec![parts.concat().into()];
         }
         let clock = self.effects.clock();
         let patience = || clock.sleep(SEND_PATIENCE);

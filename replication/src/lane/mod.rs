@@ -12,12 +12,14 @@
 //! [`Sender`] and [`Receiver`] decide; reading and writing logs, sockets and the durability rule ([`crate::PartitionReplica`]) are
 //! others' work. What stands on the wire is in `frame.rs`.
 
+mod deferral;
 mod frame;
 mod log_extent;
 mod receiver;
 mod sender;
 
 pub use crate::link::{decode, encode};
+pub use deferral::Deferral;
 pub use frame::{Acked, FollowerFrame, Greeting, Handle, LeaderFrame, PartitionKey, Piece, Watermarks};
 pub use log_extent::LogExtent;
 pub use receiver::{Received, Receiver};

@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use model::{LeaderEpoch, Offset};
 
+use super::deferral::BULK_BYTES;
 use super::{Acked, FollowerFrame, Handle, LeaderFrame, LogExtent, PartitionKey, Watermarks};
 use crate::mutant::{Mutant, planted};
 use crate::{Input, MalformedFrame};
+
+/// A deferred report withholds at most this part of the credit, so that the leader can keep sending.
+const WITHHELD_SHARE: u32 = 8;
 
 /// What a frame has for a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +41,12 @@ pub struct Receiver {
     room: u32,
     /// Replicas that have moved since the leader was last told.
     moved: BTreeSet<Handle>,
+    /// One of them has more to report than a longer log.
+    is_urgent: bool,
+    /// Replicas whose last report had records that were not durable. Each will report again after its sync.
+    syncing: BTreeSet<Handle>,
+    /// The most credit that a deferred report may withhold.
+    withheld_max: u32,
 }
 
 #[derive(Debug)]
@@ -60,6 +70,9 @@ impl Receiver {
             handles: BTreeMap::new(),
             room: 0,
             moved: BTreeSet::new(),
+            is_urgent: false,
+            syncing: BTreeSet::new(),
+            withheld_max: room / WITHHELD_SHARE,
         }
     }
 
@@ -159,9 +172,17 @@ impl Receiver {
             && (attachment.is_compared || planted(Mutant::ReportsUncompared))
             && attachment.at != at
         {
+            self.is_urgent |= attachment.at.is_none_or(|(_, before)| before != durable_end);
             attachment.at = at;
             self.moved.insert(*handle);
         }
+    }
+
+    /// Whether the next report can wait for the one after a sync that is already pending. It then says only that more records are in
+    /// memory, which acknowledges nothing before a majority has synced them. That does not hold for `durability=kafka`.
+    #[must_use]
+    pub fn can_defer_progress(&self) -> bool {
+        !self.is_urgent && !self.syncing.is_empty() && (BULK_BYTES..=self.withheld_max).contains(&self.room)
     }
 
     /// Tell the leader what is new: once per turn of the shard, for all partitions together.
@@ -170,9 +191,15 @@ impl Receiver {
             .into_iter()
             .filter_map(|handle| {
                 let (log_end, durable_end) = self.attached.get(&handle)?.at?;
+                if durable_end < Some(log_end) {
+                    self.syncing.insert(handle);
+                } else {
+                    self.syncing.remove(&handle);
+                }
                 Some(Acked { handle, log_end, durable_end })
             })
             .collect();
+        self.is_urgent = false;
         let room = std::mem::take(&mut self.room);
         self.offered += i64::from(room);
         (room > 0 || !acked.is_empty()).then_some(FollowerFrame::Progress { room, acked })
@@ -182,6 +209,7 @@ impl Receiver {
         let handle = self.handles.remove(&key)?;
         self.attached.remove(&handle);
         self.moved.remove(&handle);
+        self.syncing.remove(&handle);
         Some(handle)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 
+use super::deferral::BULK_BYTES;
 use super::{Acked, Handle, LeaderFrame, LogExtent, PartitionKey, Piece, Watermarks};
 use crate::mutant::{Mutant, planted};
 use crate::{AttachAt, Input};
@@ -77,6 +78,8 @@ pub struct Sender {
     reading: usize,
     /// Whose watermarks have moved since they were last told.
     untold: BTreeSet<Handle>,
+    /// The size of the last piece that was read.
+    last_piece_bytes: u32,
 }
 
 #[derive(Debug)]
@@ -117,6 +120,7 @@ impl Sender {
             due: VecDeque::new(),
             reading: 0,
             untold: BTreeSet::new(),
+            last_piece_bytes: 0,
         }
     }
 
@@ -267,6 +271,7 @@ impl Sender {
         let bytes = u32::try_from(bytes).expect("no more than was asked for, or one batch");
         followed.sent = end;
         self.room -= i64::from(bytes);
+        self.last_piece_bytes = bytes;
         self.untold.remove(&read.handle);
         let piece = Piece { handle: read.handle, bytes, watermarks: followed.watermarks };
         self.wake(read.handle);
@@ -278,6 +283,12 @@ impl Sender {
         self.reading -= 1;
         self.detach(read.handle)?;
         Some(LeaderFrame::Refused { handle: read.handle, epoch })
+    }
+
+    /// Whether there are new watermarks that can wait for the next records, unless consumers read from the follower.
+    #[must_use]
+    pub fn can_defer_watermarks(&self) -> bool {
+        !self.untold.is_empty() && self.last_piece_bytes >= BULK_BYTES
     }
 
     /// Tell the follower of logs that are committed further, if anything has not been told beside records.

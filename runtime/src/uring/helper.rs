@@ -153,9 +153,11 @@ impl Helper {
                 }
             };
             // All of them: the first may give up before it takes the free place.
-            let waiting = std::mem::take(&mut queue.waiting);
+            let waiting = (!queue.waiting.is_empty()).then(|| std::mem::take(&mut queue.waiting));
             drop(queue);
-            waiting.into_values().for_each(Waker::wake);
+            if let Some(waiting) = waiting {
+                waiting.into_values().for_each(Waker::wake);
+            }
             // A panic of a job reaches the one who waits, as an error, because the job's answer is dropped.
             let _reported = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
         }

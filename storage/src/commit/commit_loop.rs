@@ -52,7 +52,7 @@ pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
         }
         if journal::is_due(&shard) {
             let clock = shard.effects.clock();
-            let deadline = shard.journal.merger.borrow().holds_until(clock.now());
+            let deadline = shard.journal.merger.borrow().holds_until(clock.recently());
             if let Some(deadline) = deadline {
                 clock.finish_by(deadline, pin!(shard.commit_wake.notified())).await;
                 continue;
@@ -330,7 +330,7 @@ async fn write_pages<E: Effects>(
     }
     let clock = log.shard.effects.clock();
     log.shard.stats.borrow_mut().writes_in_flight += 1;
-    let mut started = clock.now();
+    let mut started = clock.recently();
     let is_in_round = mode == WriteMode::Durable && syncs_in_round(&log.shard, purpose);
     let (mut written, named) = {
         let writing =
@@ -350,7 +350,7 @@ async fn write_pages<E: Effects>(
         started = started + clock.now().since(ended);
         written = file.sync().await;
     }
-    let ended = clock.now();
+    let ended = clock.recently();
     if purpose == Purpose::Commit {
         log.shard.note_commit_write(started, ended);
         if mode == WriteMode::Durable {

@@ -23,6 +23,7 @@ mod damaged_groups;
 mod damaged_metadata;
 mod damaged_replicas;
 mod deferred_logs;
+mod deferred_reports;
 mod departures;
 mod elections;
 mod empty_answers;

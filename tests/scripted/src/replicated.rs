@@ -24,7 +24,7 @@ use runtime::{Clock, Effects};
 
 use crate::harness::{Broker, Client};
 
-const TOPIC: Uuid = Uuid([7; 16]);
+pub(crate) const TOPIC: Uuid = Uuid([7; 16]);
 pub(crate) const NODES: std::ops::RangeInclusive<i32> = 1..=3;
 
 pub(crate) fn name(node: i32) -> String {
@@ -74,6 +74,7 @@ pub(crate) struct Cluster {
     requests: Requests,
     config: ReplicaConfig,
     shards: usize,
+    has_rack_readers: bool,
 }
 
 impl Cluster {
@@ -84,6 +85,16 @@ impl Cluster {
 
     /// The same with this `min.insync.replicas`.
     pub(crate) async fn start_with(world: SimWorld, shards: usize, min_insync_replicas: usize) -> Self {
+        Self::start_selecting(world, shards, min_insync_replicas, true).await
+    }
+
+    /// The same, with or without a `replica.selector.class` that sends consumers to followers.
+    pub(crate) async fn start_selecting(
+        world: SimWorld,
+        shards: usize,
+        min_insync_replicas: usize,
+        has_rack_readers: bool,
+    ) -> Self {
         let config = ReplicaConfig::new(min_insync_replicas, Durability::default());
         let mut cluster = Self {
             world,
@@ -94,6 +105,7 @@ impl Cluster {
             requests: Requests::default(),
             config,
             shards,
+            has_rack_readers,
         };
         for node in NODES {
             cluster.start_broker(node).await;
@@ -114,6 +126,8 @@ impl Cluster {
         }
         let (id, min) = (node.to_string(), self.config.min_insync_replicas().to_string());
         let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+        let selector =
+            if self.has_rack_readers { selector } else { "org.apache.kafka.common.replica.LeaderSelector" };
         let settings =
             [("node.id", &id[..]), ("min.insync.replicas", &min), ("replica.selector.class", selector)];
         let broker = Broker::start(effects.clone(), self.shards, &settings).await;

@@ -373,7 +373,7 @@ pub(crate) fn commit<E: Effects>(shard: &Rc<StorageShard<E>>) {
 }
 
 fn commit_lane<E: Effects>(shard: &Rc<StorageShard<E>>, lane: &mut Vec<Rc<Log<E>>>) {
-    let (journal, now) = (&shard.journal, shard.effects.clock().now());
+    let (journal, now) = (&shard.journal, shard.effects.clock().recently());
     if journal.seat().in_flight.borrow().is_empty() {
         journal.active.set(wanted(shard));
     }
