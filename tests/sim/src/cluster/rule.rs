@@ -310,8 +310,18 @@ impl Rule {
                 seen.acknowledged = Some(Acknowledged { end, epoch: last, by });
             }
         }
-        seen.replicas.insert(directory, now);
+        let is_first_look = seen.replicas.insert(directory, now).is_none_or(|before| before.life != life);
         let (key, image) = (partition.key(), self.image());
+        // A power cut just after a move can hide that the original was deleted. It says nothing about a later copy in that directory.
+        if is_first_look
+            && let Some(record) = image.partition(key).map(|it| it.record())
+            && record.replicas.get(&life.0) == Some(&directory)
+            && let Some(broker) = image.broker(life.0)
+        {
+            self.partitions.entry(key).or_default().replicas.retain(|other, it| {
+                it.life == life || !broker.directories.contains(other) || record.durable.among.contains(other)
+            });
+        }
         self.records.entry(key).or_insert_with(|| image.partition(key).map(|it| it.record()));
         self.check_acknowledged(key)
     }
