@@ -491,7 +491,8 @@ impl<E: Effects> Log<E> {
             return Ok(None);
         }
         let (path, file) = (segment.path("log"), self.file_to_read(segment).await?);
-        let scan = Scan::new(&self.shard.effects, &file, &path, self.readable_end(segment));
+        let scan =
+            Scan::new(&self.shard.effects, &file, &path, self.readable_end(segment), segment.next_offset());
         let fresh: LogSegment<E> = LogSegment::new(Rc::clone(&self.dir), segment.base, 0);
         let interval = self.config().index_interval_bytes;
         let (mut place, mut due, mut in_line) = (None, segment.base, true);

@@ -76,7 +76,7 @@ impl<E: Effects> Log<E> {
         };
         let (path, file) = (segment.path("log"), self.file_to_read(segment).await?);
         let (mut found, mut larger) = (false, false);
-        let scan = Scan::new(&self.shard.effects, &file, &path, end.max(behind));
+        let scan = Scan::new(&self.shard.effects, &file, &path, end.max(behind), segment.next_offset());
         let walk = scan.batches(position, segment.base, |batch| {
             let holds = (batch.base_offset()..batch.next_offset()).contains(&offset);
             found |= holds && batch.max_timestamp() == timestamp;
@@ -92,7 +92,7 @@ impl<E: Effects> Log<E> {
         let (path, file) = (segment.path("log"), self.file_to_read(segment).await?);
         let size = segment.state.borrow().durable_size;
         let mut largest = (-1, segment.base);
-        let scan = Scan::new(&self.shard.effects, &file, &path, size);
+        let scan = Scan::new(&self.shard.effects, &file, &path, size, segment.next_offset());
         let walk = scan.batches(0, segment.base, |batch| {
             if batch.max_timestamp() > largest.0 {
                 largest = (batch.max_timestamp(), batch.last_offset());

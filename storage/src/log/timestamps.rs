@@ -93,7 +93,7 @@ impl<E: Effects> Log<E> {
         let (path, file) = (segment.path("log"), self.file_to_read(segment).await?);
         let size = segment.state.borrow().durable_size;
         let mut largest = None;
-        let scan = Scan::new(&self.shard.effects, &file, &path, size);
+        let scan = Scan::new(&self.shard.effects, &file, &path, size, segment.next_offset());
         let walk = scan.batches(0, segment.base, |batch| {
             let timestamp = batch.max_timestamp();
             if batch.record_count() > 0 && largest.is_none_or(|(known, _)| timestamp > known) {

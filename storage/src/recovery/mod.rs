@@ -696,7 +696,7 @@ impl<E: Effects> Log<E> {
         let path = segment.path("log");
         let file = self.file_to_read(segment).await?;
         let (size, next) = (segment.size(), segment.next_offset());
-        let scan = Scan::new(&self.shard.effects, &file, &path, size);
+        let scan = Scan::new(&self.shard.effects, &file, &path, size, next);
         let index = self.shard.read_whole(&segment.path("index"), SIDE_FILE_BYTES_MAX).await?;
         let times = self.shard.read_whole(&segment.path("timeindex"), SIDE_FILE_BYTES_MAX).await?;
         segment.check_replaced()?;

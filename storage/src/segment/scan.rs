@@ -73,8 +73,15 @@ pub(crate) struct Scan<'a, E: Effects> {
 }
 
 impl<'a, E: Effects> Scan<'a, E> {
-    pub(crate) const fn new(effects: &'a E, file: &'a FileOf<E>, path: &'a Path, length: u64) -> Self {
-        Self { effects, file, path, length, patient: false, gaps: true, known_end: Offset(i64::MAX) }
+    /// A scan of a segment whose offsets end at `known_end`. That exposes a damaged offset in its last batch.
+    pub(crate) const fn new(
+        effects: &'a E,
+        file: &'a FileOf<E>,
+        path: &'a Path,
+        length: u64,
+        known_end: Offset,
+    ) -> Self {
+        Self { effects, file, path, length, patient: false, gaps: true, known_end }
     }
 
     /// A scan whose reads wait for memory. Only for who holds none meanwhile: others may wait for that.
@@ -88,7 +95,7 @@ impl<'a, E: Effects> Scan<'a, E> {
         self
     }
 
-    /// The same scan of a log's last segment, which is known to reach `end`.
+    /// The same scan of a segment that is known to reach `end`.
     pub(crate) const fn with_known_end(mut self, end: Offset) -> Self {
         self.known_end = end;
         self

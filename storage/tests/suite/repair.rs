@@ -176,6 +176,34 @@ fn every_byte_is_verified_and_restored() {
 }
 
 #[test]
+fn an_index_is_not_rebuilt_from_a_damaged_offset() {
+    // The last of three batches has an index entry, and the last of four has none.
+    for batches in [3, 4] {
+        for (batch, byte, change) in (0..batches).flat_map(|it| [(it, 4, 0x10), (it, 7, 0x10), (it, 7, 0x31)])
+        {
+            in_world(None, async |world| {
+                let mut settings = config(false);
+                settings.segment_bytes = (batches * BATCH_BYTES + 40).try_into().unwrap();
+                let ((a, log), (_b, other)) =
+                    (open(world, "a", false).await, filled(world, "b", false).await);
+                log.set_config(settings);
+                write(&log, 0..RECORDS).await;
+                a.stop().await;
+                world.kill("a");
+                let mut file = world.disk("a").read(segment(0)).unwrap();
+                assert_eq!(file.len(), batches * BATCH_BYTES);
+                file[batch * BATCH_BYTES + byte] ^= change;
+                world.disk("a").set_content(segment(0), file);
+                let (_a, log) = open(world, "a", false).await;
+                assert_eq!(scrub(&log).await.0, 1);
+                log.repair(&Others(&[Some(&other)])).await.unwrap();
+                assert!(stored(world, "a") == stored(world, "b"), "{batches} {batch} {byte} {change}");
+            });
+        }
+    }
+}
+
+#[test]
 fn replicas_that_are_damaged_in_neighboring_batches_repair_each_other() {
     in_world(None, async |world| {
         let ((_a, a), (_b, b)) = (filled(world, "a", false).await, filled(world, "b", false).await);
