@@ -27,11 +27,14 @@ pub(super) async fn check(stage: &Stage, brokers: &[Rc<Node>]) -> Result<(), Bro
     let clock = stage.world.clock();
     let deadline = clock.now() + TIME_MAX;
     loop {
+        // On a slow disk one comparison can outlast the deadline, and meet a replica in the last step of a move.
+        let is_last = clock.now() >= deadline;
         match compare_all(brokers).await {
             Ok(()) => return Ok(()),
-            Err(what) if clock.now() >= deadline => return Err(Broken { invariant: "replicas", what }),
-            Err(_) => clock.sleep_until(clock.now() + PAUSE).await,
+            Err(what) if is_last => return Err(Broken { invariant: "replicas", what }),
+            Err(what) => stage.oracle.tell(|| format!("the replicas differ: {what:.200}")),
         }
+        clock.sleep(PAUSE).await;
     }
 }
 
