@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{NodeId, Offset, PartitionId, RecordBatchBuilder};
-use replication::{Mutant, plant};
+use replication::{Durability, Mutant, ReplicaConfig, plant};
 use runtime::Clock;
-use runtime::sim::Latency;
+use runtime::sim::{Latency, SimWorld};
 
 use crate::harness::in_world;
 use crate::records::{produced, send_produce};
@@ -27,8 +27,14 @@ fn batch(bytes: usize) -> Bytes {
 }
 
 /// Start a cluster whose writes take `write`, and append enough for its logs to be open and prewritten.
-async fn warm_cluster(world: runtime::sim::SimWorld, has_rack_readers: bool, write: Duration) -> Cluster {
-    let mut cluster = Cluster::start_selecting(world, 1, 2, has_rack_readers).await;
+async fn warm_cluster(
+    world: SimWorld,
+    durability: Durability,
+    has_rack_readers: bool,
+    write: Duration,
+) -> Cluster {
+    let mut cluster =
+        Cluster::start_selecting(world, 1, ReplicaConfig::new(2, durability), has_rack_readers).await;
     cluster.pass(millis(300)).await;
     let hop = Duration::from_micros(50);
     cluster.world.set_net_delay(Latency { min: hop, max: hop });
@@ -45,7 +51,7 @@ async fn warm_cluster(world: runtime::sim::SimWorld, has_rack_readers: bool, wri
 /// How many different log ends of node 3 its leader sees, and how many high watermarks node 3 sees, while batches arrive every 0.4 ms.
 fn reports(bytes: usize, has_rack_readers: bool) -> (usize, usize) {
     in_world(1, async |world| {
-        let mut cluster = warm_cluster(world, has_rack_readers, millis(4)).await;
+        let mut cluster = warm_cluster(world, Durability::QuorumFsync, has_rack_readers, millis(4)).await;
         let mut client = cluster.client(1).await;
         let [leader, follower] =
             [1, 3].map(|node| cluster.running[&node].shard.replicas.hosted(TOPIC, PartitionId(0)).unwrap());
@@ -81,9 +87,9 @@ fn a_follower_that_serves_consumers_gets_watermarks_at_once() {
 }
 
 /// The slowest acknowledgement of batches that are sent one at a time, while the disk of one follower does nothing.
-fn slowest_beside_a_stalled_disk(bytes: usize) -> Duration {
+fn slowest_beside_a_stalled_disk(durability: Durability, bytes: usize) -> Duration {
     in_world(1, async |world| {
-        let cluster = warm_cluster(world, false, Duration::from_micros(100)).await;
+        let cluster = warm_cluster(world, durability, false, Duration::from_micros(100)).await;
         let (mut client, clock) = (cluster.client(1).await, cluster.world.clock());
         cluster.world.disk(&name(3)).stall(Duration::from_secs(20));
         let mut slowest = Duration::ZERO;
@@ -99,10 +105,16 @@ fn slowest_beside_a_stalled_disk(bytes: usize) -> Duration {
 
 #[test]
 fn a_stalled_disk_of_one_follower_delays_bulk_writes_by_two_milliseconds_at_most() {
-    let (small, bulk) = (slowest_beside_a_stalled_disk(SMALL), slowest_beside_a_stalled_disk(BULK));
+    let [small, bulk] = [SMALL, BULK].map(|it| slowest_beside_a_stalled_disk(Durability::QuorumFsync, it));
     assert!(small < millis(1) && bulk < millis(3), "{small:?}, {bulk:?}");
     plant(Some(Mutant::DefersAgain));
-    let planted = slowest_beside_a_stalled_disk(BULK);
+    let planted = slowest_beside_a_stalled_disk(Durability::QuorumFsync, BULK);
     plant(None);
     assert!(planted > millis(100), "the planted bug goes unnoticed: {planted:?}");
+}
+
+#[test]
+fn a_topic_that_acknowledges_from_memory_gets_every_report_at_once() {
+    let slowest = slowest_beside_a_stalled_disk(Durability::Kafka, BULK);
+    assert!(slowest < millis(1), "{slowest:?}");
 }

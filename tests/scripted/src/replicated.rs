@@ -85,17 +85,17 @@ impl Cluster {
 
     /// The same with this `min.insync.replicas`.
     pub(crate) async fn start_with(world: SimWorld, shards: usize, min_insync_replicas: usize) -> Self {
-        Self::start_selecting(world, shards, min_insync_replicas, true).await
+        let config = ReplicaConfig::new(min_insync_replicas, Durability::default());
+        Self::start_selecting(world, shards, config, true).await
     }
 
     /// The same, with or without a `replica.selector.class` that sends consumers to followers.
     pub(crate) async fn start_selecting(
         world: SimWorld,
         shards: usize,
-        min_insync_replicas: usize,
+        config: ReplicaConfig,
         has_rack_readers: bool,
     ) -> Self {
-        let config = ReplicaConfig::new(min_insync_replicas, Durability::default());
         let mut cluster = Self {
             world,
             record: PartitionRecord::new(BTreeMap::new(), NodeId(1), config),
@@ -128,8 +128,17 @@ impl Cluster {
         let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
         let selector =
             if self.has_rack_readers { selector } else { "org.apache.kafka.common.replica.LeaderSelector" };
-        let settings =
-            [("node.id", &id[..]), ("min.insync.replicas", &min), ("replica.selector.class", selector)];
+        let durability = match self.config.durability {
+            Durability::QuorumFsync => "quorum-fsync",
+            Durability::AllFsync => "all-fsync",
+            Durability::Kafka => "kafka",
+        };
+        let settings = [
+            ("node.id", &id[..]),
+            ("min.insync.replicas", &min),
+            ("replica.selector.class", selector),
+            ("durability", durability),
+        ];
         let broker = Broker::start(effects.clone(), self.shards, &settings).await;
         // Its own controller has nothing more to say then.
         let clock = self.world.clock();
