@@ -71,8 +71,9 @@ fn consumers_are_sent_to_their_rack_and_read_what_is_committed_there() {
             for rack in ["", "r1", "elsewhere"] {
                 assert_eq!(fetch(&mut leader, rack, 0, -1).await, (OK, -1, 3), "{rack}");
             }
-            assert_eq!(fetch(&mut follower, "r3", 0, -1).await, (OK, -1, 3));
-            assert_eq!(fetch(&mut follower, "", 0, -1).await.0, ErrorCode::NotLeaderOrFollower);
+            for rack in ["r3", ""] {
+                assert_eq!(fetch(&mut follower, rack, 0, -1).await, (OK, -1, 3), "{rack}");
+            }
 
             // A record that is not committed is on the follower, which does not show it.
             cluster.world.partition(&name(1), &name(2));

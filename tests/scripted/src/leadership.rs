@@ -32,7 +32,7 @@ use storage::{
 
 use crate::groups::find;
 use crate::harness::{Broker, Client, in_world};
-use crate::records::{create_topic, fetch, produce, produced, send_fetch, send_produce, values};
+use crate::records::{create_topic, fetch, produce, produced, send_produce, values};
 
 const ME: i32 = 1;
 const OTHER: i32 = 2;
@@ -149,7 +149,7 @@ impl World {
     }
 
     /// The error of a fetch by somebody who knows of this leader epoch, and the leader that it names.
-    async fn fetched(&mut self, epoch: i32) -> (i16, LeaderIdAndEpoch) {
+    async fn fetched(&mut self, version: i16, epoch: i32) -> (i16, LeaderIdAndEpoch) {
         let partitions = [FetchPartition {
             current_leader_epoch: epoch,
             last_fetched_epoch: -1,
@@ -163,7 +163,7 @@ impl World {
             topics: topics[..].into(),
             ..FetchRequest::default()
         };
-        let mut response = self.client.call(12, &request).await.expect("an answer");
+        let mut response = self.client.call(version, &request).await.expect("an answer");
         let answer = response.responses.remove(0).partitions.remove(0);
         (answer.error_code, answer.current_leader)
     }
@@ -198,6 +198,16 @@ impl World {
     }
 }
 
+/// Send a fetch of version 10, the last that only a leader serves.
+async fn send_fetch_for_leader(client: &mut Client, fetch_offset: i64, min_bytes: i32, max_wait_ms: i32) {
+    let partitions =
+        [FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() }];
+    let topics = [FetchTopic { topic: "t", partitions: partitions[..].into(), ..FetchTopic::default() }];
+    let request =
+        FetchRequest { max_wait_ms, min_bytes, topics: topics[..].into(), ..FetchRequest::default() };
+    client.send(10, &request).await.expect("sent");
+}
+
 const OK: i16 = ErrorCode::None.code();
 const NOT_LEADER: i16 = ErrorCode::NotLeaderOrFollower.code();
 const FENCED: i16 = ErrorCode::FencedLeaderEpoch.code();
@@ -211,7 +221,8 @@ fn who_does_not_lead_any_more_sends_everybody_away_and_leads_again_when_told() {
         it.publish(&[ME, OTHER], Led(OTHER, 1, 1));
         let other = LeaderIdAndEpoch { leader_id: OTHER, leader_epoch: 1 };
         assert_eq!(it.produced().await, NOT_LEADER);
-        assert_eq!(it.fetched(-1).await, (NOT_LEADER, other));
+        assert_eq!(it.fetched(12, 0).await, (FENCED, other));
+        assert_eq!((it.fetched(10, -1).await.0, it.fetched(11, -1).await.0), (NOT_LEADER, OK));
         assert_eq!((it.listed(-1).await, it.epoch_end(-1).await), (NOT_LEADER, NOT_LEADER));
         // An image that comes late, in which this node still led.
         it.publish(&[ME, OTHER], Led(ME, 0, 0));
@@ -271,7 +282,7 @@ fn epochs_that_do_not_fit_are_told_before_anything_else() {
             let epoch = epoch.leader_epoch().0 + 1;
             it.publish(&[ME, OTHER], Led(leader, epoch, epoch));
             for (known, expect) in [(epoch - 1, FENCED), (epoch, fits), (epoch + 1, UNKNOWN)] {
-                assert_eq!(it.fetched(known).await.0, expect, "{leader} {known}");
+                assert_eq!(it.fetched(10, known).await.0, expect, "{leader} {known}");
                 assert_eq!(it.listed(known).await, expect, "{leader} {known}");
                 assert_eq!(it.epoch_end(known).await, expect, "{leader} {known}");
             }
@@ -298,7 +309,7 @@ fn whoever_waits_is_fenced_by_a_new_epoch_at_once() {
                 producers.push(producer);
             }
             let mut consumer = Client::connect(&clients, it.broker.address).await;
-            send_fetch(&mut consumer, "t", &[(0, 1)], 1, Duration::from_secs(9)).await.expect("sent");
+            send_fetch_for_leader(&mut consumer, 1, 1, 9_000).await;
             let clock = it.world.clock();
             clock.sleep_until(clock.now() + Duration::from_secs(1)).await;
             let before = clock.now();
@@ -309,7 +320,7 @@ fn whoever_waits_is_fenced_by_a_new_epoch_at_once() {
             assert!(clock.now().since(before) < Duration::from_millis(100), "{leader}");
             if leader == OTHER {
                 let response: net::protocol::fetch::FetchResponse =
-                    consumer.response(12).await.expect("an answer");
+                    consumer.response(10).await.expect("an answer");
                 assert_eq!(response.responses[0].partitions[0].error_code, NOT_LEADER);
                 assert!(clock.now().since(before) < Duration::from_millis(100));
             }
@@ -329,10 +340,10 @@ fn a_fetch_hears_of_a_leader_that_was_elected_while_it_read() {
         it.world.disk("broker").inject(Fault::new(OpKind::Read, FaultKind::Slow(Duration::from_secs(2))));
         let clock = it.world.clock();
         let before = clock.now();
-        send_fetch(&mut it.client, "t", &[(0, 0)], 10_000, Duration::from_secs(30)).await.expect("sent");
+        send_fetch_for_leader(&mut it.client, 0, 10_000, 30_000).await;
         it.pause(Duration::from_secs(1)).await;
         it.publish(&[ME, OTHER], Led(OTHER, 1, 1));
-        let response: net::protocol::fetch::FetchResponse = it.client.response(12).await.expect("an answer");
+        let response: net::protocol::fetch::FetchResponse = it.client.response(10).await.expect("an answer");
         assert_eq!(response.responses[0].partitions[0].error_code, NOT_LEADER);
         let took = clock.now().since(before).as_secs();
         assert!((2..5).contains(&took), "{took} s: it read, and did not wait");
@@ -392,7 +403,7 @@ fn a_record_that_contradicts_itself_takes_the_partition_offline_and_nothing_else
         create_topic(&mut it.client, "other", 1).await;
         it.publish(&[OTHER], Led(ME, 1, 1));
         assert_eq!(it.produced().await, STORAGE);
-        assert_eq!(it.fetched(-1).await.0, STORAGE);
+        assert_eq!(it.fetched(12, -1).await.0, STORAGE);
         let found = it.broker.shard.replicas.offline().some(10);
         assert_eq!((found.len(), found[0].is_readable), (1, false), "{found:?}");
         assert!(found[0].reason.contains("not in its own ISR"), "{found:?}");

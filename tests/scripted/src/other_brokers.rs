@@ -118,12 +118,17 @@ fn who_asks_the_wrong_broker_is_told_the_right_one() {
         let endpoints: Vec<_> = answer.node_endpoints.iter().map(|it| (it.node_id, &*it.host)).collect();
         assert_eq!(endpoints, [(2, "host-2")], "4 is fenced");
 
-        let partitions = [FetchPartition { partition: 1, partition_max_bytes: 1_000, ..Default::default() }];
+        let partitions = [FetchPartition {
+            partition: 1,
+            current_leader_epoch: 4,
+            partition_max_bytes: 1_000,
+            ..Default::default()
+        }];
         let topics = [FetchTopic { topic_id, partitions: (&partitions[..]).into(), ..Default::default() }];
         let request = FetchRequest { topics: (&topics[..]).into(), session_epoch: -1, ..Default::default() };
         let answer = client.call(16, &request).await.expect("an answer");
         let partition = &answer.responses[0].partitions[0];
-        assert_eq!(named(partition.error_code), ErrorCode::NotLeaderOrFollower);
+        assert_eq!(named(partition.error_code), ErrorCode::FencedLeaderEpoch);
         assert_eq!((partition.current_leader.leader_id, partition.current_leader.leader_epoch), (2, 5));
         let endpoints: Vec<_> = answer.node_endpoints.iter().map(|it| (it.node_id, &*it.host)).collect();
         assert_eq!(endpoints, [(2, "host-2")]);

@@ -25,8 +25,9 @@ pub(super) async fn read(client: &mut Client, partition: i32, from: i64) -> Opti
     let topics = [FetchTopic { topic: LEDGER, partitions: partitions[..].into(), ..Default::default() }];
     let request = FetchRequest { isolation_level: 1, topics: topics[..].into(), ..Default::default() };
     let sent_wrong = client.stage.sent_wrong();
+    // Only a leader serves version 10, so the high watermark is current.
     let response = client
-        .insist(Target::Leader(LEDGER, partition), 12, &request, |it| {
+        .insist(Target::Leader(LEDGER, partition), 10, &request, |it| {
             it.responses[0].partitions[0].error_code
         })
         .await;

@@ -53,8 +53,8 @@ pub(crate) struct FetchStyle {
 pub(crate) struct Session {
     id: i32,
     epoch: i32,
-    /// The offsets that the broker knows of.
-    told: BTreeMap<i32, i64>,
+    /// The offsets and leader epochs that the broker knows of.
+    told: BTreeMap<i32, (i64, i32)>,
 }
 
 /// Reads one topic.
@@ -281,12 +281,16 @@ impl Reader {
         let mut partitions: Vec<FetchPartition> = Vec::new();
         for partition in wanted {
             let offset = self.positions[partition].offset;
-            let is_told =
-                session.as_ref().is_some_and(|it| it.epoch > 0 && it.told.get(partition) == Some(&offset));
+            // Without an epoch, a former leader would serve these versions, and its watermarks may lag.
+            let known = client.epochs.get(&topic.key(*partition));
+            let epoch = known.copied().filter(|_| self.style.version >= VERSION_FOLLOWERS).unwrap_or(-1);
+            let is_told = session
+                .as_ref()
+                .is_some_and(|it| it.epoch > 0 && it.told.get(partition) == Some(&(offset, epoch)));
             if !is_told {
                 partitions.push(FetchPartition {
                     partition: *partition,
-                    current_leader_epoch: -1,
+                    current_leader_epoch: epoch,
                     fetch_offset: offset,
                     last_fetched_epoch: -1,
                     log_start_offset: -1,
@@ -299,7 +303,9 @@ impl Reader {
             session.as_ref().map_or((0, -1), |session| (session.id, session.epoch));
         let mut forgotten: Vec<i32> = Vec::new();
         if let Some(session) = session {
-            session.told.extend(partitions.iter().map(|it| (it.partition, it.fetch_offset)));
+            session.told.extend(
+                partitions.iter().map(|it| (it.partition, (it.fetch_offset, it.current_leader_epoch))),
+            );
             forgotten = session.told.keys().copied().filter(|it| !wanted.contains(it)).collect();
             session.told.retain(|partition, _| wanted.contains(partition));
         }
@@ -413,6 +419,7 @@ const ANSWER_NS_MAX: u64 = 1_000_000_000;
 /// the longest wait of a fetch.
 const MOVE_NS_MAX: u64 = 4_000_000_000;
 /// The first version that names topics by their ids.
+const VERSION_FOLLOWERS: i16 = 11;
 const VERSION_TOPIC_IDS: i16 = 13;
 
 /// The batches of an answer, in one piece.

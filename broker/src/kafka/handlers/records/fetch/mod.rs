@@ -49,6 +49,9 @@ const VERSION_TOPIC_IDS: i16 = 13;
 /// From this version on the response may say how the client's log or leader differs from ours.
 const VERSION_HINTS: i16 = 12;
 
+/// From here on, a follower serves a consumer, with or without a rack (KIP-392). Some clients retry at a former leader and rely on that.
+const VERSION_FOLLOWERS: i16 = 11;
+
 /// From this version on it says where to find the leaders that it names (KIP-951).
 const VERSION_ENDPOINTS: i16 = 16;
 
@@ -112,8 +115,7 @@ pub async fn handle<E: Effects>(
         reads_disk: true,
         knows_zstd: context.api_version >= 10,
         takes_file_ranges: !context.session.login.borrow().is_encrypted,
-        // Nobody else was ever sent to a follower: they have missed who leads.
-        from_followers: !request.rack_id.is_empty()
+        from_followers: context.api_version >= VERSION_FOLLOWERS
             || [request.replica_id, request.replica_state.replica_id].contains(&DEBUGGING_REPLICA),
     };
     let access = Access::of(shard, context);
