@@ -2,6 +2,7 @@
 import json
 import os
 import pathlib
+import re
 
 from .. import families
 from ..broker import ROOT
@@ -63,6 +64,21 @@ def tarball(home):
     with private_network(0), name_server(home, [("127.0.0.1", "broker.test")]) as resolver:
         prefix = with_file(home / "nsswitch.conf", "/etc/nsswitch.conf") + with_file(resolver, "/etc/resolv.conf")
         serves(home, home / "bin/millrace", prefix, "broker.test")
+
+
+def shipped_deb(home):
+    """The other cases package an existing binary. This one has the build that users install."""
+    families.need("dpkg-shlibdeps", "dpkg-dev")
+    profdata = pathlib.Path(run("rustc", "--print=target-libdir").strip()).parent / "bin/llvm-profdata"
+    if not profdata.exists():
+        llvm = re.search(r"LLVM version: (\d+)", run("rustc", "-vV"))[1]
+        profdata = families.need(f"llvm-profdata-{llvm}", f"llvm-{llvm}")
+    build(ROOT / "scripts/package", "deb", "--profdata", profdata, "--out", home, "--uncompressed")
+    [archive] = home.glob("millrace_*.deb")
+    run("dpkg-deb", "--extract", archive, home)
+    program = home / "usr/bin/millrace"
+    check(program.stat().st_size < 40_000_000, f"the binary has {program.stat().st_size} bytes")
+    serves(home, program)
 
 
 def cargo_install(home):

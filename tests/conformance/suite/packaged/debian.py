@@ -27,9 +27,6 @@ def deb(home):
     for path in debs(home):
         run("dpkg-deb", "--extract", path, home)
     program, unit = home / "usr/bin/millrace", home / "lib/systemd/system/millrace.service"
-    # The profile `quick` leaves many crates unoptimized, and is never shipped.
-    is_quick = binary().resolve().parent.name == "quick"
-    check(is_quick or program.stat().st_size < 40_000_000, f"the binary has {program.stat().st_size} bytes")
     check(".symtab" not in run("readelf", "-S", program), "the binary is not stripped")
     build_id = re.search(r"Build ID: (\w+)", run("readelf", "-n", program))[1]
     symbols = run("readelf", "-S", home / f"usr/lib/debug/.build-id/{build_id[:2]}/{build_id[2:]}.debug")
