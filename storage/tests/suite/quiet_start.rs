@@ -2,6 +2,7 @@
 
 use model::{LeaderEpoch, Offset};
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
+use runtime::{Disk, Effects};
 use storage::{LogConfig, LogManagerOptions};
 
 use crate::support::{append_durably, batch, pause, read_all, start};
@@ -73,6 +74,28 @@ fn epochs_whose_records_are_gone_are_not_written_at_each_start() {
             broker.stop().await;
             world.disk("a").inject(Fault::new(OpKind::Any, FaultKind::Eio).on("leader-epoch-checkpoint.tmp"));
         }
+    });
+    world.end();
+}
+
+#[test]
+fn a_fresh_copy_of_a_stopped_directory_is_made_durable() {
+    let world = SimWorld::new(1);
+    world.block_on(async {
+        let broker = start(world.node("a"), LogManagerOptions::default()).await.unwrap();
+        append_durably(&broker.log(0, &LogConfig::default()).await, &batch(0, 1, 500, 1_000)).await;
+        broker.stop().await;
+        let (node, original, copy) = (world.node("b"), world.disk("a"), world.disk("b"));
+        for path in original.files() {
+            let content = original.read(&path).unwrap();
+            copy.set_content(&path, vec![0; content.len()]);
+            node.disk().write_within(&path, 0, content).await.unwrap();
+        }
+        let unsynced =
+            || Vec::from_iter(copy.files().into_iter().filter(|it| copy.read_stable(it) != copy.read(it)));
+        assert!(unsynced().iter().any(|path| path.ends_with("meta.properties")));
+        let _broker = start(node.clone(), LogManagerOptions::default()).await.unwrap();
+        assert!(unsynced().is_empty(), "{:?}", unsynced());
     });
     world.end();
 }

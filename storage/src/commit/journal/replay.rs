@@ -32,9 +32,8 @@ const SEGMENTS_MAX: usize = 16;
 const WHAT_TO_DO: &str =
     "acknowledged records may be missing. To start anyway, run `millrace repair`, or move this file away";
 
-/// Bring the segments up to the journals and remove those; after a clean stop they have nothing to say. After another one all
-/// that the last broker has written is on stable storage when this returns: a killed process may have left it in the page cache
-/// or in that of the device.
+/// Replay the journals unless the stop was clean, and remove them. The whole directory is on stable storage when this returns. A killed
+/// process may have left data in a cache, and so may a tool that has just copied a cleanly stopped directory.
 ///
 /// # Errors
 /// [`StorageError::Mismatch`] if a journal is damaged, or a segment that it goes on with; [`StorageError::Io`].
@@ -67,7 +66,7 @@ pub(crate) async fn take_over<E: Effects>(effects: &E, dir: &Path, clean: bool) 
             replayed => replayed?,
         }
     }
-    if !clean && entries.iter().any(|entry| entry.is_dir) {
+    if entries.iter().any(|entry| entry.is_dir) {
         // At once: a sync for each of thousands of logs is what a start would take longest for.
         disk.sync_below(dir).await.map_err(|error| StorageError::io("sync", dir, &error))?;
     }
