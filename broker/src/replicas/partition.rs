@@ -85,6 +85,9 @@ pub struct Partition<E: Effects> {
 /// How long a leader stays that has stepped down for a full disk before: those of the others may be full, too.
 const STEP_DOWN_PAUSE: Duration = Duration::from_secs(5);
 
+/// How often a waiter checks whether a truncation has ended.
+const CUT_PAUSE: Duration = Duration::from_millis(10);
+
 impl<E: Effects> Partition<E> {
     /// Host a replica with what is in `log`, as the controller's record has it, and listen to the log from now on.
     ///
@@ -451,6 +454,13 @@ impl<E: Effects> Partition<E> {
     #[must_use]
     pub fn is_being_cut(&self) -> bool {
         self.state.borrow().replica().cutting().is_some()
+    }
+
+    /// Complete when no truncation is under way, or the log has failed.
+    pub(crate) async fn until_uncut(&self) {
+        while self.is_being_cut() && self.is_usable() {
+            self.effects.clock().sleep(CUT_PAUSE).await;
+        }
     }
 
     /// How far a follower tells its leader to be: the end of its log, and of what is on stable storage. Nothing before its log

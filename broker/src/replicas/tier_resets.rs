@@ -61,9 +61,7 @@ impl<E: Effects> ReplicaManager<E> {
         };
         let is_hosted =
             || self.hosted(key.topic, key.partition).is_some_and(|it| Rc::ptr_eq(&it, &partition));
-        while partition.is_being_cut() && partition.is_usable() {
-            self.effects.clock().sleep(RETRY_PAUSE).await;
-        }
+        partition.until_uncut().await;
         if !is_hosted() {
             return;
         }

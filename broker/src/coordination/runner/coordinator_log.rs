@@ -68,6 +68,8 @@ impl<E: Effects> CoordinatorLog for Rc<Partition<E>> {
     }
 
     async fn replay(&self, visit: impl FnMut(RecordBatch<'_>)) -> Result<(), ReadError> {
+        // A follower can be elected while it truncates its log. The high watermark would never reach the old end.
+        self.until_uncut().await;
         // What the last leader has left counts once no other can be elected without it. If this one is deposed, nobody waits for it.
         let _deposed = Partition::committed(self, self.log.log_end_offset()).await;
         let replayed = self.log.replay(self.log.log_start_offset(), visit).await;
