@@ -64,8 +64,16 @@ pub(super) async fn lose_records(
     let kept = queues.iter().filter(|_| topic == QUEUE_TOPIC);
     let consumers = join_all(kept.map(|queue| subscribe(client, witness.id, queue))).await;
 
-    hold_down(new);
-    victim.until(client, |it| it.isr == [old.id] && it.leader == old.id).await;
+    loop {
+        hold_down(new);
+        // The controller may give an internal topic its third replica back first.
+        victim.until(client, |it| it.replicas.len() > 2 || (it.isr == [old.id] && it.leader == old.id)).await;
+        if victim.state(client).replicas.len() == 2 {
+            break;
+        }
+        new.is_held_down.set(false);
+        victim.place(client, "1", &[old.id, new.id]).await;
+    }
     join_all(queues.iter().map(|queue| send(client, witness.id, queue, EARLIER))).await;
     send_singly(client, witness.id, &dying, EARLIER).await;
     wake_clients(client).await;
