@@ -458,9 +458,9 @@ impl DiskModel {
         Ok(())
     }
 
-    /// Refuse to let a file grow to `end` if the disk is full.
+    /// Refuse to let a file grow to `end` if the disk is full. As on ext4 and XFS, it owns the rest of its last page already.
     fn want_room(&mut self, inode: InodeId, end: u64) -> io::Result<()> {
-        let growth = end.saturating_sub(self.inode(inode).len() as u64);
+        let growth = end.saturating_sub(self.inode(inode).len().next_multiple_of(PAGE_SIZE) as u64);
         if self.capacity.is_some() && growth > self.space().available { Err(no_space()) } else { Ok(()) }
     }
 

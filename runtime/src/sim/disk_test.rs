@@ -342,6 +342,20 @@ fn a_full_disk_refuses_growth_and_recovers() {
 }
 
 #[test]
+fn a_file_on_a_full_disk_grows_to_the_end_of_its_last_page() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.disk("a").set_capacity(Some(PAGE_SIZE as u64));
+    world.block_on(async {
+        node.disk().write_file(p("f"), vec![1; 10]).await.unwrap();
+        assert_eq!(node.disk().space(p("f")).await.unwrap().available, 0);
+        assert!(node.disk().write_within(p("f"), 10, vec![2; PAGE_SIZE - 10]).await.unwrap());
+        let error = node.disk().write_within(p("f"), PAGE_SIZE as u64, vec![3]).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
+    });
+}
+
+#[test]
 fn operations_under_way_together_complete_in_any_order() {
     let seen = outcomes(|world| {
         let node = world.node("a");
