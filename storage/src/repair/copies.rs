@@ -34,9 +34,21 @@ pub enum Copied {
     Unavailable,
 }
 
+impl Copied {
+    /// The response with the batches that were read for `from`, in a log that begins at `start`.
+    pub(super) fn of(batches: &[u8], from: Offset, start: Offset, cleaned_to: Offset) -> Self {
+        let Ok(first) = RecordBatch::parse(batches) else { return Self::Unavailable };
+        // Trimming leaves empty batches below the log start. They are no copy of records that the other replica keeps.
+        if from < start && (first.base_offset() > from || is_gap(&first)) {
+            return Self::Deleted { start };
+        }
+        Self::Batches { bytes: fill_gaps(batches, first.base_offset().min(from)).into(), cleaned_to }
+    }
+}
+
 impl<E: Effects> Log<E> {
     /// Read some batches from `from` on for another replica, committed or not. That replica tells by their leader epochs whether they
-    /// are the ones that it had. A log that is offline gives what lies before its damage.
+    /// are the ones that it had. A log that is offline gives what is intact in its files.
     pub async fn copy(self: &Rc<Self>, from: Offset) -> Copied {
         let (start, end) = (self.state.borrow().segments[0].base, self.log_end_offset());
         match self.offline() {
@@ -45,8 +57,9 @@ impl<E: Effects> Log<E> {
             // Its first segment is missing, not deleted.
             Some(StorageError::Missing { .. }) if from < start => Copied::Lacking,
             _ if from < start => Copied::Deleted { start },
-            // The rest of its file may have them, once the damage before has been repaired.
-            Some(StorageError::Corrupt { .. }) if from > end => Copied::Unavailable,
+            Some(StorageError::Corrupt { .. }) if from > end => {
+                Box::pin(self.copy_beyond_damage(from)).await.unwrap_or(Copied::Unavailable)
+            }
             _ if from >= end => Copied::Lacking,
             _ => self.read_copy(from).await.unwrap_or(Copied::Unavailable),
         }
@@ -90,12 +103,6 @@ impl<E: Effects> Log<E> {
             }
             next = walk.end.offset;
         }
-        let first = RecordBatch::parse(&batches).ok();
-        let (base, start) = (first.as_ref().map_or(from, RecordBatch::base_offset), self.log_start_offset());
-        // Trimming leaves empty batches below the log start. They are no copy of records that the other replica keeps.
-        if from < start && (base > from || first.as_ref().is_some_and(is_gap)) {
-            return Ok(Copied::Deleted { start });
-        }
-        Ok(Copied::Batches { bytes: fill_gaps(&batches, base.min(from)).into(), cleaned_to })
+        Ok(Copied::of(&batches, from, self.log_start_offset(), cleaned_to))
     }
 }

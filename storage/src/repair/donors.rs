@@ -17,7 +17,7 @@ use crate::mutant::{Mutant, planted};
 pub(super) struct Donors<'a, E: Effects, R> {
     log: &'a Log<E>,
     replicas: &'a R,
-    /// The offset for which each was unavailable. It is asked again only for earlier ones, which an offline replica can still give.
+    /// The offset for which each was unavailable. It is asked again only for earlier ones, which a damaged replica can still give.
     unavailable_from: Vec<Option<Offset>>,
     /// The one that is asked first.
     pub(super) preferred: usize,

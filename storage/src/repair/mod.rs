@@ -6,6 +6,7 @@
 mod copies;
 mod correct;
 mod donors;
+mod offline;
 mod restore;
 mod side_files;
 mod tombstones;
@@ -25,10 +26,7 @@ use self::walk::Walk;
 use crate::StorageError;
 use crate::log::Log;
 use crate::log::damage::{Boundary, Suspect};
-use crate::recovery::opening::list;
-use crate::recovery::segment_files;
 use crate::segment::LogSegment;
-use crate::segment::tail::to_u64;
 
 /// The other replicas of a log.
 pub trait Replicas {
@@ -178,37 +176,6 @@ impl<E: Effects> Log<E> {
         }
     }
 
-    /// Restore the range at which recovery has stopped, if it is certain that the log then has all that it had.
-    async fn repair_offline(self: &Rc<Self>, replicas: &impl Replicas) -> Result<(), RepairError> {
-        let segment = self.active();
-        let files = segment_files(&list(&self.shard, &self.dir).await?.unwrap_or_default());
-        let next_base = files.iter().map(|file| file.base).find(|base| *base > segment.base);
-        let mut walk = Walk::open(self, &segment, IoClass::CatchUp).await?;
-        walk.place = Boundary { position: segment.size(), offset: segment.next_offset() };
-        // After a crash, nothing says where the last file ended.
-        let is_end_known = self.shard.dir.was_flushed() && self.cuts.count() == 0;
-        let known_end = self.shard.dir.flushed_to(&self.tp).filter(|_| is_end_known);
-        let offset = next_base.or(known_end).unwrap_or(Offset(i64::MAX));
-        walk.end = Boundary { position: walk.file_length(), offset };
-        let may_grow = next_base.is_none() && known_end.is_some() && !self.may_be_compacted();
-        let limit = if may_grow { Boundary { position: u64::MAX, offset } } else { walk.end };
-        let patch = plan_patch(&mut walk, limit, &mut Donors::new(self, replicas)).await?;
-        let patch = patch.ok_or(RepairError::Incompatible)?;
-        if walk.place.position + to_u64(patch.len()) > walk.file_length() {
-            // An offline log cannot rebuild its transaction index.
-            self.check_aborts_known(&segment, &patch).await.map_err(|_| RepairError::Incompatible)?;
-        }
-        if !self.patch(&segment, walk.place.position, patch).await? {
-            return Err(RepairError::Incompatible);
-        }
-        let _maintenance = self.maintenance.acquire(1).await;
-        self.check_holds(&segment)?;
-        self.damage.must_reopen.set(true);
-        self.leave_shard();
-        self.free_segments();
-        Ok(())
-    }
-
     /// Whether [`Log::repair`] has closed this log so that it can be opened again.
     pub fn was_closed_by_repair(&self) -> bool {
         self.damage.must_reopen.get()
@@ -223,7 +190,8 @@ impl<E: Effects> Log<E> {
         if self.shard.is_stopping.get() {
             return Err(StorageError::Closed);
         }
-        if self.holds(segment) && segment.has_names() { Ok(()) } else { Err(StorageError::Replaced) }
+        let is_held = if segment.is_unloaded { self.offline().is_some() } else { self.holds(segment) };
+        if is_held && segment.has_names() { Ok(()) } else { Err(StorageError::Replaced) }
     }
 
     /// Report damage whose exact position is known.

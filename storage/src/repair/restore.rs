@@ -109,7 +109,8 @@ impl<E: Effects> Log<E> {
         }
     }
 
-    /// Replace a segment by one with its intact batches, and those of other replicas in between.
+    /// Replace a segment by one with its intact batches, and those of other replicas in between. An unloaded one is replaced when the
+    /// log is opened again.
     pub(super) async fn rewrite_from<R: Replicas>(
         self: &Rc<Self>,
         segment: &Rc<LogSegment<E>>,
@@ -123,8 +124,7 @@ impl<E: Effects> Log<E> {
             return Err(StorageError::io("repair", &self.dir, &ErrorKind::StorageFull.into()).into());
         }
         self.seal_for_repair(segment).await?;
-        let mut fresh = self.begin_replacement(segment.base).await?;
-        fresh.is_repair = true;
+        let mut fresh = self.begin_repair(segment).await?;
         let replaced = match self.splice(segment, &mut fresh, donors).await {
             Ok(bytes) => match self.replace_segments(std::slice::from_ref(segment), fresh).await {
                 Ok(true) => Ok(bytes),

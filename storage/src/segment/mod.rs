@@ -89,6 +89,8 @@ pub(crate) struct LogSegment<E: Effects> {
     pub(crate) walked: Cell<bool>,
     /// The estimate of its live bytes when a sweep wrote it, or else `u64::MAX`.
     pub(crate) swept_with: Cell<u64>,
+    /// It stands for a file that the recovery of an offline log has not loaded.
+    pub(crate) is_unloaded: bool,
     stage: Cell<Stage>,
     pub(crate) naming: Cell<Naming>,
     pub(crate) state: RefCell<SegmentState>,
@@ -194,6 +196,7 @@ impl<E: Effects> LogSegment<E> {
             cached: Cell::new(false),
             walked: Cell::new(false),
             swept_with: Cell::new(u64::MAX),
+            is_unloaded: false,
             stage: Cell::new(Stage::Active),
             naming: Cell::default(),
             state: RefCell::new(state),

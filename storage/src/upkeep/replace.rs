@@ -47,7 +47,7 @@ pub(crate) struct Replacement<E: Effects> {
     /// Where markers stand that abort.
     aborts: Vec<Offset>,
     /// It restores damaged records, so the log need not be compacted, and gets no gaps unless it says so itself.
-    pub(crate) is_repair: bool,
+    is_repair: bool,
     turn: Option<Permit>,
 }
 
@@ -126,10 +126,25 @@ impl<E: Effects> Replacement<E> {
 impl<E: Effects> Log<E> {
     /// Begin a segment at `base` beside that of the same name.
     pub(crate) async fn begin_replacement(&self, base: Offset) -> Result<Replacement<E>, StorageError> {
+        self.begin_segment(base, false).await
+    }
+
+    /// Begin the segment that restores a damaged one.
+    pub(crate) async fn begin_repair(&self, damaged: &LogSegment<E>) -> Result<Replacement<E>, StorageError> {
+        let fresh = self.begin_segment(damaged.base, damaged.is_unloaded).await?;
+        Ok(Replacement { is_repair: true, ..fresh })
+    }
+
+    /// Why no segment can be replaced. Only an unloaded one can be while damage keeps the log offline.
+    fn obstacle(&self, is_unloaded: bool) -> Option<StorageError> {
+        self.offline().filter(|error| !(is_unloaded && matches!(error, StorageError::Corrupt { .. })))
+    }
+
+    async fn begin_segment(&self, base: Offset, is_unloaded: bool) -> Result<Replacement<E>, StorageError> {
         let turn = Some(self.replacing.acquire(1).await);
         // A deletion waits for this, so that no file is made in the directory of whoever has the name then.
         let _permit = self.maintenance.acquire(1).await;
-        if let Some(error) = self.offline() {
+        if let Some(error) = self.obstacle(is_unloaded) {
             return Err(error);
         }
         // A start would take this one for unfinished, too, if it found another before it.
@@ -154,7 +169,7 @@ impl<E: Effects> Log<E> {
         // The next replacement has removed it already.
         let Some(_turn) = self.replacing.try_acquire(1) else { return };
         let _permit = self.maintenance.acquire(1).await;
-        if self.offline().is_none() {
+        if self.obstacle(true).is_none() {
             // What is left goes before the next one is begun, or at the next start.
             let _ = self.remove_cleaned().await;
         }
@@ -190,8 +205,11 @@ impl<E: Effects> Log<E> {
         let _retention = self.retention.acquire(1).await;
         let _maintenance = self.maintenance.acquire(1).await;
         let is_compacted = self.config().compact || self.compacted.is_being_swept.get();
-        let is_wanted = self.offline().is_none() && (is_compacted || replacement.is_repair);
-        let Some(at) = self.find_run(old).filter(|_| is_wanted) else { return Ok(false) };
+        let is_wanted = self.obstacle(first.is_unloaded).is_none() && (is_compacted || replacement.is_repair);
+        let at = self.find_run(old);
+        if !is_wanted || (at.is_none() && !first.is_unloaded) {
+            return Ok(false);
+        }
         if !replacement.is_repair {
             self.allow_gaps().await?;
         }
@@ -210,6 +228,8 @@ impl<E: Effects> Log<E> {
         let swap = self.dir.join(file_name(base, &format!("log.{SWAP}")));
         let swapped = self.shard.effects.disk().rename(&path, &swap).await;
         swapped.map_err(|error| StorageError::io("rename", &path, &error))?;
+        // For an unloaded segment, opening the log again does the rest.
+        let Some(at) = at else { return Ok(true) };
         self.state.borrow_mut().segments.replace(at..at + old.len(), Rc::clone(&fresh));
         self.notify_resized();
         old.iter().for_each(|segment| segment.naming.set(Naming::Lost));

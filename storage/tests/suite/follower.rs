@@ -170,7 +170,7 @@ fn replicate(seed: u64, config: &LogConfig, lives: bool) {
         if lives && rng.u8(..4) == 0 {
             match rng.u8(..3) {
                 0 => world.block_on(follower.stop()),
-                1 => world.disk("b").crash_at(OpKind::Write, world.disk("b").changes(OpKind::Write) + 2),
+                1 => world.disk("b").crash_at(OpKind::Write, 2),
                 _ => {}
             }
             world.block_on(pause(&leader.effects, rng.u64(..3_000)));

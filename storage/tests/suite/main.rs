@@ -21,6 +21,7 @@ mod log;
 mod log_dirs;
 mod memory;
 mod merging;
+mod offline_repair;
 mod origins;
 mod oversized;
 mod pacing;

@@ -14,14 +14,14 @@ use storage::{
 
 use crate::support::{Broker, pause, read_all, start, tp};
 
-type SimLog = Rc<Log<SimEffects>>;
+pub(crate) type SimLog = Rc<Log<SimEffects>>;
 
 /// Every batch has this size, so a segment has four.
-const BATCH_BYTES: usize = 80;
-const RECORDS: i64 = 14;
+pub(crate) const BATCH_BYTES: usize = 80;
+pub(crate) const RECORDS: i64 = 14;
 
 /// `None` stands for a replica that does not respond.
-struct Others<'a>(&'a [Option<&'a SimLog>]);
+pub(crate) struct Others<'a>(pub(crate) &'a [Option<&'a SimLog>]);
 
 impl Replicas for Others<'_> {
     fn count(&self) -> usize {
@@ -40,7 +40,7 @@ impl Replicas for Others<'_> {
     }
 }
 
-fn config(compact: bool) -> LogConfig {
+pub(crate) fn config(compact: bool) -> LogConfig {
     LogConfig {
         segment_bytes: 4 * 80 + 40,
         segment_ms: u64::MAX,
@@ -58,7 +58,7 @@ fn config(compact: bool) -> LogConfig {
     }
 }
 
-async fn open(world: &SimWorld, name: &str, compact: bool) -> (Broker, SimLog) {
+pub(crate) async fn open(world: &SimWorld, name: &str, compact: bool) -> (Broker, SimLog) {
     let mut options = LogManagerOptions::default();
     options.cleaner.enable = false;
     let broker = start(world.node(name), options).await.unwrap();
@@ -84,25 +84,25 @@ async fn write(log: &SimLog, offsets: Range<i64>) {
     }
 }
 
-async fn filled(world: &SimWorld, name: &str, compact: bool) -> (Broker, SimLog) {
+pub(crate) async fn filled(world: &SimWorld, name: &str, compact: bool) -> (Broker, SimLog) {
     let (broker, log) = open(world, name, compact).await;
     write(&log, 0..RECORDS).await;
     log.checkpoint().await.unwrap();
     (broker, log)
 }
 
-fn segment(base: i64) -> String {
+pub(crate) fn segment(base: i64) -> String {
     format!("/data/topic-0/{base:020}.log")
 }
 
 /// Change a byte in the value of a record that has not been compacted.
-fn flip(world: &SimWorld, name: &str, offset: i64) {
+pub(crate) fn flip(world: &SimWorld, name: &str, offset: i64) {
     let position = usize::try_from(offset % 4).unwrap() * BATCH_BYTES + 75;
     assert!(world.disk(name).corrupt(segment(offset / 4 * 4), position));
 }
 
 /// The batches in a node's segment files.
-fn stored(world: &SimWorld, name: &str) -> Vec<u8> {
+pub(crate) fn stored(world: &SimWorld, name: &str) -> Vec<u8> {
     let disk = world.disk(name);
     let logs = disk.files().into_iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
     let batches = |file: Vec<u8>| -> Vec<u8> {
@@ -122,7 +122,7 @@ async fn scrub(log: &SimLog) -> (u64, u64) {
 }
 
 /// The newest value of each key that has one.
-async fn table(log: &SimLog) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, ReadError> {
+pub(crate) async fn table(log: &SimLog) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, ReadError> {
     let mut table = BTreeMap::new();
     let replay = log.replay(Offset::ZERO, |batch| {
         for record in batch.iter().map(Result::unwrap) {
@@ -136,7 +136,7 @@ async fn table(log: &SimLog) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, ReadError> {
     Ok(table)
 }
 
-fn in_world<T>(mutant: Option<Mutant>, test: impl AsyncFnOnce(&SimWorld) -> T) -> T {
+pub(crate) fn in_world<T>(mutant: Option<Mutant>, test: impl AsyncFnOnce(&SimWorld) -> T) -> T {
     let world = SimWorld::new(1);
     plant(mutant);
     let result = world.block_on(test(&world));
@@ -364,7 +364,7 @@ fn a_raised_offset_of_the_last_batch_is_no_gap_after_a_crash() {
 }
 
 /// Open the log of "a" and repair it as a broker does.
-async fn recover(world: &SimWorld, other: &SimLog, compact: bool) -> Result<SimLog, RepairError> {
+pub(crate) async fn recover(world: &SimWorld, other: &SimLog, compact: bool) -> Result<SimLog, RepairError> {
     let (broker, mut log) = open(world, "a", compact).await;
     for _ in 0..4 {
         if log.offline().is_some() {
@@ -525,7 +525,7 @@ fn damage_does_not_take_a_truncated_metadata_log_offline() {
 }
 
 /// A replica of which compaction has removed the even offsets below 10.
-async fn compacted(world: &SimWorld) -> SimLog {
+pub(crate) async fn compacted(world: &SimWorld) -> SimLog {
     let (_, log) = filled(world, "b", true).await;
     assert!(log.compact().await.unwrap());
     log
@@ -554,9 +554,11 @@ fn a_replica_that_was_compacted_further_repairs_across_a_power_cut() {
             let (node, disk) = (world.node("a"), world.disk("a"));
             let (other, (_a, log)) =
                 world.block_on(async { (compacted(&world).await, filled(&world, "a", true).await) });
+            // Until the recovery point is in its file. Above it, only a whole new copy replaces a range of an unknown epoch.
+            world.block_on(pause(&node, 60_000));
             flip(&world, "a", offset);
             assert_eq!(world.block_on(scrub(&log)).0, 1);
-            disk.crash_at(OpKind::Any, disk.changes(OpKind::Any) + at);
+            disk.crash_at(OpKind::Any, at);
             let outcome = world.run_on(&node, log.repair(&Others(&[Some(&other)])));
             if outcome.is_some() {
                 world.run_for(std::time::Duration::from_secs(5));
@@ -571,7 +573,7 @@ fn a_replica_that_was_compacted_further_repairs_across_a_power_cut() {
             });
             world.end();
             if is_whole {
-                outcome.unwrap().unwrap();
+                assert!(matches!(outcome, Some(Ok(()))) && at > 2, "{outcome:?} after {at} changes");
                 break;
             }
         }
@@ -593,7 +595,7 @@ fn batches_of_another_size_are_not_written_in_place() {
 }
 
 /// A compacted log whose first segment ends with an aborted transaction.
-async fn with_abort(world: &SimWorld, name: &str) -> (Broker, SimLog) {
+pub(crate) async fn with_abort(world: &SimWorld, name: &str) -> (Broker, SimLog) {
     let (broker, log) = open(world, name, true).await;
     write(&log, 0..2).await;
     abort(&log, ProducerId(1));
