@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 
-use model::{NodeId, Offset, PartitionId, TopicPartition, Uuid};
+use model::{NodeId, PartitionId, TopicPartition, Uuid};
 use replication::rollback::{Admission, RollbackCheck};
 use runtime::probe::Finding;
 use runtime::{Effects, allowed_cores, run_shards_on};
@@ -15,7 +15,7 @@ use storage::{DirIdentity, LogDirPlaces, LogDirs, dump_log};
 
 use super::preflight::Prepared;
 use crate::config::{BrokerConfig, NodeRole};
-use crate::controller::generations::{DIVERGED, GENERATION_FILE};
+use crate::controller::generations::{DIVERGED, GENERATION_FILE, recall_members};
 use crate::metadata::{CLUSTER_METADATA, ImageBuilder, LaterRelease, MetadataImage, Snapshot, SnapshotId};
 
 const RECOVERY: &str = "recovery";
@@ -112,12 +112,12 @@ pub(super) fn recovery(config: &BrokerConfig) -> Vec<Finding> {
     let (mut has_peers, mut has_copies) = (false, false);
     if let Ok(dir) = Directory::open(home, true) {
         let ((node, id), file) = (dir.identity(), fs::read(home.join(GENERATION_FILE)).unwrap_or_default());
-        let check = RollbackCheck::new(node, id, vec![(id, file.into())], 0);
+        let mut check = RollbackCheck::new(node, id, vec![(id, file.into())], 0);
         if check.admission() == Admission::Diverged {
             findings.push(Finding::fail("rollback", DIVERGED, ""));
         }
+        let image = replay_metadata(&dir, &mut check, &mut findings).unwrap_or_default();
         has_peers = check.other_members().next().is_some();
-        let image = replay_metadata(&dir, has_peers, &mut findings).unwrap_or_default();
         has_copies = image.partitions_on(node).all(|(_, _, partition)| partition.replicas.len() > 1);
     }
     let mut unusable = Vec::new();
@@ -180,9 +180,13 @@ fn describe(dir: &Directory, damage: &FileDamage) -> Option<String> {
     }
 }
 
-/// Replay the newest intact snapshot and the log after it, with the records that only a journal has. A node that `has_peers` fetches damaged
-/// metadata again.
-fn replay_metadata(dir: &Directory, has_peers: bool, findings: &mut Vec<Finding>) -> Option<MetadataImage> {
+/// Replay the newest intact snapshot and the log after it, with the records that only a journal has. A node with peers, as `check` or that
+/// snapshot knows them, fetches damaged metadata again.
+fn replay_metadata(
+    dir: &Directory,
+    check: &mut RollbackCheck,
+    findings: &mut Vec<Finding>,
+) -> Option<MetadataImage> {
     // Kafka's id of the metadata topic.
     let log = dir.examine(&metadata_log(), Uuid(1_u128.to_be_bytes()), false).ok()?;
     let path = dir.path().join(metadata_log().dir_name());
@@ -190,11 +194,10 @@ fn replay_metadata(dir: &Directory, has_peers: bool, findings: &mut Vec<Finding>
     let mut ids =
         Vec::from_iter(entries.filter_map(|entry| SnapshotId::of_file_name(entry.file_name().to_str()?)));
     ids.sort();
-    let read = |id: SnapshotId| {
-        Some((id.end, Snapshot::decode(&fs::read(path.join(id.file_name())).ok()?).ok()?.image))
-    };
-    let (from, image) =
-        ids.into_iter().rev().find_map(read).unwrap_or_else(|| (Offset::ZERO, MetadataImage::default()));
+    let read =
+        |id: SnapshotId| Some((id, Snapshot::decode(&fs::read(path.join(id.file_name())).ok()?).ok()?));
+    let newest = ids.into_iter().rev().find_map(read).inspect(|(id, it)| recall_members(check, *id, it));
+    let (from, image) = newest.map(|(id, it)| (id.end, it.image)).unwrap_or_default();
     let mut builder = ImageBuilder::from_image(&image);
     let replayed = log.replay(from, &mut |batch| {
         if !batch.is_control() {
@@ -210,7 +213,7 @@ fn replay_metadata(dir: &Directory, has_peers: bool, findings: &mut Vec<Finding>
     let is_damaged = from < log.offsets.start
         || log.lost.iter().any(|lost| lost.offsets.end > from)
         || log.corrected.iter().any(|offset| *offset >= from);
-    if is_damaged && !has_peers {
+    if is_damaged && check.other_members().next().is_none() {
         let detail = format!("{} lacks an intact copy of some metadata", path.display());
         findings.push(Finding::fail(
             RECOVERY,
@@ -238,11 +241,11 @@ pub(super) fn replicas_of_controller(config: &BrokerConfig) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use model::LeaderEpoch;
+    use model::{LeaderEpoch, Offset};
     use runtime::probe::Status;
 
     use super::*;
-    use crate::metadata::{MetadataRecord, RECOVERY_LEVEL};
+    use crate::metadata::{MetadataRecord, QuorumMember, RECOVERY_LEVEL, VoterRecords};
 
     #[test]
     fn what_a_start_refuses_during_recovery_fails() {
@@ -252,19 +255,27 @@ mod tests {
         let identity = format!("version=1\nnode.id=1\ncluster.id=c\ndirectory.id={}\n", Uuid([9; 16]));
         let (log, id) =
             (dir.join(metadata_log().dir_name()), SnapshotId { end: Offset::ZERO, epoch: LeaderEpoch(0) });
-        for (level, file, expected) in [
-            (RECOVERY_LEVEL, "unrelated", None),
-            (RECOVERY_LEVEL + 1, "unrelated", Some("a later release")),
-            (RECOVERY_LEVEL, "lost-writes", Some("knows of no other")),
-            (RECOVERY_LEVEL, "repair-pending", Some("was interrupted")),
-            (RECOVERY_LEVEL, "leader-epoch-view-checkpoint", Some("is damaged")),
+        for (level, voters, file, expected) in [
+            (RECOVERY_LEVEL, 1, "unrelated", None),
+            (RECOVERY_LEVEL + 1, 1, "unrelated", Some("a later release")),
+            (RECOVERY_LEVEL, 1, "lost-writes", Some("knows of no other")),
+            // Only the snapshot names the other nodes.
+            (RECOVERY_LEVEL, 3, "lost-writes", None),
+            (RECOVERY_LEVEL, 1, "repair-pending", Some("was interrupted")),
+            (RECOVERY_LEVEL, 1, "leader-epoch-view-checkpoint", Some("is damaged")),
         ] {
             fs::create_dir_all(&log).unwrap();
             fs::write(dir.join("meta.properties"), &identity).unwrap();
             fs::write(dir.join(file), "?").unwrap();
             let feature = MetadataRecord::Feature { name: "millrace.version".to_owned(), level };
+            let member = |id: u8| QuorumMember {
+                node_id: NodeId(id.into()),
+                directory: Uuid([8 + id; 16]),
+                endpoint: None,
+            };
+            let voters = VoterRecords::of(&Vec::from_iter((1..=voters).map(member)), &[]).unwrap();
             let snapshot =
-                Snapshot { image: MetadataImage::default().with(&[feature]), ..Snapshot::default() };
+                Snapshot { image: MetadataImage::default().with(&[feature]), voters, ..Snapshot::default() };
             fs::write(log.join(id.file_name()), snapshot.encode(id.epoch, 0).unwrap()).unwrap();
             let findings = recovery(&config);
             fs::remove_dir_all(&dir).unwrap();

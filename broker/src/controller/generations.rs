@@ -22,9 +22,11 @@ use runtime::sync::Notify;
 use runtime::{Clock, Disk, Effects};
 use storage::{DirIdentity, LogDir, LogDirs};
 
+use super::metadata_log::term_of;
 use super::small_file::SmallFile;
+use super::snapshots::newest_intact;
 use super::{Admitted, Controller, ControllerHost};
-use crate::metadata::{QuorumMember, Snapshot};
+use crate::metadata::{QuorumMember, Snapshot, SnapshotId};
 use crate::peers::RequestLine;
 use crate::peers::api_keys::{GENERATIONS_API_KEY, SNAPSHOT_API_KEY};
 
@@ -90,6 +92,17 @@ impl Generations {
     /// Whether the quorum had other members when this node last knew.
     pub(crate) fn has_peers(&self) -> bool {
         self.check().other_members().next().is_some()
+    }
+
+    /// Whether the node has peers, also if only the newest intact snapshot in the metadata log's directory says so. Damage that
+    /// stops a start may have taken the `generation` file too.
+    pub(crate) async fn find_peers<E: Effects>(&self, effects: &E, log_dir: &Path) -> bool {
+        if !self.has_peers()
+            && let Some((id, snapshot)) = newest_intact(effects.disk(), log_dir).await
+        {
+            recall_members(&mut self.check(), id, &snapshot);
+        }
+        self.has_peers()
     }
 
     /// Start the writes that are due. A directory whose disk hangs delays no other.
@@ -250,6 +263,13 @@ impl<E: Effects> Controller<E> {
         }
         let (id, file) = self.log.snapshot_for_joining(self.taken(), &host.config()).await.ok()?;
         Some(vec![encode(&(id.end, id.epoch)), file.into()])
+    }
+}
+
+/// Give the check the members of a stored snapshot.
+pub(crate) fn recall_members(check: &mut RollbackCheck, id: SnapshotId, snapshot: &Snapshot) {
+    if let Ok(members) = snapshot.voters.members() {
+        check.recall_members(Position::new(term_of(id.epoch), snapshot.index), members_of(members));
     }
 }
 

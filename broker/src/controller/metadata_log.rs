@@ -630,7 +630,7 @@ fn is_alone(members: &Membership, me: &Identity) -> bool {
     members.learners.is_empty() && members.voters.iter().copied().eq(VoterId::of(me.directory))
 }
 
-fn term_of(epoch: LeaderEpoch) -> u64 {
+pub(super) fn term_of(epoch: LeaderEpoch) -> u64 {
     u64::try_from(epoch.0).unwrap_or(0)
 }
 

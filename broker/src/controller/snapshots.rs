@@ -59,6 +59,19 @@ impl SnapshotRetention {
     pub(super) const ALL: Self = Self { bytes: None, ms: None };
 }
 
+/// The newest snapshot that can be read in the directory of a metadata log, which need not open.
+pub(super) async fn newest_intact(disk: &impl Disk, dir: &Path) -> Option<(SnapshotId, Snapshot)> {
+    // In order of name, and so of offset.
+    let entries = disk.list_dir(dir).await.ok()?;
+    for id in entries.iter().rev().filter_map(|entry| SnapshotId::of_file_name(&entry.name)) {
+        let content = disk.read_file(&dir.join(id.file_name()), FILE_BYTES_MAX).await;
+        if let Some(snapshot) = content.ok().and_then(|content| Snapshot::decode(&content).ok()) {
+            return Some((id, snapshot));
+        }
+    }
+    None
+}
+
 impl<E: Effects> Snapshots<E> {
     /// Those that stand in the directory of the log.
     ///

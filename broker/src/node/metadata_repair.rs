@@ -66,7 +66,7 @@ impl<E: Effects> MetadataStart<'_, E> {
         let loads = if generations.check().is_refetching() { 0 } else { LOADS_MAX };
         for _ in 0..loads {
             match self.open(&generations, admitted.clone()).await {
-                Err(error) if generations.has_peers() && is_damage(&error) => damage = error,
+                Err(error) if is_damage(&error) && self.find_peers(&generations).await => damage = error,
                 outcome => return outcome,
             }
         }
@@ -116,11 +116,16 @@ impl<E: Effects> MetadataStart<'_, E> {
             .await
     }
 
+    async fn find_peers(&self, generations: &Generations) -> bool {
+        let dir = self.logs.dirs().metadata().path().join(name().dir_name());
+        Box::pin(generations.find_peers(self.effects, &dir)).await
+    }
+
     /// Treat the directories that were opened without a damaged journal or checkpoint as rolled back.
     async fn record_lost_writes(&self, generations: &Generations) -> anyhow::Result<()> {
         for dir in self.logs.dirs().all().iter().filter(|dir| dir.has_lost_writes()) {
             anyhow::ensure!(
-                generations.has_peers(),
+                self.find_peers(generations).await,
                 "{} has damaged files, now ending in .damaged, and this node knows of no other. Remove its file lost-writes to start without them, or also rename them back and run `millrace repair`",
                 dir.path().display()
             );

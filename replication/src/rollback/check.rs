@@ -224,6 +224,14 @@ impl RollbackCheck {
         }
     }
 
+    /// Note the members of a stored snapshot that ends at `at`, because the file names no other node and may have been lost.
+    pub fn recall_members(&mut self, at: Position, list: Vec<Member>) {
+        if self.other_members().next().is_none() && list.iter().any(|member| member.node != self.node) {
+            self.note_members(at, list);
+            self.ledger.applied = self.ledger.applied.max(at);
+        }
+    }
+
     /// Take in the state of this node's member of the quorum.
     pub fn observe(&mut self, now: Observed) {
         let before = std::mem::replace(&mut self.observed, now);

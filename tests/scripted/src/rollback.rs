@@ -319,6 +319,28 @@ fn damaged_metadata_is_fetched_again_and_the_damaged_files_are_kept() {
 }
 
 #[test]
+fn damaged_metadata_is_fetched_again_although_the_generation_file_is_lost_too() {
+    in_world(4507, async |world| {
+        let mut cluster = Cluster::new(&world).await;
+        for (node, is_missing) in [(0, false), (1, true)] {
+            cluster.stop(node).await;
+            damage_metadata(&cluster, node, ".log");
+            let disk = world.disk(NAMES[node]);
+            assert!(disk.corrupt("/meta/generation", 20));
+            if is_missing {
+                let mut files = disk.copy("/meta");
+                files.retain(|(path, _)| !path.ends_with("generation"));
+                disk.restore("/meta", &files);
+            }
+            cluster.start(node).await;
+            cluster.write().await;
+            cluster.check().await;
+            assert!(cluster.has_file(node, "-stray/"));
+        }
+    });
+}
+
+#[test]
 fn one_intact_metadata_log_is_enough_and_nothing_is_changed_without_it() {
     in_world(4506, async |world| {
         let mut cluster = Cluster::new(&world).await;
