@@ -43,7 +43,7 @@ pub(super) enum Call {
     Tiers,
     /// It returns whether all replicas are restored.
     HasLoaded,
-    /// Abort the transactions that were open at the restored point.
+    /// Abort the transactions that were open at the restored point. It returns the partitions of `__transaction_state` that are done.
     AbortTransactions,
     /// Check that the broker's bucket is the controller's.
     FindClaim(Claim),

@@ -52,8 +52,9 @@ pub(super) async fn run<E: Effects>(
     let (swept, mut collected_at) = (Rc::new(RefCell::new(Some(Swept::default()))), clock.now());
     while !shard.stopping() {
         let image = shard.image();
-        let is_active =
-            controller.leads() && image.restore().is_none_or(|it| it.serves_clients && !it.lacks_tiers);
+        // This includes a restore that has not begun: a point of the empty cluster would use up its new prefix.
+        let is_restoring = shard.replicas.is_restoring() || image.restore().is_some_and(|it| it.lacks_tiers);
+        let is_active = controller.leads() && !is_restoring;
         let due = due_in(&shard, image.backup()).filter(|_| is_active);
         if !is_active {
             problems.clear(Kind::RemoteDeletionsFailing, "backup");

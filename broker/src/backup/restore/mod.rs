@@ -179,10 +179,11 @@ fn warn_about<E: Effects>(shard: &ShardServices<E>, restore: &Restore) {
 }
 
 /// Fence the producers of the open transactions that this broker coordinates. No client has begun one yet.
-pub(super) async fn abort_transactions<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<(), String> {
+/// Returns the partitions of the coordinators, because a broker that has just restarted may not know of all that it leads.
+pub(super) async fn abort_transactions<E: Effects>(shard: &Rc<ShardServices<E>>) -> Result<Vec<i32>, String> {
     let aborts = shard.call_all(|shard| async move {
-        let image = shard.image();
-        let Some(topic) = image.topic(TRANSACTION_TOPIC) else { return Ok(()) };
+        let (image, mut done) = (shard.image(), Vec::new());
+        let Some(topic) = image.topic(TRANSACTION_TOPIC) else { return Ok(done) };
         let open =
             Arc::new(ListFilter { states: Some(vec![TransactionState::Ongoing]), ..ListFilter::default() });
         for (id, partition) in topic.partition_ids().zip(&topic.partitions) {
@@ -200,8 +201,9 @@ pub(super) async fn abort_transactions<E: Effects>(shard: &Rc<ShardServices<E>>)
                     .await
                     .map_err(|code| format!("cannot abort a transaction: {code}"))?;
             }
+            done.push(id.0);
         }
-        Ok(())
+        Ok(done)
     });
-    aborts.await.into_iter().collect()
+    Result::<Vec<_>, _>::from_iter(aborts.await).map(|all| all.concat())
 }

@@ -182,7 +182,7 @@ impl<E: Effects> Steps<E> {
             && Box::pin(remote.is_claimed()).await.with_context(|| format!("cannot list {URL}"))?
         {
             let cause = format!(
-                "a cluster has already used the prefix in {URL}; restore from that one if it is newer, and choose a new prefix"
+                "a cluster has already used the prefix in {URL}; choose a new prefix, and check with `millrace backup list` whether the used one has newer records"
             );
             return self.refuse(url, cause);
         }
@@ -209,7 +209,10 @@ impl<E: Effects> Steps<E> {
         if !planted(Mutant::LeavesTransactionsOpen) {
             let aborts =
                 join_all(active.iter().map(|node| ask(&self.shard, *node, Call::AbortTransactions))).await;
-            Result::<(), String>::from_iter(aborts).map_err(anyhow::Error::msg)?;
+            let done =
+                Result::<Vec<Vec<i32>>, String>::from_iter(aborts).map_err(anyhow::Error::msg)?.concat();
+            let mut all = image.topic(TRANSACTION_TOPIC).into_iter().flat_map(|it| it.partition_ids());
+            ensure!(all.all(|id| done.contains(&id.0)), "a transaction coordinator is not ready");
         }
         if !planted(Mutant::RunsRelays) {
             crate::queues::relays::pause_all(&self.shard).await?;

@@ -9,7 +9,7 @@ use model::ErrorCode;
 use runtime::Clock;
 use runtime::sim::SimWorld;
 use serde_json::json;
-use tiering::backup::{Summary, read_point, verify};
+use tiering::backup::{Summary, list_points, read_point, verify};
 use tiering::{Mutant, plant};
 use topology::Change;
 
@@ -448,6 +448,22 @@ fn a_restored_cluster_can_be_backed_up_and_restored() {
         third.set("remote.storage.enable", "false").await.unwrap();
         third.until("no tiers", async |_| bucket.keys_with("third:topics/").is_empty().then_some(())).await;
     });
+}
+
+#[test]
+fn no_point_is_taken_before_a_restore() {
+    for size in [1, 3] {
+        with_bucket(13, async move |world, bucket| {
+            let (old, chain) = (Site::backed_up(&world, 1, &[]).await, Chain::default());
+            fill(&old, &chain, 3).await;
+            let point = old.backup_now(false).await;
+            let settings = [("millrace.backup.interval.ms", "300")];
+            let new = Site::restored_between(&world, size, point, [OLD, NEW], &settings);
+            chain.check(&new, point, false).await;
+            let first = async |_| list_points(&bucket.at(NEW)).await.unwrap().first().copied();
+            assert_eq!(new.until("a point", first).await.logs, point.logs);
+        });
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use tiering::backup::Summary;
 use tiering::{Mutant, plant};
 
 use super::history::{Chain, Steps};
-use super::points;
+use super::{NEW, OLD, points};
 use crate::links::seeds::{check_noticed, check_seeds};
 use crate::links::site::{Site, disturb};
 use crate::quorum::pause;
@@ -190,7 +190,9 @@ impl Run {
             )
         };
         let (before, size) = (of_old(), [1, 1, 3][usize::from(self.below(3))]);
-        let new = Site::restored(&self.old.world, size, point);
+        // Users restore with their usual settings.
+        let settings = [("millrace.backup.interval.ms", "60000")];
+        let new = Site::restored_between(&self.old.world, size, point, [OLD, NEW], &settings);
         let faults = usize::from(self.below(3));
         Box::pin(join(self.disturb_brokers(&new, faults), self.disturb_bucket(2 * faults))).await;
         Box::pin(self.check_topic(&new, point)).await;
@@ -256,6 +258,12 @@ impl Run {
 #[test]
 fn the_invariants_hold() {
     check_seeds("BACKUP", "0..24", run);
+}
+
+/// A coordinator restarts just before it is asked to abort the open transactions.
+#[test]
+fn a_restarted_coordinator_leaves_no_transaction_open() {
+    run(9_960_623);
 }
 
 #[test]
