@@ -77,31 +77,50 @@ impl<E: Effects> Log<E> {
                 return Ok(found);
             }
             if !has_records {
-                // Compaction has left the batch without its records; others of the segment may have some.
-                let next = self.largest_of_records(&segments[at]).await.map_err(ReadError::Storage)?;
+                // Compaction or DeleteRecords has removed the record; the segment may have others.
+                let next = self.largest_of_records(&segments[at]).await?;
                 largest.extend(next.map(|(timestamp, offset)| (timestamp, Reverse(offset), at, true)));
             }
         }
         Ok(None)
     }
 
-    /// The largest timestamp of a batch with records in a segment, and its last offset.
+    /// The largest timestamp of a segment's records from the log start on, and an offset of its batch.
     async fn largest_of_records(
         &self,
         segment: &Rc<LogSegment<E>>,
-    ) -> Result<Option<(i64, Offset)>, StorageError> {
-        let (path, file) = (segment.path("log"), self.file_to_read(segment).await?);
-        let size = segment.state.borrow().durable_size;
-        let mut largest = None;
+    ) -> Result<Option<(i64, Offset)>, ReadError> {
+        let file = self.file_to_read(segment).await.map_err(ReadError::Storage)?;
+        let (path, size) = (segment.path("log"), segment.state.borrow().durable_size);
+        let (log_start, mut largest, mut partly_deleted) = (self.log_start_offset(), None, None);
         let scan = Scan::new(&self.shard.effects, &file, &path, size, segment.next_offset());
         let walk = scan.batches(0, segment.base, |batch| {
             let timestamp = batch.max_timestamp();
-            if batch.record_count() > 0 && largest.is_none_or(|(known, _)| timestamp > known) {
+            if batch.record_count() == 0 || batch.last_offset() < log_start {
+                return;
+            }
+            if batch.base_offset() < log_start {
+                partly_deleted = Some(Bytes::copy_from_slice(batch.bytes()));
+            } else if largest.is_none_or(|(known, _)| timestamp > known) {
                 largest = Some((timestamp, batch.last_offset()));
             }
         });
-        walk.await?;
-        Ok(largest)
+        walk.await.map_err(ReadError::Storage)?;
+        let Some(batch) = partly_deleted else { return Ok(largest) };
+        let first = self.search(batch, Wanted::Largest, log_start).await?.map(|it| (it.timestamp, it.offset));
+        Ok(first.filter(|first| largest.is_none_or(|(known, _)| first.0 >= known)).or(largest))
+    }
+
+    /// Search a batch on a worker thread, because unpacking takes longer than the shard may be held.
+    async fn search(
+        &self,
+        batch: Bytes,
+        wanted: Wanted,
+        log_start: Offset,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
+        let found = self.shard.effects.compute(move || find_in(&batch, wanted, log_start)).await;
+        found
+            .map_err(|error| ReadError::Storage(StorageError::io("decompress a batch in", &self.dir, &error)))
     }
 
     /// The first record at or after `timestamp` in the batches from the one that holds `from` up to `end`.
@@ -123,12 +142,7 @@ impl<E: Effects> Log<E> {
                     continue;
                 }
                 let batch = bytes.slice_ref(batch.bytes());
-                // Unpacking takes longer than the shard may be held.
-                let found = self.shard.effects.compute(move || first_in(&batch, timestamp, log_start)).await;
-                let found = found.map_err(|error| {
-                    ReadError::Storage(StorageError::io("decompress a batch in", &self.dir, &error))
-                })?;
-                if let Some(found) = found {
+                if let Some(found) = self.search(batch, Wanted::FirstAt(timestamp), log_start).await? {
                     return Ok((found.offset < end).then_some(found));
                 }
             }
@@ -143,6 +157,10 @@ impl<E: Effects> Log<E> {
 /// The first record of the batch at or after `timestamp`. A batch that cannot be read is named by its first offset, so
 /// that nothing is missed.
 pub fn first_in(batch: &Bytes, timestamp: i64, log_start: Offset) -> Option<TimestampOffset> {
+    find_in(batch, Wanted::FirstAt(timestamp), log_start)
+}
+
+fn find_in(batch: &Bytes, wanted: Wanted, log_start: Offset) -> Option<TimestampOffset> {
     let parsed = RecordBatch::parse(batch).ok()?;
     let found = |(offset, timestamp): (Offset, i64)| TimestampOffset {
         offset,
@@ -157,8 +175,8 @@ pub fn first_in(batch: &Bytes, timestamp: i64, log_start: Offset) -> Option<Time
         return Some(found(whole));
     }
     let stamped = is_of_log.then_some(parsed.max_timestamp());
-    let first = FirstAt { base: parsed.base_offset(), log_start, timestamp, stamped, found: None };
-    let Ok(mut reading) = Reading::new(batch, &parsed, first) else { return Some(found(whole)) };
+    let search = Search { base: parsed.base_offset(), log_start, wanted, stamped, found: None };
+    let Ok(mut reading) = Reading::new(batch, &parsed, search) else { return Some(found(whole)) };
     reading.allow_gaps();
     let read = reading.step(&mut vec![0; PIECE_BYTES], UNPACKED_BYTES_MAX);
     match reading.visited().found {
@@ -168,21 +186,32 @@ pub fn first_in(batch: &Bytes, timestamp: i64, log_start: Offset) -> Option<Time
     }
 }
 
-/// Looks for the first record at or after a timestamp.
-struct FirstAt {
+#[derive(Clone, Copy)]
+enum Wanted {
+    /// The first record at or after a timestamp.
+    FirstAt(i64),
+    /// The first record with the largest timestamp.
+    Largest,
+}
+
+struct Search {
     base: Offset,
     log_start: Offset,
-    timestamp: i64,
+    wanted: Wanted,
     /// The time of all records, if that is the broker's.
     stamped: Option<i64>,
     found: Option<(Offset, i64)>,
 }
 
-impl Visit for FirstAt {
+impl Visit for Search {
     fn record(&mut self, record: Record) {
         let offset = self.base.plus(i64::from(record.offset_delta));
         let timestamp = self.stamped.unwrap_or(record.timestamp);
-        if self.found.is_none() && timestamp >= self.timestamp && offset >= self.log_start {
+        let is_wanted = match self.wanted {
+            Wanted::FirstAt(least) => self.found.is_none() && timestamp >= least,
+            Wanted::Largest => self.found.is_none_or(|(_, known)| timestamp > known),
+        };
+        if is_wanted && offset >= self.log_start {
             self.found = Some((offset, timestamp));
         }
     }

@@ -83,6 +83,33 @@ fn a_header_that_lies_about_its_time_misleads_nobody() {
 }
 
 #[test]
+fn the_largest_timestamp_is_that_of_a_record_that_is_not_deleted() {
+    const TIMES: [i64; 12] = [1, 9, 2, 7, 8, 3, 7, 7, 0, 4, 5, 1];
+    for (per_batch, segment_bytes) in [(1, 1 << 20), (1, 250), (3, 1 << 20), (4, 250), (12, 1 << 20)] {
+        let world = SimWorld::new(5);
+        let node = world.node("a");
+        world.block_on(async move {
+            let broker = start(node, LogManagerOptions::default()).await.unwrap();
+            let config = LogConfig { segment_bytes, retention_ms: None, ..LogConfig::default() };
+            let log = broker.log(0, &config).await;
+            for times in TIMES.chunks(per_batch) {
+                let empty = RecordBatchBuilder::new(Offset(0));
+                let records = times.iter().fold(empty, |records, time| records.record(T + time, None, None));
+                append_durably(&log, &records.build()).await;
+            }
+            for log_start in 0..=12 {
+                log.advance_log_start(Offset(log_start)).await.unwrap();
+                let kept = (0..).zip(TIMES).filter(|(offset, _)| *offset >= log_start);
+                let expected = kept.min_by_key(|(_, time)| -time);
+                let found = log.max_timestamp_offset().await.unwrap();
+                let found = found.map(|it| (it.offset.0, it.timestamp - T));
+                assert_eq!(found, expected, "from {log_start}, {per_batch} in a batch");
+            }
+        });
+    }
+}
+
+#[test]
 fn retention_goes_by_the_records() {
     let hour = 3_600_000;
     for (claim, shift, kept) in [(T, hour, true), (T + 9 * hour, 0, false)] {
