@@ -35,6 +35,13 @@ pub(crate) struct RemoteStorage {
     client: OnceLock<Client>,
 }
 
+// The released `BrokerConfig` is unwind safe, and holds this. The client is set once, and synchronizes its own state.
+impl std::panic::RefUnwindSafe for RemoteStorage {}
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<BrokerConfig>();
+};
+
 /// The recovery point that a new cluster starts from.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RestoreSource {

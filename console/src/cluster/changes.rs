@@ -143,8 +143,9 @@ fn plan_decommission(call: &Call<'_>, view: &View, id: i32) -> Result<Plan> {
             "decommissioning needs Describe on all topics, since it must move every replica",
         ));
     }
-    let (before, after) = cluster::plan_decommission(&mut call.client()?, &view.seen, moves(view), id)
-        .map_err(Error::conflict)?;
+    let (before, after) =
+        cluster::plan_decommission_with_leader_racks(&mut call.client()?, &view.seen, moves(view), id)
+            .map_err(Error::conflict)?;
     let plan = Plan::new(view, before, after);
     if plan.after.is_empty() {
         view.seen.check_led(&plan.before).map_err(Error::conflict)?;

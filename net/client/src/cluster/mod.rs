@@ -16,9 +16,9 @@ pub use kinds::{Kind, Scope};
 pub use outline::{Outline, PartitionOutline};
 pub use plan::{Assignment, Key};
 pub use requests::{
-    Moves, THROTTLED_RATES, moving, origins, plan_balance, plan_decommission, request_elections,
-    set_draining, set_throttled, set_throttled_rate, start_moves, targets, throttle, throttle_moves, undrain,
-    unregister, with_leader_rack,
+    Moves, THROTTLED_RATES, moving, origins, plan_balance, plan_decommission,
+    plan_decommission_with_leader_racks, request_elections, set_draining, set_throttled, set_throttled_rate,
+    start_moves, targets, throttle, throttle_moves, undrain, unregister, with_leader_rack,
 };
 pub use seen::{
     QuorumMember, ReplicaCounts, Seen, ask_quorum, ask_topics, count_replicas, is_under_replicated,

@@ -13,11 +13,19 @@ pub type Racks = BTreeMap<i32, Option<String>>;
 /// The rack in which a topic wants its leaders, for the topics that have one.
 pub type LeaderRacks = BTreeMap<String, String>;
 
+/// Put each replica of the broker `leaving` on the one that has fewest, without regard to leader racks.
+///
+/// # Errors
+/// A partition has a replica on every other broker.
+pub fn drain(all: Assignment, racks: &Racks, leaving: i32) -> Result<Assignment> {
+    drain_with_leader_racks(all, racks, &LeaderRacks::new(), leaving)
+}
+
 /// Put each replica of the broker `leaving` on the one that has fewest. A partition keeps a replica in its leader's rack if it can.
 ///
 /// # Errors
 /// A partition has a replica on all of them.
-pub fn drain(
+pub(crate) fn drain_with_leader_racks(
     mut all: Assignment,
     racks: &Racks,
     preferred: &LeaderRacks,
@@ -43,12 +51,20 @@ pub fn balance(mut all: Assignment, racks: &Racks) -> Assignment {
     all
 }
 
+/// [`resize_with_leader_racks`] for topics without a leader rack.
+///
+/// # Errors
+/// Too few brokers take replicas.
+pub fn resize(all: Assignment, racks: &Racks, factor: usize) -> Result<Assignment> {
+    resize_with_leader_racks(all, racks, &LeaderRacks::new(), factor)
+}
+
 /// Give every partition `factor` replicas and spread who is first. Existing replicas stay as far as they are needed, and one in the leader's
 /// rack stays last.
 ///
 /// # Errors
 /// Too few brokers take replicas.
-pub fn resize(
+pub fn resize_with_leader_racks(
     mut all: Assignment,
     racks: &Racks,
     preferred: &LeaderRacks,
@@ -218,22 +234,22 @@ mod tests {
             (on_three(), 2, [8, 8, 8]),
             (on_three(), 1, [4, 4, 4]),
         ] {
-            let after = resize(before, &racks, ANY, factor).unwrap();
+            let after = resize_with_leader_racks(before, &racks, ANY, factor).unwrap();
             assert!(after.values().all(|replicas| replicas.len() == factor), "{after:?}");
             assert_eq!(counts(&after, &racks), held, "{after:?}");
             let led = loads(&racks, after.values().map(|replicas| &replicas[0]));
             assert_eq!(Vec::from_iter(led.into_values()), [4; 3], "{after:?}");
         }
-        assert_eq!(resize(on_three(), &racks, ANY, 3).unwrap(), on_three());
-        assert!(resize(on_one, &racks, ANY, 4).is_err());
+        assert_eq!(resize_with_leader_racks(on_three(), &racks, ANY, 3).unwrap(), on_three());
+        assert!(resize_with_leader_racks(on_one, &racks, ANY, 4).is_err());
     }
 
     #[test]
     fn fewer_replicas_leave_brokers_that_are_down_and_keep_racks_apart() {
         let racks: Racks = (1..).zip(["a", "a", "b"].map(|rack| Some(rack.to_owned()))).collect();
         let one = |replicas: &[i32]| Assignment::from([(("t".to_owned(), 0), replicas.to_vec())]);
-        assert_eq!(resize(one(&[9, 1, 2, 3]), &racks, ANY, 2).unwrap(), one(&[1, 3]));
-        assert_eq!(resize(one(&[1]), &racks, ANY, 2).unwrap(), one(&[1, 3]));
+        assert_eq!(resize_with_leader_racks(one(&[9, 1, 2, 3]), &racks, ANY, 2).unwrap(), one(&[1, 3]));
+        assert_eq!(resize_with_leader_racks(one(&[1]), &racks, ANY, 2).unwrap(), one(&[1, 3]));
         assert_eq!(replacements(&one(&[3, 9]), &racks, &[3, 9]), [1, 2]);
         assert_eq!(replacements(&one(&[1, 2, 3]), &racks, &[1, 2, 3]), [0; 0]);
     }
@@ -241,8 +257,11 @@ mod tests {
     #[test]
     fn a_broker_leaves_if_others_can_take_all() {
         let racks = |count| (1..=count).map(|broker| (broker, None)).collect();
-        assert_eq!(counts(&drain(on_three(), &racks(5), ANY, 2).unwrap(), &racks(5)), [12, 0, 12, 6, 6]);
-        assert!(drain(on_three(), &racks(3), ANY, 2).is_err());
+        assert_eq!(
+            counts(&drain_with_leader_racks(on_three(), &racks(5), ANY, 2).unwrap(), &racks(5)),
+            [12, 0, 12, 6, 6]
+        );
+        assert!(drain_with_leader_racks(on_three(), &racks(3), ANY, 2).is_err());
     }
 
     #[test]
@@ -250,11 +269,11 @@ mod tests {
         let racks: Racks = (1..).zip(["a", "b", "c", "b"].map(|rack| Some(rack.to_owned()))).collect();
         let preferred = &LeaderRacks::from([("t".to_owned(), "b".to_owned())]);
         let on_one: Assignment = (0..12).map(|index| (("t".to_owned(), index), vec![1])).collect();
-        let on_two = resize(on_three(), &racks, preferred, 2).unwrap();
+        let on_two = resize_with_leader_racks(on_three(), &racks, preferred, 2).unwrap();
         for all in [
-            resize(on_three(), &racks, preferred, 1).unwrap(),
-            resize(on_one, &racks, preferred, 2).unwrap(),
-            drain(on_two.clone(), &racks, preferred, 2).unwrap(),
+            resize_with_leader_racks(on_three(), &racks, preferred, 1).unwrap(),
+            resize_with_leader_racks(on_one, &racks, preferred, 2).unwrap(),
+            drain_with_leader_racks(on_two.clone(), &racks, preferred, 2).unwrap(),
             on_two,
         ] {
             assert!(all.values().all(|it| it.contains(&2) || it.contains(&4)), "{all:?}");

@@ -175,16 +175,30 @@ pub fn request_elections(
 }
 
 /// A broker's partitions, and where those that have a leader are to go.
-pub fn plan_decommission(
+pub fn plan_decommission(seen: &Seen, moving: Moves, id: i32) -> Result<(Assignment, Assignment)> {
+    decommission(seen, moving, id, |_| Ok(LeaderRacks::new()))
+}
+
+/// As [`plan_decommission`], but a partition keeps a replica in its topic's leader rack if it can.
+pub fn plan_decommission_with_leader_racks(
     client: &mut Client,
     seen: &Seen,
     moving: Moves,
     id: i32,
 ) -> Result<(Assignment, Assignment)> {
+    decommission(seen, moving, id, |led| with_leader_rack(client, led))
+}
+
+fn decommission(
+    seen: &Seen,
+    moving: Moves,
+    id: i32,
+    leader_racks: impl FnOnce(&Assignment) -> Result<LeaderRacks>,
+) -> Result<(Assignment, Assignment)> {
     let mut before = seen.assignment(None, None)?;
     let led = targets(seen.only_led(before.clone()), moving);
-    let preferred = with_leader_rack(client, &led)?;
-    let after = plan::drain(led, &seen.racks(), &preferred, id)?;
+    let preferred = leader_racks(&led)?;
+    let after = plan::drain_with_leader_racks(led, &seen.racks(), &preferred, id)?;
     before.retain(|key, replicas| after.contains_key(key) || replicas.contains(&id));
     Ok((before, after))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use clap::Args;
 use client::Client;
-use client::cluster::{self, Seen, moving, plan_decommission, set_draining};
+use client::cluster::{self, Seen, moving, plan_decommission_with_leader_racks, set_draining};
 
 use super::moves::{How, carry_out};
 use super::tables::{brokers, warn_of_leaderless};
@@ -78,7 +78,7 @@ pub(super) fn decommission(
     let is_stopped = seen.broker(id)?.is_fenced;
     // A broker that cannot be emptied is not marked.
     let moves = moving(client)?;
-    let (before, after) = plan_decommission(client, seen, moves, id)?;
+    let (before, after) = plan_decommission_with_leader_racks(client, seen, moves, id)?;
     if let Some(warning) = client.warning_before_removal(seen, id) {
         note!("warning: {warning}");
     }
@@ -91,7 +91,7 @@ pub(super) fn decommission(
     }
     // Topics may have been created before the mark took effect.
     let (seen, moves) = (Seen::ask(client)?, moving(client)?);
-    let (before, after) = plan_decommission(client, &seen, moves, id)?;
+    let (before, after) = plan_decommission_with_leader_racks(client, &seen, moves, id)?;
     let moved = carry_out(client, &before, after, how)?;
     let mut stuck = seen.leaderless();
     stuck.retain(|key| before.get(key).is_some_and(|replicas| replicas.contains(&id)));

@@ -45,5 +45,10 @@ fn planned(client: &mut Client, topic: &str, factor: u16) -> anyhow::Result<Assi
     let before = seen.assignment(Some(topic), None)?;
     seen.check_led(&before)?;
     let preferred = with_leader_rack(client, &before)?;
-    Ok(plan::resize(targets(before, moving(client)?), &seen.racks(), &preferred, factor.into())?)
+    Ok(plan::resize_with_leader_racks(
+        targets(before, moving(client)?),
+        &seen.racks(),
+        &preferred,
+        factor.into(),
+    )?)
 }
