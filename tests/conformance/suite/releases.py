@@ -1,10 +1,13 @@
 """Earlier releases of Millrace, built from the repository's history."""
 # mypy: allow-untyped-calls
+import fcntl
+import json
 import os
 import pathlib
 import shutil
 import subprocess
 import tempfile
+from typing import Any
 
 from .broker import ROOT, Broker, binary
 from .cluster import Cluster, Node
@@ -30,21 +33,33 @@ def export(commit: str, directory: pathlib.Path) -> None:
         run(["tar", "-xf", archive.name], cwd=directory)
 
 
+def published(tree: pathlib.Path) -> dict[str, dict[str, Any]]:
+    """Cargo's metadata of the packages that are published, by name."""
+    metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=tree))
+    return {package["name"]: package for package in metadata["packages"] if package["publish"] != []}
+
+
+def build_release(commit: str, executable: pathlib.Path) -> None:
+    with tempfile.TemporaryDirectory(dir=executable.parent) as name:
+        source = pathlib.Path(name)
+        export(commit, source)
+        run(["cargo", "build", "--release", "--locked", "--bin", "millrace", "--target-dir", "target"], cwd=source)
+        shutil.move(source / "target" / "release" / "millrace", executable)
+
+
 def release_binary(commit: str) -> pathlib.Path:
     """The binary that $MILLRACE_BIN_<COMMIT> names, or one that is built once into the cache."""
     variable = f"MILLRACE_BIN_{commit.upper()}"
     if named := os.environ.get(variable):
         return pathlib.Path(named).resolve()
     cached = pathlib.Path(CACHE, "releases", f"millrace-{commit}")
-    if cached.exists():
-        return cached
-    print(f"building release {commit} into {cached}; to use an existing binary, name it in {variable}", flush=True)
     cached.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=cached.parent) as name:
-        source = pathlib.Path(name)
-        export(commit, source)
-        run(["cargo", "build", "--release", "--locked", "--bin", "millrace", "--target-dir", "target"], cwd=source)
-        shutil.move(source / "target" / "release" / "millrace", cached)
+    # Steps that run side by side share one build. The lock of `installing` would hold up all other steps for minutes.
+    with cached.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not cached.exists():
+            print(f"building release {commit} into {cached}; to use an existing binary, name it in {variable}", flush=True)
+            build_release(commit, cached)
     return cached
 
 

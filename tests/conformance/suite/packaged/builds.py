@@ -6,6 +6,7 @@ import re
 
 from .. import families
 from ..broker import ROOT
+from ..releases import published
 from ..report import check, check_equal
 from ..secured import run
 from .common import (
@@ -22,8 +23,6 @@ from .common import (
     with_file,
 )
 
-LIBRARIES = ("model", "runtime", "net", "storage", "replication", "security", "client", "admin",
-             "queue-types", "queue-engine", "topology", "amqp", "mqtt", "management", "balancer", "streams", "payload", "console")
 AARCH64, CROSS_RUST = "aarch64-unknown-linux-gnu", "1.94.0"
 VALIDATE_SBOM = """
 import sys
@@ -46,7 +45,7 @@ def sbom(home):
     run("env", "-C", path.parent, "sha256sum", "--check", "SHA256SUMS")
     document = json.loads(path.read_text())
     references = {it["name"]: it["bom-ref"] for it in document["components"]}
-    check_equal({"io-uring", "zstd-sys", *(f"millrace-{it}" for it in LIBRARIES)} - set(references), set(), "missing crates")
+    check_equal({"io-uring", "zstd-sys", *published(ROOT)} - {"millrace", *references}, set(), "missing crates")
     check_equal({"proptest", "kafka-protocol", "cc"} & set(references), set(), "crates that are not linked")
     edges = {it["ref"]: it["dependsOn"] for it in document["dependencies"]}
     check(references["ring"] in edges[references["rustls"]], "rustls does not depend on ring")
@@ -90,7 +89,9 @@ def cargo_install(home):
 def cargo_package(home):
     """Cargo verifies each archive by building it against the other archives."""
     (home.parent / "target/debug/millrace").unlink(missing_ok=True)
-    target = cargo(home, "package", "--allow-dirty", "-pmillrace", *(f"-pmillrace-{it}" for it in LIBRARIES))
+    excluded = ("millrace-loadgen", "millrace-benches", "millrace-test-*")
+    target = cargo(home, "package", "--allow-dirty", "--workspace", *(f"--exclude={it}" for it in excluded))
+    check_equal({it.name for it in target.glob("package/*.crate")}, {f"{it}-{VERSION}.crate" for it in published(ROOT)}, "the archives")
     serves(home, target / "debug/millrace")
 
 
