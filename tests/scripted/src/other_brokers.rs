@@ -126,12 +126,28 @@ fn who_asks_the_wrong_broker_is_told_the_right_one() {
         }];
         let topics = [FetchTopic { topic_id, partitions: (&partitions[..]).into(), ..Default::default() }];
         let request = FetchRequest { topics: (&topics[..]).into(), session_epoch: -1, ..Default::default() };
-        let answer = client.call(16, &request).await.expect("an answer");
-        let partition = &answer.responses[0].partitions[0];
-        assert_eq!(named(partition.error_code), ErrorCode::FencedLeaderEpoch);
-        assert_eq!((partition.current_leader.leader_id, partition.current_leader.leader_epoch), (2, 5));
-        let endpoints: Vec<_> = answer.node_endpoints.iter().map(|it| (it.node_id, &*it.host)).collect();
-        assert_eq!(endpoints, [(2, "host-2")]);
+        let mut refusal = async || {
+            let answer = client.call(16, &request).await.expect("an answer");
+            let partition = &answer.responses[0].partitions[0];
+            assert_eq!((partition.current_leader.leader_id, partition.current_leader.leader_epoch), (2, 5));
+            let endpoints: Vec<_> = answer.node_endpoints.iter().map(|it| (it.node_id, &*it.host)).collect();
+            assert_eq!(endpoints, [(2, "host-2")]);
+            named(partition.error_code)
+        };
+        assert_eq!(refusal().await, ErrorCode::FencedLeaderEpoch);
+
+        // The replica moves away.
+        let (before, partition) = (broker.shard.image(), PartitionId(1));
+        let image = PartitionImage {
+            replicas: vec![NodeId(2)],
+            isr: vec![NodeId(2)],
+            partition_epoch: 8,
+            ..before.topic("t").and_then(|topic| topic.partition(partition)).expect("created").clone()
+        };
+        let records = [MetadataRecord::Partition { topic_id, partition, image }];
+        let delta = MetadataDelta::of(&before, &records);
+        broker.shard.apply_image(Arc::new(before.with(&records)), &delta).await;
+        assert_eq!(refusal().await, ErrorCode::NotLeaderOrFollower);
         broker.stop().await;
     });
 }
