@@ -28,8 +28,9 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub(super) fn draw(rng: &mut Rng, net_us_max: u64) -> Self {
-        // A transfer takes half a second on the slowest network. One at a time, a run's dead letters could outlast the last readers.
-        let fewest_transfers = if net_us_max >= 100_000 { 4 } else { 1 };
+        // A transfer takes half a second on the slowest network, and a run with a drill can leave over 1,000 dead letters. With four at
+        // a time, they outlast the last readers.
+        let (fewest_transfers, few_transfers) = if net_us_max >= 100_000 { (8, 16) } else { (1, 4) };
         Self {
             cache_bytes: pick(rng, [0, 8 << 10, 64 << 10, 1 << 20]),
             rest_ms: pick(rng, [300, 1_000, 1_000]),
@@ -38,7 +39,7 @@ impl Limits {
             page_entries: rng.usize(2..16),
             heap_entries: rng.usize(2..16),
             work_per_poll: pick(rng, [8, 64, 2_048]),
-            transfers_max: pick(rng, [fewest_transfers, 4, 2_048, 2_048]),
+            transfers_max: pick(rng, [fewest_transfers, few_transfers, 2_048, 2_048]),
         }
     }
 

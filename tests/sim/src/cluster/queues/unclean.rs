@@ -81,7 +81,8 @@ pub(super) async fn lose_records(
     client.stage.ledger.borrow_mut().excuse_all();
     client.stage.traffic.borrow_mut().excuse_all();
     new.is_held_down.set(false);
-    victim.elect(client, new.id).await;
+    // With a fourth broker, the controller may have replaced the replica that was down by a copy that has everything.
+    let is_lost = victim.elect_successor(client, old.id).await == new.id;
     old.is_held_down.set(false);
 
     // The next election should hide the loss from whatever notices it late.
@@ -91,7 +92,7 @@ pub(super) async fn lose_records(
         check_consumer(client, witness.id, queue, consumer).await;
     }
     check_stream(client, witness.id, send_singly(client, witness.id, &dying, LATER).await).await;
-    for queue in queues.iter().filter(|_| topic == TOPOLOGY_TOPIC) {
+    for queue in queues.iter().filter(|_| is_lost && topic == TOPOLOGY_TOPIC) {
         check_declaration(client, witness.id, queue).await;
     }
     // The bridge workload expects all queues to end up empty.
@@ -157,7 +158,8 @@ impl Victim {
         }
     }
 
-    async fn elect(&self, client: &mut Client, leader: NodeId) {
+    /// Request unclean elections until another broker than `old` leads, and return that broker.
+    async fn elect_successor(&self, client: &mut Client, old: NodeId) -> NodeId {
         let partitions = [self.index];
         let topics = [TopicPartitions { topic: self.topic, partitions: partitions[..].into() }];
         let request = ElectLeadersRequest {
@@ -165,12 +167,13 @@ impl Victim {
             topic_partitions: Some(topics[..].into()),
             timeout_ms: 5_000,
         };
-        while self.state(client).leader != leader {
+        while [old, PartitionImage::NO_LEADER].contains(&self.state(client).leader) {
             let broker = client.any_broker();
             client.call(broker, 2, &request).await;
             wait(client, 100).await;
         }
         client.stage.oracle.tell(|| format!("{}-{} is now {:?}", self.topic, self.index, self.state(client)));
+        self.state(client).leader
     }
 }
 
