@@ -3,18 +3,22 @@
 Each takes a broker from beside_kafka and a client id, and returns whether the ACLs held.
 """
 import contextlib
+import json
+import pathlib
+import tempfile
 import time
 import uuid
 
 from . import wire
 from .acl_matrix import CLUSTER, OWN, TOPIC, errors, logged_in, member, rule
 from .balancing import plan_obeys_acls
+from .broker import Broker
 from .cluster import until
 from .report import check_equal
 from .schemas import call, frame, receive
 
 # Millrace's own resource types in the config APIs.
-SCRUB, HEALTH, DEPENDENTS, ROUTES, CONNECTIONS = 113, 114, 115, 116, 117
+SCRUB, HEALTH, DEPENDENTS, ROUTES, CONNECTIONS, LINKS, BACKUP = 113, 114, 115, 116, 117, 118, 119
 
 
 def new_name():
@@ -214,6 +218,48 @@ def no_names_of_dependents(node, client_id):
     return shown == [True, False]
 
 
+def command(kind, name, value):
+    """The resources of an IncrementalAlterConfigs request that carries a command as JSON."""
+    return [{"ResourceType": kind, "ResourceName": name, "Configs": [{"Name": "command", "Value": json.dumps(value)}]}]
+
+
+def no_backup_or_link_status(node, client_id):
+    return all(errors(describe(node, "wildcard", kind, query, client_id)) == [31] for kind, query in [(BACKUP, '"status"'), (LINKS, "{}")])
+
+
+def no_backup_verification(node, client_id):
+    """It reads the whole backup, so it needs Alter."""
+    question = json.dumps({"verify": {"token": 1, "choice": "Newest"}})
+    return errors(describe(node, f"only{CLUSTER}Describe", BACKUP, question, client_id)) == [31]
+
+
+def no_backup_or_link_command(node, client_id):
+    with logged_in(node.users, f"but{CLUSTER}Alter") as connection:
+        return all(errors(call(connection, "IncrementalAlterConfigs", 1, client_id=client_id, Resources=resources)) == [31]
+                   for resources in (command(BACKUP, "", "poll"), command(LINKS, "absent", "pause")))
+
+
+def link_hides_topics_and_groups(node, client_id):
+    own, topic, group = new_name(), f"hidden-{uuid.uuid4()}", f"hidden-{uuid.uuid4()}"
+    with tempfile.TemporaryDirectory() as home, contextlib.closing(Broker(pathlib.Path(home, "source"), cores="0")) as source:
+        source.start()
+        as_admin(source, "CreateTopics", 7, Topics=[{"Name": it, "NumPartitions": 1, "ReplicationFactor": 1} for it in (own, topic)], timeoutMs=60_000)
+        with wire.Connection(source.address, 60) as admin:
+            call(admin, "FindCoordinator", 4, KeyType=0, CoordinatorKeys=[group])
+            offsets = [{"Name": own, "Partitions": [{"CommittedOffset": 0}]}]
+            until("the commit", lambda: not errors(call(admin, "OffsetCommit", 8, GroupId=group, Topics=offsets)), 60)
+        options = {"source": source.address, "topics": ".*", "groups": ".*"}
+        as_admin(node, "IncrementalAlterConfigs", 1, Resources=command(LINKS, "link", {"create": options}))
+        status = [{"ResourceType": LINKS, "ResourceName": "{}"}]
+        until("the link's status", lambda: all(it in str(as_admin(node, "DescribeConfigs", 1, Resources=status)) for it in (own, topic, group)), 60)
+        shown = str(describe(node, "owner", LINKS, "{}", client_id))
+        as_admin(node, "IncrementalAlterConfigs", 1, Resources=command(LINKS, "link", {"failover": {"topics": None}}))
+        with wire.Connection(node.address, 60) as admin:
+            delete = command(LINKS, "link", "delete")
+            until("the end of the failover", lambda: not errors(call(admin, "IncrementalAlterConfigs", 1, Resources=delete)), 60)
+    return own in shown and topic not in shown and group not in shown
+
+
 def balancer_plan(node, client_id):
     """A plan needs several brokers, so this starts a cluster of its own."""
     return plan_obeys_acls(node.prefix, client_id)
@@ -222,4 +268,5 @@ def balancer_plan(node, client_id):
 ON_EMPTY_BROKER = [no_offsets_topic, no_transaction_topic, balancer_plan]
 AFTER_MATRIX = [no_topic_without_describe, pattern_hides_topics, denied_fetch_does_not_wait, no_share_state, waiting_fetch, waiting_share_fetch,
                 no_hidden_target, no_scheduled_records, no_redrive, no_last_rebalance, no_reason_of_a_client, no_problems, no_support_data, no_scrub,
-                problems_hide_topics, no_dependents, no_names_of_dependents, no_routes_or_connections, no_closed_connections]
+                problems_hide_topics, no_dependents, no_names_of_dependents, no_routes_or_connections, no_closed_connections,
+                no_backup_or_link_status, no_backup_verification, no_backup_or_link_command, link_hides_topics_and_groups]
