@@ -177,6 +177,11 @@ pub(crate) fn decode_batches(bytes: &[u8]) -> Option<Vec<(ProducerId, Recent)>> 
     (entries.len() == count).then_some(entries)
 }
 
+/// Whether either file has a known version and a valid checksum.
+pub(crate) fn is_intact(bytes: &[u8]) -> bool {
+    open(bytes).is_some()
+}
+
 /// Check the head of a file; yield the number of entries and their bytes.
 fn open(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (head, entries) = bytes.split_at_checked(HEAD_SIZE)?;

@@ -28,7 +28,7 @@ use crate::log::unsynced::UNSYNCED_FILE;
 use crate::log::{Log, LogState, ToSeal};
 use crate::mutant::{Mutant, planted};
 use crate::producer::budget::ChargedProducers;
-use crate::producer::snapshot::{BATCHES_ENDING, decode};
+use crate::producer::snapshot::{BATCHES_ENDING, decode, is_intact};
 use crate::recovery::side_files::{SIDE_FILE_BYTES_MAX, SideFiles};
 use crate::segment::offset_index::OffsetIndex;
 use crate::segment::scan::{Scan, ScanEnd};
@@ -194,7 +194,8 @@ pub(crate) async fn recover<E: Effects>(
 }
 
 impl<E: Effects> Recovery<'_, E> {
-    /// Take the newest good snapshot that the recovery point covers.
+    /// Take the newest good snapshot that the recovery point covers. One with a damaged `.batches` file would refuse retries, so it is
+    /// taken only if the log cannot be replayed from an earlier point.
     async fn load_snapshot(&mut self) -> Result<(), StorageError> {
         // Who has removed the offset index of a segment may have removed that of its transactions too, which not all have.
         let indexed = with_ending(&self.files.entries, "index");
@@ -202,20 +203,34 @@ impl<E: Effects> Recovery<'_, E> {
             .into_iter()
             .find(|base| indexed.binary_search(base).is_err());
         let known_to = bare.map_or(self.recovery_point, |bare| bare.min(self.recovery_point));
+        let (first, mut chosen) = (self.snapshot, None);
+        let start = self.shard.dir.checkpoint(Checkpoint::LogStart, self.tp).unwrap_or(first).max(first);
         for offset in snapshots(&self.files.entries).into_iter().rev().filter(|&offset| offset <= known_to) {
-            let path = self.dir.join(file_name(offset, "snapshot"));
             let bytes = self.files.read(&file_name(offset, "snapshot")).await?;
             let batches = self.files.read(&file_name(offset, BATCHES_ENDING)).await?;
-            if let Some(mut producers) = bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) {
-                producers.fill_append_times(self.now_ms);
-                let expiration_ms = self.shard.options().producer_id_expiration_ms;
-                if !planted(Mutant::ForgetsSnapshot) {
-                    self.producers.load(producers, self.now_ms, expiration_ms);
+            let ending = match bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) {
+                None => "snapshot",
+                // The producers at the log start may have come from another replica, and not from the batches before it.
+                Some(producers) if offset <= start || batches.as_deref().is_none_or(is_intact) => {
+                    chosen = Some((offset, producers));
+                    break;
                 }
-                self.snapshot = offset.max(self.snapshot);
-                return Ok(());
-            }
+                Some(producers) => {
+                    // A log that starts at zero needs no snapshot.
+                    chosen = chosen.or((start > Offset::ZERO).then_some((offset, producers)));
+                    BATCHES_ENDING
+                }
+            };
+            let path = self.dir.join(file_name(offset, ending));
             tracing::warn!(path = %path.display(), "damaged snapshot ignored; recovery will take longer");
+        }
+        if let Some((offset, mut producers)) = chosen {
+            producers.fill_append_times(self.now_ms);
+            let expiration_ms = self.shard.options().producer_id_expiration_ms;
+            if !planted(Mutant::ForgetsSnapshot) {
+                self.producers.load(producers, self.now_ms, expiration_ms);
+            }
+            self.snapshot = offset.max(first);
         }
         Ok(())
     }

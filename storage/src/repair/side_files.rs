@@ -15,7 +15,7 @@ use crate::dir::checkpoint::{
 use crate::dir::files::remove_snapshot;
 use crate::log::Log;
 use crate::log::damage::is_damage;
-use crate::producer::snapshot::BATCHES_ENDING;
+use crate::producer::snapshot::{self, BATCHES_ENDING};
 use crate::recovery::opening::list;
 use crate::recovery::side_files::SIDE_FILE_BYTES_MAX;
 use crate::segment::offset_index::OffsetIndex;
@@ -94,7 +94,7 @@ impl<E: Effects> Log<E> {
                 // It was removed after the listing.
                 (_, None) => true,
                 (SideFile::Epochs, Some(content)) => content.is_empty() || parse_epochs(&content).is_some(),
-                (SideFile::Producers(_), Some(content)) => has_producer_checksum(&content),
+                (SideFile::Producers(_), Some(content)) => snapshot::is_intact(&content),
                 (SideFile::Aborted(_), Some(content)) => txn_index::parse(&content).is_some(),
             };
             if !is_intact && self.replace_side_file(kind).await? {
@@ -238,12 +238,6 @@ impl SideFile {
                 .or_else(|| parse_file_name(name, txn_index::ENDING).map(Self::Aborted)),
         }
     }
-}
-
-/// Both files of a producer snapshot start with version 1 and the checksum of the rest.
-fn has_producer_checksum(content: &[u8]) -> bool {
-    let Some(([0, 1, sum @ ..], rest)) = content.split_first_chunk::<6>() else { return false };
-    u32::from_be_bytes(*sum) == crc32c::crc32c(rest)
 }
 
 fn report(path: &Path) -> u64 {

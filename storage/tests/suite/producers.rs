@@ -150,10 +150,10 @@ fn files_of_batches_go_with_their_snapshots() {
     world.end();
 }
 
-/// What Kafka leaves: snapshots only, and perhaps files of ours from before.
+/// What Kafka leaves: snapshots only. With a damaged file of ours, the log is replayed instead.
 #[test]
 fn without_files_of_batches_a_log_opens_with_one_batch_of_each() {
-    for stale in [false, true] {
+    for is_damaged in [false, true] {
         let world = SimWorld::new(4);
         world.block_on(async {
             let (_, broker, log) = opened(&world).await;
@@ -171,15 +171,61 @@ fn without_files_of_batches_a_log_opens_with_one_batch_of_each() {
                 }
             }
         });
-        if stale {
+        if is_damaged {
             world.disk("a").set_content("/data/topic-0/00000000000000000007.batches", vec![0; 100]);
         }
         world.kill("a");
         world.block_on(async {
             let (_, _, log) = opened(&world).await;
             assert!(append(&log, &idempotent(1, 6, 1)).unwrap().duplicate);
-            assert!(append(&log, &idempotent(1, 5, 1)).is_err());
+            let earlier = append(&log, &idempotent(1, 5, 1));
+            assert_eq!(earlier.ok().map(|info| info.duplicate), is_damaged.then_some(true));
             assert!(!append(&log, &idempotent(1, 7, 1)).unwrap().duplicate);
+        });
+        world.end();
+    }
+}
+
+#[test]
+fn a_damaged_file_of_batches_is_replaced_by_a_replay_as_far_as_the_log_goes_back() {
+    let config = LogConfig { retention_ms: None, ..small() };
+    // Retention has removed the only batch of producer 2, so only the snapshots know it.
+    for (damaged, loses_older_snapshots) in [(1, false), (usize::MAX, false), (1, true)] {
+        let world = SimWorld::new(6);
+        let last = world.block_on(async {
+            let node = world.node("a");
+            let broker = start(node.clone(), options()).await.unwrap();
+            let log = broker.log(0, &config).await;
+            append_durably(&log, &idempotent(2, 0, 1)).await;
+            let mut sequence = 0;
+            while log.log_start_offset() == Offset(0) {
+                append_durably(&log, &idempotent(1, sequence, 1)).await;
+                pause(&node, 100).await;
+                broker.manager.apply_retention().await.unwrap();
+                sequence += 1;
+            }
+            pause(&node, 60_000).await;
+            broker.stop().await;
+            sequence - 1
+        });
+        world.kill("a");
+        let (disk, mut names) = (world.disk("a"), offsets(&world, ".batches"));
+        names.sort_by(|a, b| b.cmp(a));
+        assert!(names.len() > 1, "{names:?}");
+        for name in names.iter().take(damaged) {
+            assert!(disk.corrupt(format!("{name}.batches"), 12));
+        }
+        for name in names.iter().skip(1).filter(|_| loses_older_snapshots) {
+            assert!(disk.corrupt(format!("{name}.snapshot"), 12));
+        }
+        world.block_on(async {
+            let broker = start(world.node("a"), options()).await.unwrap();
+            let log = broker.log(0, &config).await;
+            assert!(append(&log, &idempotent(2, 0, 1)).unwrap().duplicate);
+            let remembered = if loses_older_snapshots { 1 } else { 5 };
+            for sequence in last + 1 - remembered..=last {
+                assert!(append(&log, &idempotent(1, sequence, 1)).unwrap().duplicate, "{sequence}");
+            }
         });
         world.end();
     }
