@@ -207,22 +207,27 @@ impl<E: Effects> Recovery<'_, E> {
         let start = self.shard.dir.checkpoint(Checkpoint::LogStart, self.tp).unwrap_or(first).max(first);
         for offset in snapshots(&self.files.entries).into_iter().rev().filter(|&offset| offset <= known_to) {
             let bytes = self.files.read(&file_name(offset, "snapshot")).await?;
-            let batches = self.files.read(&file_name(offset, BATCHES_ENDING)).await?;
-            let ending = match bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) {
-                None => "snapshot",
-                // The producers at the log start may have come from another replica, and not from the batches before it.
-                Some(producers) if offset <= start || batches.as_deref().is_none_or(is_intact) => {
-                    chosen = Some((offset, producers));
-                    break;
-                }
-                Some(producers) => {
-                    // A log that starts at zero needs no snapshot.
-                    chosen = chosen.or((start > Offset::ZERO).then_some((offset, producers)));
-                    BATCHES_ENDING
-                }
+            let name = file_name(offset, BATCHES_ENDING);
+            let batches = self.files.read(&name).await?;
+            let warn = |ending| {
+                let path = self.dir.join(file_name(offset, ending));
+                tracing::warn!(path = %path.display(), "damaged snapshot ignored; recovery will take longer");
             };
-            let path = self.dir.join(file_name(offset, ending));
-            tracing::warn!(path = %path.display(), "damaged snapshot ignored; recovery will take longer");
+            let Some(producers) = bytes.and_then(|bytes| decode(&bytes, batches.as_deref())) else {
+                warn("snapshot");
+                continue;
+            };
+            let is_damaged = self.files.is_empty(&name) || batches.is_some_and(|bytes| !is_intact(&bytes));
+            if is_damaged {
+                warn(BATCHES_ENDING);
+            }
+            // The producers at the log start may have come from another replica, and not from the batches before it.
+            if !is_damaged || offset <= start {
+                chosen = Some((offset, producers));
+                break;
+            }
+            // A log that starts at zero needs no snapshot.
+            chosen = chosen.or((start > Offset::ZERO).then_some((offset, producers)));
         }
         if let Some((offset, mut producers)) = chosen {
             producers.fill_append_times(self.now_ms);

@@ -73,6 +73,11 @@ impl<E: Effects> SideFiles<E> {
         length_in(&self.entries, name)
     }
 
+    /// Whether a file exists and has no content.
+    pub(super) fn is_empty(&self, name: &str) -> bool {
+        self.entries.iter().any(|entry| entry.name == name && entry.length == 0)
+    }
+
     /// A file as a whole; `None` if it is not there, has nothing in it or is too large.
     pub(super) async fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
         if self.length(name) == 0 {

@@ -153,7 +153,7 @@ fn files_of_batches_go_with_their_snapshots() {
 /// What Kafka leaves: snapshots only. With a damaged file of ours, the log is replayed instead.
 #[test]
 fn without_files_of_batches_a_log_opens_with_one_batch_of_each() {
-    for is_damaged in [false, true] {
+    for damaged_length in [None, Some(100), Some(0)] {
         let world = SimWorld::new(4);
         world.block_on(async {
             let (_, broker, log) = opened(&world).await;
@@ -171,15 +171,15 @@ fn without_files_of_batches_a_log_opens_with_one_batch_of_each() {
                 }
             }
         });
-        if is_damaged {
-            world.disk("a").set_content("/data/topic-0/00000000000000000007.batches", vec![0; 100]);
+        if let Some(length) = damaged_length {
+            world.disk("a").set_content("/data/topic-0/00000000000000000007.batches", vec![0; length]);
         }
         world.kill("a");
         world.block_on(async {
             let (_, _, log) = opened(&world).await;
             assert!(append(&log, &idempotent(1, 6, 1)).unwrap().duplicate);
             let earlier = append(&log, &idempotent(1, 5, 1));
-            assert_eq!(earlier.ok().map(|info| info.duplicate), is_damaged.then_some(true));
+            assert_eq!(earlier.ok().map(|info| info.duplicate), damaged_length.map(|_| true));
             assert!(!append(&log, &idempotent(1, 7, 1)).unwrap().duplicate);
         });
         world.end();
