@@ -32,7 +32,7 @@ impl Consumer {
 
     /// Read until faults are over, then up to an end of all its partitions.
     pub(crate) async fn run(mut self) {
-        let mut moved_at = self.client.now();
+        let (mut moved_at, mut late_fetches) = (self.client.now(), 0);
         loop {
             let last = self.client.stage.is_healed();
             let fetched = self.reader.fetch(&mut self.client).await;
@@ -61,6 +61,10 @@ impl Consumer {
             }
             // However much there is, it comes to its end.
             let hurries = last && fetched.is_some_and(|bytes| bytes > 0);
+            late_fetches += u32::from(hurries);
+            if late_fetches == SMALL_FETCHES_MAX {
+                self.reader.style.max_bytes = self.reader.style.max_bytes.max(1 << 20);
+            }
             self.client.pause(if hurries { 0 } else { self.plan.pause_ms }).await;
         }
     }
@@ -68,3 +72,6 @@ impl Consumer {
 
 /// How long a consumer may get nothing before its end, once faults are over.
 const IDLE_NS_MAX: u64 = 120_000_000_000;
+/// After the faults, a consumer raises its limit once this many fetches have brought records. On the slowest network, one batch for each
+/// round trip would not reach the end in time. Empty fetches do not count, so a broker that starves small fetches is still caught.
+const SMALL_FETCHES_MAX: u32 = 200;
