@@ -202,6 +202,7 @@ impl<E: Effects> Log<E> {
         if active.size() == 0 {
             active.state.borrow_mut().created_ms = now_ms;
         }
+        active.state.borrow_mut().appended_ms = now_ms;
         Ok(active)
     }
 

@@ -34,6 +34,13 @@ impl<E: Effects> Log<E> {
         Ok(state.times_known.then_some(state.max_timestamp))
     }
 
+    /// The time from which a segment ages: its largest timestamp, or when it was last appended to or opened if it has none.
+    /// A timestamp of 0 counts as none. `None` if damage hides the timestamp.
+    pub(crate) async fn newest_ms(&self, segment: &Rc<LogSegment<E>>) -> Result<Option<i64>, StorageError> {
+        let largest = self.largest_timestamp(segment).await?;
+        Ok(largest.map(|(largest, _)| if largest > 0 { largest } else { segment.state.borrow().appended_ms }))
+    }
+
     /// Where to look for the first record at or after `timestamp`.
     pub(crate) async fn start_for_timestamp(
         &self,

@@ -252,7 +252,7 @@ impl<E: Effects> Recovery<'_, E> {
         if let Some(next) = file.next_base
             && is_cut(next)
         {
-            let segment = LogSegment::sealed(Rc::clone(&self.dir), file.base, next, file.length);
+            let segment = LogSegment::sealed(Rc::clone(&self.dir), file.base, next, file.length, self.now_ms);
             if self.epochs_lost {
                 self.find_epochs(&segment).await?;
             }

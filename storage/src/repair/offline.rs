@@ -7,7 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use model::{Offset, RecordBatch};
-use runtime::{Effects, IoClass};
+use runtime::{Clock, Effects, IoClass};
 
 use super::donors::Donors;
 use super::restore::plan_patch;
@@ -136,7 +136,8 @@ impl<E: Effects> Log<E> {
         let (before, after) = files.split_at(files.partition_point(|file| file.base <= offset));
         let file = before.last().ok_or(StorageError::Replaced)?;
         let end = after.first().map_or(UNKNOWN_END, |next| next.base);
-        let mut segment = LogSegment::sealed(Rc::clone(&self.dir), file.base, end, file.length);
+        let now_ms = self.shard.effects.clock().unix_ms();
+        let mut segment = LogSegment::sealed(Rc::clone(&self.dir), file.base, end, file.length, now_ms);
         segment.is_unloaded = true;
         Ok(Rc::new(segment))
     }

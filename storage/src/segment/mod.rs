@@ -144,6 +144,8 @@ pub(crate) struct SegmentState {
     pub(crate) first_timestamp: Option<i64>,
     /// When the segment was created or opened, in ms since 1970.
     pub(crate) created_ms: i64,
+    /// When it was last appended to or opened. Records without timestamps age from this time.
+    pub(crate) appended_ms: i64,
     /// Taken off `segment.ms` for this segment.
     pub(crate) jitter_ms: u64,
     /// Where zeros are on disk, or were before they were written over.
@@ -182,6 +184,7 @@ impl<E: Effects> LogSegment<E> {
             times_wrong: false,
             first_timestamp: None,
             created_ms,
+            appended_ms: created_ms,
             jitter_ms: 0,
             prewritten: 0..0,
             prewriting_from: None,
@@ -209,8 +212,8 @@ impl<E: Effects> LogSegment<E> {
     }
 
     /// A sealed segment on disk, trusted without being read.
-    pub(crate) fn sealed(dir: Rc<Path>, base: Offset, next_offset: Offset, size: u64) -> Self {
-        let segment = Self::new(dir, base, 0);
+    pub(crate) fn sealed(dir: Rc<Path>, base: Offset, next_offset: Offset, size: u64, now_ms: i64) -> Self {
+        let segment = Self::new(dir, base, now_ms);
         {
             let mut state = segment.state.borrow_mut();
             (state.size, state.durable_size, state.physical_size) = (size, size, size);

@@ -205,8 +205,8 @@ impl<E: Effects> Log<E> {
             }
             if config.compaction.lag_min_ms > 0 && segment.next_offset() > first_dirty {
                 let lag_min_ms = i64::try_from(config.compaction.lag_min_ms).unwrap_or(i64::MAX);
-                let newest = self.largest_timestamp(&segment).await;
-                let Some((newest, _)) = self.unless_gone(&segment, newest)? else { break };
+                let newest = self.newest_ms(&segment).await;
+                let Some(newest) = self.unless_gone(&segment, newest)? else { break };
                 if newest > now_ms.saturating_sub(lag_min_ms) && !planted(Mutant::CleansYoung) {
                     break;
                 }

@@ -17,9 +17,9 @@ pub struct SegmentSummary {
     pub end: Offset,
     /// Its size.
     pub bytes: u64,
-    /// Its largest timestamp, or when it was created or opened if it has none. `i64::MAX` if damage hides it.
+    /// Its largest timestamp, or when it was last appended to or opened if it has none. `i64::MAX` if damage hides it.
     pub newest_ms: i64,
-    /// The same, but a timestamp in the future counts as none.
+    /// The same, but when it was created or opened if its timestamp is in the future.
     pub written_ms: i64,
     /// Whether appends go to it.
     pub is_active: bool,
@@ -39,9 +39,8 @@ impl<E: Effects> Log<E> {
                 .cloned()
         };
         let Some(segment) = segment else { return Ok(None) };
-        let largest = self.largest_timestamp(&segment).await?.map_or(i64::MAX, |it| it.0);
+        let newest_ms = self.newest_ms(&segment).await?.unwrap_or(i64::MAX);
         let created_ms = segment.state.borrow().created_ms;
-        let newest_ms = if largest > 0 { largest } else { created_ms };
         Ok(Some(SegmentSummary {
             end: segment.next_offset(),
             bytes: segment.size(),

@@ -106,13 +106,15 @@ impl<E: Effects> Replacement<E> {
         cut.map_err(|error| StorageError::io("truncate", &self.path, &error))
     }
 
-    /// The finished segment, which goes as far as `end`.
-    fn into_sealed(self, end: Offset, created_ms: i64) -> Rc<LogSegment<E>> {
+    /// The finished segment, which goes as far as `end`. It takes its times from the `last` one that it replaces.
+    fn into_sealed(self, end: Offset, last: &LogSegment<E>) -> Rc<LogSegment<E>> {
         {
             let mut state = self.segment.state.borrow_mut();
             state.finish_time_index();
             (state.durable_size, state.physical_size) = (state.size, state.size);
-            (state.next_offset, state.created, state.created_ms) = (end, true, created_ms);
+            (state.next_offset, state.created) = (end, true);
+            let last = last.state.borrow();
+            (state.created_ms, state.appended_ms) = (last.created_ms, last.appended_ms);
             let indexes = state.whole_indexes();
             state.persisted = (indexes.offsets.len(), indexes.times.len());
         }
@@ -216,8 +218,7 @@ impl<E: Effects> Log<E> {
         self.shard.dir.write_checkpoints(&self.shard.effects).await?;
         self.carry_aborted(old, &replacement).await?;
         let path = replacement.path.clone();
-        let created_ms = last.state.borrow().created_ms;
-        let fresh = replacement.into_sealed(end, created_ms);
+        let fresh = replacement.into_sealed(end, last);
         self.write_swap_indexes(&fresh).await?;
         journal::end_segments(&self.shard, self, end).await?;
         let bases: Vec<Offset> = old.iter().map(|segment| segment.base).collect();

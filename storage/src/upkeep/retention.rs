@@ -207,10 +207,8 @@ impl<E: Effects> Log<E> {
             if segment.size() == 0 || segment.next_offset() > self.high_watermark().min(self.durable_end()) {
                 break;
             }
-            let Some((largest, _)) = self.largest_timestamp(&segment).await? else { break };
-            let created = segment.state.borrow().created_ms;
-            let newest = if largest >= 0 { largest } else { created };
-            if newest <= 0 || !u64::try_from(now.saturating_sub(newest)).is_ok_and(|age| age > retention_ms) {
+            let Some(newest) = self.newest_ms(&segment).await? else { break };
+            if !u64::try_from(now.saturating_sub(newest)).is_ok_and(|age| age > retention_ms) {
                 break;
             }
             count += 1;

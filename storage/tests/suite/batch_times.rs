@@ -10,7 +10,7 @@ use runtime::sim::{SimEffects, SimWorld};
 use runtime::{Clock, Disk, Effects};
 use storage::{AppendOrigin, Log, LogConfig, LogManagerOptions};
 
-use crate::support::{append, append_durably, batch, pause, start};
+use crate::support::{append, append_durably, append_now, batch, pause, start};
 
 const T: i64 = 1_000_000;
 
@@ -142,6 +142,36 @@ fn retention_goes_by_the_records() {
             append_durably(&log, &batch(1, 1, 400, now)).await;
             pause(&node, 10_000).await;
             assert_eq!(log.log_start_offset() == Offset(0), kept, "the header claims {claim}");
+        });
+        world.end();
+    }
+}
+
+#[test]
+fn records_without_timestamps_age_from_the_last_append_or_the_start() {
+    let options = || LogManagerOptions { retention_check_ms: 1_000, ..LogManagerOptions::default() };
+    // The larger size keeps all batches in the active segment.
+    for (timestamp, segment_bytes, restarts) in [(-1, 1 << 20, false), (-1, 500, true), (0, 1 << 20, false)] {
+        let world = SimWorld::new(6);
+        let config = LogConfig { segment_bytes, retention_ms: Some(60_000), ..LogConfig::default() };
+        world.block_on(async {
+            let mut broker = start(world.node("a"), options()).await.unwrap();
+            let mut log = broker.log(0, &config).await;
+            for number in 0..3 {
+                append_now(&broker.effects, &log, &batch(number, 1, 400, timestamp)).await;
+                pause(&broker.effects, if restarts { 0 } else { 25_000 }).await;
+            }
+            if restarts {
+                drop(log);
+                broker.stop().await;
+                world.kill("a");
+                broker = start(world.node("a"), options()).await.unwrap();
+                log = broker.log(0, &config).await;
+            }
+            pause(&broker.effects, 30_000).await;
+            assert_eq!(log.log_start_offset(), Offset(0), "{timestamp}, restarts: {restarts}");
+            pause(&broker.effects, 40_000).await;
+            assert_eq!(log.log_start_offset(), Offset(3), "{timestamp}, restarts: {restarts}");
         });
         world.end();
     }

@@ -14,7 +14,7 @@ use runtime::sim::{Latency, OpKind, SimEffects, SimWorld};
 use runtime::{Clock, Disk, Effects};
 use storage::{AppendError, CompactionConfig, Log, LogConfig, LogManagerOptions, StorageError};
 
-use crate::support::{Broker, append, append_durably, pause, read_all, start};
+use crate::support::{Broker, append, append_durably, append_now, pause, read_all, start};
 
 const KEYS: u64 = 7;
 const TIME: i64 = 1_000;
@@ -406,6 +406,29 @@ fn what_is_young_or_may_be_undone_is_not_compacted() {
         assert!(log.compact().await.unwrap());
         assert_eq!(newest(&log).await, expected(72));
     });
+}
+
+#[test]
+fn records_without_timestamps_wait_for_the_compaction_lag() {
+    let world = SimWorld::new(1);
+    let node = world.node("a");
+    world.block_on(async {
+        let broker = start(node.clone(), options()).await.unwrap();
+        let compaction = CompactionConfig { lag_min_ms: 2 * SEALED_MS, ..config().compaction };
+        let log = broker.log(0, &LogConfig { compaction, ..config() }).await;
+        for _ in 0..20 {
+            let batch = RecordBatchBuilder::new(Offset(0)).record(-1, Some(b"key"), Some(&[0; 200]));
+            append_now(&node, &log, &batch.build()).await;
+        }
+        pause(&node, SEALED_MS).await;
+        let size = log.size_bytes();
+        log.compact().await.unwrap();
+        assert_eq!(log.size_bytes(), size);
+        pause(&node, 2 * SEALED_MS).await;
+        log.compact().await.unwrap();
+        assert!(log.size_bytes() < size);
+    });
+    world.end();
 }
 
 #[test]

@@ -96,6 +96,13 @@ pub async fn append_durably<E: Effects>(log: &Rc<Log<E>>, batch: &[u8]) -> Appen
     info
 }
 
+/// Like `append_durably`, but the time of the append is the clock's.
+pub async fn append_now<E: Effects>(effects: &E, log: &Rc<Log<E>>, batch: &[u8]) {
+    log.append(batch, AppendOrigin::Client, LeaderEpoch(0), effects.clock().unix_ms()).expect("appends");
+    log.flush().await.expect("becomes durable");
+    log.update_high_watermark(log.durable_end());
+}
+
 /// All that can be read from `from` on, each batch without what the log patched, with its offset.
 pub async fn read_all<E: Effects>(
     log: &Log<E>,

@@ -44,6 +44,25 @@ fn an_idle_segment_leaves_the_disk_whatever_its_timestamps() {
     });
 }
 
+#[test]
+fn records_without_timestamps_outlast_a_restart_before_their_upload() {
+    with_bucket(1, async |world, bucket| {
+        let site = Site::tiered(&world, "a", 1, &[]).await;
+        bucket.state.set(State::Down);
+        for number in 0..4 {
+            site.write(None, 0, &batch(number, -1, 10)).await.unwrap();
+            pause(&world, 450).await;
+        }
+        // Until a checkpoint covers the closed segments, so that the start does not read them.
+        pause(&world, 120_000).await;
+        site.restart(0, 10).await;
+        pause(&world, 5_000).await;
+        bucket.state.set(State::Healthy);
+        site.until_offset(0, EARLIEST_LOCAL, 8).await;
+        assert_eq!((site.offset(0, EARLIEST).await, site.consume(0).await.len()), (0, 4));
+    });
+}
+
 /// KAFKA-15351 and AutoMQ 3177.
 #[test]
 fn without_the_bucket_a_broker_starts_and_serves_all_that_is_local() {

@@ -268,6 +268,12 @@ fn the_invariants_hold() {
     check_seeds("TIER", "0..24", run);
 }
 
+/// The broker restarts while its oldest segment has no timestamp and is not uploaded.
+#[test]
+fn a_restart_does_not_expire_a_segment_without_timestamps() {
+    run(9_999_275);
+}
+
 #[test]
 fn planted_bugs_break_them() {
     for (mutant, expected) in [
