@@ -150,10 +150,8 @@ impl<T: Replicates, C: Transport<T::Effects>> Lead<'_, T, C> {
                 }
                 FollowerFrame::Deleted { key, log_start } => {
                     let follower = self.connection.peer().node_id;
-                    self.tell(key, move |replicas, _| {
-                        replicas
-                            .hosted(key.topic, key.partition)
-                            .inspect(|it| it.note_follower_start(follower, log_start));
+                    self.tell(key, move |replicas, lane| {
+                        replicas.follower_deleted(lane, follower, key, log_start)
                     })
                     .await;
                 }

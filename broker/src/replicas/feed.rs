@@ -62,6 +62,8 @@ pub(super) struct Feed {
     changes: Rc<Changes>,
     followed: RefCell<BTreeMap<PartitionKey, LeaderEpoch>>,
     asked: RefCell<Vec<Attach>>,
+    /// The follower's latest log start for each partition in `asked`. It may move before the attachment is answered.
+    asked_starts: RefCell<BTreeMap<PartitionKey, Offset>>,
 }
 
 impl<E: Effects> ReplicaManager<E> {
@@ -74,8 +76,17 @@ impl<E: Effects> ReplicaManager<E> {
     pub fn attach_follower(&self, lane: LaneId, attach: Attach) {
         let feed = self.feed(lane);
         let key = attach.key;
+        feed.asked_starts.borrow_mut().insert(key, attach.log.start);
         feed.asked.borrow_mut().push(attach);
         feed.changes.note(key);
+    }
+
+    /// Record that a follower's log now starts at `start`.
+    pub(crate) fn follower_deleted(&self, lane: LaneId, follower: NodeId, key: PartitionKey, start: Offset) {
+        self.feed(lane).asked_starts.borrow_mut().entry(key).and_modify(|asked| *asked = start);
+        if let Some(partition) = self.hosted(key.topic, key.partition) {
+            partition.note_follower_start(follower, start);
+        }
     }
 
     /// Tell a lane nothing more of a partition.
@@ -162,7 +173,9 @@ impl<E: Effects> ReplicaManager<E> {
         let partition = self.hosted(attach.key.topic, attach.key.partition);
         let partition = partition.filter(|partition| partition.has_replica_on(attach.follower))?;
         partition.watch(&feed.changes);
-        partition.note_follower_start(attach.follower, attach.log.start);
+        if let Some(start) = feed.asked_starts.borrow_mut().remove(&attach.key) {
+            partition.note_follower_start(attach.follower, start);
+        }
         let starts_over = |led: &Led| led.log.is_copied_from_start(&attach.log);
         let mut led = partition.led().filter(|led| led.epoch == attach.epoch);
         if let Some(led) = &mut led
