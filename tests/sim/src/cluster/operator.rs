@@ -22,13 +22,20 @@ pub(super) async fn tend(stage: Rc<Stage>, node: Rc<Node>, is_short: bool) {
         }
     }
     clock.sleep_until(passed).await;
-    while node.running().is_none() {
-        clock.sleep_until(clock.now() + Duration::from_millis(50)).await;
-    }
+    until_running(&stage, &node).await;
     let offline = node.offline();
     if !offline.is_empty() {
         stage.oracle.tell(|| format!("the operator restarts {}: {offline:?}", node.name));
         node.stop();
+        // Until it has stopped, it serves a damaged log as if that ended at the damage.
+        until_running(&stage, &node).await;
+    }
+}
+
+async fn until_running(stage: &Stage, node: &Node) {
+    let clock = stage.world.clock();
+    while node.running().is_none() {
+        clock.sleep_until(clock.now() + Duration::from_millis(50)).await;
     }
 }
 
