@@ -90,17 +90,20 @@ pub fn append<E: Effects>(log: &Rc<Log<E>>, batch: &[u8]) -> Result<AppendInfo, 
 
 pub async fn append_durably<E: Effects>(log: &Rc<Log<E>>, batch: &[u8]) -> AppendInfo {
     let info = append(log, batch).expect("appends");
-    log.flush().await.expect("becomes durable");
-    log.update_high_watermark(log.durable_end());
-    log.check_invariants();
+    commit(log).await;
     info
 }
 
 /// Like `append_durably`, but the time of the append is the clock's.
 pub async fn append_now<E: Effects>(effects: &E, log: &Rc<Log<E>>, batch: &[u8]) {
     log.append(batch, AppendOrigin::Client, LeaderEpoch(0), effects.clock().unix_ms()).expect("appends");
+    commit(log).await;
+}
+
+async fn commit<E: Effects>(log: &Rc<Log<E>>) {
     log.flush().await.expect("becomes durable");
     log.update_high_watermark(log.durable_end());
+    log.check_invariants();
 }
 
 /// All that can be read from `from` on, each batch without what the log patched, with its offset.
