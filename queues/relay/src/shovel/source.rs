@@ -59,6 +59,8 @@ pub(super) struct Source {
     has_consumed: bool,
     stopping_since_ms: Option<u64>,
     probe: Probe,
+    /// The user may declare the queue passively.
+    may_look_up: bool,
     is_leaving: bool,
     /// How often it has subscribed since the last delivery.
     idle_rounds: u8,
@@ -74,6 +76,7 @@ impl Source {
             has_consumed: false,
             stopping_since_ms: None,
             probe: Probe::Unsent,
+            may_look_up: false,
             is_leaving: false,
             idle_rounds: 0,
         }
@@ -124,7 +127,9 @@ impl Source {
             (Step::Subscribing, Event::Method(Method::BasicConsumeOk { .. })) => {
                 (self.step, self.has_consumed) = (Step::Consuming, true)
             }
-            (Step::Consuming, Event::Method(Method::BasicQosOk)) => self.probe = Probe::Answered,
+            (Step::Consuming, Event::Method(Method::QueueDeclareOk { .. } | Method::BasicQosOk)) => {
+                self.probe = Probe::Answered
+            }
             (Step::Cancelling, Event::Method(Method::BasicCancelOk { .. })) => self.step = Step::Cancelled,
             (Step::Consuming | Step::Cancelling | Step::Cancelled, Event::Message(Some(tag), message)) => {
                 self.idle_rounds = 0;
@@ -148,7 +153,7 @@ impl Source {
     fn subscribe(&mut self, now_ms: u64, rules: &Rules, progress: &mut Progress, found: &Found) -> Result {
         let noticed_ms =
             self.opened_ms + TIMEOUTS_UNTIL_NOTICED * 1000 * u64::from(self.client.liveness.period_s);
-        self.step = Step::Waiting;
+        (self.step, self.may_look_up) = (Step::Waiting, found.messages.is_some());
         if progress.has_predecessor
             && found.consumers > 0
             && now_ms < noticed_ms
@@ -257,10 +262,16 @@ impl Source {
 
     /// Whether a stop waits for a sign that deliveries still arrive. If the network held one back, the successor would pass it after the
     /// cancel. Without an answer the channel is closed instead, which returns that message as the consumer ends.
+    ///
+    /// A passive declaration reaches the queue's leader, while the connection's broker answers `basic.qos` alone.
     fn awaits_probe(&mut self, turn: Turn, rules: &Rules) -> bool {
         if turn.is_stopping && self.probe == Probe::Unsent {
-            let prefetch_count = rules.prefetch;
-            self.client.send(&Method::BasicQos { prefetch_size: 0, prefetch_count, global: false });
+            if let Some(queue) = rules.source.queue.as_deref().filter(|_| self.may_look_up) {
+                self.client.declare(queue, None);
+            } else {
+                let prefetch_count = rules.prefetch;
+                self.client.send(&Method::BasicQos { prefetch_size: 0, prefetch_count, global: false });
+            }
             self.probe = Probe::Sent;
         }
         self.probe == Probe::Sent

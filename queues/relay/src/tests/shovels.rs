@@ -71,7 +71,7 @@ impl Rig {
     }
 
     fn answer_probe(&mut self) {
-        self.send(SOURCE, Method::BasicQosOk, None);
+        self.send(SOURCE, Method::QueueDeclareOk { queue: "q", messages: 0, consumers: 1 }, None);
     }
 
     /// The bodies and the acknowledged tags that the shovel has sent since the last call, and a dot for its cancel.
@@ -178,6 +178,32 @@ fn a_stopping_shovel_stays_a_consumer_while_the_network_holds_back_a_delivery() 
     assert_eq!(rig.sent(), "a");
     rig.confirm(1);
     assert_eq!(rig.sent(), ".1");
+}
+
+#[test]
+fn a_stopping_shovel_probes_the_queue_only_if_its_user_may() {
+    let mut restricted = new();
+    restricted.greet(TARGET, &[Method::ConfirmSelectOk]);
+    restricted.greet(
+        SOURCE,
+        &[
+            Method::ChannelClose { code: 403, text: b"", class: 50, method: 10 },
+            Method::ChannelOpenOk,
+            Method::BasicConsumeOk { consumer_tag: "" },
+        ],
+    );
+    for (mut rig, may_declare) in [(running(), true), (restricted, false)] {
+        rig.sent();
+        rig.relay.stop();
+        rig.wait(500);
+        let bytes = rig.relay.take_output(SOURCE).concat();
+        match Method::decode(Frame::read(&mut &bytes[..], FRAME_MAX).unwrap().unwrap().payload).unwrap() {
+            Method::QueueDeclare { queue: "q", passive: true, .. } if may_declare => rig.answer_probe(),
+            Method::BasicQos { .. } if !may_declare => rig.send(SOURCE, Method::BasicQosOk, None),
+            other => panic!("{other:?}"),
+        }
+        assert_eq!(rig.sent(), ".");
+    }
 }
 
 /// The source would count each return toward its delivery limit.

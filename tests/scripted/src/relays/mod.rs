@@ -178,10 +178,11 @@ fn the_invariants_hold() {
     check_seeds("RELAY", "0..18", run);
 }
 
-/// In this seed, a shovel moves to another broker while a partition holds back a delivery.
+/// A shovel moves to another broker while a partition holds back a delivery: between the clusters, and then within the source.
 #[test]
 fn a_successor_passes_no_delivery_that_is_held_back() {
     run(9_702_661);
+    run(8_102_671);
 }
 
 #[test]
